@@ -2,11 +2,12 @@
 //!
 //! So a sequencer learns of decisions from its followers, and never has to reach an operator.
 
-use alloy_primitives::U64;
+use alloy_primitives::{B256, U64};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::{task::spawn_blocking, time::sleep};
 use warpline_chain::PegError;
+use warpline_replay::JsonRpc;
 
 use super::{Connection, INTERVAL, RETRY, range::ask};
 use crate::ChainReader;
@@ -60,15 +61,48 @@ pub(crate) async fn share(reader: &ChainReader, other: Connection) {
     }
 }
 
-/// Waits until the other node says that operators make its blocks final.
-pub(crate) async fn until_countersigned(other: Connection) {
+/// Waits until the other node says that operators make the blocks of this chain final.
+pub(crate) async fn until_countersigned(reader: &ChainReader, other: Connection) {
     loop {
-        let other = Connection::clone(&other);
-        if let Ok(Ok(Some(_))) =
-            spawn_blocking(move || ask::<Option<Known>>(&other, GET, json!([U64::MAX]))).await
-        {
+        let (view, other) = (reader.view(), Connection::clone(&other));
+        let check = move || is_countersigned(&other, view.hash(0)?.unwrap_or_default());
+        if let Ok(Ok(true)) = spawn_blocking(check).await {
             return;
         }
         sleep(RETRY).await;
+    }
+}
+
+/// An older description cannot verify a certificate. The genesis block at least rules out the URL of another peg.
+fn is_countersigned(other: &impl JsonRpc, genesis: B256) -> Result<bool, PegError> {
+    if ask::<Option<Known>>(other, GET, json!([U64::MAX]))?.is_none() {
+        return Ok(false);
+    }
+    let block: Value = ask(other, "eth_getBlockByNumber", json!(["0x0", false]))?;
+    Ok(block["hash"] == json!(genesis))
+}
+
+#[cfg(test)]
+mod tests {
+    use warpline_replay::{RpcAnswer, RpcRequest, TransportError};
+
+    use super::*;
+
+    struct Node(Value);
+
+    impl JsonRpc for Node {
+        fn send(&self, requests: &[RpcRequest]) -> Result<Vec<RpcAnswer>, TransportError> {
+            let block = json!({ "hash": B256::ZERO });
+            let answer = if requests[0].method == GET { &self.0 } else { &block };
+            Ok(vec![Ok(serde_json::value::to_raw_value(answer).unwrap())])
+        }
+    }
+
+    #[test]
+    fn only_a_node_of_the_same_chain_announces_newer_rules() {
+        let newer = Node(json!({ "height": 7, "certificates": [] }));
+        assert!(is_countersigned(&newer, B256::ZERO).unwrap());
+        assert!(!is_countersigned(&newer, B256::with_last_byte(1)).unwrap());
+        assert!(!is_countersigned(&Node(Value::Null), B256::ZERO).unwrap());
     }
 }

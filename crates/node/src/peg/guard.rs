@@ -42,12 +42,20 @@ pub struct Guard {
     awaits_peers: bool,
     /// Decided blocks after the head. A node that is always one decision behind would otherwise have no final block.
     awaited: BTreeMap<u64, B256>,
+    /// The last decided block that this guard has seen.
+    last_decided: Option<B256>,
 }
 
 impl Guard {
     /// A guard that refuses all new blocks until it is [bound](Self::bind) to a source.
     pub const fn new(record: Record) -> Self {
-        Self { source: None, record, awaits_peers: false, awaited: BTreeMap::new() }
+        Self {
+            source: None,
+            record,
+            awaits_peers: false,
+            awaited: BTreeMap::new(),
+            last_decided: None,
+        }
     }
 
     /// Checks all later blocks with `source`.
@@ -453,8 +461,9 @@ impl Guard {
         if let Some(rules) = self.source.as_ref().and_then(|it| it.peg_rules())
             && let Some((height, block)) = rules.decided()
         {
-            // The height falls when the certificates of two sides join again (ADR 0084).
-            if height != known.height {
+            // The height can fall or stay when the certificates of two sides join again (ADR 0084).
+            let is_other = self.last_decided.replace(block.hash) != Some(block.hash);
+            if is_other || height != known.height {
                 (known.height, known.certificates) = (height, Some(rules.certificates(0)));
             }
             if self.awaited.len() == MAX_AWAITED {

@@ -38,7 +38,10 @@ pub(super) async fn watch(
         if reader.view().certified().is_some() {
             join_all(others.into_iter().map(|other| share(reader, other))).await;
         } else if !others.is_empty() {
-            select_all(others.into_iter().map(|other| Box::pin(until_countersigned(other)))).await;
+            select_all(
+                others.into_iter().map(|other| Box::pin(until_countersigned(reader, other))),
+            )
+            .await;
             if let Err(error) = sequencer.run(|it| it.tend_chain(Chain::note_newer_rules)).await? {
                 tracing::error!(%error, "cannot lower the final block");
             }
