@@ -15,9 +15,13 @@
 
 #[doc(hidden)] // Only the program's own crates use it.
 pub mod disk;
+#[doc(hidden)]
+pub mod frame;
 mod inspect;
 mod migrate;
 mod newer;
+#[doc(hidden)]
+pub mod resources;
 
 pub use inspect::inspect;
 pub use migrate::{Step, migrate};
