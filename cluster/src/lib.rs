@@ -18,6 +18,7 @@
 #![expect(clippy::result_large_err, reason = "openraft chooses the errors of its traits")]
 
 mod client;
+mod heal;
 mod lead;
 mod log;
 mod machine;
@@ -42,6 +43,8 @@ mod wire;
 mod simulation;
 
 pub use client::Operator;
+#[doc(hidden)]
+pub use heal::ask_for_first_block;
 pub use log::LogError;
 pub use operator::{MemberReport, Order, Report};
 pub use raft::MemberId;

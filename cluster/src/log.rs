@@ -3,10 +3,15 @@
 //! Each change is on the disk before the call returns. The chain's own database may lag behind: after a crash,
 //! the machine executes the blocks of the log again, starting at the last [`Note`].
 //!
-//! Each entry and each value ends with the CRC-32 of its key and itself, because redb verifies pages only at the start.
+//! Each entry and each value is a frame that also has its key, because redb verifies pages only at the start. Small
+//! entries first go to a [write-ahead file](wal), and the next commit takes them along.
+
+mod wal;
 
 use std::{
+    collections::BTreeMap,
     fmt::Debug,
+    fs::File,
     io,
     ops::RangeBounds,
     path::Path,
@@ -20,24 +25,25 @@ use alloy_eips::BlockNumHash;
 use alloy_primitives::B256;
 use openraft::{
     LogState, OptionalSend, RaftLogId as _, RaftLogReader, StorageIOError,
+    entry::RaftPayload,
     storage::{LogFlushed, RaftLogStorage},
 };
+use parking_lot::Mutex;
 use redb::{
-    Database, Durability, ReadableDatabase as _, ReadableTable as _, ReadableTableMetadata as _,
-    TableDefinition, TableError, WriteTransaction,
+    Database, ReadableDatabase as _, ReadableTable as _, ReadableTableMetadata as _,
+    TableDefinition, TableError, WriteTransaction, backends::FileBackend,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use warpline_format::{Newer, Step, inspect, migrate};
+use warpline_format::{Newer, frame, inspect};
 
+use self::wal::{Epoch, Wal};
 use crate::{
     Failure,
-    raft::{LogEntry, LogId, MemberId, SnapshotMeta, StorageError, Types, Vote},
+    raft::{LogEntry, LogId, Member, MemberId, SnapshotMeta, StorageError, Types, Vote},
 };
 
 /// The version of the tables and their values, including the [`Note`], which is Raft's snapshot.
-const FORMAT_VERSION: u32 = 2;
-/// The migrations. The first one leads from version 1 to 2.
-const STEPS: [Step<LogError>; FORMAT_VERSION as usize - 1] = [add_checksums];
+const FORMAT_VERSION: u32 = 3;
 
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
 const VALUES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("values");
@@ -46,6 +52,8 @@ const VALUES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("values");
 pub(crate) const CACHE_SHARE: usize = 32;
 /// Upper bound on the size of a message with several blocks, in bytes.
 const MAX_READ: usize = 4 << 20;
+/// Larger entries go directly to the database, because writing them twice would cost more than a commit.
+const MAX_WAL_BYTES: usize = 32 << 10;
 
 /// The names of the values beside the entries.
 pub(crate) const IDENTITY: &str = "identity";
@@ -54,6 +62,7 @@ pub(crate) const FENCE: &str = "fence";
 pub(crate) const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
+const EPOCH: &str = "epoch";
 const VERSION: &str = "version";
 
 /// The identity of a machine.
@@ -109,138 +118,245 @@ macro_rules! database_errors {
 }
 database_errors!(TransactionError, TableError, StorageError, CommitError, SetDurabilityError);
 
-/// The log, and whether a value could not be written. Clones share them.
+/// The log. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Log(Arc<Database>, Arc<AtomicBool>);
+pub(crate) struct Log(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    database: Database,
+    /// Whether a write has failed.
+    has_failed: AtomicBool,
+    /// Locked during each write, and before `tail`.
+    wal: Mutex<Wal>,
+    tail: Mutex<Tail>,
+}
+
+/// Framed rows that the database lacks. Each record of the write-ahead file is one, too.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Tail {
+    entries: BTreeMap<u64, Vec<u8>>,
+    committed: Option<Vec<u8>>,
+}
+
+impl Tail {
+    fn store(&self, transaction: &WriteTransaction) -> Result<(), LogError> {
+        let mut table = transaction.open_table(ENTRIES)?;
+        for (index, entry) in &self.entries {
+            table.insert(index, &**entry)?;
+        }
+        if let Some(committed) = &self.committed {
+            transaction.open_table(VALUES)?.insert(COMMITTED, &**committed)?;
+        }
+        Ok(())
+    }
+}
+
+impl Shared {
+    /// Commits the tail and then `change`. Later entries go to the write-ahead file if there is an `epoch`.
+    fn commit(
+        &self,
+        wal: &mut Wal,
+        epoch: Option<Epoch>,
+        change: impl FnOnce(&WriteTransaction) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        self.guarded(|| {
+            let transaction = begin_write(&self.database)?;
+            self.tail.lock().store(&transaction)?;
+            change(&transaction)?;
+            put_value(&transaction, EPOCH, &epoch)?;
+            Ok(transaction.commit()?)
+        })?;
+        self.tail.lock().entries.clear();
+        wal.restart(epoch);
+        Ok(())
+    }
+
+    /// After a failed write, nobody knows which epoch or records the disk has. So no further write may follow.
+    fn guarded<T>(&self, write: impl FnOnce() -> Result<T, LogError>) -> Result<T, LogError> {
+        self.check()?;
+        write().inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))
+    }
+
+    fn check(&self) -> Result<(), LogError> {
+        if self.has_failed.load(Ordering::Relaxed) { Err(LogError::Failed) } else { Ok(()) }
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        let wal = &mut *self.wal.lock();
+        if wal.is_in_use() && !std::thread::panicking() {
+            // After a failure, the next start reads the write-ahead file.
+            let _ = self.commit(wal, None, |_| Ok(()));
+        }
+    }
+}
 
 impl Log {
     /// Opens or creates the log. An older one is migrated, and a newer one is refused unchanged.
     pub(crate) fn open(path: &Path, cache_bytes: usize) -> Result<Self, Failure> {
         let (mut builder, mut found) = (Database::builder(), None);
         builder.set_cache_size(cache_bytes);
+        let damaged = |path: &Path, error: &dyn std::fmt::Display| {
+            format!("{} is damaged: {error}. {ADVICE}", path.display())
+        };
         if path.metadata().is_ok_and(|file| file.len() > 0) {
             let unchanged = match inspect(builder.set_check_integrity_on_open(true), path) {
                 Err(redb::DatabaseError::Storage(error @ redb::StorageError::Corrupted(_))) => {
-                    return Err(format!("{} is damaged: {error}. {ADVICE}", path.display()).into());
+                    return Err(damaged(path, &error).into());
                 }
-                unchanged => Self::new(unchanged.map_err(LogError::Open)?),
+                unchanged => unchanged.map_err(LogError::Open)?,
             };
-            found = unchanged.value(VERSION, |bytes| Ok(postcard::from_bytes(bytes)?))?;
+            found = value(&unchanged, VERSION, |bytes| Ok(postcard::from_bytes(bytes)?))?;
         }
         let found = found.unwrap_or(1);
         Newer::check(path, found, FORMAT_VERSION)?;
-        let log = Self::new(
-            builder.set_check_integrity_on_open(false).create(path).map_err(LogError::Open)?,
-        );
-        migrate(&log.0, found, &STEPS, |transaction, version| {
-            transaction
-                .open_table(VALUES)?
-                .insert(VERSION, &*seal(VERSION.as_bytes(), &version)?)?;
-            Ok(())
-        })?;
+        let database =
+            builder.set_check_integrity_on_open(false).create(path).map_err(LogError::Open)?;
+        if found < FORMAT_VERSION {
+            migrate(&database, found)?;
+        }
+        let wal_path = path.with_extension("wal");
+        let file =
+            File::options().read(true).write(true).create(true).truncate(false).open(&wal_path);
+        let file = file.map_err(|error| format!("{}: {error}", wal_path.display()))?;
         warpline_format::disk::sync_folder(&path.with_file_name("."))?;
+        Self::recover(database, Wal::new(FileBackend::new(file)?)).map_err(|error| match error {
+            LogError::Damaged(_) => damaged(&wal_path, &"a confirmed entry is missing").into(),
+            error => error.into(),
+        })
+    }
+
+    /// Opens a log in simulated files.
+    #[cfg(test)]
+    pub(crate) fn in_backends(
+        [database, wal]: [impl redb::StorageBackend; 2],
+    ) -> Result<Self, LogError> {
+        Self::recover(Database::builder().create_with_backend(database)?, Wal::new(wal))
+    }
+
+    /// Commits the entries that a crash has left in the write-ahead file.
+    fn recover(database: Database, wal: Wal) -> Result<Self, LogError> {
+        let log = Self(Arc::new(Shared {
+            database,
+            has_failed: false.into(),
+            wal: wal.into(),
+            tail: Mutex::default(),
+        }));
+        let mut wal = log.0.wal.lock();
+        if let Some(epoch) = log.get(EPOCH)?.flatten() {
+            let records = wal
+                .recover(epoch)
+                .map_err(redb::Error::Io)?
+                .ok_or(postcard::Error::DeserializeBadCrc)?;
+            log.0.commit(&mut wal, None, |transaction| {
+                records
+                    .iter()
+                    .try_for_each(|it| postcard::from_bytes::<Tail>(it)?.store(transaction))
+            })?;
+        }
+        wal.prepare().map_err(redb::Error::Io)?;
+        drop(wal);
         Ok(log)
     }
 
-    /// After a commit in one phase, redb takes a damaged page for a torn one, and silently returns to the commit before.
-    fn begin_write(&self) -> Result<WriteTransaction, LogError> {
-        let mut transaction = self.0.begin_write()?;
-        transaction.set_two_phase_commit(true);
-        Ok(transaction)
-    }
-
-    fn new(database: Database) -> Self {
-        Self(Arc::new(database), Arc::default())
-    }
-
-    /// Opens a log in a simulated file.
-    #[cfg(test)]
-    pub(crate) fn in_backend(backend: impl redb::StorageBackend) -> Result<Self, LogError> {
-        Ok(Self::new(Database::builder().create_with_backend(backend)?))
-    }
-
     pub(crate) fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, LogError> {
-        self.value(name, |bytes| unseal(name.as_bytes(), bytes))
-    }
-
-    fn value<T>(
-        &self,
-        name: &str,
-        decode: impl Fn(&[u8]) -> Result<T, LogError>,
-    ) -> Result<Option<T>, LogError> {
-        if self.1.load(Ordering::Relaxed) {
-            return Err(LogError::Failed);
-        }
-        let transaction = self.0.begin_read()?;
-        let values = match transaction.open_table(VALUES) {
-            Err(TableError::TableDoesNotExist(_)) => return Ok(None),
-            values => values?,
-        };
-        let value = values.get(name)?;
-        value.map(|value| decode(value.value())).transpose()
+        self.0.check()?;
+        value(&self.0.database, name, |bytes| unseal(name.as_bytes(), bytes))
     }
 
     pub(crate) fn put<T: Serialize>(&self, name: &str, value: &T) -> Result<(), LogError> {
-        let written = self.put_with(name, value, Durability::Immediate);
-        self.1.fetch_or(written.is_err(), Ordering::Relaxed);
-        written
+        self.change(|transaction| put_value(transaction, name, value))
     }
 
-    fn put_with<T: Serialize>(
+    fn change(
         &self,
-        name: &str,
-        value: &T,
-        durability: Durability,
+        change: impl FnOnce(&WriteTransaction) -> Result<(), LogError>,
     ) -> Result<(), LogError> {
-        let mut transaction = self.begin_write()?;
-        transaction.set_durability(durability)?;
-        transaction.open_table(VALUES)?.insert(name, &*seal(name.as_bytes(), value)?)?;
-        Ok(transaction.commit()?)
+        let wal = &mut *self.0.wal.lock();
+        let epoch = wal.is_in_use().then(rand::random);
+        self.0.commit(wal, epoch, change)
     }
 
     /// Returns the entries in `range` until they have more than `max_bytes`, but at least one.
     pub(crate) fn read(
         &self,
-        range: impl RangeBounds<u64>,
+        range: impl RangeBounds<u64> + Clone,
         max_bytes: usize,
     ) -> Result<Vec<LogEntry>, LogError> {
-        let transaction = self.0.begin_read()?;
+        // The tail comes first, because a commit moves its entries to the database.
+        let tail = self.0.tail.lock();
+        let newest = Vec::from_iter(
+            tail.entries
+                .iter()
+                .filter(|it| range.contains(it.0))
+                .map(|(index, it)| (*index, it.clone())),
+        );
+        let transaction = self.0.database.begin_read()?;
+        drop(tail);
         let table = match transaction.open_table(ENTRIES) {
             Err(TableError::TableDoesNotExist(_)) => return Ok(Vec::new()),
             table => table?,
         };
+        let first_new = newest.first().map_or(u64::MAX, |(index, _)| *index);
+        let stored = table
+            .range(range)?
+            .map(|it| it.map(|(index, entry)| (index.value(), entry.value().to_vec())));
+        let stored =
+            stored.take_while(|it| !it.as_ref().is_ok_and(|(index, _)| *index >= first_new));
         let (mut entries, mut bytes) = (Vec::new(), 0);
-        for entry in table.range(range)? {
+        for entry in stored.chain(newest.into_iter().map(Ok)) {
             let (index, entry) = entry?;
-            bytes += entry.value().len();
+            bytes += entry.len();
             if bytes > max_bytes && !entries.is_empty() {
                 break;
             }
-            entries.push(unseal(&index.value().to_be_bytes(), entry.value())?);
+            entries.push(unseal(&index.to_be_bytes(), &entry)?);
         }
         Ok(entries)
     }
 
     fn write(&self, entries: impl IntoIterator<Item = LogEntry>) -> Result<(), LogError> {
-        let transaction = self.begin_write()?;
-        let mut table = transaction.open_table(ENTRIES)?;
+        let (wal, mut new) = (&mut *self.0.wal.lock(), Tail::default());
+        new.committed.clone_from(&self.0.tail.lock().committed);
         for entry in entries {
             let index = entry.get_log_id().index;
-            table.insert(index, &*seal(&index.to_be_bytes(), &entry)?)?;
+            new.entries.insert(index, seal(&index.to_be_bytes(), &entry)?);
         }
-        drop(table);
-        Ok(transaction.commit()?)
+        let is_small = new.entries.values().map(Vec::len).sum::<usize>() <= MAX_WAL_BYTES;
+        if is_small
+            && self.0.guarded(|| {
+                Ok(wal.append(&postcard::to_stdvec(&new)?).map_err(redb::Error::Io)?)
+            })?
+        {
+            self.0.tail.lock().entries.extend(new.entries);
+            return Ok(());
+        }
+        self.0.commit(wal, Some(rand::random()), |transaction| new.store(transaction))
     }
 
     /// Removes the entries in `range`. `purged` is the last one if these are the oldest entries.
     fn remove(&self, range: impl RangeBounds<u64>, purged: Option<LogId>) -> Result<(), LogError> {
-        let transaction = self.begin_write()?;
-        transaction.open_table(ENTRIES)?.retain_in(range, |_, _| false)?;
-        if let Some(purged) = purged {
-            let purged = seal(PURGED.as_bytes(), &purged)?;
-            transaction.open_table(VALUES)?.insert(PURGED, &*purged)?;
-        }
-        Ok(transaction.commit()?)
+        self.change(|transaction| {
+            transaction.open_table(ENTRIES)?.retain_in(range, |_, _| false)?;
+            purged.map_or(Ok(()), |purged| put_value(transaction, PURGED, &purged))
+        })
+    }
+
+    /// The machines besides `own` that the last note or a later entry names.
+    pub(crate) fn others(
+        &self,
+        note: &Note,
+        own: MemberId,
+    ) -> Result<BTreeMap<MemberId, Member>, LogError> {
+        let later = self.read(note.meta.last_log_id.map_or(0, |it| it.index).., usize::MAX)?;
+        let newest = later.iter().rev().find_map(RaftPayload::get_membership);
+        let members = newest.unwrap_or_else(|| note.meta.last_membership.membership()).nodes();
+        Ok(members
+            .filter(|(id, _)| **id != own)
+            .map(|(id, member)| (*id, member.clone()))
+            .collect())
     }
 
     /// Removes old entries if some are missing. A machine that continues from a note of the leader gets new entries
@@ -251,12 +367,12 @@ impl Log {
         };
         let LogState { last_purged_log_id: purged, last_log_id: last } = self.state()?;
         let next = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
-        let transaction = self.0.begin_read()?;
+        let transaction = self.0.database.begin_read()?;
         let count = match transaction.open_table(ENTRIES) {
             Err(TableError::TableDoesNotExist(_)) => 0,
             table => table?.len()?,
         };
-        if next(last) > next(purged) + count {
+        if next(last) > next(purged) + count + self.0.tail.lock().entries.len() as u64 {
             self.remove(..=note.index, Some(note))?;
         }
         Ok(())
@@ -264,7 +380,11 @@ impl Log {
 
     fn state(&self) -> Result<LogState<Types>, LogError> {
         let last_purged_log_id = self.get(PURGED)?;
-        let transaction = self.0.begin_read()?;
+        if let Some((index, entry)) = self.0.tail.lock().entries.last_key_value() {
+            let entry: LogEntry = unseal(&index.to_be_bytes(), entry)?;
+            return Ok(LogState { last_purged_log_id, last_log_id: Some(entry.log_id) });
+        }
+        let transaction = self.0.database.begin_read()?;
         let last = match transaction.open_table(ENTRIES) {
             Err(TableError::TableDoesNotExist(_)) => None,
             table => match table?.last()? {
@@ -279,40 +399,66 @@ impl Log {
     }
 }
 
-fn checksum(key: &[u8], bytes: &[u8]) -> [u8; 4] {
-    let mut hasher = crc32fast::Hasher::new_with_initial(crc32fast::hash(key));
-    hasher.update(bytes);
-    hasher.finalize().to_be_bytes()
+/// After a commit in one phase, redb takes a damaged page for a torn one, and silently returns to the commit before.
+fn begin_write(database: &Database) -> Result<WriteTransaction, LogError> {
+    let mut transaction = database.begin_write()?;
+    transaction.set_two_phase_commit(true);
+    Ok(transaction)
+}
+
+fn value<T>(
+    database: &Database,
+    name: &str,
+    decode: impl Fn(&[u8]) -> Result<T, LogError>,
+) -> Result<Option<T>, LogError> {
+    let values = match database.begin_read()?.open_table(VALUES) {
+        Err(TableError::TableDoesNotExist(_)) => return Ok(None),
+        values => values?,
+    };
+    values.get(name)?.map(|value| decode(value.value())).transpose()
+}
+
+fn put_value(
+    transaction: &WriteTransaction,
+    name: &str,
+    value: &impl Serialize,
+) -> Result<(), LogError> {
+    transaction.open_table(VALUES)?.insert(name, &*seal(name.as_bytes(), value)?)?;
+    Ok(())
 }
 
 fn seal(key: &[u8], value: &impl Serialize) -> Result<Vec<u8>, LogError> {
-    let mut bytes = postcard::to_stdvec(value)?;
-    bytes.extend(checksum(key, &bytes));
-    Ok(bytes)
+    Ok(frame::plain(&postcard::to_extend(value, key.to_vec())?))
 }
 
 fn unseal<T: DeserializeOwned>(key: &[u8], sealed: &[u8]) -> Result<T, LogError> {
-    match sealed.split_last_chunk() {
-        Some((bytes, found)) if *found == checksum(key, bytes) => Ok(postcard::from_bytes(bytes)?),
-        _ => Err(postcard::Error::DeserializeBadCrc.into()),
-    }
+    let data = frame::split_plain(sealed).and_then(|(data, _)| data.strip_prefix(key));
+    Ok(postcard::from_bytes(data.ok_or(postcard::Error::DeserializeBadCrc)?)?)
 }
 
-/// Leads from version 1 to 2.
-fn add_checksums(transaction: &WriteTransaction) -> Result<(), LogError> {
-    let sealed = |key: &[u8], bytes: &[u8]| [bytes, &checksum(key, bytes)].concat();
+/// Frames the rows of version 1 or 2 in one commit. Only the version stays bare, so that each release can read it.
+fn migrate(database: &Database, found: u32) -> Result<(), LogError> {
+    let framed = |key: &[u8], bytes: &[u8]| {
+        let data = if found == 1 { Some(bytes) } else { frame::legacy::value(key, bytes) };
+        data.map(|data| frame::plain(&[key, data].concat()))
+            .ok_or(postcard::Error::DeserializeBadCrc)
+    };
+    let transaction = begin_write(database)?;
     let (mut values, mut entries) =
         (transaction.open_table(VALUES)?, transaction.open_table(ENTRIES)?);
     for name in [IDENTITY, NOTE, FENCE, VOTE, COMMITTED, PURGED] {
-        let value = values.get(name)?.map(|it| sealed(name.as_bytes(), it.value()));
+        let value = values.get(name)?.map(|it| framed(name.as_bytes(), it.value())).transpose()?;
         value.map(|value| values.insert(name, &*value)).transpose()?;
     }
     let indices: Result<Vec<_>, _> = entries.iter()?.map(|it| it.map(|it| it.0.value())).collect();
     for index in indices? {
-        let entry = entries.get(index)?.map(|it| sealed(&index.to_be_bytes(), it.value()));
+        let entry =
+            entries.get(index)?.map(|it| framed(&index.to_be_bytes(), it.value())).transpose()?;
         entry.map(|entry| entries.insert(index, &*entry)).transpose()?;
     }
-    Ok(())
+    values.insert(VERSION, &*postcard::to_stdvec(&FORMAT_VERSION)?)?;
+    drop((values, entries));
+    Ok(transaction.commit()?)
 }
 
 fn read_failed(error: LogError) -> StorageError {
@@ -360,12 +506,17 @@ impl RaftLogStorage<Types> for Log {
         self.get(VOTE).map_err(read_failed)
     }
 
-    /// A crash may lose this value. The machine then waits until the leader repeats it.
+    /// The next write stores this value, so a crash may lose it. The machine then waits until the leader repeats it.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        self.put_with(COMMITTED, &committed, Durability::None).map_err(write_failed)
+        self.0.tail.lock().committed =
+            Some(seal(COMMITTED.as_bytes(), &committed).map_err(write_failed)?);
+        Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+        if let Some(committed) = &self.0.tail.lock().committed {
+            return unseal(COMMITTED.as_bytes(), committed).map_err(read_failed);
+        }
         Ok(self.get(COMMITTED).map_err(read_failed)?.flatten())
     }
 
@@ -413,7 +564,7 @@ mod tests {
 
     impl StoreBuilder<Types, Log, Machine<Chain>> for Empty {
         async fn build(&self) -> Result<((), Log, Machine<Chain>), StorageError> {
-            let log = Log::in_backend(Disk::default()).unwrap();
+            let log = Log::in_backends(Disk::default().files()).unwrap();
             let machine = Machine::new(Chain::alone(), log.clone(), Heads::default()).unwrap();
             Ok(((), log, machine))
         }
@@ -423,7 +574,7 @@ mod tests {
     #[test]
     fn a_failed_write_stops_the_machine() {
         let disk = Disk::default();
-        let log = Log::in_backend(disk.clone()).unwrap();
+        let log = Log::in_backends(disk.files()).unwrap();
         disk.fail_after(0);
         assert!(log.put(FENCE, &"reason").is_err());
         // Each machine looks for its fence all the time.
@@ -434,7 +585,7 @@ mod tests {
     fn a_note_closes_a_gap_between_old_and_new_entries() {
         let id = |index| LogId::new(CommittedLeaderId::new(1, 1), index);
         let entry = |index| LogEntry { log_id: id(index), payload: EntryPayload::Blank };
-        let log = Log::in_backend(Disk::default()).unwrap();
+        let log = Log::in_backends(Disk::default().files()).unwrap();
         log.write((0..=2).map(entry)).unwrap();
         let meta = SnapshotMeta { last_log_id: Some(id(5)), ..SnapshotMeta::default() };
         log.put(NOTE, &Note { meta, head: BlockNumHash::default() }).unwrap();
@@ -461,6 +612,19 @@ mod tests {
             }])
             .unwrap();
         }
+        let mut wal = std::fs::read(path.with_extension("wal")).unwrap();
+        let after_kill = |wal: &[u8]| {
+            std::fs::copy(&path, &killed).unwrap();
+            std::fs::write(killed.with_extension("wal"), wal).unwrap();
+            Log::open(&killed, 0).map(|it| it.read(.., usize::MAX).unwrap().len())
+        };
+        assert_eq!(after_kill(&wal).unwrap(), 3);
+        let at = wal.windows(64).position(|it| it == [0xa2; 64]).unwrap();
+        wal[at] ^= 1;
+        for damaged in [&wal[..], &[]] {
+            assert!(after_kill(damaged).unwrap_err().to_string().contains("killed.wal is damaged"));
+        }
+        log.put(FENCE, &"a commit takes the entries along").unwrap();
         let mut bytes = std::fs::read(&path).unwrap();
         let at = bytes.windows(64).position(|it| it == [0xa2; 64]).unwrap();
         bytes[at] ^= 1;

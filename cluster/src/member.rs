@@ -90,11 +90,11 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         let machine = Machine::new(replica.clone(), log.clone(), heads.clone())?;
         let network = Network::new(connector, identity, address);
         // After damage, the chain can be behind the log, which no longer has the blocks between.
-        while let Some(Note { meta, head }) = log.get(NOTE)?
+        while let Some(note @ Note { head, .. }) = log.get(NOTE)?
             && replica.head().number < head.number
         {
-            let others = meta.last_membership.nodes().filter(|(id, _)| **id != identity.id);
-            let sources = others.map(|(id, member)| network.client(*id, member)).collect();
+            let others = log.others(&note, identity.id)?;
+            let sources = others.iter().map(|(id, member)| network.client(*id, member)).collect();
             if let Err(error) = catch_up(&replica, sources, head).await {
                 replica.report(Condition::NotReady(format!("cannot get the lost blocks: {error}")));
                 tokio::time::sleep(BELIEVED).await;

@@ -9,6 +9,7 @@ use alloy_eips::BlockNumHash;
 use alloy_primitives::Bytes;
 use parking_lot::Mutex;
 use tokio::{sync::mpsc::UnboundedReceiver, task::spawn_blocking, time::sleep};
+use warpline_format::resources::is_out_of_files;
 use warpline_node::{
     Arrival, ChainReader, Concern, Condition, Finality, Health, IncomingBlock, Sequencer, Verdict,
     encode_block, header_of, pool::PooledTransaction,
@@ -131,6 +132,13 @@ impl Replica for NodeChain {
                 return Ok(Outcome::Void);
             };
             let applied = self.sequencer.run(|builder| builder.apply_arrival(arrival)).await?;
+            if let Err(error) = &applied
+                && is_out_of_files(error)
+            {
+                self.health.raise_after(Concern::Upstream, PEG_GRACE, error);
+                sleep(PEG_RETRY).await;
+                continue;
+            }
             // For example, this machine's bitcoin node is behind that of the leader.
             let Some(refusal) = applied.as_ref().err().and_then(|error| error.peg_refusal()) else {
                 break applied?;

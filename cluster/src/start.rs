@@ -6,8 +6,10 @@ use alloy_primitives::B256;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
+    sync::Semaphore,
     task::JoinSet,
 };
+use warpline_format::resources::FileShares;
 use warpline_node::{
     ChainReader, Health, Sequencer,
     service::{Agreeing, Agreement},
@@ -72,6 +74,7 @@ impl Connect for Tcp {
 impl Tcp {
     async fn accept(&self, tcp: TcpStream) -> io::Result<Box<dyn Stream>> {
         tcp.set_nodelay(true)?;
+        tcp.peek(&mut [0]).await?;
         let Some(keys) = &self.0 else { return Ok(Box::new(tcp)) };
         Ok(Box::new(keys.acceptor.accept(tcp).await?))
     }
@@ -108,7 +111,10 @@ async fn run(
     let seat = Seat::start(replica, connector.clone(), log, identity, config.address).await?;
     let accept = async {
         let mut connections = JoinSet::new();
+        let handshakes = Arc::new(Semaphore::new(FileShares::current().private_port));
         loop {
+            // Strangers must not take the file descriptors of the database.
+            let handshake = Arc::clone(&handshakes).acquire_owned().await;
             let Ok((tcp, _)) = listener.accept().await else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
@@ -116,6 +122,7 @@ async fn run(
             let (seat, connector) = (Arc::clone(&seat), connector.clone());
             connections.spawn(async move {
                 let accepted = tokio::time::timeout(GREETING, connector.accept(tcp)).await;
+                drop(handshake);
                 match accepted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                     // A connection ends with an error whenever the other machine stops.
                     Ok(stream) => _ = seat.serve(stream).await,

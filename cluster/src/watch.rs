@@ -30,12 +30,21 @@ const ANSWER: Duration = Duration::from_secs(1);
 /// A machine whose chain is this many blocks behind serves no clients, and does not stand for election.
 const MAX_LAG: u64 = 8;
 
+/// How far a machine has come since it has last found a leader. On an idle chain, even one missed block can be hours old.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Contact {
+    None,
+    /// The others had this block then.
+    Behind(u64),
+    CaughtUp,
+}
+
 impl<R: Replica, C: Connect> Seat<R, C> {
     /// Watches the cluster until this machine fails.
     pub(crate) async fn watch(self: &Arc<Self>) -> Result<(), Failure> {
         let mut comparisons = JoinSet::new();
         let mut watched: BTreeMap<MemberId, (Member, AbortHandle)> = BTreeMap::new();
-        let mut answering = BTreeSet::new();
+        let (mut answering, mut contact) = (BTreeSet::new(), Contact::None);
         loop {
             let membership = self.membership();
             let is_current = |id: &MemberId, member: &Member| {
@@ -67,7 +76,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                     _ => {}
                 }
             }
-            self.review(&membership)?;
+            self.review(&membership, &mut contact)?;
             tokio::time::sleep(LOOK).await;
         }
     }
@@ -97,8 +106,25 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         }
     }
 
+    fn advance(&self, contact: Contact, voters: &BTreeSet<MemberId>) -> Contact {
+        let has_answered =
+            |id| id == self.id() || self.peers.get(id).is_some_and(|it| it.is_reachable());
+        let highest = self.peers.highest_of_candidates();
+        let goal = match contact {
+            Contact::None if self.leader().is_some_and(has_answered) => highest,
+            Contact::Behind(goal) => goal.min(self.peers.highest()),
+            Contact::None | Contact::CaughtUp => return contact,
+        };
+        // Without a majority, this machine cannot call any further block final.
+        let reached = match self.peers.reaches_majority(self.id(), voters) {
+            true => self.peers.finalized().unwrap_or_default(),
+            false => self.replica.head(),
+        };
+        if reached.number < goal { Contact::Behind(goal) } else { Contact::CaughtUp }
+    }
+
     /// Draws the conclusions from the last comparisons.
-    fn review(&self, membership: &Membership) -> Result<(), Failure> {
+    fn review(&self, membership: &Membership, contact: &mut Contact) -> Result<(), Failure> {
         let (me, voters) = (self.id(), &membership.voters);
         let judgement = self.peers.judge(me, voters);
         let mut fence = self.fence()?;
@@ -156,6 +182,11 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         let mut removed_since = self.removed_since.lock();
         *removed_since = is_removed.then(|| removed_since.unwrap_or_else(Instant::now));
         drop(removed_since);
+        *contact = if has_leader && self.has_started()? {
+            self.advance(*contact, voters)
+        } else {
+            Contact::None
+        };
         let condition = match fence {
             Some(reason) => Condition::Unfit(reason),
             None if self.was_removed() => Condition::Retired(REMOVED.into()),
@@ -167,6 +198,9 @@ impl<R: Replica, C: Connect> Seat<R, C> {
             None if lag > MAX_LAG => {
                 // Without the exact number, which would change the condition and be logged ten times a second.
                 Condition::NotReady(format!("more than {MAX_LAG} blocks behind"))
+            }
+            None if *contact != Contact::CaughtUp => {
+                Condition::NotReady("this machine has not caught up with its leader".into())
             }
             None => Condition::Ready,
         };

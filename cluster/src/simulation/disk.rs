@@ -1,4 +1,4 @@
-//! The file of a machine's log, on a simulated disk that can fail and lose power.
+//! The files of a machine's log, on a simulated disk that can fail and lose power.
 
 use std::{io, sync::Arc};
 
@@ -9,19 +9,28 @@ use redb::StorageBackend;
 /// The unit that a disk writes as a whole.
 const SECTOR: usize = 512;
 
-/// A file. Clones share it.
+/// Two files. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
+    files: [Contents; 2],
+    /// The number of operations after which the disk fails.
+    left: Option<u32>,
+}
+
+/// One file of a disk, by its index.
+#[derive(Debug)]
+pub(crate) struct File(Arc<Mutex<State>>, usize);
+
+#[derive(Debug, Default)]
+struct Contents {
     bytes: Vec<u8>,
     /// The file at the last sync.
     synced: Vec<u8>,
     /// The sectors that were written since, by their number.
     unsynced: Vec<usize>,
-    /// The number of operations after which the disk fails.
-    left: Option<u32>,
 }
 
 impl State {
@@ -38,6 +47,10 @@ impl State {
 }
 
 impl Disk {
+    pub(crate) fn files(&self) -> [File; 2] {
+        [0, 1].map(|index| File(Arc::clone(&self.0), index))
+    }
+
     /// Lets all writes fail after the next `operations`.
     pub(crate) fn fail_after(&self, operations: u32) {
         self.0.lock().left.get_or_insert(operations);
@@ -57,26 +70,24 @@ impl Disk {
     pub(super) fn after_crash(&self, seed: u64) -> Self {
         let mut old = self.0.lock();
         old.left = Some(0);
-        let mut bytes = std::mem::take(&mut old.synced);
-        if old.bytes.len() > bytes.len() {
-            bytes.resize(old.bytes.len(), 0);
-        }
-        old.unsynced.sort_unstable();
-        old.unsynced.dedup();
-        for &sector in &old.unsynced {
-            // The order of writes differs between runs, so the position decides.
-            let is_kept: bool = StdRng::seed_from_u64(seed ^ sector as u64).random();
-            let range = sector * SECTOR..old.bytes.len().min((sector + 1) * SECTOR);
-            if is_kept && !range.is_empty() {
-                bytes[range.clone()].copy_from_slice(&old.bytes[range]);
+        let files = old.files.each_mut().map(|old| {
+            let mut bytes = std::mem::take(&mut old.synced);
+            if old.bytes.len() > bytes.len() {
+                bytes.resize(old.bytes.len(), 0);
             }
-        }
-        Self(Arc::new(Mutex::new(State {
-            synced: bytes.clone(),
-            bytes,
-            unsynced: Vec::new(),
-            left: None,
-        })))
+            old.unsynced.sort_unstable();
+            old.unsynced.dedup();
+            for &sector in &old.unsynced {
+                // The order of writes differs between runs, so the position decides.
+                let is_kept: bool = StdRng::seed_from_u64(seed ^ sector as u64).random();
+                let range = sector * SECTOR..old.bytes.len().min((sector + 1) * SECTOR);
+                if is_kept && !range.is_empty() {
+                    bytes[range.clone()].copy_from_slice(&old.bytes[range]);
+                }
+            }
+            Contents { synced: bytes.clone(), bytes, unsynced: Vec::new() }
+        });
+        Self(Arc::new(Mutex::new(State { files, left: None })))
     }
 }
 
@@ -84,14 +95,14 @@ fn index(offset: u64) -> usize {
     usize::try_from(offset).expect("files are small")
 }
 
-impl StorageBackend for Disk {
+impl StorageBackend for File {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.lock().bytes.len() as u64)
+        Ok(self.0.lock().files[self.1].bytes.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let state = self.0.lock();
-        let bytes = state.bytes.get(index(offset)..index(offset) + out.len());
+        let bytes = state.files[self.1].bytes.get(index(offset)..index(offset) + out.len());
         out.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
@@ -99,14 +110,14 @@ impl StorageBackend for Disk {
     fn set_len(&self, length: u64) -> io::Result<()> {
         let mut state = self.0.lock();
         state.count()?;
-        state.bytes.resize(index(length), 0);
+        state.files[self.1].bytes.resize(index(length), 0);
         Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
         let mut state = self.0.lock();
         state.count()?;
-        let State { bytes, synced, unsynced, .. } = &mut *state;
+        let Contents { bytes, synced, unsynced } = &mut state.files[self.1];
         synced.resize(bytes.len(), 0);
         for sector in unsynced.drain(..) {
             let range = sector * SECTOR..bytes.len().min((sector + 1) * SECTOR);
@@ -121,8 +132,8 @@ impl StorageBackend for Disk {
         let mut state = self.0.lock();
         state.count()?;
         let range = index(offset)..index(offset) + data.len();
-        state.unsynced.extend(range.start / SECTOR..range.end.div_ceil(SECTOR));
-        state.bytes[range].copy_from_slice(data);
+        state.files[self.1].unsynced.extend(range.start / SECTOR..range.end.div_ceil(SECTOR));
+        state.files[self.1].bytes[range].copy_from_slice(data);
         Ok(())
     }
 }

@@ -115,7 +115,7 @@ impl Machine {
 
     /// Reads from the disk who the machine is. It must not run.
     pub(super) fn stored_identity(&self) -> Identity {
-        let stored = Log::in_backend(self.disk.clone()).and_then(|log| log.get(IDENTITY));
+        let stored = Log::in_backends(self.disk.files()).and_then(|log| log.get(IDENTITY));
         stored.ok().flatten().unwrap_or(self.identity)
     }
 
@@ -148,7 +148,7 @@ async fn run(
     bug: Option<Bug>,
 ) -> Result<(), Failure> {
     let mut incoming = connector.network.listen(chain.machine);
-    let log = Log::in_backend(disk)?;
+    let log = Log::in_backends(disk.files())?;
     if bug == Some(Bug::LostVote) {
         log.put(VOTE, &Vote::default())?;
     }

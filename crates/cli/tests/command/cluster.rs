@@ -167,8 +167,8 @@ fn the_killed_cluster_of_an_earlier_release_continues_and_heals_a_member() {
 fn a_newer_log_is_refused() {
     let sample = sample("420feae/cluster");
     let file = sample.path().join("0/cluster.redb");
-    put_and_crash(&file, "values", "version", &[3]);
+    put_and_crash(&file, "values", "version", &[4]);
     for command in ["node --mine auto --cluster.listen 127.0.0.1:0", "cluster recover"] {
-        assert_refused(&file, 3, || run(sample.path(), &format!("{command} --datadir 0")));
+        assert_refused(&file, 4, || run(sample.path(), &format!("{command} --datadir 0")));
     }
 }
