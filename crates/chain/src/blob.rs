@@ -65,8 +65,12 @@ impl BlobTimeline {
 
     /// The parameters at `timestamp`; `None` before Cancun.
     pub(crate) fn at(&self, timestamp: u64) -> Option<BlobParams> {
-        let active = self.0.partition_point(|(activation, _)| *activation <= timestamp);
-        self.0[..active].last().map(|(_, params)| *params)
+        self.until(timestamp).last().map(|(_, params)| *params)
+    }
+
+    /// The entries that have activated by `timestamp`.
+    pub(crate) fn until(&self, timestamp: u64) -> &[(u64, BlobParams)] {
+        &self.0[..self.0.partition_point(|(activation, _)| *activation <= timestamp)]
     }
 }
 

@@ -149,6 +149,47 @@ impl ChainSpec {
         self.allows_equal_timestamps
     }
 
+    /// Whether these rules give the blocks up to `head` the results of the `old` ones, if both have the same forks.
+    #[doc(hidden)]
+    pub fn keeps_rules_of(&self, old: &Self, head: &Header) -> bool {
+        let past = |spec: &Self| {
+            // The pattern has no rest, so that no new rule is forgotten here.
+            let Self {
+                name: _,
+                hardforks: _,
+                access_lists: _,
+                all_of_amsterdam: _,
+                needs_slot_numbers: _,
+                unknown_fork: _,
+                allows_equal_timestamps: _,
+                blobs: _,
+                chain_id,
+                deposit_contract,
+                refused_dao,
+                confidential_time,
+                is_for_development,
+                dev_rules,
+                op_stack,
+            } = spec.clone();
+            let refused_dao = refused_dao.filter(|it| *it <= head.number);
+            let confidential_time = confidential_time.filter(|it| *it <= head.timestamp);
+            (
+                chain_id,
+                deposit_contract,
+                refused_dao,
+                confidential_time,
+                is_for_development,
+                dev_rules,
+                op_stack,
+            )
+        };
+        let mut blob_changes =
+            [self, old].into_iter().flat_map(|it| it.blobs.until(head.timestamp));
+        past(self) == past(old)
+            && blob_changes.all(|(time, _)| self.blobs.at(*time) == old.blobs.at(*time))
+            && (self.allows_equal_timestamps || !old.allows_equal_timestamps)
+    }
+
     /// The address of the precompile for confidential payments.
     pub const CONFIDENTIAL_PRECOMPILE: Address =
         alloy_primitives::address!("0000000000000000000000000000000000005a4b");

@@ -41,6 +41,7 @@ mod peg;
 mod prefetch;
 mod promised;
 mod recent;
+mod review;
 mod rules;
 mod side;
 mod steps;
@@ -123,6 +124,8 @@ pub struct Chain {
     captures: Option<Sender<BlockOnParent>>,
     /// How the engine executes new blocks.
     pub(crate) strategy: Strategy,
+    /// Whether the chain is executing the blocks that a crash has left in its log.
+    replays_log: bool,
 }
 
 /// A block of the chain, with the state before it.
@@ -409,6 +412,10 @@ impl Chain {
         block: Arc<RecentBlock>,
         trie: StateTrie,
     ) -> Result<Arc<EventBlock>, StorageError> {
+        // The reserve is there for the blocks of the log.
+        if !self.replays_log {
+            self.reader().check_space()?;
+        }
         self.changed_nodes += block.changed_nodes();
         // The log could not restore a block with edits, so the database gets it at once.
         let has_edits = !mem::take(&mut self.edited).is_empty();

@@ -114,6 +114,27 @@ pub(crate) enum FollowError {
 }
 
 impl FollowError {
+    /// Whether this node has judged the other node's blocks. Their number is then no reason to doubt its own head.
+    pub(crate) fn is_refusal(&self) -> bool {
+        match self {
+            Self::Import { source, .. } => match source.peg_refusal() {
+                Some(refusal) => !matches!(refusal, Refusal::ReadsBitcoin(_)),
+                None => matches!(source, ImportError::Rejected(_)),
+            },
+            Self::OtherState { .. }
+            | Self::Peg(_)
+            | Self::LacksFinal(_)
+            | Self::Future { .. }
+            | Self::TooDifferent => true,
+            Self::Fetch(_)
+            | Self::Storage(_)
+            | Self::OtherChain
+            | Self::Lacks(_)
+            | Self::Stopped(_)
+            | Self::Task(_) => false,
+        }
+    }
+
     /// Whether this node cannot judge the block yet, for example because its bitcoin node is behind.
     pub(crate) fn is_undecided(&self) -> bool {
         let Self::Import { source, .. } = self else { return false };

@@ -9,8 +9,12 @@ use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 
+use crate::knowledge::Stage;
+
 /// The longest silence of a working consensus client: five slots of Ethereum.
 const CONSENSUS_SILENCE: Duration = Duration::from_secs(60);
+/// The time in which a start or an election usually ends.
+const NEW_DOUBT: Duration = Duration::from_secs(5);
 
 /// Tells the servers of a node whether it can serve clients. Clones share the condition.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +31,11 @@ struct Shared {
 struct State {
     concerns: BTreeMap<Concern, Raised>,
     highest_block: u64,
+    /// Whether the node has a reason to think that other nodes are ahead. It counts while the node is syncing.
+    is_behind: bool,
+    /// Since when the node is not [whole](Stage::Whole).
+    doubts_since: Option<Instant>,
+    was_whole: bool,
     /// The head at the start of the current sync.
     starting_block: Option<u64>,
     /// The concerns that the log has named, and that have not ended.
@@ -84,6 +93,12 @@ pub enum Concern {
     Mempool,
     /// A sequencer waits for its peers. It is syncing.
     Peers,
+    /// The node lacks blocks that it has confirmed. It is syncing.
+    Healing,
+    /// The saved mempool waits until the node has caught up. It is syncing.
+    SavedMempool,
+    /// The disk has only the database's reserve left, so the node adds no block.
+    DiskSpace,
 }
 
 /// The progress of a node that may lack blocks, as block numbers.
@@ -96,11 +111,24 @@ pub(crate) struct SyncProgress {
 
 impl Concern {
     const fn is_syncing(self) -> bool {
-        matches!(self, Self::Import | Self::Upstream | Self::CatchUp | Self::Payloads | Self::Peers)
+        matches!(
+            self,
+            Self::Import
+                | Self::Upstream
+                | Self::CatchUp
+                | Self::Payloads
+                | Self::Peers
+                | Self::Healing
+                | Self::SavedMempool
+        )
     }
 }
 
 impl State {
+    fn is_new_doubt(&self) -> bool {
+        self.doubts_since.is_none_or(|since| since.elapsed() < NEW_DOUBT)
+    }
+
     /// The concerns that count now, with their reasons.
     fn due(&self) -> impl Iterator<Item = (Concern, &str)> {
         let now = Instant::now();
@@ -210,14 +238,14 @@ impl Health {
     /// Whether a fault of this machine keeps it from making blocks.
     #[doc(hidden)]
     pub fn fails_to_build(&self) -> bool {
-        use Concern::{BlockLog, Clock, Database, Mining};
+        use Concern::{BlockLog, Clock, Database, DiskSpace, Mining};
         matches!(*self.0.condition.borrow(), Condition::Unfit(_))
             || self
                 .0
                 .state
                 .lock()
                 .due()
-                .any(|it| matches!(it.0, Database | BlockLog | Mining | Clock))
+                .any(|it| matches!(it.0, Database | BlockLog | DiskSpace | Mining | Clock))
     }
 
     /// Reports that the head is the block that the consensus client has just chosen.
@@ -245,6 +273,61 @@ impl Health {
         let reason =
             format!("the node lacks blocks that its consensus client has named, up to {hash}");
         self.raise(Concern::Payloads, reason);
+    }
+
+    /// Notes whether other nodes seem to have blocks that this one can take.
+    pub(crate) fn set_behind(&self, is_behind: bool) {
+        self.0.state.lock().is_behind = is_behind;
+    }
+
+    pub(crate) fn is_behind(&self) -> bool {
+        self.0.state.lock().is_behind
+    }
+
+    /// The reason of the first of these concerns that counts now.
+    pub(crate) fn reason(&self, concerns: &[Concern]) -> Option<String> {
+        self.0.state.lock().due().find(|it| concerns.contains(&it.0)).map(|it| it.1.to_owned())
+    }
+
+    /// Whether the node would be in step, if it were not for `concern`.
+    pub(crate) fn is_in_step_without(&self, concern: Concern) -> bool {
+        *self.0.condition.borrow() == Condition::Ready
+            && !self.0.state.lock().due().any(|it| it.0 != concern && it.0.is_syncing())
+    }
+
+    /// Whether a doubt may still be that of an ordinary start or election.
+    pub(crate) fn is_new_doubt(&self) -> bool {
+        self.0.state.lock().is_new_doubt()
+    }
+
+    /// The stage of a node with this head, which has confirmed the blocks up to `confirmed`. The second value says
+    /// whether it is [directed](crate::knowledge::Knowledge::is_directed).
+    pub(crate) fn stage(&self, head: u64, confirmed: u64) -> (Stage, bool) {
+        use Concern::{Consensus, Import, Payloads, SavedMempool};
+        let is_in_step = *self.0.condition.borrow() == Condition::Ready;
+        let state = &mut *self.0.state.lock();
+        let has = |concern| state.concerns.contains_key(&concern);
+        // Until its first contact, a node that was stopped has probably missed blocks.
+        let is_starting = !state.was_whole && state.is_new_doubt();
+        let (stage, is_directed) = if confirmed > head {
+            (Stage::Healing(confirmed), has(Consensus))
+        } else if is_in_step && !state.due().any(|(concern, _)| concern.is_syncing()) {
+            (Stage::Whole, false)
+        } else if state.is_behind
+            || is_starting && !has(Import) && !has(Consensus)
+            || !is_in_step && state.highest_block > head
+        {
+            (Stage::CatchingUp, false)
+        } else if has(Import) || has(Payloads) || has(SavedMempool) {
+            (Stage::CatchingUp, has(Import) || has(Consensus))
+        } else {
+            (Stage::Suspect, false)
+        };
+        let has_doubts = stage != Stage::Whole;
+        state.is_behind &= has_doubts;
+        state.was_whole |= !has_doubts;
+        state.doubts_since = has_doubts.then(|| state.doubts_since.unwrap_or_else(Instant::now));
+        (stage, is_directed)
     }
 
     /// The progress of a node with this head; `None` if the node is not syncing.
@@ -298,6 +381,21 @@ mod tests {
         health.set(unfit.clone());
         health.set(Condition::Ready);
         assert_eq!(health.condition(), unfit);
+    }
+
+    #[test]
+    fn a_node_that_has_caught_up_is_only_suspect_when_it_loses_touch() {
+        let health = Health::default();
+        health.starts(false, true, false);
+        health.set_behind(true);
+        assert_eq!(
+            [health.stage(3, 5).0, health.stage(5, 5).0],
+            [Stage::Healing(5), Stage::CatchingUp]
+        );
+        health.clear(Concern::Upstream);
+        assert_eq!(health.stage(7, 0).0, Stage::Whole);
+        health.raise(Concern::Upstream, "silent");
+        assert_eq!(health.stage(7, 0).0, Stage::Suspect);
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub mod event;
 pub mod follow;
 mod health;
 mod import;
+mod knowledge;
 pub mod metrics;
 pub mod peg;
 mod rollup;
@@ -25,8 +26,6 @@ pub mod snapshot;
 mod upstream;
 mod vm;
 
-#[doc(hidden)]
-pub use chain::Arrival;
 pub use chain::{
     Adopted, BlockAttributes, BlockOnParent, BuildError, Chain, ChainOptions, ChainReader,
     ChainSource, ChainState, ChainView, Edit, Finality, History, ImportError, Imported,
@@ -44,3 +43,5 @@ pub use sequencer::{
 pub use service::start::SequencerConfig;
 pub use warpline_pool as pool;
 pub use warpline_profile::abi;
+#[doc(hidden)]
+pub use {chain::Arrival, knowledge::RESTORED_FILE, sequencer::journal::forget_transactions};

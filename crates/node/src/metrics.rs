@@ -21,6 +21,7 @@ use metrics::{
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio::{net::TcpListener, sync::Semaphore};
 use tower::service_fn;
+use warpline_format::resources::FileShares;
 use warpline_storage::Database;
 
 use crate::{Condition, Health, server_task};
@@ -191,7 +192,7 @@ impl MetricsServer {
 }
 
 async fn accept(listener: TcpListener, pages: Pages, stopped: StopHandle) {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS.min(FileShares::current().private_port)));
     let mut stop = pin!(stopped.clone().shutdown());
     loop {
         // Above the limit, connections wait in the queue of the operating system.

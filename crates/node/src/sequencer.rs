@@ -13,7 +13,7 @@ mod agreed;
 mod builder;
 pub(crate) mod clock;
 mod consensus;
-mod journal;
+pub(crate) mod journal;
 mod schedule;
 mod settings;
 mod upcoming;
@@ -44,7 +44,7 @@ use warpline_primitives::StateSource as _;
 use warpline_storage::StorageError;
 
 use crate::{
-    Chain, ChainReader, ChainState, ChainView,
+    Chain, ChainReader, ChainState, ChainView, Concern,
     peg::Refusal,
     pool::{
         Decoder, Pool, PoolError, PooledTransaction, Rules, SenderAccount, SenderCode, WaitsFor,
@@ -272,6 +272,33 @@ impl Sequencer {
         transactions: Vec<Result<PooledTransaction, PoolError>>,
         wants_outcomes: bool,
     ) -> Vec<Result<Accepted, AddError>> {
+        let reader = &self.shared.reader;
+        let closed = |reason: &str| AddError::Refused(PoolError::Closed(reason.into()));
+        if let Some(reason) =
+            reader.health().reason(&[Concern::Healing, Concern::SavedMempool, Concern::DiskSpace])
+        {
+            return transactions.iter().map(|_| Err(closed(&reason))).collect();
+        }
+        let mut added = self.insert(transactions, wants_outcomes);
+        for error in added.iter_mut().filter_map(|it| it.as_mut().err()) {
+            // A missing block may have paid the sender.
+            if matches!(
+                error,
+                AddError::Refused(PoolError::Rule(warpline_calls::CallRule::Funds { .. }))
+            ) && let known = reader.knowledge()
+                && known.is_outdated()
+            {
+                *error = closed(&known.to_string());
+            }
+        }
+        added
+    }
+
+    fn insert(
+        &self,
+        transactions: Vec<Result<PooledTransaction, PoolError>>,
+        wants_outcomes: bool,
+    ) -> Vec<Result<Accepted, AddError>> {
         // Before the pool is locked, because the node of a forked chain may be slow.
         let transactions = match &self.shared.admission {
             Some(admission) => admission.check(self, transactions),
@@ -416,6 +443,7 @@ impl Sequencer {
             pool.remove(transaction.hash());
         }
         drop(pool);
+        self.shared.record_removal(dropped.iter().map(|it| *it.hash()));
         let reason = Outcome::Dropped("a client has removed it".to_owned());
         self.shared.tell(dropped.iter().map(|dropped| (*dropped.hash(), reason.clone())));
         dropped.len()

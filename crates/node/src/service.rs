@@ -31,7 +31,7 @@ use warpline_storage::StorageError;
 use self::servers::Servers;
 use crate::{
     Chain, ChainReader, Concern, Finality, Health, ImportFileError, ImportProgress, Mining,
-    Sequencer, SequencerConfig, Stopped,
+    RESTORED_FILE, Sequencer, SequencerConfig, Stopped,
     abi::Abis,
     chain::open::has_only_access_lists,
     config::RpcConfig,
@@ -320,13 +320,22 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
     } else if config.sequencer.is_some() || follows {
         chain.log_blocks()?;
     }
-    if !(has_peers || follows || has_consensus || is_in_cluster) {
+    let has_other_nodes = has_peers || follows || is_in_cluster;
+    if !(has_other_nodes || has_consensus) {
         chain.check_complete()?;
     }
     if has_consensus {
         chain.keep_promises()?;
     }
     chain.reader().health().starts(!config.imports.is_empty(), follows, is_in_cluster);
+    let database = chain.database();
+    if config.sequencer.is_some() || follows {
+        database.upgrade()?;
+    }
+    let is_restored = database.path().parent().is_some_and(|it| it.join(RESTORED_FILE).exists());
+    let is_old = is_restored || chain.head().header.number == 0 || chain.check_complete().is_err();
+    chain.reader().health().set_behind(has_other_nodes && is_old);
+    chain.reader().review_database();
     Ok(())
 }
 

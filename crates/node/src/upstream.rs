@@ -34,6 +34,8 @@ struct Lag {
     /// The last answer to `eth_syncing`, and its time. A syncing node announces old heads.
     is_syncing: bool,
     asked: Option<Instant>,
+    /// Whether the follower has refused the next block.
+    is_refused: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +52,18 @@ impl Upstream {
 
     /// Reports the head of the upstream node. May block for one request to that node.
     pub(crate) fn announces(&self, latest: u64) {
-        self.lag.lock().announces(latest);
+        let head = self.reader.view().head().header.number;
+        let mut lag = self.lag.lock();
+        lag.announces(latest);
+        if latest > head && !lag.is_refused {
+            lag.health.set_behind(true);
+        }
+        drop(lag);
+        self.ask_if_due();
+    }
+
+    /// Asks the upstream node whether it is syncing, unless its last answer is recent.
+    pub(crate) fn ask_if_due(&self) {
         if self.lag.lock().asked.is_some_and(|at| at.elapsed() < ASK_INTERVAL) {
             return;
         }
@@ -62,6 +75,11 @@ impl Upstream {
         lag.asked = Some(Instant::now());
     }
 
+    /// Whether the upstream node has last said that it may lack blocks.
+    pub(crate) fn is_syncing(&self) -> bool {
+        self.lag.lock().is_syncing
+    }
+
     /// Reports that a round of imports has succeeded, possibly without a block.
     pub(crate) fn imported(&self) {
         let head = self.reader.view().head().header.number;
@@ -69,8 +87,13 @@ impl Upstream {
     }
 
     /// Reports that a round of imports has failed.
-    pub(crate) fn failed(&self, error: &impl Display) {
-        self.lag.lock().explain(format_args!("cannot follow the upstream node: {error}"));
+    pub(crate) fn failed(&self, error: &impl Display, is_refusal: bool) {
+        let mut lag = self.lag.lock();
+        if is_refusal {
+            lag.is_refused = true;
+            lag.health.set_behind(false);
+        }
+        lag.explain(format_args!("cannot follow the upstream node: {error}"));
     }
 }
 
@@ -83,6 +106,7 @@ impl Lag {
     }
 
     fn reaches(&mut self, head: u64) {
+        self.is_refused = false;
         if self.is_syncing {
             return self.explain("the upstream node is syncing");
         }

@@ -29,8 +29,8 @@ use crate::{
 };
 
 /// The name contains the version of the tables, so a release ignores the files of other versions.
-const FILE_NAME: &str = "addresses-2.redb";
-const OLDER_FILE_NAME: &str = "addresses-1.redb";
+const FILE_NAME: &str = "addresses-3.redb";
+const OLDER_FILE_NAMES: [&str; 2] = ["addresses-1.redb", "addresses-2.redb"];
 const CACHE_BYTES: usize = 16 << 20;
 /// Adjacent runs become one run if they have at most this many entries together.
 const MAX_MERGED_ENTRIES: u64 = 1 << 16;
@@ -171,8 +171,9 @@ pub struct AddressIndex {
 impl AddressIndex {
     /// Whether the directory of `database` has an index.
     pub fn exists(database: &Database) -> bool {
-        path_of(database)
-            .is_some_and(|it| it.exists() || it.with_file_name(OLDER_FILE_NAME).exists())
+        path_of(database).is_some_and(|it| {
+            it.exists() || OLDER_FILE_NAMES.iter().any(|name| it.with_file_name(name).exists())
+        })
     }
 
     /// Opens the index beside `database`. Creates an empty one if there is none, or if it cannot be read.
@@ -195,7 +196,7 @@ impl AddressIndex {
         let mut builder = redb::Database::builder();
         let redb = match &path {
             Some(path) => {
-                migrate(&path.with_file_name(OLDER_FILE_NAME), path)?;
+                migrate(path)?;
                 let file = fs::File::options()
                     .read(true)
                     .write(true)
@@ -392,12 +393,22 @@ fn damaged(error: Malformed) -> StorageError {
     StorageError::damaged(FILE_NAME, &[], error)
 }
 
-/// Gives the pages of an `older` file their checksums, if they are intact.
-fn migrate(older: &Path, path: &Path) -> Result<(), StorageError> {
-    if warpline_format::inspect(builder().set_check_integrity_on_open(true), older).is_ok() {
-        checked::copy(older, path).map_err(StorageError::io(path))?;
+/// Replaces the files of older versions beside `path`. Searches compute what cannot be copied.
+fn migrate(path: &Path) -> Result<(), StorageError> {
+    for (version, older) in (1..).zip(OLDER_FILE_NAMES.map(|name| path.with_file_name(name))) {
+        // Version 1 has only the checksums of redb.
+        let inspect =
+            || warpline_format::inspect(builder().set_check_integrity_on_open(true), &older);
+        if older.exists()
+            && (version > 1 || inspect().is_ok())
+            && let Err(error) = checked::copy(&older, version, path)
+        {
+            tracing::warn!(%error, "the index of addresses cannot be migrated");
+            remove(path)?;
+        }
+        remove(&older)?;
     }
-    remove(older)
+    Ok(())
 }
 
 /// `None` for a database in memory.

@@ -8,13 +8,13 @@ use std::{
 use redb::{ReadableDatabase as _, backends::InMemoryBackend};
 
 use crate::{
-    Checkpoint, StorageError, View, Writer,
+    Checkpoint, Space, StorageError, View, Writer,
     directory::{self, Lock, builder, open_error},
     genesis::GenesisBlock,
     legacy,
     schema::{self, SCHEMA},
     store::{self, Backend, Batch, Disk, Memory, Store, Tables as _},
-    tables::{CONFIRMED, FILE_NAME, FOLDER_NAME, HEAD, SCHEMA_VERSION, Table},
+    tables::{CONFIRMED, FILE_NAME, FOLDER_NAME, FOLDER_SCHEMA, HEAD, SCHEMA_VERSION, Table},
 };
 
 /// How to open a database.
@@ -54,7 +54,7 @@ impl Database {
     /// The name of the folder with the tables, beside [`FILE_NAME`](Self::FILE_NAME).
     pub const FOLDER_NAME: &str = FOLDER_NAME;
 
-    fn without_file(store: Arc<Store>) -> Self {
+    pub(crate) fn without_file(store: Arc<Store>) -> Self {
         let (path, cache_bytes) = (PathBuf::new(), DatabaseOptions::default().cache_bytes);
         Self { inner: Arc::new(Inner { store, path, cache_bytes, _lock: None }) }
     }
@@ -106,7 +106,7 @@ impl Database {
         let mut writer = self.writer()?;
         let found =
             writer.batch.array(Table::Meta, SCHEMA.as_bytes())?.map_or(0, u32::from_be_bytes);
-        if found != SCHEMA_VERSION {
+        if !(FOLDER_SCHEMA..=SCHEMA_VERSION).contains(&found) {
             return Err(StorageError::Schema { found });
         }
         let known = writer
@@ -138,7 +138,7 @@ impl Database {
         let database = Self::without_file(Store::new(Backend::Memory(Memory::new(redb)?)));
         match found {
             None => database.put_genesis(genesis)?,
-            Some(SCHEMA_VERSION) => {}
+            Some(FOLDER_SCHEMA..) => {}
             Some(found) => legacy::migrate(&old, found, Batch::begin(&database.inner.store)?)
                 .map_err(|cause| directory::interrupted(database.path(), found, cause))?,
         }
@@ -182,9 +182,9 @@ impl Database {
         Ok(Self::without_file(store))
     }
 
-    fn put_genesis(&self, genesis: &GenesisBlock) -> Result<(), StorageError> {
+    pub(crate) fn put_genesis(&self, genesis: &GenesisBlock) -> Result<(), StorageError> {
         let mut writer = self.writer()?;
-        writer.put_meta(SCHEMA, &SCHEMA_VERSION.to_be_bytes())?;
+        writer.upgrade()?;
         writer.put_genesis(genesis)?;
         if !genesis.is_forked && genesis.header.number > 0 {
             writer.start_at(genesis.header.number)?;
@@ -225,32 +225,16 @@ impl Database {
         Ok(self.inner.store.snapshot()?.get(Table::Own, legacy::MIGRATED)?.is_some())
     }
 
-    /// Opens the database in `directory` after a check of all files. After damage, it sets the tables aside, and
-    /// starts new ones that have lost all blocks.
-    pub fn open_or_restart(
-        directory: &Path,
-        genesis: &GenesisBlock,
-        options: DatabaseOptions,
-    ) -> Result<Self, StorageError> {
-        directory::mend_marker(directory)?;
-        let open =
-            |check_integrity| Self::open(directory, DatabaseOptions { check_integrity, ..options });
-        match open(true) {
-            Err(error) if error.is_damage() && directory.join(FOLDER_NAME).exists() => {
-                tracing::error!(%error, "the database starts again, and gets its blocks from other nodes");
-            }
-            opened => return opened,
-        }
-        let view = open(false).and_then(|database| database.view()).ok();
-        let head = view.map(|view| view.lost_until().unwrap_or(view.head().header.number));
-        directory::replace(directory, options.cache_bytes, |store, newest| {
-            let database = Self::without_file(Arc::clone(store));
-            database.put_genesis(genesis)?;
-            let mut writer = database.writer()?;
-            writer.set_lost_until(head.max(newest).filter(|last| *last > 0))?;
-            writer.commit(Durability::Durable)
-        })?;
-        open(false)
+    /// Keeps older releases away, which would take the framing of the files beside the database for damage.
+    pub fn upgrade(&self) -> Result<(), StorageError> {
+        let mut writer = self.writer()?;
+        writer.upgrade()?;
+        writer.commit(Durability::Durable)
+    }
+
+    /// The free space of the disk; `None` in memory, or if the system does not tell it.
+    pub fn space(&self) -> Option<Space> {
+        self.disk()?.space()
     }
 
     /// See [`DatabaseOptions::cache_bytes`].
@@ -276,6 +260,11 @@ impl Database {
     /// Waits for the compactions that are due.
     pub fn settle(&self) -> Result<(), StorageError> {
         self.disk().map_or(Ok(()), Disk::settle)
+    }
+
+    /// As [`settle`](Self::settle), and gives the space of removed entries back as far as the disk has room for that.
+    pub fn shrink(&self) -> Result<(), StorageError> {
+        self.disk().map_or(Ok(()), Disk::shrink)
     }
 
     /// Lists the files for a backup; `None` in memory.

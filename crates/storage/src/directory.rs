@@ -26,7 +26,7 @@ use crate::{
     packed::Packed,
     schema,
     store::{Backend, Batch, Disk, Store},
-    tables::{FILE_NAME, FOLDER_NAME, SCHEMA_VERSION},
+    tables::{FILE_NAME, FOLDER_NAME, FOLDER_SCHEMA, SCHEMA_VERSION},
 };
 
 /// A migration reads each page once, so a larger cache would not help.
@@ -129,7 +129,7 @@ pub(crate) fn open(
         }
         inspected => inspected?.1,
     };
-    if found < SCHEMA_VERSION {
+    if found < FOLDER_SCHEMA {
         require_no_tables(directory, "is from an older release")?;
         tracing::info!(from = found, to = SCHEMA_VERSION, "migrating the schema of the database");
         // A reader, such as a backup, needs the file as it is.
@@ -174,7 +174,7 @@ pub(crate) fn build<T>(
     fs::create_dir_all(&folder).map_err(&io)?;
     let lock = lock_folder(&folder, &folder.with_added_extension("lock")).map_err(&io)?;
     let _lock = lock.ok_or_else(in_use)?;
-    if path.exists() && inspect(&path, false)?.1 == SCHEMA_VERSION {
+    if path.exists() && inspect(&path, false)?.1 >= FOLDER_SCHEMA {
         // Another process was faster.
         return Err(in_use());
     }
@@ -211,11 +211,11 @@ fn prepare<T>(
     prepare().inspect_err(|_: &StorageError| drop(fs::remove_dir_all(&folder)))
 }
 
-/// Replaces damaged tables, which stay under another name. `fill` also gets the newest block in their files.
+/// Replaces damaged tables, which stay under another name.
 pub(crate) fn replace(
     directory: &Path,
     budget: usize,
-    fill: impl FnOnce(&Arc<Store>, Option<u64>) -> Result<(), StorageError>,
+    fill: impl FnOnce(&Arc<Store>) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     let (_lock, folder) = (Lock::take(&directory.join(FILE_NAME))?, directory.join(FOLDER_NAME));
     let aside = folder.with_added_extension("damaged");
@@ -223,7 +223,7 @@ pub(crate) fn replace(
         let advice = "this folder is from earlier damage: check the disk, and delete the folder";
         return Err(StorageError::io(&aside)(io::Error::other(advice)));
     }
-    prepare(directory, budget, |store| fill(store, Disk::newest_block(&folder, Packed::parse)))?;
+    prepare(directory, budget, fill)?;
     fs::rename(&folder, aside)
         .and_then(|()| sync_folder(directory))
         .map_err(StorageError::io(&folder))

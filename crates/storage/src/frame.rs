@@ -1,16 +1,11 @@
-//! A frame holds plain or compressed bytes and a checksum. Segment files consist of frames.
-//!
-//! ```text
-//! frame   CRC-32 of the rest (4 bytes) ++ length of the frame (4 bytes) ++ kind (1 byte) ++ data
-//! ```
+//! Compresses the [frames](warpline_format::frame) of segment files.
 
 use std::{borrow::Cow, cell::RefCell};
 
+pub(crate) use warpline_format::frame::{HEADER_BYTES, length};
+use warpline_format::frame::{PLAIN, append, split};
 use zstd::zstd_safe::{self, CCtx, DCtx};
 
-/// The length of a frame without its data.
-pub(crate) const HEADER_BYTES: usize = 9;
-const PLAIN: u8 = 1;
 const ZSTD: u8 = 2;
 /// Hashes and signatures are most of what remains, so higher levels gain little.
 const LEVEL: i32 = 1;
@@ -36,29 +31,11 @@ pub(crate) fn compressed(out: &mut Vec<u8>, data: &[u8], known: &[u8]) {
     }
 }
 
-fn append(out: &mut Vec<u8>, kind: u8, data: &[u8]) {
-    let start = out.len();
-    let length = u32::try_from(HEADER_BYTES + data.len()).expect("a frame has less than 4 GiB");
-    out.extend([0; 4].into_iter().chain(length.to_be_bytes()).chain([kind]));
-    out.extend_from_slice(data);
-    let checksum = crc32fast::hash(&out[start + 4..]);
-    out[start..start + 4].copy_from_slice(&checksum.to_be_bytes());
-}
-
-/// The unchecked length of the frame with which `bytes` start.
-pub(crate) fn length(bytes: &[u8]) -> Option<usize> {
-    Some(u32::from_be_bytes(*bytes.get(4..)?.first_chunk()?) as usize)
-}
-
 /// Returns the data of a frame, or `None` if it is damaged.
 pub(crate) fn open<'f>(frame: &'f [u8], known: &[u8]) -> Option<Cow<'f, [u8]>> {
-    let (checksum, rest) = frame.split_first_chunk()?;
-    if length(frame)? != frame.len() || crc32fast::hash(rest) != u32::from_be_bytes(*checksum) {
-        return None;
-    }
-    match frame.get(HEADER_BYTES - 1..)? {
-        [PLAIN, data @ ..] => Some(data.into()),
-        [ZSTD, packed @ ..] => {
+    match split(frame)? {
+        (PLAIN, data, []) => Some(data.into()),
+        (ZSTD, packed, []) => {
             let length = u32::try_from(zstd_safe::get_frame_content_size(packed).ok()??).ok()?;
             let mut data = Vec::with_capacity(length as usize);
             let decompress = |it: &mut DCtx<'_>| it.decompress_using_dict(&mut data, packed, known);
@@ -74,19 +51,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_flipped_bit_and_each_cut_is_noticed() {
-        for data in [&b"short"[..], &[7; 300]] {
+    fn only_data_that_shrinks_is_compressed() {
+        for (data, kind) in [(&b"short"[..], PLAIN), (&[7; 300], ZSTD)] {
             let mut frame = Vec::new();
             compressed(&mut frame, data, &[]);
-            assert!(frame.len() < 40);
-            assert_eq!(open(&frame, &[]).unwrap(), data);
-            for bit in 0..8 * frame.len() {
-                let mut damaged = frame.clone();
-                damaged[bit / 8] ^= 1 << (bit % 8);
-                assert_eq!(open(&damaged, &[]), None, "bit {bit}");
-                assert_eq!(open(&frame[..bit / 8], &[]), None, "bit {bit}");
-            }
+            assert_eq!((split(&frame).unwrap().0, open(&frame, &[]).unwrap()), (kind, data.into()));
         }
-        assert_eq!(open(&[0; HEADER_BYTES], &[]), None);
     }
 }

@@ -29,11 +29,12 @@ pub struct MissingBlock {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "pruned history unavailable: the blocks 1 to {last} have expired{}. Use an archive node",
-    if .number.is_some() { "" } else { ", and no later one has this hash" }
+    if .number.is_some() { "" } else { " or were before this node's snapshot, and no later one has this hash" }
 )]
 #[non_exhaustive]
 pub struct ExpiredBlock {
-    /// The number of the requested block; `None` for a request by a hash, which may also be unknown.
+    /// The number of the requested block; `None` for a request by a hash, which may also be unknown. A node from a
+    /// snapshot refuses such a request in the same way.
     pub number: Option<u64>,
     /// The number of the last block that the database lacks.
     pub last: u64,

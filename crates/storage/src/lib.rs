@@ -20,6 +20,7 @@ mod error;
 mod frame;
 mod gap;
 mod genesis;
+mod heal;
 mod legacy;
 mod log;
 mod logs;
@@ -58,5 +59,6 @@ pub use write::{ExecutedBlock, ResumeError, Resumption, Writer};
 #[doc(hidden)]
 pub use {
     block::BlockReader,
-    store::{Checkpoint, CheckpointFile},
+    heal::Damage,
+    store::{Checkpoint, CheckpointFile, Space},
 };

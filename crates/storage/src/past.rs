@@ -52,6 +52,7 @@ impl PastTries {
         for block in number + 1..=last {
             state.check_deadline()?;
             let changes = view.changed(block)?;
+            assert!(changes.wiped.is_none(), "a block that wipes a storage is alone in its group");
             for account in changes.accounts {
                 changed.entry(account).or_default();
             }

@@ -1,13 +1,14 @@
 //! The version of a database. Each release looks for it in the table `meta` of a redb file.
 //!
 //! Up to schema 4, that file has all tables. Since schema 5 it has only the version, so that an older release
-//! refuses the directory and does not take it for an empty one.
+//! refuses the directory and does not take it for an empty one. The tables have their own version, which can be
+//! higher. Schema 6 only adds to schema 5, so reading a backup changes nothing.
 
 use redb::{ReadableDatabase as _, TableDefinition, WriteTransaction};
 
 use crate::{
     StorageError,
-    tables::{NAMES, SCHEMA_VERSION},
+    tables::{FOLDER_SCHEMA, NAMES, SCHEMA_VERSION},
 };
 
 /// Key of the version in the table `meta`.
@@ -25,11 +26,11 @@ pub(crate) fn check(redb: &redb::Database) -> Result<u32, StorageError> {
     if is_known { Ok(found) } else { Err(StorageError::Schema { found }) }
 }
 
-/// Replaces the tables of an older schema, if there are any, by the current version.
+/// Replaces the tables of an older schema, if there are any, by the version.
 pub(crate) fn mark(transaction: &WriteTransaction) -> Result<(), StorageError> {
     for name in NAMES {
         transaction.delete_table(TableDefinition::<&str, &[u8]>::new(name))?;
     }
-    transaction.open_table(META)?.insert(SCHEMA, &SCHEMA_VERSION.to_be_bytes()[..])?;
+    transaction.open_table(META)?.insert(SCHEMA, &FOLDER_SCHEMA.to_be_bytes()[..])?;
     Ok(())
 }

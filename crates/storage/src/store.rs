@@ -17,6 +17,7 @@ mod record;
 mod row_cache;
 mod rows;
 mod segments;
+mod spill;
 mod tree;
 
 use std::{ops::Deref, sync::Arc};
@@ -25,7 +26,7 @@ use lsm_tree::Slice;
 use parking_lot::{Condvar, Mutex};
 
 #[doc(hidden)]
-pub use self::disk::{Checkpoint, CheckpointFile};
+pub use self::disk::{Checkpoint, CheckpointFile, Space};
 pub(crate) use self::{
     batch::{Batch, Part},
     cursor::Cursor,

@@ -18,7 +18,9 @@ use alloy_primitives::{Address, B256};
 use warpline_trie::{Nibbles, TrieKey};
 
 /// The newest version of the tables and their encodings. Opening an older database migrates it.
-pub const SCHEMA_VERSION: u32 = 5;
+pub const SCHEMA_VERSION: u32 = 6;
+/// The first schema whose tables are in [`FOLDER_NAME`]. The file [`FILE_NAME`] names this one for later schemas too.
+pub(crate) const FOLDER_SCHEMA: u32 = 5;
 
 /// Name of the file with the version, in the data directory.
 pub(crate) const FILE_NAME: &str = "warpline.redb";
@@ -149,9 +151,14 @@ impl Table {
         matches!(self, Self::Blocks | Self::Changes | Self::NodeHistory)
     }
 
-    /// The table with the old values of `Accounts` or `Slots`.
+    /// The table with the old values of `Accounts`, `Slots` or `Nodes`.
     pub(crate) const fn history(self) -> Self {
-        if matches!(self, Self::Accounts) { Self::AccountHistory } else { Self::SlotHistory }
+        match self {
+            Self::Accounts => Self::AccountHistory,
+            Self::Slots => Self::SlotHistory,
+            Self::Nodes => Self::NodeHistory,
+            _ => panic!("only the state has a history"),
+        }
     }
 }
 
@@ -213,6 +220,11 @@ pub(crate) fn trie_prefix(trie: TrieKey) -> Vec<u8> {
         }
     }
     key
+}
+
+/// The hashed address in the key of a storage trie's node.
+pub(crate) fn account_of_node(key: &[u8]) -> Option<B256> {
+    key.strip_prefix(&[1])?.first_chunk().map(B256::from)
 }
 
 /// Returns the key of a node: the prefix of its trie, one byte per nibble of the path, and

@@ -56,12 +56,12 @@ impl View {
         })
     }
 
-    /// Fails if an unknown hash can belong to an expired block.
+    /// Fails if an unknown hash can belong to a block of the gap.
     #[doc(hidden)]
     pub fn require_hashes(&self) -> Result<(), StorageError> {
         let expired =
             |last| Err(StorageError::Forked(Box::new(ExpiredBlock { number: None, last })));
-        self.last_missing.filter(|_| self.has_expired).map_or(Ok(()), expired)
+        self.last_missing.map_or(Ok(()), expired)
     }
 
     /// The last block that the node has confirmed, if it is after the head. Once the node has executed its log,

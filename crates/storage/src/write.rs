@@ -8,23 +8,26 @@ mod prune;
 mod resume;
 mod revert;
 mod state;
+mod wipe;
 
 pub(crate) use blocks::terms;
 pub use resume::{ResumeError, Resumption};
 pub(crate) use state::{Changed, ChangedSlots};
+pub(crate) use wipe::storage_keys;
 
 use std::iter;
 
 use alloy_eip7928::BlockAccessList;
-use alloy_primitives::U256;
+use alloy_primitives::{B256, U256};
 use warpline_primitives::{Receipt, RecoveredBlock, StateDiff};
 use warpline_trie::{StateTrie, TrieUpdates};
 
 use crate::{
     Database, Durability, StorageError, StoredHeader,
     genesis::GenesisBlock,
+    schema::SCHEMA,
     store::{Batch, Tables as _},
-    tables::{CONFIRMED, Table},
+    tables::{CONFIRMED, SCHEMA_VERSION, Table},
     view::last_header,
 };
 
@@ -55,7 +58,7 @@ pub struct ExecutedBlock<'a> {
 }
 
 /// A write transaction. Views see its changes after the commit. Without a commit, it changes
-/// nothing. It keeps its changes in memory until then.
+/// nothing. It keeps its changes in memory until then, except for the storage of a large destroyed contract.
 pub struct Writer {
     pub(crate) batch: Batch,
     pub(crate) database: Database,
@@ -128,6 +131,11 @@ impl Writer {
         self.batch.replace(Table::Meta, name.as_bytes(), Some(value)).map(drop)
     }
 
+    /// Marks the tables as those of the newest schema.
+    pub(crate) fn upgrade(&mut self) -> Result<(), StorageError> {
+        self.put_meta(SCHEMA, &SCHEMA_VERSION.to_be_bytes())
+    }
+
     pub(crate) fn put_genesis(&mut self, genesis: &GenesisBlock) -> Result<(), StorageError> {
         self.put_chain_config(&genesis.config)?;
         let mut trie = StateTrie::default();
@@ -164,10 +172,10 @@ fn groups<'b, 'e>(
 ) -> impl Iterator<Item = &'b [ExecutedBlock<'e>]> {
     iter::from_fn(move || {
         let (first, rest) = blocks.split_first()?;
-        let mut changes = first.changes();
+        let (mut changes, is_alone) = (first.changes(), first.wiped().next().is_some());
         let rest = rest.iter().take_while(|block| {
             changes += block.changes();
-            changes <= MAX_GROUP_CHANGES && !block.wipes_storage()
+            !is_alone && changes <= MAX_GROUP_CHANGES && block.wiped().next().is_none()
         });
         let (group, rest) = blocks.split_at(1 + rest.count());
         blocks = rest;
@@ -181,10 +189,10 @@ impl ExecutedBlock<'_> {
         self.state.len() + self.state.slots()
     }
 
-    /// Whether the block removes all slots of an account. Then it is the first of its group, so that
-    /// the removed slots are those in the database.
-    fn wipes_storage(&self) -> bool {
-        self.trie.storages.values().any(|storage| storage.wiped)
+    /// The hashed addresses whose whole storage the block removes. Such a block is alone in its group, so that no
+    /// proof has to put all those slots back.
+    fn wiped(&self) -> impl Iterator<Item = B256> {
+        self.trie.storages.iter().filter(|(_, storage)| storage.wiped).map(|(account, _)| *account)
     }
 }
 

@@ -179,7 +179,7 @@ pub(super) fn run_with<T>(
     serve: impl FnOnce(Chain, ServiceConfig, Box<dyn FnOnce(Listening) + '_>) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     args.display.start_logs()?;
-    server::allow_many_connections();
+    warpline_format::resources::raise_file_limit();
     avoid_huge_pages();
     let wallet = args.accounts.wallet()?;
     let mut genesis = args.chain.genesis(&wallet, anvil::is_the_name())?;

@@ -3,6 +3,7 @@
 #[cfg(feature = "cluster")]
 mod cluster;
 mod config;
+mod heal;
 mod mining;
 #[cfg(feature = "peg")]
 pub(crate) mod operator;
@@ -22,7 +23,7 @@ use warpline_node::{
     follow::Connection,
     service::{Listening, ServiceConfig},
 };
-use warpline_storage::Database;
+use warpline_storage::{Database, GenesisBlock};
 use warpline_terminal::{Printer, logs};
 
 use crate::shared::{
@@ -51,7 +52,7 @@ pub(crate) struct NodeArgs {
     #[command(flatten)]
     datadir: DatadirArgs,
     /// Verify the checksums of all files first. After damage, set the database aside, and execute all blocks
-    /// again from --follow, --peer or the cluster.
+    /// again from --follow, --peer or the cluster, if one of these nodes has them.
     #[arg(long = "db.heal", requires = "chain")]
     heal: bool,
     /// The chain: `mainnet`, or a genesis file in geth's format [default: the chain of the
@@ -346,7 +347,7 @@ impl NodeArgs {
     }
 
     /// Opens the database, or creates it if `--chain` is set.
-    fn database(&self) -> anyhow::Result<Database> {
+    fn database(&self, others: &[Connection]) -> anyhow::Result<Database> {
         let directory = self.datadir.directory()?;
         let Some(chain) = &self.chain else {
             return Ok(Database::open(&directory, self.datadir.options())?);
@@ -360,15 +361,33 @@ impl NodeArgs {
             return Ok(Database::create(&directory, &genesis, self.datadir.options())?);
         }
         let database = match self.heal {
-            true => Database::open_or_restart(
-                &directory,
-                &source.genesis_block()?,
-                self.datadir.options(),
-            )?,
+            true => self.open_or_heal(&directory, || Ok(source.genesis_block()?), others)?,
             false => Database::open(&directory, self.datadir.options())?,
         };
         source.adopt(&database).with_context(|| format!("{} with {chain}", directory.display()))?;
         Ok(database)
+    }
+
+    fn open_or_heal(
+        &self,
+        directory: &Path,
+        genesis: impl FnOnce() -> anyhow::Result<GenesisBlock>,
+        others: &[Connection],
+    ) -> anyhow::Result<Database> {
+        let damage = match Database::open_or_assess(directory, self.datadir.options())? {
+            Ok(database) => return Ok(database),
+            Err(damage) => damage,
+        };
+        let (genesis, own) = (genesis()?, Some(directory).filter(|_| self.follow.is_empty()));
+        let hash = Database::in_memory(&genesis)?.view()?.head().hash;
+        heal::wait_for_source(&damage, || {
+            #[cfg(feature = "cluster")]
+            if self.is_in_cluster() {
+                return self.cluster.check_sources(directory);
+            }
+            Ok(others.iter().map(|it| heal::check(it, hash, damage.last_block, own)).collect())
+        })?;
+        Ok(Database::restart(directory, &damage, &genesis, self.datadir.options())?)
     }
 
     const fn is_in_cluster(&self) -> bool {
@@ -381,6 +400,7 @@ impl NodeArgs {
 
     /// The chain, its upstream node, and the other nodes.
     fn open(&self) -> anyhow::Result<(Chain, Option<Connection>, Vec<Connection>)> {
+        warpline_format::resources::raise_file_limit();
         ensure_no_backup(&self.datadir.directory()?)?;
         let is_in_cluster = self.is_in_cluster();
         if !is_in_cluster && self.adds_blocks() {
@@ -389,15 +409,18 @@ impl NodeArgs {
         #[cfg(feature = "peg")]
         self.peg.source.check_versions(&self.datadir.directory()?)?;
         let mut peers = self.peers()?;
-        let follow = if self.follow.is_empty() { None } else { peers.pop() };
         anyhow::ensure!(
-            !self.heal || is_in_cluster || follow.is_some() || !peers.is_empty(),
+            !self.heal || is_in_cluster || !peers.is_empty(),
             "--db.heal needs another node with the blocks: add --peer URL to a sequencer, or --follow URL"
         );
         let engine = self.engine.config(ConditionArgs::default());
-        let mut chain =
-            Chain::in_database(self.database()?, engine, self.taking_in.options(&self.datadir))?;
+        let mut chain = Chain::in_database(
+            self.database(&peers)?,
+            engine,
+            self.taking_in.options(&self.datadir),
+        )?;
         chain.set_history(self.taking_in.history);
+        let follow = if self.follow.is_empty() { None } else { peers.pop() };
         Ok((chain, follow, peers))
     }
 

@@ -3,9 +3,10 @@
 
 use warpline_primitives::RecoveredBlock;
 use warpline_replay::Rejection;
-use warpline_storage::StorageError;
+use warpline_storage::{Database, StorageError};
 
 use super::{Chain, ImportError, IncomingBlock, has_log, log, writer::Logging};
+use crate::knowledge::Stage;
 
 /// The log has lost blocks for which clients have receipts.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -56,12 +57,25 @@ impl Chain {
     #[doc(hidden)]
     pub fn check_complete(&self) -> Result<(), StorageError> {
         let head = self.head().header.number;
-        let Some(last) = self.view.stored().lost_until().filter(|last| *last > head) else {
+        let Stage::Healing(last) = self.reader().knowledge().stage else {
             return Ok(());
         };
         let path = self.database().path().parent().map(Into::into).unwrap_or_default();
         let source = std::io::Error::new(std::io::ErrorKind::InvalidData, Lost { head, last });
         Err(StorageError::Io { path, source })
+    }
+
+    /// Imports the lost blocks that the database from before a healing still has. A sequencer can stop before any
+    /// follower has fetched its last blocks.
+    pub(crate) fn salvage(&mut self) -> Result<(), ImportError> {
+        let Stage::Healing(last) = self.reader().knowledge().stage else { return Ok(()) };
+        let folder = self
+            .database()
+            .path()
+            .with_file_name(Database::FOLDER_NAME)
+            .with_added_extension("damaged");
+        let blocks = Database::salvage(&folder, self.head().header.number + 1);
+        blocks.take_while(|it| it.number() <= last).try_for_each(|block| self.restore_block(block))
     }
 
     /// Imports the blocks that only a log has since a crash.

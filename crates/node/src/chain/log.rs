@@ -2,7 +2,7 @@
 //! release leaves behind. The [database](Database::log) has the log of this release.
 //!
 //! ```text
-//! record   length of the payload (4 bytes) ++ CRC-32 of the payload (4 bytes) ++ payload
+//! record   a frame with the payload
 //! payload  RLP of the content ++ RLP of the version (absent: 1)
 //! content  in version 1, the list: block, senders of its transactions
 //! ```
@@ -18,15 +18,12 @@ use std::{
 use alloy_consensus::{Block, BlockBody};
 use alloy_primitives::Address;
 use alloy_rlp::{Decodable, Encodable, RlpDecodable, RlpEncodable};
-use warpline_format::Newer;
+use warpline_format::{Newer, frame};
 use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_storage::{Database, StorageError};
 
 /// The version of a record's content.
 const VERSION: u32 = 1;
-const HEADER_BYTES: usize = 8;
-/// A larger record is damaged. The largest valid block is much smaller.
-const MAX_RECORD_BYTES: usize = 1 << 30;
 
 /// A record of the log that is damaged, or whose block does not fit. The records before it are valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -73,26 +70,12 @@ pub(super) fn encode(block: &RecoveredBlock) -> Vec<u8> {
 pub(crate) fn record_of(content: &impl Encodable) -> Vec<u8> {
     let mut payload = alloy_rlp::encode(content);
     VERSION.encode(&mut payload);
-    frame(&payload)
+    frame::plain(&payload)
 }
 
-fn frame(payload: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-    let mut record = Vec::with_capacity(HEADER_BYTES + payload.len());
-    record.extend_from_slice(&length.to_be_bytes());
-    record.extend_from_slice(&crc32fast::hash(payload).to_be_bytes());
-    record.extend_from_slice(payload);
-    record
-}
-
-/// Returns the payload of the first record. `None` if it is damaged or incomplete.
-fn unframe(bytes: &[u8]) -> Option<&[u8]> {
-    let (length, rest) = bytes.split_first_chunk()?;
-    let (checksum, rest) = rest.split_first_chunk()?;
-    let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-    let payload = rest.get(..length).filter(|_| length <= MAX_RECORD_BYTES)?;
-    // A power failure can leave zeros, which look like an empty payload with its checksum.
-    (length > 0 && crc32fast::hash(payload) == u32::from_be_bytes(*checksum)).then_some(payload)
+/// The payload of the first record, and the bytes after it. `None` if it is damaged or incomplete.
+fn unframe(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    frame::split_plain(bytes).or_else(|| frame::legacy::split_record(bytes))
 }
 
 fn version(mut payload: &[u8]) -> Option<u32> {
@@ -139,7 +122,7 @@ pub(super) fn read_record<T: Decodable>(path: &Path) -> Result<Option<T>, Storag
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(failed)?,
     };
-    let Some(payload) = unframe(&bytes) else {
+    let Some((payload, _)) = unframe(&bytes) else {
         tracing::error!(file = %path.display(), "the file is damaged, and is left out");
         return Ok(None);
     };
@@ -156,13 +139,13 @@ pub(crate) fn read_records<T: Decodable>(path: &Path) -> Result<Vec<T>, StorageE
     };
     let (mut records, mut rest, mut skipped) = (Vec::new(), &bytes[..], 0);
     while !rest.is_empty() {
-        let Some(payload) = unframe(rest) else {
+        let Some((payload, after)) = unframe(rest) else {
             (rest, skipped) = (&rest[1..], skipped + 1);
             continue;
         };
         let unknown = |error| failed(io::Error::new(io::ErrorKind::Unsupported, error));
         records.push(content(path, payload).map_err(unknown)?);
-        rest = &rest[HEADER_BYTES + payload.len()..];
+        rest = after;
     }
     if skipped > 0 {
         tracing::error!(file = %path.display(), bytes = skipped, "damaged records are left out");
@@ -236,10 +219,10 @@ fn visit<E: From<StorageError>>(
             fs::read(&path).map_err(|source| StorageError::Io { path: path.clone(), source })?;
         let name = path.strip_prefix(directory).unwrap_or(&path);
         let mut offset = 0;
-        while let Some(payload) = unframe(&bytes[offset..])
+        while let Some((payload, after)) = unframe(&bytes[offset..])
             && add(decode(name, payload).map_err(unknown)?)?
         {
-            offset += HEADER_BYTES + payload.len();
+            offset = bytes.len() - after.len();
         }
         if offset < bytes.len() {
             damaged.push(DamagedLog { path, offset });
@@ -329,7 +312,7 @@ mod tests {
 
     #[test]
     fn intact_records_of_other_formats_are_refused_before_any_block() {
-        let mut same_content = encode(&block(3)).split_off(HEADER_BYTES);
+        let mut same_content = encode(&block(3)).split_off(frame::HEADER_BYTES);
         *same_content.last_mut().unwrap() = 2;
         for (payload, expected) in [
             (&same_content[..], "blocks-2.log has format version 2,"),
@@ -339,7 +322,7 @@ mod tests {
         ] {
             let directory = tempfile::tempdir().unwrap();
             let file = write(directory.path(), 2);
-            fs::write(file, [encode(&block(2)), frame(payload)].concat()).unwrap();
+            fs::write(file, [encode(&block(2)), frame::plain(payload)].concat()).unwrap();
             let error = read::<StorageError>(directory.path(), |_| panic!("a block")).unwrap_err();
             assert!(error.to_string().contains(expected) && !error.is_damage(), "{error}");
         }

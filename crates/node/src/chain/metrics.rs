@@ -5,11 +5,13 @@ use std::time::Instant;
 use metrics::{
     Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };
+use warpline_format::resources;
 use warpline_primitives::WorkCounts;
 use warpline_storage::View;
 
 use super::{ChainReader, ImportError, Imported};
 use crate::{
+    knowledge::Stage,
     peg::{Guard, Refusal},
     pool::Pool,
 };
@@ -17,6 +19,12 @@ use crate::{
 const HEAD: &str = "warpline_head_block";
 const HEAD_AGE: &str = "warpline_head_age_seconds";
 const IS_DAMAGED: &str = "warpline_storage_is_damaged";
+const FREE_BYTES: &str = "warpline_storage_free_bytes";
+const RESERVE_BYTES: &str = "warpline_storage_reserve_bytes";
+const OPEN_FILES: &str = "process_open_fds";
+const MAX_FILES: &str = "process_max_fds";
+const STAGE: &str = "warpline_sync_stage";
+const FIRST_BLOCK: &str = "warpline_first_block";
 const POOLED: &str = "warpline_txpool_transactions";
 const POOL_FULLNESS: &str = "warpline_txpool_fullness";
 const BLOCKS: &str = "warpline_blocks_total";
@@ -42,6 +50,15 @@ pub(crate) fn describe() {
     describe_gauge!(HEAD, "number of the newest block");
     describe_gauge!(HEAD_AGE, Unit::Seconds, "time since the timestamp of the newest block");
     describe_gauge!(IS_DAMAGED, "1 if a file of the database is damaged");
+    describe_gauge!(FREE_BYTES, Unit::Bytes, "free space on the disk of the database");
+    describe_gauge!(RESERVE_BYTES, Unit::Bytes, "free space at which the node stops adding blocks");
+    describe_gauge!(OPEN_FILES, "open file descriptors");
+    describe_gauge!(MAX_FILES, "limit on open file descriptors");
+    describe_gauge!(STAGE, "1 for the current stage: whole, catching_up, healing or suspect");
+    describe_gauge!(
+        FIRST_BLOCK,
+        "number of the oldest block from which the node has all later ones"
+    );
     describe_gauge!(POOLED, "transactions in the mempool, by state");
     describe_gauge!(POOL_FULLNESS, "largest used share of a limit of the mempool, from 0 to 1");
     describe_counter!(BLOCKS, "imported blocks, by outcome");
@@ -71,6 +88,19 @@ pub(crate) fn describe() {
 pub(crate) fn node(reader: &ChainReader, now: u64) {
     gauge!(HEAD_AGE).set(now as f64 - reader.view().head().header.timestamp as f64);
     gauge!(IS_DAMAGED).set(u8::from(reader.database().fault().is_some_and(|it| it.is_damage())));
+    let known = reader.knowledge();
+    gauge!(FIRST_BLOCK).set(*known.blocks.start() as f64);
+    for name in Stage::NAMES {
+        gauge!(STAGE, "stage" => name).set(u8::from(name == known.stage.name()));
+    }
+    if let Some(space) = reader.space() {
+        gauge!(FREE_BYTES).set(space.free as f64);
+        gauge!(RESERVE_BYTES).set(space.reserve as f64);
+    }
+    if let Some(count) = resources::open_files() {
+        gauge!(OPEN_FILES).set(count as f64);
+        gauge!(MAX_FILES).set(resources::file_limit() as f64);
+    }
 }
 
 pub(crate) fn pool(pool: &Pool) {

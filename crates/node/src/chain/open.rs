@@ -51,8 +51,8 @@ pub enum OpenError {
     },
     /// A value changed that must stay the same after the first block.
     #[error(
-        "a past `confidentialTime`, or the chain id, deposit contract or blob schedule has changed, but the database has blocks \
-         up to {head}: {}",
+        "`equalTimestamps`, `development`, `developmentRules`, `daoForkSupport`, a past `confidentialTime`, or the chain id, \
+         deposit contract or blob schedule has changed, but the database has blocks up to {head}: {}",
         ADVICE
     )]
     ChainChanged {
@@ -76,7 +76,7 @@ pub enum OpenError {
 }
 
 /// What to do if the rules for existing blocks have changed.
-const ADVICE: &str = "import the chain again";
+const ADVICE: &str = "undo the change, or import the chain again";
 
 /// The effect of [`ChainSource::adopt`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,18 +160,6 @@ impl ChainSource {
         }
         let (old, new) = (old.chain().rules_at_genesis(), new.chain().rules_at_genesis());
         let head = &view.head().header;
-        let fixed = |spec: &ChainSpec| {
-            let confidential = spec.confidential_time().filter(|it| *it <= head.timestamp);
-            (
-                spec.chain_id(),
-                spec.deposit_contract(),
-                spec.blob_params_at(head.timestamp),
-                confidential,
-            )
-        };
-        if head.number > 0 && fixed(old) != fixed(new) {
-            return Err(OpenError::ChainChanged { head: head.number });
-        }
         for fork in EthereumHardfork::VARIANTS {
             let activation = |spec: &ChainSpec| spec.scheduled(*fork);
             let is_active = |condition: ForkCondition| match condition {
@@ -187,6 +175,9 @@ impl ChainSource {
         if old.slot_numbers_at(head.timestamp) != new.slot_numbers_at(head.timestamp) {
             let fork = EthereumHardfork::Amsterdam;
             return Err(OpenError::ForkChanged { fork, head: head.number });
+        }
+        if head.number > 0 && !new.keeps_rules_of(old, head) {
+            return Err(OpenError::ChainChanged { head: head.number });
         }
         let mut writer = database.writer()?;
         writer.put_chain_config(&new_config)?;
@@ -305,6 +296,7 @@ impl Chain {
             events: None,
             captures: None,
             strategy: Strategy::Auto,
+            replays_log: false,
         };
         chain.load_peg()?;
         Ok(chain)

@@ -140,6 +140,7 @@ impl Chain {
     }
 
     pub(super) const fn set_restoring(&mut self, is_restoring: bool) {
+        self.replays_log = is_restoring;
         if let Some(peg) = &mut self.peg {
             peg.is_restoring = is_restoring;
         }

@@ -23,7 +23,8 @@ use std::{
 
 use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 use warpline_chain::ChainConfig;
-use warpline_storage::{Database, Durability, StorageError, View};
+use warpline_format::resources::is_out_of_files;
+use warpline_storage::{Database, Durability, Space, StorageError, View};
 
 use super::{
     certified::Certified,
@@ -37,7 +38,10 @@ use super::{
     rules::RuleHistory,
     view::ChainView,
 };
-use crate::health::{Concern, Condition, Health};
+use crate::{
+    health::{Concern, Health},
+    knowledge::Stage,
+};
 
 /// Without a log, the writer starts after this time without a new block.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -245,17 +249,12 @@ impl ChainReader {
         self.database().flush().map(|()| view)
     }
 
-    /// Tells the node's health about damage that any read has found, and about a failed compaction.
-    pub(crate) fn review_database(&self) {
-        match self.database().fault() {
-            Some(fault) if fault.is_damage() => {
-                _ = self.health.set(Condition::Unfit(fault.to_string()))
-            }
-            Some(fault) => self
-                .health
-                .raise(Concern::Database, format_args!("blocks cannot be written: {fault}")),
-            None => {}
-        }
+    /// The space on the disk. The reserve includes the blocks in memory.
+    pub(super) fn space(&self) -> Option<Space> {
+        let shared = self.shared();
+        let (Space { free, reserve }, unwritten) =
+            (shared.database.space()?, shared.state.lock().bytes);
+        Some(Space { free, reserve: reserve + unwritten as u64 })
     }
 
     /// As [`written`](Self::written), but a crash can leave the blocks to the log.
@@ -556,6 +555,12 @@ impl Shared {
         let (view, expiry, durability) =
             (Arc::clone(&state.view), state.expiry, state.next_durability());
         let written = MutexGuard::unlocked(state, || {
+            // The node from which this one has not heard may need its blocks.
+            let expiry = if view.knowledge(&self.health).stage == Stage::Suspect {
+                Expiry::default()
+            } else {
+                expiry
+            };
             let commit =
                 || timed(Phase::Commit, || write(&self.database, &view, expiry, durability));
             self.health.watch_write(Concern::Database, MAX_BATCH_TIME, commit)
@@ -568,6 +573,13 @@ impl Shared {
                 if !state.view.recent().is_empty() && state.due.is_none() {
                     state.schedule();
                 }
+            }
+            // A read has failed before the commit, so the database is unchanged.
+            Err(failure)
+                if is_out_of_files(&failure) && self.database.fault().is_none() && !state.ends =>
+            {
+                MutexGuard::unlocked(state, || thread::sleep(PAUSE));
+                state.due = Some(Instant::now());
             }
             Err(failure) => {
                 tracing::error!(error = %failure, "blocks cannot be written, restart the node");

@@ -29,7 +29,7 @@ impl BlockRange {
     }
 }
 
-pub(super) fn ask<T: serde::de::DeserializeOwned>(
+pub(crate) fn ask<T: serde::de::DeserializeOwned>(
     node: &impl JsonRpc,
     method: &'static str,
     params: serde_json::Value,

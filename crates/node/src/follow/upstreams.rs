@@ -1,6 +1,6 @@
 //! The upstream nodes of a follower. One of them supplies the blocks and gets the transactions.
 //!
-//! The follower asks the others for their heads. One takes over if the current node fails or hangs, or if it has
+//! The follower asks the others for their heads. One takes over if the current node fails, hangs or is syncing, or if it has
 //! blocks that do not arrive from there.
 
 use std::{iter, sync::Arc, time::Duration};
@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 pub(crate) struct Upstreams {
     connections: Vec<Connection>,
-    /// The index of the current node, and the end of its last successful round.
+    /// The index of the current node, and the end of its last successful round while it was not syncing.
     current: Mutex<(usize, Instant)>,
 }
 
@@ -62,28 +62,38 @@ impl Upstreams {
         lag: &Upstream,
     ) -> Result<usize, FollowError> {
         while self.current.lock().0 != index {
-            self.stand_by(index, node).await?;
+            self.stand_by(index, node, lag).await?;
         }
         let imported = node.next_blocks(lag.clone()).await;
         let current = &mut *self.current.lock();
         match &imported {
             _ if current.0 != index => {}
             Ok(_) => {
-                current.1 = Instant::now();
+                if !lag.is_syncing() {
+                    current.1 = Instant::now();
+                }
                 lag.imported();
             }
-            Err(error) => lag.failed(error),
+            Err(error) => lag.failed(error, error.is_refusal()),
         }
         imported
     }
 
-    async fn stand_by(&self, index: usize, node: &Followed) -> Result<(), FollowError> {
+    async fn stand_by(
+        &self,
+        index: usize,
+        node: &Followed,
+        lag: &Upstream,
+    ) -> Result<(), FollowError> {
         let (remote, head) = (Arc::clone(&node.remote), || node.reader.view().head().header.number);
-        let (latest, before) = (spawn_blocking(move || remote.latest()).await??, head());
+        let asked = lag.clone();
+        let ask = move || remote.latest().inspect(|_| asked.ask_if_due());
+        let (latest, before) = (spawn_blocking(ask).await??, head());
         sleep(PATIENCE).await;
         let current = &mut *self.current.lock();
         if head() == before
-            && (latest > before || latest == before && current.1.elapsed() > PATIENCE)
+            && (latest > before
+                || latest == before && !lag.is_syncing() && current.1.elapsed() > PATIENCE)
         {
             // A URL can contain a key. The first connection is the last `--follow`.
             tracing::warn!(

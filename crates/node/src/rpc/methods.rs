@@ -14,6 +14,7 @@ pub(crate) mod calls;
 mod certificates;
 mod context;
 mod debug;
+mod doubt;
 mod engine;
 mod error;
 pub(crate) mod execution;
@@ -225,10 +226,19 @@ impl Registry {
     }
 
     fn start_with(&mut self, name: &'static str, start: Arc<Start>) -> &mut Self {
+        let subject = doubt::Subject::of(name);
         self.add(|module| {
             let added = module.register_async_method(name, move |params, node, _| {
-                let answer = start(Arc::clone(&node), params);
-                async move { answer.await.map_err(|fault| node.reworded(fault).respond(name)) }
+                let start = Arc::clone(&start);
+                async move {
+                    let answer = match subject {
+                        Some(subject) => {
+                            doubt::answer(&node, (name, subject), params, &*start).await
+                        }
+                        None => start(Arc::clone(&node), params).await,
+                    };
+                    answer.map_err(|fault| node.reworded(fault).respond(name))
+                }
             });
             added.map(drop)
         })

@@ -1,7 +1,8 @@
 //! Keeps the mempool through a restart, in the file `mempool` of the data directory.
 //!
-//! Each record has accepted transactions, and is written before their sender gets the answer. It is not synced,
-//! so a power failure can lose the newest ones. At the start, the pool checks all of them again.
+//! A record has accepted transactions, and is written before their sender gets the answer. Another kind names those
+//! that the pool has dropped, because their senders may pay in another way. No record is synced, so a power failure
+//! can lose the newest ones. At the start, the pool checks all of them again.
 
 use std::{
     fs::{self, File},
@@ -10,11 +11,12 @@ use std::{
     sync::Arc,
 };
 
-use alloy_primitives::Bytes;
+use alloy_primitives::{B256, Bytes, map::B256Map};
+use alloy_rlp::Decodable;
 use warpline_storage::StorageError;
 
-use super::Sequencer;
-use crate::{Concern, Health, chain::log, pool::PooledTransaction};
+use super::{Sequencer, Shared};
+use crate::{AddError, Concern, Health, chain::log, pool::PooledTransaction};
 
 const FILE_NAME: &str = "mempool";
 /// The file starts again after it has grown by this much, and by its size at the last start.
@@ -34,13 +36,63 @@ fn records(transactions: &[Arc<PooledTransaction>]) -> Vec<u8> {
     transactions.iter().map(|it| log::record_of(&vec![it.encode()])).collect::<Vec<_>>().concat()
 }
 
+/// An RLP list has accepted transactions, and an RLP string the hashes of removed ones.
+enum Record {
+    Added(Vec<Bytes>),
+    Removed(Bytes),
+}
+
+impl Decodable for Record {
+    fn decode(rlp: &mut &[u8]) -> alloy_rlp::Result<Self> {
+        match alloy_rlp::Header::decode(&mut &**rlp)?.list {
+            true => Vec::decode(rlp).map(Self::Added),
+            false => Bytes::decode(rlp).map(Self::Removed),
+        }
+    }
+}
+
+fn removal(hashes: impl Iterator<Item = B256>) -> Vec<u8> {
+    log::record_of(&Bytes::from_iter(hashes.flatten()))
+}
+
+/// Keeps the next start of the node in `directory` from restoring these transactions. The journal does not record
+/// that a block has taken one, so a rewind must.
+#[doc(hidden)]
+pub fn forget_transactions(directory: &Path, hashes: impl Iterator<Item = B256>) -> io::Result<()> {
+    match File::options().append(true).open(directory.join(FILE_NAME)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        file => {
+            file.and_then(|mut it| it.write_all(&removal(hashes)).and_then(|()| it.sync_data()))
+        }
+    }
+}
+
+impl Shared {
+    /// Records that these transactions have left the pool without a block.
+    pub(super) fn record_removal(&self, hashes: impl ExactSizeIterator<Item = B256>) {
+        if hashes.len() == 0 {
+            return;
+        }
+        let pool = self.pool.lock();
+        if let Some(journal) = &mut *self.journal.lock() {
+            // A client may have sent one of them again since.
+            let record = removal(hashes.filter(|hash| pool.get(hash).is_none()));
+            drop(pool);
+            journal.append(&record, self.reader.health());
+        }
+    }
+}
+
 impl Journal {
     /// Saves transactions that the pool has accepted.
     pub(super) fn add(&mut self, new: &[Arc<PooledTransaction>], health: &Health) {
-        let records = records(new);
+        self.append(&records(new), health);
+    }
+
+    fn append(&mut self, records: &[u8], health: &Health) {
         self.room_bytes = self.room_bytes.saturating_sub(records.len());
-        self.backlog.iter_mut().for_each(|backlog| backlog.extend(&records));
-        if let Some(Err(error)) = self.file.as_mut().map(|file| file.write_all(&records)) {
+        self.backlog.iter_mut().for_each(|backlog| backlog.extend(records));
+        if let Some(Err(error)) = self.file.as_mut().map(|file| file.write_all(records)) {
             self.file = None;
             self.report(&error, health);
         }
@@ -73,8 +125,36 @@ impl Sequencer {
     /// Adds the transactions that the last run has left in `directory`, and saves all later ones there.
     pub(crate) fn restore_pool(&self, directory: &Path) -> Result<(), StorageError> {
         let path = directory.join(FILE_NAME);
-        let saved = log::read_records::<Vec<Bytes>>(&path)?.concat();
-        let added = self.add_encoded(&saved, false);
+        let (mut saved, mut removed_after) = (Vec::new(), B256Map::default());
+        for record in log::read_records(&path)? {
+            match record {
+                Record::Added(added) => saved.extend(added),
+                Record::Removed(hashes) => removed_after
+                    .extend(hashes.as_chunks().0.iter().map(|it| (B256::new(*it), saved.len()))),
+            }
+        }
+        let reader = &self.shared.reader;
+        // In an old state, a sender may lack its funds.
+        if !saved.is_empty() && reader.health().is_behind() && !self.is_caught_up() {
+            reader.health().raise(
+                Concern::SavedMempool,
+                "the saved mempool waits until the node has caught up",
+            );
+            return Ok(());
+        }
+        let is_removed = |index, it: &PooledTransaction| {
+            removed_after.get(it.hash()).is_some_and(|count| index < *count)
+        };
+        let decoded = self.decode(&saved).into_iter().enumerate();
+        let kept =
+            decoded.filter(|(index, it)| !it.as_ref().is_ok_and(|it| is_removed(*index, it)));
+        let mut added = self.insert(kept.map(|(_, it)| it).collect(), false);
+        // The file stays if a sender's account cannot be read.
+        if let Some(Err(AddError::Storage(error))) =
+            added.extract_if(.., |it| matches!(it, Err(AddError::Storage(_)))).next()
+        {
+            return Err(error);
+        }
         let is_left_out = |it: &&Result<_, _>| {
             use crate::{AddError::Refused, pool::PoolError::*};
             matches!(it, Err(Refused(Full | SenderFull { .. } | Underpriced { .. })))
@@ -92,7 +172,24 @@ impl Sequencer {
         *self.shared.journal.lock() =
             Some(Journal { path, file: None, room_bytes: 0, backlog: None });
         self.save_pool(true);
+        reader.health().clear(Concern::SavedMempool);
         Ok(())
+    }
+
+    fn is_caught_up(&self) -> bool {
+        self.shared.reader.health().is_in_step_without(Concern::SavedMempool)
+    }
+
+    /// Restores a mempool that has waited for the node to catch up.
+    pub(crate) fn restore_pool_if_due(&self, directory: &Path) {
+        let health = self.shared.reader.health();
+        if health.reason(&[Concern::SavedMempool]).is_some()
+            && self.is_caught_up()
+            && let Err(error) = self.restore_pool(directory)
+        {
+            health
+                .raise(Concern::SavedMempool, format_args!("cannot restore the mempool: {error}"));
+        }
     }
 
     /// Writes the whole pool to a new file, if the old one has grown or failed. No sender waits for that.

@@ -73,6 +73,7 @@ fn warn(verb: &str, mut lines: impl Iterator<Item = String>) {
 impl Shared {
     /// Tells the waiting clients why transactions have left the pool. A development node also prints it.
     pub(super) fn tell_dropped(&self, dropped: Vec<(B256, String)>) {
+        self.record_removal(dropped.iter().map(|(hash, _)| *hash));
         if !self.follows_geth() {
             let line =
                 |(hash, reason): &(_, _)| format!("transaction {hash} was dropped: {reason}");

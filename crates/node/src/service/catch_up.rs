@@ -17,7 +17,7 @@ use warpline_storage::StorageError;
 
 use super::peg::{INTERVAL, wait_for_bitcoin};
 use crate::{
-    Builder, ChainReader, Concern, Sequencer, Stopped,
+    Builder, Chain, ChainReader, Concern, Sequencer, Stopped,
     follow::{FollowError, Followed},
     peg::{Blocks as _, CatchUp, Peer, QUEUE_SLOT, Refusal, Standing, after_import, catch_up},
     sequencer::clock::MAX_AHEAD_S,
@@ -143,6 +143,11 @@ impl Maker {
                     return Ok(false);
                 }
                 CatchUp::Done => {
+                    let salvaged = self.sequencer.run(|it| it.change_chain(Chain::salvage)).await?;
+                    salvaged.map_err(|source| FollowError::Import {
+                        number: self.reader.view().head_number() + 1,
+                        source,
+                    })?;
                     self.sequencer.run(|it| it.chain().check_complete()).await??;
                     return self.has_right_clock(&peers, notes).await;
                 }
@@ -161,7 +166,9 @@ impl Maker {
             if is_all_final {
                 self.peers[index].keep_up_to(own.head);
             }
+            self.reader.health().set_behind(true);
             let imported = import(&self.peers[index], claim.head).await;
+            self.reader.health().set_behind(!imported.as_ref().is_err_and(FollowError::is_refusal));
             let reached = self.standing(anchor)?;
             if reached < own {
                 let back = self.sequencer.run(move |it| it.change_chain(|it| it.set_head(head)));

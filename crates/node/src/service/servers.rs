@@ -7,7 +7,7 @@ use warpline_storage::Database;
 
 use super::{GRACE, Listening, ServiceConfig, ServiceError};
 use crate::{
-    Health, Sequencer,
+    Health, RESTORED_FILE, Sequencer,
     chain::metrics as chain_metrics,
     metrics::{self, MetricsServer},
     rpc::{RpcContext, RpcServer},
@@ -81,7 +81,7 @@ async fn measure_tables(database: Database) {
     }
 }
 
-/// Measures the head and the mempool, and renews the file of the mempool.
+/// Measures the head and the mempool, renews the file of the mempool, and ends a restore.
 pub(super) async fn tend(sequencer: &Sequencer) -> Infallible {
     loop {
         let sequencer = sequencer.clone();
@@ -89,6 +89,14 @@ pub(super) async fn tend(sequencer: &Sequencer) -> Infallible {
             chain_metrics::node(&sequencer.shared.reader, sequencer.clock().now());
             sequencer.with_pool(chain_metrics::pool);
             sequencer.save_pool(false);
+            let reader = &sequencer.shared.reader;
+            if let Some(directory) = reader.database().path().parent() {
+                sequencer.restore_pool_if_due(directory);
+                if reader.knowledge().is_whole() {
+                    // The file is usually absent.
+                    let _ = std::fs::remove_file(directory.join(RESTORED_FILE));
+                }
+            }
         };
         // The runtime reports a panic.
         let _ = spawn_blocking(tend).await;

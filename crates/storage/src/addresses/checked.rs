@@ -1,22 +1,21 @@
-//! A file for redb in which each page ends with a checksum, because redb verifies none when it reads.
+//! A file for redb in which each page is a frame, because redb verifies none when it reads.
 //!
 //! Pages no longer start at sectors, so a power failure can damage an old one. That suits only a cache.
 
 use std::{fs::File, io, ops::Range, path::Path};
 
 use redb::{StorageBackend, backends::FileBackend};
+use warpline_format::{disk, frame};
 
 const PAGE: usize = 4096;
-const STORED_PAGE: usize = PAGE + 4;
+const STORED_PAGE: usize = frame::HEADER_BYTES + PAGE;
 
 #[derive(Debug)]
 pub(super) struct CheckedFile(pub(super) FileBackend);
 
-/// With this start and end, a page that was never written has the checksum 0.
-fn checksum(page: &[u8]) -> [u8; 4] {
-    let mut hasher = crc32fast::Hasher::new_with_initial(u32::MAX);
-    hasher.update(page);
-    (!hasher.finalize()).to_be_bytes()
+fn damaged() -> io::Error {
+    let message = format!("{} is damaged, and starts again", super::FILE_NAME);
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 /// The place in the file of the first page of an access, and the place of the access in its pages.
@@ -25,13 +24,15 @@ fn locate(offset: u64, length: usize) -> (u64, Range<usize>) {
     (offset / PAGE as u64 * STORED_PAGE as u64, start..start + length)
 }
 
-/// Copies a plain file of redb.
-pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    let (from, mut page) = (File::open(from)?, [0; PAGE]);
+/// Copies a file of version 1, which is a plain file of redb, or of version 2.
+pub(super) fn copy(from: &Path, version: u32, to: &Path) -> io::Result<()> {
+    let (from, mut stored) =
+        (File::open(from)?, vec![0; if version == 1 { PAGE } else { PAGE + 4 }]);
     let to = CheckedFile(FileBackend::new(File::create(to)?).map_err(io::Error::other)?);
-    for offset in (0..from.metadata()?.len()).step_by(PAGE) {
-        warpline_format::disk::read_at(&from, &mut page, offset)?;
-        to.write(offset, &page)?;
+    for (index, offset) in (0..).zip((0..from.metadata()?.len()).step_by(stored.len())) {
+        disk::read_at(&from, &mut stored, offset)?;
+        let page = if version == 1 { Some(&*stored) } else { frame::legacy::page(&stored) };
+        to.write(index * PAGE as u64, page.ok_or_else(damaged)?)?;
     }
     to.sync_data()
 }
@@ -40,12 +41,13 @@ impl CheckedFile {
     fn pages(&self, position: u64, bytes: usize) -> io::Result<Vec<u8>> {
         let (mut stored, mut pages) = (vec![0; bytes.div_ceil(PAGE) * STORED_PAGE], Vec::new());
         self.0.read(position, &mut stored)?;
-        for (page, found) in stored.chunks(STORED_PAGE).map(|it| it.split_at(PAGE)) {
-            if found != checksum(page) {
-                let message = format!("{} is damaged, and starts again", super::FILE_NAME);
-                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
-            }
-            pages.extend_from_slice(page);
+        for stored in stored.chunks(STORED_PAGE) {
+            pages.extend_from_slice(match frame::split_plain(stored) {
+                Some((page, [])) => page,
+                // The file has grown, and this page was never written.
+                _ if stored == [0; STORED_PAGE] => &stored[..PAGE],
+                _ => return Err(damaged()),
+            });
         }
         Ok(pages)
     }
@@ -66,7 +68,7 @@ impl StorageBackend for CheckedFile {
         let is_whole = part.start == 0 && part.end.is_multiple_of(PAGE);
         let mut pages = if is_whole { vec![0; part.end] } else { self.pages(position, part.end)? };
         pages[part].copy_from_slice(data);
-        let stored: Vec<_> = pages.chunks(PAGE).map(|it| [it, &checksum(it)].concat()).collect();
+        let stored: Vec<_> = pages.chunks(PAGE).map(frame::plain).collect();
         self.0.write(position, &stored.concat())
     }
 

@@ -10,6 +10,7 @@ use crate::{
     store::Tables as _,
     tables::{Table, node_key, version_of, versioned},
     view::{damaged, missing},
+    write::storage_keys,
 };
 
 impl View {
@@ -25,6 +26,12 @@ impl View {
                 let version = self.tables.get(table.history(), &versioned(&key, block))?;
                 version.ok_or_else(|| missing(table.history().name(), block))?;
                 *if table == Table::Accounts { &mut accounts } else { &mut slots } += 1;
+            }
+            for (table, first, last) in changed.wiped().flat_map(storage_keys) {
+                let count = if table == Table::Slots { &mut slots } else { &mut count };
+                for entry in self.tables.range(table.history(), &first, &last) {
+                    *count += u64::from(version_of(&entry?.0) == block);
+                }
             }
             for key in &changed.nodes {
                 let version = self.tables.record(Table::NodeHistory, &versioned(key, block))?;

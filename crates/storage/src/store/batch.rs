@@ -1,14 +1,24 @@
-//! The changes of one commit. They stay in memory until then, and reads through the batch see them.
+//! The changes of one commit. They stay in memory or in a [`Spill`] until then, and reads through the batch see them.
 
 use std::{iter, mem, sync::Arc};
 
 use lsm_tree::Slice;
 
 use super::{
-    Backend, BlockId, Entry, Record, Snapshot, Store, Tables, Value, record, rows::TableRows,
+    Backend, BlockId, Entry, Record, Snapshot, Store, Tables, Value, record,
+    rows::TableRows,
     segments::Place,
+    spill::{self, Spill},
+    tree::Row,
 };
 use crate::{StorageError, tables::Table, threads};
+
+/// The memory of a row without its key and value.
+const OVERHEAD_BYTES: usize = 100;
+/// The entries that a scan reads at once.
+const SCAN_ENTRIES: usize = 4096;
+/// A scan spills at this number of rows, which take 10 to 40 MB.
+const MAX_SCANNED_ROWS: usize = 1 << 16;
 
 /// The new values of each table.
 pub(super) type Rows = [TableRows; Table::ALL.len()];
@@ -17,6 +27,8 @@ pub(super) type Rows = [TableRows; Table::ALL.len()];
 #[derive(Default)]
 pub(super) struct Changes {
     pub(super) rows: Rows,
+    /// Earlier rows that have left the memory.
+    pub(super) spill: Option<Spill>,
     /// The last block that has come from the log.
     pub(super) logged: Option<BlockId>,
     /// Whether the chain has departed from the log, whose blocks then no longer count.
@@ -50,7 +62,6 @@ impl Part {
 }
 
 fn entry_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
-    const OVERHEAD_BYTES: usize = 100;
     OVERHEAD_BYTES + key.len() + value.map_or(0, <[u8]>::len)
 }
 
@@ -167,22 +178,41 @@ impl Batch {
         first: &[u8],
         last: &[u8],
     ) -> impl Iterator<Item = Entry> + use<'b> {
-        let mut new = self.changes.rows[table as usize].range(first, last).peekable();
-        let mut old = self.base.range(table, first, last).peekable();
-        iter::from_fn(move || {
-            loop {
-                let Some(&(key, value)) = new.peek() else { return old.next() };
-                let is_before = |it: &Entry| it.as_ref().map_or(true, |it| *it.0 < **key);
-                if let Some(entry) = old.next_if(is_before) {
-                    return Some(entry);
-                }
-                old.next_if(|it| it.as_ref().is_ok_and(|it| *it.0 == **key));
-                new.next();
-                if let Some(value) = value {
-                    return Some(Ok((Value::Shared(key.clone()), Value::Shared(value.clone()))));
-                }
+        let mut old: Box<dyn Iterator<Item = Entry> + Send> = self.base.range(table, first, last);
+        if let Some(spill) = &self.changes.spill {
+            old = Box::new(overlay(spill.range(table, first, last), old));
+        }
+        let new = self.changes.rows[table as usize].range(first, last);
+        overlay(new.map(|(key, value)| Ok((key.clone(), value.clone()))), old)
+    }
+
+    /// Lets `visit` change the batch for each entry from `first` to `last`, but not at later keys of that range. The
+    /// changes of slots, nodes and their history take bounded memory.
+    pub(crate) fn scan(
+        &mut self,
+        table: Table,
+        first: &[u8],
+        last: &[u8],
+        mut visit: impl FnMut(&mut Self, &[u8], Value) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let mut next = Some(first.to_vec());
+        while let Some(first) = next {
+            let entries = self.range(table, &first, last).take(SCAN_ENTRIES + 1);
+            let mut entries = entries.collect::<Result<Vec<_>, _>>()?.into_iter();
+            entries
+                .by_ref()
+                .take(SCAN_ENTRIES)
+                .try_for_each(|(key, value)| visit(self, &key, value))?;
+            next = entries.next().map(|(key, _)| key.to_vec());
+            let rows = spill::TABLES.iter().map(|it| &self.changes.rows[*it as usize]);
+            if rows.clone().map(TableRows::len).sum::<usize>() >= MAX_SCANNED_ROWS
+                && let Some(disk) = self.store.disk()
+            {
+                self.bytes -= rows.map(|it| it.bytes(OVERHEAD_BYTES)).sum::<usize>();
+                disk.spill(&mut self.changes)?;
             }
-        })
+        }
+        Ok(())
     }
 
     /// Removes the entries with the keys from `first` to `last`.
@@ -215,12 +245,40 @@ impl Batch {
     }
 }
 
+/// The sorted `old` entries after the sorted `new` rows.
+fn overlay(
+    new: impl Iterator<Item = Result<Row, StorageError>>,
+    old: impl Iterator<Item = Entry>,
+) -> impl Iterator<Item = Entry> {
+    let (mut new, mut old) = (new.peekable(), old.peekable());
+    iter::from_fn(move || {
+        loop {
+            if let Some(Ok((key, _))) = new.peek() {
+                let is_before = |it: &Entry| it.as_ref().map_or(true, |it| *it.0 < **key);
+                if let Some(entry) = old.next_if(is_before) {
+                    return Some(entry);
+                }
+                old.next_if(|it| it.as_ref().is_ok_and(|it| *it.0 == **key));
+            }
+            match new.next() {
+                None => return old.next(),
+                Some(Err(error)) => return Some(Err(error)),
+                Some(Ok((key, Some(value)))) => {
+                    return Some(Ok((Value::Shared(key), Value::Shared(value))));
+                }
+                Some(Ok((_, None))) => {}
+            }
+        }
+    })
+}
+
 impl Tables for Batch {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StorageError> {
-        match self.changes.rows[table as usize].get(key) {
-            Some(value) => Ok(value.clone().map(Value::Shared)),
-            None => self.base.get(table, key),
-        }
+        let new = match (self.changes.rows[table as usize].get(key), &self.changes.spill) {
+            (None, Some(spill)) => spill.get(table, key)?,
+            (row, _) => row.cloned(),
+        };
+        new.map_or_else(|| self.base.get(table, key), |value| Ok(value.map(Value::Shared)))
     }
 
     fn open(&self, table: Table, value: Value) -> Result<Record, StorageError> {
@@ -234,6 +292,8 @@ impl Tables for Batch {
 
 impl Drop for Batch {
     fn drop(&mut self) {
+        // The next batch uses the same folder.
+        self.changes.spill = None;
         *self.store.has_batch.lock() = false;
         self.store.batch_ended.notify_one();
     }

@@ -1,16 +1,20 @@
 //! Decides which levels of the LSM tree to merge, and runs these merges in the background.
 //!
 //! The limits follow from the size of the last level, as with RocksDB's dynamic levels. So most bytes are in that
-//! level, and removed entries give their space back also if the tree shrinks.
+//! level, and removed entries give their space back also if the tree shrinks. Level 0 goes into a level of about
+//! its own size, so the small flushes of an idle chain never rewrite a large one.
+//!
+//! Each merge is one step of lsm-tree's strategy [`Leveled`], whose limits are set so that it takes the chosen level.
 
 use std::{
     io,
+    ops::RangeInclusive,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     thread::{self, JoinHandle},
 };
 
-use lsm_tree::compaction::{Leveled, PullDown};
+use lsm_tree::compaction::Leveled;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::tree::{LEVELS, Shape, Tree};
@@ -23,14 +27,12 @@ const MIB: u64 = if cfg!(test) { 1 << 9 } else { 1 << 20 };
 const MIN_RATIO: u64 = 4;
 /// The ratio rises in a tree whose first level would exceed this, because each merge of level 0 rewrites that level.
 const MAX_FIRST_BYTES: u64 = 256 * MIB;
-/// A level with a smaller limit stays empty. One merge of level 0 would overfill it.
-const MIN_LEVEL_BYTES: u64 = 64 * MIB;
 /// Level 0 is merged at this number of flushes.
 const FLUSHES: usize = 4;
 /// A further flush waits for that merge.
 const MAX_FLUSHES: usize = 12;
-/// A merge into a larger level takes only some files. That bounds its time, and the free space that it needs.
-const WHOLE_LEVEL_BYTES: u64 = 1024 * MIB;
+/// The free space that a merge needs in a large tree, where it takes only some files of each level.
+pub(super) const MAX_MERGE_BYTES: u64 = 2048 * MIB;
 const MIN_FILE_BYTES: u64 = 64 * MIB;
 /// Files grow with the tree, because lsm-tree needs cubic time in their number to choose some.
 const FILES_PER_LEVEL: u64 = 512;
@@ -45,14 +47,28 @@ pub(super) struct Compactor {
 
 struct Shared {
     tree: Tree,
-    /// The levels that a thread reads or writes.
-    busy: Mutex<[bool; LEVELS]>,
+    plan: Mutex<Plan>,
     changed: Condvar,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Plan {
+    /// The levels that a thread reads or writes.
+    busy: [bool; LEVELS],
+    /// The levels that must become empty. [`Leveled`] merges only files within the keys of the next level, so one
+    /// that has passed its first or last file on can block the level above it.
+    draining: [bool; LEVELS],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Merge {
+    from: usize,
+    to: usize,
 }
 
 impl Compactor {
     pub(super) fn start(tree: Tree) -> io::Result<Self> {
-        let shared = Arc::new(Shared { tree, busy: Mutex::default(), changed: Condvar::new() });
+        let shared = Arc::new(Shared { tree, plan: Mutex::default(), changed: Condvar::new() });
         let mut compactor = Self { shared, threads: Vec::new() };
         for _ in 0..THREADS {
             let shared = Arc::clone(&compactor.shared);
@@ -64,88 +80,150 @@ impl Compactor {
 
     /// Starts the merges that are due after a flush, and waits if they are far behind.
     pub(super) fn keep_up(&self) {
-        self.wait_while(|shape| shape.flushes >= MAX_FLUSHES);
+        self.wait_while(|_, shape| shape.flushes >= MAX_FLUSHES);
     }
 
     /// Waits until no merge is due.
     pub(super) fn settle(&self) {
-        self.wait_while(|shape| next(shape, [false; LEVELS]).is_some());
+        self.wait_while(|plan, shape| {
+            plan.busy.contains(&true) || plan.next(shape, self.shared.tree.free_bytes()).is_some()
+        });
     }
 
-    fn wait_while(&self, is_behind: impl Fn(Shape) -> bool) {
-        let Shared { tree, busy, changed } = &*self.shared;
-        let mut busy = busy.lock();
+    fn wait_while(&self, is_behind: impl Fn(&Plan, Shape) -> bool) {
+        let Shared { tree, plan, changed } = &*self.shared;
+        let mut plan = plan.lock();
         changed.notify_all();
-        changed.wait_while(&mut busy, |_| tree.faults.check().is_ok() && is_behind(tree.shape()));
+        changed.wait_while(&mut plan, |plan| {
+            tree.faults.check().is_ok() && is_behind(plan, tree.shape())
+        });
     }
 }
 
 impl Drop for Compactor {
     fn drop(&mut self) {
         self.shared.tree.stop();
-        self.wait_while(|_| false);
+        self.wait_while(|_, _| false);
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
     }
 }
 
 impl Shared {
     fn run(&self) {
-        let (tree, mut busy) = (&self.tree, self.busy.lock());
+        let (tree, mut plan) = (&self.tree, self.plan.lock());
         while !tree.is_stopped() && tree.faults.check().is_ok() {
-            let Some((from, to)) = next(tree.shape(), *busy) else {
-                self.changed.wait(&mut busy);
+            let shape = tree.shape();
+            let Some(merge) = plan.next(shape, tree.free_bytes()) else {
+                self.changed.wait(&mut plan);
                 continue;
             };
-            busy[from..=to].fill(true);
-            let merge = AssertUnwindSafe(|| merge(tree, from, to));
-            // The faults of the tree have the cause of an error.
-            if MutexGuard::unlocked(&mut busy, || catch_unwind(merge)).is_err() {
-                tree.failed(io::Error::other("a compaction has panicked").into());
+            plan.busy[merge.levels(shape)].fill(true);
+            match MutexGuard::unlocked(&mut plan, || {
+                catch_unwind(AssertUnwindSafe(|| merge.run(tree, shape)))
+            }) {
+                Ok(Ok(is_blocked)) => plan.note(merge, is_blocked, tree.shape()),
+                // The faults of the tree have the cause.
+                Ok(Err(_)) => {}
+                Err(_) => _ = tree.failed(io::Error::other("a compaction has panicked").into()),
             }
-            busy[from..=to].fill(false);
+            plan.busy[merge.levels(shape)].fill(false);
             self.changed.notify_all();
         }
         self.changed.notify_all();
     }
 }
 
-/// The level that is furthest above its limit, and the level that takes its entries.
-fn next(shape: Shape, busy: [bool; LEVELS]) -> Option<(usize, usize)> {
-    let share =
-        |level: usize, ratio| (level..LAST).fold(shape.bytes[LAST], |bytes, _| bytes / ratio);
-    let ratio = (MIN_RATIO..u64::MAX).find(|ratio| share(1, *ratio) <= MAX_FIRST_BYTES)?;
-    let limit = |level| share(level, ratio);
-    let is_used = |level: &usize| shape.bytes[*level] > 0 || limit(*level) >= MIN_LEVEL_BYTES;
-    let top = (1..LAST).find(is_used).unwrap_or(LAST);
-    let percent = |level: usize| shape.bytes[level] * 100 / limit(level).max(1);
-    let merges = (top..LAST).map(|level| (percent(level), level, level + 1));
-    let merges = merges.chain([((shape.flushes * 100 / FLUSHES) as u64, 0, top)]);
-    let due = merges.filter(|(percent, from, to)| *percent >= 100 && !busy[*from] && !busy[*to]);
-    due.max().map(|(_, from, to)| (from, to))
+impl Shape {
+    /// The first level after 0 that has files. [`Leveled`] counts levels from there.
+    fn first(&self) -> usize {
+        (1..LAST).find(|level| self.bytes[*level] > 0).unwrap_or(LAST)
+    }
 }
 
-fn merge(tree: &Tree, from: usize, to: usize) -> Result<(), StorageError> {
-    let before = tree.shape().bytes;
-    if from > 0 && before[to] > WHOLE_LEVEL_BYTES {
-        // lsm-tree takes the level that is furthest above its limit, and counts levels from the first one with
-        // files. That level's limit is the product of the two other settings. These ratios let `from` win.
-        let above = (1..from).skip_while(|level| before[*level] == 0).count();
-        let ratios = (1..LAST).map(|level| match level {
-            _ if level == above => 1e-6,
-            _ if level == above + 1 => 1e12,
-            _ => 1.0,
-        });
-        let strategy = Leveled::default()
-            .with_table_target_size((before[LAST] / FILES_PER_LEVEL).max(MIN_FILE_BYTES))
-            .with_l0_threshold(if above == 0 { 1 } else { u8::MAX })
-            .with_level_ratio_policy(ratios.collect());
-        tree.compact(strategy)?;
-        if tree.shape().bytes != before {
-            return Ok(());
+impl Plan {
+    /// The merge of the free level that is furthest above its limit. `free_bytes` is the space on the disk.
+    fn next(&self, shape: Shape, free_bytes: u64) -> Option<Merge> {
+        let Shape { bytes, flushes, .. } = shape;
+        let share = |level: usize, ratio| (level..LAST).fold(bytes[LAST], |bytes, _| bytes / ratio);
+        let ratio = (MIN_RATIO..u64::MAX).find(|ratio| share(1, *ratio) <= MAX_FIRST_BYTES)?;
+        let limit =
+            |level: usize| if self.draining[level] { 1 } else { share(level, ratio).max(1) };
+        let first = shape.first();
+        let opens_level = first > 1 && limit(first - 1).min(bytes[first] / 2) >= bytes[0];
+        let of_flushes = Merge { from: 0, to: first - usize::from(opens_level) };
+        let merges = (first..LAST).filter(|from| !self.draining[from + 1]);
+        let merges =
+            merges.map(|from| (bytes[from] * 100 / limit(from), Merge { from, to: from + 1 }));
+        // On a full disk, a failed merge would also end the prune that makes room.
+        let fits = |it: &Merge| (bytes[it.from] + bytes[it.to]).min(MAX_MERGE_BYTES) < free_bytes;
+        merges
+            .chain([((flushes * 100 / FLUSHES) as u64, of_flushes)])
+            .filter(|(percent, it)| *percent >= 100 && !self.busy[it.levels(shape)].contains(&true))
+            .filter(|(_, it)| fits(it) || it.from == 0 && flushes >= MAX_FLUSHES)
+            .max()
+            .map(|(_, merge)| merge)
+    }
+
+    fn note(&mut self, merge: Merge, is_blocked: bool, after: Shape) {
+        self.draining[merge.to] |= is_blocked;
+        self.draining.iter_mut().zip(after.bytes).for_each(|(it, bytes)| *it &= bytes > 0);
+        assert!(!self.draining[LAST], "the last level has no next one");
+    }
+}
+
+impl Merge {
+    /// The levels that the merge may change. The first level shares its settings with level 0, which can win.
+    fn levels(self, shape: Shape) -> RangeInclusive<usize> {
+        if self.from <= shape.first() {
+            0..=self.to.max(shape.first())
+        } else {
+            self.from..=self.to
         }
     }
-    let [from, to] = [from, to].map(|level| u8::try_from(level).unwrap_or(u8::MAX));
-    tree.compact(PullDown(from, to))
+
+    /// Returns whether the level `to` has blocked the merge.
+    fn run(self, tree: &Tree, before: Shape) -> Result<bool, StorageError> {
+        tree.compact(&self.strategy(before))?;
+        if tree.shape() != before {
+            Ok(false)
+        } else if self.to < before.first() {
+            Self { to: before.first(), ..self }.run(tree, before)
+        } else if self.to == LAST {
+            tree.merge_all().map(|()| false).map_err(|error| tree.failed(error))
+        } else {
+            Ok(true)
+        }
+    }
+
+    /// [`Leveled`] merges the level that is furthest above its limit. The limit of level 0 is a number of files, that
+    /// of the first level is this number times the size of a file, and ratios give the others.
+    fn strategy(self, shape: Shape) -> Leveled {
+        const UNLIMITED: u64 = 1 << 60;
+        let (bytes, first) = (shape.bytes, shape.first());
+        let usual = (bytes[LAST] / FILES_PER_LEVEL).max(MIN_FILE_BYTES);
+        let mut limits = [UNLIMITED; LEVELS];
+        let (files, file_bytes) = if self.to < first {
+            // It opens a level if all others exceed their limits. Each of them then gets the limit of the next one.
+            (first..LEVELS)
+                .for_each(|level| limits[level - first + 1] = bytes[level] + bytes[level] / 64 + 1);
+            (1, usual.min(bytes[first] - bytes[first] / 8 - 1))
+        } else if self.from == 0 {
+            let files = u8::try_from(shape.flushed_files).unwrap_or(u8::MAX).max(1);
+            (files, usual.max(bytes[first] / u64::from(files) + 1))
+        } else if self.from == first {
+            (1, usual.min(bytes[first] - 1))
+        } else {
+            limits[self.from - first] = 2;
+            (u8::MAX, usual)
+        };
+        limits[0] = u64::from(files) * file_bytes;
+        Leveled::default()
+            .with_l0_threshold(files)
+            .with_table_target_size(file_bytes)
+            .with_level_ratio_policy(
+                limits.windows(2).map(|it| it[1] as f32 / it[0] as f32).collect(),
+            )
+    }
 }
 
 #[cfg(test)]
@@ -160,47 +238,77 @@ mod tests {
         tables::Table,
     };
 
-    #[test]
-    fn a_large_tree_merges_parts_of_its_levels_and_keeps_the_newest_values() {
-        let folder = tempfile::tempdir().unwrap();
-        let tree = Tree::open(folder.path(), 0, Arc::default()).unwrap();
-        let files = || {
-            let size = |name: &str| folder.path().join(name).metadata().unwrap().len();
-            tree.pin().unwrap().0.names().map(|name| (size(&name), name)).collect::<BTreeSet<_>>()
-        };
-        let (mut expected, mut partial) = (BTreeMap::new(), 0);
-        for flush in 0..140_u32 {
-            let mut rows = Rows::default();
-            for index in 100 * flush..100 * (flush + 1) {
-                let key = keccak256(if index % 4 == 0 { index / 3 } else { index }.to_be_bytes());
-                let words = (0..12).map(|word| keccak256((12 * index + word).to_le_bytes()));
-                let value = (index % 8 != 0).then(|| words.flatten().collect::<Vec<_>>());
-                rows[Table::Codes as usize].insert(key.0.into(), value.clone().map(Into::into));
-                expected.insert(key.to_vec(), value);
-            }
-            // Each flush of a database has its first and its last table.
-            for table in [Table::Own, Table::Segments] {
-                rows[table as usize].insert("key".into(), Some("value".into()));
-            }
-            tree.flush(rows).unwrap();
-            // The files of a whole merge do not shrink with `MIB`, so the tree starts large, and with small ones.
-            if flush == 100 {
-                tree.compact(Leveled::default().with_table_target_size(MIN_FILE_BYTES)).unwrap();
-            }
-            while flush > 100
-                && let Some((from, to)) = next(tree.shape(), [false; LEVELS])
-            {
-                let (before, bytes) = (files(), tree.shape().bytes);
-                merge(&tree, from, to).unwrap();
-                assert!(tree.shape().bytes[from] < bytes[from], "{from} of {bytes:?}");
-                let written: u64 = files().difference(&before).map(|it| it.0).sum();
-                partial += usize::from(written < bytes[to] / 8);
+    /// A tree, its expected entries, and the bytes that its merges have written.
+    struct Load {
+        folder: tempfile::TempDir,
+        tree: Tree,
+        plan: Plan,
+        expected: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+        count: u32,
+        merges: Vec<u64>,
+    }
+
+    impl Load {
+        fn new() -> Self {
+            let folder = tempfile::tempdir().unwrap();
+            let tree = Tree::open(folder.path(), 0, Arc::default()).unwrap();
+            Self {
+                folder,
+                tree,
+                plan: Plan::default(),
+                expected: BTreeMap::new(),
+                count: 0,
+                merges: Vec::new(),
             }
         }
-        // Later, a level with a single file makes the tree fall back to whole merges.
-        assert!(partial >= 4, "{partial}");
-        let found = tree.snapshot().range(Table::Codes, &[], LAST_KEY).map(Result::unwrap);
-        let expected = expected.into_iter().filter_map(|(key, value)| Some((key, value?)));
+
+        fn files(&self) -> BTreeSet<(u64, String)> {
+            let size = |name: &str| self.folder.path().join(name).metadata().unwrap().len();
+            self.tree.pin().unwrap().0.names().map(|name| (size(&name), name)).collect()
+        }
+
+        /// Flushes and merges. Returns how many times the merges have written the flushed bytes.
+        fn run(&mut self, flushes: u32, entries: u32) -> u64 {
+            let mut flushed = 0;
+            self.merges.clear();
+            for _ in 0..flushes {
+                let mut rows = Rows::default();
+                for index in self.count..self.count + entries {
+                    let key =
+                        keccak256(if index % 4 == 0 { index / 3 } else { index }.to_be_bytes());
+                    let words = (0..6).map(|word| keccak256((6 * index + word).to_le_bytes()));
+                    let value = (index % 8 != 0).then(|| words.flatten().collect::<Vec<_>>());
+                    flushed += 32 + value.as_ref().map_or(0, |it| it.len() as u64);
+                    rows[Table::Codes as usize].insert(key.0.into(), value.clone().map(Into::into));
+                    self.expected.insert(key.to_vec(), value);
+                }
+                self.count += entries;
+                // Each flush of a database has its first and its last table.
+                for table in [Table::Own, Table::Segments] {
+                    rows[table as usize].insert("key".into(), Some("value".into()));
+                }
+                self.tree.flush(rows).unwrap();
+                while let Some(merge) = self.plan.next(self.tree.shape(), u64::MAX) {
+                    let before = self.files();
+                    let is_blocked = merge.run(&self.tree, self.tree.shape()).unwrap();
+                    self.plan.note(merge, is_blocked, self.tree.shape());
+                    self.merges.push(self.files().difference(&before).map(|it| it.0).sum());
+                }
+            }
+            self.merges.iter().sum::<u64>() / flushed
+        }
+    }
+
+    #[test]
+    fn merges_stay_small_in_a_growing_tree_and_keep_the_newest_values() {
+        let mut load = Load::new();
+        assert!(load.run(160, 60) < 12);
+        assert!(*load.merges.iter().max().unwrap() < MAX_MERGE_BYTES / 2);
+        // Rewriting the last level at every fourth flush would cost over a hundred times as much as the flushes.
+        assert!(load.run(120, 10) < 20);
+        assert!(load.run(12, 200) < 20);
+        let found = load.tree.snapshot().range(Table::Codes, &[], LAST_KEY).map(Result::unwrap);
+        let expected = load.expected.into_iter().filter_map(|(key, value)| Some((key, value?)));
         assert!(found.map(|(key, value)| (key.to_vec(), value.to_vec())).eq(expected));
     }
 
@@ -256,10 +364,10 @@ mod tests {
             if step % 2 == 0 {
                 tree.flush(Rows::default()).unwrap();
             }
-            for (every, from, to) in [(6, 0, 5), (30, 5, 6)] {
-                if step % every == 0 {
-                    merge(&tree, from, to).unwrap();
-                }
+            if step % 30 == 0 {
+                tree.merge_all().unwrap();
+            } else if step % 6 == 0 {
+                Merge { from: 0, to: 5 }.run(&tree, tree.shape()).unwrap();
             }
             let snapshot = tree.snapshot();
             for first in 0..block + 4 {
@@ -279,21 +387,29 @@ mod tests {
     #[test]
     fn the_fullest_free_level_is_merged() {
         for (flushes, mib, busy, expected) in [
-            (3, [0, 0, 0], None, None),
-            (4, [0, 0, 50], None, Some((0, 6))),
-            (4, [0, 0, 300], None, Some((0, 5))),
-            (4, [0, 50, 1200], None, Some((0, 4))),
-            (4, [0, 400, 1200], None, Some((5, 6))),
-            (4, [0, 400, 1200], Some(6), Some((0, 4))),
+            (3, [48, 0, 0, 0], None, None),
+            (4, [64, 0, 0, 50], None, Some((0, 6))),
+            (4, [1, 0, 0, 50], None, Some((0, 5))),
+            (4, [64, 0, 0, 300], None, Some((0, 5))),
+            (4, [64, 0, 200, 1200], None, Some((0, 4))),
+            (4, [64, 0, 400, 1200], None, Some((5, 6))),
+            (4, [64, 0, 400, 1200], Some(6), Some((0, 4))),
             // Terabytes need a higher ratio.
-            (0, [0, 600_000, 4_000_000], None, Some((5, 6))),
+            (0, [0, 0, 600_000, 4_000_000], None, Some((5, 6))),
             // After the tree has shrunk, new entries must not pass older ones.
-            (8, [1, 1, 50], None, Some((0, 4))),
-            (0, [9, 1, 50], None, Some((4, 5))),
+            (8, [64, 1, 1, 50], None, Some((0, 4))),
+            (0, [0, 9, 1, 50], None, Some((4, 5))),
         ] {
-            let bytes = [0, 0, 0, 0, mib[0], mib[1], mib[2]].map(|it: u64| it * MIB);
-            let busy = std::array::from_fn(|level| Some(level) == busy);
-            assert_eq!(next(Shape { bytes, flushes }, busy), expected, "{flushes} {mib:?}");
+            let bytes = [mib[0], 0, 0, 0, mib[1], mib[2], mib[3]].map(|it: u64| it * MIB);
+            let plan =
+                Plan { busy: std::array::from_fn(|level| Some(level) == busy), ..Plan::default() };
+            let shape = Shape { bytes, flushes, flushed_files: flushes };
+            assert_eq!(
+                plan.next(shape, u64::MAX).map(|it| (it.from, it.to)),
+                expected,
+                "{flushes} {mib:?}"
+            );
+            assert_eq!(plan.next(shape, 0), None, "a full disk postpones the merge");
         }
     }
 }

@@ -17,16 +17,17 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use warpline_format::disk::sync_folder;
+use warpline_format::{disk::sync_folder, resources};
 
 use super::{
     BlockId, Record,
     batch::{Changes, Rows},
-    compaction::Compactor,
+    compaction::{Compactor, MAX_MERGE_BYTES},
     faults::Faults,
-    log::{Log, Parse},
+    log::{self, Log, Parse},
     manifest, record,
     segments::{Extent, Place, Segment, Stream},
+    spill::{self, Spill},
     tree::{self, Tree},
 };
 use crate::{
@@ -46,6 +47,18 @@ const MAX_MEMTABLE_BYTES: usize = 128 << 20;
 const MAX_INLINE_BYTES: usize = 40;
 /// The records of a commit are written in pieces of about this size.
 const WRITE_BYTES: usize = 1 << 20;
+/// The space for the small files of a start and a stop.
+const MIN_RESERVE_BYTES: u64 = 1 << 20;
+
+/// The space on the disk of a database, in bytes.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Space {
+    /// What the file system has left.
+    pub free: u64,
+    /// What a flush, a compaction and the first step of a prune may need.
+    pub reserve: u64,
+}
 
 /// The index of the stream with the records of `table`.
 pub(super) fn stream_of(table: Table) -> usize {
@@ -123,6 +136,8 @@ impl Disk {
     ) -> Result<Self, StorageError> {
         let faults = Arc::new(Faults::default());
         manifest::check(&folder.join(TREE), is_thorough, &faults)?;
+        manifest::move_foreign_files(&folder.join(TREE), &folder.join("foreign"))?;
+        spill::clean(folder);
         let tree = Tree::open(&folder.join(TREE), budget / CACHE_SHARE, Arc::clone(&faults))?;
         let snapshot = tree.snapshot();
         let [blocks, history] = STREAMS.map(|name| {
@@ -148,14 +163,43 @@ impl Disk {
         })
     }
 
-    /// The last block that the log in `folder` shows, without reading the tree.
+    /// The last block that the segment files in `folder` show, without reading the tree.
     pub(crate) fn newest_block(folder: &Path, parse: Parse) -> Option<u64> {
-        let open = |extents: &[Extent]| {
-            Stream::open(folder.join(STREAMS[0]), extents, false, Arc::default()).ok()
+        let newest = Self::blocks_backwards(folder, parse).next();
+        let end = newest.as_ref().map_or(0, |(_, record)| record.end());
+        let unreadable = log::last_sync(folder).filter(|(synced, _)| *synced > end);
+        unreadable.map(|(_, number)| number).or(newest.map(|(number, _)| number))
+    }
+
+    /// The records in the segment files in `folder` with their block numbers, newest first. A file counts up to its
+    /// first damaged record.
+    pub(crate) fn blocks_backwards(
+        folder: &Path,
+        parse: Parse,
+    ) -> impl Iterator<Item = (u64, Record)> {
+        let stream = Stream::open(folder.join(STREAMS[0]), &[], false, Arc::default()).ok();
+        let files = stream.as_ref().and_then(|it| it.strays().ok()).unwrap_or_default();
+        let records = move |(mut position, path): (u64, PathBuf)| {
+            let segment = stream.as_ref()?.segment(position, Arc::default());
+            let end = position + fs::metadata(path).ok()?.len();
+            let record =
+                |position, length| Record::Stored(Arc::clone(&segment), Place { position, length });
+            let mut records = Vec::new();
+            while let Ok((block, length)) =
+                parse(record(position, usize::try_from(end - position).ok()?))
+            {
+                records.push((block.number, record(position, length)));
+                position += length as u64;
+            }
+            Some(records.into_iter().rev())
         };
-        open(&[])?.strays().ok()?.into_iter().rev().find_map(|(start, _)| {
-            Log::recover(folder, open(&[Extent::at(start)])?, parse).ok()?.last_block()
-        })
+        files.into_iter().rev().filter_map(records).flatten()
+    }
+
+    pub(crate) fn space(&self) -> Option<Space> {
+        let tree = &self.snapshot().tree;
+        let reserve = MIN_RESERVE_BYTES + tree.memtable_bytes + tree.bytes.min(MAX_MERGE_BYTES);
+        Some(Space { free: resources::free_bytes(&self.folder)?, reserve })
     }
 
     pub(super) fn snapshot(&self) -> Arc<Snapshot> {
@@ -203,10 +247,25 @@ impl Disk {
         Arc::clone(&self.log.lock().stream.segments)
     }
 
-    pub(super) fn commit(&self, changes: Changes, is_durable: bool) -> Result<(), StorageError> {
+    /// Moves rows of an unfinished commit to the disk. Their records stay unused if that commit never comes.
+    pub(super) fn spill(&self, changes: &mut Changes) -> Result<(), StorageError> {
+        self.check()?;
+        store_records(Table::NodeHistory, &mut changes.rows, &mut self.writing.lock().history)?;
+        let spill = changes.spill.take().map_or_else(|| Spill::create(&self.folder), Ok)?;
+        changes.spill.insert(spill).take(&mut changes.rows)
+    }
+
+    pub(super) fn commit(
+        &self,
+        mut changes: Changes,
+        is_durable: bool,
+    ) -> Result<(), StorageError> {
+        if changes.spill.is_some() {
+            self.spill(&mut changes)?;
+        }
         let writing = &mut *self.writing.lock();
         self.check()?;
-        let Changes { mut rows, logged, ends_log, kept_from } = changes;
+        let Changes { mut rows, spill, logged, ends_log, kept_from } = changes;
         let fail = |error| self.noted(error);
         for table in [Table::Changes, Table::NodeHistory] {
             store_records(table, &mut rows, &mut writing.history).map_err(fail)?;
@@ -219,9 +278,12 @@ impl Disk {
         let end = log.committed().last().map_or(0, Extent::end);
         writing.expired.extend(log.stream.take_before(kept_from[0], end));
         drop(log);
-        writing.is_flushed &= !ends_log && rows.iter().all(|it| it.is_empty());
-        if is_durable || self.tree.memtable_bytes_with(&rows) >= self.memtable_bytes {
-            self.flush_with(writing, rows)?;
+        writing.is_flushed &= !ends_log && spill.is_none() && rows.iter().all(|it| it.is_empty());
+        if is_durable
+            || spill.is_some()
+            || self.tree.memtable_bytes_with(&rows) >= self.memtable_bytes
+        {
+            self.flush_with(writing, rows, spill.as_ref())?;
         } else {
             self.tree.write(rows);
         }
@@ -245,11 +307,16 @@ impl Disk {
     }
 
     fn flush(&self, writing: &mut Writing) -> Result<(), StorageError> {
-        self.flush_with(writing, Rows::default())
+        self.flush_with(writing, Rows::default(), None)
     }
 
-    /// Makes all commits durable. `rows` are those of the last one, if the memtable lacks them.
-    fn flush_with(&self, writing: &mut Writing, mut rows: Rows) -> Result<(), StorageError> {
+    /// Makes all commits durable. `rows` and `spill` are those of the last one, if the memtable lacks them.
+    fn flush_with(
+        &self,
+        writing: &mut Writing,
+        mut rows: Rows,
+        spill: Option<&Spill>,
+    ) -> Result<(), StorageError> {
         if !writing.is_flushed {
             // A failed flush loses its rows. A second one would take their blocks out of the log.
             self.check()?;
@@ -260,7 +327,9 @@ impl Disk {
                 let extents = alloy_rlp::encode(extents).into();
                 rows[Table::Segments as usize].insert(name.into(), Some(extents));
             }
-            self.tree.flush(rows).map_err(fail)?;
+            let streamed =
+                |table| spill.filter(|_| spill::TABLES.contains(&table)).map(|it| it.all(table));
+            self.tree.flush_with(rows, &streamed).map_err(fail)?;
             writing.is_flushed = true;
             writing.expired.drain(..).for_each(|segment| segment.expire());
             self.compactor(writing)?.keep_up();
@@ -290,6 +359,17 @@ impl Disk {
         let writing = &mut *self.writing.lock();
         self.compactor(writing)?.settle();
         self.check().inspect(|()| self.publish(writing))
+    }
+
+    /// Merges a small tree whole, because only the last level drops removed entries. A large one has few of them.
+    pub(crate) fn shrink(&self) -> Result<(), StorageError> {
+        self.settle()?;
+        let writing = &mut *self.writing.lock();
+        if self.snapshot().tree.bytes <= MAX_MERGE_BYTES {
+            self.tree.merge_all_if_room()?;
+        }
+        self.publish(writing);
+        Ok(())
     }
 
     /// Makes all commits durable, and lists the files that have them.

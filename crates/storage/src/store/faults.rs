@@ -1,11 +1,16 @@
 //! Remembers the first damage and the first failed write of a database. Either one ends all writing.
 
 use std::{
+    error::Error,
     fmt::Display,
     io,
     path::{Path, PathBuf},
     sync::OnceLock,
+    thread,
+    time::Duration,
 };
+
+use warpline_format::resources::is_out_of_files;
 
 use crate::StorageError;
 
@@ -35,6 +40,27 @@ pub(super) fn is_loss(error: &io::Error) -> bool {
     const EIO: i32 = 5;
     matches!(error.kind(), InvalidData | NotFound | UnexpectedEof)
         || cfg!(unix) && error.raw_os_error() == Some(EIO)
+}
+
+/// Repeats `write` while it finds no free file descriptor, for about ten minutes. A failed `open` has lost nothing,
+/// unlike a failed fsync. The node's health shows the wait as a hanging disk.
+pub(super) fn retry_open<T, E: Error + 'static>(
+    mut write: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
+    const ATTEMPTS: u32 = 250;
+    const PAUSE_STEP: Duration = Duration::from_millis(20);
+    for attempt in 1..ATTEMPTS {
+        match write() {
+            Err(error) if is_out_of_files(&error) => {
+                if attempt == 1 {
+                    tracing::warn!(%error, "the database waits for a file descriptor: raise the limit on open files");
+                }
+                thread::sleep(attempt * PAUSE_STEP);
+            }
+            result => return result,
+        }
+    }
+    write()
 }
 
 impl Faults {

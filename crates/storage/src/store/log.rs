@@ -19,6 +19,7 @@ pub(crate) use alloy_eips::BlockNumHash as BlockId;
 
 use super::{
     Record,
+    faults::retry_open,
     segments::{Extent, Place, Stream},
 };
 use crate::{StorageError, frame};
@@ -31,6 +32,11 @@ pub(super) type Parse = fn(Record) -> Result<(BlockId, usize), StorageError>;
 /// Whether the stream in `folder` may have blocks that the tree lacks.
 pub(crate) fn has_log(folder: &Path) -> bool {
     folder.join(CONFIRMED).exists()
+}
+
+/// The end of the synced records in `folder` and their last block, if the log is in use.
+pub(super) fn last_sync(folder: &Path) -> Option<(u64, u64)> {
+    read_mark(&folder.join(CONFIRMED)).ok()?
 }
 
 pub(super) struct Log {
@@ -97,11 +103,7 @@ impl Log {
     }
 
     fn open_mark(&self) -> io::Result<File> {
-        File::options().write(true).create(true).truncate(false).open(&self.mark)
-    }
-
-    pub(super) fn last_block(&self) -> Option<u64> {
-        self.pending.back().map(|it| it.block.number).max(self.confirmed)
+        retry_open(|| File::options().write(true).create(true).truncate(false).open(&self.mark))
     }
 
     pub(super) fn place_of(&self, block: BlockId) -> Option<Place> {
@@ -120,6 +122,8 @@ impl Log {
     }
 
     pub(super) fn append(&mut self, block: BlockId, record: &[u8]) -> Result<(), StorageError> {
+        let is_next = self.pending.back().is_none_or(|it| it.block.number + 1 == block.number);
+        assert!(is_next, "the log has consecutive blocks");
         if self.pending.is_empty() {
             self.open_mark().map_err(StorageError::io(&self.mark))?;
         }
@@ -144,7 +148,8 @@ impl Log {
 
     /// Notes a commit that has the blocks up to `last`, or `ends` the log.
     pub(super) fn commit(&mut self, last: Option<BlockId>, ends: bool) {
-        let count = last.and_then(|it| self.index_of(it)).map_or(0, |index| index + 1);
+        let count = last
+            .map_or(0, |it| 1 + self.index_of(it).expect("a commit takes its blocks from the log"));
         self.pending.drain(..if ends { self.pending.len() } else { count });
         self.unconfirmed.take_if(|_| ends);
     }

@@ -50,6 +50,39 @@ pub(super) fn check(folder: &Path, is_thorough: bool, faults: &Faults) -> Result
     Ok(())
 }
 
+/// Moves the files of other programs, such as rsync or an editor, from the tree to the folder `aside`. lsm-tree
+/// refuses unknown names among its tables, and deletes each file whose name starts like that of a manifest.
+pub(super) fn move_foreign_files(tree: &Path, aside: &Path) -> Result<(), StorageError> {
+    let is_number = |name: &str| name.parse::<u64>().is_ok_and(|it| it.to_string() == name);
+    for (folder, prefix) in [(tree.join("tables"), ""), (tree.to_owned(), "v")] {
+        // Opening the tree reports a folder that cannot be read.
+        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+            let (name, path) = (entry.file_name(), entry.path());
+            if name
+                .to_string_lossy()
+                .strip_prefix(prefix)
+                .is_none_or(|it| is_number(it) && path.is_file())
+            {
+                continue;
+            }
+            let mut target = aside.join(name);
+            while target.exists() {
+                target.add_extension("again");
+            }
+            fs::create_dir_all(aside).and_then(|()| fs::rename(&path, &target)).map_err(
+                |error| {
+                    let advice = format!(
+                        "this is no file of the database, and cannot be moved ({error}): remove it"
+                    );
+                    StorageError::io(&path)(io::Error::other(advice))
+                },
+            )?;
+            tracing::warn!(from = %path.display(), to = %target.display(), "moved a file that is no part of the database");
+        }
+    }
+    Ok(())
+}
+
 /// The files of a manifest with their checksums.
 fn files(manifest: &Path) -> io::Result<Vec<(PathBuf, u128)>> {
     let reader = sfa::Reader::new(manifest).map_err(io::Error::other)?;

@@ -72,6 +72,14 @@ impl Record {
         }
     }
 
+    /// The position after the record in its stream; 0 if no file has it.
+    pub(super) const fn end(&self) -> u64 {
+        match self {
+            Self::Inline(..) => 0,
+            Self::Stored(_, place) => place.position + place.length as u64,
+        }
+    }
+
     /// The bytes that the record takes in a segment file.
     pub(crate) fn file_bytes(&self) -> u64 {
         if matches!(self, Self::Stored(..)) { self.len() as u64 } else { 0 }

@@ -15,17 +15,15 @@ use std::{
 
 use alloy_rlp::{RlpDecodable, RlpEncodable};
 use quick_cache::sync::Cache;
-use warpline_format::disk;
+use warpline_format::{disk, resources::FileShares};
 
-use super::faults::Faults;
+use super::faults::{Faults, retry_open};
 use crate::StorageError;
 
 /// A file is full at this share of its stream. So expiry and backups work in small steps, and files stay few.
 const FILES_PER_STREAM: u64 = 16;
 const MIN_FILE_BYTES: u64 = 64 << 10;
 const MAX_FILE_BYTES: u64 = 1 << 30;
-/// Upper bound on the files of a stream that are open for reading.
-const OPEN_FILES: usize = 128;
 
 pub(super) fn file_name(start: u64) -> String {
     format!("{start:016}.seg")
@@ -133,7 +131,8 @@ impl Stream {
         is_thorough: bool,
         faults: Arc<Faults>,
     ) -> Result<Self, StorageError> {
-        let (open, (segments, known)) = (Arc::new(Cache::new(OPEN_FILES)), Default::default());
+        let (open, (segments, known)) =
+            (Arc::new(Cache::new(FileShares::current().segments)), Default::default());
         let mut stream = Self { folder, segments, extents: known, unsynced: None, open, faults };
         for extent in extents {
             let segment = stream.push(*extent);
@@ -148,13 +147,18 @@ impl Stream {
     }
 
     fn push(&mut self, extent: Extent) -> Arc<Segment> {
+        assert!(
+            self.extents.last().is_none_or(|it| it.end() == extent.start),
+            "a stream has no gap"
+        );
+        assert!(self.unsynced.is_none(), "only the newest file has unsynced bytes");
         let segment = self.segment(extent.start, Arc::clone(&self.faults));
         Arc::make_mut(&mut self.segments).push(Arc::clone(&segment));
         self.extents.push(extent);
         segment
     }
 
-    fn segment(&self, start: u64, faults: Arc<Faults>) -> Arc<Segment> {
+    pub(super) fn segment(&self, start: u64, faults: Arc<Faults>) -> Arc<Segment> {
         let (path, open) = (self.path(start), Arc::clone(&self.open));
         Arc::new(Segment { start, path, is_expired: false.into(), open, faults })
     }
@@ -181,13 +185,12 @@ impl Stream {
     /// Counts `bytes` as the next ones of the newest file.
     pub(super) fn note(&mut self, bytes: &[u8], last_block: u64) -> Place {
         let position = self.newest().end();
-        if let Some(extent) = self.extents.last_mut() {
-            let mut hasher = crc32fast::Hasher::new_with_initial(extent.checksum);
-            hasher.update(bytes);
-            extent.checksum = hasher.finalize();
-            extent.length += bytes.len() as u64;
-            extent.last_block = extent.last_block.max(last_block);
-        }
+        let extent = self.extents.last_mut().expect("the bytes are in a file");
+        let mut hasher = crc32fast::Hasher::new_with_initial(extent.checksum);
+        hasher.update(bytes);
+        extent.checksum = hasher.finalize();
+        extent.length += bytes.len() as u64;
+        extent.last_block = extent.last_block.max(last_block);
         Place { position, length: bytes.len() }
     }
 
@@ -199,7 +202,11 @@ impl Stream {
         let mut strays = Vec::new();
         for entry in fs::read_dir(&self.folder)? {
             let path = entry?.path();
-            strays.extend(start(&path).filter(is_stray).map(|start| (start, path)));
+            strays.extend(
+                start(&path)
+                    .filter(|it| is_stray(it) && self.path(*it) == path)
+                    .map(|start| (start, path)),
+            );
         }
         strays.sort_unstable();
         Ok(strays)
@@ -229,14 +236,17 @@ impl Stream {
         if self.extents.last().is_none_or(|it| it.length >= full) {
             self.sync()?;
             let start = self.newest().end();
-            File::create(self.path(start)).map_err(StorageError::io(&self.path(start)))?;
-            disk::sync_folder(&self.folder)
+            retry_open(|| File::create(self.path(start)))
+                .map_err(StorageError::io(&self.path(start)))?;
+            retry_open(|| disk::sync_folder(&self.folder))
                 .map_err(|it| self.faults.unwritten(&self.folder, &it))?;
             self.push(Extent::at(start));
         }
         let (path, length) = (self.path(self.newest().start), self.newest().length);
-        let file =
-            self.unsynced.take().map_or_else(|| File::options().append(true).open(&path), Ok);
+        let file = self
+            .unsynced
+            .take()
+            .map_or_else(|| retry_open(|| File::options().append(true).open(&path)), Ok);
         let file = self.unsynced.insert(file.map_err(StorageError::io(&path))?);
         if let Err(source) = file.write_all(bytes) {
             disk::truncate(file, &path, length).map_err(|it| self.faults.unwritten(&path, &it))?;
@@ -257,6 +267,7 @@ impl Stream {
     pub(super) fn take_before(&mut self, number: u64, position: u64) -> Vec<Arc<Segment>> {
         let is_old = |it: &&Extent| it.last_block < number && it.end() < position;
         let count = self.extents.iter().take_while(is_old).count();
+        assert!(count < self.extents.len().max(1), "the newest file marks the end of the stream");
         self.extents.drain(..count);
         Arc::make_mut(&mut self.segments).drain(..count).collect()
     }

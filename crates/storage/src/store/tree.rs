@@ -4,6 +4,8 @@
 //! each later memtable and file, and its reads would wait while a compaction syncs the manifest.
 
 use std::{
+    borrow::Borrow,
+    cell::Cell,
     fs, io, iter,
     ops::Bound,
     path::{Path, PathBuf},
@@ -16,26 +18,23 @@ use std::{
 use lsm_tree::{
     AbstractTree as _, AnyTree, Cache, CompressionType, Config, DescriptorTable, InternalValue,
     SeqNo, SequenceNumberCounter, Slice, ValueType,
-    compaction::{
-        CompactionFilter, CompactionStrategy, Factory, ItemAccessor, Verdict, filter::Context,
-    },
+    compaction::{CompactionFilter, Factory, ItemAccessor, Leveled, Verdict, filter::Context},
     config::{CompressionPolicy, PinningPolicy},
     table::filter::standard_bloom,
 };
 use smallvec::SmallVec;
+use warpline_format::resources::{self, FileShares};
 
 use super::{
     Entries, Value,
     batch::Rows,
-    faults::{Faults, is_loss},
+    faults::{Faults, is_loss, retry_open},
     manifest,
     row_cache::RowCache,
     rows::TableRows,
 };
 use crate::{StorageError, tables::Table, threads};
 
-/// Upper bound on the files of the tree that are open for reading.
-const OPEN_FILES: usize = 256;
 /// No snapshot needs an old entry from a new file.
 const KEEPS_NO_OLD_ENTRY: SeqNo = SeqNo::MAX;
 /// The share of the cache for single values. Pages get the rest.
@@ -43,6 +42,8 @@ const ROW_SHARE: usize = 3;
 /// A flush ends a file with the first table that brings it to this number of entries. Each file gets a thread.
 const FILE_ENTRIES: usize = if cfg!(test) { 4 } else { 1 << 14 };
 pub(super) const LEVELS: usize = 7;
+/// The size of the files after a merge of the whole tree.
+const MERGED_FILE_BYTES: u64 = 64 << 20;
 
 #[derive(Clone)]
 pub(super) struct Tree {
@@ -67,7 +68,17 @@ pub(super) struct Shape {
     pub(super) bytes: [u64; LEVELS],
     /// The number of flushes in level 0. A read looks at each of them.
     pub(super) flushes: usize,
+    /// The number of their files.
+    pub(super) flushed_files: usize,
 }
+
+/// A key with its new value. `None` removes the entry.
+pub(super) type Row = (Slice, Option<Slice>);
+/// Starts to read the sorted rows of a table, if they are not in memory.
+type Streamed<'s> =
+    dyn Fn(Table) -> Option<Box<dyn Iterator<Item = Result<Row, StorageError>>>> + Sync + 's;
+/// A table with its entries from the memtable, and its newer rows.
+type Flushed = (Table, Vec<InternalValue>, TableRows);
 
 type Get = dyn Fn(&[u8]) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
 
@@ -83,6 +94,7 @@ pub(super) struct Snapshot {
     rows: Arc<RowCache>,
     commit: u64,
     pub(super) bytes: u64,
+    pub(super) memtable_bytes: u64,
 }
 
 /// The files of one version of the tree. They stay on the disk while this value exists.
@@ -109,6 +121,16 @@ impl Tree {
         cache_bytes: usize,
         faults: Arc<Faults>,
     ) -> Result<Self, StorageError> {
+        Self::open_with(folder, cache_bytes, FileShares::current().tree, faults)
+    }
+
+    /// As [`open`](Self::open). At most `open_files` stay open for reading.
+    pub(super) fn open_with(
+        folder: &Path,
+        cache_bytes: usize,
+        open_files: usize,
+        faults: Arc<Faults>,
+    ) -> Result<Self, StorageError> {
         let (sequence, stop) = (SequenceNumberCounter::default(), Stop::default());
         // Only level 0 has its indices and Bloom filters in memory. The cache takes pages of the others.
         let (pinned, paged) =
@@ -116,7 +138,7 @@ impl Tree {
         let row_bytes = cache_bytes / ROW_SHARE;
         let opened = Config::new(folder, sequence.clone(), SequenceNumberCounter::default())
             .use_cache(Arc::new(Cache::with_capacity_bytes((cache_bytes - row_bytes) as u64)))
-            .use_descriptor_table(Some(Arc::new(DescriptorTable::new(OPEN_FILES))))
+            .use_descriptor_table(Some(Arc::new(DescriptorTable::new(open_files))))
             .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
             .index_block_pinning_policy(pinned.clone())
             .filter_block_pinning_policy(pinned)
@@ -126,9 +148,10 @@ impl Tree {
             .open();
         let tree = opened.map_err(|error| match error {
             lsm_tree::Error::Io(error) if !is_loss(&error) => StorageError::io(folder)(error),
+            // Only a wrong checksum or a missing file proves damage.
             error => manifest::check(folder, true, &faults)
                 .err()
-                .unwrap_or_else(|| faults.damaged(folder, error)),
+                .unwrap_or_else(|| StorageError::io(folder)(io::Error::other(error))),
         })?;
         sequence.set(tree.get_highest_seqno().map_or(1, |highest| highest + 1));
         let rows = Arc::new(RowCache::new(row_bytes));
@@ -186,6 +209,7 @@ impl Tree {
             rows: Arc::clone(&self.rows),
             commit: self.rows.last_commit(),
             bytes: self.tree.disk_space(),
+            memtable_bytes: self.tree.active_memtable().size(),
         }
     }
 
@@ -205,13 +229,23 @@ impl Tree {
         let (memtable, commit) = (self.tree.active_memtable(), self.next_commit());
         let count = rows.iter().map(TableRows::len).sum();
         threads::map(Table::ALL.into_iter().zip(rows), count, |(table, rows)| {
-            self.entries(&commit, table, rows).for_each(|entry| _ = memtable.insert(entry));
+            self.entries(&commit, table, rows.into_entries())
+                .for_each(|entry| _ = memtable.insert(entry));
         });
     }
 
     /// Writes the memtable and `rows` to level 0 in one step, and waits for the disk. The rows are sorted already,
     /// so they pass by the memtable's skip list. After a failure, the tree must take no more changes.
     pub(super) fn flush(&self, rows: Rows) -> Result<(), StorageError> {
+        self.flush_with(rows, &|_| None)
+    }
+
+    /// As [`flush`](Self::flush), with further rows.
+    pub(super) fn flush_with(
+        &self,
+        rows: Rows,
+        streamed: &Streamed<'_>,
+    ) -> Result<(), StorageError> {
         let (sealed, commit) = (self.tree.rotate_memtable(), self.next_commit());
         let mut old = sealed.iter().flat_map(|memtable| memtable.iter()).peekable();
         let (mut files, mut count, mut end) = (Vec::<Vec<_>>::new(), 0, 0);
@@ -230,22 +264,49 @@ impl Tree {
             }
         }
         assert!(old.peek().is_none(), "each entry of the memtable belongs to a table");
-        let written = threads::map(files, count, |file| {
-            let entries = file
-                .into_iter()
-                .flat_map(|(table, old, new)| newest(old, self.entries(&commit, table, new)));
-            self.tree.flush_to_tables(entries.map(Ok))
+        let written = threads::map(files, count, |tables| {
+            retry_open(|| self.write_files(&commit, &tables, streamed))
         });
-        let written = written
+        let files = written
             .into_iter()
             .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| self.failed(error))?;
-        let files = Vec::from_iter(written.into_iter().flatten().flat_map(|(files, _)| files));
+            .map_err(|error| self.failed(error))?
+            .concat();
+        let is_run =
+            files.is_sorted_by(|a, b| a.metadata.key_range.max() < b.metadata.key_range.min());
+        assert!(is_run, "the files of a flush are in order, and do not overlap");
         let replaced = sealed.as_ref().map(|memtable| memtable.id());
         // One change of the manifest adds all files, so a crash leaves all of them or none.
-        self.tree
-            .register_tables(&files, None, None, replaced.as_slice(), KEEPS_NO_OLD_ENTRY)
-            .map_err(|error| self.failed(error))
+        retry_open(|| {
+            self.tree.register_tables(&files, None, None, replaced.as_slice(), KEEPS_NO_OLD_ENTRY)
+        })
+        .map_err(|error| self.failed(error))
+    }
+
+    /// Writes adjacent tables to new files, which no manifest names yet. A failed call can be repeated.
+    fn write_files(
+        &self,
+        commit: &Commit,
+        tables: &[Flushed],
+        streamed: &Streamed<'_>,
+    ) -> lsm_tree::Result<Vec<lsm_tree::Table>> {
+        let unread = &Cell::new(None);
+        let entries = tables.iter().flat_map(|(table, old, new)| {
+            let stream = streamed(*table);
+            assert!(stream.is_none() || new.is_empty(), "the rows of a table have one source");
+            let stream = stream
+                .into_iter()
+                .flatten()
+                .map_while(|row| row.map_err(|it| unread.set(Some(it))).ok());
+            let new =
+                self.entries(commit, *table, new.iter().map(|(key, value)| (key, value.clone())));
+            newest(old, new.chain(self.entries(commit, *table, stream)))
+        });
+        let written = self.tree.flush_to_tables(entries.map(Ok))?;
+        match unread.take() {
+            Some(error) => Err(io::Error::other(error).into()),
+            None => Ok(written.map(|(files, _)| files).unwrap_or_default()),
+        }
     }
 
     fn next_commit(&self) -> Commit {
@@ -257,11 +318,11 @@ impl Tree {
         &self,
         commit: &Commit,
         table: Table,
-        rows: TableRows,
+        rows: impl Iterator<Item = (impl Borrow<Slice>, Option<Slice>)>,
     ) -> impl Iterator<Item = InternalValue> {
         let sequence = commit.sequence;
-        rows.into_entries().map(move |(key, value)| {
-            let key = Slice::from(&*key_in(table, &key));
+        rows.map(move |(key, value)| {
+            let key = Slice::from(&*key_in(table, key.borrow()));
             if RowCache::takes(table) {
                 self.rows.put(
                     *commit.cached.get_or_init(|| self.rows.begin_commit()),
@@ -281,14 +342,33 @@ impl Tree {
     pub(super) fn shape(&self) -> Shape {
         let version = self.tree.current_version();
         let bytes = std::array::from_fn(|level| version.level(level).map_or(0, |it| it.size()));
-        Shape { bytes, flushes: version.l0().run_count() }
+        Shape {
+            bytes,
+            flushes: version.l0().run_count(),
+            flushed_files: version.l0().table_count(),
+        }
     }
 
-    pub(super) fn compact(
-        &self,
-        strategy: impl CompactionStrategy + 'static,
-    ) -> Result<(), StorageError> {
-        self.tree.compact(Arc::new(strategy), KEEPS_NO_OLD_ENTRY).map_err(|it| self.failed(it))
+    pub(super) fn free_bytes(&self) -> u64 {
+        resources::free_bytes(&self.folder).unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn compact(&self, strategy: &Leveled) -> Result<(), StorageError> {
+        let compact = || self.tree.compact(Arc::new(strategy.clone()), KEEPS_NO_OLD_ENTRY);
+        retry_open(compact).map_err(|it| self.failed(it))
+    }
+
+    /// Merges all levels into the last one.
+    pub(super) fn merge_all(&self) -> lsm_tree::Result<()> {
+        retry_open(|| self.tree.major_compact(MERGED_FILE_BYTES, KEEPS_NO_OLD_ENTRY))
+    }
+
+    /// Only the merge itself shows how much space it needs. The next start removes the files of a failed one.
+    pub(super) fn merge_all_if_room(&self) -> Result<(), StorageError> {
+        match self.merge_all() {
+            Err(lsm_tree::Error::Io(error)) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
+            merged => merged.map_err(|it| self.failed(it)),
+        }
     }
 
     /// Lets running and later compactions fail. The next start removes their files.
@@ -331,14 +411,14 @@ impl Tree {
 /// Merges sorted entries. The memtable has the newest entry of a key first, and no snapshot needs an older one from
 /// a new file.
 fn newest(
-    memtable: Vec<InternalValue>,
+    memtable: &[InternalValue],
     new: impl Iterator<Item = InternalValue>,
 ) -> impl Iterator<Item = InternalValue> {
-    let (mut old, mut new) = (memtable.into_iter().peekable(), new.peekable());
+    let (mut old, mut new) = (memtable.iter().peekable(), new.peekable());
     iter::from_fn(move || {
         let is_first =
             |new: &InternalValue| old.peek().is_none_or(|old| new.key.user_key <= old.key.user_key);
-        let entry = new.next_if(is_first).or_else(|| old.next())?;
+        let entry = new.next_if(is_first).or_else(|| old.next().cloned())?;
         while old.next_if(|old| old.key.user_key == entry.key.user_key).is_some() {}
         Some(entry)
     })

@@ -11,7 +11,7 @@ use crate::{
     StorageError,
     nodes::{self, MAX_UNSTORED},
     store::{Cursor, LAST_KEY, Tables as _},
-    tables::{Table, bounds, leaf_keys, node_key, trie_prefix, versioned},
+    tables::{Table, bounds, leaf_keys, node_key, versioned},
     threads,
 };
 
@@ -39,16 +39,14 @@ impl Writer {
         leaves: &BTreeMap<TrieKey, Leaves>,
     ) -> Result<OldNodes, StorageError> {
         let accounts = Vec::from_iter(blocks.iter().map(|block| &block.trie.accounts));
-        let mut tries = BTreeMap::from([(TrieKey::Accounts, (false, accounts))]);
+        let mut tries = BTreeMap::from([(TrieKey::Accounts, accounts)]);
         for (account, storage) in blocks.iter().flat_map(|block| &block.trie.storages) {
-            let (_, updates) =
-                tries.entry(TrieKey::Storage(*account)).or_insert((storage.wiped, Vec::new()));
-            updates.push(&storage.nodes);
+            tries.entry(TrieKey::Storage(*account)).or_default().push(&storage.nodes);
         }
         let (count, same) =
             (blocks.iter().map(|block| block.trie.written()).sum(), Leaves::default());
-        let writes = threads::map(tries, count, |(trie, (is_wiped, updates))| {
-            self.trie_writes(trie, is_wiped, Some(leaves.get(&trie).unwrap_or(&same)), &updates)
+        let writes = threads::map(tries, count, |(trie, updates)| {
+            self.trie_writes(trie, Some(leaves.get(&trie).unwrap_or(&same)), &updates)
         });
         let mut old = OldNodes::new();
         writes.into_iter().try_for_each(|writes| self.replace_nodes(writes?, &mut old))?;
@@ -60,11 +58,15 @@ impl Writer {
         &mut self,
         last: u64,
         old: OldNodes,
+        has_wiped: bool,
     ) -> Result<Vec<Bytes>, StorageError> {
         let mut changed = Vec::new();
         for (key, old) in old {
             let new = self.batch.get(Table::Nodes, &key)?;
-            if old.as_deref() != new.as_deref() {
+            // A wipe has stored the whole old node already.
+            let has_version =
+                has_wiped && self.batch.get(Table::NodeHistory, &versioned(&key, last))?.is_some();
+            if !has_version && old.as_deref() != new.as_deref() {
                 let version = nodes::version(old.as_deref(), new.as_deref())
                     .map_err(|error| StorageError::damaged("nodes", &key, error))?;
                 self.batch.add_record(Table::NodeHistory, &versioned(&key, last), &version, false);
@@ -74,19 +76,15 @@ impl Writer {
         Ok(changed)
     }
 
-    /// The writes for consecutive updates of a trie. The accounts and slots must be those of the new trie. `is_wiped`
-    /// removes all its old nodes first. Without `leaves`, any keys may have come or gone.
+    /// The writes for consecutive updates of a trie. The accounts and slots must be those of the new trie. Without
+    /// `leaves`, any keys may have come or gone.
     pub(super) fn trie_writes<'u>(
         &self,
         trie: TrieKey,
-        is_wiped: bool,
         leaves: Option<&Leaves>,
         updates: &[&'u NodeUpdates],
     ) -> Result<Writes<'u>, StorageError> {
         let mut changes: Vec<Change<'_>> = Vec::new();
-        if is_wiped {
-            changes.extend(self.paths_of(trie)?.into_iter().map(|path| (path, None)));
-        }
         for NodeUpdates { written, removed } in updates {
             changes.extend(removed.iter().map(|path| (*path, None)));
             changes.extend(written.iter().map(|(path, rlp)| (*path, Some(rlp.as_ref()))));
@@ -145,14 +143,6 @@ impl Writer {
         let (table, first, last) = leaf_keys(trie, path);
         let mut leaves = self.batch.range(table, &first, &last).take(MAX_UNSTORED + 1);
         Ok(leaves.try_fold(0, |count, leaf| leaf.map(|_| count + 1))? > MAX_UNSTORED)
-    }
-
-    /// Returns the paths of all stored nodes of a trie.
-    fn paths_of(&self, trie: TrieKey) -> Result<Vec<Nibbles>, StorageError> {
-        let (prefix, root) = (trie_prefix(trie), node_key(trie, &Nibbles::default()));
-        // The last byte marks the end of the path.
-        let path = |key: &[u8]| Nibbles::from_nibbles(&key[prefix.len()..key.len() - 1]);
-        self.batch.range(Table::Nodes, &prefix, &root).map(|entry| Ok(path(&entry?.0))).collect()
     }
 }
 

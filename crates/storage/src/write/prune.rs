@@ -25,6 +25,7 @@ impl Writer {
             for (table, key) in changed.keys() {
                 self.batch.discard(table.history(), &versioned(&key, block));
             }
+            changed.wiped().try_for_each(|account| self.prune_wipe(account, block))?;
             for key in changed.nodes {
                 self.batch.discard(Table::NodeHistory, &versioned(&key, block));
             }
@@ -55,6 +56,10 @@ impl Writer {
         let mut next =
             missing.map_or_else(|| self.first_block().map(|it| it.max(1)), |it| Ok(it + 1))?;
         while next < blocks && self.batch.bytes() < limit + work {
+            assert!(
+                next > 0 && next + READABLE_HASHES < earliest,
+                "no remaining state needs the block"
+            );
             self.remove_block(next)?;
             self.put_meta(LAST_MISSING, &next.to_be_bytes())?;
             self.put_meta(EXPIRES, &[])?;

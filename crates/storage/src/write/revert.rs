@@ -8,7 +8,7 @@ use warpline_trie::{NodeUpdates, TrieKey};
 use super::{Writer, nodes::OldNodes, state::Changed};
 use crate::{
     StorageError, nodes,
-    store::Tables as _,
+    store::{Tables as _, is_marked},
     tables::{Table, version_of, versioned},
     view::missing,
 };
@@ -52,10 +52,32 @@ impl Writer {
                 self.revert_nodes(&group)?;
             }
         }
+        assert_eq!(
+            self.head()?.header.number,
+            number,
+            "a revert is the first change of its transaction"
+        );
+        if number < view.head().header.number {
+            self.repeat_record(number)?;
+        }
         match (divided, state.past()?) {
             (Some(group), Some(past)) => self.shorten(group, number, &past.all(&state)?),
             _ => Ok(()),
         }
+    }
+
+    /// Appends the record of the new head again. After damage to the tree, the last record of the segment files then
+    /// still names the head, and no removed block returns.
+    fn repeat_record(&mut self, number: u64) -> Result<(), StorageError> {
+        let key = number.to_be_bytes();
+        if self.batch.is_on_disk()
+            && let Some(value) = self.batch.get(Table::Blocks, &key)?
+        {
+            let (is_marked, record) = (is_marked(&value), self.batch.open(Table::Blocks, value)?);
+            self.batch.discard(Table::Blocks, &key);
+            self.batch.add_record(Table::Blocks, &key, &record.read(0..record.len())?, is_marked);
+        }
+        Ok(())
     }
 
     /// Restores the accounts and slots before a block.
@@ -66,7 +88,7 @@ impl Writer {
             let old = old.ok_or_else(|| StorageError::missing(table.history().name(), &old_key))?;
             self.batch.replace(table, &key, Some(&*old).filter(|old| !old.is_empty()))?;
         }
-        Ok(())
+        changed.wiped().try_for_each(|account| self.revert_wipe(account, block))
     }
 
     /// Restores the trie before a group.
@@ -102,12 +124,14 @@ impl Writer {
     ) -> Result<(), StorageError> {
         let mut old = self.take_old_nodes(&group)?;
         for (trie, nodes) in changes {
-            self.replace_nodes(self.trie_writes(*trie, false, None, &[nodes])?, &mut old)?;
+            self.replace_nodes(self.trie_writes(*trie, None, &[nodes])?, &mut old)?;
         }
         // Without the changes of the block, the states before it are pruned.
         if self.batch.get(Table::Changes, &number.to_be_bytes())?.is_some() {
-            let changed =
-                Changed { nodes: self.put_old_nodes(number, old)?, ..self.take_changes(number)? };
+            let changed = Changed {
+                nodes: self.put_old_nodes(number, old, false)?,
+                ..self.take_changes(number)?
+            };
             self.put_changes(number, &changed);
             self.batch.add(Table::Tries, &number.to_be_bytes(), &group.first.to_be_bytes());
         }

@@ -4,7 +4,7 @@ use std::{cmp::Ordering, collections::BTreeMap};
 
 use alloy_primitives::{B256, Bytes, U256};
 use alloy_rlp::{RlpDecodable, RlpEncodable};
-use alloy_trie::{EMPTY_ROOT_HASH, Nibbles};
+use alloy_trie::EMPTY_ROOT_HASH;
 use warpline_crypto::keccak256_each;
 use warpline_primitives::AccountDiff;
 use warpline_trie::TrieKey;
@@ -13,18 +13,21 @@ use super::{ExecutedBlock, Writer, nodes::Leaves};
 use crate::{
     StorageError, StoredAccount, codec,
     store::{Batch, Part, Tables},
-    tables::{Table, hash_in, leaf_keys, slot_key, versioned},
+    tables::{Table, account_of_node, hash_in, slot_key, versioned},
     threads::{self, ROWS_PER_JOB},
     view::damaged,
 };
 
 /// The keys that a block changed. Reverting and pruning need them to find the history entries.
 #[derive(Debug, Default, RlpDecodable, RlpEncodable)]
+#[rlp(trailing)]
 pub(crate) struct Changed {
     pub(crate) accounts: Vec<B256>,
     pub(crate) slots: Vec<ChangedSlots>,
     /// For the last block of a group, the keys of the table `nodes` that the group changed.
     pub(crate) nodes: Vec<Bytes>,
+    /// The accounts whose storage the block has wiped. The other lists leave out their slots and nodes. Since schema 6.
+    pub(crate) wiped: Option<Vec<B256>>,
 }
 
 /// The changed slots of an account, by their hashes.
@@ -49,6 +52,18 @@ impl Changed {
             Some(last) if last.account == account => last.slots.push(slot),
             _ => self.slots.push(ChangedSlots { account, slots: vec![slot] }),
         }
+    }
+
+    pub(crate) fn wiped(&self) -> impl Iterator<Item = B256> {
+        self.wiped.iter().flatten().copied()
+    }
+
+    /// Names these sorted accounts in place of their slots and nodes.
+    fn set_wiped(&mut self, accounts: Vec<B256>) {
+        let is_wiped = |account: B256| accounts.binary_search(&account).is_ok();
+        self.slots.retain(|it| !is_wiped(it.account));
+        self.nodes.retain(|key| !account_of_node(key).is_some_and(is_wiped));
+        self.wiped = Some(accounts);
     }
 
     /// The keys of the accounts and slots, with their tables.
@@ -90,6 +105,8 @@ struct Group<'g> {
     blocks: &'g [ExecutedBlock<'g>],
     first: u64,
     has_history: bool,
+    /// The sorted accounts whose old storage has moved to the history already.
+    wiped: &'g [B256],
 }
 
 /// The rows for some keys of a group.
@@ -100,8 +117,7 @@ struct Prepared {
 }
 
 impl Writer {
-    /// Writes the states of consecutive blocks, and the trie after the last one. Only the first block
-    /// may remove all slots of an account. `has_history` also writes the old values.
+    /// Writes the states of consecutive blocks, and the trie after the last one. `has_history` also writes the old values.
     pub(super) fn put_states(
         &mut self,
         blocks: &[ExecutedBlock<'_>],
@@ -112,8 +128,17 @@ impl Writer {
         for (hash, code) in blocks.iter().flat_map(|block| block.state.codes()) {
             self.batch.replace(Table::Codes, &hash.0, Some(code))?;
         }
+        let mut wiped = Vec::from_iter(blocks.iter().flat_map(ExecutedBlock::wiped));
+        assert!(
+            wiped.is_empty() || first == last,
+            "a block that wipes a storage is alone in its group"
+        );
+        wiped.sort_unstable();
+        for account in &wiped {
+            self.wipe(*account, has_history.then_some(first))?;
+        }
         let (prepared, mut changed) =
-            Group { batch: &self.batch, blocks, first, has_history }.prepare()?;
+            Group { batch: &self.batch, blocks, first, has_history, wiped: &wiped }.prepare()?;
         let (mut parts, mut leaves) = (Vec::new(), BTreeMap::<_, Leaves>::new());
         for prepared in prepared {
             parts.push(prepared.rows);
@@ -126,7 +151,11 @@ impl Writer {
         self.batch.merge(parts);
         let old_nodes = self.put_nodes(blocks, &leaves)?;
         if has_history {
-            changed[blocks.len() - 1].nodes = self.put_old_nodes(last, old_nodes)?;
+            changed[blocks.len() - 1].nodes =
+                self.put_old_nodes(last, old_nodes, !wiped.is_empty())?;
+            if !wiped.is_empty() {
+                changed[0].set_wiped(wiped);
+            }
             (first..).zip(&changed).for_each(|(number, it)| self.put_changes(number, it));
             self.batch.add(Table::Tries, &last.to_be_bytes(), &first.to_be_bytes());
         }
@@ -156,10 +185,8 @@ impl Group<'_> {
         threads::sort(&mut changes, |a, b| order(&a.key, &b.key));
         let accounts = changes.chunk_by(|a, b| a.key == b.key);
         let with_slots =
-            accounts.clone().filter(|it| it.iter().any(AccountChange::changes_storage));
-        let storages =
-            threads::map(with_slots, count, |it| Ok((it[0].key, self.slot_changes(it)?)));
-        let storages = storages.into_iter().collect::<Result<Vec<_>, StorageError>>()?;
+            accounts.clone().filter(|it| it.iter().any(|it| !it.diff.storage.is_empty()));
+        let storages = threads::map(with_slots, count, |it| (it[0].key, Self::slot_changes(it)));
 
         let mut changed: Vec<_> = self.blocks.iter().map(|_| Changed::default()).collect();
         changes.iter().for_each(|it| changed[it.block].accounts.push(it.key));
@@ -195,31 +222,16 @@ impl Group<'_> {
         Ok((stored.to_vec(), decoded.storage_root))
     }
 
-    /// The changed slots of an account, sorted by slot and block. They include the old slots of a wiped storage.
-    fn slot_changes(&self, changes: &[AccountChange<'_>]) -> Result<Vec<SlotChange>, StorageError> {
-        let (account, mut values) = (changes[0].key, Vec::new());
-        if changes[0].wipes_storage() && self.old_account(account)?.1 != EMPTY_ROOT_HASH {
-            let (table, first, last) = leaf_keys(TrieKey::Storage(account), &Nibbles::default());
-            for entry in self.batch.range(table, &first, &last) {
-                values.push(SlotChange { slot: hash_in(&entry?.0), block: 0, value: U256::ZERO });
-            }
-        }
+    /// The changed slots of an account, sorted by slot and block.
+    fn slot_changes(changes: &[AccountChange<'_>]) -> Vec<SlotChange> {
+        let mut values = Vec::new();
         for &AccountChange { block, diff, .. } in changes {
             let slots = keccak256_each(diff.storage.iter().map(|(slot, _)| B256::from(*slot)));
             let slots = slots.into_iter().zip(diff.storage.iter());
             values.extend(slots.map(|(slot, (_, &value))| SlotChange { slot, block, value }));
         }
-        // A slot that is removed and set again in the same block is a single change. The sort is
-        // stable, so the new value comes last.
         threads::sort(&mut values, |a, b| order(&a.slot, &b.slot));
-        values.dedup_by(|later, earlier| {
-            let is_same = (later.slot, later.block) == (earlier.slot, earlier.block);
-            if is_same {
-                earlier.value = later.value;
-            }
-            is_same
-        });
-        Ok(values)
+        values
     }
 
     fn put_account(
@@ -236,7 +248,7 @@ impl Group<'_> {
                 diff.account.map(|account| StoredAccount { account, storage_root }.encode());
             (block, stored.unwrap_or_default())
         });
-        self.put_leaf(TrieKey::Accounts, &key.0, old, values, to);
+        self.put_leaf(TrieKey::Accounts, &key.0, old, values, self.has_history, to);
         Ok(())
     }
 
@@ -249,7 +261,17 @@ impl Group<'_> {
         let key = slot_key(account, changes[0].slot);
         let old = self.batch.get(Table::Slots, &key)?.as_deref().unwrap_or_default().to_vec();
         let values = changes.iter().map(|it| (it.block, codec::encode_slot(it.value)));
-        self.put_leaf(TrieKey::Storage(account), &key, old, values, to);
+        // A block can create a destroyed contract again. The history must keep the value before the wipe.
+        let has_version = self.wiped.binary_search(&account).is_ok()
+            && self.batch.get(Table::SlotHistory, &versioned(&key, self.first))?.is_some();
+        self.put_leaf(
+            TrieKey::Storage(account),
+            &key,
+            old,
+            values,
+            self.has_history && !has_version,
+            to,
+        );
         Ok(())
     }
 
@@ -260,12 +282,13 @@ impl Group<'_> {
         key: &[u8],
         mut stored: Vec<u8>,
         values: impl Iterator<Item = (usize, Vec<u8>)>,
+        adds_history: bool,
         to: &mut Prepared,
     ) {
         let table = if trie == TrieKey::Accounts { Table::Accounts } else { Table::Slots };
         let existed = !stored.is_empty();
         for (block, value) in values {
-            if self.has_history {
+            if adds_history {
                 to.rows.add(table.history(), &versioned(key, self.first + block as u64), &stored);
             }
             stored = value;
@@ -276,16 +299,6 @@ impl Group<'_> {
         } else if stored.is_empty() {
             to.leaves.entry(trie).or_default().lost.push(hash_in(key));
         }
-    }
-}
-
-impl AccountChange<'_> {
-    fn wipes_storage(&self) -> bool {
-        self.block == 0 && (self.diff.storage_wiped || self.diff.account.is_none())
-    }
-
-    fn changes_storage(&self) -> bool {
-        self.wipes_storage() || !self.diff.storage.is_empty()
     }
 }
 

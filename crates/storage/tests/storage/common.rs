@@ -60,7 +60,11 @@ pub(crate) fn changes() -> impl Strategy<Value = Changes> {
         ];
         (Just(account), change)
     });
-    proptest::collection::vec(change, 0..60)
+    // A block that wipes a storage shares its trie with no other, so most blocks must not.
+    (proptest::collection::vec(change, 0..60), 0..3).prop_map(|(mut changes, kind)| {
+        changes.retain(|it| kind == 0 || !matches!(it.1, Change::Remove | Change::Wipe { .. }));
+        changes
+    })
 }
 
 pub(crate) fn address(account: u8) -> Address {
@@ -149,7 +153,16 @@ pub(crate) fn genesis() -> (GenesisBlock, MemoryState) {
 
 /// Builds a child of `parent` with these changes.
 pub(crate) fn step(parent: &Header, state: &MemoryState, changes: &[(u8, Change)]) -> Step {
-    let diff = diff_of(state, changes);
+    step_with(parent, state, diff_of(state, changes), changes)
+}
+
+/// As [`step`], with any `diff`. The `changes` only give the logs.
+pub(crate) fn step_with(
+    parent: &Header,
+    state: &MemoryState,
+    diff: StateDiff,
+    changes: &[(u8, Change)],
+) -> Step {
     let mut after = state.clone();
     after.apply(&diff);
     let logs = changes.iter().map(|(account, _)| {

@@ -274,3 +274,43 @@ fn a_group_whose_first_blocks_have_expired_passes_the_check() {
     assert!(database.view().unwrap().lacks(2));
     database.check(|_| {}).unwrap();
 }
+
+#[test]
+fn foreign_files_are_no_damage_and_stay() {
+    let (folder, database, steps) = chain(3);
+    commit_all(&database, &steps).unwrap();
+    let (expected, mut all) = (dump(&database), files(folder.path()));
+    let names = [
+        "tree/tables/.1.Xk3fQa",
+        "tree/tables/01",
+        "tree/tables/99/x",
+        "tree/v1.bak",
+        "blocks/7.seg",
+        "history/x",
+    ];
+    all.extend(names.map(|name| (Path::new("warpline.db").join(name), b"foreign".to_vec())));
+    let copy = folder_with(&all);
+    assert_eq!(dump(&Database::open(copy.path(), THOROUGH).unwrap()), expected);
+    assert_eq!(files(copy.path()).iter().filter(|it| it.1 == b"foreign").count(), names.len());
+}
+
+#[test]
+fn the_segments_of_a_damaged_database_show_its_blocks_without_the_removed_ones() {
+    let (folder, database, steps) = chain(6);
+    commit_all(&database, &steps).unwrap();
+    let mut writer = database.writer().unwrap();
+    writer.revert_to(4).unwrap();
+    writer.commit(Durability::Durable).unwrap();
+    drop(database);
+    let tables = folder.path().join("warpline.db");
+    fs::write(tables.join("tree/current"), "damaged").unwrap();
+    assert_eq!(
+        Database::open_or_assess(folder.path(), OPTIONS).unwrap().unwrap_err().last_block,
+        4
+    );
+    assert!(
+        Database::salvage(&tables, 2)
+            .map(|it| it.hash)
+            .eq(steps[1..4].iter().map(|it| it.block.hash))
+    );
+}

@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use crate::common::{
     Change, Changes, Entries, Step, address, append, assert_state, changes, commit, commit_all,
-    dump, genesis, step,
+    dump, genesis, step, step_with,
 };
 use alloy_primitives::U256;
 use proptest::prelude::*;
+use warpline_primitives::{Account, AccountDiff, StateDiff};
 use warpline_storage::{Database, DatabaseOptions, Durability, ExecutedBlock, StorageError};
 use warpline_trie::TrieUpdates;
 
@@ -56,6 +57,44 @@ fn large_blocks_are_written_correctly() {
     writer.revert_to(1).unwrap();
     writer.commit(Durability::Durable).unwrap();
     assert_eq!(dump(&database), dumps[1]);
+}
+
+#[test]
+fn a_large_storage_is_wiped_restored_and_pruned_through_the_disk() {
+    let (folder, database, steps, _) = chain(&[Vec::new()]);
+    let fill = |parent: &Step, storage_wiped, slots: std::ops::Range<u32>| {
+        let (mut diff, account) =
+            (StateDiff::default(), Some(Account { nonce: 1, ..Account::default() }));
+        let storage =
+            slots.clone().map(|it| (U256::from(it), U256::from(it + slots.end))).collect();
+        diff.insert_account(address(0), AccountDiff { account, storage_wiped, storage });
+        step_with(&parent.block.header, &parent.state, diff, &[])
+    };
+    let filled = fill(&steps[0], false, 20..70_000);
+    let wiped = fill(&filled, true, 0..80);
+    let later = [wiped.clone(), fill(&wiped, false, 70..90)];
+    commit(&database, &filled).unwrap();
+    let (before, scratch) = (dump(&database), folder.path().join("warpline.db/scratch"));
+    let mut abandoned = database.writer().unwrap();
+    append(&mut abandoned, &database.view().unwrap(), &wiped).unwrap();
+    assert!(scratch.exists());
+    drop(abandoned);
+    commit_all(&database, &later).unwrap();
+    for step in [&filled, &later[0], &later[1]] {
+        assert_state(&database.view().unwrap(), step.block.number(), &step.state);
+    }
+    assert_eq!(database.check(|_| {}).unwrap().slots, 91);
+
+    let mut writer = database.writer().unwrap();
+    writer.revert_to(2).unwrap();
+    writer.commit(Durability::Deferred).unwrap();
+    assert!(dump(&database) == before);
+
+    let mut writer = database.writer().unwrap();
+    append(&mut writer, &database.view().unwrap(), &wiped).unwrap();
+    writer.prune(3, u64::MAX).unwrap();
+    writer.commit(Durability::Deferred).unwrap();
+    assert_eq!((database.check(|_| {}).unwrap().versions, scratch.exists()), (0, false));
 }
 
 /// Reverting keeps the code of contracts.

@@ -123,7 +123,7 @@ fn the_index_of_addresses_loses_few_blocks_and_survives_damage() {
     chain.truncate(4995);
     grow(&mut chain, 5, &mut random);
     assert_eq!(added(&chain), 8);
-    fs::write(folder.path().join("addresses-2.redb"), "no index").unwrap();
+    fs::write(folder.path().join("addresses-3.redb"), "no index").unwrap();
     assert_eq!(added(&chain), 5000);
     for (first, removed) in [(4999, 0), (5000, 5000)] {
         AddressIndex::open(&database).unwrap().expire(first).unwrap();

@@ -15,7 +15,7 @@ use std::{
 use alloy_eips::BlockNumHash;
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use warpline_node::has_log;
+use warpline_node::{RESTORED_FILE, has_log};
 use warpline_storage::{Database, DatabaseOptions, StorageError};
 use warpline_terminal::{Printer, SUCCESS};
 
@@ -112,7 +112,7 @@ fn write_backup(
             if is_stopped {
                 notes.push("if this member was killed, the backup lacks its newest blocks".into());
             }
-        } else if !is_block_log && name != Database::FILE_NAME {
+        } else if !is_block_log && name != Database::FILE_NAME && name != RESTORED_FILE {
             notes.push(format!("not included: {name}"));
         }
     }
@@ -177,6 +177,7 @@ fn write_datadir(backup: &Path, target: &Path, options: DatabaseOptions) -> anyh
         manifest.head().number,
         manifest.head().hash
     );
+    File::create(staging.path().join(RESTORED_FILE))?;
     staging.finish(Database::FILE_NAME)?;
     Ok(blocks)
 }

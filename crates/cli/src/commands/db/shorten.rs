@@ -9,7 +9,9 @@ use std::{
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use warpline_engine::EngineConfig;
-use warpline_node::{Chain, ChainOptions, Clock, History, Snapshot, encode_block};
+use warpline_node::{
+    Chain, ChainOptions, Clock, History, Snapshot, encode_block, forget_transactions,
+};
 use warpline_storage::Durability;
 use warpline_terminal::{Printer, SUCCESS, counted, sync_folder};
 
@@ -113,8 +115,15 @@ pub(super) fn rewind(args: &RewindArgs) -> anyhow::Result<u8> {
         file.into_inner()?.sync_all().and_then(|()| sync_folder(&directory))?;
         printer.line(format_args!("saved the blocks in {}", path.display()))?;
     }
+    chain.database().upgrade()?;
     while chain.head().header.number > last {
         let next = chain.head().header.number.saturating_sub(STEP_BLOCKS).max(last);
+        let blocks =
+            (next + 1..=chain.head().header.number).filter_map(|it| view.block(it).transpose());
+        let transactions =
+            blocks.collect::<Result<Vec<_>, _>>()?.into_iter().flat_map(|it| it.transactions);
+        forget_transactions(&directory, transactions.map(|it| *it.tx_hash()))
+            .context("the file mempool")?;
         ensure!(
             chain.restore(&Snapshot::without_edits(&header(next)?))?,
             "block {next} has changed"

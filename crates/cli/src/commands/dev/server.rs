@@ -125,18 +125,3 @@ fn origin(text: &str) -> Result<String, &'static str> {
     let is_valid = !text.chars().any(char::is_control);
     is_valid.then(|| text.to_owned()).ok_or("expected an origin such as https://app.example")
 }
-
-/// Allows the process as many open files as the system permits. Each connection takes one, and the usual limit is
-/// 1,024 or less.
-pub(super) fn allow_many_connections() {
-    #[cfg(unix)]
-    {
-        use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-        let limit = getrlimit(Resource::Nofile);
-        let wanted = u64::from(MANY_CONNECTIONS).min(limit.maximum.unwrap_or(u64::MAX));
-        if limit.current.is_some_and(|current| current < wanted) {
-            // After a failure, further connections wait until others close.
-            let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit });
-        }
-    }
-}

@@ -62,6 +62,7 @@ impl SnapshotArgs {
         let (chain, trust) = self.at_genesis(chain, &staging, datadir)?;
         let head = snapshot::load(chain, &mut input, trust)
             .with_context(|| format!("no database was made from {file}"))?;
+        File::create(staging.path().join(warpline_node::RESTORED_FILE))?;
         staging.finish(Database::FILE_NAME)?;
         Ok(Some(head))
     }

@@ -10,6 +10,7 @@ use clap::Args;
 use warpline_cluster::{ClusterConfig, Keys};
 use warpline_node::{Chain, service::Agreement};
 
+use super::heal::Lack;
 use crate::shared::datadir::CLUSTER_LOG;
 
 /// The options of a node in a cluster.
@@ -58,5 +59,20 @@ impl NodeClusterArgs {
             rules,
             clock_ahead_ms: self.clock_ahead_ms,
         })))
+    }
+
+    /// Says for each other machine whether it can supply all blocks.
+    pub(super) fn check_sources(&self, directory: &Path) -> anyhow::Result<Vec<Result<(), Lack>>> {
+        let (log, keys) =
+            (directory.join(CLUSTER_LOG), self.keys.as_deref().map(Keys::read).transpose()?);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let answers = runtime
+            .block_on(warpline_cluster::ask_for_first_block(&log, keys))
+            .map_err(anyhow::Error::from_boxed)?;
+        let lack = |error: std::io::Error| match error.kind() {
+            std::io::ErrorKind::NotFound => Lack::Blocks(error.to_string()),
+            _ => Lack::Unreachable(error.to_string()),
+        };
+        Ok(answers.into_iter().map(|it| it.map_err(lack)).collect())
     }
 }

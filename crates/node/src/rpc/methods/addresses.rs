@@ -267,7 +267,10 @@ pub(in crate::rpc) fn index_while_idle(node: Arc<Node>, stopped: StopHandle) {
             tokio::time::sleep(IDLE_TIME).await;
             next = next.min(head).max(node.context.reader.view().complete_from());
             let is_wanted = is_wanted || node.addresses.is_used.load(Ordering::Relaxed);
-            if !is_wanted || head.saturating_sub(next) < MAX_LAG {
+            if !is_wanted
+                || node.context.reader.check_space().is_err()
+                || head.saturating_sub(next) < MAX_LAG
+            {
                 continue;
             }
             while next <= head && (head_of(&node) == head || is_dev && head - next > MAX_BUSY_LAG) {

@@ -1,16 +1,21 @@
-//! Unknown hashes on a node whose old blocks have expired.
+//! Unknown hashes on a node that lacks old blocks, after an expiry or a start from a snapshot.
 //!
-//! Such a node cannot tell an expired transaction from one that never existed. `null` would invite a payer to pay
-//! again, so the answer is an error. Only a transaction that the node has recently taken is known to be newer.
+//! Such a node cannot tell an old transaction from one that never existed. `null` would invite a payer to pay
+//! again, so the answer is an error, unless the node has recently taken the transaction, or its upstream node knows better.
 
-use std::mem;
+use std::{mem, sync::Arc};
 
-use alloy_primitives::{B256, map::B256Map};
+use alloy_primitives::{B256, U64, map::B256Map};
 use parking_lot::Mutex;
-use warpline_storage::{StorageError, TransactionPlace};
+use serde::Deserialize;
+use serde_json::json;
+use warpline_storage::{StorageError, StorageErrorKind, TransactionPlace};
 
-use super::Call;
-use crate::ChainView;
+use super::{Answer, Call, Fault, Node, RpcError, Weight};
+use crate::{
+    ChainView,
+    follow::{BlockMaker, range::ask},
+};
 
 /// The node remembers between this many transactions and twice as many.
 const GENERATION: usize = 100_000;
@@ -55,4 +60,32 @@ pub(super) fn transaction(
             .is_some_and(|it| it.with_pool(|it| it.get(&hash).is_some()))
         || call.view().transaction(hash)?.is_some();
     if is_newer { Ok(None) } else { Err(expired) }
+}
+
+/// Whether a call has failed because a missing old block may have its hash.
+pub(super) fn is_unplaced(answer: &Answer) -> bool {
+    let Err(Fault::Rpc(RpcError::Storage(error))) = answer else { return false };
+    matches!(error.kind(), StorageErrorKind::Expired(it) if it.number.is_none())
+}
+
+/// Whether the upstream node says that none of the missing old blocks has this transaction, or is this block.
+///
+/// The client gets nothing else of that node's answer, because this node has not verified it.
+pub(super) async fn is_after_gap(node: &Arc<Node>, hash: B256, is_transaction: bool) -> bool {
+    #[derive(Deserialize)]
+    struct Placed {
+        #[serde(alias = "blockNumber")]
+        number: Option<U64>,
+    }
+    let Some(BlockMaker(upstream)) = node.context.block_maker.clone() else { return false };
+    let check = move |call: &Call| {
+        let view = call.view();
+        let placed: Result<Option<Placed>, _> = match is_transaction {
+            true => ask(&upstream, "eth_getTransactionByHash", json!([hash])),
+            false => ask(&upstream, "eth_getBlockByHash", json!([hash, false])),
+        };
+        let number = placed.map(|it| it?.number);
+        Ok(number.is_ok_and(|it| it.is_none_or(|number| number >= U64::from(view.complete_from()))))
+    };
+    node.on_pool(Weight::Upstream, check).await.unwrap_or(false)
 }

@@ -189,8 +189,8 @@ pub(super) fn of_block(block: &RecoveredBlock) -> Vec<RpcTransaction> {
     (0..block.transactions.len()).map(|index| Mined::of(block, index).into_rpc()).collect()
 }
 
-/// Returns the transaction of an account with this nonce. `None` if there is none, or if a node
-/// has pruned the state before its block. Fails if the transaction is older than the node's snapshot.
+/// Returns the transaction of an account with this nonce. `None` if there is none. Fails if the node
+/// lacks the state or the block of that time.
 pub(super) fn by_sender_and_nonce(
     call: &Call,
     (sender, Quantity(nonce)): (Address, Quantity),
@@ -223,6 +223,9 @@ pub(super) fn by_sender_and_nonce(
     }
     if first == view.earliest_state() {
         view.stored().require_blocks(0..=first)?;
+        if first > view.first_block() && !is_loaded {
+            return Err(RpcError::Pruned { number: first - 1, earliest: first });
+        }
     }
     Ok(None)
 }

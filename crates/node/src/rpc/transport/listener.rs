@@ -1,14 +1,19 @@
 //! Listens at the configured addresses, and limits the number of connections.
 
-use std::{collections::BTreeSet, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    io,
+    net::SocketAddr,
+    pin::pin,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use hyper::{StatusCode, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use jsonrpsee::server::{Methods, RegisterMethodError, StopHandle};
-use tokio::{
-    net::TcpListener,
-    sync::{OwnedSemaphorePermit, Semaphore},
-};
+use tokio::{net::TcpListener, sync::Semaphore};
+use warpline_format::resources::FileShares;
 
 #[cfg(unix)]
 use super::ipc;
@@ -17,7 +22,7 @@ use super::{
     endpoint::{Endpoint, Offers, Site},
     flow_control::FlowControl,
     refusal::Refusal,
-    stream::Stream,
+    stream::{Place, Stream},
     token::{Secret, SecretError},
     unsent::ServerUnsent,
 };
@@ -37,6 +42,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Time without a complete request head after which an HTTP connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The file descriptors of all clients of this process. The database and the consensus client have their own.
+static CLIENT_FILES: LazyLock<Arc<Semaphore>> =
+    LazyLock::new(|| Arc::new(Semaphore::new(FileShares::current().clients)));
 
 /// Why the servers did not start.
 #[derive(Debug, thiserror::Error)]
@@ -95,12 +104,16 @@ pub(in crate::rpc) async fn listen(
     let mut bound = Addresses::default();
     if let Some(address) = http_address {
         let endpoint = endpoint(Some(offers.http()?), shared.map(|_| offers.ws()).transpose()?);
-        let address = bind(address, Arc::clone(&endpoint), config, stopped).await?;
+        let address =
+            bind(address, Arc::clone(&endpoint), Places::of_clients(config), stopped).await?;
         listen_further(&site.server, address, &endpoint, offers).await?;
         bound = Addresses { http: Some(address), ws: shared.map(|_| address) };
     }
     if let Some(address) = ws_address.filter(|_| shared.is_none()) {
-        bound.ws = Some(bind(address, endpoint(None, Some(offers.ws()?)), config, stopped).await?);
+        bound.ws = Some(
+            bind(address, endpoint(None, Some(offers.ws()?)), Places::of_clients(config), stopped)
+                .await?,
+        );
     }
     Ok(bound)
 }
@@ -114,7 +127,13 @@ async fn listen_further(
 ) -> Result<(), RpcServerError> {
     let Offers { config, stopped, .. } = offers;
     for ip in &server.more_addresses {
-        bind(SocketAddr::new(*ip, first.port()), Arc::clone(endpoint), config, stopped).await?;
+        bind(
+            SocketAddr::new(*ip, first.port()),
+            Arc::clone(endpoint),
+            Places::of_clients(config),
+            stopped,
+        )
+        .await?;
     }
     let Some(path) = &server.ipc else { return Ok(()) };
     let failed = |error: io::Error| {
@@ -125,7 +144,7 @@ async fn listen_further(
     {
         let endpoint = Arc::new(Endpoint::new(config, None, Some(offers.ipc()?)));
         let socket = ipc::Listener::bind(path).map_err(failed)?;
-        let places = Places::new(config.rpc.max_connections);
+        let places = Places::of_clients(config);
         server_task::spawn(stopped, accept_ipc(socket, places, endpoint, stopped.clone()));
         Ok(())
     }
@@ -155,13 +174,20 @@ pub(in crate::rpc) async fn listen_for_consensus(
     let offers = Offers { config: &config, methods, send_all, stopped, dialect: Dialect::Geth };
     let endpoint =
         Endpoint::new(&config, Some(offers.http()?), Some(offers.ws()?)).only_for(secret);
-    bind(config.authrpc.socket(), Arc::new(endpoint), &config, stopped).await
+    let files = Arc::new(Semaphore::new(FileShares::current().private_port));
+    bind(
+        config.authrpc.socket(),
+        Arc::new(endpoint),
+        Places { files, ..Places::of_clients(&config) },
+        stopped,
+    )
+    .await
 }
 
 async fn bind(
     address: SocketAddr,
     endpoint: Arc<Endpoint>,
-    config: &RpcConfig,
+    places: Places,
     stopped: &StopHandle,
 ) -> Result<SocketAddr, RpcServerError> {
     let failed = |source| RpcServerError::Listen { address, source };
@@ -169,7 +195,6 @@ async fn bind(
     let address = listener.local_addr().map_err(failed)?;
     let (http, ws) = endpoint.protocols();
     tracing::info!(%address, http, ws, "listening");
-    let places = Places::new(config.rpc.max_connections);
     server_task::spawn(stopped, accept(listener, places, endpoint, stopped.clone()));
     Ok(address)
 }
@@ -178,22 +203,26 @@ async fn bind(
 struct Places {
     served: Arc<Semaphore>,
     refused: Arc<Semaphore>,
+    files: Arc<Semaphore>,
 }
 
 impl Places {
-    fn new(max_connections: u32) -> Self {
+    fn of_clients(config: &RpcConfig) -> Self {
         Self {
-            served: Arc::new(Semaphore::new(max_connections as usize)),
+            served: Arc::new(Semaphore::new(config.rpc.max_connections as usize)),
+            files: Arc::clone(&CLIENT_FILES),
             refused: Arc::new(Semaphore::new(MAX_REFUSED_CONNECTIONS)),
         }
     }
 
     /// Takes a place for a new connection, and returns whether to serve or to refuse it. `None` if
     /// all places are taken.
-    fn take(&self) -> Option<(OwnedSemaphorePermit, bool)> {
+    fn take(&self) -> Option<(Place, bool)> {
         let take = |places: &Arc<Semaphore>| Arc::clone(places).try_acquire_owned().ok();
         let served = take(&self.served).map(|place| (place, true));
-        served.or_else(|| take(&self.refused).map(|place| (place, false)))
+        let (place, is_served) =
+            served.or_else(|| take(&self.refused).map(|place| (place, false)))?;
+        Some(([place, take(&self.files)?], is_served))
     }
 }
 

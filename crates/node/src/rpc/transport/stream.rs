@@ -28,6 +28,9 @@ pub(super) trait Socket:
 
 impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin + 'static> Socket for S {}
 
+/// The permits of a connection: one of its server, and one for its file descriptor.
+pub(super) type Place = [OwnedSemaphorePermit; 2];
+
 /// A connection that occupies one of the server's places, also after it became a WebSocket.
 #[derive(Debug)]
 pub(super) struct Stream {
@@ -38,15 +41,11 @@ pub(super) struct Stream {
     write_timer: Option<Pin<Box<Sleep>>>,
     upgrade: Arc<OnceLock<Screen>>,
     messages: Option<Messages>,
-    _place: OwnedSemaphorePermit,
+    _place: Place,
 }
 
 impl Stream {
-    pub(super) fn new(
-        socket: impl Socket,
-        flow_control: FlowControl,
-        place: OwnedSemaphorePermit,
-    ) -> Self {
+    pub(super) fn new(socket: impl Socket, flow_control: FlowControl, place: Place) -> Self {
         let write_timeout = WRITE_TIMEOUT;
         Self {
             socket: Box::new(socket),
@@ -167,7 +166,7 @@ pub(super) mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (tcp, _) = listener.accept().await.unwrap();
-        let place = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
+        let place = [(); 2].map(|()| Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap());
         let stream = Stream::new(tcp, FlowControl::default(), place);
         (Stream { write_timeout, ..stream }, client)
     }

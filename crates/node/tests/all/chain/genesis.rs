@@ -26,6 +26,14 @@ fn only_rules_for_future_blocks_can_change() {
     let later = r#""londonBlock": 0, "shanghaiTime": 1000000"#;
     assert_eq!(adopt(LONDON, later).unwrap(), Adopted::Updated);
     assert_eq!(adopt(LONDON, later).unwrap(), Adopted::Same);
+    let equal = r#""chainId": 1337, "equalTimestamps": true"#;
+    assert_eq!(adopt(ID, equal).unwrap(), Adopted::Updated, "all earlier blocks stay valid");
+    for changed in [ID, r#""chainId": 1337, "equalTimestamps": true, "development": true"#] {
+        assert!(
+            matches!(adopt(ID, changed), Err(OpenError::ChainChanged { head: 1 })),
+            "{changed}"
+        );
+    }
     let funded = ("0xde0b6b3a7640000", "0xde0b6b3a7640001");
     assert!(matches!(adopt(funded.0, funded.1), Err(OpenError::OtherChain { .. })));
 }

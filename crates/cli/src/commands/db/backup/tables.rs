@@ -29,7 +29,11 @@ pub(super) fn list(directory: &Path) -> anyhow::Result<Vec<CheckpointFile>> {
         let path = root.join(&folder);
         for entry in fs::read_dir(&path).with_context(|| path.display().to_string())? {
             let name = format!("{folder}{}", entry?.file_name().display());
-            let metadata = fs::metadata(root.join(&name))?;
+            if name == "foreign" || name == "scratch" {
+                continue;
+            }
+            let metadata = fs::metadata(root.join(&name))
+                .with_context(|| root.join(&name).display().to_string())?;
             if metadata.is_dir() {
                 folders.push(name + "/");
             } else if !name.ends_with(".damaged") {

@@ -1,0 +1,81 @@
+//! What a node knows about its chain (ADR 0085). JSON-RPC, the mempool, expiry and the health checks all ask here.
+
+use std::{fmt, ops::RangeInclusive};
+
+/// The file that marks a data directory as a copy from an earlier time, until its node has caught up.
+#[doc(hidden)]
+pub const RESTORED_FILE: &str = "restored";
+
+/// Whether blocks exist after the head.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// None do, except those that are on their way.
+    Whole,
+    /// Other nodes or a file have some. A new or restored node assumes so.
+    CatchingUp,
+    /// This node has confirmed blocks up to this number, and has lost them.
+    Healing(u64),
+    /// The node cannot tell, because it is out of touch with the source of its blocks, or refuses what that sends.
+    Suspect,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Knowledge {
+    pub(crate) stage: Stage,
+    /// The blocks that the node has without a gap.
+    pub(crate) blocks: RangeInclusive<u64>,
+    /// Whether earlier blocks have expired, or were before the node's snapshot.
+    pub(crate) has_gap: bool,
+    /// Whether a consensus client or an imported file chooses the head. That client needs to hear where the node is,
+    /// and takes a missing block as a reason to send it.
+    pub(crate) is_directed: bool,
+}
+
+impl Stage {
+    pub(crate) const NAMES: [&str; 4] = ["whole", "catching_up", "healing", "suspect"];
+
+    pub(crate) const fn name(self) -> &'static str {
+        let [whole, catching_up, healing, suspect] = Self::NAMES;
+        match self {
+            Self::Whole => whole,
+            Self::CatchingUp => catching_up,
+            Self::Healing(_) => healing,
+            Self::Suspect => suspect,
+        }
+    }
+}
+
+impl Knowledge {
+    pub(crate) fn is_whole(&self) -> bool {
+        self.stage == Stage::Whole
+    }
+
+    /// Whether the state after the head would mislead a client who asks for the newest one.
+    pub(crate) const fn is_outdated(&self) -> bool {
+        match self.stage {
+            Stage::Healing(_) => true,
+            Stage::CatchingUp => !self.is_directed,
+            Stage::Whole | Stage::Suspect => false,
+        }
+    }
+}
+
+impl fmt::Display for Knowledge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let head = self.blocks.end();
+        match self.stage {
+            Stage::Whole => write!(f, "this node has the blocks {} to {head}", self.blocks.start()),
+            Stage::CatchingUp => {
+                write!(f, "this node is catching up, and has reached block {head}")
+            }
+            Stage::Healing(last) => write!(
+                f,
+                "this node is healing, and lacks the confirmed blocks {} to {last}",
+                head + 1
+            ),
+            Stage::Suspect => {
+                write!(f, "this node is not ready, and may lack blocks after block {head}")
+            }
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Withholds the answers that a node with missing blocks could get wrong.
+//!
+//! A receipt of `null` or a nonce of 0 invites a payer to pay again. So the [`Knowledge`] of the node decides which
+//! answers leave it. An answer about a block with a given number or hash is true at any time.
+
+use std::{sync::Arc, time::Duration};
+
+use alloy_primitives::B256;
+use jsonrpsee::types::Params;
+use serde_json::value::RawValue;
+use tokio::time::sleep;
+
+use super::{Answer, Fault, Node, RpcError, Start, expired};
+use crate::{
+    knowledge::{Knowledge, Stage},
+    rpc::codes::SERVER_ERROR,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// What a method tells about the chain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Subject {
+    /// A transaction that can be in any block.
+    Transaction,
+    /// A block, or a part of it.
+    Block,
+    /// The state after the block in the argument with this index.
+    State(usize),
+    /// The blocks of a filter.
+    Range,
+    /// All blocks, or the mempool.
+    Everything,
+}
+
+impl Subject {
+    /// `None` for a method that says nothing about missing blocks.
+    pub(super) fn of(method: &str) -> Option<Self> {
+        let (namespace, name) = method.split_once('_')?;
+        Some(match (namespace, name) {
+            ("eth", "getRawBlockRange" | "newBlockFilter") | ("debug", "traceBlock") => {
+                return None;
+            }
+            (
+                "eth",
+                "getTransactionByHash" | "getRawTransactionByHash" | "getTransactionReceipt",
+            )
+            | ("eth" | "ots", "getTransactionBySenderAndNonce")
+            | ("debug", "getRawTransaction" | "traceTransaction")
+            | ("trace", "transaction" | "get" | "replayTransaction")
+            | (
+                "ots",
+                "getInternalOperations"
+                | "getTransactionError"
+                | "traceTransaction"
+                | "getContractCreator",
+            ) => Self::Transaction,
+            ("eth", "getBalance" | "getTransactionCount" | "getCode" | "getStorageValues")
+            | ("eth", "call" | "estimateGas" | "createAccessList" | "simulateV1" | "feeHistory")
+            | ("debug", "traceCall")
+            | ("ots", "hasCode") => Self::State(1),
+            ("eth", "getStorageAt" | "getProof") | ("trace", "call") => Self::State(2),
+            ("eth", "getLogs") | ("trace", "filter") => Self::Range,
+            ("eth", "getFilterLogs" | "pendingTransactions")
+            | ("ots", "searchTransactionsBefore" | "searchTransactionsAfter")
+            | ("txpool", _) => Self::Everything,
+            ("trace", "block") | ("debug", "getRawReceipts" | "executionWitness") => Self::Block,
+            ("eth" | "debug" | "trace" | "ots" | "erigon", _)
+                if name.contains("Block") || name.contains("Header") =>
+            {
+                Self::Block
+            }
+            _ => return None,
+        })
+    }
+
+    /// Whether each answer to these `params` depends on blocks that the node may lack.
+    fn is_unknown(self, params: &Params<'_>, known: &Knowledge) -> bool {
+        // The method itself refuses other parameters, and those that are too large.
+        let argument = |index: usize| {
+            let mut list = params.sequence();
+            let argument = (0..=index).map(|_| list.optional_next::<&RawValue>()).last();
+            argument.and_then(Result::ok).flatten().map_or("null", RawValue::get)
+        };
+        match self {
+            Self::Transaction => false,
+            // The latest block has its number, which shows the progress.
+            Self::Block => {
+                known.is_outdated()
+                    && !known.is_directed
+                    && ["safe", "finalized"].iter().any(|it| argument(0).contains(it))
+            }
+            Self::State(index) if known.stage == Stage::Suspect => {
+                argument(index).contains("pending")
+            }
+            Self::State(index) => known.is_outdated() && follows_head(argument(index)),
+            Self::Range => {
+                known.is_outdated()
+                    && serde_json::from_str::<Filter<'_>>(argument(0)).is_ok_and(|it| {
+                        it.block_hash.is_none()
+                            && follows_head(it.to_block.map_or("null", RawValue::get))
+                    })
+            }
+            Self::Everything => known.is_outdated(),
+        }
+    }
+
+    /// Whether `answer` denies something that a missing block may have.
+    fn is_denied(self, answer: &Answer, known: &Knowledge) -> bool {
+        let may_exist = self == Self::Transaction || known.is_outdated() && !known.is_directed;
+        may_exist
+            && match answer {
+                Ok(result) => result.get() == "null",
+                Err(fault) => matches!(
+                    fault,
+                    Fault::Rpc(RpcError::UnknownTransaction(_) | RpcError::UnknownBlock(_))
+                ),
+            }
+    }
+
+    fn refusal(self, known: &Knowledge) -> Fault {
+        // After these words of geth, web3.py goes on waiting for a receipt.
+        let start =
+            if self == Self::Transaction { "transaction indexing is in progress: " } else { "" };
+        Fault::new(
+            SERVER_ERROR,
+            format_args!("{start}{known}. Ask again later, or ask another node"),
+        )
+    }
+}
+
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Filter<'j> {
+    #[serde(borrow)]
+    to_block: Option<&'j RawValue>,
+    #[serde(borrow)]
+    block_hash: Option<&'j RawValue>,
+}
+
+/// Whether the JSON of a block's identifier has a tag that moves with the head.
+fn follows_head(id: &str) -> bool {
+    let is_number = id.starts_with(|it: char| it.is_ascii_digit());
+    !(is_number || ["0x", "0X", "earliest"].iter().any(|it| id.contains(it)))
+}
+
+/// The answer for a hash that the chain lacks. Only the namespace `eth` always has `null` for that.
+fn not_found(method: &str, subject: Subject, hash: B256) -> Answer {
+    match subject {
+        _ if method.starts_with("eth_") => Ok(RawValue::NULL.to_owned()),
+        Subject::Transaction => Err(RpcError::UnknownTransaction(hash).into()),
+        _ => Err(RpcError::unknown_hash(hash).into()),
+    }
+}
+
+/// Runs a method that only reads. While a doubt is new, the call waits for its end, and can run several times.
+pub(super) async fn answer(
+    node: &Arc<Node>,
+    (method, subject): (&str, Subject),
+    params: Params<'static>,
+    start: &Start,
+) -> Answer {
+    let reader = &node.context.reader;
+    loop {
+        let may_wait = reader.health().is_new_doubt();
+        // The method takes its view later, so that view has at least these blocks.
+        let known = reader.knowledge();
+        if known.is_whole() && !known.has_gap {
+            return start(Arc::clone(node), params).await;
+        }
+        if known.is_whole() || !subject.is_unknown(&params, &known) {
+            let mut answer = start(Arc::clone(node), params.clone()).await;
+            if expired::is_unplaced(&answer)
+                && let Ok(hash) = params.sequence().next()
+                && expired::is_after_gap(node, hash, subject == Subject::Transaction).await
+            {
+                answer = not_found(method, subject, hash);
+            }
+            if known.is_whole() || !subject.is_denied(&answer, &known) {
+                return answer;
+            }
+        }
+        if !may_wait {
+            return Err(subject.refusal(&known));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_stage_withholds_what_it_could_get_wrong() {
+        // Healing, catching up, suspect, and catching up under a consensus client.
+        let stages = [
+            (Stage::Healing(9), false),
+            (Stage::CatchingUp, false),
+            (Stage::Suspect, false),
+            (Stage::CatchingUp, true),
+        ];
+        for (method, params, result, withheld) in [
+            ("eth_getTransactionReceipt", r#"["0x1"]"#, "null", 4),
+            ("eth_getTransactionReceipt", r#"["0x1"]"#, "{}", 0),
+            ("eth_getTransactionCount", r#"["0x1", "pending"]"#, "1", 3),
+            ("eth_getBalance", r#"["0x1"]"#, "1", 2),
+            ("eth_getBalance", r#"["0x1", {"blockNumber": "finalized"}]"#, "1", 2),
+            ("eth_getBalance", r#"["0x1", "0x2"]"#, "1", 0),
+            ("eth_getStorageAt", r#"["0x1", "0x2", null]"#, "1", 2),
+            ("eth_call", r#"[{"to": "0x1"}, {"blockHash": "0x2"}]"#, "1", 0),
+            ("eth_getLogs", r#"[{"fromBlock": "0x0"}]"#, "[]", 2),
+            ("eth_getLogs", r#"[{"fromBlock": "0x0", "toBlock": "0x1"}]"#, "[]", 0),
+            ("eth_getBlockByNumber", r#"["latest", false]"#, "{}", 0),
+            ("eth_getBlockByNumber", r#"["finalized", false]"#, "{}", 2),
+            ("eth_getBlockReceipts", r#"["0x7"]"#, "null", 2),
+            ("txpool_content", "[]", "{}", 2),
+        ] {
+            let (subject, answer) =
+                (Subject::of(method).unwrap(), Ok(RawValue::from_string(result.into()).unwrap()));
+            for (index, (stage, is_directed)) in stages.into_iter().enumerate() {
+                let known = Knowledge { stage, blocks: 0..=3, has_gap: false, is_directed };
+                let found = subject.is_unknown(&Params::new(Some(params)), &known)
+                    || subject.is_denied(&answer, &known);
+                assert_eq!(found, index < withheld, "{method} {params} {known:?}");
+            }
+        }
+        assert_eq!(Subject::of("eth_blockNumber").or(Subject::of("eth_sendRawTransaction")), None);
+    }
+}

@@ -1,0 +1,80 @@
+//! Replaces a damaged database by an empty one, and reads the blocks that its segment files still have.
+
+use std::{collections::BTreeMap, path::Path, sync::Arc};
+
+use warpline_primitives::RecoveredBlock;
+
+use crate::{
+    BlockReader, Database, DatabaseOptions, Durability, GenesisBlock, StorageError, directory,
+    packed::Packed,
+    store::{Disk, Record},
+    tables::FOLDER_NAME,
+};
+
+/// What a damaged database has had.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Damage {
+    /// The first damage that the check has found.
+    pub cause: StorageError,
+    /// The last block that clients may have seen; 0 if no file shows one.
+    pub last_block: u64,
+}
+
+#[doc(hidden)]
+impl Database {
+    /// Opens the database in `directory` after a check of all files, or describes its damage.
+    pub fn open_or_assess(
+        directory: &Path,
+        options: DatabaseOptions,
+    ) -> Result<Result<Self, Damage>, StorageError> {
+        directory::mend_marker(directory)?;
+        let open =
+            |check_integrity| Self::open(directory, DatabaseOptions { check_integrity, ..options });
+        let folder = directory.join(FOLDER_NAME);
+        let cause = match open(true) {
+            Err(error) if error.is_damage() && folder.exists() => error,
+            opened => return opened.map(Ok),
+        };
+        let view = open(false).and_then(|database| database.view()).ok();
+        let head = view.map(|view| view.lost_until().unwrap_or(view.head().header.number));
+        let last_block = head.max(Disk::newest_block(&folder, Packed::parse)).unwrap_or(0);
+        Ok(Err(Damage { cause, last_block }))
+    }
+
+    /// Sets the damaged tables aside, and starts new ones that have lost all blocks.
+    pub fn restart(
+        directory: &Path,
+        damage: &Damage,
+        genesis: &GenesisBlock,
+        options: DatabaseOptions,
+    ) -> Result<Self, StorageError> {
+        tracing::error!(error = %damage.cause, "the database starts again, and gets its blocks from other nodes");
+        directory::replace(directory, options.cache_bytes, |store| {
+            let database = Self::without_file(Arc::clone(store));
+            database.put_genesis(genesis)?;
+            let mut writer = database.writer()?;
+            writer.set_lost_until(Some(damage.last_block).filter(|last| *last > 0))?;
+            writer.commit(Durability::Durable)
+        })?;
+        Self::open(directory, DatabaseOptions { check_integrity: false, ..options })
+    }
+
+    /// The blocks from `first` on that the segment files in `folder` have intact, up to the first gap. The folder is
+    /// that of the tables, and stays unchanged.
+    pub fn salvage(folder: &Path, first: u64) -> impl Iterator<Item = RecoveredBlock> + use<> {
+        let mut newest = BTreeMap::<u64, Record>::new();
+        for (number, record) in Disk::blocks_backwards(folder, Packed::parse) {
+            if number < first {
+                break;
+            }
+            // A later record with this number or a lower one has removed the block from the chain.
+            if newest.keys().next().is_none_or(|lowest| number < *lowest) {
+                newest.insert(number, record);
+            }
+        }
+        (first..).map_while(move |number| {
+            BlockReader::new(newest.remove(&number)?).and_then(|it| it.truncated(usize::MAX)).ok()
+        })
+    }
+}

@@ -1,0 +1,101 @@
+//! The rows of a batch that is too large for the memory. They wait in a scratch tree until the commit.
+//!
+//! Nothing refers to that tree, so a crash or an abandoned batch leaves the database unchanged.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use lsm_tree::Slice;
+
+use super::{
+    LAST_KEY,
+    batch::Rows,
+    tree::{Row, Snapshot, Tree},
+};
+use crate::{StorageError, tables::Table};
+
+/// The tables in which one transaction of the EVM can change any number of rows.
+pub(super) const TABLES: [Table; 4] =
+    [Table::Slots, Table::Nodes, Table::SlotHistory, Table::NodeHistory];
+const FOLDER: &str = "scratch";
+const CACHE_BYTES: usize = 1 << 20;
+const OPEN_FILES: usize = 16;
+/// The first byte of each value. A removal has no bytes, because the tree would hide a tombstone.
+const PRESENT: u8 = 1;
+
+pub(super) struct Spill {
+    tree: Tree,
+    snapshot: Snapshot,
+    _folder: Scratch,
+}
+
+/// Removes its folder after the tree has closed its files.
+struct Scratch(PathBuf);
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        // The next start tries again.
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// Removes what a crash has left in the folder of a database.
+pub(super) fn clean(database: &Path) {
+    drop(Scratch(database.join(FOLDER)));
+}
+
+fn decode(value: &[u8]) -> Option<Slice> {
+    value.strip_prefix(&[PRESENT]).map(Slice::from)
+}
+
+impl Spill {
+    pub(super) fn create(database: &Path) -> Result<Self, StorageError> {
+        clean(database);
+        let folder = Scratch(database.join(FOLDER));
+        // This fails if the rows of an earlier batch are still there.
+        fs::create_dir(&folder.0).map_err(StorageError::io(&folder.0))?;
+        let tree = Tree::open_with(&folder.0, CACHE_BYTES, OPEN_FILES, Arc::default())?;
+        Ok(Self { snapshot: tree.snapshot(), tree, _folder: folder })
+    }
+
+    /// Takes the rows of [`TABLES`].
+    pub(super) fn take(&mut self, rows: &mut Rows) -> Result<(), StorageError> {
+        let mut taken = Rows::default();
+        for table in TABLES.map(|it| it as usize) {
+            taken[table] = std::mem::take(&mut rows[table]);
+            for (_, value) in taken[table].iter_mut() {
+                let encoded = value.as_ref().map(|it| [&[PRESENT], &**it].concat());
+                *value = Some(encoded.unwrap_or_default().into());
+            }
+        }
+        self.tree.flush(taken)?;
+        self.snapshot = self.tree.snapshot();
+        Ok(())
+    }
+
+    /// `None` if no row has this key, and `Some(None)` if a row removes it.
+    pub(super) fn get(
+        &self,
+        table: Table,
+        key: &[u8],
+    ) -> Result<Option<Option<Slice>>, StorageError> {
+        Ok(self.snapshot.get(table, key)?.map(|value| decode(&value)))
+    }
+
+    pub(super) fn range(
+        &self,
+        table: Table,
+        first: &[u8],
+        last: &[u8],
+    ) -> impl Iterator<Item = Result<Row, StorageError>> + Send + use<> {
+        let entries = self.snapshot.range(table, first, last);
+        entries.map(|entry| entry.map(|(key, value)| (Slice::from(&*key), decode(&value))))
+    }
+
+    pub(super) fn all(&self, table: Table) -> Box<dyn Iterator<Item = Result<Row, StorageError>>> {
+        Box::new(self.range(table, &[], LAST_KEY))
+    }
+}

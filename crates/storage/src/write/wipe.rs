@@ -1,0 +1,77 @@
+//! Removes the whole storage of a destroyed contract, and later restores or expires it.
+//!
+//! Before Cancun, `SELFDESTRUCT` removes any number of slots for a fixed price. So nothing here holds all keys: the
+//! change set names only the account, and a scan of the account's history finds the entries of the block.
+
+use alloy_primitives::B256;
+use warpline_trie::TrieKey;
+
+use super::Writer;
+use crate::{
+    StorageError, nodes,
+    store::{LAST_KEY, Tables as _},
+    tables::{Table, trie_prefix, version_of, versioned},
+};
+
+/// The tables with the storage of `account`, each with the first and the last key. Their histories have the same bounds.
+pub(crate) fn storage_keys(account: B256) -> [(Table, Vec<u8>, Vec<u8>); 2] {
+    [(Table::Slots, account.to_vec()), (Table::Nodes, trie_prefix(TrieKey::Storage(account)))]
+        .map(|(table, prefix)| (table, prefix.clone(), [&prefix, LAST_KEY].concat()))
+}
+
+impl Writer {
+    /// Removes the slots and the trie nodes of `account`. With a `block`, the history keeps them as those before it.
+    pub(super) fn wipe(&mut self, account: B256, block: Option<u64>) -> Result<(), StorageError> {
+        self.upgrade()?;
+        for (table, first, last) in storage_keys(account) {
+            self.batch.scan(table, &first, &last, |batch, key, old| {
+                batch.discard(table, key);
+                let Some(block) = block else { return Ok(()) };
+                if table == Table::Slots {
+                    batch.add(Table::SlotHistory, &versioned(key, block), &old);
+                } else {
+                    let version = nodes::version(Some(&old), None)
+                        .map_err(|error| StorageError::damaged("nodes", key, error))?;
+                    batch.add_record(Table::NodeHistory, &versioned(key, block), &version, false);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Restores the storage that `block` has wiped. That block must be the head.
+    pub(super) fn revert_wipe(&mut self, account: B256, block: u64) -> Result<(), StorageError> {
+        for (table, first, last) in storage_keys(account) {
+            self.batch.scan(table.history(), &first, &last, |batch, version, value| {
+                assert!(version_of(version) <= block, "the history ends at the head");
+                if version_of(version) < block {
+                    return Ok(());
+                }
+                let old = if table == Table::Slots {
+                    Some(value.to_vec()).filter(|it| !it.is_empty())
+                } else {
+                    nodes::revert(&batch.open(Table::NodeHistory, value)?.data()?, None)
+                        .map_err(|error| StorageError::damaged("node_history", version, error))?
+                };
+                batch.discard(table.history(), version);
+                let key = &version[..version.len() - size_of::<u64>()];
+                batch.replace(table, key, old.as_deref()).map(drop)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Removes the history of the storage that `block` has wiped.
+    pub(super) fn prune_wipe(&mut self, account: B256, block: u64) -> Result<(), StorageError> {
+        for (table, first, last) in storage_keys(account) {
+            self.batch.scan(table.history(), &first, &last, |batch, version, _| {
+                if version_of(version) == block {
+                    batch.discard(table.history(), version);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+}
