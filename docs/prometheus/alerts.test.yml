@@ -70,3 +70,19 @@ tests:
         exp_samples:
           - {labels: '{instance="stalled"}', value: 7}
           - {labels: '{}', value: 1}
+  - name: scarce resources raise alerts
+    interval: 1m
+    input_series:
+      - {series: 'warpline_storage_free_bytes{instance="ample"}', values: 9000-1x60}
+      - {series: 'warpline_storage_reserve_bytes{instance="ample"}', values: 2000+0x60}
+      - {series: 'process_open_fds{job="warpline-node",instance="ample"}', values: 600+0x60}
+      - {series: 'process_max_fds{job="warpline-node",instance="ample"}', values: 65536+0x60}
+      - {series: 'warpline_storage_free_bytes{instance="scarce"}', values: 9000-6x60}
+      - {series: 'warpline_storage_reserve_bytes{instance="scarce"}', values: 2000+0x60}
+      - {series: 'process_open_fds{job="warpline-node",instance="scarce"}', values: 600+0x60}
+      - {series: 'process_max_fds{job="warpline-node",instance="scarce"}', values: 1024+0x60}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - {labels: '{instance="scarce"}', value: 2}

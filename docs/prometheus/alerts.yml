@@ -157,6 +157,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Credits repeat. Read the log of the node, and run `warpline peg audit`.
+      - alert: NodeDiskFillsUp
+        expr: predict_linear(warpline_storage_free_bytes[6h], 86400) < warpline_storage_reserve_bytes
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: At this rate, the node stops adding blocks within a day. Enlarge the disk, or keep less history.
+      - alert: NodeHasManyOpenFiles
+        expr: process_open_fds{job="warpline-node"} > process_max_fds / 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The node may soon turn clients away. Raise its hard limit on open files.
       - alert: NodeDamaged
         expr: warpline_storage_is_damaged == 1
         labels: {severity: critical}
