@@ -165,23 +165,14 @@ impl ChainSpec {
                 blobs: _,
                 chain_id,
                 deposit_contract,
-                refused_dao,
+                refused_dao: _,
                 confidential_time,
                 is_for_development,
                 dev_rules,
                 op_stack,
             } = spec.clone();
-            let refused_dao = refused_dao.filter(|it| *it <= head.number);
             let confidential_time = confidential_time.filter(|it| *it <= head.timestamp);
-            (
-                chain_id,
-                deposit_contract,
-                refused_dao,
-                confidential_time,
-                is_for_development,
-                dev_rules,
-                op_stack,
-            )
+            (chain_id, deposit_contract, confidential_time, is_for_development, dev_rules, op_stack)
         };
         let mut blob_changes =
             [self, old].into_iter().flat_map(|it| it.blobs.until(head.timestamp));

@@ -303,7 +303,7 @@ impl Health {
     /// The stage of a node with this head, which has confirmed the blocks up to `confirmed`. The second value says
     /// whether it is [directed](crate::knowledge::Knowledge::is_directed).
     pub(crate) fn stage(&self, head: u64, confirmed: u64) -> (Stage, bool) {
-        use Concern::{Consensus, Import, Payloads, SavedMempool};
+        use Concern::{Consensus, DiskSpace, Import, Payloads, SavedMempool};
         let is_in_step = *self.0.condition.borrow() == Condition::Ready;
         let state = &mut *self.0.state.lock();
         let has = |concern| state.concerns.contains_key(&concern);
@@ -311,6 +311,8 @@ impl Health {
         let is_starting = !state.was_whole && state.is_new_doubt();
         let (stage, is_directed) = if confirmed > head {
             (Stage::Healing(confirmed), has(Consensus))
+        } else if has(DiskSpace) && state.highest_block > head {
+            (Stage::CatchingUp, has(Consensus))
         } else if is_in_step && !state.due().any(|(concern, _)| concern.is_syncing()) {
             (Stage::Whole, false)
         } else if state.is_behind

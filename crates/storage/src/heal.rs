@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
+use alloy_primitives::B256;
 use warpline_primitives::RecoveredBlock;
 
 use crate::{
     BlockReader, Database, DatabaseOptions, Durability, GenesisBlock, StorageError, directory,
     packed::Packed,
-    store::{Disk, Record},
+    store::{BlockId, salvage},
     tables::FOLDER_NAME,
 };
 
@@ -29,16 +30,13 @@ impl Database {
         options: DatabaseOptions,
     ) -> Result<Result<Self, Damage>, StorageError> {
         directory::mend_marker(directory)?;
-        let open =
-            |check_integrity| Self::open(directory, DatabaseOptions { check_integrity, ..options });
         let folder = directory.join(FOLDER_NAME);
-        let cause = match open(true) {
-            Err(error) if error.is_damage() && folder.exists() => error,
-            opened => return opened.map(Ok),
-        };
-        let view = open(false).and_then(|database| database.view()).ok();
-        let head = view.map(|view| view.lost_until().unwrap_or(view.head().header.number));
-        let last_block = head.max(Disk::newest_block(&folder, Packed::parse)).unwrap_or(0);
+        let cause =
+            match Self::open(directory, DatabaseOptions { check_integrity: true, ..options }) {
+                Err(error) if error.is_damage() && folder.exists() => error,
+                opened => return opened.map(Ok),
+            };
+        let last_block = salvage::last_block(&folder, Packed::parse).unwrap_or(0);
         Ok(Err(Damage { cause, last_block }))
     }
 
@@ -60,19 +58,18 @@ impl Database {
         Self::open(directory, DatabaseOptions { check_integrity: false, ..options })
     }
 
+    /// The newest intact block up to number `last` in the segment files in `folder`.
+    pub fn salvage_id(folder: &Path, last: u64) -> Option<(u64, B256)> {
+        let mut blocks = salvage::blocks_backwards(folder, Packed::parse);
+        blocks.find_map(|(BlockId { number, hash }, _)| (number <= last).then_some((number, hash)))
+    }
+
     /// The blocks from `first` on that the segment files in `folder` have intact, up to the first gap. The folder is
     /// that of the tables, and stays unchanged.
     pub fn salvage(folder: &Path, first: u64) -> impl Iterator<Item = RecoveredBlock> + use<> {
-        let mut newest = BTreeMap::<u64, Record>::new();
-        for (number, record) in Disk::blocks_backwards(folder, Packed::parse) {
-            if number < first {
-                break;
-            }
-            // A later record with this number or a lower one has removed the block from the chain.
-            if newest.keys().next().is_none_or(|lowest| number < *lowest) {
-                newest.insert(number, record);
-            }
-        }
+        let blocks = salvage::blocks_backwards(folder, Packed::parse)
+            .map(|(block, record)| (block.number, record));
+        let mut newest = BTreeMap::from_iter(blocks.take_while(|(number, _)| *number >= first));
         (first..).map_while(move |number| {
             BlockReader::new(newest.remove(&number)?).and_then(|it| it.truncated(usize::MAX)).ok()
         })

@@ -16,6 +16,7 @@ mod memory;
 mod record;
 mod row_cache;
 mod rows;
+pub(crate) mod salvage;
 mod segments;
 mod spill;
 mod tree;

@@ -17,8 +17,9 @@ use std::{
 
 use anyhow::Context as _;
 use clap::{Args, Parser, ValueEnum, builder::PossibleValue};
+use warpline_engine::EngineConfig;
 use warpline_node::{
-    Chain,
+    Chain, ChainOptions,
     config::{AuthRpcConfig, HttpConfig, Namespace, RpcConfig, RpcLimits, WsConfig},
     follow::Connection,
     service::{Listening, ServiceConfig},
@@ -55,6 +56,9 @@ pub(crate) struct NodeArgs {
     /// again from --follow, --peer or the cluster, if one of these nodes has them.
     #[arg(long = "db.heal", requires = "chain")]
     heal: bool,
+    /// Heal although no node has the confirmed blocks after this one. Their receipts become false.
+    #[arg(long = "db.give-up-after", value_name = "BLOCK", requires = "heal")]
+    give_up_after: Option<u64>,
     /// The chain: `mainnet`, or a genesis file in geth's format [default: the chain of the
     /// database]. If the database does not exist, it is created.
     #[arg(long, value_name = "mainnet|FILE")]
@@ -374,18 +378,30 @@ impl NodeArgs {
         genesis: impl FnOnce() -> anyhow::Result<GenesisBlock>,
         others: &[Connection],
     ) -> anyhow::Result<Database> {
-        let damage = match Database::open_or_assess(directory, self.datadir.options())? {
+        let mut damage = match Database::open_or_assess(directory, self.datadir.options())? {
             Ok(database) => return Ok(database),
             Err(damage) => damage,
         };
-        let (genesis, own) = (genesis()?, Some(directory).filter(|_| self.follow.is_empty()));
-        let hash = Database::in_memory(&genesis)?.view()?.head().hash;
-        heal::wait_for_source(&damage, || {
+        let genesis = genesis()?;
+        let new = Chain::in_database(
+            Database::in_memory(&genesis)?,
+            EngineConfig::with_threads(1),
+            ChainOptions::default(),
+        )?;
+        let wanted = heal::Wanted {
+            directory,
+            chain_id: new.config().chain_id(),
+            genesis: new.head().hash,
+            last_block: damage.last_block,
+            accepted: self.give_up_after,
+            is_sequencer: self.follow.is_empty(),
+        };
+        damage.last_block = heal::wait_for_source(&damage, || {
             #[cfg(feature = "cluster")]
             if self.is_in_cluster() {
                 return self.cluster.check_sources(directory);
             }
-            Ok(others.iter().map(|it| heal::check(it, hash, damage.last_block, own)).collect())
+            Ok(others.iter().map(|it| wanted.ask(it)).collect())
         })?;
         Ok(Database::restart(directory, &damage, &genesis, self.datadir.options())?)
     }
@@ -412,6 +428,10 @@ impl NodeArgs {
         anyhow::ensure!(
             !self.heal || is_in_cluster || !peers.is_empty(),
             "--db.heal needs another node with the blocks: add --peer URL to a sequencer, or --follow URL"
+        );
+        anyhow::ensure!(
+            self.give_up_after.is_none() || !is_in_cluster,
+            "a cluster member cannot give up blocks: remove --db.give-up-after"
         );
         let engine = self.engine.config(ConditionArgs::default());
         let mut chain = Chain::in_database(

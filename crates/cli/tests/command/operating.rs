@@ -219,6 +219,53 @@ fn a_damaged_sequencer_leaves_service_and_heals_from_its_follower() {
 }
 
 #[test]
+fn healing_takes_only_the_own_chain_and_keeps_the_mempool() {
+    let world = World::new();
+    let maker = world.start("maker", "--mine auto");
+    let receipts: Vec<_> = (0..5).map(|nonce| maker.pay(nonce)).collect();
+    assert!(maker.send(6)["result"].is_string());
+    drop(maker);
+    run(world.path(), "db check --datadir maker").success();
+    let other =
+        world.start("other", &format!("--mine 100ms --beneficiary {}", Address::repeat_byte(9)));
+    let empty = world.start("empty", "");
+    other.await_block(6);
+    let heal = |peer: &Watched| format!("--mine auto --db.heal --peer {}", peer.url());
+    let refuses = |peer, reason| {
+        world.refuses(&format!("node --chain genesis.json --datadir maker {}", heal(peer)), reason)
+    };
+
+    fs::write(world.path().join("maker/warpline.db/tree/current"), "damaged").unwrap();
+    refuses(&other, "its block 5 is not that of this node");
+    let maker = world.start("maker", &heal(&empty));
+    maker.await_ready();
+    assert_eq!(maker.receipt(4), receipts[4]);
+    maker.pay(5);
+    maker.receipt(6);
+    drop(maker);
+
+    run(world.path(), "db check --datadir maker").success();
+    fs::remove_dir_all(world.path().join("maker/warpline.db.damaged")).unwrap();
+    fs::remove_file(world.path().join("maker").join(FIRST_SEGMENT)).unwrap();
+    refuses(&empty, "it lacks the blocks 1 to 6");
+    world.start("maker", &format!("{} --db.give-up-after 0", heal(&empty))).await_ready();
+}
+
+#[test]
+fn an_evicted_transaction_does_not_return_after_a_kill() {
+    let world = World::new();
+    let maker = world.start("maker", "--mine 10ms --txpool.lifetime 1s");
+    assert!(maker.send(1)["result"].is_string());
+    let is_known = |node: &Watched| {
+        node.node.call("eth_getTransactionByHash", &json!([payment(1).hash]))["result"].is_object()
+    };
+    until(|| (!is_known(&maker)).then_some(()).ok_or("it still waits".into()));
+    maker.pay(0);
+    drop(maker);
+    assert!(!is_known(&world.start("maker", "--mine 60m")));
+}
+
+#[test]
 fn expired_data_gets_an_error_and_backups_share_their_files() {
     let world = World::new();
     let maker = world.start("maker", "--mine 1ms");

@@ -179,9 +179,10 @@ impl Chain {
     pub fn expire(&mut self, mut progress: impl FnMut(u64)) -> Result<(), StorageError> {
         self.commit()?;
         let (mut expiry, mut is_due) = (self.writer.change_expiry(|expiry| *expiry), true);
-        // The operator needs the space now. Only blocks from the future still need a rewind.
+        // On a full disk, the space matters more than a pause that this clock does not show as a jump.
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        expiry.keeps_way_back = self.head().header.timestamp > now;
+        expiry.keeps_way_back = self.head().header.timestamp > now
+            || self.reader().space().is_none_or(|it| it.free > 2 * it.reserve);
         while is_due {
             let mut writer = self.database().writer()?;
             is_due = expiry.apply(&mut writer, &self.view)?;

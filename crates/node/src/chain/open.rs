@@ -51,7 +51,7 @@ pub enum OpenError {
     },
     /// A value changed that must stay the same after the first block.
     #[error(
-        "`equalTimestamps`, `development`, `developmentRules`, `daoForkSupport`, a past `confidentialTime`, or the chain id, \
+        "`equalTimestamps`, `development`, `developmentRules`, a past `confidentialTime`, or the chain id, \
          deposit contract or blob schedule has changed, but the database has blocks up to {head}: {}",
         ADVICE
     )]

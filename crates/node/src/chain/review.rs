@@ -55,10 +55,10 @@ impl ChainReader {
             return Ok(());
         };
         let reason = format!(
-            "the disk is nearly full, with {} MiB of free space and a reserve of {} MiB: make room, or stop the node \
+            "the disk is nearly full, with {:.1} MB of free space and a reserve of {:.1} MB: make room, or stop the node \
              and run `warpline db prune`",
-            free >> 20,
-            reserve.div_ceil(1 << 20)
+            free as f64 / 1e6,
+            reserve as f64 / 1e6
         );
         self.health().raise(Concern::DiskSpace, &reason);
         let path = self.database().path().parent().map(Into::into).unwrap_or_default();

@@ -24,7 +24,7 @@ use super::{
     batch::{Changes, Rows},
     compaction::{Compactor, MAX_MERGE_BYTES},
     faults::Faults,
-    log::{self, Log, Parse},
+    log::{Log, Parse},
     manifest, record,
     segments::{Extent, Place, Segment, Stream},
     spill::{self, Spill},
@@ -35,8 +35,8 @@ use crate::{
     tables::{Table, version_of},
 };
 
-const TREE: &str = "tree";
-const STREAMS: [&str; 2] = ["blocks", "history"];
+pub(super) const TREE: &str = "tree";
+pub(super) const STREAMS: [&str; 2] = ["blocks", "history"];
 /// The shares of the memory budget for the cache of the tree, and for its memtable.
 const CACHE_SHARE: usize = 6;
 const MEMTABLE_SHARE: usize = 32;
@@ -161,39 +161,6 @@ impl Disk {
             writing: Writing { history, compactor: None, expired: vec![], is_flushed: true }.into(),
             log: log.into(),
         })
-    }
-
-    /// The last block that the segment files in `folder` show, without reading the tree.
-    pub(crate) fn newest_block(folder: &Path, parse: Parse) -> Option<u64> {
-        let newest = Self::blocks_backwards(folder, parse).next();
-        let end = newest.as_ref().map_or(0, |(_, record)| record.end());
-        let unreadable = log::last_sync(folder).filter(|(synced, _)| *synced > end);
-        unreadable.map(|(_, number)| number).or(newest.map(|(number, _)| number))
-    }
-
-    /// The records in the segment files in `folder` with their block numbers, newest first. A file counts up to its
-    /// first damaged record.
-    pub(crate) fn blocks_backwards(
-        folder: &Path,
-        parse: Parse,
-    ) -> impl Iterator<Item = (u64, Record)> {
-        let stream = Stream::open(folder.join(STREAMS[0]), &[], false, Arc::default()).ok();
-        let files = stream.as_ref().and_then(|it| it.strays().ok()).unwrap_or_default();
-        let records = move |(mut position, path): (u64, PathBuf)| {
-            let segment = stream.as_ref()?.segment(position, Arc::default());
-            let end = position + fs::metadata(path).ok()?.len();
-            let record =
-                |position, length| Record::Stored(Arc::clone(&segment), Place { position, length });
-            let mut records = Vec::new();
-            while let Ok((block, length)) =
-                parse(record(position, usize::try_from(end - position).ok()?))
-            {
-                records.push((block.number, record(position, length)));
-                position += length as u64;
-            }
-            Some(records.into_iter().rev())
-        };
-        files.into_iter().rev().filter_map(records).flatten()
     }
 
     pub(crate) fn space(&self) -> Option<Space> {

@@ -303,7 +303,17 @@ fn the_segments_of_a_damaged_database_show_its_blocks_without_the_removed_ones()
     writer.commit(Durability::Durable).unwrap();
     drop(database);
     let tables = folder.path().join("warpline.db");
+    let segment = tables.join("blocks/0000000000000000.seg");
+    let mut bytes = fs::read(&segment).unwrap();
+    fs::remove_file(&segment).unwrap();
+    assert_eq!(
+        Database::open_or_assess(folder.path(), OPTIONS).unwrap().unwrap_err().last_block,
+        4
+    );
+    bytes[20] ^= 1;
+    fs::write(segment, bytes).unwrap();
     fs::write(tables.join("tree/current"), "damaged").unwrap();
+    assert_eq!(Database::salvage(&tables, 1).count(), 0);
     assert_eq!(
         Database::open_or_assess(folder.path(), OPTIONS).unwrap().unwrap_err().last_block,
         4

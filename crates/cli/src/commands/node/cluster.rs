@@ -10,7 +10,7 @@ use clap::Args;
 use warpline_cluster::{ClusterConfig, Keys};
 use warpline_node::{Chain, service::Agreement};
 
-use super::heal::Lack;
+use super::heal::{Lack, Offer};
 use crate::shared::datadir::CLUSTER_LOG;
 
 /// The options of a node in a cluster.
@@ -62,7 +62,7 @@ impl NodeClusterArgs {
     }
 
     /// Says for each other machine whether it can supply all blocks.
-    pub(super) fn check_sources(&self, directory: &Path) -> anyhow::Result<Vec<Result<(), Lack>>> {
+    pub(super) fn check_sources(&self, directory: &Path) -> anyhow::Result<Vec<Offer>> {
         let (log, keys) =
             (directory.join(CLUSTER_LOG), self.keys.as_deref().map(Keys::read).transpose()?);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -73,6 +73,6 @@ impl NodeClusterArgs {
             std::io::ErrorKind::NotFound => Lack::Blocks(error.to_string()),
             _ => Lack::Unreachable(error.to_string()),
         };
-        Ok(answers.into_iter().map(|it| it.map_err(lack)).collect())
+        Ok(answers.into_iter().map(|it| it.map(|()| u64::MAX).map_err(lack)).collect())
     }
 }

@@ -20,13 +20,22 @@ pub(super) enum Lack {
     Blocks(String),
 }
 
-/// Waits until `ask` finds a node that has the blocks. Fails once all nodes have said that they lack some.
+/// The last block that the node would have after a healing from another one.
+pub(super) type Offer = Result<u64, Lack>;
+
+/// Waits until `ask` finds a node that has the blocks, and returns its offer. Fails once all nodes have said that they
+/// lack some.
 pub(super) fn wait_for_source(
     damage: &Damage,
-    ask: impl Fn() -> anyhow::Result<Vec<Result<(), Lack>>>,
-) -> anyhow::Result<()> {
+    ask: impl Fn() -> anyhow::Result<Vec<Offer>>,
+) -> anyhow::Result<u64> {
     let mut logged = String::new();
-    while let Some(lacks) = ask()?.into_iter().map(Result::err).collect::<Option<Vec<_>>>() {
+    loop {
+        let offers = ask()?;
+        if let Some(last) = offers.iter().flatten().max() {
+            return Ok(damage.last_block.min(*last));
+        }
+        let lacks = Vec::from_iter(offers.into_iter().filter_map(Result::err));
         let describe =
             |(Lack::Unreachable(reason) | Lack::Blocks(reason), number): (&Lack, u32)| {
                 format!("; node {number}: {reason}")
@@ -48,38 +57,56 @@ pub(super) fn wait_for_source(
         }
         thread::sleep(RETRY);
     }
-    Ok(())
 }
 
-/// Checks that `node` has the blocks 1 to `last` of the chain with this `genesis` block. A sequencer can take the
-/// newest ones from the damaged tables in its `own` data directory.
-pub(super) fn check(
-    node: &Connection,
-    genesis: B256,
-    last: u64,
-    own: Option<&Path>,
-) -> Result<(), Lack> {
-    let block = |id: &str| -> Result<Value, Lack> {
-        let request = RpcRequest { method: "eth_getBlockByNumber", params: json!([id, false]) };
-        let answer = node.send(&[request]).map_err(|it| Lack::Unreachable(it.to_string()))?.pop();
-        let answer = answer.transpose().map_err(|it| Lack::Blocks(it.message))?;
-        Ok(answer.and_then(|it| serde_json::from_str(it.get()).ok()).unwrap_or_default())
-    };
-    let lacks = |reason: &str| Err(Lack::Blocks(reason.into()));
-    if block("0x0")?["hash"] != json!(genesis) {
-        return lacks("it has another genesis block");
-    }
-    let head =
-        serde_json::from_value::<U64>(block("latest")?["number"].clone()).map_or(0, |it| it.to());
-    if head > 0 && block("0x1")?.is_null() {
-        return lacks("it lacks block 1");
-    }
-    let salvaged =
-        own.map_or(0, |it| Database::salvage(&it.join(Database::FOLDER_NAME), head + 1).count());
-    match head + salvaged as u64 {
-        reached if reached < last => {
-            lacks(&format!("it lacks the blocks {} to {last}", reached + 1))
+/// What another node must have.
+pub(super) struct Wanted<'w> {
+    pub(super) directory: &'w Path,
+    pub(super) chain_id: u64,
+    pub(super) genesis: B256,
+    pub(super) last_block: u64,
+    /// An earlier last block that the operator has accepted. It must fit exactly, so a forgotten option does no harm.
+    pub(super) accepted: Option<u64>,
+    /// A sequencer can take the newest blocks from its own damaged tables.
+    pub(super) is_sequencer: bool,
+}
+
+impl Wanted<'_> {
+    pub(super) fn ask(&self, node: &Connection) -> Offer {
+        let call = |method, params| -> Result<Value, Lack> {
+            let answers = node.send(&[RpcRequest { method, params }]);
+            let answer = answers.map_err(|it| Lack::Unreachable(it.to_string()))?.pop();
+            let answer = answer.transpose().map_err(|it| Lack::Blocks(it.message))?;
+            Ok(answer.and_then(|it| serde_json::from_str(it.get()).ok()).unwrap_or_default())
+        };
+        let number = |method| {
+            call(method, json!([]))
+                .map(|it| serde_json::from_value::<U64>(it).map_or(0, |it| it.to::<u64>()))
+        };
+        let block = |number: u64| call("eth_getBlockByNumber", json!([U64::from(number), false]));
+        let lacks = |reason: String| Err(Lack::Blocks(reason));
+        if number("eth_chainId")? != self.chain_id || block(0)?["hash"] != json!(self.genesis) {
+            return lacks("it has another chain id or genesis block".into());
         }
-        _ => Ok(()),
+        let (head, tables) =
+            (number("eth_blockNumber")?, self.directory.join(Database::FOLDER_NAME));
+        if head > 0 && block(1)?.is_null() {
+            return lacks("it lacks block 1".into());
+        }
+        if let Some((number, hash)) = Database::salvage_id(&tables, head)
+            && block(number)?["hash"] != json!(hash)
+        {
+            return lacks(format!("its block {number} is not that of this node"));
+        }
+        let salvaged =
+            if self.is_sequencer { Database::salvage(&tables, head + 1).count() } else { 0 };
+        match head + salvaged as u64 {
+            reached if reached >= self.last_block || Some(reached) == self.accepted => Ok(reached),
+            reached => lacks(format!(
+                "it lacks the blocks {} to {}, which --db.give-up-after {reached} would give up",
+                reached + 1,
+                self.last_block
+            )),
+        }
     }
 }

@@ -107,13 +107,17 @@ impl Subject {
 
     /// Whether `answer` denies something that a missing block may have.
     fn is_denied(self, answer: &Answer, known: &Knowledge) -> bool {
-        let may_exist = self == Self::Transaction || known.is_outdated() && !known.is_directed;
+        let may_exist = self == Self::Transaction || !known.is_directed;
         may_exist
             && match answer {
                 Ok(result) => result.get() == "null",
                 Err(fault) => matches!(
                     fault,
-                    Fault::Rpc(RpcError::UnknownTransaction(_) | RpcError::UnknownBlock(_))
+                    Fault::Rpc(
+                        RpcError::UnknownTransaction(_)
+                            | RpcError::UnknownBlock(_)
+                            | RpcError::RangeBeyondHead { .. }
+                    )
                 ),
             }
     }
@@ -213,7 +217,7 @@ mod tests {
             ("eth_getLogs", r#"[{"fromBlock": "0x0", "toBlock": "0x1"}]"#, "[]", 0),
             ("eth_getBlockByNumber", r#"["latest", false]"#, "{}", 0),
             ("eth_getBlockByNumber", r#"["finalized", false]"#, "{}", 2),
-            ("eth_getBlockReceipts", r#"["0x7"]"#, "null", 2),
+            ("eth_getBlockReceipts", r#"["0x7"]"#, "null", 3),
             ("txpool_content", "[]", "{}", 2),
         ] {
             let (subject, answer) =

@@ -357,7 +357,10 @@ mod tests {
     async fn the_port_is_closed_before_the_server_has_stopped() {
         let (config, (stopped, server)) = (RpcConfig::default(), stop_channel());
         let endpoint = Arc::new(Endpoint::new(&config, None, None));
-        let address = bind(([127, 0, 0, 1], 0).into(), endpoint, &config, &stopped).await.unwrap();
+        let address =
+            bind(([127, 0, 0, 1], 0).into(), endpoint, Places::of_clients(&config), &stopped)
+                .await
+                .unwrap();
         drop(stopped);
         assert!(!server_task::tests::listens_after_stop(server, address).await);
     }

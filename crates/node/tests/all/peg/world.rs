@@ -135,7 +135,10 @@ pub(crate) fn open(directory: Option<&Path>, has_guard: bool) -> Chain {
         Some(path) => Database::create(path, &first, options).unwrap(),
         None => Database::in_memory(&first).unwrap(),
     };
-    source.adopt(&database).unwrap();
+    // `adopt` would refuse this change of a rule.
+    let mut writer = database.writer().unwrap();
+    writer.put_chain_config(&first.config).unwrap();
+    writer.commit(warpline_storage::Durability::Durable).unwrap();
     Chain::in_database(database, EngineConfig::with_threads(1), ChainOptions::default()).unwrap()
 }
 
