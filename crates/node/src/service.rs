@@ -272,6 +272,11 @@ pub async fn run_with_peers(
         _ = peg::watch(&sequencer, &reader, others, mines), if checks_peg => {}
         ended = agree => agreed = ended,
     }
+    if let Err(error) = &agreed {
+        // The cluster goes on without this machine, so its last calls must not take its head for the newest block.
+        reader.health().raise(Concern::Upstream, error);
+        reader.health().set_behind(true);
+    }
     info!("stopping");
     // This fails only if the import has ended.
     let _ = stop.send(true);
