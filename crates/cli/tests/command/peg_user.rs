@@ -345,6 +345,7 @@ async fn the_emergency_keys_leave_out_no_user_and_no_output() {
         (format!("owed,satoshis,address\n  \n7000,5000,{ann}\n"), "can spend it after"),
         (format!("{ann},5000\nTotal,5000"), "row 2: \"Total\" is no bitcoin address"),
         (format!("{ann},5000\n{ann},500,000"), "row 2: expected 2 columns"),
+        (format!("address,satoshis,name\n{ann},500,000"), "row 2: `500,000` could be one amount"),
         (format!("{ann},5001"), "error: --signature"),
         (format!("{ann},5000\n{ann},5000"), "row 2 repeats row 1"),
         (format!("{ann},0.5"), "row 1: expected whole satoshis"),

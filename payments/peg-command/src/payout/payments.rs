@@ -42,6 +42,14 @@ pub(super) fn read(path: &Path, peg: &Peg) -> anyhow::Result<Vec<TxOut>> {
         if address.is_empty() && sat.is_empty() {
             continue;
         }
+        let next = row.get(columns[1] + 1).unwrap_or_default();
+        let is_thousands = next.bytes().take_while(u8::is_ascii_digit).count() == 3
+            && columns[0] != columns[1] + 1;
+        ensure!(
+            delimiter != b',' || sat.len() > 3 || !is_thousands,
+            "{}: `{sat},{next}` could be one amount: write satoshis without commas, or use semicolons between columns",
+            place()
+        );
         let parsed = address
             .parse()
             .ok()
