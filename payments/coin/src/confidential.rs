@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use alloy_primitives::{Address, B256, B512, U256};
-use alloy_sol_types::{SolEvent as _, SolStruct as _, eip712_domain, sol};
+use alloy_sol_types::{Eip712Domain, SolCall, SolEvent as _, SolStruct as _, eip712_domain, sol};
 use serde_json::json;
 pub use warpline_confidential::{Holding, MAX_UNITS, Party, ViewKey};
 use warpline_primitives::Key;
@@ -27,17 +27,43 @@ sol! {
         function pay(address to, bytes32 tag, bytes32[2] copy, bytes proof) external;
         function collect() external;
         function withdraw(uint48 amount, bytes32[2] copy, bytes proof) external;
+        function setLimits(uint48 cap, uint48 dailyLimit) external;
         event Registered(address indexed owner, bytes32 key);
         event Deposited(address indexed owner, uint48 amount);
         event Withdrawn(address indexed owner, uint48 amount);
         event Paid(address indexed from, address indexed to, bytes32 indexed tag, bytes32[8] amount);
         event LimitsChanged(uint48 cap, uint48 dailyLimit);
+
+        // Version 1 lacks the rest.
+        function version() external view returns (uint8);
+        function statusOf(address owner) external view returns (bytes32 seed, uint64 nonce, uint64 closedUntil);
+        function earlierKeysOf(address owner) external view returns (bytes32[]);
+        function setAuditor(bytes32[3] keyAndProof) external;
+        function beginKeyChange() external;
+        function replaceKey(bytes32[3] keyAndProof, bytes32 seed, bytes32 wrappedKey, bytes proof) external;
+        function execute(address owner, bytes data, uint64 deadline, bytes signature) external;
+        event AuditorChanged(bytes32 previous, bytes32 next);
+        event KeyReplaced(address indexed owner, bytes32 key, bytes32[8] balance);
     }
 
     function isOpen() external view returns (bool);
 
     struct Unlock {
         string warning;
+    }
+
+    struct UnlockWithSeed {
+        string warning;
+        bytes32 seed;
+    }
+
+    struct Call {
+        address owner;
+        string action;
+        address to;
+        bytes data;
+        uint64 nonce;
+        uint64 deadline;
     }
 }
 
@@ -55,10 +81,35 @@ pub fn registration(key: &ViewKey) -> [B256; 3] {
     [0, 32, 64].map(|at| B256::from_slice(&bytes[at..at + 32]))
 }
 
+/// The domain of all signatures for a pool (EIP-712).
+pub const fn domain(chain_id: u64, pool: Address) -> Eip712Domain {
+    eip712_domain! { name: "Confidential money", version: "1", chain_id: chain_id, verifying_contract: pool, }
+}
+
+/// Signs a call that any account can send until `deadline`, in Unix seconds.
+pub fn sign_call<C: SolCall>(
+    key: &Key,
+    domain: &Eip712Domain,
+    call: &C,
+    nonce: u64,
+    deadline: u64,
+) -> Contract::executeCall {
+    let (owner, data) = (key.address, call.abi_encode());
+    let action = C::SIGNATURE.split('(').next().unwrap_or_default().to_owned();
+    let to = Contract::payCall::abi_decode(&data).map_or(owner, |it| it.to);
+    let message = Call { owner, action, to, data: data.into(), nonce, deadline };
+    let signature = key.sign_hash(message.eip712_signing_hash(domain)).as_bytes().into();
+    Contract::executeCall { owner, data: message.data, deadline, signature }
+}
+
 /// Reads the content of a key file.
 pub fn parse_view_key(text: &str) -> Result<ViewKey, &'static str> {
-    let secret = text.trim().parse::<B512>();
-    secret.map(|it| ViewKey::new(&it.0)).map_err(
+    parse_secret(text).map(|it| ViewKey::new(&it.0))
+}
+
+/// Reads the secret in a key file.
+pub fn parse_secret(text: &str) -> Result<B512, &'static str> {
+    text.trim().parse().map_err(
         |_| "expected the 128 hexadecimal digits that `warpline confidential view-key` or `auditor-key` writes",
     )
 }
@@ -70,33 +121,62 @@ pub struct Pool {
     pub address: Address,
     pub token: Address,
     pub decimals: u8,
-    pub auditor: B256,
+    pub version: u8,
 }
 
 impl Pool {
     pub fn open(node: &ChainNode, address: Address) -> Result<Self, ChainNodeError> {
         node.require(address)?;
         let at = node.newest()?.hash;
-        let (token, auditor) = (
-            node.view(address, &Contract::tokenCall {}, at)?,
-            node.view(address, &Contract::auditorCall {}, at)?,
-        );
+        let token = node.view(address, &Contract::tokenCall {}, at)?;
+        // Many other contracts have `token` too.
+        node.view(address, &Contract::auditorCall {}, at)?;
+        let version = match node.view(address, &Contract::versionCall {}, at) {
+            Err(ChainNodeError::Refused { .. }) => 1,
+            version => version?,
+        };
         Ok(Self {
             node: node.clone(),
             address,
             token,
-            auditor,
+            version,
             decimals: node.view(token, &IssuedMoney::decimalsCall {}, at)?,
         })
     }
 
     /// The secret of an account's view key. The wallet page gets the same one from a browser wallet.
-    pub fn secret_of(&self, key: &Key) -> Result<B512, ChainNodeError> {
-        let domain = eip712_domain! { name: "Confidential money", version: "1", chain_id: self.node.chain_id()?, verifying_contract: self.address, };
-        Ok(B512::from_slice(
-            &key.sign_hash(Unlock { warning: WARNING.to_owned() }.eip712_signing_hash(&domain))
-                .as_bytes()[..64],
-        ))
+    pub fn secret_of(&self, key: &Key, seed: B256) -> Result<B512, ChainNodeError> {
+        let (domain, warning) = (domain(self.node.chain_id()?, self.address), WARNING.to_owned());
+        let hash = match seed {
+            B256::ZERO => Unlock { warning }.eip712_signing_hash(&domain),
+            _ => UnlockWithSeed { warning, seed }.eip712_signing_hash(&domain),
+        };
+        Ok(B512::from_slice(&key.sign_hash(hash).as_bytes()[..64]))
+    }
+
+    pub fn status(
+        &self,
+        owner: Address,
+        at: B256,
+    ) -> Result<Contract::statusOfReturn, ChainNodeError> {
+        match self.version {
+            1 => Ok(Contract::statusOfReturn { seed: B256::ZERO, nonce: 0, closedUntil: 0 }),
+            _ => self.node.view(self.address, &Contract::statusOfCall { owner }, at),
+        }
+    }
+
+    /// Adds the keys that `key` has replaced, which read the owner's older payments.
+    pub fn with_earlier_keys(
+        &self,
+        key: &ViewKey,
+        owner: Address,
+        at: B256,
+    ) -> Result<ViewKey, ChainNodeError> {
+        let words = match self.version {
+            1 => Vec::new(),
+            _ => self.node.view(self.address, &Contract::earlierKeysOfCall { owner }, at)?,
+        };
+        Ok(key.with_earlier(&bytes_of(&words)))
     }
 
     pub fn holding(&self, owner: Address, at: B256) -> Result<Holding, ChainNodeError> {

@@ -1,9 +1,9 @@
 //! Reads balances and makes proofs. The commands and the wallet page run this same code.
 
-use std::fmt;
+use std::{fmt, iter::once};
 
 use bytemuck::bytes_of;
-use curve25519_dalek::RistrettoPoint;
+use curve25519_dalek::{RistrettoPoint, Scalar};
 use solana_zk_sdk::{
     encryption::{
         auth_encryption::{AeCiphertext, AeKey},
@@ -35,6 +35,8 @@ const COPY_BYTES: usize = 36;
 pub struct ViewKey {
     pair: ElGamalKeypair,
     for_copies: AeKey,
+    /// The keys that this one has replaced, newest first.
+    earlier: Vec<ElGamalKeypair>,
 }
 
 /// What the contract stores for an account.
@@ -85,6 +87,12 @@ impl Holding {
     pub fn key(&self) -> Option<[u8; 32]> {
         (self.key != [0; 32]).then_some(self.key)
     }
+
+    /// Whether a payment waits for `collect`, even one of 0. Everybody can see this.
+    #[doc(hidden)]
+    pub fn has_pending(&self) -> bool {
+        self.pending.to_bytes() != [0; 128]
+    }
 }
 
 impl fmt::Debug for ViewKey {
@@ -101,7 +109,7 @@ impl ViewKey {
     pub fn new(secret: &[u8; 64]) -> Self {
         let (pair, for_copies) =
             derive_confidential_keys_from_ikm(secret).expect("a secret of 64 bytes");
-        Self { pair, for_copies }
+        Self { pair, for_copies, earlier: Vec::new() }
     }
 
     /// The public key.
@@ -117,14 +125,23 @@ impl ViewKey {
         bytes_of(&build_pubkey_validity_proof_data(&self.pair).expect("a valid key")).to_vec()
     }
 
-    fn point(&self, ciphertext: &ElGamalCiphertext) -> RistrettoPoint {
-        ciphertext.commitment.get_point()
-            - self.pair.secret().get_scalar() * ciphertext.handle.get_point()
+    /// A copy that also reads the payments of replaced keys. `words` is the result of the contract's `earlierKeysOf`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_earlier(&self, words: &[u8]) -> Self {
+        let unwrap = |next: &mut ElGamalKeypair, [public, wrapped]: &[[u8; 32]; 2]| {
+            let secret = Scalar::from_bytes_mod_order(*wrapped) - pad(next, public)?;
+            // The library panics on 0.
+            *next = ElGamalKeypair::new(Some(secret).filter(|it| *it != Scalar::ZERO)?.into());
+            (next.pubkey().to_bytes() == *public).then(|| next.clone())
+        };
+        let entries = words.as_chunks().0.as_chunks().0;
+        let earlier = entries.iter().rev().scan(self.pair.clone(), unwrap).collect();
+        Self { pair: self.pair.clone(), for_copies: self.for_copies.clone(), earlier }
     }
 
-    fn decrypt(&self, sum: Sum, low_bits: u32) -> Option<u64> {
-        let high = logarithm::find(self.point(&sum.high), 32)?;
-        Some((high << LOW_BITS) + logarithm::find(self.point(&sum.low), low_bits)?)
+    fn pairs(&self) -> impl Iterator<Item = &ElGamalKeypair> {
+        once(&self.pair).chain(&self.earlier)
     }
 
     /// What the account can spend now; `None` if it has another key.
@@ -135,28 +152,32 @@ impl ViewKey {
         } else {
             self.for_copies.decrypt(&AeCiphertext::from_bytes(copy)?)?
         };
-        copied.checked_add(
-            self.decrypt(
-                Sum { low: balance.low.subtract_amount(copied), ..*balance },
-                MOST_LOW_BITS,
-            )?,
-        )
+        copied.checked_add(decrypt(
+            &self.pair,
+            Sum { low: balance.low.subtract_amount(copied), ..*balance },
+            MOST_LOW_BITS,
+        )?)
     }
 
     /// What the account has received and not collected; `None` if it has another key.
     pub fn pending(&self, holding: &Holding) -> Option<u64> {
-        self.decrypt(Some(holding).filter(|it| it.key == self.public())?.pending, MOST_LOW_BITS)
+        decrypt(
+            &self.pair,
+            Some(holding).filter(|it| it.key == self.public())?.pending,
+            MOST_LOW_BITS,
+        )
     }
 
     /// Whether the available and the pending money add up to `units`. This needs no search.
     pub fn has_total(&self, holding: &Holding, units: u64) -> bool {
-        self.point(&holding.balance.plus(holding.pending).joined().subtract_amount(units))
-            == RistrettoPoint::default()
+        let rest = holding.balance.plus(holding.pending).joined().subtract_amount(units);
+        self.pairs().any(|it| point(it, &rest) == RistrettoPoint::default())
     }
 
     /// Reads the 256 bytes of a payment's amount; `None` if this is not the key of `party`.
     pub fn amount(&self, encrypted: &[u8], party: Party) -> Option<u64> {
-        self.decrypt(Sum::read(&share(encrypted, party as usize))?, LOW_BITS)
+        let sum = Sum::read(&share(encrypted, party as usize))?;
+        self.pairs().find_map(|it| decrypt(it, sum, LOW_BITS))
     }
 
     /// Proves a payment. `None` if less is available, or if a key is wrong.
@@ -167,12 +188,39 @@ impl ViewKey {
         auditor: [u8; 32],
         units: u64,
     ) -> Option<Spending> {
+        self.transfer(holding, [receiver, auditor], units, PedersenOpening::new_rand())
+    }
+
+    /// The last two arguments of the contract's `replaceKey`. `None` if a key is wrong.
+    #[doc(hidden)]
+    pub fn hand_over(
+        &self,
+        holding: &Holding,
+        next: &Self,
+        auditor: [u8; 32],
+    ) -> Option<([u8; 32], Vec<u8>)> {
+        // With this known opening, the contract sees that 0 remains.
+        let opening = PedersenOpening::new(Scalar::ONE);
+        let moved =
+            self.transfer(holding, [next.public(), auditor], self.available(holding)?, opening)?;
+        let wrapped = self.pair.secret().get_scalar() + pad(&next.pair, &self.public())?;
+        Some((wrapped.to_bytes(), moved.proof))
+    }
+
+    fn transfer(
+        &self,
+        holding: &Holding,
+        readers: [[u8; 32]; 2],
+        units: u64,
+        opening_of_rest: PedersenOpening,
+    ) -> Option<Spending> {
         let (left, [low, high]) = (self.left(holding, units)?, parts(units));
-        let [receiver, auditor] =
-            [receiver, auditor].map(|it| ElGamalPubkey::try_from(&it[..]).ok());
+        let [receiver, auditor] = readers.map(|it| ElGamalPubkey::try_from(&it[..]).ok());
         let (keys, values) = ([self.pair.pubkey(), &receiver?, &auditor?], [left, low, high, 0]);
         let (commitments, openings): (Vec<_>, Vec<_>) =
-            values.into_iter().map(Pedersen::new).unzip();
+            once((Pedersen::with(left, &opening_of_rest), opening_of_rest))
+                .chain([low, high, 0].map(Pedersen::new))
+                .unzip();
         let encrypted =
             [1, 2].map(|at| GroupedElGamal::encrypt_with(keys, values[at], &openings[at]));
         let amount = encrypted.map(|it| it.to_bytes()).concat();
@@ -248,4 +296,21 @@ impl ViewKey {
             .copy_from_slice(&self.for_copies.encrypt(left).to_bytes());
         Spending { copy, proof: proof.concat() }
     }
+}
+
+/// The amount times the generator.
+fn point(key: &ElGamalKeypair, ciphertext: &ElGamalCiphertext) -> RistrettoPoint {
+    ciphertext.commitment.get_point() - key.secret().get_scalar() * ciphertext.handle.get_point()
+}
+
+/// The low part comes first, because a wrong key fails at once on the 16 bits of a payment.
+fn decrypt(key: &ElGamalKeypair, sum: Sum, low_bits: u32) -> Option<u64> {
+    let low = logarithm::find(point(key, &sum.low), low_bits)?;
+    Some((logarithm::find(point(key, &sum.high), 32)? << LOW_BITS) + low)
+}
+
+/// The one-time pad for the secret of a replaced key. It is an output of HKDF, so it tells nothing about `next`.
+fn pad(next: &ElGamalKeypair, replaced: &[u8; 32]) -> Option<Scalar> {
+    let input = [&b"warpline replaced view key"[..], next.secret().as_bytes(), replaced].concat();
+    Some(*derive_confidential_keys_from_ikm(&input).ok()?.0.secret().get_scalar())
 }

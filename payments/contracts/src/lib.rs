@@ -41,8 +41,10 @@ static SAT_V2: LazyLock<Artifact> = embedded!("Sat");
 
 static MULTICALL: LazyLock<Artifact> = embedded!("Multicall");
 
-/// `ConfidentialMoney.sol`: a pool of issued money with encrypted balances. Its creation code needs arguments.
-pub static CONFIDENTIAL_MONEY: LazyLock<Artifact> = embedded!("ConfidentialMoney");
+/// Version 1 of `ConfidentialMoney.sol`: a pool of issued money with encrypted balances. Its creation code needs arguments.
+pub static CONFIDENTIAL_MONEY: LazyLock<Artifact> = embedded!("ConfidentialMoneyV1");
+/// Version 2, with the same arguments. It takes signed calls, and its view keys and its auditor can change.
+pub static CONFIDENTIAL_MONEY_V2: LazyLock<Artifact> = embedded!("ConfidentialMoney");
 
 /// `IssuedMoney.sol`: money of an issuer. Its creation code needs arguments.
 pub static ISSUED_MONEY: LazyLock<Artifact> = embedded!("IssuedMoney");
@@ -178,7 +180,7 @@ mod tests {
             &SAT_V2,
             &MULTICALL,
             &ISSUED_MONEY,
-            &CONFIDENTIAL_MONEY,
+            &CONFIDENTIAL_MONEY_V2,
         ] {
             let name = &artifact.contract;
             let mut source = read(name);

@@ -1,15 +1,19 @@
 //! `warpline confidential`: issued money with encrypted amounts (docs/confidential.md).
 
 mod audit;
-mod create;
+mod issuer;
 mod list;
 mod money;
 mod pay;
+mod rows;
+mod send;
+mod sponsor;
 mod wallet;
 
 use std::path::PathBuf;
 
 use alloy_primitives::{B512, hex};
+use anyhow::Context as _;
 use clap::Subcommand;
 use warpline_coin::confidential::ViewKey;
 use warpline_terminal::{Printer, SUCCESS, write_new};
@@ -24,8 +28,14 @@ pub enum Command {
         /// The new file with the key.
         file: PathBuf,
     },
-    /// Deploy a pool for a token as its issuer, and print the pool's address.
-    Create(create::CreateArgs),
+    /// Deploy a pool, and print its address. If you are not the issuer, also print the calls for its multisig.
+    Deploy(issuer::CreateArgs),
+    /// Deploy a pool of version 1 as the issuer. Deprecated: use `deploy`.
+    Create(issuer::CreateArgs),
+    /// Replace the pool's auditor as the issuer, or print the call for a multisig.
+    SetAuditor(issuer::AuditorArgs),
+    /// Run a server that pays the gas of your workers or customers.
+    Sponsor(sponsor::SponsorArgs),
     /// Let your account receive confidential payments.
     Register(WalletArgs),
     /// Move tokens into your private balance. This amount is public.
@@ -55,6 +65,8 @@ pub enum Command {
         #[command(flatten)]
         wallet: WalletArgs,
     },
+    /// Replace your view key, so that the old one reads no later payment. Your balance stays hidden.
+    ReplaceKey(WalletArgs),
     /// Rebuild all balances from the pool's events as CSV, and compare their sum with its tokens.
     Audit(audit::AuditArgs),
 }
@@ -68,18 +80,23 @@ pub fn run(command: &Command) -> anyhow::Result<u8> {
             write_new(file, &format!("{secret}\n"), true)?;
             hex::encode_prefixed(ViewKey::new(&secret).registration())
         }
-        Command::Create(args) => create::create(args)?.to_string(),
+        Command::Create(args) => issuer::deploy(args, 1)?,
+        Command::Deploy(args) => issuer::deploy(args, 2)?,
+        Command::SetAuditor(args) => issuer::set_auditor(args)?,
+        Command::Sponsor(args) => return sponsor::serve(args).map(|()| SUCCESS),
+        Command::ReplaceKey(args) => Wallet::open(args)?.replace_key()?,
         Command::Register(args) => Wallet::open(args)?.register()?,
         Command::Deposit { amount, wallet } => Wallet::open(wallet)?.deposit(amount)?,
         Command::Balance(args) => {
             Wallet::open(args).and_then(|it| Ok(it.money.show(it.total()?)))?
         }
         Command::Pay(args) => pay::pay(args)?,
-        Command::PayList(args) => list::pay(args)?,
+        Command::PayList(args) => return list::pay(args).map(|()| SUCCESS),
         Command::Withdraw { amount, wallet } => Wallet::open(wallet)?.withdraw(amount)?,
         Command::ViewKey { file, wallet } => {
             let wallet = Wallet::open(wallet)?;
-            write_new(file, &format!("{}\n", wallet.secret), true)?;
+            write_new(file, &format!("{}\n", wallet.secret), true)
+                .context("the view key needs a new file")?;
             wallet.register()?
         }
         Command::Audit(args) => return audit::audit(args).map(|()| SUCCESS),

@@ -84,7 +84,7 @@ pub(crate) struct PageArgs {
     page_faucet: Option<String>,
 }
 
-fn web(url: &str) -> Result<String, &'static str> {
+pub(crate) fn web(url: &str) -> Result<String, &'static str> {
     origin(url).map(|_| url.to_owned())
 }
 
@@ -157,8 +157,14 @@ impl PageArgs {
                 questions = questions.merge(testing::faucet_routes());
             }
             let questions = questions.layer(DefaultBodyLimit::max(MAX_REQUEST));
-            let files =
-                files::routes(self.page_shop.as_deref(), peg.to_toml(), self.page_pool.is_some());
+            // On a test network, a sponsor runs on the visitor's own machine.
+            let sponsors = (self.page_test_accounts && self.page_pool.is_some())
+                .then_some("http://127.0.0.1:*");
+            let files = files::routes(
+                &[self.page_shop.as_deref(), sponsors],
+                peg.to_toml(),
+                self.page_pool.is_some(),
+            );
             routes = routes.merge(questions.with_state(Arc::new(page))).merge(files);
         }
         Ok(routes.layer(from_fn(allow_browsers)))

@@ -98,7 +98,8 @@ const WITHOUT_BLOCKS: [(&str, &str); 6] = [
     ),
     (
         "confidential",
-        "auditor-key create register deposit balance pay pay-list withdraw view-key audit",
+        "auditor-key deploy create set-auditor sponsor register deposit balance pay pay-list withdraw view-key \
+         replace-key audit",
     ),
     (
         "till",

@@ -35,16 +35,26 @@ fn answer(operation: u32, input: &[u8], units: u64) -> Option<Vec<u8>> {
     let key = ViewKey::new(secret);
     let word = |units: u64| [&[0; 24][..], &units.to_be_bytes()].concat();
     let joined = |it: Spending| [it.copy.as_flattened(), &it.proof].concat();
+    let amount = |party| {
+        let (encrypted, earlier) = input.split_at_checked(256)?;
+        key.with_earlier(earlier).amount(encrypted, party).map(word)
+    };
     match (operation, input.as_chunks().0) {
         (0, []) => Some(key.registration()),
         (1, _) => key.available(&Holding::read(input)?).map(word),
         (2, _) => key.pending(&Holding::read(input)?).map(word),
-        (3, _) => key.amount(input, Party::Sender).map(word),
-        (4, _) => key.amount(input, Party::Receiver).map(word),
+        (3, _) => amount(Party::Sender),
+        (4, _) => amount(Party::Receiver),
         (5, [receiver, auditor, holding @ ..]) => {
             key.pay(&Holding::read(holding.as_flattened())?, *receiver, *auditor, units).map(joined)
         }
         (6, _) => key.withdraw(&Holding::read(input)?, units).map(joined),
+        (7, [r, s, auditor, holding @ ..]) => {
+            let next = ViewKey::new([*r, *s].as_flattened().try_into().ok()?);
+            let holding = Holding::read(holding.as_flattened())?;
+            let (wrapped, proof) = key.hand_over(&holding, &next, *auditor)?;
+            Some([&next.registration(), &wrapped[..], &proof].concat())
+        }
         _ => None,
     }
 }

@@ -2,16 +2,17 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
+mod version_2;
 mod world;
 
 use alloy_primitives::{aliases::U48, keccak256};
 use alloy_sol_types::{SolCall, SolValue as _, sol};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use warpline_coin::confidential::{
-    Contract::{collectCall, depositCall, payCall, registerCall, withdrawCall},
+    Contract::{collectCall, depositCall, payCall, registerCall, setLimitsCall, withdrawCall},
     Party, registration,
 };
-use warpline_contracts::ISSUED_MONEY;
+use warpline_contracts::{CONFIDENTIAL_MONEY, CONFIDENTIAL_MONEY_V2, ISSUED_MONEY};
 use warpline_primitives::StateSource as _;
 
 use crate::world::{FORK, START, World, account, key};
@@ -20,7 +21,6 @@ sol! {
     function freeze(address);
     function disallow(address);
     function pause();
-    function setLimits(uint48 cap, uint48 dailyLimit);
 }
 
 impl World {
@@ -128,8 +128,12 @@ fn the_cap_and_the_daily_limit_bound_the_pool() {
 #[test]
 fn seeded_blocks_agree_with_a_plain_ledger() {
     for seed in 0..std::env::var("WARPLINE_POOL_SEEDS").map_or(3, |it| it.parse().unwrap()) {
-        let (mut world, mut random, mut ledger) =
-            (World::new(1, 4), StdRng::seed_from_u64(seed), [[START, 0]; 5]);
+        let version = if seed % 2 == 0 { &CONFIDENTIAL_MONEY_V2 } else { &CONFIDENTIAL_MONEY };
+        let (mut world, mut random, mut ledger) = (
+            World::with_code(&version.bytecode, 1, 4),
+            StdRng::seed_from_u64(seed),
+            [[START, 0]; 5],
+        );
         for _ in 0..12 {
             let mut calls = Vec::new();
             for user in 1..=4 {

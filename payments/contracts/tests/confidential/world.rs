@@ -8,9 +8,9 @@ use warpline_coin::{
     confidential::{Contract, Holding, MAX_UNITS, ViewKey, registration},
     issued::IssuedMoney,
 };
-use warpline_contracts::{CONFIDENTIAL_MONEY, issued_money};
+use warpline_contracts::{CONFIDENTIAL_MONEY_V2, issued_money};
 use warpline_engine::{Engine, EngineConfig, Ethereum};
-use warpline_primitives::{MemoryState, RecoveredBlock, StateSource as _};
+use warpline_primitives::{Key, MemoryState, RecoveredBlock, StateSource as _};
 
 sol! {
     function approve(address spender, uint256 amount);
@@ -21,8 +21,12 @@ pub(crate) const FORK: u64 = 1_000_000;
 /// What each user has deposited at the start.
 pub(crate) const START: u64 = 1 << 24;
 
+pub(crate) fn signer(user: u8) -> Key {
+    Key::new(keccak256([user]))
+}
+
 pub(crate) fn account(user: u8) -> Address {
-    Address::from_word(keccak256([user]))
+    signer(user).address
 }
 
 pub(crate) fn key(user: u8) -> ViewKey {
@@ -39,6 +43,10 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(chain_id: u64, users: u8) -> Self {
+        Self::with_code(&CONFIDENTIAL_MONEY_V2.bytecode, chain_id, users)
+    }
+
+    pub(crate) fn with_code(pool_code: &[u8], chain_id: u64, users: u8) -> Self {
         let chain = ChainSpec::at_fork(EthereumHardfork::Cancun, chain_id)
             .with_confidential_time(FORK)
             .unwrap();
@@ -48,10 +56,8 @@ impl World {
         );
         let mut world = Self { engine, state: MemoryState::default(), time: FORK, token, pool };
         let arguments = (token, registration(&key(0)), MAX_UNITS, MAX_UNITS).abi_encode_params();
-        for code in [
-            issued_money("Euro", "EUR", 2, false).into(),
-            [&CONFIDENTIAL_MONEY.bytecode[..], &arguments].concat(),
-        ] {
+        for code in [issued_money("Euro", "EUR", 2, false).into(), [pool_code, &arguments].concat()]
+        {
             assert_eq!(world.execute(&world.block([(0, TxKind::Create, code)])), [true]);
         }
         assert!(world.call(0, token, &IssuedMoney::allowCall { account: pool }));
@@ -127,7 +133,7 @@ impl World {
     /// What `holdingOf` would return.
     pub(crate) fn stored(&self, user: u8) -> Vec<u8> {
         let first: U256 =
-            keccak256((account(user), CONFIDENTIAL_MONEY.slot("holdings")).abi_encode()).into();
+            keccak256((account(user), CONFIDENTIAL_MONEY_V2.slot("holdings")).abi_encode()).into();
         (0..11)
             .flat_map(|it| {
                 self.state.storage(self.pool, first + U256::from(it)).unwrap().to_be_bytes::<32>()

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, io, path::PathBuf};
 
-use alloy_primitives::Address;
+use alloy_primitives::{Address, B256};
+use alloy_sol_types::SolEvent as _;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use serde_json::json;
@@ -10,14 +11,17 @@ use warpline_coin::{
     ChainNode,
     confidential::{
         Contract::{self, ContractEvents as Event},
-        Party, ViewKey, bytes_of, parse_view_key,
+        Party, Pool, ViewKey, bytes_of,
     },
     issued::IssuedMoney,
 };
-use warpline_limits::FileLimit;
 
-use super::money::open_pool;
-use crate::{advice::note, pay::destination::account, progress::warn_if_syncing};
+use super::{money::open_pool, wallet::read_secret};
+use crate::{
+    advice::{note, warn},
+    pay::destination::account,
+    progress::warn_if_syncing,
+};
 
 /// The most blocks in one question.
 const MAX_BLOCKS: u16 = 2_000;
@@ -41,62 +45,141 @@ pub struct AuditArgs {
     /// Print each deposit, payment and withdrawal, and not the balances.
     #[arg(long)]
     payments: bool,
+    /// The key of an earlier auditor of this pool. Can be repeated.
+    #[arg(long, value_name = "FILE")]
+    earlier: Vec<PathBuf>,
+    /// Print `unknown` for the amounts and balances that need a missing key.
+    #[arg(long)]
+    partial: bool,
 }
 
-/// The name of a movement, its sender and its receiver within the pool, and its amount.
-type Movement = (&'static str, [Option<Address>; 2], u64);
+/// A deposit, a payment or a withdrawal. Parties outside the pool are `None`, and so is an amount for a missing key.
+struct Movement {
+    event: &'static str,
+    parties: [Option<Address>; 2],
+    units: Option<u64>,
+    tag: B256,
+}
 
-/// Applies an event. A forged proof shows as an unreadable amount or as an overdraft.
-fn apply(
-    balances: &mut BTreeMap<Address, u64>,
-    key: &ViewKey,
-    event: Event,
-) -> anyhow::Result<Option<Movement>> {
-    let movement @ (_, [from, to], units) = match event {
-        Event::Deposited(it) => ("deposit", [None, Some(it.owner)], it.amount.to()),
-        Event::Withdrawn(it) => ("withdrawal", [Some(it.owner), None], it.amount.to()),
-        Event::Paid(it) => (
-            "payment",
-            [Some(it.from), Some(it.to)],
-            key.amount(&bytes_of(&it.amount), Party::Auditor)
-                .context("its amount cannot be decrypted")?,
-        ),
-        Event::Registered(it) => {
-            balances.entry(it.owner).or_default();
-            return Ok(None);
+/// The balances that the events give.
+struct Ledger {
+    keys: Vec<ViewKey>,
+    /// The public key for which the next payment is encrypted.
+    auditor: B256,
+    allows_unknown: bool,
+    balances: BTreeMap<Address, Option<u64>>,
+}
+
+impl Ledger {
+    fn open(args: &AuditArgs, pool: &Pool) -> anyhow::Result<Self> {
+        let (node, latest) = (&pool.node, pool.node.latest()?);
+        let mut auditors = Vec::new();
+        for log in node.logs(
+            pool.address,
+            &json!([Contract::AuditorChanged::SIGNATURE_HASH]),
+            0..=latest.number.to(),
+        )? {
+            if let Event::AuditorChanged(it) = log.decode_as()? {
+                auditors.push(it.previous);
+            }
         }
-        Event::LimitsChanged(_) => return Ok(None),
-    };
-    if let Some(from) = from {
-        let balance = balances.entry(from).or_default();
-        *balance = balance
-            .checked_sub(units)
-            .with_context(|| format!("{from} spends more than it has"))?;
+        auditors.push(node.view(pool.address, &Contract::auditorCall {}, latest.hash)?);
+        let read = |file: &PathBuf| {
+            let key = ViewKey::new(&read_secret(file)?.0);
+            ensure!(
+                auditors.contains(&key.public().into()),
+                "{} is not the key of this pool's auditor",
+                file.display()
+            );
+            Ok(key)
+        };
+        let keys =
+            [&args.key].into_iter().chain(&args.earlier).map(read).collect::<Result<_, _>>()?;
+        Ok(Self {
+            keys,
+            auditor: auditors[0],
+            allows_unknown: args.partial,
+            balances: BTreeMap::new(),
+        })
     }
-    if let Some(to) = to {
-        *balances.entry(to).or_default() += units;
+
+    fn decrypt(&self, amount: &[B256]) -> anyhow::Result<Option<u64>> {
+        let Some(key) = self.keys.iter().find(|it| self.auditor == it.public()) else {
+            ensure!(
+                self.allows_unknown,
+                "it needs the key of the auditor {}: add that file with --earlier, or add --partial",
+                self.auditor
+            );
+            return Ok(None);
+        };
+        key.amount(&bytes_of(amount), Party::Auditor)
+            .map(Some)
+            .with_context(|| format!("its amount cannot be decrypted. {ADVICE}"))
     }
-    Ok(Some(movement))
+
+    /// Applies an event. A forged proof shows as an unreadable amount, an overdraft, or a balance that changes with its key.
+    fn apply(&mut self, event: Event) -> anyhow::Result<Option<Movement>> {
+        let (event, parties @ [from, to], units, tag) = match event {
+            Event::Deposited(it) => {
+                ("deposit", [None, Some(it.owner)], Some(it.amount.to()), B256::ZERO)
+            }
+            Event::Withdrawn(it) => {
+                ("withdrawal", [Some(it.owner), None], Some(it.amount.to()), B256::ZERO)
+            }
+            Event::Paid(it) => {
+                ("payment", [Some(it.from), Some(it.to)], self.decrypt(&it.amount)?, it.tag)
+            }
+            Event::Registered(it) => {
+                self.balance(it.owner);
+                return Ok(None);
+            }
+            Event::KeyReplaced(it) => {
+                let (moved, balance) = (self.decrypt(&it.balance)?, self.balance(it.owner));
+                ensure!(
+                    moved.zip(*balance).is_none_or(|(new, old)| new == old),
+                    "the new key of {} has another balance. {ADVICE}",
+                    it.owner
+                );
+                *balance = balance.or(moved);
+                return Ok(None);
+            }
+            Event::AuditorChanged(it) => {
+                self.auditor = it.next;
+                return Ok(None);
+            }
+            Event::LimitsChanged(_) => return Ok(None),
+        };
+        if let Some(from) = from {
+            let known = self.balance(from).zip(units);
+            ensure!(
+                known.is_none_or(|(balance, units)| units <= balance),
+                "{from} spends more than it has. {ADVICE}"
+            );
+            *self.balance(from) = known.map(|(balance, units)| balance - units);
+        }
+        if let Some(to) = to {
+            *self.balance(to) = self.balance(to).zip(units).map(|(balance, units)| balance + units);
+        }
+        Ok(Some(Movement { event, parties, units, tag }))
+    }
+
+    fn balance(&mut self, owner: Address) -> &mut Option<u64> {
+        self.balances.entry(owner).or_insert(Some(0))
+    }
 }
 
 pub(super) fn audit(args: &AuditArgs) -> anyhow::Result<()> {
-    let name = args.key.display().to_string();
-    ensure!(
-        parse_view_key(&name).is_err(),
-        "expected the name of a file, but found a key: save it in a file"
-    );
-    let key = parse_view_key(&FileLimit::KEY.read_text(&args.key).context(name.clone())?)
-        .map_err(|it| anyhow::anyhow!("{name}: {it}"))?;
     let node = ChainNode::new(&args.rpc);
     let (pool, money) = open_pool(&node, args.pool)?;
-    ensure!(pool.auditor == key.public(), "{name} is not the key of this pool's auditor");
+    let mut ledger = Ledger::open(args, &pool)?;
+    let number =
+        |units: Option<u64>| units.map_or_else(|| "unknown".to_owned(), |it| money.number(it));
     warn_if_syncing(&node);
     let last = args
         .block
         .map_or_else(|| node.newest().map(Some), |it| node.block(it))?
         .context("the chain does not have this block yet")?;
-    let (end, mut balances, mut table) =
-        (last.number.to::<u64>(), BTreeMap::new(), csv::Writer::from_writer(io::stdout()));
+    let (end, mut table) = (last.number.to::<u64>(), csv::Writer::from_writer(io::stdout()));
     let total: u64 = node
         .view(pool.address, &Contract::totalCall {}, last.hash)
         .context("the node has no state of the pool at this block")?
@@ -106,7 +189,7 @@ pub(super) fn audit(args: &AuditArgs) -> anyhow::Result<()> {
         .balance
         .saturating_to();
     table.write_record(if args.payments {
-        &["block", "transaction", "event", "from", "to", "amount"][..]
+        &["block", "transaction", "event", "from", "to", "amount", "date", "tag"][..]
     } else {
         &["account", "balance"]
     })?;
@@ -114,10 +197,12 @@ pub(super) fn audit(args: &AuditArgs) -> anyhow::Result<()> {
         for log in
             node.logs(pool.address, &json!([]), start..=end.min(start + u64::from(MAX_BLOCKS) - 1))?
         {
-            let moved = apply(&mut balances, &key, log.decode_as()?).map_err(|it| {
-                anyhow::anyhow!("the transaction {}: {it}. {ADVICE}", log.transaction_hash)
-            })?;
-            if let Some((event, parties, units)) = moved.filter(|_| args.payments) {
+            let moved = ledger
+                .apply(log.decode_as()?)
+                .with_context(|| format!("the transaction {}", log.transaction_hash))?;
+            if let Some(Movement { event, parties, units, tag }) = moved.filter(|_| args.payments) {
+                let block =
+                    node.block(log.block_number.to())?.context("the node has lost a block")?;
                 let [from, to] = parties.map(|it| it.map(|it| it.to_string()).unwrap_or_default());
                 table.write_record([
                     log.block_number.to_string(),
@@ -125,21 +210,30 @@ pub(super) fn audit(args: &AuditArgs) -> anyhow::Result<()> {
                     event.to_owned(),
                     from,
                     to,
-                    money.number(units),
+                    number(units),
+                    jiff::Timestamp::from_second(block.timestamp.saturating_to())?.to_string(),
+                    if tag.is_zero() { String::new() } else { tag.to_string() },
                 ])?;
             }
         }
     }
-    for (account, units) in balances.iter().filter(|_| !args.payments) {
-        table.write_record([account.to_string(), money.number(*units)])?;
+    for (account, units) in ledger.balances.iter().filter(|_| !args.payments) {
+        table.write_record([account.to_string(), number(*units)])?;
     }
     table.flush()?;
-    let sum: u64 = balances.values().sum();
+    let sum: u64 = ledger.balances.values().flatten().sum();
+    let unknown = ledger.balances.values().filter(|it| it.is_none()).count();
     let summary = format!(
         "after block {end}, the balances add up to {}, and the pool holds {}",
         money.show(sum),
         money.show(tokens)
     );
+    if unknown > 0 && sum <= total && total <= tokens {
+        warn(format_args!(
+            "{summary}. The sum lacks {unknown} unknown balances, so the audit is incomplete"
+        ));
+        return Ok(());
+    }
     ensure!(sum == total && total <= tokens, "{summary}. {ADVICE}");
     note(if total < tokens {
         summary + ". The rest came by plain transfers, and belongs to nobody"
@@ -151,14 +245,21 @@ pub(super) fn audit(args: &AuditArgs) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use alloy_primitives::{B256, aliases::U48};
+    use alloy_primitives::aliases::U48;
 
     use super::*;
 
     #[test]
     fn an_overdraft_and_an_unreadable_amount_fail_the_audit() {
         let (owner, key) = (Address::repeat_byte(1), ViewKey::new(&[1; 64]));
-        let error = |event| apply(&mut [(owner, 5)].into(), &key, event).unwrap_err().to_string();
+        let error = |event| {
+            let (keys, balances) = (vec![ViewKey::new(&[1; 64])], [(owner, Some(5))].into());
+            let mut ledger =
+                Ledger { keys, balances, auditor: key.public().into(), allows_unknown: true };
+            ledger.apply(event).err().unwrap().to_string()
+        };
+        let emptied = Contract::KeyReplaced { owner, key: B256::ZERO, balance: [B256::ZERO; 8] };
+        assert!(error(Event::KeyReplaced(emptied)).contains("another balance"));
         assert!(
             error(Event::Withdrawn(Contract::Withdrawn { owner, amount: U48::from(6) }))
                 .contains("more than it has")

@@ -1,20 +1,24 @@
 //! `warpline confidential pay-list`. The tags on the chain tell which rows are paid, so the command keeps no file.
 
-use std::{collections::BTreeMap, path::PathBuf};
+mod spellings;
 
-use alloy_primitives::{Address, keccak256};
-use anyhow::{Context as _, bail, ensure};
+use std::{collections::HashMap, path::PathBuf};
+
+use alloy_primitives::{B256, keccak256};
+use anyhow::{Context as _, ensure};
 use clap::Args;
+use warpline_coin::confidential::Contract::Paid;
 use warpline_limits::FileLimit;
 use warpline_terminal::Printer;
 
 use super::{
-    money::Money,
-    wallet::{Wallet, WalletArgs},
+    rows::{self, Row},
+    wallet::{NotReady, Wallet, WalletArgs},
 };
-use crate::pay::destination::account;
+use crate::advice::warn;
 
-const COLUMNS: [&str; 3] = ["account", "amount", "name"];
+/// A longer name is not typed by hand, and has too many spellings.
+const MAX_TYPED_NAME: usize = 100;
 
 #[derive(Args, Debug)]
 pub struct ListArgs {
@@ -26,163 +30,151 @@ pub struct ListArgs {
     /// Check the list and print its rows, without paying.
     #[arg(long)]
     dry_run: bool,
+    /// Pay although a run with nearly this name has made nearly these payments.
+    #[arg(long)]
+    again: bool,
+    /// Pay the others if an account has not registered. A pool of version 2 needs no such option.
+    #[arg(long)]
+    skip_unregistered: bool,
     #[command(flatten)]
     wallet: WalletArgs,
 }
 
-#[derive(Debug, PartialEq)]
-struct Row {
-    number: usize,
-    to: Address,
-    units: u64,
-    name: String,
+struct Run {
+    wallet: Wallet,
+    tag: B256,
+    /// The earlier payments of this run.
+    paid: Vec<Paid>,
+    /// The payments of runs with nearly this name, and their names.
+    similar: Vec<(Paid, String)>,
+    /// The final block up to which both lists are complete.
+    searched: u64,
+    can_skip: bool,
 }
 
-pub(super) fn pay(args: &ListArgs) -> anyhow::Result<String> {
-    ensure!(!args.run.trim().is_empty(), "--run needs a name");
-    let (wallet, printer) = (Wallet::open(&args.wallet)?, Printer::new(true));
-    let (money, unpaid) = (&wallet.money, || format!("nothing was sent: {}", args.file.display()));
-    let rows = read(&FileLimit::LIST.read(&args.file).with_context(unpaid)?, money)
+pub(super) fn pay(args: &ListArgs) -> anyhow::Result<()> {
+    let (run, printer) = (Run::open(args)?, Printer::new(true));
+    let (money, unpaid) =
+        (&run.wallet.money, || format!("nothing was sent: {}", args.file.display()));
+    let rows = rows::read(&FileLimit::LIST.read(&args.file).with_context(unpaid)?, money)
         .with_context(unpaid)?;
-    // With the secret, the tag does not show the name.
-    let tag =
-        keccak256([wallet.secret.as_slice(), args.run.trim().to_lowercase().as_bytes()].concat());
-    let is_open = |row: &Row| match wallet.last_payment(row.to, tag)? {
-        Some((_, paid)) if paid != row.units => bail!(
-            "this run has paid {} to {}: pay a difference under another --run",
-            money.show(paid),
-            row.to
-        ),
-        Some(_) => Ok(false),
-        None => wallet.key_of(row.to).map(|_| true),
-    };
-    let mut open = Vec::new();
+    let (mut open, mut paid_before) = (Vec::new(), 0);
     for row in &rows {
-        open.extend(
-            is_open(row)
-                .with_context(|| format!("{}: row {}", unpaid(), row.number))?
-                .then_some(row),
-        );
+        let place = || format!("{}: row {}", unpaid(), row.number);
+        if run.has_paid(row).with_context(place)? {
+            paid_before += 1;
+        } else if run.unless_skipped(row, run.wallet.key_of(row.to)).with_context(place)?.is_some()
+        {
+            open.push(row);
+        }
     }
-    let (sum, total) =
-        (open.iter().fold(0, |sum: u64, it| sum.saturating_add(it.units)), wallet.total()?);
+    let (needed, total) =
+        (open.iter().fold(0, |sum: u64, it| sum.saturating_add(it.units)), run.wallet.total()?);
     ensure!(
-        sum <= total,
+        needed <= total,
         "{} needs {}, but your private balance is {}",
         unpaid(),
-        money.show(sum),
+        money.show(needed),
         money.show(total)
     );
-    for row @ Row { number, to, units, name } in open.iter().copied() {
-        let stopped =
-            || format!("row {number} has stopped the run, which the same command continues");
+    // Everybody sees the order of the payments, and a file may be sorted by salary.
+    open.sort_by_key(|it| it.to);
+    let (mut count, mut sum) = (0, 0);
+    for row @ Row { number, to, units, name } in open {
         let line = match args.dry_run {
-            true => format!("would pay {} to {to}", money.show(*units)),
-            false => {
-                // A second command that pays after this check changes the balance, so only one of both proofs holds.
-                let holding = wallet.ready_for(*units).with_context(stopped)?;
-                ensure!(is_open(row)?, "another command is paying this run");
-                wallet.pay(&holding, *to, tag, *units).with_context(stopped)?
-            }
+            true => Some(format!("would pay {} to {to}", money.show(*units))),
+            false => run.unless_skipped(row, run.pay(row)).with_context(|| {
+                format!("row {number} has stopped the run, which the same command continues")
+            })?,
         };
+        let Some(line) = line else { continue };
         printer.line(format!("{line}  {name}").trim_end())?;
+        (count, sum) = (count + 1, sum + units);
     }
     let verb = if args.dry_run { "to pay" } else { "paid now" };
-    Ok(format!(
-        "rows {verb}: {}, with {}; rows paid before: {}",
-        open.len(),
-        money.show(sum),
-        rows.len() - open.len()
-    ))
-}
-
-fn read(file: &[u8], money: &Money) -> anyhow::Result<Vec<Row>> {
-    let column = |cell: &str| COLUMNS.iter().position(|it| cell.eq_ignore_ascii_case(it));
-    let table = warpline_bank::read_table(file, |it| column(it).is_some())?;
-    let ((first, headings), lines) = table.split_first().context("the file is empty")?;
-    let mut places = [None; 3];
-    for (place, heading) in headings.iter().enumerate().filter(|(_, it)| !it.is_empty()) {
-        let known = column(heading).with_context(|| {
-            format!(
-                "{:?} is no heading: use `account`, `amount` and optionally `name`",
-                &heading[..heading.floor_char_boundary(50)]
-            )
-        })?;
-        ensure!(places[known].replace(place).is_none(), "the column {heading:?} appears twice");
-    }
+    printer.line(format!(
+        "rows {verb}: {count}, with {}; rows paid before: {paid_before}",
+        money.show(sum)
+    ))?;
+    let skipped = rows.len() - paid_before - count;
     ensure!(
-        places[0].and(places[1]).is_some(),
-        "the list needs the columns `account` and `amount`"
+        skipped == 0,
+        "rows that cannot be paid yet: {skipped}. The same command pays them once their accounts are ready"
     );
-    let mut seen = BTreeMap::new();
-    let mut row = |number: usize, cells: &[String]| {
-        let has_more = cells
-            .iter()
-            .enumerate()
-            .any(|(place, it)| !it.is_empty() && !places.contains(&Some(place)));
-        ensure!(
-            !has_more,
-            "a cell has no heading: put an amount with a comma into quotation marks"
-        );
-        let [to, amount, name] =
-            places.map(|it| cells.get(it?)).map(|it| it.map_or("", String::as_str));
-        ensure!(!name.contains("0x"), "the name contains an account: check its quotation marks");
-        ensure!(
-            name.len() > 2 || name.parse::<u8>().is_err(),
-            "the name looks like cents: put an amount with a comma into quotation marks"
-        );
-        let to = account(to)?;
-        if let Some(earlier) = seen.insert(to, number) {
-            bail!("row {earlier} has the same account: join the two");
-        }
-        Ok(Row {
-            number,
-            to,
-            units: money.read(amount)?,
-            name: name.replace(char::is_control, " "),
-        })
-    };
-    let payments =
-        lines.iter().filter(|(number, cells)| number > first || cells.concat().contains("0x"));
-    let rows = payments
-        .map(|(number, cells)| row(*number, cells).with_context(|| format!("row {number}")))
-        .collect::<anyhow::Result<Vec<_>>>()?;
-    ensure!(!rows.is_empty(), "the list has no payment");
-    Ok(rows)
+    Ok(())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_list_is_read_whole_or_refused() {
-        let to = Address::repeat_byte(0x11);
-        let read = |text: &str| {
-            read(
-                text.replace('@', &to.to_string()).as_bytes(),
-                &Money { symbol: "EURC".to_owned(), decimals: 2 },
-            )
+impl Run {
+    fn open(args: &ListArgs) -> anyhow::Result<Self> {
+        let name = args.run.trim().to_lowercase();
+        ensure!(!name.is_empty(), "--run needs a name");
+        let wallet = Wallet::open(&args.wallet)?;
+        // The secret hides the name. It is that of the first view key, so a run keeps its tag after `replace-key`.
+        let secret = wallet.pool.secret_of(&wallet.key, B256::ZERO)?;
+        let tag_of = |name: &str| keccak256([secret.as_slice(), name.as_bytes()].concat());
+        let names = if args.again || name.len() > MAX_TYPED_NAME {
+            Vec::new()
+        } else {
+            spellings::of(&name)
         };
-        for text in [
-            "account,amount\n@,1234.5",
-            "\u{feff}May\r\n\r\nName;Amount;Account;\r\nA;1.234,50 €;@;",
-        ] {
-            assert_eq!(
-                Vec::from_iter(read(text).unwrap().iter().map(|it| (it.to, it.units))),
-                [(to, 123_450)]
+        let names: HashMap<_, _> = names.into_iter().map(|it| (tag_of(&it), it)).collect();
+        let (tag, searched) = (tag_of(&name), wallet.pool.node.newest()?.number.to());
+        let (paid, others): (_, Vec<_>) =
+            wallet.payments(0, None)?.into_iter().map(|(_, it)| it).partition(|it| it.tag == tag);
+        let similar = others
+            .into_iter()
+            .filter_map(|it| names.get(&it.tag).map(|name| (it, name.clone())))
+            .collect();
+        Ok(Self {
+            can_skip: args.skip_unregistered || wallet.pool.version > 1,
+            wallet,
+            tag,
+            paid,
+            similar,
+            searched,
+        })
+    }
+
+    /// Fails if an earlier payment makes the row doubtful.
+    fn has_paid(&self, &Row { to, units, .. }: &Row) -> anyhow::Result<bool> {
+        let money = &self.wallet.money;
+        if let Some(payment) = self.paid.iter().rfind(|it| it.to == to) {
+            let paid = self.wallet.amount(payment)?;
+            ensure!(
+                paid == units,
+                "this run has paid {} to {to}: pay a difference under another --run",
+                money.show(paid)
+            );
+            return Ok(true);
+        }
+        for (payment, name) in self.similar.iter().filter(|(it, _)| it.to == to) {
+            let paid = self.wallet.amount(payment)?;
+            ensure!(
+                paid.abs_diff(units) > paid / 10,
+                "the run {name:?} has paid {} to {to}. To continue that run, use its name. To pay a second time, add --again",
+                money.show(paid)
             );
         }
-        for (text, cause) in [
-            ("@,5", "no heading"),
-            ("account,amount,bonus\n@,5,1", "no heading"),
-            ("account,amount\n@,12,50", "quotation marks"),
-            ("account,amount,name\n@,12,50", "quotation marks"),
-            ("account,amount,name\n@,5,\"A\n@,6,B", "quotation marks"),
-            ("account,amount\n@,5\n@,6", "same account"),
-            ("account,amount\n", "no payment"),
-        ] {
-            assert!(format!("{:#}", read(text).unwrap_err()).contains(cause), "{text}");
+        Ok(false)
+    }
+
+    /// Turns the error of a receiver that is not ready into a warning.
+    fn unless_skipped<T>(&self, row: &Row, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+        match result {
+            Err(error) if error.is::<NotReady>() => {
+                ensure!(self.can_skip, "{error}. To pay the others, add --skip-unregistered");
+                warn(format_args!("row {} is not paid: {error}", row.number));
+                Ok(None)
+            }
+            result => result.map(Some),
         }
+    }
+
+    fn pay(&self, row: &Row) -> anyhow::Result<String> {
+        let holding = self.wallet.ready_for(row.units)?;
+        // A second command that pays after this check changes the balance, so only one of both proofs holds.
+        let meanwhile = self.wallet.payments(self.searched, Some((row.to, self.tag)))?;
+        ensure!(meanwhile.is_empty(), "another command is paying this run");
+        self.wallet.pay(&holding, row.to, self.tag, row.units)
     }
 }

@@ -22,6 +22,14 @@ pub(super) fn open_pool(node: &ChainNode, address: Address) -> anyhow::Result<(P
     }
 }
 
+pub(super) fn require_version_2(pool: &Pool) -> anyhow::Result<()> {
+    ensure!(
+        pool.version >= 2,
+        "a pool of version 1 cannot do this: `warpline confidential deploy` makes one that can"
+    );
+    Ok(())
+}
+
 pub(super) struct Money {
     pub(super) symbol: String,
     pub(super) decimals: u8,

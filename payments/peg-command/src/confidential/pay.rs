@@ -39,19 +39,29 @@ pub(super) fn pay(args: &PayArgs) -> anyhow::Result<String> {
         "nothing was sent: the invoice asks for {}",
         wallet.money.show(units)
     );
-    if !args.again
-        && let Some((log, _)) = wallet.last_payment(to, tag)?.filter(|(_, paid)| *paid == units)
-    {
-        let paid_at =
-            wallet.pool.node.block(log.block_number.to())?.map_or(0, |it| it.timestamp.to());
-        let age_s = wallet.latest()?.timestamp.to::<u64>().saturating_sub(paid_at);
-        ensure!(
-            age_s > REPEAT_S,
-            "nothing was sent: the transaction {} has made the same payment. To pay a second time, add --again",
-            log.transaction_hash
-        );
-    }
-    wallet.pay(&wallet.ready_for(units)?, to, tag, units)
+    wallet.key_of(to)?;
+    let refuse_repeat = |first_block| {
+        if !args.again
+            && let Some((log, paid)) = wallet.payments(first_block, Some((to, tag)))?.pop()
+            && wallet.amount(&paid)? == units
+        {
+            let paid_at =
+                wallet.pool.node.block(log.block_number.to())?.map_or(0, |it| it.timestamp.to());
+            let age_s = wallet.latest()?.timestamp.to::<u64>().saturating_sub(paid_at);
+            ensure!(
+                age_s > REPEAT_S,
+                "nothing was sent: the transaction {} has made the same payment. To pay a second time, add --again",
+                log.transaction_hash
+            );
+        }
+        Ok(())
+    };
+    let searched = wallet.pool.node.newest()?.number.to();
+    refuse_repeat(0)?;
+    let holding = wallet.ready_for(units)?;
+    // A sponsor may just have sent the call of an interrupted command. If it does so later, this proof fails.
+    refuse_repeat(searched)?;
+    wallet.pay(&holding, to, tag, units)
 }
 
 /// The receiver, the tag and the amount that an invoice or its payment URI asks for.

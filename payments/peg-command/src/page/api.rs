@@ -5,7 +5,7 @@
 use std::{fmt::Write as _, sync::Arc};
 
 use alloy_primitives::{Address, B256, Bytes, Signature, U256, hex};
-use alloy_sol_types::SolCall as _;
+use alloy_sol_types::{SolCall as _, SolStruct as _, sol};
 use anyhow::{Context as _, bail, ensure};
 use axum::{
     Json, Router,
@@ -40,6 +40,7 @@ pub(super) fn routes() -> Router<Arc<Page>> {
         .route("/wallet/history", question(history))
         .route("/wallet/deposits", question(deposits))
         .route("/wallet/owner", question(owner))
+        .route("/wallet/has-key", question(has_key))
         .route("/wallet/destination", question(destination))
         .route("/wallet/quote", question(quote))
         .route("/wallet/order", question(order))
@@ -155,6 +156,30 @@ fn owner(_: &Page, Signed { account, message, signature }: Signed) -> anyhow::Re
          account with a private key, not a smart contract",
     )?;
     Ok(hex::encode(&key.to_encoded_point(true).as_bytes()[1..]).into())
+}
+
+#[derive(Deserialize)]
+struct Probe {
+    account: Address,
+    purpose: String,
+    signature: Bytes,
+}
+
+/// Whether the account's own key has signed a test message. A Safe answers with the signature of an owner, who can change.
+fn has_key(page: &Page, Probe { account, purpose, signature }: Probe) -> anyhow::Result<Value> {
+    sol! {
+        struct Check {
+            string purpose;
+        }
+    }
+    let domain = warpline_coin::confidential::domain(
+        page.chain_id()?,
+        page.pool.context("this operator offers no pool")?,
+    );
+    let hash = Check { purpose }.eip712_signing_hash(&domain);
+    let signer =
+        Signature::from_raw(&signature).and_then(|it| it.recover_address_from_prehash(&hash));
+    Ok((signer.ok() == Some(account)).into())
 }
 
 #[derive(Deserialize)]

@@ -15,7 +15,7 @@ macro_rules! files {
     };
 }
 
-const FILES: [(&str, &str); 28] = files![
+const FILES: [(&str, &str); 30] = files![
     "activity.mjs",
     "amounts.mjs",
     "borrow.mjs",
@@ -37,17 +37,19 @@ const FILES: [(&str, &str); 28] = files![
     "reserves.mjs",
     "review.mjs",
     "server.mjs",
+    "sponsor.mjs",
     "state.mjs",
     "storage.mjs",
     "tokens.mjs",
+    "viewkey.mjs",
     "wallets.mjs",
     "withdraw.mjs",
     "icon.svg",
     "style.css"
 ];
 
-/// `shop` is an origin, and `description` is the text of `peg.toml`.
-pub(super) fn routes(shop: Option<&str>, description: String, has_prover: bool) -> Router {
+/// `origins` are the servers without HTTPS that the scripts may ask, and `description` is the text of `peg.toml`.
+pub(super) fn routes(origins: &[Option<&str>], description: String, has_prover: bool) -> Router {
     let files = FILES.into_iter().chain([("/", include_str!("files/index.html"))]);
     let files = files
         .map(|(path, text)| (path, text.into()))
@@ -55,7 +57,7 @@ pub(super) fn routes(shop: Option<&str>, description: String, has_prover: bool) 
         .chain(has_prover.then(|| {
             ("/wallet/prover.wasm", include_bytes!("files/prover.wasm").as_slice().into())
         }));
-    let policy = shop.map_or_else(|| POLICY.to_owned(), |shop| format!("{POLICY} {shop}"));
+    let policy = origins.iter().flatten().fold(POLICY.to_owned(), |policy, it| policy + " " + it);
     let policy = if has_prover {
         policy.replace("script-src 'self'", "script-src 'self' 'wasm-unsafe-eval'")
     } else {

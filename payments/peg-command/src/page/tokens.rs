@@ -17,7 +17,13 @@ use super::{Page, api::question};
 const SHOWN: usize = 20;
 
 pub(super) fn routes() -> Router<Arc<Page>> {
-    Router::new().route("/wallet/movements", question(movements))
+    Router::new()
+        .route("/wallet/movements", question(movements))
+        .route("/wallet/pool-version", question(pool_version))
+}
+
+fn pool_version(page: &Page, _: serde::de::IgnoredAny) -> anyhow::Result<Value> {
+    Ok(Pool::open(&page.node, page.pool.context("this operator offers no pool")?)?.version.into())
 }
 
 #[derive(Deserialize)]

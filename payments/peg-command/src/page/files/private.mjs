@@ -6,15 +6,15 @@ import { keepUpdating, readMovements, repetition, rows } from "./movements.mjs";
 import { samples } from "./pay.mjs";
 import { openProver } from "./prover.mjs";
 import { checkTime, readReceiver, subject } from "./receivers.mjs";
-import { review } from "./review.mjs";
-import { encode, rpc, settings, view, words } from "./server.mjs";
+import { ask, encode, rpc, settings, view, words } from "./server.mjs";
+import { reviewCalls, sponsorForm } from "./sponsor.mjs";
 import { exactly, tokenOf } from "./tokens.mjs";
-import { signTyped } from "./wallets.mjs";
+import { derive, downloadLink, importForm, randomHex, withNewKey } from "./viewkey.mjs";
 
 /**
  * @typedef {import("./state.mjs").Session} Session
  * @typedef {import("./review.mjs").Step} Step
- * @typedef {{ session: Session, token: import("./tokens.mjs").Token, prover: import("./prover.mjs").Prover }} Purse
+ * @typedef {{ session: Session, token: import("./tokens.mjs").Token, prover: import("./prover.mjs").Prover, secret: string, isVersion2: boolean }} Purse
  */
 
 const POOL = settings.pool ?? "";
@@ -22,9 +22,10 @@ const POOL = settings.pool ?? "";
  * The usual gas of calls that follow another step.
  * @type {import("./review.mjs").Budget[]}
  */
-const [DEPOSIT_GAS, SPEND_GAS] = [
+const [DEPOSIT_GAS, SPEND_GAS, REPLACE_GAS] = [
   [180_000n, 700_000n],
   [700_000n, 1_200_000n],
+  [800_000n, 1_500_000n],
 ];
 const COMMON = { facts: [], isSpending: true, next: "private" };
 const PUBLIC = "Everybody can see this amount. A round amount tells less about your payments.";
@@ -40,8 +41,10 @@ const total = ({ prover }, holding) => prover("available", holding)[0] + prover(
 /** @param {Purse} purse */
 const publicBalance = async ({ session, token }) => (await view(token.address, "balanceOf(address)", session.account))[0];
 /** @param {Purse} purse */
-const movements = ({ session, prover }) =>
-  readMovements(session.account, POOL, (it, isReceived) => prover(isReceived ? "received" : "sent", words(it.slice(2)))[0]);
+async function movements({ session, prover, isVersion2 }) {
+  const earlier = isVersion2 ? (await view(POOL, "earlierKeysOf(address)", session.account)).slice(2) : [];
+  return readMovements(session.account, POOL, (it, isReceived) => prover(isReceived ? "received" : "sent", [...words(it.slice(2)), ...earlier])[0]);
+}
 
 /** @type {import("./state.mjs").View} */
 export function privateBalance(root, session, query) {
@@ -49,7 +52,8 @@ export function privateBalance(root, session, query) {
   const purse = unlocked.get(session);
   if (!purse) {
     const text = h("p", "", "Your wallet's signature gives this page the key that reads your private balance, in any browser.");
-    return fill(root, title, card(text, form("Unlock", () => unlock(root, session))));
+    const byFile = h("details", "card", h("summary", "", "Import a view key"), importForm("Use this file", (it) => unlock(root, session, it)));
+    return fill(root, title, card(text, form("Unlock", () => unlock(root, session))), byFile);
   }
   const [balance, forms, history] = [h("div", "stack"), h("div", "stack"), h("div", "stack")];
   let shown = "";
@@ -61,37 +65,71 @@ export function privateBalance(root, session, query) {
     } else {
       const figure = h("p", { class: "figure", id: "private" }, exactly(purse.token, total(purse, holding)));
       fill(balance, card(h("h2", "", "Private balance"), figure, facts(["Public balance", exactly(purse.token, open)])));
-      if (!forms.firstChild) fill(forms, ...payForm(root, purse, query.get("to") ?? ""), moveForm(root, purse));
+      if (!forms.firstChild) fill(forms, ...payForm(root, purse, query.get("to") ?? ""), moveForm(root, purse), keyCard(root, purse));
       fill(history, card(...rows(purse.token, await movements(purse), "your public balance")));
     }
     shown = String([holding, open]);
   });
-  fill(root, title, problem, balance, forms, history);
+  fill(root, title, problem, balance, forms, history, purse.isVersion2 && sponsorForm());
 }
 
-/** @type {(root: HTMLElement, session: Session) => Promise<void>} */
-async function unlock(root, session) {
-  const contract = { name: "Confidential money", address: POOL };
-  const sign = () => signTyped(session, contract, "Unlock(string warning)", { warning: settings.unlock_warning });
-  const [token, [key], signature] = await Promise.all([tokenOf(POOL, "token()"), holdingOf(session.account), sign()]);
-  if (signature.length !== 132 || (key === 0n && signature !== (await sign()))) {
-    throw new Error("This wallet does not sign the same way each time, so you would lose the money. Use another wallet.");
-  }
-  const prover = await openProver(signature);
-  if (key !== 0n && key !== prover("registration")[0]) throw new Error("Another wallet app has set up this balance. Use that one.");
-  unlocked.set(session, { session, token, prover });
-  if (root.isConnected) dispatchEvent(new HashChangeEvent("hashchange"));
+/** @type {(root: HTMLElement, session: Session, imported?: string) => Promise<void>} */
+async function unlock(root, session, imported) {
+  const [token, [key], version] = await Promise.all([tokenOf(POOL, "token()"), holdingOf(session.account), ask("wallet/pool-version", {})]);
+  const isVersion2 = version >= 2;
+  /** @param {string} secret */
+  const use = async (secret) => {
+    const prover = await openProver(secret);
+    if (key !== 0n && key !== prover("registration")[0]) {
+      throw new Error(imported ? "This is not the present view key of your account." : "This wallet gives another key. Use the wallet app that set up this balance, or import the view key.");
+    }
+    unlocked.set(session, { session, token, prover, secret, isVersion2 });
+    if (root.isConnected) dispatchEvent(new HashChangeEvent("hashchange"));
+  };
+  if (key === 0n && imported) throw new Error("This account has no private balance yet. Choose Unlock.");
+  if (key === 0n) return withNewKey(root, session, 0n, use);
+  const [seed] = isVersion2 ? await view(POOL, "statusOf(address)", session.account) : [0n];
+  await use(imported ?? (await derive(session, seed)));
+}
+
+/** @type {(root: HTMLElement, purse: Purse) => HTMLElement} */
+function keyCard(root, purse) {
+  const link = h("div", "stack");
+  const choices = [minor("Export", () => fill(link, downloadLink(purse.secret))), purse.isVersion2 && minor("Replace", () => replaceKey(root, purse))];
+  const text = h("p", "soft", "This key reads your amounts. It cannot spend without your wallet.");
+  return card(h("h2", "", "View key"), text, h("div", "choices", ...choices), link);
+}
+
+/** @type {(root: HTMLElement, purse: Purse) => Promise<void>} */
+function replaceKey(root, purse) {
+  const { session, token, prover } = purse;
+  const seed = BigInt(randomHex(32));
+  return withNewKey(root, session, seed, async (secret) => {
+    const prepare = async () => {
+      const [[auditor], holding] = await Promise.all([view(POOL, "auditor()"), holdingOf(session.account)]);
+      const proven = prover("handOver", [...words(secret.slice(2)), auditor, ...holding]);
+      // The new key with its proof has three words. The seed and the wrapped old key follow.
+      return withProof("replaceKey(bytes32[3],bytes32,bytes32,bytes)", proven.slice(0, 3), [seed, ...proven.slice(3)]);
+    };
+    const steps = [
+      { name: "Pause payments to you", to: POOL, data: encode("beginKeyChange()") },
+      { name: "Replace the key", to: POOL, gas: REPLACE_GAS, prepare },
+    ];
+    const notes = ["Your balance stays hidden. The old key still reads the past, but no later payment. A shop of yours needs the new key."];
+    const after = async () => unlocked.set(session, { ...purse, secret, prover: await openProver(secret) });
+    await reviewCalls(root, session, { ...COMMON, title: "Replace the view key", amount: token.name, action: "Confirm", notes, steps, after });
+  });
 }
 
 /** @type {(root: HTMLElement, purse: Purse) => Promise<void>} */
 function register(root, { session, token, prover }) {
   const steps = [{ name: "Set up", to: POOL, data: encode("register(bytes32[3])", ...prover("registration")) }];
   const notes = [notice("warn", "The pool's contract is not audited. If you lose your wallet, nobody can recover this money.")];
-  return review(root, session, { ...COMMON, title: "Set up a private balance", amount: token.name, action: "Confirm", notes, steps });
+  return reviewCalls(root, session, { ...COMMON, title: "Set up a private balance", amount: token.name, action: "Confirm", notes, steps });
 }
 
 /**
- * The steps that spend `value`. The proof must wait if received money is needed first.
+ * The steps that spend `value`. The proof must wait if received money is collected first.
  * @param {Purse} purse
  * @param {bigint} value
  * @param {string} name
@@ -99,11 +137,12 @@ function register(root, { session, token, prover }) {
  * @returns {Promise<Step[]>}
  */
 async function spend(purse, value, name, call) {
-  const { session, token, prover } = purse;
+  const { session, token } = purse;
   const holding = await holdingOf(session.account);
-  if (value <= prover("available", holding)[0]) return [{ name, to: POOL, data: call(holding) }];
   const all = total(purse, holding);
   if (value > all) throw new Error(`This needs ${exactly(token, value)}, and your private balance is ${exactly(token, all)}.`);
+  // The last four words are the pending money. To collect it only when it is needed would publish a bound on `value`.
+  if (holding.slice(-4).every((it) => it === 0n)) return [{ name, to: POOL, data: call(holding) }];
   const prepare = async () => call(await holdingOf(session.account));
   return [
     { name: "Collect what you have received", to: POOL, data: encode("collect()") },
@@ -125,7 +164,7 @@ function payForm(root, purse, text) {
     const { account, tag, value } = receiver;
     const [[key], [auditor], earlier] = await Promise.all([holdingOf(account), view(POOL, "auditor()"), movements(purse)]);
     if (key === 0n) throw new Error("The receiver has no private balance yet. Ask them to open Private on this page.");
-    await review(root, session, {
+    await reviewCalls(root, session, {
       ...COMMON,
       title: "Review the private payment",
       amount: exactly(token, value),
@@ -151,7 +190,7 @@ function moveForm(root, purse) {
     minor(title, async () => {
       const value = amount.read();
       const texts = { title, amount: exactly(token, value), action: "Confirm", notes: [PUBLIC] };
-      await review(root, session, { ...COMMON, ...texts, steps: await plan(value) });
+      await reviewCalls(root, session, { ...COMMON, ...texts, steps: await plan(value) });
     });
   const deposit = button("Make private", async (value) => {
     const open = await publicBalance(purse);

@@ -3,15 +3,15 @@
 import { words } from "./server.mjs";
 import { bytes } from "./tokens.mjs";
 
-const OPERATIONS = /** @type {const} */ (["registration", "available", "pending", "sent", "received", "pay", "withdraw"]);
+const OPERATIONS = /** @type {const} */ (["registration", "available", "pending", "sent", "received", "pay", "withdraw", "handOver"]);
 
 /** @typedef {(operation: typeof OPERATIONS[number], input?: bigint[], amount?: bigint) => bigint[]} Prover */
 
 /**
- * @param {string} signature Its `r` and `s` are the secret of the view key, which stays in memory.
+ * @param {string} secret The view key as in its file: `0x` and 128 digits. It stays in memory.
  * @returns {Promise<Prover>}
  */
-export async function openProver(signature) {
+export async function openProver(secret) {
   let [question, answer] = [new Uint8Array(), ""];
   /** @type {(at: number, length: number) => Uint8Array<ArrayBuffer>} */
   const memory = (at, length) => new Uint8Array(exports.memory.buffer, at, length);
@@ -24,7 +24,7 @@ export async function openProver(signature) {
   /** @type {any} */
   const exports = (await WebAssembly.instantiateStreaming(fetch("wallet/prover.wasm"), { page })).instance.exports;
   return (operation, input = [], amount = 0n) => {
-    [question, answer] = [bytes(signature.slice(2, 130) + input.map((it) => it.toString(16).padStart(64, "0")).join("")), ""];
+    [question, answer] = [bytes(secret.slice(2) + input.map((it) => it.toString(16).padStart(64, "0")).join("")), ""];
     exports.run(OPERATIONS.indexOf(operation), question.length, amount);
     if (!answer) throw new Error("Your key does not fit this balance. Reload the page, and use the wallet that set it up.");
     return words(answer);

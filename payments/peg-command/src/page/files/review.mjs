@@ -104,7 +104,7 @@ async function estimate(session, { steps, spareGas, isSpending }) {
 }
 
 /** @param {string} hash */
-async function included(hash) {
+export async function included(hash) {
   for (const end = Date.now() + BLOCK_PATIENCE_MS; Date.now() < end;) {
     const last = await rpc("eth_getBlockByNumber", settings.block_tag, false);
     const receipt = await rpc("eth_getTransactionReceipt", hash);

@@ -179,22 +179,23 @@ pub(super) fn news(
 struct Source<'a> {
     node: &'a ChainNode,
     money: IssuedMoney,
-    pool: Option<(Pool, &'a ViewKey)>,
+    pool: Option<(Pool, ViewKey)>,
 }
 
 impl<'a> Source<'a> {
     fn of(
         node: &'a ChainNode,
         money: IssuedMoney,
-        key: Option<&'a ViewKey>,
+        key: Option<&ViewKey>,
     ) -> Result<Self, FollowError> {
         let (Some(key), IssuedMoney { token, receiver, .. }) = (key, money) else {
             return Ok(Self { node, money, pool: None });
         };
-        let pool = Pool::open(node, token)?;
-        if pool.holding(receiver, node.newest()?.hash)?.key() != Some(key.public()) {
+        let (pool, at) = (Pool::open(node, token)?, node.newest()?.hash);
+        if pool.holding(receiver, at)?.key() != Some(key.public()) {
             return Err(FollowError::OtherKey { token, receiver });
         }
+        let key = pool.with_earlier_keys(key, receiver, at)?;
         Ok(Self { node, money, pool: Some((pool, key)) })
     }
 

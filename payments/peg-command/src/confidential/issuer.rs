@@ -1,0 +1,141 @@
+//! The issuer's commands: `deploy`, `create` and `set-auditor`.
+
+use alloy_primitives::{Address, B256, Bytes, FixedBytes, aliases::U48};
+use alloy_sol_types::{SolCall as _, SolValue as _, sol};
+use anyhow::{Context as _, ensure};
+use clap::Args;
+use serde_json::json;
+use warpline_coin::{ChainNode, confidential::Contract, issued::IssuedMoney::allowCall};
+use warpline_contracts::{CONFIDENTIAL_MONEY, CONFIDENTIAL_MONEY_V2};
+
+use super::{
+    money::{Money, open_pool, require_version_2},
+    send::{connect, explain, transact},
+};
+use crate::{
+    account::AccountArgs,
+    advice::{note, warn},
+    pay::destination::account,
+    progress::succeed,
+};
+
+sol! {
+    function issuer() returns (address);
+}
+
+#[derive(Args, Debug)]
+pub struct CreateArgs {
+    /// The address of the issued money.
+    #[arg(value_parser = account)]
+    token: Address,
+    /// What `warpline confidential auditor-key` has printed.
+    #[arg(long, value_name = "PUBLIC_KEY")]
+    auditor: String,
+    /// The most that the pool holds.
+    #[arg(long, value_name = "AMOUNT")]
+    cap: String,
+    /// By how much withdrawals may exceed deposits in a day.
+    #[arg(long, value_name = "AMOUNT")]
+    daily_limit: String,
+    #[command(flatten)]
+    account: AccountArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct AuditorArgs {
+    /// What `warpline confidential auditor-key` has printed for the new auditor.
+    #[arg(value_name = "PUBLIC_KEY")]
+    auditor: String,
+    /// The address of the pool.
+    #[arg(long, env = "WARPLINE_POOL", value_name = "ADDRESS", value_parser = account)]
+    pool: Address,
+    /// The issuer's key. Without it, the command prints the call for a multisig.
+    #[arg(long, value_name = "FILE")]
+    key: Option<std::path::PathBuf>,
+    /// The JSON-RPC of a node of the chain.
+    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8545")]
+    rpc: String,
+}
+
+/// clap does not parse this value, because its error would repeat a secret key that was given by mistake.
+fn parse_auditor(text: &str) -> anyhow::Result<[B256; 3]> {
+    let bytes: FixedBytes<96> =
+        text.trim().parse().ok().context(
+            "expected the 192 hexadecimal digits that `auditor-key` prints, not its file",
+        )?;
+    Ok([0, 32, 64].map(|at| B256::from_slice(&bytes[at..at + 32])))
+}
+
+fn issuer_of(node: &ChainNode, token: Address) -> anyhow::Result<Address> {
+    node.view(token, &issuerCall {}, node.latest()?.hash)
+        .with_context(|| format!("cannot read the issuer of {token}"))
+}
+
+/// Returns the pool's address, and on further lines the calls that the issuer must still send.
+pub(super) fn deploy(args: &CreateArgs, version: u8) -> anyhow::Result<String> {
+    let (token, auditor) = (args.token, parse_auditor(&args.auditor).context("--auditor")?);
+    let (key, node) = connect(&args.account)?;
+    let (money, issuer) = (Money::of(&node, token)?, issuer_of(&node, token)?);
+    let limits = [
+        money.read(&args.cap).context("--cap")?,
+        money.read(&args.daily_limit).context("--daily-limit")?,
+    ];
+    let is_issuer = key.address == issuer;
+    let contract = if version == 1 {
+        ensure!(
+            is_issuer,
+            "only the token's issuer can do this. For a multisig issuer, use `warpline confidential deploy`"
+        );
+        warn(
+            "this pool takes no signed calls, and its keys cannot change: prefer `warpline confidential deploy`",
+        );
+        &CONFIDENTIAL_MONEY
+    } else {
+        &CONFIDENTIAL_MONEY_V2
+    };
+    let arguments = (token, auditor, if is_issuer { limits } else { [0; 2] }).abi_encode_params();
+    let (sent, pool) =
+        node.create(&key, [&contract.bytecode[..], &arguments].concat().into()).map_err(explain)?;
+    succeed(&node, sent)?;
+    let allow = allowCall { account: pool };
+    if is_issuer {
+        transact(&node, &key, token, &allow).with_context(|| {
+            format!("the pool {pool} exists, but the token must still `allow` it")
+        })?;
+        return Ok(pool.to_string());
+    }
+    let [cap, daily_limit] = limits.map(U48::from);
+    let open = Contract::setLimitsCall { cap, dailyLimit: daily_limit };
+    let [allow, open] = [allow.abi_encode(), open.abi_encode()].map(Bytes::from);
+    note(format_args!(
+        "the pool takes no money until the issuer {issuer} sends `allow` and `setLimits`. The last two lines have their addresses and calldata"
+    ));
+    Ok(format!("{pool}\n{token} {allow}\n{pool} {open}"))
+}
+
+pub(super) fn set_auditor(args: &AuditorArgs) -> anyhow::Result<String> {
+    let call = Contract::setAuditorCall { keyAndProof: parse_auditor(&args.auditor)? };
+    let (pool, _) = open_pool(&ChainNode::new(&args.rpc), args.pool)?;
+    require_version_2(&pool)?;
+    let present =
+        pool.node.view(pool.address, &Contract::auditorCall {}, pool.node.latest()?.hash)?;
+    ensure!(
+        present != call.keyAndProof[0],
+        "this is the present auditor's key: `auditor-key` makes a new one"
+    );
+    if let Some(key) = args.key.clone() {
+        let (key, node) = connect(&AccountArgs { key, rpc: args.rpc.clone() })?;
+        return Ok(format!(
+            "replaced the auditor: {}",
+            transact(&node, &key, pool.address, &call)?
+        ));
+    }
+    let (issuer, input) = (issuer_of(&pool.node, pool.token)?, Bytes::from(call.abi_encode()));
+    pool.node
+        .estimate(&json!({ "from": issuer, "to": pool.address, "input": input }))
+        .map_err(explain)?;
+    note(format_args!(
+        "nothing was sent: the issuer {issuer} must send this calldata to this address"
+    ));
+    Ok(format!("{} {input}", pool.address))
+}

@@ -1,0 +1,167 @@
+//! Reads the CSV files of `pay-list` and `sponsor`.
+
+use std::{collections::BTreeMap, path::Path};
+
+use alloy_primitives::Address;
+use anyhow::{Context as _, bail, ensure};
+use warpline_limits::FileLimit;
+
+use super::money::Money;
+use crate::pay::destination::account;
+
+const COLUMNS: [&str; 3] = ["account", "amount", "name"];
+
+#[derive(Debug, PartialEq)]
+pub(super) struct Row {
+    pub(super) number: usize,
+    pub(super) to: Address,
+    pub(super) units: u64,
+    pub(super) name: String,
+}
+
+pub(super) fn read_accounts(file: &Path) -> anyhow::Result<Vec<Address>> {
+    let read = || map_rows(&FileLimit::LIST.read(file)?, 1, |_, [(_, to), ..]| account(to));
+    read().with_context(|| file.display().to_string())
+}
+
+pub(super) fn read(file: &[u8], money: &Money) -> anyhow::Result<Vec<Row>> {
+    let mut seen = BTreeMap::new();
+    let rows = map_rows(file, 2, |number, [(_, to), (amount_at, amount), (name_at, name)]| {
+        let [left, right] = if amount_at < name_at { [amount, name] } else { [name, amount] };
+        ensure!(
+            amount_at.abs_diff(name_at) > 1 || !can_be_one_amount(left, right, money),
+            "`{left},{right}` could be one amount: put an amount with a comma into quotation marks, and start a name with a letter"
+        );
+        let to = account(to)?;
+        if let Some(earlier) = seen.insert(to, number) {
+            bail!("row {earlier} has the same account: join the two");
+        }
+        Ok(Row {
+            number,
+            to,
+            units: money.read(amount)?,
+            name: name.replace(char::is_control, " "),
+        })
+    })?;
+    ensure!(!rows.is_empty(), "the list has no payment");
+    Ok(rows)
+}
+
+/// Whether the comma between two cells could mark decimals or thousands, as in `12,50 €` or `3,100.50`.
+fn can_be_one_amount(left: &str, right: &str, money: &Money) -> bool {
+    let (digits, rest) =
+        right.split_at(right.find(|it: char| !it.is_ascii_digit()).unwrap_or(right.len()));
+    let is_word =
+        rest.starts_with(char::is_alphabetic) && money.read(&format!("1 {rest}")).is_err();
+    let is_amount = |end| money.read(&format!("{left},{digits}{end}")).is_ok();
+    // `3100,500` groups its digits badly, and still means more than 3100.
+    let is_group = digits.len() == 3 && left.bytes().all(|it| it.is_ascii_digit());
+    !left.is_empty()
+        && !digits.is_empty()
+        && !is_word
+        && (is_group || is_amount("") || is_amount(".00"))
+}
+
+/// Gives `read` each row's number, and the position and the cell of each of [`COLUMNS`]. The first `needed` columns must exist.
+fn map_rows<T>(
+    file: &[u8],
+    needed: usize,
+    mut read: impl FnMut(usize, [(usize, &str); 3]) -> anyhow::Result<T>,
+) -> anyhow::Result<Vec<T>> {
+    let column = |cell: &str| COLUMNS.iter().position(|it| cell.eq_ignore_ascii_case(it));
+    let table = warpline_bank::read_table(file, |it| column(it).is_some())?;
+    let ((first, headings), lines) = table.split_first().context("the file is empty")?;
+    let mut places = [None; 3];
+    for (place, heading) in headings.iter().enumerate().filter(|(_, it)| !it.is_empty()) {
+        let known = column(heading).with_context(|| {
+            format!(
+                "{:?} is no heading: use `account`, `amount` and optionally `name`",
+                &heading[..heading.floor_char_boundary(50)]
+            )
+        })?;
+        ensure!(places[known].replace(place).is_none(), "the column {heading:?} appears twice");
+    }
+    ensure!(
+        !places[..needed].contains(&None),
+        "the list needs the columns `{}`",
+        COLUMNS[..needed].join("` and `")
+    );
+    let mut row = |number: usize, cells: &[String]| {
+        let has_more = cells
+            .iter()
+            .enumerate()
+            .any(|(place, it)| !it.is_empty() && !places.contains(&Some(place)));
+        ensure!(
+            !has_more,
+            "a cell has no heading: put an amount with a comma into quotation marks"
+        );
+        let known @ [.., (_, name)] = places
+            .map(|it| it.map_or((0, ""), |at| (at, cells.get(at).map_or("", String::as_str))));
+        ensure!(!name.contains("0x"), "the name contains an account: check its quotation marks");
+        read(number, known)
+    };
+    // Titles above the headings are no rows.
+    lines
+        .iter()
+        .filter(|(number, cells)| number > first || cells.concat().contains("0x"))
+        .map(|(number, cells)| row(*number, cells).with_context(|| format!("row {number}")))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_read_whole_or_refused() {
+        let to = Address::repeat_byte(0x11);
+        let read = |text: &str| {
+            read(
+                text.replace('@', &to.to_string()).as_bytes(),
+                &Money { symbol: "EURC".to_owned(), decimals: 2 },
+            )
+        };
+        for text in [
+            "account,amount\n@,1234.5",
+            "account,amount,name\n@,1234.50,123",
+            "account,amount,name\n@,\"1,234.50\",3M",
+            "account,name,amount\n@,Worker 1,1234.50",
+            "\u{feff}May\r\n\r\nName;Amount;Account;\r\nA;1.234,50 €;@;",
+        ] {
+            assert_eq!(
+                Vec::from_iter(read(text).unwrap().iter().map(|it| (it.to, it.units))),
+                [(to, 123_450)]
+            );
+        }
+        for amount in [
+            "3,100.50",
+            "3,100",
+            "3, 100.5 EURC",
+            "€3,100.50",
+            "1.200,50€",
+            "1 200,5",
+            "12,50EUR",
+            "3,100.-",
+            "3100,500",
+        ] {
+            for headings in ["account,amount,name", "account,name,amount"] {
+                let error = read(&format!("{headings}\n@,{amount}")).expect_err(amount);
+                assert!(
+                    format!("{error:#}").contains("could be one amount"),
+                    "{amount}: {error:#}"
+                );
+            }
+        }
+        for (text, cause) in [
+            ("@,5", "no heading"),
+            ("account,amount,bonus\n@,5,1", "no heading"),
+            ("account,amount\n@,12,50", "quotation marks"),
+            ("account,amount,name\n@,12,50", "quotation marks"),
+            ("account,amount,name\n@,5,\"A\n@,6,B", "quotation marks"),
+            ("account,amount\n@,5\n@,6", "same account"),
+            ("account,amount\n", "no payment"),
+        ] {
+            assert!(format!("{:#}", read(text).unwrap_err()).contains(cause), "{text}");
+        }
+    }
+}
