@@ -1,6 +1,8 @@
 //! The wallet page, and the commands for users that share its code.
 
 mod chromium;
+mod payroll;
+mod safe;
 mod stablecoins;
 mod visit;
 

@@ -32,7 +32,7 @@ fn a_visitor_pays_with_euros_in_public_and_in_private() {
 }
 
 impl Visit {
-    fn send(&self, to: &str, label: &str, amount: &str) {
+    pub(super) fn send(&self, to: &str, label: &str, amount: &str) {
         self.enter(label, amount);
         self.enter("To", to);
         self.browser.press(Browser::ENTER);
@@ -60,7 +60,7 @@ impl Visit {
             .to()
     }
 
-    fn has_in_private(&self, euros: &str) {
+    pub(super) fn has_in_private(&self, euros: &str) {
         self.browser.wait_until(&format!(
             "return document.getElementById('private')?.textContent === '{euros}\u{a0}EUR'"
         ));
@@ -153,6 +153,11 @@ fn pays_in_private(visit: &Visit, own: Address) -> String {
     visit.go("private");
     visit.choose("Unlock");
     visit.shows("+77.77 EUR");
+    // The available money would do, so a wallet that saved this step would betray that.
+    visit.enter("Amount to move", "1");
+    visit.choose("Make public");
+    visit.shows("Collect what you have received");
+    visit.choose("Back");
     visit.enter("Amount to move", "200");
     ["Make public", "Confirm"].iter().for_each(|it| visit.choose(it));
     visit.has_in_private("11.11");

@@ -6,7 +6,7 @@ const signer = new ethers.Wallet(ethers.toBeHex(6, 32));
 const chains = new Map();
 let chain = "0x1";
 
-/** The test sets `decline` or `lose` here, for the next transaction. */
+/** The test sets `decline` or `lose` here, for the next transaction. With `foreign`, another key signs the next message. */
 window.mishap = "";
 window.chains = chains;
 
@@ -30,7 +30,9 @@ const methods = {
   eth_signTypedData_v4(_, text) {
     const { domain, types, primaryType, message } = JSON.parse(text);
     if (Number(chain) !== domain.chainId) throw { code: -32602, message: "the message is for another chain" };
-    return signer.signTypedData(domain, { [primaryType]: types[primaryType] }, message);
+    const key = window.mishap === "foreign" ? new ethers.Wallet(ethers.toBeHex(5, 32)) : signer;
+    if (key !== signer) window.mishap = "";
+    return key.signTypedData(domain, { [primaryType]: types[primaryType] }, message);
   },
   personal_sign: (message) => signer.signMessage(ethers.getBytes(message)),
   wallet_addEthereumChain: ({ chainId, rpcUrls }) => void chains.set(chainId, rpcUrls[0]),
