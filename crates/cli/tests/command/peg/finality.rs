@@ -61,11 +61,18 @@ impl Peg {
         self.start(&self.operate_line(at), "operator:")
     }
 
-    /// In satoshis.
-    fn final_balance(&self, at: usize, account: &str) -> u64 {
-        let node = ChainNode::new(&url(self.nodes[at]));
-        warpline_coin::satoshis(node.ask("eth_getBalance", json!([account, "finalized"])).unwrap())
-            .to_sat()
+    /// In satoshis; `None` while the node is catching up.
+    fn final_balance(&self, at: usize, account: &str) -> Option<u64> {
+        match ChainNode::new(&url(self.nodes[at]))
+            .ask("eth_getBalance", json!([account, "finalized"]))
+        {
+            Err(error @ warpline_coin::ChainNodeError::Connection { .. })
+                if error.to_string().contains("catching up") =>
+            {
+                None
+            }
+            balance => Some(warpline_coin::satoshis(balance.unwrap()).to_sat()),
+        }
     }
 
     fn deposit(&self, operator: &Server) -> bitcoin::Address {
@@ -80,8 +87,9 @@ impl Peg {
     }
 
     fn await_coins(&self, account: &str, sat: u64) {
-        self.world
-            .mine_until("final coins", || (0..3).all(|at| self.final_balance(at, account) >= sat));
+        self.world.mine_until("final coins", || {
+            (0..3).all(|at| self.final_balance(at, account) >= Some(sat))
+        });
     }
 
     fn as_user(&self, line: &str) -> String {
@@ -109,7 +117,7 @@ async fn only_a_quorum_makes_a_payment_final_and_no_sequencer_undoes_it() {
     assert!(said.contains("not made it final yet") && said.contains("fee is 1.0"), "{said}");
     assert_eq!(
         (sequencer.balance_sat(shop), peg.final_balance(0, shop), peg.final_balance(2, shop)),
-        (400_000, 0, 0)
+        (400_000, Some(0), Some(0))
     );
     let line = format!("peg balance --key shop.key --rpc {}", sequencer.url);
     let said = world.command(&world.program, &line).output().unwrap().stderr;
@@ -147,7 +155,7 @@ async fn only_a_quorum_makes_a_payment_final_and_no_sequencer_undoes_it() {
     fs::remove_dir_all(world.folder.join("node")).unwrap();
     let reader =
         peg.start(&format!("node --datadir node-a --http --http.port {}", peg.nodes[0]), "http:");
-    assert_eq!(peg.final_balance(0, shop), 400_000);
+    assert_eq!(peg.final_balance(0, shop), Some(400_000));
     drop(reader);
     let _operators = [0, 1].map(|at| peg.operator(at));
     let _sequencer = peg.sequencer(&format!(
