@@ -40,6 +40,74 @@
 //! assert_eq!(bob.map(|account| account.balance), Some(U256::from(7)));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! # Modules
+//!
+//! | Module | Task |
+//! |---|---|
+//! | `engine` | chooses one of the three executors below for a block |
+//! | `sequential` | executes one transaction after the other |
+//! | `parallel` | executes speculatively on several workers |
+//! | `listed` | executes from a block access list, as a whole or in parts |
+//! | `loops` | the three executors as a table of functions, so that they are compiled once |
+//! | `block` | their common parts: rules, gas, fees, receipts and the overlay of changes |
+//! | `vm` | revm and alloy-evm behind the trait `BlockVm`; no other module runs the virtual machine |
+//!
+//! # Parallel execution
+//!
+//! The algorithm is optimistic concurrency control on a multi-version memory, as in Block-STM
+//! (ADR 0001):
+//!
+//! 1. Workers take transactions in block order and execute them speculatively. The memory keeps the
+//!    writes of each transaction as a *version*. A transaction reads the newest lower version of a
+//!    location, or the parent state.
+//! 2. One worker at a time holds the *commit role* and commits transactions in block order. It
+//!    compares a transaction's read set with the final values. If they differ, it executes the
+//!    transaction again, on final values. It corrects a balance or a nonce in place only if the
+//!    outcome does not depend on it (ADR 0016, ADR 0080).
+//! 3. The differences between the last versions and the parent state are the result.
+//!
+//! # Invariants
+//!
+//! 1. **Same output.** Receipts, state changes, requests, gas and errors do not depend on threads or
+//!    timing. The clock serves only the schedule and time limits.
+//! 2. **Values decide.** A result is final only if its reads equal final values, or if it was computed
+//!    from final values. Statuses, queues, waiting lists and suspicion are hints. Losing or repeating
+//!    one only costs time.
+//! 3. **Progress.** A running worker owns the next transaction to commit, or the holder of the commit
+//!    role can take it. The holder never waits for another transaction.
+//! 4. **Bounded waste.** A transaction is executed speculatively at most 16 times, and once on final
+//!    values. Executions that only read ahead come on top. All discarded executions together use at
+//!    most the block's gas for each two workers, plus one instruction for each worker (ADR 0079).
+//! 5. **Errors keep their kind.** A failed read of the state never makes a block invalid. Panics and
+//!    broken invariants are reported as engine bugs. The engine is usable after any error.
+//! 6. **No hidden inputs.** `BlockVm` is a pure function of its arguments. Between blocks, the engine
+//!    keeps only threads, allocations and analysed code by hash.
+//! 7. **No crafted collisions.** Locations are found by a keyed hash and compared in full.
+//! 8. **Canonical diffs.** Two diffs are equal if and only if they describe the same changes
+//!    (ADR 0005).
+//!
+//! # Changing the scheduler
+//!
+//! `parallel/scheduler.rs` builds on these concepts. Paths start at `parallel/`.
+//!
+//! | Concept | File | Meaning |
+//! |---|---|---|
+//! | status | `scheduler/status.rs` | pending, executing, executed, committing or committed; the executing worker owns the transaction |
+//! | version | `../block/position.rs` | the position of a value's writer in the block |
+//! | commit role | `scheduler/commit_role.rs` | the right to commit the next transaction |
+//! | suspicion | `memory/cell.rs` | when a value changes, workers validate its readers before their commit |
+//! | waiting list | `scheduler/waiting.rs` | the transactions that wait until another one is executed or committed |
+//! | batch | `scheduler/claimed_batches.rs` | short transactions that one worker claims together, and commits itself |
+//! | class | `scheduler/conflict.rs` | calls of one function; if they keep conflicting, they run serially or pause at the conflict |
+//! | window | `scheduler.rs` | only the next 4096 transactions may start, apart from a few long ones |
+//! | permit | `scheduler/permits.rs` | the right to run, if reads are slow and there are more workers than threads |
+//! | checkpoint | `database/checkpoint.rs` | a stop after each slice of gas, which speculation pays from the block's allowance |
+//! | decision point | `../hooks.rs` | a place where tests change the scheduler's choice |
+//!
+//! A *technique* is an optimisation that can be disabled. ARCHITECTURE.md has the recipe for a new
+//! one. The tests compare complete outputs, also on perturbed schedules and without each technique.
+//! `model.rs` runs small blocks in simulated schedules, which finds lost wake-ups.
 
 mod activity;
 mod balance_use;

@@ -29,6 +29,10 @@
 //! # std::fs::remove_file(&file)?;
 //! # Ok::<(), std::io::Error>(())
 //! ```
+//!
+//! All requests for the witnesses and traces of blocks go through `StateClient` (`remote/state.rs`).
+//! `pipeline.rs` overlaps sender recovery, execution and roots, for `replay --whole` and for the node
+//! (ADR 0072).
 
 mod any_block;
 mod block;

@@ -51,6 +51,26 @@
 //! assert_eq!((proof.account, proof.slots[0].value), (Some(account), U256::from(6)));
 //! # Ok::<(), warpline_trie::TrieError>(())
 //! ```
+//!
+//! # Design
+//!
+//! A trie consists of links (`node.rs`). A link is a hash until its node is needed. The trie then
+//! reads the node from a witness or a database, and checks the hash.
+//!
+//! - **Changes** (`update.rs`) go down the tree in batches, sorted by key. A branch checks only at the
+//!   end whether it must merge with its last child, because that child may have to be read. Storage
+//!   tries come first, then the accounts.
+//! - **Hashes** are computed for changed nodes only. A batch (`batch.rs`) encodes them first, and then
+//!   hashes each height in vector lanes. The roots of transactions and receipts use the same batch
+//!   (`ordered.rs`).
+//! - **A commit** (`commit.rs`) lists the changed nodes and the paths of deleted ones. A cleared
+//!   storage is one entry.
+//! - **Threads:** storage tries, and the children of branches with many changes, are rayon jobs.
+//! - **Memory:** nodes stay in memory until [`StateTrie::shrink`] replaces those farthest from the
+//!   roots by their hashes.
+//!
+//! A database stores only branches and extensions. It builds leaves from its flat tables, so no value
+//! is stored twice.
 
 mod batch;
 mod children;
