@@ -148,7 +148,7 @@ impl Rpc {
             let mut refused = Vec::new();
             for (index, answer) in open.drain(..size).zip(found) {
                 if let Err(fault) = &answer
-                    && (fault.kind == Kind::RateLimit || is_read && fault.kind != Kind::Final)
+                    && (fault.kind == Kind::RateLimit || is_read && fault.kind.is_transient())
                 {
                     refused.push((index, fault.clone()));
                 }

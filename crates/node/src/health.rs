@@ -14,7 +14,10 @@ use crate::knowledge::Stage;
 /// The longest silence of a working consensus client: five slots of Ethereum.
 const CONSENSUS_SILENCE: Duration = Duration::from_secs(60);
 /// The time in which a start or an election usually ends.
-const NEW_DOUBT: Duration = Duration::from_secs(5);
+const BRIEF_SYNC: Duration = Duration::from_secs(5);
+/// For this long after the start, calls wait for a node that lacks at most [`FEW_BLOCKS`].
+const FIRST_SYNC: Duration = Duration::from_secs(30);
+const FEW_BLOCKS: u64 = 64;
 
 /// Tells the servers of a node whether it can serve clients. Clones share the condition.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +37,7 @@ struct State {
     /// Whether the node has a reason to think that other nodes are ahead. It counts while the node is syncing.
     is_behind: bool,
     /// Since when the node is not [whole](Stage::Whole).
-    doubts_since: Option<Instant>,
+    out_of_sync_since: Option<Instant>,
     was_whole: bool,
     /// The head at the start of the current sync.
     starting_block: Option<u64>,
@@ -125,8 +128,8 @@ impl Concern {
 }
 
 impl State {
-    fn is_new_doubt(&self) -> bool {
-        self.doubts_since.is_none_or(|since| since.elapsed() < NEW_DOUBT)
+    fn has_just_lost_sync(&self) -> bool {
+        self.out_of_sync_since.is_none_or(|since| since.elapsed() < BRIEF_SYNC)
     }
 
     /// The concerns that count now, with their reasons.
@@ -295,9 +298,18 @@ impl Health {
             && !self.0.state.lock().due().any(|it| it.0 != concern && it.0.is_syncing())
     }
 
-    /// Whether a doubt may still be that of an ordinary start or election.
-    pub(crate) fn is_new_doubt(&self) -> bool {
-        self.0.state.lock().is_new_doubt()
+    /// Whether a node that has just started lacks only a few announced blocks. It may still wait for its bitcoin node.
+    pub(crate) fn is_in_first_sync(&self, stage: Stage, head: u64) -> bool {
+        let state = self.0.state.lock();
+        stage == Stage::CatchingUp
+            && !state.was_whole
+            && (1..=FEW_BLOCKS).contains(&state.highest_block.saturating_sub(head))
+            && state.out_of_sync_since.is_some_and(|since| since.elapsed() < FIRST_SYNC)
+    }
+
+    /// Whether the node has been out of sync for no longer than an ordinary start or election takes.
+    pub(crate) fn has_just_lost_sync(&self) -> bool {
+        self.0.state.lock().has_just_lost_sync()
     }
 
     /// The stage of a node with this head, which has confirmed the blocks up to `confirmed`. The second value says
@@ -308,7 +320,7 @@ impl Health {
         let state = &mut *self.0.state.lock();
         let has = |concern| state.concerns.contains_key(&concern);
         // Until its first contact, a node that was stopped has probably missed blocks.
-        let is_starting = !state.was_whole && state.is_new_doubt();
+        let is_starting = !state.was_whole && state.has_just_lost_sync();
         let (stage, is_directed) = if confirmed > head {
             (Stage::Healing(confirmed), has(Consensus))
         } else if has(DiskSpace) && state.highest_block > head {
@@ -325,10 +337,11 @@ impl Health {
         } else {
             (Stage::Suspect, false)
         };
-        let has_doubts = stage != Stage::Whole;
-        state.is_behind &= has_doubts;
-        state.was_whole |= !has_doubts;
-        state.doubts_since = has_doubts.then(|| state.doubts_since.unwrap_or_else(Instant::now));
+        let is_out_of_sync = stage != Stage::Whole;
+        state.is_behind &= is_out_of_sync;
+        state.was_whole |= !is_out_of_sync;
+        state.out_of_sync_since =
+            is_out_of_sync.then(|| state.out_of_sync_since.unwrap_or_else(Instant::now));
         (stage, is_directed)
     }
 
@@ -398,6 +411,20 @@ mod tests {
         assert_eq!(health.stage(7, 0).0, Stage::Whole);
         health.raise(Concern::Upstream, "silent");
         assert_eq!(health.stage(7, 0).0, Stage::Suspect);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_wait_for_a_short_first_sync_only() {
+        let health = Health::default();
+        health.starts(false, true, false);
+        health.set_behind(true);
+        health.set_highest_block(100);
+        let waits = |head| health.is_in_first_sync(health.stage(head, 0).0, head);
+        assert_eq!([0, 99, 100].map(waits), [false, true, false]);
+        advance(FIRST_SYNC - SECOND).await;
+        assert!(waits(99));
+        advance(SECOND).await;
+        assert!(!waits(99));
     }
 
     #[test]

@@ -28,8 +28,6 @@ use crate::{
 
 /// The longest answer of a node in bytes.
 const MAX_ANSWER: u64 = 64 << 20;
-/// The end of the error with which a syncing Warpline node withholds an answer. It has no code of its own.
-const MAY_LACK_BLOCKS: &str = "Ask again later, or ask another node";
 /// The first and the longest time between two looks for a receipt.
 const LOOKS: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(1)];
 
@@ -240,10 +238,7 @@ impl ChainNode {
                 serde_json::from_str(result.get()).map_err(|_| ChainNodeError::Format(method))
             }
             // Callers take `Refused` as the verdict of the chain, and give up a payment.
-            Err(fault)
-                if fault.is_unavailable()
-                    || (fault.code == -32000 && fault.message.ends_with(MAY_LACK_BLOCKS)) =>
-            {
+            Err(fault) if fault.is_unavailable() => {
                 Err(self.unanswered(Box::new(compat::Error::Other(fault.into()))))
             }
             Err(fault) => {

@@ -27,9 +27,9 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// Whether the server is busy or has failed. Such an error says nothing about the call.
+    /// Whether the server is busy, is syncing or has failed. Such an error says nothing about the call.
     pub const fn is_unavailable(&self) -> bool {
-        matches!(self.kind, Kind::RateLimit | Kind::Server | Kind::Unanswered)
+        matches!(self.kind, Kind::RateLimit | Kind::Syncing | Kind::Server | Kind::Unanswered)
     }
 
     fn new(error: &Value, request: &Request, response: &Response, is_batch: bool) -> Self {

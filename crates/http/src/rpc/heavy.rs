@@ -29,7 +29,7 @@ impl Rpc {
             let is_repeated = match &outcome {
                 _ if is_spared => false,
                 Ok(Ok(_)) => false,
-                Ok(Err(fault)) => fault.kind != Kind::Final && backoff.wait(fault.retry_after),
+                Ok(Err(fault)) => fault.kind.is_transient() && backoff.wait(fault.retry_after),
                 Err(failure) => backoff.wait_after(failure, true),
             };
             if !is_repeated {

@@ -13,8 +13,17 @@ pub(super) enum Kind {
     RateLimit,
     /// A node behind a load balancer lacks a new block.
     Behind,
+    /// A Warpline node withholds the answer while it syncs. It has waited already, so the client does not retry.
+    Syncing,
     /// The server has failed, before or after it executed the call.
     Server,
+}
+
+impl Kind {
+    /// Whether a call that changes nothing is worth a retry.
+    pub(super) const fn is_transient(self) -> bool {
+        !matches!(self, Self::Final | Self::Syncing)
+    }
 }
 
 /// How a call has asked too much of a node.
@@ -44,6 +53,7 @@ pub(super) fn kind(status: u16, code: i64, message: &str, is_batch: bool) -> Kin
         // A contract can revert with any of the phrases below.
         _ if code == 3 || says(&["revert"]) => Kind::Final,
         -32601 => Kind::Final,
+        -32005 if says(&["ask another node"]) => Kind::Syncing,
         _ if is_batch && says(&["batch response", "response too large"]) => Kind::Unanswered,
         _ if is_batch && says(&["batch"]) => {
             if says(&refusals) {

@@ -68,7 +68,7 @@ fn a_syncing_node_gives_no_verdict() {
     let message =
         "this node is catching up, and has reached block 7. Ask again later, or ask another node";
     // A contract can revert with the same words.
-    for (code, is_verdict) in [(-32000, false), (3, true)] {
+    for (code, is_verdict) in [(-32005, false), (3, true)] {
         let (node, _methods) = node(200, json!({ "error": { "code": code, "message": message } }));
         let error = node.ask::<Value>(OWN, json!([])).unwrap_err();
         assert_eq!(matches!(error, crate::ChainNodeError::Refused { .. }), is_verdict, "{error}");

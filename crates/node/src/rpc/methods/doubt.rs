@@ -8,15 +8,17 @@ use std::{sync::Arc, time::Duration};
 use alloy_primitives::B256;
 use jsonrpsee::types::Params;
 use serde_json::value::RawValue;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Answer, Fault, Node, RpcError, Start, expired};
 use crate::{
     knowledge::{Knowledge, Stage},
-    rpc::codes::SERVER_ERROR,
+    rpc::codes::LIMIT_EXCEEDED,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// The longest time that one call waits for the node to catch up.
+const MAX_WAIT: Duration = Duration::from_secs(5);
 
 /// What a method tells about the chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,8 +128,9 @@ impl Subject {
         // After these words of geth, web3.py goes on waiting for a receipt.
         let start =
             if self == Self::Transaction { "transaction indexing is in progress: " } else { "" };
+        // viem and our released clients retry after this code. They would take -32000 for the chain's verdict.
         Fault::new(
-            SERVER_ERROR,
+            LIMIT_EXCEEDED,
             format_args!("{start}{known}. Ask again later, or ask another node"),
         )
     }
@@ -157,16 +160,16 @@ fn not_found(method: &str, subject: Subject, hash: B256) -> Answer {
     }
 }
 
-/// Runs a method that only reads. While a doubt is new, the call waits for its end, and can run several times.
+/// Runs a method that only reads. If the sync may end soon, the call waits for that, and can run several times.
 pub(super) async fn answer(
     node: &Arc<Node>,
     (method, subject): (&str, Subject),
     params: Params<'static>,
     start: &Start,
 ) -> Answer {
-    let reader = &node.context.reader;
+    let (reader, arrived) = (&node.context.reader, Instant::now());
     loop {
-        let may_wait = reader.health().is_new_doubt();
+        let is_recent = reader.health().has_just_lost_sync();
         // The method takes its view later, so that view has at least these blocks.
         let known = reader.knowledge();
         if known.is_whole() && !known.has_gap {
@@ -184,7 +187,9 @@ pub(super) async fn answer(
                 return answer;
             }
         }
-        if !may_wait {
+        let may_end_soon =
+            is_recent || reader.health().is_in_first_sync(known.stage, *known.blocks.end());
+        if !may_end_soon || arrived.elapsed() >= MAX_WAIT {
             return Err(subject.refusal(&known));
         }
         sleep(POLL_INTERVAL).await;
