@@ -6,13 +6,14 @@
 //! Each entry and each value is a frame that also has its key, because redb verifies pages only at the start. Small
 //! entries first go to a [write-ahead file](wal), and the next commit takes them along.
 
+mod adapter;
+#[cfg(test)]
+mod tests;
 mod wal;
 
 use std::{
     collections::BTreeMap,
-    fmt::Debug,
     fs::File,
-    io,
     ops::RangeBounds,
     path::Path,
     sync::{
@@ -23,11 +24,7 @@ use std::{
 
 use alloy_eips::BlockNumHash;
 use alloy_primitives::B256;
-use openraft::{
-    LogState, OptionalSend, RaftLogId as _, RaftLogReader, StorageIOError,
-    entry::RaftPayload,
-    storage::{LogFlushed, RaftLogStorage},
-};
+use openraft::{LogState, RaftLogId as _, entry::RaftPayload};
 use parking_lot::Mutex;
 use redb::{
     Database, ReadableDatabase as _, ReadableTable as _, ReadableTableMetadata as _,
@@ -39,7 +36,7 @@ use warpline_format::{Newer, frame, inspect};
 use self::wal::{Epoch, Wal};
 use crate::{
     Failure,
-    raft::{LogEntry, LogId, Member, MemberId, SnapshotMeta, StorageError, Types, Vote},
+    raft::{LogEntry, LogId, Member, MemberId, SnapshotMeta, Types},
 };
 
 /// The version of the tables and their values, including the [`Note`], which is Raft's snapshot.
@@ -50,8 +47,6 @@ const VALUES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("values");
 
 /// The log's share of the cache of a node.
 pub(crate) const CACHE_SHARE: usize = 32;
-/// Upper bound on the size of a message with several blocks, in bytes.
-const MAX_READ: usize = 4 << 20;
 /// Larger entries go directly to the database, because writing them twice would cost more than a commit.
 const MAX_WAL_BYTES: usize = 32 << 10;
 
@@ -459,183 +454,4 @@ fn migrate(database: &Database, found: u32) -> Result<(), LogError> {
     values.insert(VERSION, &*postcard::to_stdvec(&FORMAT_VERSION)?)?;
     drop((values, entries));
     Ok(transaction.commit()?)
-}
-
-fn read_failed(error: LogError) -> StorageError {
-    StorageIOError::read_logs(&error).into()
-}
-
-fn write_failed(error: LogError) -> StorageError {
-    StorageIOError::write_logs(&error).into()
-}
-
-impl RaftLogReader<Types> for Log {
-    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
-        &mut self,
-        range: R,
-    ) -> Result<Vec<LogEntry>, StorageError> {
-        let range = (range.start_bound().cloned(), range.end_bound().cloned());
-        self.read(range, usize::MAX).map_err(read_failed)
-    }
-
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<LogEntry>, StorageError> {
-        self.read(start..end, MAX_READ).map_err(read_failed)
-    }
-}
-
-impl RaftLogStorage<Types> for Log {
-    type LogReader = Self;
-
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
-        self.state().map_err(read_failed)
-    }
-
-    async fn get_log_reader(&mut self) -> Self {
-        self.clone()
-    }
-
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        self.put(VOTE, vote).map_err(write_failed)
-    }
-
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        self.get(VOTE).map_err(read_failed)
-    }
-
-    /// The next write stores this value, so a crash may lose it. The machine then waits until the leader repeats it.
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        self.0.tail.lock().committed =
-            Some(seal(COMMITTED.as_bytes(), &committed).map_err(write_failed)?);
-        Ok(())
-    }
-
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        if let Some(committed) = &self.0.tail.lock().committed {
-            return unseal(COMMITTED.as_bytes(), committed).map_err(read_failed);
-        }
-        Ok(self.get(COMMITTED).map_err(read_failed)?.flatten())
-    }
-
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        flushed: LogFlushed<Types>,
-    ) -> Result<(), StorageError>
-    where
-        I: IntoIterator<Item = LogEntry> + OptionalSend,
-        I::IntoIter: OptionalSend,
-    {
-        let written = self.write(entries);
-        let result = written.as_ref().copied().map_err(|error| io::Error::other(error.to_string()));
-        flushed.log_io_completed(result);
-        written.map_err(write_failed)
-    }
-
-    async fn truncate(&mut self, first: LogId) -> Result<(), StorageError> {
-        self.remove(first.index.., None).map_err(write_failed)
-    }
-
-    async fn purge(&mut self, last: LogId) -> Result<(), StorageError> {
-        self.remove(..=last.index, Some(last)).map_err(write_failed)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use openraft::{
-        CommittedLeaderId, EntryPayload,
-        testing::{StoreBuilder, Suite},
-    };
-
-    use super::{
-        BlockNumHash, FENCE, Log, LogEntry, LogError, LogId, NOTE, Note, SnapshotMeta,
-        StorageError, Types,
-    };
-    use crate::{
-        machine::{Heads, Machine},
-        simulation::{Chain, Disk},
-    };
-
-    struct Empty;
-
-    impl StoreBuilder<Types, Log, Machine<Chain>> for Empty {
-        async fn build(&self) -> Result<((), Log, Machine<Chain>), StorageError> {
-            let log = Log::in_backends(Disk::default().files()).unwrap();
-            let machine = Machine::new(Chain::alone(), log.clone(), Heads::default()).unwrap();
-            Ok(((), log, machine))
-        }
-    }
-
-    /// `openraft` does not write on a machine without a cluster, so it does not notice the failure.
-    #[test]
-    fn a_failed_write_stops_the_machine() {
-        let disk = Disk::default();
-        let log = Log::in_backends(disk.files()).unwrap();
-        disk.fail_after(0);
-        assert!(log.put(FENCE, &"reason").is_err());
-        // Each machine looks for its fence all the time.
-        assert!(matches!(log.get::<String>(FENCE), Err(LogError::Failed)));
-    }
-
-    #[test]
-    fn a_note_closes_a_gap_between_old_and_new_entries() {
-        let id = |index| LogId::new(CommittedLeaderId::new(1, 1), index);
-        let entry = |index| LogEntry { log_id: id(index), payload: EntryPayload::Blank };
-        let log = Log::in_backends(Disk::default().files()).unwrap();
-        log.write((0..=2).map(entry)).unwrap();
-        let meta = SnapshotMeta { last_log_id: Some(id(5)), ..SnapshotMeta::default() };
-        log.put(NOTE, &Note { meta, head: BlockNumHash::default() }).unwrap();
-        // Without a gap, the old entries stay, because other machines may need them.
-        log.close_gap().unwrap();
-        assert_eq!(log.state().unwrap().last_purged_log_id, None);
-        log.write((6..=7).map(entry)).unwrap();
-        log.close_gap().unwrap();
-        let state = log.state().unwrap();
-        assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(id(5)), Some(id(7))));
-        assert_eq!(log.read(.., usize::MAX).unwrap().len(), 2);
-    }
-
-    #[test]
-    fn a_flipped_bit_in_the_last_entry_is_noticed_by_a_read_and_after_a_crash() {
-        let folder = tempfile::tempdir().unwrap();
-        let [path, killed] = ["log", "killed"].map(|name| folder.path().join(name));
-        let log = Log::open(&path, 0).unwrap();
-        for index in 0..3_u8 {
-            let payload = EntryPayload::Normal(crate::raft::Entry([0xa0 + index; 64].into()));
-            log.write([LogEntry {
-                log_id: LogId::new(CommittedLeaderId::new(1, 1), index.into()),
-                payload,
-            }])
-            .unwrap();
-        }
-        let mut wal = std::fs::read(path.with_extension("wal")).unwrap();
-        let after_kill = |wal: &[u8]| {
-            std::fs::copy(&path, &killed).unwrap();
-            std::fs::write(killed.with_extension("wal"), wal).unwrap();
-            Log::open(&killed, 0).map(|it| it.read(.., usize::MAX).unwrap().len())
-        };
-        assert_eq!(after_kill(&wal).unwrap(), 3);
-        let at = wal.windows(64).position(|it| it == [0xa2; 64]).unwrap();
-        wal[at] ^= 1;
-        for damaged in [&wal[..], &[]] {
-            assert!(after_kill(damaged).unwrap_err().to_string().contains("killed.wal is damaged"));
-        }
-        log.put(FENCE, &"a commit takes the entries along").unwrap();
-        let mut bytes = std::fs::read(&path).unwrap();
-        let at = bytes.windows(64).position(|it| it == [0xa2; 64]).unwrap();
-        bytes[at] ^= 1;
-        [&path, &killed].iter().for_each(|file| std::fs::write(file, &bytes).unwrap());
-        assert!(matches!(log.read(2.., usize::MAX), Err(LogError::Damaged(_))));
-        let error = Log::open(&killed, 0).unwrap_err().to_string();
-        assert!(error.contains("killed is damaged"), "{error}");
-    }
-
-    #[test]
-    fn log_and_machine_pass_the_tests_of_openraft() {
-        Suite::test_all(Empty).unwrap();
-    }
 }
