@@ -50,7 +50,7 @@ pub use read::{BankStatement, Movement};
 pub use statement::{Entry, Kind, Statement};
 pub use table::TableError;
 #[doc(hidden)]
-pub use table::read_table;
+pub use table::{TableRow, read_table};
 pub use tally::Sighting;
 pub use text::latin;
 pub use transfers::{BankTransfer, BankTransfers, TransferError};

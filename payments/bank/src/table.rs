@@ -106,17 +106,33 @@ impl Table {
     }
 }
 
-/// The numbers and cells of all rows that are not empty. The headings come first.
+/// A row of [`read_table`].
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct TableRow {
+    /// The number that a spreadsheet shows.
+    pub number: usize,
+    pub cells: Vec<String>,
+    /// For each cell, whether it has no quotation marks in a file that commas separate. Such a cell may be half of an amount.
+    pub is_bare: Vec<bool>,
+}
+
+/// All rows that are not empty. The headings come first.
 #[doc(hidden)]
 pub fn read_table(
     file: &[u8],
     is_heading: impl Fn(&str) -> bool,
-) -> Result<Vec<(usize, Vec<String>)>, TableError> {
+) -> Result<Vec<TableRow>, TableError> {
     let table = Table::read(file, is_heading)?;
+    let convert = |Row { number, cells, quoted, .. }| {
+        let is_bare =
+            quoted.iter().map(|is_quoted| table.separator == b',' && !is_quoted).collect();
+        TableRow { number, cells, is_bare }
+    };
     [Ok(table.headings.clone())]
         .into_iter()
         .chain(table.rows())
-        .map(|row| row.map(|it| (it.number, it.cells)))
+        .map(|row| row.map(convert))
         .collect()
 }
 

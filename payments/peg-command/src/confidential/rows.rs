@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use alloy_primitives::Address;
 use anyhow::{Context as _, bail, ensure};
+use warpline_bank::TableRow;
 use warpline_limits::FileLimit;
 
 use super::money::Money;
@@ -26,10 +27,13 @@ pub(super) fn read_accounts(file: &Path) -> anyhow::Result<Vec<Address>> {
 
 pub(super) fn read(file: &[u8], money: &Money) -> anyhow::Result<Vec<Row>> {
     let mut seen = BTreeMap::new();
-    let rows = map_rows(file, 2, |number, [(_, to), (amount_at, amount), (name_at, name)]| {
+    let rows = map_rows(file, 2, |row, [(_, to), (amount_at, amount), (name_at, name)]| {
+        let number = row.number;
+        let may_be_split = amount_at.abs_diff(name_at) == 1
+            && [amount_at, name_at].iter().all(|at| row.is_bare.get(*at) != Some(&false));
         let [left, right] = if amount_at < name_at { [amount, name] } else { [name, amount] };
         ensure!(
-            amount_at.abs_diff(name_at) > 1 || !can_be_one_amount(left, right, money),
+            !may_be_split || !can_be_one_amount(left, right, money),
             "`{left},{right}` could be one amount: put an amount with a comma into quotation marks, and start a name with a letter"
         );
         let to = account(to)?;
@@ -62,17 +66,17 @@ fn can_be_one_amount(left: &str, right: &str, money: &Money) -> bool {
         && (is_group || is_amount("") || is_amount(".00"))
 }
 
-/// Gives `read` each row's number, and the position and the cell of each of [`COLUMNS`]. The first `needed` columns must exist.
+/// Gives `read` each row, and the position and the cell of each of [`COLUMNS`]. The first `needed` columns must exist.
 fn map_rows<T>(
     file: &[u8],
     needed: usize,
-    mut read: impl FnMut(usize, [(usize, &str); 3]) -> anyhow::Result<T>,
+    mut read: impl FnMut(&TableRow, [(usize, &str); 3]) -> anyhow::Result<T>,
 ) -> anyhow::Result<Vec<T>> {
     let column = |cell: &str| COLUMNS.iter().position(|it| cell.eq_ignore_ascii_case(it));
     let table = warpline_bank::read_table(file, |it| column(it).is_some())?;
-    let ((first, headings), lines) = table.split_first().context("the file is empty")?;
+    let (headings, lines) = table.split_first().context("the file is empty")?;
     let mut places = [None; 3];
-    for (place, heading) in headings.iter().enumerate().filter(|(_, it)| !it.is_empty()) {
+    for (place, heading) in headings.cells.iter().enumerate().filter(|(_, it)| !it.is_empty()) {
         let known = column(heading).with_context(|| {
             format!(
                 "{:?} is no heading: use `account`, `amount` and optionally `name`",
@@ -86,7 +90,7 @@ fn map_rows<T>(
         "the list needs the columns `{}`",
         COLUMNS[..needed].join("` and `")
     );
-    let mut row = |number: usize, cells: &[String]| {
+    let mut read_row = |row @ TableRow { cells, .. }: &TableRow| {
         let has_more = cells
             .iter()
             .enumerate()
@@ -98,13 +102,13 @@ fn map_rows<T>(
         let known @ [.., (_, name)] = places
             .map(|it| it.map_or((0, ""), |at| (at, cells.get(at).map_or("", String::as_str))));
         ensure!(!name.contains("0x"), "the name contains an account: check its quotation marks");
-        read(number, known)
+        read(row, known)
     };
     // Titles above the headings are no rows.
     lines
         .iter()
-        .filter(|(number, cells)| number > first || cells.concat().contains("0x"))
-        .map(|(number, cells)| row(*number, cells).with_context(|| format!("row {number}")))
+        .filter(|row| row.number > headings.number || row.cells.concat().contains("0x"))
+        .map(|row| read_row(row).with_context(|| format!("row {}", row.number)))
         .collect()
 }
 
@@ -132,6 +136,13 @@ mod tests {
                 Vec::from_iter(read(text).unwrap().iter().map(|it| (it.to, it.units))),
                 [(to, 123_450)]
             );
+        }
+        for text in [
+            "account;amount;name\n@;3100;123",
+            "account,amount,name\n@,\"3100\",12",
+            "account,name,amount\n@,\"7\",3100",
+        ] {
+            assert_eq!(read(text).unwrap()[0].units, 310_000, "{text}");
         }
         for amount in [
             "3,100.50",
