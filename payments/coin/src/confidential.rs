@@ -132,7 +132,8 @@ impl Pool {
         // Many other contracts have `token` too.
         node.view(address, &Contract::auditorCall {}, at)?;
         let version = match node.view(address, &Contract::versionCall {}, at) {
-            Err(ChainNodeError::Refused { .. }) => 1,
+            // Version 1 lacks the function. Any other refusal, such as of pruned state, says nothing about the pool.
+            Err(ChainNodeError::Refused { message, .. }) if message.contains("revert") => 1,
             version => version?,
         };
         Ok(Self {

@@ -23,7 +23,7 @@ use crate::{
     progress::warn_if_syncing,
 };
 
-/// The most blocks in one question.
+/// The most blocks in one `eth_getLogs` request.
 const MAX_BLOCKS: u16 = 2_000;
 const ADVICE: &str =
     "Use a node with all logs. If this one has them, tell the issuer to freeze the pool";
@@ -193,6 +193,7 @@ pub(super) fn audit(args: &AuditArgs) -> anyhow::Result<()> {
     } else {
         &["account", "balance"]
     })?;
+    let mut block = last;
     for start in (0..=end).step_by(MAX_BLOCKS.into()) {
         for log in
             node.logs(pool.address, &json!([]), start..=end.min(start + u64::from(MAX_BLOCKS) - 1))?
@@ -201,8 +202,10 @@ pub(super) fn audit(args: &AuditArgs) -> anyhow::Result<()> {
                 .apply(log.decode_as()?)
                 .with_context(|| format!("the transaction {}", log.transaction_hash))?;
             if let Some(Movement { event, parties, units, tag }) = moved.filter(|_| args.payments) {
-                let block =
-                    node.block(log.block_number.to())?.context("the node has lost a block")?;
+                if block.number != log.block_number {
+                    block =
+                        node.block(log.block_number.to())?.context("the node has lost a block")?;
+                }
                 let [from, to] = parties.map(|it| it.map(|it| it.to_string()).unwrap_or_default());
                 table.write_record([
                     log.block_number.to_string(),

@@ -67,7 +67,7 @@ pub(super) fn pay(args: &PayArgs) -> anyhow::Result<String> {
 /// The receiver, the tag and the amount that an invoice or its payment URI asks for.
 fn request(wallet: &Wallet, link: &str) -> anyhow::Result<(Address, B256, u64)> {
     #[derive(Deserialize)]
-    struct Ways {
+    struct PaymentMethods {
         status: String,
         #[serde(default)]
         issued: Vec<String>,
@@ -81,7 +81,7 @@ fn request(wallet: &Wallet, link: &str) -> anyhow::Result<(Address, B256, u64)> 
         let answer = Client::new(Settings::within(Duration::from_secs(30)))
             .fetch(&Request::get(&url))
             .context("the shop does not show this invoice")?;
-        let Ways { status, issued } = serde_json::from_slice(&answer.body)
+        let PaymentMethods { status, issued } = serde_json::from_slice(&answer.body)
             .ok()
             .context("the link is no invoice of a shop")?;
         ensure!(status == "New", "nothing was sent, because the invoice has the status {status:?}");

@@ -11,6 +11,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use alloy_consensus::{Transaction as _, TxEnvelope};
+use alloy_eips::Decodable2718 as _;
 use alloy_primitives::{Address, B256, U64, U256};
 use alloy_sol_types::SolCall as _;
 use anyhow::{Context as _, bail, ensure};
@@ -45,7 +47,7 @@ use crate::{
     progress::{PATIENCE, POLL},
 };
 
-/// The most gas of one call. Without a bound, a contract wallet could burn any amount in its check of the signature.
+/// The highest gas limit of one call. Without a bound, a contract wallet could burn any amount in its check of the signature.
 const MAX_GAS: u64 = 2_500_000;
 const MAX_REQUEST_BYTES: usize = 16 << 10;
 const DAY: Duration = Duration::from_secs(24 * 3_600);
@@ -120,7 +122,12 @@ pub(super) fn serve(args: &SponsorArgs) -> anyhow::Result<()> {
     let served = runtime.block_on(async {
         let (signal, listener) =
             (signals::first()?, tokio::net::TcpListener::bind(args.listen).await);
-        let listener = listener.with_context(|| format!("cannot listen at {}", args.listen))?;
+        let listener = listener.with_context(|| {
+            format!(
+                "the sponsor cannot listen at {}: choose another address with --listen",
+                args.listen
+            )
+        })?;
         Printer::new(true).line(format_args!("sponsor: http://{}", listener.local_addr()?))?;
         tokio::select! {
             served = axum::serve(listener, routes) => served.context("the server has stopped"),
@@ -207,15 +214,15 @@ impl Sponsor {
             .ok()
             .context("`input` is no call of the pool's `execute`")?
             .owner;
-        // The estimate checks the signature first, so strangers can neither probe the list nor use up an account's calls.
-        let gas =
-            match self.pool.node.estimate(
-                &json!({ "from": self.key.address, "to": call.pool, "input": call.input }),
-            ) {
-                Err(refusal @ ChainNodeError::Refused { .. }) => return Err(explain(refusal)),
-                gas => gas?.to::<u64>(),
-            };
-        ensure!(gas <= MAX_GAS, "this sponsor pays at most {MAX_GAS} gas for a call");
+        // The estimate checks the signature first, so anonymous clients can neither probe the list nor use up an account's calls.
+        match self
+            .pool
+            .node
+            .estimate(&json!({ "from": self.key.address, "to": call.pool, "input": call.input }))
+        {
+            Err(refusal @ ChainNodeError::Refused { .. }) => return Err(explain(refusal)),
+            estimate => estimate?,
+        };
         self.reload().unwrap_or_else(|it| warn(format_args!("{it:#}")));
         ensure!(self.accounts.lock().contains(&owner), "{owner} is not on this sponsor's list");
         {
@@ -239,13 +246,25 @@ impl Sponsor {
         );
         let mut signed = None;
         let keep = |it: &SignedTransaction| {
+            let gas_limit = TxEnvelope::decode_2718_exact(&it.encoded)?.gas_limit();
+            ensure!(gas_limit <= MAX_GAS, "this sponsor pays at most {MAX_GAS} gas for a call");
             signed = Some(it.clone());
-            Ok::<_, ChainNodeError>(())
+            Ok(())
         };
-        self.pool
-            .node
-            .send_after(&self.key, call.pool, U256::ZERO, call.input.clone(), keep)
-            .context("the sponsor's node refuses the transaction: the sponsor may lack coins")?;
+        if let Err(error) =
+            self.pool.node.send_after(&self.key, call.pool, U256::ZERO, call.input.clone(), keep)
+        {
+            match error.downcast_ref() {
+                // The node may have the transaction although its answer is lost. Unwatched, it could block all later nonces.
+                Some(ChainNodeError::Connection { .. }) if signed.is_some() => {}
+                Some(_) => {
+                    return Err(error.context(
+                        "the sponsor's node refuses the transaction: the sponsor may lack coins",
+                    ));
+                }
+                None => return Err(error),
+            }
+        }
         times.push(Instant::now());
         signed.context("no transaction was signed")
     }
@@ -259,7 +278,9 @@ impl Sponsor {
                 .and_then(|at| node.fate_of_any(self.key.address, first, &replacements, &at))
             {
                 Ok(Fate::Included(receipt)) => return Ok(receipt.transaction_hash),
-                Ok(Fate::Replaced) => bail!("another program has used the sponsor's key"),
+                Ok(Fate::Replaced) => {
+                    bail!("another transaction of the sponsor's key has taken the nonce: try again")
+                }
                 // The health check reports a failure that lasts.
                 _ => sleep(POLL),
             }

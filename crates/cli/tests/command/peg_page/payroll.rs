@@ -2,7 +2,8 @@
 
 use std::{
     fs,
-    io::{BufRead as _, BufReader},
+    io::{self, BufRead as _, BufReader, Read as _, Write as _},
+    net::{Shutdown, TcpListener, TcpStream},
     path::PathBuf,
     process::{Command, Stdio},
     thread,
@@ -121,7 +122,7 @@ fn a_safes_pool_pays_workers_without_coins_across_changes_of_all_keys() {
 }
 
 #[test]
-fn a_sponsor_survives_a_restart_a_higher_base_fee_and_a_spoiled_list() {
+fn a_sponsor_survives_a_restart_a_higher_base_fee_a_lost_answer_and_a_spoiled_list() {
     let (dev, folder) = (Dev::start(&["--confidential"]), tempfile::tempdir().unwrap());
     let mut firm = Firm {
         folder: folder.path().into(),
@@ -140,9 +141,12 @@ fn a_sponsor_survives_a_restart_a_higher_base_fee_and_a_spoiled_list() {
     firm.pool = firm
         .run(&format!("deploy {token} --auditor {auditor} --cap 1 --daily-limit 1 --key 2.key"));
     firm.refuses(&format!("set-auditor {auditor}"), "the present auditor");
+    let relay = relay_that_loses_answers(dev.address.to_string());
     let start = || {
         Server::start(
-            firm.confidential("sponsor list.csv --listen 127.0.0.1:0 --key 2.key"),
+            firm.command(&format!(
+                "confidential sponsor list.csv --listen 127.0.0.1:0 --key 2.key --rpc {relay}"
+            )),
             "sponsor:",
         )
     };
@@ -168,6 +172,30 @@ fn a_sponsor_survives_a_restart_a_higher_base_fee_and_a_spoiled_list() {
     write("list.csv", "account\nTotal".to_owned());
     firm.run(&format!("register --key 1.key --sponsor {}", sponsor.url));
     assert_eq!(firm.run("audit first.key").lines().count(), 3);
+}
+
+/// Returns the URL of a relay to `node`. It passes each transaction on, and hangs up before the answer.
+fn relay_that_loses_answers(node: String) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let mut node = TcpStream::connect(&node).unwrap();
+            let [mut answers, mut back] = [&node, &client].map(|it| it.try_clone().unwrap());
+            thread::spawn(move || io::copy(&mut answers, &mut back));
+            thread::spawn(move || {
+                let mut bytes = vec![0; 1 << 16];
+                while let Ok(count @ 1..) = client.read(&mut bytes) {
+                    if String::from_utf8_lossy(&bytes[..count]).contains("eth_sendRawTransaction") {
+                        client.shutdown(Shutdown::Write)?;
+                    }
+                    node.write_all(&bytes[..count])?;
+                }
+                io::Result::Ok(())
+            });
+        }
+    });
+    url
 }
 
 impl Firm {

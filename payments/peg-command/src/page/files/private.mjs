@@ -24,7 +24,7 @@ const POOL = settings.pool ?? "";
  */
 const [DEPOSIT_GAS, SPEND_GAS, REPLACE_GAS] = [
   [180_000n, 700_000n],
-  [700_000n, 1_200_000n],
+  [700_000n, 1_300_000n],
   [800_000n, 1_500_000n],
 ];
 const COMMON = { facts: [], isSpending: true, next: "private" };
