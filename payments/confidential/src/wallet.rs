@@ -19,11 +19,9 @@ use solana_zk_sdk::{
         build_pubkey_validity_proof_data,
     },
 };
+use warpline_elgamal::sum::{LOW_BITS, Sum, TRANSFER_BITS, parts, share};
 
-use crate::{
-    MAX_UNITS, logarithm,
-    sum::{LOW_BITS, Sum, TRANSFER_BITS, parts, share},
-};
+use crate::{MAX_UNITS, logarithm};
 
 /// The low parts of 16 million credits fit into this many bits.
 const MOST_LOW_BITS: u32 = 40;

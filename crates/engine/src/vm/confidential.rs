@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use revm::precompile::{Precompile, PrecompileHalt, PrecompileId, PrecompileOutput, Precompiles};
 use warpline_chain::ChainSpec;
-use warpline_confidential::precompile::{gas, run};
+use warpline_elgamal::precompile::{gas, run};
 
 pub(super) fn added_to(base: &'static Precompiles) -> &'static Precompiles {
     // revm needs a static set. A program has one base for each fork, so the list stays short.

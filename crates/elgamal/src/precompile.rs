@@ -108,7 +108,7 @@ fn transfer(input: &[u8]) -> Option<Vec<u8>> {
     Some([&rest[..], &NO_HIGH_PART, &share(amount, 1)].concat())
 }
 
-/// The owner encrypts the amount with a public opening. Without it, a stranger's credit could cancel the balance's
+/// The owner encrypts the amount with a public opening. Without it, an incoming payment could cancel the balance's
 /// opening, and the library refuses such a ciphertext.
 fn withdraw(input: &[u8]) -> Option<Vec<u8>> {
     let [key, balance, amount, opening, commitment, equality, range] =

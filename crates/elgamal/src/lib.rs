@@ -1,0 +1,10 @@
+//! Verifies zero-knowledge proofs about encrypted amounts, and adds such amounts (ADR 0078).
+//!
+//! The engine runs [`precompile`]. Keys and provers are in `warpline-confidential`, which also has the tests of this crate.
+
+pub mod precompile;
+#[doc(hidden)]
+pub mod sum;
+
+/// The largest amount, and the most that a pool holds, in the token's smallest unit.
+pub const MAX_UNITS: u64 = (1 << 48) - 1;
