@@ -15,6 +15,7 @@ ADVICE = {
     "broken": "Restore broken items. A listed item cannot be hidden.",
     "closed": "Mark closed types #[non_exhaustive], or #[doc(hidden)] if users do not need them.",
     "added": "Record added items with `.ci/api --update`, or mark them #[doc(hidden)].",
+    "exposed": "A public item fixes the version of each outside crate that it names. Wrap the type (ADR 0087).",
     "recipe": "A recipe in ARCHITECTURE.md must link to types that can grow.",
 }
 
@@ -29,6 +30,10 @@ def lines(facts: Iterable[Fact]) -> list[str]:
 def parse(listing: list[str]) -> set[Fact]:
     items = (line.split(": ", 1) for line in listing)
     return {(path, fact) for path, facts in items for fact in facts.split(" | ")}
+
+
+def is_dependency(fact: Fact) -> bool:
+    return fact[0].startswith("extern ")
 
 
 def renamed(text: str, new_names: dict[str, str]) -> str:
@@ -67,18 +72,21 @@ def compare(crates: dict[str, Crate], folder: Path, *, update: bool) -> list[str
 
     # A recorded type stays closed when it gets another name or path.
     recorded = {shape(*fact) for listing in listings.values() for fact in parse(listing)}
+    public_crates = {fact for listing in listings.values() for fact in parse(listing) if is_dependency(fact)}
     problems = []
     for name in sorted({*crates, *listings}):
         listing = listings.get(name, [])
         listed, found = parse(listing), facts.get(name, set())
         closed = {it[0] for it in found if is_closed(it[1]) and shape(*it) not in recorded}
         closed -= {path for path, _ in listed}
+        exposed = set(filter(is_dependency, found)) - public_crates
         added = lines(found - listed)
         problems += [f"broken {name}::{it}" for it in lines(broken(listed, found, new_names))]
         problems += [f"closed {name}::{path}" for path in sorted(closed)]
+        problems += [f"exposed {name}::{line}" for line in lines(exposed)]
         if not update:
             problems += [f"added {name}::{line}" for line in added]
-        elif added and not closed:
+        elif added and not closed and not exposed:
             listing = sorted(listing + added, key=lambda line: line.split(": ")[0].split("::"))
             (folder / f"{name}.txt").write_text("\n".join(listing) + "\n")
     return problems

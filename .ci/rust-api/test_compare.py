@@ -93,6 +93,9 @@ class Changes(unittest.TestCase):
         library = self.folder / f"lib{name}.rmeta"
         return self.update(f"pub fn f(_: {name}::Header) {{}}", f"--extern={name}={library}")
 
+    def release_dependency(self, name: str, version: str) -> None:
+        (self.folder / "warpline_cases.txt").write_text(f"extern {name}: {version}\n")
+
     def check(self, version: int, *, update: bool) -> list[str]:
         cases = (BREAKING | COMPATIBLE).items()
         source = "".join(f"pub mod {name} {{ {versions[version]} }}" for name, versions in cases)
@@ -125,15 +128,22 @@ class Changes(unittest.TestCase):
         self.assertIn("E: V | enum", listing.read_text())
 
     def test_types_of_related_dependencies_differ(self) -> None:
+        self.release_dependency("alloy_consensus", "1")
         self.assertEqual(self.use_header("alloy_consensus", "1.0.0"), [])
         problems = self.use_header("alloy_rlp", "1.0.0")
         self.assertIn("broken warpline_cases::f: fn(alloy_consensus::Header)", problems)
 
     def test_only_an_incompatible_version_of_a_public_dependency_fails(self) -> None:
+        self.release_dependency("alloy_rlp", "0.3")
         self.assertEqual(self.use_header("alloy_rlp", "0.3.1"), [])
         self.assertEqual(self.use_header("alloy_rlp", "0.3.12"), [])
         problems = self.use_header("alloy_rlp", "0.4.0")
-        self.assertEqual(problems, ["broken warpline_cases::extern alloy_rlp: 0.3"])
+        dependency = "warpline_cases::extern alloy_rlp"
+        self.assertEqual(problems, [f"broken {dependency}: 0.3", f"exposed {dependency}: 0.4"])
+
+    def test_an_update_does_not_make_a_further_dependency_public(self) -> None:
+        self.assertEqual(self.use_header("redb", "5.0.0"), ["exposed warpline_cases::extern redb: 5"])
+        self.assertFalse((self.folder / "warpline_cases.txt").exists())
 
     def test_a_recipe_cannot_extend_a_frozen_or_missing_type(self) -> None:
         self.update("pub enum A { V } #[non_exhaustive] pub enum B { V } enum C { V }")
