@@ -1,11 +1,12 @@
 //! The command line: the list of all subcommands. Each has its arguments in its own module.
 
+mod help;
 #[cfg(all(test, feature = "full"))]
 mod reference;
 
 use std::io::Write as _;
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 use warpline_terminal::SUCCESS;
 
@@ -14,11 +15,6 @@ use crate::{commands::*, shared::features};
 /// A parallel EVM in the style of Block-STM: all cores, and the same results as sequential execution.
 #[derive(Debug, Parser)]
 #[command(name = "warpline", version = VERSION, max_term_width = 100)]
-#[command(after_help = "Examples:
-  warpline replay              run ten real blocks that come with the program
-  warpline replay blocks/      run the blocks in a directory
-  warpline conformance tests/  run the blockchain tests in a directory
-  warpline bench swaps-hot     measure one kind of generated block")]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -109,7 +105,11 @@ pub(crate) fn command() -> anyhow::Result<Command> {
         "`peg demo` needs the feature `payments`, which this build lacks: install Warpline again with \
          `--features payments`, or with `--features full` for all commands"
     );
-    match Cli::try_parse_from(node::with_file(std::env::args_os().collect())?) {
+    let mut program = help::grouped(Cli::command());
+    let matches = program.try_get_matches_from_mut(node::with_file(std::env::args_os().collect())?);
+    match matches.and_then(|mut it| {
+        Cli::from_arg_matches_mut(&mut it).map_err(|error| error.format(&mut program))
+    }) {
         Ok(cli) => Ok(cli.command),
         Err(error) => Err(features::lacking(&error).unwrap_or_else(|| error.exit())),
     }
