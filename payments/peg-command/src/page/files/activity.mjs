@@ -1,17 +1,17 @@
-// Turns the changes of a balance into words: what has happened, and whether it is over.
+// Turns the changes of a balance into the rows of the transaction history, each with a title and a status.
 
-import { decimal, fee, sat } from "./amounts.mjs";
-import { h, icon, short, when } from "./dom.mjs";
+import { fee, formatDecimal, sat } from "./amounts.mjs";
+import { abbreviate, h, icon, timeOrDate } from "./dom.mjs";
 import { SELECTORS, settings, words } from "./server.mjs";
 import { LOCKED, REFUNDED } from "./state.mjs";
-import { recall } from "./storage.mjs";
-import { address, money } from "./tokens.mjs";
+import { loadLocal } from "./storage.mjs";
+import { address, formatToken } from "./tokens.mjs";
 
 /**
  * @typedef {import("./state.mjs").Session} Session
  * @typedef {import("./state.mjs").Entry} Entry
  *
- * @typedef {object} Item An entry as people read it.
+ * @typedef {object} Item A history entry, prepared for display.
  * @property {Entry} entry
  * @property {string} link The view with its details.
  * @property {import("./dom.mjs").Icon} icon
@@ -22,27 +22,31 @@ import { address, money } from "./tokens.mjs";
  * @property {NonNullable<import("./review.mjs").Plan["label"]>} label
  */
 
-/** The calls of the page: contract, function, icon, title, and whether the contract pays coins back. */
-const CALLS = /** @type {const} */ ([
-  [settings.peg, "cancel(uint256)", "back", "Withdrawal cancelled", true],
-  [settings.swap, "refund((bytes32,address,address,uint256,uint256,uint256),bytes)", "back", "Coins taken back", true],
-  [settings.market, "addCollateral()", "borrow", "Collateral added", false],
-  [settings.market, "removeCollateral(uint128)", "borrow", "Collateral back", true],
-  [settings.market, "borrow(uint128)", "borrow", "Borrowed", false],
-  [settings.market, "repay(uint128)", "borrow", "Repaid", false],
-  [settings.pool, "register(bytes32[3])", "private", "Private balance set up", false],
-  [settings.pool, "deposit(uint48)", "private", "Made private", false],
-  [settings.pool, "collect()", "private", "Private payments collected", false],
-  [settings.pool, "pay(address,bytes32,bytes32[2],bytes)", "private", "Private payment", false],
-  [settings.pool, "withdraw(uint48,bytes32[2],bytes)", "private", "Made public", false],
-]);
+/**
+ * The contract calls that this page sends.
+ * @type {{ to: string | null, name: import("./server.mjs").Signature, icon: Item["icon"], title: string,
+ *   returnsCoins?: boolean }[]}
+ */
+const CALLS = [
+  { to: settings.peg, name: "cancel(uint256)", icon: "back", title: "Withdrawal cancelled", returnsCoins: true },
+  { to: settings.swap, name: "refund((bytes32,address,address,uint256,uint256,uint256),bytes)", icon: "back", title: "Coins taken back", returnsCoins: true },
+  { to: settings.market, name: "addCollateral()", icon: "borrow", title: "Collateral added" },
+  { to: settings.market, name: "removeCollateral(uint128)", icon: "borrow", title: "Collateral back", returnsCoins: true },
+  { to: settings.market, name: "borrow(uint128)", icon: "borrow", title: "Borrowed" },
+  { to: settings.market, name: "repay(uint128)", icon: "borrow", title: "Repaid" },
+  { to: settings.pool, name: "register(bytes32[3])", icon: "private", title: "Private balance set up" },
+  { to: settings.pool, name: "deposit(uint48)", icon: "private", title: "Made private" },
+  { to: settings.pool, name: "collect()", icon: "private", title: "Private payments collected" },
+  { to: settings.pool, name: "pay(address,bytes32,bytes32[2],bytes)", icon: "private", title: "Private payment" },
+  { to: settings.pool, name: "withdraw(uint48,bytes32[2],bytes)", icon: "private", title: "Made public" },
+];
 /** @type {Record<string, string | undefined>} */
 const REQUEST_STAGES = { open: "Waits for the operators", accepted: "Waits for Bitcoin", cancelled: "Cancelled" };
 
 /** @param {Entry} entry */
 const knownCall = ({ kind, transaction }) =>
   CALLS.find(
-    ([to, name]) =>
+    ({ to, name }) =>
       kind === "sent" && to?.toLowerCase() === transaction?.to && transaction?.input.startsWith(SELECTORS[name]),
   );
 
@@ -53,7 +57,7 @@ const knownCall = ({ kind, transaction }) =>
  * @returns {Pick<Item, "icon" | "title" | "stage" | "cash">}
  */
 function describe(session, entry, label) {
-  const [call, other] = [knownCall(entry), short(entry.other ?? "")];
+  const [call, other] = [knownCall(entry), abbreviate(entry.other ?? "")];
   if (entry.has_failed) return { icon: "cross", title: "Failed transaction" };
   if (entry.kind === "deposit") return { icon: "deposit", title: "Deposit" };
   if (entry.kind === "received") return { icon: "request", title: `From ${other}` };
@@ -62,9 +66,9 @@ function describe(session, entry, label) {
   const { to, input = "" } = entry.transaction ?? {};
   const [[first, second], token] = [words(input.slice(10)), session.tokens.find((it) => it.address === to)];
   if (token && input.startsWith(SELECTORS["transfer(address,uint256)"]))
-    return { icon: "pay", title: `To ${label.name ?? short(address(first))}`, cash: money(token, -second) };
-  const loan = call?.[1] === "borrow(uint128)" ? session.loan : undefined;
-  if (call) return { icon: call[2], title: call[3], cash: loan && `+${money(loan, first)}` };
+    return { icon: "pay", title: `To ${label.name ?? abbreviate(address(first))}`, cash: formatToken(token, -second) };
+  const loan = call?.name === "borrow(uint128)" ? session.loan : undefined;
+  if (call) return { icon: call.icon, title: call.title, cash: loan && `+${formatToken(loan, first)}` };
   if (entry.withdrawal) {
     return {
       icon: "withdraw",
@@ -88,19 +92,19 @@ function describe(session, entry, label) {
  * @param {Session} session
  * @returns {Item[]}
  */
-export function items(session) {
+export function activityItems(session) {
   const { entries } = session;
   /** A call and the coins that it brings back are one item. @type {(entry: Entry) => Entry[]} */
-  const pair = ({ block }) => {
+  const callWithRefund = ({ block }) => {
     const found = entries.filter(
-      (it) => it.block === block && (it.kind === "other" || (knownCall(it)?.[4] && !it.has_failed)),
+      (it) => it.block === block && (it.kind === "other" || (knownCall(it)?.returnsCoins && !it.has_failed)),
     );
     return found.length === 2 && found[0].kind === "other" ? found : [];
   };
   return entries.flatMap((entry, index) => {
-    const [returned, call] = pair(entry);
+    const [returned, call] = callWithRefund(entry);
     if (entry === returned) return [];
-    const label = recall(`label ${entry.transaction?.hash}`) ?? {};
+    const label = loadLocal(`label ${entry.transaction?.hash}`) ?? {};
     const position = index - entries.findIndex((it) => it.block === entry.block);
     const query =
       entry.kind === "sent" ? `nonce=${Number(entry.transaction?.nonce)}` : `block=${entry.block}&item=${position}`;
@@ -110,27 +114,27 @@ export function items(session) {
 }
 
 /** @param {bigint} change */
-export const signed = (change) => (change > 0n ? "+" : "") + sat(change);
+export const formatSigned = (change) => (change > 0n ? "+" : "") + sat(change);
 /** All decimals of an amount in wei. @param {bigint} wei */
-export const exact = (wei) => `${decimal(wei, 10, 0, 10)}\u00a0sat`;
+export const formatExactSat = (wei) => `${formatDecimal(wei, 10, 0, 10)}\u00a0sat`;
 
 /**
  * A line of the activity.
  * @param {Pick<Item, "link" | "icon" | "title"> & Partial<Item>} item
  */
-export function row({ link, icon: name, title, stage, change = 0n, cash, entry }) {
+export function activityRow({ link, icon: name, title, stage, change = 0n, cash, entry }) {
   const isWaiting = stage?.startsWith("Waits");
-  const paid = BigInt(entry?.fee ?? 0);
+  const networkFee = BigInt(entry?.fee ?? 0);
   return h(
     "a",
     { class: "row", href: link },
     h("span", isWaiting ? "mark waiting" : change > 0n ? "mark good" : "mark", icon(name)),
-    h("span", "what", title, h("small", isWaiting ? "waiting" : "", stage ?? (entry && when(entry.time)))),
+    h("span", "what", title, h("small", isWaiting ? "waiting" : "", stage ?? (entry && timeOrDate(entry.time)))),
     h(
       "span",
       change > 0n && !isWaiting ? "sum good" : "sum",
-      change !== 0n ? signed(change) : cash,
-      paid > 0n && h("small", "", `fee ${fee(paid)}`),
+      change !== 0n ? formatSigned(change) : cash,
+      networkFee > 0n && h("small", "", `fee ${fee(networkFee)}`),
     ),
   );
 }

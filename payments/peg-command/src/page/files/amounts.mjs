@@ -1,11 +1,11 @@
-// Reads and writes amounts. Every amount is a BigInt of the smallest unit, so no satoshi is rounded away.
+// Parses and formats amounts. Every amount is a BigInt of the smallest unit, so no satoshi is rounded away.
 
 /**
  * A unit in which people type amounts.
  * @typedef {object} Unit
  * @property {string} name
  * @property {string[]} spellings In lower case.
- * @property {number} scale One of it is 10 to this power of the smallest unit.
+ * @property {number} scale The unit equals 10^scale base units, such as wei.
  * @property {number} decimals The most decimals that a user can type.
  */
 
@@ -31,13 +31,13 @@ export const divideUp = (a, b) => (a + b - 1n) / b;
  * @param {Unit[]} units
  */
 export function readAmount(text, chosen, units) {
-  const plain = text.normalize("NFKC").trim();
-  if (!plain) throw new Error("Enter an amount.");
-  const [, number, name] = (plain.length <= MAX_LENGTH && /^([\d.,\s_'’]*[\d.,])\s*(\p{L}*)$/u.exec(plain)) || [];
+  const normalized = text.normalize("NFKC").trim();
+  if (!normalized) throw new Error("Enter an amount.");
+  const [, number, name] = (normalized.length <= MAX_LENGTH && /^([\d.,\s_'’]*[\d.,])\s*(\p{L}*)$/u.exec(normalized)) || [];
   const unit = name ? units.find((it) => it.spellings.includes(name.toLowerCase())) : chosen;
   if (!number || !unit) throw new Error(`Enter a number of ${units.map((it) => it.name).join(" or ")}.`);
-  const [whole, written] = split(number, unit);
-  const fraction = written.replace(/0+$/, "");
+  const [whole, rawFraction] = splitDecimal(number, unit);
+  const fraction = rawFraction.replace(/0+$/, "");
   if (fraction.length > unit.decimals) {
     throw new Error(
       unit === SAT ? "Satoshis have no decimals. For bitcoin, choose BTC." : `Use at most ${unit.decimals} decimals.`,
@@ -53,9 +53,9 @@ export function readAmount(text, chosen, units) {
  * @param {string} number
  * @param {Unit} unit
  */
-function split(number, unit) {
+function splitDecimal(number, unit) {
   if (/^[1-9]\d{0,2}[.,]\d{3}$/.test(number)) {
-    // The page itself writes 1,000 sat and 1.000 BTC. The other two forms have two meanings.
+    // The page itself writes 1,000 sat and 1.000 BTC. The forms 1.000 sat and 1,000 BTC are ambiguous.
     const digits = number.split(/[.,]/);
     if (number.includes(unit === BTC ? "," : ".")) {
       throw new Error(`${number} can mean two amounts. If you mean ${digits.join("")}, write it without a mark.`);
@@ -71,35 +71,35 @@ function split(number, unit) {
 }
 
 /**
- * Writes `amount / 10^scale` with `least` to `most` decimals. Further decimals are cut off.
+ * Writes `amount / 10^scale` with `minDecimals` to `maxDecimals` decimals. Further decimals are cut off.
  * @param {bigint} amount
  * @param {number} scale
- * @param {number} least
- * @param {number} most
+ * @param {number} minDecimals
+ * @param {number} maxDecimals
  */
-export function decimal(amount, scale, least, most) {
-  const size = amount < 0n ? -amount : amount;
+export function formatDecimal(amount, scale, minDecimals, maxDecimals) {
+  const magnitude = amount < 0n ? -amount : amount;
   const one = 10n ** BigInt(scale);
-  const digits = (size % one).toString().padStart(scale, "0").slice(0, most);
-  const fraction = digits.replace(/0+$/, "").padEnd(least, "0");
-  return `${amount < 0n ? "−" : ""}${(size / one).toLocaleString("en-US")}${fraction && "."}${fraction}`;
+  const digits = (magnitude % one).toString().padStart(scale, "0").slice(0, maxDecimals);
+  const fraction = digits.replace(/0+$/, "").padEnd(minDecimals, "0");
+  return `${amount < 0n ? "−" : ""}${(magnitude / one).toLocaleString("en-US")}${fraction && "."}${fraction}`;
 }
 
 /**
  * Satoshis, with the thousandths that gas and Lightning need.
  * @param {bigint} wei
  */
-export const sat = (wei) => `${decimal(wei, SAT.scale, 0, 3)}\u00a0sat`;
+export const sat = (wei) => `${formatDecimal(wei, SAT.scale, 0, 3)}\u00a0sat`;
 /**
  * A fee, rounded up to a hundredth of a satoshi. Three decimals would look like thousands to many readers.
  * @param {bigint} wei
  */
 export const fee = (wei) => sat(divideUp(wei, WEI_PER_SAT / 100n) * (WEI_PER_SAT / 100n));
 /** @param {bigint} wei */
-export const btc = (wei) => `${decimal(wei, BTC.scale, 8, 8)}\u00a0BTC`;
+export const btc = (wei) => `${formatDecimal(wei, BTC.scale, 8, 8)}\u00a0BTC`;
 /**
  * The text for a field, which `readAmount` reads back.
  * @param {bigint} amount
  * @param {Unit} unit
  */
-export const typed = (amount, unit) => decimal(amount, unit.scale, 0, unit.decimals).replaceAll(",", "");
+export const formatForInput = (amount, unit) => formatDecimal(amount, unit.scale, 0, unit.decimals).replaceAll(",", "");

@@ -1,41 +1,52 @@
 // Loans against coins: borrow, repay, and change the collateral.
 
 import { sat } from "./amounts.mjs";
-import { bar, card, facts, fill, form, h, heading, minor, notice, sentence } from "./dom.mjs";
+import {
+  card,
+  factList,
+  form,
+  h,
+  heading,
+  notice,
+  progressBar,
+  secondaryButton,
+  setChildren,
+  toSentence,
+} from "./dom.mjs";
 import { amountField } from "./fields.mjs";
 import * as market from "./market.mjs";
 import { review } from "./review.mjs";
 import { encode } from "./server.mjs";
-import { money } from "./tokens.mjs";
+import { formatToken } from "./tokens.mjs";
 
 /**
  * @typedef {import("./market.mjs").Loan} Loan
  * @typedef {import("./review.mjs").Step} Step
  * @typedef {import("./review.mjs").Plan} Plan
- * @typedef {(change: (loan: Loan) => Omit<Plan, "next">) => Promise<void>} Propose Reviews a plan for the newest figures.
+ * @typedef {(change: (loan: Loan) => Omit<Plan, "next">) => Promise<void>} Propose Reloads the loan, and shows the plan for review.
  */
 
-const { MARKET, MAX_DEBT, MAX_LOAN } = market;
+const { MARKET, LIQUIDATION_LTV, MAX_LTV } = market;
 /**
  * The first call in an hour updates the interest, which can happen between the estimate and the block.
- * @type {import("./review.mjs").Budget}
+ * @type {import("./review.mjs").GasBudget}
  */
 const extraGas = [500_000n, 1_000_000n];
 /**
- * The usual gas of calls that follow another step.
- * @type {import("./review.mjs").Budget[]}
+ * The typical gas of calls that cannot be estimated, because they depend on an earlier transaction.
+ * @type {import("./review.mjs").GasBudget[]}
  */
 const [BORROW_GAS, REPAY_GAS, REMOVE_GAS] = [
   [140_000n, 450_000n],
   [90_000n, 250_000n],
   [45_000n, 70_000n],
 ];
-const UPDATE_MS = 15_000;
+const POLL_INTERVAL_MS = 15_000;
 
 /** @type {import("./state.mjs").View} */
 export function borrow(root, session) {
   const [position, forms] = [h("div", "stack"), h("div", "stack")];
-  fill(
+  setChildren(
     root,
     heading("Borrow", "Borrow against your coins without selling them. Repay whenever you like."),
     position,
@@ -47,18 +58,18 @@ export function borrow(root, session) {
   const update = async () => {
     try {
       const loan = await market.readLoan(session.account);
-      fill(position, summary(loan));
+      setChildren(position, summary(loan));
       if (!forms.firstChild)
-        fill(
+        setChildren(
           forms,
           loan.debt > 0n && repayForm(loan, propose),
           borrowForm(loan, propose),
           loan.collateral > 0n && collateralForm(loan, propose),
         );
     } catch (error) {
-      fill(position, notice("warn", sentence(error)));
+      setChildren(position, notice("warn", toSentence(error)));
     }
-    setTimeout(() => root.isConnected && update(), UPDATE_MS);
+    setTimeout(() => root.isConnected && update(), POLL_INTERVAL_MS);
   };
   update();
 }
@@ -67,41 +78,41 @@ export function borrow(root, session) {
  * @param {Loan} loan
  * @returns {Plan["facts"]}
  */
-const risk = (loan) =>
+const riskFacts = (loan) =>
   loan.debt > 0n && loan.collateral > 0n
     ? [
-        ["Loan to value", `${market.ratio(loan)} %`],
-        ["Liquidation price", money(loan, market.liquidationPrice(loan))],
+        ["Loan to value", `${market.loanToValue(loan)} %`],
+        ["Liquidation price", formatToken(loan, market.liquidationPrice(loan))],
       ]
     : [];
 
 /** @param {Loan} loan */
 function summary(loan) {
-  const ratio = market.ratio(loan);
-  const kind = ratio >= MAX_DEBT ? "bad" : ratio > MAX_LOAN || loan.isOld ? "warn" : "good";
+  const ratio = market.loanToValue(loan);
+  const kind = ratio >= LIQUIDATION_LTV ? "bad" : ratio > MAX_LTV || loan.isStale ? "warn" : "good";
   return card(
     h("h2", "", loan.debt > 0n ? "You owe" : "You have no loan"),
-    loan.debt > 0n && h("p", "figure", money(loan, market.roundDebt(loan))),
+    loan.debt > 0n && h("p", "figure", formatToken(loan, market.roundDebt(loan))),
     loan.debt > 0n &&
-      bar(Number((ratio * 100n) / MAX_DEBT), kind, `Loan to value ${ratio} %, liquidation above ${MAX_DEBT} %`),
-    loan.isOld &&
+      progressBar(Number((ratio * 100n) / LIQUIDATION_LTV), kind, `Loan to value ${ratio} %, liquidation above ${LIQUIDATION_LTV} %`),
+    loan.isStale &&
       notice("warn", "This price of bitcoin is more than ten minutes old. A loan may be closer to liquidation than it looks."),
-    ratio > MAX_LOAN &&
-      notice(kind, `Above ${MAX_DEBT} %, anybody can liquidate your loan. Repay a part, or add collateral.`),
-    facts(
+    ratio > MAX_LTV &&
+      notice(kind, `Above ${LIQUIDATION_LTV} %, anybody can liquidate your loan. Repay a part, or add collateral.`),
+    factList(
       loan.collateral > 0n && ["Collateral", sat(loan.collateral)],
-      ...risk(loan),
-      ["Price of bitcoin", money(loan, loan.price)],
+      ...riskFacts(loan),
+      ["Price of bitcoin", formatToken(loan, loan.price)],
       ["Interest, variable", market.yearlyRate(loan)],
-      ["In your account", money(loan, loan.cash)],
+      ["In your account", formatToken(loan, loan.cash)],
     ),
   );
 }
 
 /** @type {(value: bigint) => Step} */
-const add = (value) => ({ name: "Lock the collateral", to: MARKET, value, data: encode("addCollateral()") });
+const addCollateralStep = (value) => ({ name: "Lock the collateral", to: MARKET, value, data: encode("addCollateral()") });
 /** @type {(value: bigint) => Step} */
-const remove = (value) => ({
+const removeCollateralStep = (value) => ({
   name: "Take the collateral back",
   to: MARKET,
   data: encode("removeCollateral(uint128)", value),
@@ -109,15 +120,15 @@ const remove = (value) => ({
 
 /** @param {Loan} loan */
 function checkRatio(loan) {
-  const needed = market.collateralFor(loan, MAX_LOAN);
+  const needed = market.collateralFor(loan, MAX_LTV);
   if (loan.collateral < needed)
-    throw new Error(`A loan is at most ${MAX_LOAN} % of its collateral. This one needs ${sat(needed)} in all.`);
+    throw new Error(`A loan is at most ${MAX_LTV} % of its collateral. This one needs ${sat(needed)} in all.`);
 }
 
 /** @type {(loan: Loan, propose: Propose) => HTMLElement} */
-function borrowForm(shown, propose) {
+function borrowForm(shownLoan, propose) {
   const [amount, collateral] = [
-    amountField("Amount to borrow", { units: [shown.unit] }),
+    amountField("Amount to borrow", { units: [shownLoan.unit] }),
     amountField("Collateral to add"),
   ];
   let isSuggested = true;
@@ -126,7 +137,7 @@ function borrowForm(shown, propose) {
     if (!isSuggested) return;
     try {
       const missing =
-        market.collateralFor({ ...shown, debt: shown.debt + amount.read() }, market.SUGGESTED) - shown.collateral;
+        market.collateralFor({ ...shownLoan, debt: shownLoan.debt + amount.read() }, market.SUGGESTED_LTV) - shownLoan.collateral;
       if (missing > 0n) collateral.set(missing);
       else collateral.input.value = "";
     } catch {
@@ -134,20 +145,20 @@ function borrowForm(shown, propose) {
       collateral.input.value = "";
     }
   });
-  const next = () =>
+  const submit = () =>
     propose((loan) => {
       const [cash, value] = [amount.read(), collateral.isEmpty() ? 0n : collateral.read()];
       const after = { ...loan, debt: loan.debt + cash, collateral: loan.collateral + value };
       checkRatio(after);
-      const take = { name: `Borrow ${money(loan, cash)}`, to: MARKET, data: encode("borrow(uint128)", cash), extraGas };
+      const borrowStep = { name: `Borrow ${formatToken(loan, cash)}`, to: MARKET, data: encode("borrow(uint128)", cash), extraGas };
       return {
         title: "Review the loan",
-        amount: money(loan, cash),
+        amount: formatToken(loan, cash),
         action: "Borrow now",
         facts: [
           ["Collateral in all", sat(after.collateral)],
           ["Interest, variable", market.yearlyRate(loan)],
-          ...risk(after),
+          ...riskFacts(after),
         ],
         notes: [
           notice(
@@ -155,7 +166,7 @@ function borrowForm(shown, propose) {
             "In a liquidation, a stranger repays your debt, and takes collateral worth 5 % more. The market's price reporters decide the price.",
           ),
         ],
-        steps: value > 0n ? [add(value), { ...take, gas: BORROW_GAS }] : [take],
+        steps: value > 0n ? [addCollateralStep(value), { ...borrowStep, gas: BORROW_GAS }] : [borrowStep],
         isSpending: true,
         spareGas: loan.collateral > 0n ? undefined : market.EXIT_GAS,
       };
@@ -163,36 +174,36 @@ function borrowForm(shown, propose) {
   const hint = h(
     "p",
     "soft small",
-    `The page suggests collateral for a loan to value of ${market.SUGGESTED} %. The limit is ${MAX_LOAN} %.`,
+    `The page suggests collateral for a loan to value of ${market.SUGGESTED_LTV} %. The limit is ${MAX_LTV} %.`,
   );
   return card(
-    h("h2", "", shown.debt > 0n ? "Borrow more" : "New loan"),
-    form("Review the loan", next, amount.element, collateral.element, hint),
+    h("h2", "", shownLoan.debt > 0n ? "Borrow more" : "New loan"),
+    form("Review the loan", submit, amount.element, collateral.element, hint),
   );
 }
 
 /** @type {(loan: Loan, propose: Propose) => HTMLElement} */
-function repayForm(shown, propose) {
+function repayForm(shownLoan, propose) {
   const amount = amountField("Amount to repay", {
-    units: [shown.unit],
-    most: ["Everything", () => market.roundDebt({ ...shown, debt: market.debtSoon(shown) })],
+    units: [shownLoan.unit],
+    maxButton: { label: "Everything", amount: () => market.roundDebt({ ...shownLoan, debt: market.debtInOneHour(shownLoan) }) },
   });
-  const next = () =>
+  const submit = () =>
     propose((loan) => {
       const isAll = amount.read() >= loan.debt;
       const [cash, shownCash] = isAll
-        ? [market.debtSoon(loan), market.roundDebt(loan)]
+        ? [market.debtInOneHour(loan), market.roundDebt(loan)]
         : [amount.read(), amount.read()];
       if (loan.cash < (isAll ? loan.debt : cash))
-        throw new Error(`This needs ${money(loan, shownCash)}, and you have ${money(loan, loan.cash)}.`);
+        throw new Error(`This needs ${formatToken(loan, shownCash)}, and you have ${formatToken(loan, loan.cash)}.`);
       const after = { ...loan, debt: isAll ? 0n : loan.debt - cash };
       return {
         title: "Review the repayment",
-        amount: money(loan, shownCash),
+        amount: formatToken(loan, shownCash),
         action: "Repay now",
         facts: [
-          ["Remaining debt", money(loan, market.roundDebt(after))],
-          ...risk(after),
+          ["Remaining debt", formatToken(loan, market.roundDebt(after))],
+          ...riskFacts(after),
           isAll && ["Returns to your balance", sat(loan.collateral)],
         ],
         steps: [
@@ -202,31 +213,31 @@ function repayForm(shown, propose) {
             data: encode("approve(address,uint256)", MARKET, cash),
           },
           { name: "Repay", to: MARKET, data: encode("repay(uint128)", cash), gas: REPAY_GAS, extraGas },
-          ...(isAll ? [{ ...remove(loan.collateral), gas: REMOVE_GAS }] : []),
+          ...(isAll ? [{ ...removeCollateralStep(loan.collateral), gas: REMOVE_GAS }] : []),
         ],
       };
     });
-  return card(h("h2", "", "Repay"), form("Review the repayment", next, amount.element));
+  return card(h("h2", "", "Repay"), form("Review the repayment", submit, amount.element));
 }
 
 /** @type {(loan: Loan, propose: Propose) => HTMLElement} */
-function collateralForm(shown, propose) {
+function collateralForm(shownLoan, propose) {
   const amount = amountField("Change of collateral", {
-    most: shown.debt > 0n ? undefined : ["Everything", () => shown.collateral],
+    maxButton: shownLoan.debt > 0n ? undefined : { label: "Everything", amount: () => shownLoan.collateral },
   });
   /** @param {boolean} isAdded */
-  const next = (isAdded) =>
+  const submit = (isAdded) =>
     propose((loan) => {
       const value = amount.read();
       const after = { ...loan, collateral: loan.collateral + (isAdded ? value : -value) };
       if (after.collateral < 0n) throw new Error(`Your collateral is ${sat(loan.collateral)}.`);
       if (!isAdded) checkRatio(after);
-      const step = (isAdded ? add : remove)(value);
+      const step = (isAdded ? addCollateralStep : removeCollateralStep)(value);
       return {
         title: step.name,
         amount: sat(value),
         action: "Confirm",
-        facts: [["Collateral in all", sat(after.collateral)], ...risk(after)],
+        facts: [["Collateral in all", sat(after.collateral)], ...riskFacts(after)],
         steps: [step],
       };
     });
@@ -236,8 +247,8 @@ function collateralForm(shown, propose) {
     h(
       "div",
       "choices",
-      minor("Add", () => next(true)),
-      minor("Take back", () => next(false)),
+      secondaryButton("Add", () => submit(true)),
+      secondaryButton("Take back", () => submit(false)),
     ),
   );
 }

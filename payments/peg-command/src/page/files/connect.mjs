@@ -1,29 +1,29 @@
 // The choice of a wallet and its account.
 
-import { card, copyable, fill, h, heading, icon, minor, sentence, short } from "./dom.mjs";
+import { abbreviate, card, copyable, h, heading, icon, secondaryButton, setChildren, toSentence } from "./dom.mjs";
 import { settings } from "./server.mjs";
 import { Session, live, refresh, state } from "./state.mjs";
-import { recall, remember } from "./storage.mjs";
+import { loadLocal, saveLocal } from "./storage.mjs";
 import { request, wallets } from "./wallets.mjs";
 
 /** @typedef {import("./wallets.mjs").Wallet} Wallet */
 
-/** The providers whose changes of account the page follows. */
-const followed = new WeakSet();
+/** The providers that have a listener for `accountsChanged`. */
+const subscribedProviders = new WeakSet();
 
 /**
  * @param {Wallet | undefined} wallet
  * @param {string} [account]
  */
-function use(wallet, account) {
+function selectAccount(wallet, account) {
   state.session = wallet && account ? new Session(wallet, account) : undefined;
-  remember("wallet", state.session?.wallet.id ?? null);
-  if (wallet && !followed.has(wallet.provider)) {
-    followed.add(wallet.provider);
+  saveLocal("wallet", state.session?.wallet.id ?? null);
+  if (wallet && !subscribedProviders.has(wallet.provider)) {
+    subscribedProviders.add(wallet.provider);
     wallet.provider.on?.("accountsChanged", (/** @type {string[]} */ [chosen]) => {
       const { session } = state;
       const isOther = session?.account.toLowerCase() !== chosen?.toLowerCase();
-      if (session?.wallet.provider === wallet.provider && isOther) use(wallet, chosen);
+      if (session?.wallet.provider === wallet.provider && isOther) selectAccount(wallet, chosen);
     });
   }
   if (location.hash === "#account") location.hash = "#home";
@@ -31,29 +31,29 @@ function use(wallet, account) {
   refresh();
 }
 
-/** Continues with the wallet of the last visit, if that needs no question to the user. */
+/** Continues with the wallet of the last visit, if that needs no prompt. */
 export async function reconnect() {
-  const wallet = wallets().find((it) => it.id === recall("wallet"));
+  const wallet = wallets().find((it) => it.id === loadLocal("wallet"));
   if (!wallet || state.session) return;
   const [account] = await request(wallet, "eth_accounts").catch(() => []);
-  if (account && !state.session) use(wallet, account);
+  if (account && !state.session) selectAccount(wallet, account);
 }
 
-function choices() {
-  const problem = h("p", { class: "problem", role: "alert" });
+function walletPicker() {
+  const errorText = h("p", { class: "problem", role: "alert" });
   /** @param {Wallet} wallet */
-  const choice = (wallet) => {
+  const walletButton = (wallet) => {
     const click = async () => {
       try {
         const [account] = await request(wallet, "eth_requestAccounts");
         if (!account) throw new Error("The wallet offers no account. Unlock it, and try again.");
-        use(wallet, account);
+        selectAccount(wallet, account);
       } catch (error) {
-        problem.textContent = sentence(error);
+        errorText.textContent = toSentence(error);
       }
     };
     const image = wallet.image ? h("img", { src: wallet.image, alt: "" }) : icon(wallet.isTest ? "flask" : "wallet");
-    const detail = wallet.isTest ? `${short(wallet.id)} · not private` : "Your keys stay in this wallet";
+    const detail = wallet.isTest ? `${abbreviate(wallet.id)} · not private` : "Your keys stay in this wallet";
     return h(
       "button",
       { class: "row", click },
@@ -61,24 +61,24 @@ function choices() {
       h("span", "what", wallet.name, h("small", "", detail)),
     );
   };
-  const missing =
+  const noWalletHint =
     "This browser has no wallet. Install one for Ethereum, such as MetaMask or Rabby, and reload the page. On a phone, open the page in the browser of your wallet app.";
   const list = live(() => [
-    ...wallets().map(choice),
-    wallets().every((it) => it.isTest) && h("p", "soft small", missing),
+    ...wallets().map(walletButton),
+    wallets().every((it) => it.isTest) && h("p", "soft small", noWalletHint),
   ]);
-  return [list, problem];
+  return [list, errorText];
 }
 
 /** @param {HTMLElement} root */
 export function connectView(root) {
-  fill(
+  setChildren(
     root,
     heading(
       "Your bitcoin, ready to spend",
       "Deposit bitcoin, pay people and shops on this chain, and withdraw to any bitcoin address.",
     ),
-    card(h("h2", "", "Choose a wallet"), ...choices()),
+    card(h("h2", "", "Choose a wallet"), ...walletPicker()),
     h(
       "p",
       "soft small centre",
@@ -90,13 +90,13 @@ export function connectView(root) {
 
 /** @type {import("./state.mjs").View} */
 export function accountView(root, session) {
-  fill(
+  setChildren(
     root,
     heading("Your account", `${session.wallet.name}, on the chain ${settings.chain_id}`),
     card(
       live(() => [copyable("Account", session.account)]),
-      minor("Disconnect", () => use(undefined)),
+      secondaryButton("Disconnect", () => selectAccount(undefined)),
     ),
-    card(h("h2", "", "Change the wallet"), ...choices()),
+    card(h("h2", "", "Change the wallet"), ...walletPicker()),
   );
 }

@@ -1,28 +1,28 @@
 // The deposit address, and the progress of payments to it.
 //
 // The address contains the user's public key, which can take a payment back if the operators do nothing.
-// Wallets do not tell that key, so the page asks for a signature once, from which the key follows.
+// Wallets do not expose that key, so the page asks for one signature, from which the operator recovers it.
 
 import { fromSat, sat } from "./amounts.mjs";
 import {
   card,
   copyable,
-  counted,
-  facts,
-  fill,
+  factList,
   form,
   h,
   heading,
-  minor,
   notice,
-  sentence,
-  stages,
-  testAid,
+  pluralize,
+  secondaryButton,
+  setChildren,
+  stepper,
+  testnetPanel,
+  toSentence,
 } from "./dom.mjs";
 import { qrCode } from "./fields.mjs";
-import { ask, settings } from "./server.mjs";
+import { fetchJson, settings } from "./server.mjs";
 import { live, refresh, state } from "./state.mjs";
-import { recall, remember } from "./storage.mjs";
+import { loadLocal, saveLocal } from "./storage.mjs";
 import { request } from "./wallets.mjs";
 
 /** @typedef {import("./state.mjs").Session} Session */
@@ -32,11 +32,11 @@ const MESSAGE =
 const FAUCET_SAT = 1_000_000;
 
 /** @param {Session} session */
-const stored = (session) => `signature ${session.account.toLowerCase()}`;
+const signatureStorageKey = (session) => `signature ${session.account.toLowerCase()}`;
 
 /** @type {import("./state.mjs").View} */
 export function deposit(root, session) {
-  const [place, aid] = [h("div", "stack"), h("div", "stack")];
+  const [addressBox, faucetBox] = [h("div", "stack"), h("div", "stack")];
   const create = async () => {
     const address = await addressOf(session);
     const code = h(
@@ -44,55 +44,55 @@ export function deposit(root, session) {
       { class: "code", href: `bitcoin:${address}` },
       await qrCode(`bitcoin:${address}`.toUpperCase(), "QR code of your deposit address"),
     );
-    fill(
-      place,
+    setChildren(
+      addressBox,
       live(() => (state.status?.is_stopped ? [] : [code.cloneNode(true), copyable("Your bitcoin address", address)])),
     );
-    const pay = () => ask("wallet/faucet/bitcoin", { address, amount_sat: FAUCET_SAT }).then(() => refresh());
-    fill(aid, settings.has_faucet && testAid(minor(`Send me ${sat(fromSat(FAUCET_SAT))}`, pay)));
+    const pay = () => fetchJson("wallet/faucet/bitcoin", { address, amount_sat: FAUCET_SAT }).then(() => refresh());
+    setChildren(faucetBox, settings.has_faucet && testnetPanel(secondaryButton(`Send me ${sat(fromSat(FAUCET_SAT))}`, pay)));
   };
   const reason = h(
     "p",
     "",
     "Your wallet signs a short message once. That costs nothing, and puts your own key into the address.",
   );
-  const start = form("Show my deposit address", create, reason);
-  fill(place, start);
-  fill(
+  const signForm = form("Show my deposit address", create, reason);
+  setChildren(addressBox, signForm);
+  setChildren(
     root,
     heading("Deposit", "Send bitcoin from any wallet or exchange to your own address."),
     live(() => progress(session), { "aria-live": "polite" }),
-    card(place, live(terms)),
-    aid,
-    reclaim(session),
+    card(addressBox, live(terms)),
+    faucetBox,
+    reclaimHelp(session),
   );
-  if (session.wallet.isTest || recall(stored(session))) start.dispatchEvent(new Event("submit"));
+  if (session.wallet.isTest || loadLocal(signatureStorageKey(session))) signForm.dispatchEvent(new Event("submit"));
 }
 
 /** @param {Session} session */
 async function addressOf(session) {
   const { wallet, account } = session;
   const message = `0x${[...new TextEncoder().encode(MESSAGE)].map((it) => it.toString(16).padStart(2, "0")).join("")}`;
-  const signature = recall(stored(session)) ?? (await request(wallet, "personal_sign", message, account));
-  const owner = await ask("wallet/owner", { account, message, signature });
-  remember(stored(session), signature);
-  return String((await ask("addresses", { terms: { recipient: account, owner } })).address);
+  const signature = loadLocal(signatureStorageKey(session)) ?? (await request(wallet, "personal_sign", message, account));
+  const owner = await fetchJson("wallet/owner", { account, message, signature });
+  saveLocal(signatureStorageKey(session), signature);
+  return String((await fetchJson("addresses", { terms: { recipient: account, owner } })).address);
 }
 
 function terms() {
   if (!state.status) return [];
   const { limits, quote, treasury, not_signing } = state.status;
-  const [least, most] = [
+  const [minSat, maxSat] = [
     quote?.min_deposit_sat ?? limits.min_peg_in,
     Math.min(limits.max_peg_in, limits.max_treasury - treasury.value),
   ];
-  const range = `Send ${sat(fromSat(least))} to ${sat(fromSat(most))} in one payment. Any other amount may be stuck for two weeks.`;
+  const range = `Send ${sat(fromSat(minSat))} to ${sat(fromSat(maxSat))} in one payment. Any other amount may be stuck for two weeks.`;
   return [
     not_signing && notice("warn", `Deposits wait while the operator signs nothing: ${not_signing}`),
-    most < least ? notice("bad", "The treasury is full. Do not deposit at the moment.") : notice("info", range),
-    facts(
+    maxSat < minSat ? notice("bad", "The treasury is full. Do not deposit at the moment.") : notice("info", range),
+    factList(
       ["Bitcoin fee", quote ? `about ${sat(fromSat(quote.deposit_fee_sat))}` : "unknown at the moment"],
-      ["Arrives after", `at least ${counted(settings.confirmations + 1, "bitcoin block")}`],
+      ["Arrives after", `at least ${pluralize(settings.confirmations + 1, "bitcoin block")}`],
     ),
     h("p", "", "Take the address from this page for each deposit. It changes when the operators are replaced."),
   ];
@@ -103,19 +103,19 @@ function terms() {
  * @param {Session} session
  */
 function progress({ deposits, entries }) {
-  const open = deposits.filter((it) => it.missing_blocks !== 0);
+  const pending = deposits.filter((it) => it.missing_blocks !== 0);
   const names = [
     "A bitcoin block has your payment",
     "The operators move it into the treasury",
     "The coins are in your balance",
   ];
-  const cards = open.map(({ payment, amount_sat, missing_blocks, waits }) => {
+  const cards = pending.map(({ payment, amount_sat, missing_blocks, waits }) => {
     const detail = missing_blocks
-      ? `This needs ${counted(missing_blocks, "more bitcoin block")}.`
-      : waits && sentence(waits.message);
+      ? `This needs ${pluralize(missing_blocks, "more bitcoin block")}.`
+      : waits && toSentence(waits.message);
     return card(
       h("h2", "", `${sat(fromSat(amount_sat))} on the way`),
-      stages(names, missing_blocks ? 2 : 1, detail),
+      stepper(names, missing_blocks ? 2 : 1, detail),
       copyable("Payment", payment),
     );
   });
@@ -124,18 +124,18 @@ function progress({ deposits, entries }) {
     (it) => it.kind === "deposit" && BigInt(it.change) === fromSat(last?.credit_sat ?? 0),
   );
   if (cards.length > 0 || !last?.credit_sat || !isCredited) return cards;
-  const [credit, paid] = [sat(fromSat(last.credit_sat)), sat(fromSat(last.amount_sat - last.credit_sat))];
+  const [credit, bitcoinFee] = [sat(fromSat(last.credit_sat)), sat(fromSat(last.amount_sat - last.credit_sat))];
   return [
     notice(
       "good",
-      `Your last deposit has arrived: ${credit}, after a fee of ${paid}. `,
+      `Your last deposit has arrived: ${credit}, after a fee of ${bitcoinFee}. `,
       h("a", { href: "#home" }, "See your balance"),
     ),
   ];
 }
 
 /** @param {Session} session */
-function reclaim({ account }) {
+function reclaimHelp({ account }) {
   const operator = new URL(".", location.href).href;
   return h(
     "details",

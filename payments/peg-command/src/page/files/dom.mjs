@@ -1,10 +1,10 @@
-// The parts of which the views are made. Text always becomes a text node, never markup.
+// DOM helpers and shared components. Text always becomes a text node, never markup.
 
 /** @typedef {Node | string | false | null | undefined} Child */
 /** @typedef {Record<string, string | boolean | undefined | ((event: Event) => unknown)>} Attributes */
 
 const SVG = "http://www.w3.org/2000/svg";
-/** Strokes in a square of 24. */
+/** SVG path data for a view box of 24 by 24. */
 const ICONS = {
   home: "M4 11l8-7 8 7v8a1 1 0 0 1-1 1h-4v-6H9v6H5a1 1 0 0 1-1-1z",
   pay: "M7 17L17 7M9 7h8v8",
@@ -39,7 +39,7 @@ export function h(tag, attributes = {}, ...children) {
     if (typeof value === "function") element.addEventListener(name, value);
     else if (value !== false && value !== undefined) element.setAttribute(name, value === true ? "" : value);
   }
-  fill(element, ...children);
+  setChildren(element, ...children);
   return element;
 }
 
@@ -48,42 +48,42 @@ export function h(tag, attributes = {}, ...children) {
  * @param {Element} element
  * @param {...Child} children
  */
-export function fill(element, ...children) {
+export function setChildren(element, ...children) {
   element.replaceChildren(...children.flatMap((it) => (it ? [it] : [])));
 }
 
 /**
- * A picture of one path.
+ * An SVG image with one path.
  * @param {string} name Its class.
  * @param {number} size
- * @param {string} outline
+ * @param {string} pathData
  * @param {string} [label] Screen readers skip a picture without one.
  */
-export function picture(name, size, outline, label) {
+export function svgImage(name, size, pathData, label) {
   const [svg, path] = [document.createElementNS(SVG, "svg"), document.createElementNS(SVG, "path")];
-  const meaning = label ? { role: "img", "aria-label": label } : { "aria-hidden": "true" };
-  for (const [key, value] of Object.entries({ class: name, viewBox: `0 0 ${size} ${size}`, ...meaning })) {
+  const aria = label ? { role: "img", "aria-label": label } : { "aria-hidden": "true" };
+  for (const [key, value] of Object.entries({ class: name, viewBox: `0 0 ${size} ${size}`, ...aria })) {
     svg.setAttribute(key, value);
   }
-  path.setAttribute("d", outline);
+  path.setAttribute("d", pathData);
   svg.append(path);
   return svg;
 }
 
 /** @param {Icon} name */
-export const icon = (name) => picture("icon", 24, ICONS[name]);
+export const icon = (name) => svgImage("icon", 24, ICONS[name]);
 /** @param {string} text */
-export const short = (text) => `${text.slice(0, 6)}…${text.slice(-4)}`;
+export const abbreviate = (text) => `${text.slice(0, 6)}…${text.slice(-4)}`;
 /** @type {(count: number, noun: string) => string} */
-export const counted = (count, noun) => `${count.toLocaleString("en-US")} ${noun}${count === 1 ? "" : "s"}`;
+export const pluralize = (count, noun) => `${count.toLocaleString("en-US")} ${noun}${count === 1 ? "" : "s"}`;
 /** @param {number | bigint} seconds Unix time. */
 export const date = (seconds) =>
   new Date(Number(seconds) * 1000).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "short" });
 /**
- * The time of something from today, or else its day.
+ * Formats a timestamp of today as a time, and any other as a date.
  * @param {number} seconds Unix time.
  */
-export function when(seconds) {
+export function timeOrDate(seconds) {
   const time = new Date(seconds * 1000);
   const isToday = time.toDateString() === new Date().toDateString();
   return time.toLocaleString(undefined, isToday ? { timeStyle: "short" } : { dateStyle: "medium" });
@@ -100,16 +100,16 @@ export const heading = (title, lead) =>
  * A message of a server or a wallet as a sentence.
  * @param {unknown} error
  */
-export function sentence(error) {
+export function toSentence(error) {
   const text = error instanceof Object && "message" in error ? String(error.message) : String(error);
   return text.charAt(0).toUpperCase() + text.slice(1) + (/[.?]$/.test(text) ? "" : ".");
 }
 
 /**
- * Names with their values.
+ * A description list of names and values. Falsy rows are skipped.
  * @param {...([string, Child] | false | "" | null | undefined)} rows
  */
-export function facts(...rows) {
+export function factList(...rows) {
   return h("dl", "facts", ...rows.map((row) => row && h("div", "", h("dt", "", row[0]), h("dd", "", row[1]))));
 }
 
@@ -138,10 +138,10 @@ export function copyable(label, text) {
 /**
  * The stages of a process.
  * @param {string[]} names
- * @param {number} done How many are over.
+ * @param {number} done The number of completed stages.
  * @param {Child} [detail] What happens in the present stage.
  */
-export function stages(names, done, detail) {
+export function stepper(names, done, detail) {
   const items = names.map((name, index) => {
     const attributes = { class: index < done ? "done" : undefined, "aria-current": index === done && "step" };
     const text = h("div", "", name, index === done && detail && h("p", "soft", detail));
@@ -156,7 +156,7 @@ export function stages(names, done, detail) {
  * @param {string} kind Its class.
  * @param {string} label
  */
-export function bar(percent, kind, label) {
+export function progressBar(percent, kind, label) {
   const filled = h("span");
   filled.style.width = `${Math.max(0, Math.min(100, percent))}%`;
   return h("div", { class: `bar ${kind}`, role: "img", "aria-label": label }, filled);
@@ -169,21 +169,21 @@ export function bar(percent, kind, label) {
  * @param {...Child} fields
  */
 export function form(label, action, ...fields) {
-  const [button, problem] = [h("button", "button primary", label), h("p", { class: "problem", role: "alert" })];
+  const [button, errorText] = [h("button", "button primary", label), h("p", { class: "problem", role: "alert" })];
   /** @param {Event} event */
   const submit = async (event) => {
     event.preventDefault();
     // A disabled button would lose the keyboard's focus.
     if (button.ariaBusy) return;
-    [button.ariaBusy, problem.textContent] = ["true", ""];
+    [button.ariaBusy, errorText.textContent] = ["true", ""];
     try {
       await action();
     } catch (error) {
-      problem.textContent = sentence(error);
+      errorText.textContent = toSentence(error);
     }
     button.ariaBusy = null;
   };
-  return h("form", { submit, novalidate: true }, ...fields, problem, button);
+  return h("form", { submit, novalidate: true }, ...fields, errorText, button);
 }
 
 /**
@@ -191,14 +191,14 @@ export function form(label, action, ...fields) {
  * @param {string} label
  * @param {() => unknown} action
  */
-export function minor(label, action) {
+export function secondaryButton(label, action) {
   const element = form(label, action);
   element.querySelector("button")?.classList.remove("primary");
   return element;
 }
 
 /**
- * A box with aids that only a test network has.
+ * A box with tools, such as the faucet, that only a test network has.
  * @param {...Child} children
  */
-export const testAid = (...children) => h("aside", "aid", h("p", "label", icon("flask"), "Test network"), ...children);
+export const testnetPanel = (...children) => h("aside", "aid", h("p", "label", icon("flask"), "Test network"), ...children);

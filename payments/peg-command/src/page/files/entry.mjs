@@ -1,8 +1,22 @@
-// One item of the activity: its progress, its figures, and the way to undo it.
+// The details of one history entry: its progress, its amounts, and buttons to cancel or refund it.
 
-import { exact, items, signed } from "./activity.mjs";
+import { activityItems, formatExactSat, formatSigned } from "./activity.mjs";
 import { fromSat, sat } from "./amounts.mjs";
-import { card, copyable, date, facts, fill, form, h, heading, icon, minor, notice, sentence, stages } from "./dom.mjs";
+import {
+  card,
+  copyable,
+  date,
+  factList,
+  form,
+  h,
+  heading,
+  icon,
+  notice,
+  secondaryButton,
+  setChildren,
+  stepper,
+  toSentence,
+} from "./dom.mjs";
 import { review } from "./review.mjs";
 import { encode, settings } from "./server.mjs";
 import { LOCKED, REFUNDED, live } from "./state.mjs";
@@ -10,17 +24,17 @@ import { LOCKED, REFUNDED, live } from "./state.mjs";
 /**
  * @typedef {import("./state.mjs").Session} Session
  * @typedef {import("./state.mjs").Entry} Entry
- * @typedef {{ title: string, parts: import("./dom.mjs").Child[], rows: Parameters<typeof facts> }} Progress
+ * @typedef {{ title: string, parts: import("./dom.mjs").Child[], rows: Parameters<typeof factList> }} Progress
  */
 
 /** After this time without a block, the page says what the user can do. */
-const SLOW_MS = 30_000;
+const SLOW_WARNING_MS = 30_000;
 
 /** @type {import("./state.mjs").View} */
 export function entry(root, session, query) {
   const [link, start] = [`#entry?${query}`, Date.now()];
   const render = () => {
-    const item = items(session).find((it) => it.link === link);
+    const item = activityItems(session).find((it) => it.link === link);
     if (item) return details(root, session, item);
     const isPending = session.newest && query.has("nonce") && Number(query.get("nonce")) >= session.newest.nonce;
     if (!isPending)
@@ -32,12 +46,12 @@ export function entry(root, session, query) {
       ".",
     ];
     return [
-      sign("clock", "waiting"),
+      statusIcon("clock", "waiting"),
       h("h2", "centre", "Waiting for a block"),
-      Date.now() - start > SLOW_MS && notice("warn", ...advice),
+      Date.now() - start > SLOW_WARNING_MS && notice("warn", ...advice),
     ];
   };
-  fill(
+  setChildren(
     root,
     heading("Details"),
     card(live(render, { "aria-live": "polite" }), h("a", { class: "button", href: "#home" }, "Done")),
@@ -45,7 +59,7 @@ export function entry(root, session, query) {
 }
 
 /** @type {(name: import("./dom.mjs").Icon, kind: string) => HTMLElement} */
-const sign = (name, kind) => h("span", `mark large ${kind}`, icon(name));
+const statusIcon = (name, kind) => h("span", `mark large ${kind}`, icon(name));
 
 /**
  * @param {HTMLElement} root
@@ -54,29 +68,29 @@ const sign = (name, kind) => h("span", `mark large ${kind}`, icon(name));
  */
 function details(root, session, { entry, title, change, cash, stage, label }) {
   const isPayment = entry.transaction?.input === "0x" && !entry.has_failed;
-  const plain = { title: isPayment ? (entry.kind === "sent" ? "Paid" : "Received") : title, parts: [], rows: [] };
+  const fallback = { title: isPayment ? (entry.kind === "sent" ? "Paid" : "Received") : title, parts: [], rows: [] };
   /** @type {Progress} */
   const progress = entry.has_failed
-    ? plain
-    : (withdrawal(root, session, entry) ?? lightning(root, session, entry, label.value) ?? plain);
+    ? fallback
+    : (withdrawal(root, session, entry) ?? lightning(root, session, entry, label.value) ?? fallback);
   const deposit = entry.kind === "deposit" && session.deposits.find((it) => fromSat(it.credit_sat ?? 0) === change);
   return [
     stage?.startsWith("Waits")
-      ? sign("clock", "waiting")
+      ? statusIcon("clock", "waiting")
       : stage || entry.has_failed
-        ? sign("cross", "")
-        : sign("check", "good"),
+        ? statusIcon("cross", "")
+        : statusIcon("check", "good"),
     h("h2", "centre", progress.title),
-    change !== 0n && h("p", "figure centre", signed(change)),
+    change !== 0n && h("p", "figure centre", formatSigned(change)),
     cash && h("p", "figure centre", cash),
     ...progress.parts,
-    facts(
+    factList(
       label.name && ["To", label.name],
       label.text && ["For", label.text],
       ...progress.rows,
       deposit && ["Paid on Bitcoin", sat(fromSat(deposit.amount_sat))],
       deposit && ["Bitcoin fee", sat(fromSat(deposit.amount_sat) - change)],
-      entry.kind === "sent" && ["Network fee", exact(BigInt(entry.fee))],
+      entry.kind === "sent" && ["Network fee", formatExactSat(BigInt(entry.fee))],
       ["Time", date(entry.time)],
       ["Block", entry.block.toLocaleString("en-US")],
     ),
@@ -107,16 +121,16 @@ function withdrawal(root, session, { withdrawal, change }) {
       steps: [{ name: "Cancel", to: settings.peg, data: encode("cancel(uint256)", id) }],
     });
   const names = ["You have asked for it", "The operators accept it", "A bitcoin block has the payment"];
-  // The operator's own sentence about a fee names an option of the command line.
+  // The operator's own message about a fee names an option of the command line.
   const detail = needed_sat
     ? `A withdrawal needs a fee of ${sat(fromSat(needed_sat))} now. Wait for lower fees or for other ` +
       "withdrawals that share the fee, or cancel the request and ask again."
-    : message && sentence(message);
+    : message && toSentence(message);
   return {
     title: state === "paid" ? "Withdrawn" : "Withdrawal under way",
     parts: [
-      stages(names, state === "paid" ? 3 : state === "accepted" ? 2 : 1, detail),
-      state === "open" && minor("Cancel the withdrawal", cancel),
+      stepper(names, state === "paid" ? 3 : state === "accepted" ? 2 : 1, detail),
+      state === "open" && secondaryButton("Cancel the withdrawal", cancel),
       copyable("Bitcoin address", address),
       transaction && copyable("Bitcoin transaction", transaction),
     ],
@@ -166,7 +180,7 @@ function lightning(root, session, { swap }, value) {
   const part =
     session.time >= deadline
       ? refund(root, session, swap)
-      : stages(["Your coins are locked", "The hub pays the invoice"], 1, detail);
+      : stepper(["Your coins are locked", "The hub pays the invoice"], 1, detail);
   return { title: "Lightning payment under way", parts: [part], rows };
 }
 
@@ -198,9 +212,9 @@ function refund(root, session, swap) {
  * @param {HTMLElement} root
  * @param {Session} session
  */
-export function overdue(root, session) {
-  const late = [...session.swaps.values()].filter(
+export function refundOffers(root, session) {
+  const expired = [...session.swaps.values()].filter(
     (it) => it.state === LOCKED && session.time >= BigInt(it.swap.terms.deadline),
   );
-  return late.map((it) => refund(root, session, it.swap));
+  return expired.map((it) => refund(root, session, it.swap));
 }

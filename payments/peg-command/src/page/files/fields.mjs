@@ -1,10 +1,10 @@
 // Fields for amounts and texts, and QR codes.
 
-import { BTC, SAT, readAmount, typed } from "./amounts.mjs";
-import { h, picture } from "./dom.mjs";
-import { ask } from "./server.mjs";
+import { BTC, SAT, formatForInput, readAmount } from "./amounts.mjs";
+import { h, svgImage } from "./dom.mjs";
+import { fetchJson } from "./server.mjs";
 
-const LITERAL = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
+const NO_AUTOCORRECT = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
 
 /**
  * @param {string} label
@@ -18,7 +18,7 @@ export function textField(label, placeholder, rows = 2) {
     event.preventDefault();
     input.form?.requestSubmit();
   };
-  const input = h("textarea", { ...LITERAL, placeholder, rows: String(rows), keydown });
+  const input = h("textarea", { ...NO_AUTOCORRECT, placeholder, rows: String(rows), keydown });
   return { input, element: h("label", "field", h("span", "label", label), input) };
 }
 
@@ -26,19 +26,19 @@ export function textField(label, placeholder, rows = 2) {
  * @param {string} label
  * @param {object} [options]
  * @param {import("./amounts.mjs").Unit[]} [options.units]
- * @param {[string, () => bigint | Promise<bigint>]} [options.most] A button that enters the largest amount.
+ * @param {{ label: string, amount: () => bigint | Promise<bigint> }} [options.maxButton] A button that enters the largest amount.
  */
-export function amountField(label, { units = [SAT, BTC], most } = {}) {
+export function amountField(label, { units = [SAT, BTC], maxButton } = {}) {
   const id = label.replace(/\W/g, "");
-  const input = h("input", { ...LITERAL, id, inputmode: "decimal", placeholder: "0" });
-  const choice = h("select", { "aria-label": "Unit" }, ...units.map((it) => h("option", "", it.name)));
-  const unit = () => units[choice.selectedIndex];
+  const input = h("input", { ...NO_AUTOCORRECT, id, inputmode: "decimal", placeholder: "0" });
+  const unitSelect = h("select", { "aria-label": "Unit" }, ...units.map((it) => h("option", "", it.name)));
+  const unit = () => units[unitSelect.selectedIndex];
   /** @param {bigint} amount */
   const set = (amount) => {
-    input.value = typed(amount > 0n ? amount : 0n, unit());
+    input.value = formatForInput(amount > 0n ? amount : 0n, unit());
     input.dispatchEvent(new Event("input", { bubbles: true }));
   };
-  const click = async () => most && set(await most[1]());
+  const click = async () => maxButton && set(await maxButton.amount());
   const element = h(
     "div",
     "field",
@@ -46,9 +46,9 @@ export function amountField(label, { units = [SAT, BTC], most } = {}) {
       "div",
       "spread",
       h("label", { class: "label", for: id }, label),
-      most && h("button", { type: "button", class: "link", click }, most[0]),
+      maxButton && h("button", { type: "button", class: "link", click }, maxButton.label),
     ),
-    h("div", "amount", input, units.length > 1 ? choice : h("span", "", units[0].name)),
+    h("div", "amount", input, units.length > 1 ? unitSelect : h("span", "", units[0].name)),
   );
   return {
     element,
@@ -64,6 +64,6 @@ export function amountField(label, { units = [SAT, BTC], most } = {}) {
  * @param {string} label
  */
 export async function qrCode(text, label) {
-  const { size, path } = await ask("wallet/qr", { text });
-  return picture("qr", size, path, label);
+  const { size, path } = await fetchJson("wallet/qr", { text });
+  return svgImage("qr", size, path, label);
 }

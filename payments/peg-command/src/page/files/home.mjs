@@ -1,14 +1,14 @@
 // The balance and the activity.
 
-import { items, row } from "./activity.mjs";
-import { SAT, btc, decimal, fromSat } from "./amounts.mjs";
-import { card, counted, fill, h, icon, minor, notice } from "./dom.mjs";
-import { overdue } from "./entry.mjs";
-import { ratio, roundDebt } from "./market.mjs";
-import { cover } from "./reserves.mjs";
+import { activityItems, activityRow } from "./activity.mjs";
+import { SAT, btc, formatDecimal, fromSat } from "./amounts.mjs";
+import { card, h, icon, notice, pluralize, secondaryButton, setChildren } from "./dom.mjs";
+import { refundOffers } from "./entry.mjs";
+import { loanToValue, roundDebt } from "./market.mjs";
+import { reserveSummary } from "./reserves.mjs";
 import { hasFinality } from "./server.mjs";
 import { live, state } from "./state.mjs";
-import { money } from "./tokens.mjs";
+import { formatToken } from "./tokens.mjs";
 
 /** @type {import("./dom.mjs").Icon[]} */
 const ACTIONS = ["deposit", "pay", "request", "withdraw"];
@@ -19,7 +19,7 @@ export function home(root, session) {
     h(
       "p",
       "figure",
-      h("span", { id: "balance" }, session.newest ? decimal(session.balance, SAT.scale, 0, 0) : "…"),
+      h("span", { id: "balance" }, session.newest ? formatDecimal(session.balance, SAT.scale, 0, 0) : "…"),
       h("span", "unit", " sat"),
     ),
     h("p", "", session.newest ? btc(session.balance) : "\u00a0"),
@@ -27,7 +27,7 @@ export function home(root, session) {
   const actions = ACTIONS.map((name) =>
     h("a", { href: `#${name}` }, h("span", "mark", icon(name)), name.charAt(0).toUpperCase() + name.slice(1)),
   );
-  fill(
+  setChildren(
     root,
     h(
       "section",
@@ -48,7 +48,7 @@ export function home(root, session) {
       "section",
       "card summary",
       h("h2", "", "Reserves"),
-      live(() => (state.status ? cover(state.status) : [])),
+      live(() => (state.status ? reserveSummary(state.status) : [])),
       h("a", { href: "#reserves" }, "See whom you trust"),
     ),
   );
@@ -57,11 +57,11 @@ export function home(root, session) {
 /** @param {import("./state.mjs").Session} session */
 function holdings({ tokens, loan }) {
   const rows = tokens.map((it) =>
-    row({ link: `#money?token=${it.address}`, icon: "wallet", title: it.name, cash: money(it, it.balance) }),
+    activityRow({ link: `#money?token=${it.address}`, icon: "wallet", title: it.name, cash: formatToken(it, it.balance) }),
   );
   if (loan?.debt) {
-    const stage = `Loan to value ${ratio(loan)} %${loan.isOld ? ", from old figures" : ""}`;
-    rows.push(row({ link: "#borrow", icon: "borrow", title: "Your debt", stage, cash: money(loan, -roundDebt(loan)) }));
+    const stage = `Loan to value ${loanToValue(loan)} %${loan.isStale ? ", from old figures" : ""}`;
+    rows.push(activityRow({ link: "#borrow", icon: "borrow", title: "Your debt", stage, cash: formatToken(loan, -roundDebt(loan)) }));
   }
   return [rows.length > 0 && card(h("h2", "", "Stablecoins"), ...rows)];
 }
@@ -74,8 +74,8 @@ function activity(root, session) {
   const deposits = session.deposits
     .filter((it) => it.missing_blocks !== 0)
     .map(({ amount_sat, credit_sat, missing_blocks }) => {
-      const stage = `Waits for ${missing_blocks ? counted(missing_blocks, "bitcoin block") : "the operators"}`;
-      return row({
+      const stage = `Waits for ${missing_blocks ? pluralize(missing_blocks, "bitcoin block") : "the operators"}`;
+      return activityRow({
         link: "#deposit",
         icon: "deposit",
         title: "Deposit",
@@ -90,8 +90,8 @@ function activity(root, session) {
   };
   const rows = [
     ...deposits,
-    ...(session.hasPending ? [row({ ...pending, icon: "clock" })] : []),
-    ...items(session).map(row),
+    ...(session.hasPending ? [activityRow({ ...pending, icon: "clock" })] : []),
+    ...activityItems(session).map(activityRow),
   ];
   const empty = h(
     "div",
@@ -100,10 +100,10 @@ function activity(root, session) {
     h("a", { class: "button primary", href: "#deposit" }, "Make your first deposit"),
   );
   return [
-    ...overdue(root, session),
+    ...refundOffers(root, session),
     ...rows,
     rows.length === 0 && session.newest && !session.isPruned && empty,
-    session.hasOlder && minor("Show older", () => session.readOlder()),
+    session.hasOlder && secondaryButton("Show older", () => session.readOlder()),
     session.isPruned &&
       h("p", "soft small", "The operator's node keeps no older states, so earlier activity is missing here."),
   ];

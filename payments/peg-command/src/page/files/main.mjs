@@ -1,9 +1,9 @@
-// The frame of the page, and the choice of a view by the part of the address after `#`.
+// The page's shell and its hash router.
 
 import { borrow } from "./borrow.mjs";
 import { accountView, connectView, reconnect } from "./connect.mjs";
 import { deposit } from "./deposit.mjs";
-import { fill, h, icon, notice, short } from "./dom.mjs";
+import { abbreviate, h, icon, notice, setChildren } from "./dom.mjs";
 import { entry } from "./entry.mjs";
 import { home } from "./home.mjs";
 import { stablecoin } from "./money.mjs";
@@ -12,7 +12,7 @@ import { privateBalance } from "./private.mjs";
 import { request } from "./request.mjs";
 import { reserves } from "./reserves.mjs";
 import { hasFinality, settings } from "./server.mjs";
-import { follow, live, redraw, state } from "./state.mjs";
+import { live, pollForever, redraw, state } from "./state.mjs";
 import { discover } from "./wallets.mjs";
 import { withdraw } from "./withdraw.mjs";
 
@@ -28,7 +28,7 @@ function route() {
   return { name: VIEWS.has(name) || name === "reserves" ? name : "home", query: new URLSearchParams(query) };
 }
 
-function show() {
+function renderRoute() {
   const [{ name, query }, { session }] = [route(), state];
   // Each view gets a new element, so that a late answer to an earlier view changes nothing.
   const root = h("main", { "data-view": session || name === "reserves" ? name : "connect" });
@@ -50,9 +50,9 @@ function menu() {
   });
 }
 
-function chip() {
+function accountChip() {
   const { session } = state;
-  const name = session?.wallet.isTest ? session.wallet.name : short(session?.account ?? "");
+  const name = session?.wallet.isTest ? session.wallet.name : abbreviate(session?.account ?? "");
   return [
     settings.network !== "bitcoin" &&
       h("span", { class: "badge", title: "The coins of this network have no value." }, settings.network),
@@ -75,19 +75,19 @@ function warnings() {
   ];
 }
 
-document.getElementById("top")?.append(live(chip));
+document.getElementById("top")?.append(live(accountChip));
 document.getElementById("content")?.prepend(live(warnings, { role: "status" }));
 const navigation = document.getElementById("menu");
-if (navigation) fill(navigation, live(menu));
-addEventListener("hashchange", show);
+if (navigation) setChildren(navigation, live(menu));
+addEventListener("hashchange", renderRoute);
 // A link to the present view starts it again, for example after a review.
 addEventListener("click", ({ target }) => {
-  if (target instanceof Element && target.closest("a")?.href === location.href) show();
+  if (target instanceof Element && target.closest("a")?.href === location.href) renderRoute();
 });
 discover(() => {
   redraw();
   reconnect();
 });
-show();
+renderRoute();
 reconnect();
-follow();
+pollForever();

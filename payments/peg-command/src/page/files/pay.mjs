@@ -1,17 +1,17 @@
 // Payments to an account, to a shop and to a Lightning invoice.
 
 import { fromSat, sat, wholeSat } from "./amounts.mjs";
-import { card, copyable, date, fill, form, h, heading, minor, notice, testAid } from "./dom.mjs";
+import { card, copyable, date, form, h, heading, notice, secondaryButton, setChildren, testnetPanel } from "./dom.mjs";
 import { amountField, textField } from "./fields.mjs";
-import { checkTime, invoiceUrl, readInvoice, readRequest, subject } from "./receivers.mjs";
+import { checkExpiry, invoiceFacts, invoiceUrl, readInvoice, readRequest } from "./receivers.mjs";
 import { review, spendable } from "./review.mjs";
-import { ask, settings } from "./server.mjs";
+import { fetchJson, settings } from "./server.mjs";
 import { REFUNDED, UNKNOWN, live, refresh } from "./state.mjs";
 
 /**
  * @typedef {import("./state.mjs").Session} Session
  *
- * @typedef {object} Destination What the operator has read from a text, and what a shop has added.
+ * @typedef {object} Destination The payee as the operator has parsed it, with the details of a shop's invoice.
  * @property {"account" | "lightning" | "bitcoin" | "shop"} kind
  * @property {string} account
  * @property {string | null} value
@@ -26,36 +26,36 @@ import { REFUNDED, UNKNOWN, live, refresh } from "./state.mjs";
 
 /**
  * Upper bounds for the gas of a payment to a wallet, which may be new, and of a swap's refund.
- * @type {import("./review.mjs").Budget[]}
+ * @type {import("./review.mjs").GasBudget[]}
  */
 const [PAYMENT_GAS, REFUND_GAS] = [
   [22_000n, 265_000n],
   [70_000n, 110_000n],
 ];
 /** For this long, in seconds, the page warns of an equal payment. */
-const REPEAT_S = 24 * 3600;
+const DUPLICATE_WINDOW_S = 24 * 3600;
 /** How long the hub may still know an order, in seconds. */
-const ORDER_S = 3600n;
+const ORDER_TTL_S = 3600n;
 
 /** @type {import("./state.mjs").View} */
 export function pay(root, session, query) {
   const to = textField("To", "Account, payment link or Lightning invoice", 3);
-  const amount = amountField("Amount", { most: ["Everything", () => spendable(session, PAYMENT_GAS)] });
+  const amount = amountField("Amount", { maxButton: { label: "Everything", amount: () => spendable(session, PAYMENT_GAS) } });
   to.input.value = query.get("to") ?? "";
-  const next = async () => {
+  const submit = async () => {
     if (!to.input.value.trim()) throw new Error("Paste an account, a payment link or a Lightning invoice.");
-    const destination = await read(session, to.input.value);
+    const destination = await readDestination(session, to.input.value);
     if (typeof destination === "string") return void (location.hash = destination);
     if (destination.kind === "bitcoin") {
       location.hash = `#withdraw?${new URLSearchParams({ to: to.input.value, amount: amount.isEmpty() ? "" : String(amount.read()) })}`;
       return;
     }
-    const asked = askedBy(destination);
-    const value = asked > 0n && amount.isEmpty() ? asked : amount.read();
-    if (asked > 0n && value !== asked) throw new Error(`The request asks for ${sat(asked)}. Leave the amount empty.`);
+    const requested = requestedWei(destination);
+    const value = requested > 0n && amount.isEmpty() ? requested : amount.read();
+    if (requested > 0n && value !== requested) throw new Error(`The request asks for ${sat(requested)}. Leave the amount empty.`);
     // The warnings about an earlier payment need the newest entries.
     await refresh(false);
-    await (destination.kind === "lightning" ? byLightning : toAccount)(root, session, destination, value);
+    await (destination.kind === "lightning" ? payLightning : payAccount)(root, session, destination, value);
   };
   const hint = live(() => [
     h(
@@ -64,15 +64,15 @@ export function pay(root, session, query) {
       `You have ${sat(wholeSat(session.balance))}. Leave the amount empty if the request names one.`,
     ),
   ]);
-  const fields = form("Review", next, to.element, amount.element, hint);
+  const fields = form("Review", submit, to.element, amount.element, hint);
   /** @param {string} text */
   const enter = (text) => {
     to.input.value = text;
     to.input.focus();
   };
   const lead = `Pay a friend${settings.has_hub ? ", a shop or a Lightning invoice" : " or a shop"}. You see the fee before you confirm.`;
-  fill(root, heading("Pay", lead), card(fields), samples(session, enter));
-  // A link with an amount needs no typing. Only the user's click sends a question to a shop.
+  setChildren(root, heading("Pay", lead), card(fields), testRecipients(session, enter));
+  // A link with an amount needs no typing. Only the user's click sends a request to a shop.
   if (/^ethereum:.*[?&]value=/.test(to.input.value)) fields.dispatchEvent(new Event("submit"));
 }
 
@@ -81,88 +81,88 @@ export function pay(root, session, query) {
  * @param {(text: string) => void} enter
  * @param {boolean} hasLightning
  */
-export function samples(session, enter, hasLightning = settings.has_hub) {
+export function testRecipients(session, enter, hasLightning = settings.has_hub) {
   const friend = settings.test_accounts.find((it) => it.toLowerCase() !== session.account.toLowerCase());
   const buttons = [
-    friend && minor("A friend", () => enter(friend)),
-    settings.has_faucet && minor("The shop", async () => enter((await ask("wallet/faucet/invoice", {})).link)),
+    friend && secondaryButton("A friend", () => enter(friend)),
+    settings.has_faucet && secondaryButton("The shop", async () => enter((await fetchJson("wallet/faucet/invoice", {})).link)),
     settings.has_faucet &&
       hasLightning &&
-      minor("A Lightning invoice", async () => enter((await ask("wallet/faucet/lightning", {})).bolt11)),
+      secondaryButton("A Lightning invoice", async () => enter((await fetchJson("wallet/faucet/lightning", {})).bolt11)),
   ];
-  return buttons.some(Boolean) && testAid(h("p", "", "Fill in somebody to pay:"), h("div", "choices", ...buttons));
+  return buttons.some(Boolean) && testnetPanel(h("p", "", "Fill in somebody to pay:"), h("div", "choices", ...buttons));
 }
 
 /**
- * Reads a destination. If only a stablecoin can pay it, this returns the address of that money's view.
+ * Reads a destination. If only a stablecoin can pay it, this returns the URL fragment of that token's view.
  * @param {Session} session
  * @param {string} text
  * @returns {Promise<Destination | string>}
  */
-async function read(session, text) {
+async function readDestination(session, text) {
   /** @param {{ contract: string }} request */
   const viewOf = ({ contract }) =>
     `#${contract === settings.pool ? "private" : "money"}?${new URLSearchParams({ token: contract, to: text })}`;
   const [url, request] = [invoiceUrl(text), readRequest(text)];
-  if (!url) return request ? viewOf(request) : ask("wallet/destination", { text });
+  if (!url) return request ? viewOf(request) : fetchJson("wallet/destination", { text });
   const [{ shop, coins, lightning, requests }] = await Promise.all([readInvoice(url), refresh()]);
-  const covered = requests.find((it) => session.tokens.some((own) => own.address === it.contract && own.balance >= it.value));
-  for (const way of [coins, settings.has_hub && lightning].filter(Boolean)) {
-    const found = await ask("wallet/destination", { text: way }).catch(() => undefined);
+  const affordable = requests.find((it) => session.tokens.some((token) => token.address === it.contract && token.balance >= it.value));
+  for (const paymentMethod of [coins, settings.has_hub && lightning].filter(Boolean)) {
+    const found = await fetchJson("wallet/destination", { text: paymentMethod }).catch(() => undefined);
     if (!["account", "lightning"].includes(found?.kind)) continue;
-    return covered && session.balance <= askedBy(found) ? viewOf(covered) : { ...found, ...shop };
+    return affordable && session.balance <= requestedWei(found) ? viewOf(affordable) : { ...found, ...shop };
   }
-  if (requests.length > 0) return viewOf(covered ?? requests[0]);
+  if (requests.length > 0) return viewOf(affordable ?? requests[0]);
   throw new Error("The shop offers no payment method for this invoice on this chain. It may have expired.");
 }
 
 /** In wei, or 0 if the user chooses. @param {Destination} destination */
-const askedBy = ({ kind, amount_msat, value }) => (kind === "lightning" ? fromSat(amount_msat) / 1000n : BigInt(value ?? 0));
+const requestedWei = ({ kind, amount_msat, value }) => (kind === "lightning" ? fromSat(amount_msat) / 1000n : BigInt(value ?? 0));
 
 /** @type {(root: HTMLElement, session: Session, destination: Destination, value: bigint) => Promise<void>} */
-async function toAccount(root, session, destination, value) {
+async function payAccount(root, session, destination, value) {
   const { account, name, text } = destination;
   if (account.toLowerCase() === session.account.toLowerCase()) throw new Error("This is your own account.");
-  const equal = session.entries.find(
-    (it) => it.other === account && BigInt(it.change) === -value && Date.now() / 1000 - it.time < REPEAT_S,
+  const duplicate = session.entries.find(
+    (it) => it.other === account && BigInt(it.change) === -value && Date.now() / 1000 - it.time < DUPLICATE_WINDOW_S,
   );
   await review(root, session, {
     title: "Review the payment",
     amount: sat(value),
-    action: equal ? "Pay a second time" : "Pay now",
-    facts: subject(destination),
+    action: duplicate ? "Pay a second time" : "Pay now",
+    facts: invoiceFacts(destination),
     notes: [
       copyable("To the account", account),
-      equal && notice("warn", `You paid the same amount to this account on ${date(equal.time)}.`),
+      duplicate && notice("warn", `You paid the same amount to this account on ${date(duplicate.time)}.`),
       !name && h("p", "soft small", "A payment cannot be undone. An exchange on another chain does not see it."),
     ],
     steps: [{ name: "Pay", to: account, value }],
     label: { name, text },
-    before: async () => checkTime(destination),
+    before: async () => checkExpiry(destination),
   });
 }
 
 /** @type {(root: HTMLElement, session: Session, destination: Destination, value: bigint) => Promise<void>} */
-async function byLightning(root, session, destination, value) {
+async function payLightning(root, session, destination, value) {
   const { bolt11, hash, name, text } = destination;
   const earlier = [...session.swaps.values()].filter((it) => it.swap.terms.hash === hash && it.state !== REFUNDED);
   if (earlier.some((it) => it.state !== UNKNOWN))
     throw new Error("You have paid this invoice, or its payment is under way. Look at your activity.");
   /** @type {import("./state.mjs").Swap} */
-  const quoted = await ask("wallet/quote", { account: session.account, bolt11 });
-  // After a declined lock, the hub waits for those terms for a while, and refuses others.
+  const quoted = await fetchJson("wallet/quote", { account: session.account, bolt11 });
+  // If the user has declined to fund the HTLC, the hub keeps that order for a while, and rejects other terms.
   const ordered = earlier.find(({ swap: { terms } }) => {
     const age = BigInt(quoted.terms.deadline) - BigInt(terms.deadline);
-    return age < ORDER_S && BigInt(terms.amount) >= BigInt(quoted.terms.amount);
+    return age < ORDER_TTL_S && BigInt(terms.amount) >= BigInt(quoted.terms.amount);
   });
   const swap = ordered?.swap ?? quoted;
   const fee = BigInt(swap.terms.amount) - value;
-  const order = () => ask("wallet/order", { bolt11, terms: swap.terms });
+  const order = () => fetchJson("wallet/order", { bolt11, terms: swap.terms });
   await review(root, session, {
     title: "Review the Lightning payment",
     amount: sat(value),
     action: "Pay now",
-    facts: [...subject(destination), ["Hub fee", sat(fee)]],
+    facts: [...invoiceFacts(destination), ["Hub fee", sat(fee)]],
     notes: [
       fee > value / 50n + fromSat(100) && notice("warn", "The hub's fee is unusually high."),
       "The hub gets your coins only if it pays the invoice. If the payment fails, they come back at once. If the hub disappears, you can take them back after ten days.",
@@ -171,9 +171,9 @@ async function byLightning(root, session, destination, value) {
     spareGas: REFUND_GAS,
     label: { name, text, value: String(value) },
     before: async () => {
-      checkTime(destination);
+      checkExpiry(destination);
       await order();
-      session.keep(swap);
+      session.saveSwap(swap);
     },
     // The hub forgets an order if the user takes ten minutes in the wallet. It refuses one that it has paid.
     after: () => order().catch(() => {}),

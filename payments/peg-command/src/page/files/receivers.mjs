@@ -1,7 +1,7 @@
 // Reads whom a user wants to pay: a shop's invoice, a request for a token (EIP-681), or an account.
 
 import { h } from "./dom.mjs";
-import { ask, settings } from "./server.mjs";
+import { fetchJson, settings } from "./server.mjs";
 
 /**
  * @typedef {object} Shop
@@ -10,25 +10,25 @@ import { ask, settings } from "./server.mjs";
  * @property {string | null} [text]
  * @property {number} [expires_at]
  *
- * @typedef {{ contract: string, account: string, tag: string, value: bigint }} TokenRequest A value of 0 is open.
- * @typedef {{ url: string, valid_before: number, nonce: string }} Sponsor The shop sends a transfer with these terms.
+ * @typedef {{ contract: string, account: string, tag: string, value: bigint }} TokenRequest With a value of 0, the payer chooses.
+ * @typedef {{ url: string, valid_before: number, nonce: string }} Sponsor The terms of a gasless transfer (EIP-3009) that the shop relays.
  */
 
 /** @type {Record<string, string | undefined>} */
-const CLOSED = { Processing: "is paid already", Settled: "is paid already", Expired: "has expired" };
+const STATUS_TEXTS = { Processing: "is paid already", Settled: "is paid already", Expired: "has expired" };
 
 /**
- * The browser asks the shop itself, so the operator never does.
+ * The browser fetches the invoice directly from the shop, and not through the operator.
  * @param {string} url
  * @returns {Promise<{ shop: Shop, coins?: string, lightning?: string, requests: TokenRequest[], signed: any[] }>}
  */
 export async function readInvoice(url) {
-  const invoice = await ask(url, undefined, "shop").catch(() => {
+  const invoice = await fetchJson(url, undefined, "shop").catch(() => {
     throw new Error(
       "The page cannot read this invoice. Open the link, and paste its Warpline link or its Lightning invoice here.",
     );
   });
-  if (invoice.status !== "New") throw new Error(`This invoice ${CLOSED[invoice.status] ?? "is closed"}.`);
+  if (invoice.status !== "New") throw new Error(`This invoice ${STATUS_TEXTS[invoice.status] ?? "is closed"}.`);
   const { coins, lightning, description, expires_at, issued = [], signed = [] } = invoice;
   const shop = { name: String(invoice.shop), site: new URL(url).host, text: description && String(description), expires_at };
   return { shop, coins, lightning, signed, requests: issued.map(readRequest).filter(Boolean) };
@@ -58,20 +58,20 @@ export function readRequest(text) {
  * @param {string} text
  * @param {string} contract The token or the pool that pays.
  * @param {{ isEmpty: () => boolean, read: () => bigint }} amount
- * @param {string} own The user's account.
+ * @param {string} sender The user's account.
  * @returns {Promise<TokenRequest & Shop & { sponsor?: Sponsor }>}
  */
-export async function readReceiver(text, contract, amount, own) {
+export async function readReceiver(text, contract, amount, sender) {
   if (!text.trim()) throw new Error("Paste an account, or the link of an invoice.");
   const url = invoiceUrl(text);
   const invoice = url ? await readInvoice(url) : undefined;
   let request = invoice ? invoice.requests.find((it) => it.contract === contract) : readRequest(text);
   if (!request && !text.includes("/")) {
-    const { kind, account, value } = await ask("wallet/destination", { text });
+    const { kind, account, value } = await fetchJson("wallet/destination", { text });
     if (kind === "account" && !value) request = { contract, account, tag: "0x0", value: 0n };
   }
   if (request?.contract !== contract) throw new Error("This request asks for other money, or for another chain.");
-  if (request.account.toLowerCase() === own.toLowerCase()) throw new Error("This is your own account.");
+  if (request.account.toLowerCase() === sender.toLowerCase()) throw new Error("This is your own account.");
   const value = request.value > 0n && amount.isEmpty() ? request.value : amount.read();
   if (request.value > 0n && value !== request.value) throw new Error("The request names its amount. Leave it empty.");
   const terms = invoice?.signed.find((it) => it.token === contract);
@@ -80,14 +80,14 @@ export async function readReceiver(text, contract, amount, own) {
 
 /**
  * @param {Shop} shop
- * @returns {Parameters<typeof import("./dom.mjs").facts>}
+ * @returns {Parameters<typeof import("./dom.mjs").factList>}
  */
-export const subject = ({ name, site, text }) => [
+export const invoiceFacts = ({ name, site, text }) => [
   name && ["To", h("span", "", name, h("small", "", site))],
   text && ["For", text],
 ];
 
 /** @param {Shop} shop */
-export function checkTime({ expires_at = Infinity }) {
+export function checkExpiry({ expires_at = Infinity }) {
   if (Date.now() / 1000 >= expires_at) throw new Error("The invoice has expired. Ask for a new one.");
 }

@@ -1,7 +1,7 @@
-// The treasury against the liabilities, the last anchor, and the parties that the user trusts.
+// The proof of reserves, the last block that is anchored on Bitcoin, and the parties that the user trusts.
 
-import { decimal, fromSat, sat } from "./amounts.mjs";
-import { bar, card, copyable, counted, facts, fill, h, heading, notice } from "./dom.mjs";
+import { formatDecimal, fromSat, sat } from "./amounts.mjs";
+import { card, copyable, factList, h, heading, notice, pluralize, progressBar, setChildren } from "./dom.mjs";
 import { hasFinality, settings } from "./server.mjs";
 import { live, state } from "./state.mjs";
 
@@ -10,19 +10,19 @@ import { live, state } from "./state.mjs";
 /** @param {HTMLElement} root */
 export function reserves(root) {
   /** @type {(render: (status: Status) => import("./dom.mjs").Child[]) => HTMLElement} */
-  const shown = (render) => live(() => (state.status ? render(state.status) : [h("p", "soft", "Loading…")]));
+  const withStatus = (render) => live(() => (state.status ? render(state.status) : [h("p", "soft", "Loading…")]));
   const description = h("a", { href: "wallet/peg.toml", download: "peg.toml" }, "peg.toml");
   const audit = "warpline peg audit peg.toml --bitcoin URL --rpc URL";
-  fill(
+  setChildren(
     root,
     heading("Reserves and trust", "Each coin of this chain is a claim on bitcoin in a shared treasury."),
     card(
       h("h2", "", "Reserves"),
-      shown((it) => [...cover(it), copyable("The treasury's output on Bitcoin", it.treasury.outpoint)]),
+      withStatus((it) => [...reserveSummary(it), copyable("The treasury's output on Bitcoin", it.treasury.outpoint)]),
     ),
-    card(h("h2", "", "Last anchor"), shown(anchor)),
-    card(h("h2", "", "Whom you trust"), shown(parties)),
-    h("details", "card", h("summary", "", "The operators' public keys"), shown(keys)),
+    card(h("h2", "", "Last anchor"), withStatus(anchor)),
+    card(h("h2", "", "Whom you trust"), withStatus(trustedParties)),
+    h("details", "card", h("summary", "", "The operators' public keys"), withStatus(keys)),
     h(
       "details",
       "card",
@@ -40,36 +40,36 @@ export function reserves(root) {
 }
 
 /**
- * The treasury against the liabilities.
+ * Compares the treasury, the operators' multisig UTXO, with the liabilities.
  * @param {Status} status
  */
-export function cover({ treasury, owed }) {
+export function reserveSummary({ treasury, owed }) {
   const held = fromSat(treasury.value);
   if (owed === null)
     return [
       notice("warn", "The operator cannot tell the liabilities at the moment."),
-      facts(["In the treasury", sat(held)]),
+      factList(["In the treasury", sat(held)]),
     ];
-  const [due, isCovered] = [fromSat(owed), treasury.value >= owed];
-  const share = due > 0n ? `${decimal((held * 1000n) / due, 1, 1, 1)} %` : "all";
+  const [liabilities, isCovered] = [fromSat(owed), treasury.value >= owed];
+  const share = liabilities > 0n ? `${formatDecimal((held * 1000n) / liabilities, 1, 1, 1)} %` : "all";
   return [
     h("p", isCovered ? "verdict good" : "verdict bad", isCovered ? "Fully backed" : "Not fully backed"),
-    bar(
+    progressBar(
       isCovered ? (owed / treasury.value) * 100 : 100,
       isCovered ? "cover" : "bad",
       `The treasury covers ${share} of the liabilities`,
     ),
-    facts(
+    factList(
       ["In the treasury", sat(held)],
-      ["Owed to users", sat(due)],
-      [isCovered ? "Surplus" : "Missing", sat(isCovered ? held - due : due - held)],
+      ["Owed to users", sat(liabilities)],
+      [isCovered ? "Surplus" : "Missing", sat(isCovered ? held - liabilities : liabilities - held)],
     ),
   ];
 }
 
 /** @param {Status} status */
 function anchor({ last_anchor, last_sweep, bitcoin_block, chain_block }) {
-  const meaning = h(
+  const explanation = h(
     "p",
     "soft",
     "Each movement of the treasury names a block of this chain on Bitcoin. ",
@@ -77,10 +77,10 @@ function anchor({ last_anchor, last_sweep, bitcoin_block, chain_block }) {
       ? "A payment does not wait for that: it is final when the operators have signed its block."
       : "The sequencer cannot undo payments up to that block.",
   );
-  if (!last_anchor) return [meaning, h("p", "", "No block is anchored yet.")];
+  if (!last_anchor) return [explanation, h("p", "", "No block is anchored yet.")];
   return [
-    meaning,
-    facts(
+    explanation,
+    factList(
       ["Anchored block", last_anchor.block.toLocaleString("en-US")],
       chain_block !== null && ["Newest block", chain_block.toLocaleString("en-US")],
       [
@@ -89,7 +89,7 @@ function anchor({ last_anchor, last_sweep, bitcoin_block, chain_block }) {
           "span",
           "",
           last_sweep.toLocaleString("en-US"),
-          h("small", "", counted(bitcoin_block - last_sweep + 1, "confirmation")),
+          h("small", "", pluralize(bitcoin_block - last_sweep + 1, "confirmation")),
         ),
       ],
     ),
@@ -98,14 +98,14 @@ function anchor({ last_anchor, last_sweep, bitcoin_block, chain_block }) {
 }
 
 /** @param {Status} status */
-function parties({ operators: { threshold, keys }, handovers }) {
+function trustedParties({ operators: { threshold, keys }, handovers }) {
   const { emergency } = settings;
-  const changes = handovers > 0 ? ` The operators have changed ${counted(handovers, "time")}.` : "";
+  const changes = handovers > 0 ? ` The operators have changed ${pluralize(handovers, "time")}.` : "";
   const quorum = Math.max(threshold, Math.floor(keys.length / 2) + 1);
-  const finality = hasFinality ? ` A payment is final when its block has ${counted(quorum, "signature")} of theirs.` : "";
+  const finality = hasFinality ? ` A payment is final when its block has ${pluralize(quorum, "signature")} of theirs.` : "";
   const all = [
     [
-      `${threshold} of ${counted(keys.length, "operator")}`,
+      `${threshold} of ${pluralize(keys.length, "operator")}`,
       `Together they can take all bitcoin. If ${keys.length - threshold + 1} of them stop, withdrawals stop. You cannot withdraw without them.${finality}${changes}`,
     ],
     [
@@ -115,11 +115,11 @@ function parties({ operators: { threshold, keys }, handovers }) {
     [
       "The sequencer",
       hasFinality
-        ? `It cannot take the coins in your account. It can delay your transactions. To undo a final payment, it needs the help of ${counted(2 * quorum - keys.length, "operator")}.`
+        ? `It cannot take the coins in your account. It can delay your transactions. To undo a final payment, it needs the help of ${pluralize(2 * quorum - keys.length, "operator")}.`
         : "It cannot take the coins in your account. It can delay your transactions, and undo payments after the last anchor.",
     ],
     [
-      `${emergency.threshold} of ${counted(emergency.keys.length, "emergency key")}`,
+      `${emergency.threshold} of ${pluralize(emergency.keys.length, "emergency key")}`,
       `They can spend the treasury if it has not moved for 90 days, to pay users out. A payout lists the balances at the last ${hasFinality ? "final block" : "anchor"}.`,
     ],
     settings.has_hub && [

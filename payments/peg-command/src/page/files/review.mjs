@@ -1,20 +1,20 @@
-// The last look before money moves: the fees of a plan, and the wallet's transactions for it.
+// The confirmation screen. It shows the fees of a plan, which is a sequence of transactions, and sends them.
 //
-// A review holds the account's nonce. If an answer of the wallet gets lost and the user confirms again, the nonce
+// A review pins the account's nonce. If an answer of the wallet gets lost and the user confirms again, the nonce
 // has changed, and the page refuses to pay twice.
 
 import { fee, sat, wholeSat } from "./amounts.mjs";
-import { card, facts, fill, form, h, heading, notice, stages } from "./dom.mjs";
+import { card, factList, form, h, heading, notice, setChildren, stepper } from "./dom.mjs";
 import { exitGas } from "./market.mjs";
 import { hex, rpc, settings } from "./server.mjs";
 import { refresh } from "./state.mjs";
-import { remember } from "./storage.mjs";
-import { chooseChain, request } from "./wallets.mjs";
+import { saveLocal } from "./storage.mjs";
+import { request, switchChain } from "./wallets.mjs";
 
 /**
  * @typedef {import("./state.mjs").Session} Session
  *
- * @typedef {[bigint, bigint]} Budget Gas before Amsterdam, and since that fork, which charges more for new state.
+ * @typedef {[bigint, bigint]} GasBudget Gas before Amsterdam, and since that fork, which charges more for new state.
  *
  * @typedef {object} Step One transaction.
  * @property {string} name
@@ -22,18 +22,18 @@ import { chooseChain, request } from "./wallets.mjs";
  * @property {bigint} [value]
  * @property {string} [data]
  * @property {() => Promise<string>} [prepare] Makes `data`, if that depends on the earlier steps.
- * @property {Budget} [gas] Its usual gas, if only the earlier steps make an estimate possible.
- * @property {Budget} [extraGas] What it may need beyond the estimate.
+ * @property {GasBudget} [gas] Its usual gas, if only the earlier steps make an estimate possible.
+ * @property {GasBudget} [extraGas] What it may need beyond the estimate.
  *
  * @typedef {object} Plan
  * @property {string} title
  * @property {string} amount
  * @property {string} action The label of the button.
  * @property {Step[]} steps
- * @property {Parameters<typeof facts>} facts
+ * @property {Parameters<typeof factList>} facts
  * @property {import("./dom.mjs").Child[]} [notes]
  * @property {boolean} [isSpending] Whether it must leave a borrower the gas to repay, although it sends no coins.
- * @property {Budget} [spareGas] The gas that must remain to undo the plan.
+ * @property {GasBudget} [spareGas] The gas that must remain to undo the plan.
  * @property {{ name?: string, text?: string | null, value?: string }} [label] What the history says about it.
  * @property {() => Promise<unknown>} [before] Runs before the wallet is asked.
  * @property {() => Promise<unknown>} [after] Runs when the last transaction is sent.
@@ -41,33 +41,33 @@ import { chooseChain, request } from "./wallets.mjs";
  */
 
 const TRANSFER_GAS = 21_000n;
-const BLOCK_PATIENCE_MS = 120_000;
+const RECEIPT_TIMEOUT_MS = 120_000;
 
-/** The prices of gas in wei. The highest leaves room for a rising base fee, up to the cap. `gas` reads a budget. */
-async function prices() {
+/** The prices of gas in wei. The highest leaves room for a rising base fee, up to the cap. `gas` picks a budget's value for the current fork. */
+async function gasPrices() {
   const [block, tip] = await Promise.all([
     rpc("eth_getBlockByNumber", "latest", false),
     rpc("eth_maxPriorityFeePerGas"),
   ]);
   const base = BigInt(block.baseFeePerGas);
-  const usual = base + BigInt(tip);
-  const cap = BigInt(settings.max_gas_price ?? usual + base);
-  if (usual > cap) {
-    const [asked, most] = [usual, cap].map((it) => fee(it * TRANSFER_GAS));
-    throw new Error(`The chain asks ${asked} for a payment, and this page offers at most ${most}. Try again later.`);
+  const expected = base + BigInt(tip);
+  const cap = BigInt(settings.max_gas_price ?? expected + base);
+  if (expected > cap) {
+    const [currentFee, maxFee] = [expected, cap].map((it) => fee(it * TRANSFER_GAS));
+    throw new Error(`The chain asks ${currentFee} for a payment, and this page offers at most ${maxFee}. Try again later.`);
   }
-  /** @type {(budget?: Budget) => bigint} */
+  /** @type {(budget?: GasBudget) => bigint} */
   const gas = (budget) => budget?.[block.slotNumber ? 1 : 0] ?? 0n;
-  return { tip: BigInt(tip), usual, highest: usual + base < cap ? usual + base : cap, gas };
+  return { tip: BigInt(tip), expected, highest: expected + base < cap ? expected + base : cap, gas };
 }
 
 /**
  * The whole satoshis that the account can send, if it keeps enough for `budgets` and for the repayment of its loan.
  * @param {Session} session
- * @param {Budget[]} budgets
+ * @param {GasBudget[]} budgets
  */
 export async function spendable(session, ...budgets) {
-  const [balance, { highest, gas }] = await Promise.all([rpc("eth_getBalance", session.account, "latest"), prices()]);
+  const [balance, { highest, gas }] = await Promise.all([rpc("eth_getBalance", session.account, "latest"), gasPrices()]);
   const rest = BigInt(balance) - (sum(budgets.map(gas)) + gas(await exitGas(session.account))) * highest;
   return rest > 0n ? wholeSat(rest) : 0n;
 }
@@ -90,7 +90,7 @@ async function estimate(session, { steps, spareGas, isSpending }) {
   const value = sum(steps.map((it) => it.value ?? 0n));
   const balance = BigInt(await rpc("eth_getBalance", session.account, "latest"));
   if (value > balance) throw new Error(`This needs ${fee(value)}, and you have ${sat(wholeSat(balance))}.`);
-  const price = await prices();
+  const price = await gasPrices();
   /** @param {Step} step */
   const gasOf = async (step) =>
     step.gas ? price.gas(step.gas) : BigInt(await rpc("eth_estimateGas", call(session.account, step)));
@@ -98,18 +98,18 @@ async function estimate(session, { steps, spareGas, isSpending }) {
   const limit = sum(steps.map((it, index) => gasLimit(gases[index], price.gas(it.extraGas))));
   const missing = value + (limit + price.gas(spareGas)) * price.highest - balance;
   if (missing > 0n) throw new Error(`You need ${fee(missing)} more, because the network fee needs coins too.`);
-  const kept = value > 0n || isSpending ? price.gas(await exitGas(session.account)) * price.highest : 0n;
-  if (missing + kept > 0n) throw new Error(`You must keep ${fee(kept)} for the network fees that repay your loan.`);
-  return { value, price, usual: sum(gases) * price.usual, highest: limit * price.highest };
+  const repayReserve = value > 0n || isSpending ? price.gas(await exitGas(session.account)) * price.highest : 0n;
+  if (missing + repayReserve > 0n) throw new Error(`You must keep ${fee(repayReserve)} for the network fees that repay your loan.`);
+  return { value, price, expected: sum(gases) * price.expected, highest: limit * price.highest };
 }
 
 /** @param {string} hash */
-export async function included(hash) {
-  for (const end = Date.now() + BLOCK_PATIENCE_MS; Date.now() < end;) {
-    const last = await rpc("eth_getBlockByNumber", settings.block_tag, false);
+export async function waitForReceipt(hash) {
+  for (const end = Date.now() + RECEIPT_TIMEOUT_MS; Date.now() < end;) {
+    const settledBlock = await rpc("eth_getBlockByNumber", settings.block_tag, false);
     const receipt = await rpc("eth_getTransactionReceipt", hash);
     if (receipt?.status === "0x0") throw new Error("The transaction has failed, and has cost only its network fee.");
-    if (receipt && Number(receipt.blockNumber) <= Number(last.number)) return;
+    if (receipt && Number(receipt.blockNumber) <= Number(settledBlock.number)) return;
     await new Promise((resolve) => setTimeout(resolve, 300));
   }
   throw new Error("No block has the transaction yet. It stays valid, so look at your activity before you try again.");
@@ -123,21 +123,21 @@ export async function included(hash) {
  */
 export async function review(root, session, plan) {
   const { account, wallet } = session;
-  const first = await nonceAt(account, settings.block_tag);
-  if ((await nonceAt(account, "pending")) > first) {
+  const firstNonce = await nonceAt(account, settings.block_tag);
+  if ((await nonceAt(account, "pending")) > firstNonce) {
     throw new Error("Your last transaction still waits for a block. Wait for it, so that you do not pay twice.");
   }
-  const { value, price, usual, highest } = await estimate(session, plan);
+  const { value, price, expected, highest } = await estimate(session, plan);
   const progress = h("div", { role: "status" });
   const names = plan.steps.map((it) => it.name);
   /** @type {(done: number, detail: string) => void} */
   const show = (done, detail) =>
-    fill(progress, names.length > 1 ? stages(names, done, detail) : detail && h("p", "soft centre", detail));
-  let [sent, isOver] = [0, false];
+    setChildren(progress, names.length > 1 ? stepper(names, done, detail) : detail && h("p", "soft centre", detail));
+  let [sent, isClosed] = [0, false];
 
   /** @param {Step} step */
   const send = async (step) => {
-    const nonce = first + sent;
+    const nonce = firstNonce + sent;
     if ((await nonceAt(account, "pending")) !== nonce) {
       throw new Error(
         "Your account has sent a transaction since this review. Look at your activity before you try again.",
@@ -145,7 +145,7 @@ export async function review(root, session, plan) {
     }
     if (step.prepare) step.data = await step.prepare();
     const gas = gasLimit(BigInt(await rpc("eth_estimateGas", call(account, step))), price.gas(step.extraGas));
-    await chooseChain(wallet);
+    await switchChain(wallet);
     const fees = { gas: hex(gas), maxFeePerGas: hex(price.highest), maxPriorityFeePerGas: hex(price.tip) };
     return request(wallet, "eth_sendTransaction", {
       ...call(account, step),
@@ -155,18 +155,18 @@ export async function review(root, session, plan) {
     });
   };
   const confirm = async () => {
-    if (isOver) throw new Error("This review is over. Look at your activity before you try again.");
+    if (isClosed) throw new Error("This review is over. Look at your activity before you try again.");
     try {
       await plan.before?.();
       for (const step of plan.steps.slice(sent)) {
         show(sent, wallet.isTest ? "Signing…" : "Confirm this in your wallet.");
         const hash = await send(step);
-        if (plan.label) remember(`label ${hash}`, plan.label);
+        if (plan.label) saveLocal(`label ${hash}`, plan.label);
         show(sent++, "Waiting for a block…");
         // The next step must never follow one that has failed.
-        isOver = true;
-        if (plan.next) await included(hash);
-        isOver = sent === names.length;
+        isClosed = true;
+        if (plan.next) await waitForReceipt(hash);
+        isClosed = sent === names.length;
       }
     } finally {
       show(sent, "");
@@ -174,28 +174,28 @@ export async function review(root, session, plan) {
     await plan.after?.();
     await refresh();
     if (!progress.isConnected) return;
-    const next = `#${plan.next ?? `entry?nonce=${first}`}`;
+    const next = `#${plan.next ?? `entry?nonce=${firstNonce}`}`;
     if (location.hash === next) dispatchEvent(new HashChangeEvent("hashchange"));
     else location.hash = next;
   };
 
   // A form comes back with what the user has typed. Any other view is drawn again, because it may be out of date.
-  const earlier = [...root.childNodes];
+  const previousView = [...root.childNodes];
   const back = () => {
-    if (sent > 0 || !earlier.some((it) => it instanceof Element && it.querySelector("input, textarea"))) {
+    if (sent > 0 || !previousView.some((it) => it instanceof Element && it.querySelector("input, textarea"))) {
       dispatchEvent(new HashChangeEvent("hashchange"));
     } else {
-      fill(root, ...earlier);
+      setChildren(root, ...previousView);
       root.querySelector("h1")?.focus();
     }
   };
   show(0, "");
-  const network = h("span", "", `about ${fee(usual)}`, h("small", "", `at most ${fee(highest)}`));
-  const total = h("strong", "", `about ${fee(value + usual)}`);
-  const rows = facts(...plan.facts, ["Network fee", network], value > 0n && ["You send", total]);
+  const network = h("span", "", `about ${fee(expected)}`, h("small", "", `at most ${fee(highest)}`));
+  const total = h("strong", "", `about ${fee(value + expected)}`);
+  const rows = factList(...plan.facts, ["Network fee", network], value > 0n && ["You send", total]);
   const notes = (plan.notes ?? []).map((it) => (typeof it === "string" ? it && notice("info", it) : it));
   const cancel = h("button", { type: "button", class: "button quiet", click: back }, "Back");
-  fill(
+  setChildren(
     root,
     heading(plan.title),
     card(h("p", "figure centre", plan.amount), rows, ...notes, form(plan.action, confirm, progress), cancel),

@@ -1,9 +1,9 @@
-// Questions to the operator that serves the page, and through it to the chain.
+// HTTP requests to the operator that serves the page, and through it to the chain.
 
 /** A shop waits up to a minute for a block. */
-const PATIENCE_MS = 70_000;
+const REQUEST_TIMEOUT_MS = 70_000;
 
-/** The first bytes of the contracts' calls and errors. A test of the program checks them. */
+/** The selectors of the contracts' functions and errors. A test in `files.rs` checks them. */
 export const SELECTORS = {
   "withdraw(bytes,uint64)": "0x9813954e",
   "cancel(uint256)": "0x40e58ee5",
@@ -51,7 +51,7 @@ export const SELECTORS = {
 /** @typedef {keyof typeof SELECTORS} Signature */
 
 /** @type {[Signature, string][]} */
-const REASONS = [
+const REVERT_MESSAGES = [
   ["AccountFrozen(address)", "The issuer of this money has frozen an account of this payment."],
   ["AccountNotAllowed(address)", "The issuer of this money has not allowed the receiver."],
   ["Paused()", "The issuer of this money has paused all payments."],
@@ -67,22 +67,22 @@ const REASONS = [
 ];
 
 /**
- * Sends `question` as JSON, or without one a GET request.
+ * Sends `body` as JSON by POST. Without a body, the request is a GET.
  * @param {string} url
- * @param {object} [question]
+ * @param {object} [body]
  * @param {string} [server] Its name in errors.
  * @returns {Promise<any>}
  */
-export async function ask(url, question, server = "operator") {
-  const post = question && {
+export async function fetchJson(url, body, server = "operator") {
+  const post = body && {
     method: "POST",
     headers: { "content-type": "application/json" },
-    body: JSON.stringify(question),
+    body: JSON.stringify(body),
   };
   const response = await fetch(url, {
     ...post,
     credentials: "same-origin",
-    signal: AbortSignal.timeout(PATIENCE_MS),
+    signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
   }).catch(() => {
     throw new Error(`The ${server} does not answer.`);
   });
@@ -98,9 +98,9 @@ export async function ask(url, question, server = "operator") {
  * @returns {Promise<any>}
  */
 export async function rpc(method, ...params) {
-  const { result, error } = await ask("wallet/rpc", { jsonrpc: "2.0", id: 1, method, params });
+  const { result, error } = await fetchJson("wallet/rpc", { jsonrpc: "2.0", id: 1, method, params });
   if (!error) return result;
-  const reason = REASONS.find(([name]) => error.data?.startsWith(SELECTORS[name]))?.[1];
+  const reason = REVERT_MESSAGES.find(([name]) => error.data?.startsWith(SELECTORS[name]))?.[1];
   throw new Error(reason ?? error.message.replace(/^execution reverted: /, ""));
 }
 
@@ -108,7 +108,7 @@ export async function rpc(method, ...params) {
 export const hex = (number) => `0x${number.toString(16)}`;
 
 /**
- * The input of a call whose arguments take 32 bytes each.
+ * The calldata of a call whose arguments take 32 bytes each.
  * @param {Signature} name
  * @param {...(bigint | number | string)} values
  */
@@ -116,18 +116,18 @@ export const encode = (name, ...values) =>
   SELECTORS[name] + values.map((it) => BigInt(it).toString(16).padStart(64, "0")).join("");
 
 /**
- * The numbers in hexadecimal digits without a prefix.
+ * Splits hexadecimal digits without a prefix into ABI words of 32 bytes.
  * @param {string} digits
  */
 export const words = (digits) => (digits.match(/.{64}/g) ?? []).map((it) => BigInt(`0x${it}`));
 
 /**
- * Calls a function of a contract, and returns the numbers in its answer.
+ * Calls a function of a contract, and returns the ABI words of its result.
  * @param {string} to
  * @param {Signature} name
  * @param {...(bigint | number | string)} values
  */
-export async function view(to, name, ...values) {
+export async function callView(to, name, ...values) {
   return words((await rpc("eth_call", { to, data: encode(name, ...values) }, "latest")).slice(2));
 }
 
@@ -139,6 +139,6 @@ export async function view(to, name, ...values) {
  *   max_gas_price: string | null, block_tag: string, tokens: string[], pool: string | null, unlock_warning: string,
  * }}
  */
-export const settings = await ask("wallet/settings", {});
+export const settings = await fetchJson("wallet/settings", {});
 /** Whether the operators make blocks final, as from version 3 of a peg. */
 export const hasFinality = settings.block_tag === "finalized";

@@ -1,21 +1,21 @@
 // Signed calls of the pool, whose gas an employer or a shop pays (`warpline confidential sponsor`).
 
-import { card, facts, fill, form, h, heading, notice, stages } from "./dom.mjs";
+import { card, factList, form, h, heading, notice, setChildren, stepper } from "./dom.mjs";
 import { textField } from "./fields.mjs";
-import { included, review } from "./review.mjs";
-import { SELECTORS, ask, encode, rpc, view } from "./server.mjs";
-import { recall, remember } from "./storage.mjs";
-import { CONTRACT } from "./viewkey.mjs";
+import { review, waitForReceipt } from "./review.mjs";
+import { SELECTORS, callView, encode, fetchJson, rpc } from "./server.mjs";
+import { loadLocal, saveLocal } from "./storage.mjs";
+import { POOL_DOMAIN } from "./viewkey.mjs";
 import { signTyped } from "./wallets.mjs";
 
 /** @typedef {import("./state.mjs").Session} Session */
 
-const CALL = "Call(address owner,string action,address to,bytes data,uint64 nonce,uint64 deadline)";
-const VALID_S = 600;
-const STORED = `sponsor ${CONTRACT.address}`;
+const EIP712_TYPE = "Call(address owner,string action,address to,bytes data,uint64 nonce,uint64 deadline)";
+const SIGNATURE_VALIDITY_S = 600;
+const STORAGE_KEY = `sponsor ${POOL_DOMAIN.address}`;
 
 /** @type {string} */
-let url = recall(STORED) ?? "";
+let url = loadLocal(STORAGE_KEY) ?? "";
 
 export function sponsorForm() {
   const [field, status] = [textField("Address of your sponsor", "https://…", 1), h("p", { class: "soft", role: "status" })];
@@ -23,9 +23,9 @@ export function sponsorForm() {
   const choose = async () => {
     const chosen = field.input.value.trim().replace(/\/+$/, "");
     if (chosen && !/^https?:\/\//i.test(chosen)) throw new Error("The address must start with https://.");
-    if (chosen) await ask(`${chosen}/health`, undefined, "sponsor");
+    if (chosen) await fetchJson(`${chosen}/health`, undefined, "sponsor");
     url = chosen;
-    remember(STORED, url);
+    saveLocal(STORAGE_KEY, url);
     show();
   };
   field.input.value = url;
@@ -34,21 +34,21 @@ export function sponsorForm() {
 }
 
 /** The ABI encoding of `bytes`, without a prefix. @param {string} hex */
-const dynamic = (hex) => (hex.length / 2 - 1).toString(16).padStart(64, "0") + hex.slice(2).padEnd(Math.ceil((hex.length - 2) / 64) * 64, "0");
+const encodeBytes = (hex) => (hex.length / 2 - 1).toString(16).padStart(64, "0") + hex.slice(2).padEnd(Math.ceil((hex.length - 2) / 64) * 64, "0");
 
 /** @type {(session: Session, data: string, nonce: bigint) => Promise<void>} */
 async function send(session, data, nonce) {
-  const [owner, pool] = [session.account, CONTRACT.address];
+  const [owner, pool] = [session.account, POOL_DOMAIN.address];
   await rpc("eth_call", { from: owner, to: pool, data }, "latest");
   const action = Object.entries(SELECTORS).find(([, it]) => data.startsWith(it))?.[0].split("(")[0];
   const to = action === "pay" ? `0x${data.slice(34, 74)}` : owner;
   const { timestamp } = await rpc("eth_getBlockByNumber", "latest", false);
-  const deadline = Math.max(Number(timestamp), Math.floor(Date.now() / 1000)) + VALID_S;
-  const signature = await signTyped(session, CONTRACT, CALL, { owner, action, to, data, nonce: String(nonce), deadline });
-  const [call, signed] = [data, signature].map(dynamic);
+  const deadline = Math.max(Number(timestamp), Math.floor(Date.now() / 1000)) + SIGNATURE_VALIDITY_S;
+  const signature = await signTyped(session, POOL_DOMAIN, EIP712_TYPE, { owner, action, to, data, nonce: String(nonce), deadline });
+  const [call, signed] = [data, signature].map(encodeBytes);
   const input = (encode("execute(address,bytes,uint64,bytes)", owner, 128, deadline, 128 + call.length / 2) + call + signed).toLowerCase();
-  const { transaction } = await ask(`${url}/calls`, { pool, input }, "sponsor");
-  await included(transaction);
+  const { transaction } = await fetchJson(`${url}/calls`, { pool, input }, "sponsor");
+  await waitForReceipt(transaction);
   // The sponsor could name any successful transaction.
   const found = await rpc("eth_getTransactionByHash", transaction);
   if (found.to?.toLowerCase() !== pool || found.input !== input) throw new Error("The sponsor has not sent your call.");
@@ -59,18 +59,18 @@ async function send(session, data, nonce) {
  * @type {typeof review}
  */
 export async function reviewCalls(root, session, plan) {
-  if (!url || plan.steps.some((it) => it.to !== CONTRACT.address)) return review(root, session, plan);
-  const readNonce = async () => (await view(CONTRACT.address, "statusOf(address)", session.account))[1];
-  // The review holds the nonce, so a second confirmation after a lost answer cannot pay twice.
-  const [first, progress] = [await readNonce(), h("div", { role: "status" })];
+  if (!url || plan.steps.some((it) => it.to !== POOL_DOMAIN.address)) return review(root, session, plan);
+  const readNonce = async () => (await callView(POOL_DOMAIN.address, "statusOf(address)", session.account))[1];
+  // The review pins the nonce, so a second confirmation after a lost answer cannot pay twice.
+  const [firstNonce, progress] = [await readNonce(), h("div", { role: "status" })];
   let sent = 0;
   const confirm = async () => {
     await plan.before?.();
     for (const step of plan.steps.slice(sent)) {
-      const nonce = first + BigInt(sent);
+      const nonce = firstNonce + BigInt(sent);
       if ((await readNonce()) !== nonce) throw new Error("A call of yours has arrived since this review. Go back, and look at your movements.");
-      fill(progress, stages(plan.steps.map((it) => it.name), sent, "Sign this in your wallet."));
-      await send(session, (await step.prepare?.()) ?? step.data ?? "0x", nonce).finally(() => fill(progress));
+      setChildren(progress, stepper(plan.steps.map((it) => it.name), sent, "Sign this in your wallet."));
+      await send(session, (await step.prepare?.()) ?? step.data ?? "0x", nonce).finally(() => setChildren(progress));
       sent++;
     }
     await plan.after?.();
@@ -78,7 +78,7 @@ export async function reviewCalls(root, session, plan) {
   };
   const back = h("a", { class: "button quiet", href: `#${plan.next}` }, "Back");
   const notes = (plan.notes ?? []).map((it) => (typeof it === "string" ? notice("info", it) : it));
-  const terms = facts(...plan.facts, ["Network fee", "paid by your sponsor"]);
-  fill(root, heading(plan.title), card(h("p", "figure centre", plan.amount), terms, ...notes, form(plan.action, confirm, progress), back));
+  const terms = factList(...plan.facts, ["Network fee", "paid by your sponsor"]);
+  setChildren(root, heading(plan.title), card(h("p", "figure centre", plan.amount), terms, ...notes, form(plan.action, confirm, progress), back));
   root.querySelector("h1")?.focus();
 }

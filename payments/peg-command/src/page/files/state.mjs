@@ -1,17 +1,17 @@
 // What the page knows about the account and the peg, and the loop that keeps it up to date.
 
-import { fill, h, sentence } from "./dom.mjs";
+import { h, setChildren, toSentence } from "./dom.mjs";
 import { readLoan } from "./market.mjs";
-import { ask, rpc, settings, view } from "./server.mjs";
-import { recall, remember } from "./storage.mjs";
+import { callView, fetchJson, rpc, settings } from "./server.mjs";
+import { loadLocal, saveLocal } from "./storage.mjs";
 import { readHoldings } from "./tokens.mjs";
 
 /**
  * Amounts in strings are wei, and amounts in numbers are satoshis.
- * @typedef {{ block: number, balance: string, nonce: number }} Point
+ * @typedef {{ block: number, balance: string, nonce: number }} AccountState
  * @typedef {{ id: string, lock: string, refund: string, terms: Record<"hash" | "amount" | "deadline", string> }} Swap
  * @typedef {{ reason: string, message: string, state?: string, transaction?: string, received_sat?: number,
- *   needed_sat?: number }} Explanation
+ *   needed_sat?: number }} PegProgress
  *
  * @typedef {object} Entry One change of the balance.
  * @property {"deposit" | "sent" | "received" | "other"} kind
@@ -30,7 +30,7 @@ import { readHoldings } from "./tokens.mjs";
  * @property {number} amount_sat
  * @property {number | null} credit_sat
  * @property {number | null} missing_blocks
- * @property {Explanation | null} waits
+ * @property {PegProgress | null} waits
  *
  * @typedef {object} Status The used members of the operator's `/status`.
  * @property {string} operator
@@ -56,23 +56,23 @@ import { readHoldings } from "./tokens.mjs";
 export const [UNKNOWN, LOCKED, REFUNDED] = [0n, 1n, 2n];
 
 const TICK_MS = 1000;
-/** The ticks between two questions that cost the operator more. */
+/** The ticks between two polls of the peg and the tokens, which are expensive for the operator. */
 const [BUSY_TICKS, IDLE_TICKS] = [2, 15];
 
 /** One account of one wallet. */
 export class Session {
   /** @type {Entry[]} Newest first. */
   entries = [];
-  /** @type {Point | undefined} The state before the oldest entry. */
+  /** @type {AccountState | undefined} The state before the oldest entry. */
   oldest;
-  /** @type {Point | undefined} */
+  /** @type {AccountState | undefined} */
   newest;
   isPruned = false;
   /** The nonce of the next transaction, after those that wait for a block. */
   nextNonce = 0;
   /** @type {Deposit[]} */
   deposits = [];
-  /** @type {Map<number, Explanation>} */
+  /** @type {Map<number, PegProgress>} */
   requests = new Map();
   /** @type {Map<string, { swap: Swap, state: bigint }>} */
   swaps = new Map();
@@ -110,22 +110,22 @@ export class Session {
   }
 
   /** Reads the new blocks. Returns whether the account has changed. */
-  async follow() {
+  async pollHistory() {
     const [known, { account }] = [this.newest, this];
-    let history = await ask("wallet/history", { account, after: known?.block ?? 0 });
-    // The answer does not join the known part if many entries are new, or if the chain has replaced blocks.
-    const joins = JSON.stringify(history.from) === JSON.stringify(known);
-    if (known && !joins) history = await ask("wallet/history", { account, after: 0 });
+    let history = await fetchJson("wallet/history", { account, after: known?.block ?? 0 });
+    // The answer does not continue the known history if many entries are new, or if there was a reorg.
+    const isContiguous = JSON.stringify(history.from) === JSON.stringify(known);
+    if (known && !isContiguous) history = await fetchJson("wallet/history", { account, after: 0 });
     this.nextNonce = Number(await rpc("eth_getTransactionCount", account, "pending"));
-    if (!joins) [this.entries, this.oldest, this.isPruned] = [[], history.from, history.is_pruned];
+    if (!isContiguous) [this.entries, this.oldest, this.isPruned] = [[], history.from, history.is_pruned];
     [this.entries, this.newest, this.account] = [[...history.entries, ...this.entries], history.to, history.account];
-    await this.#followSwaps();
-    return !joins || history.entries.length > 0;
+    await this.#pollSwaps();
+    return !isContiguous || history.entries.length > 0;
   }
 
   async readOlder() {
     const { oldest, account } = this;
-    const history = await ask("wallet/history", { account, after: 0, up_to: oldest?.block });
+    const history = await fetchJson("wallet/history", { account, after: 0, up_to: oldest?.block });
     if (this.oldest !== oldest) return;
     [this.entries, this.oldest, this.isPruned] = [
       [...this.entries, ...history.entries],
@@ -136,21 +136,21 @@ export class Session {
   }
 
   /** Asks for the progress of deposits and withdrawals. */
-  async followPeg() {
-    this.deposits = await ask("wallet/deposits", { account: this.account });
+  async pollPeg() {
+    this.deposits = await fetchJson("wallet/deposits", { account: this.account });
     for (const { id, hash } of this.#openRequests()) {
-      /** @type {Explanation} */
-      const request = recall(`request ${hash}`) ?? (await ask(`requests/${id}`));
+      /** @type {PegProgress} */
+      const request = loadLocal(`request ${hash}`) ?? (await fetchJson(`requests/${id}`));
       // The operator knows the received amount only until the user spends it.
-      if (request.received_sat) remember(`request ${hash}`, request);
+      if (request.received_sat) saveLocal(`request ${hash}`, request);
       this.requests.set(id, request);
     }
   }
 
-  async followTokens() {
+  async pollTokens() {
     this.tokens = await readHoldings(this.account);
-    // The view Borrow tells why a market does not work.
-    if (settings.market) this.loan = await readLoan(this.account).catch(() => this.loan && { ...this.loan, isOld: true });
+    // An error only marks the loan as stale here. The Borrow view shows the cause.
+    if (settings.market) this.loan = await readLoan(this.account).catch(() => this.loan && { ...this.loan, isStale: true });
   }
 
   #openRequests() {
@@ -161,31 +161,32 @@ export class Session {
   }
 
   /**
-   * Remembers a swap before its lock is sent, so that no number of later entries can hide it.
+   * Saves a swap before its HTLC is funded. Its refund then stays available when the loaded history lacks the entry.
    * @param {Swap} swap
    */
-  keep(swap) {
-    remember(`swaps ${this.account}`, [...this.#kept().filter((it) => it.id !== swap.id), swap]);
+  saveSwap(swap) {
+    saveLocal(`swaps ${this.account}`, [...this.#savedSwaps().filter((it) => it.id !== swap.id), swap]);
   }
 
   /** @returns {Swap[]} */
-  #kept() {
-    return recall(`swaps ${this.account}`) ?? [];
+  #savedSwaps() {
+    return loadLocal(`swaps ${this.account}`) ?? [];
   }
 
-  async #followSwaps() {
-    const all = [...this.#kept(), ...this.entries.flatMap((it) => (it.swap && !it.has_failed ? [it.swap] : []))];
+  async #pollSwaps() {
+    const all = [...this.#savedSwaps(), ...this.entries.flatMap((it) => (it.swap && !it.has_failed ? [it.swap] : []))];
     const isOpen = (/** @type {Swap} */ swap) => (this.swaps.get(swap.id)?.state ?? UNKNOWN) <= LOCKED;
     const open = all.filter(isOpen);
     if (open.length === 0) return;
     this.time = BigInt((await rpc("eth_getBlockByNumber", "latest", false)).timestamp);
-    const states = await view(settings.swap, "statesOf(bytes32[])", 32, open.length, ...open.map((it) => it.id));
+    const states = await callView(settings.swap, "statesOf(bytes32[])", 32, open.length, ...open.map((it) => it.id));
+    // The first two words are the offset and the length of the array.
     open.forEach((swap, index) => this.swaps.set(swap.id, { swap, state: states[index + 2] }));
-    const isVoid = (/** @type {Swap} */ swap) =>
+    const hasExpiredUnfunded = (/** @type {Swap} */ swap) =>
       this.swaps.get(swap.id)?.state === UNKNOWN && this.time > BigInt(swap.terms.deadline);
-    remember(
+    saveLocal(
       `swaps ${this.account}`,
-      this.#kept().filter((it) => isOpen(it) && !isVoid(it)),
+      this.#savedSwaps().filter((it) => isOpen(it) && !hasExpiredUnfunded(it)),
     );
   }
 }
@@ -200,10 +201,10 @@ export const state = {
 };
 
 /** @type {WeakMap<Element, () => void>} */
-const regions = new WeakMap();
+const renderers = new WeakMap();
 
 /**
- * An element that shows the result of `render`, and follows the state while it is in the page.
+ * An element that shows the result of `render`, and renders again after each `redraw` while it is in the page.
  * Each call of `render` must make new nodes.
  * @param {() => import("./dom.mjs").Child[]} render
  * @param {import("./dom.mjs").Attributes} attributes
@@ -211,54 +212,54 @@ const regions = new WeakMap();
 export function live(render, attributes = {}) {
   const element = h("div", { class: "live", ...attributes });
   const controls = () => [...element.querySelectorAll("a, button")];
-  let shown = "";
+  let shownHtml = "";
   const draw = () => {
     const next = h("div", "", ...render());
     // Drawing the same again would remove a selection, or the error of a form.
-    if (next.innerHTML === shown) return;
+    if (next.innerHTML === shownHtml) return;
     const focused = controls().find((it) => it === document.activeElement);
-    shown = next.innerHTML;
-    fill(element, ...next.childNodes);
+    shownHtml = next.innerHTML;
+    setChildren(element, ...next.childNodes);
     const name = (/** @type {Element} */ it) => it.getAttribute("href") ?? it.ariaLabel ?? it.textContent;
     const same = focused && controls().find((it) => name(it) === name(focused));
     if (same instanceof HTMLElement) same.focus({ preventScroll: true });
   };
   draw();
-  regions.set(element, draw);
+  renderers.set(element, draw);
   return element;
 }
 
 export function redraw() {
-  for (const element of document.querySelectorAll(".live")) regions.get(element)?.();
+  for (const element of document.querySelectorAll(".live")) renderers.get(element)?.();
 }
 
-let last = Promise.resolve();
+let refreshQueue = Promise.resolve();
 
 /**
  * Updates the state. Updates run one after the other, so that none overwrites a newer one.
- * @param {boolean} isThorough Whether to ask about the peg although the account has not changed.
+ * @param {boolean} isFull Whether to poll the peg and the tokens although the account has not changed.
  */
-export function refresh(isThorough = true) {
-  last = last.then(async () => {
+export function refresh(isFull = true) {
+  refreshQueue = refreshQueue.then(async () => {
     try {
       const { session } = state;
-      const hasChanged = await session?.follow();
+      const hasChanged = await session?.pollHistory();
       if (hasChanged) redraw();
-      if (isThorough || hasChanged) {
-        [state.status] = await Promise.all([ask("status"), session?.followPeg()]);
-        await session?.followTokens();
+      if (isFull || hasChanged) {
+        [state.status] = await Promise.all([fetchJson("status"), session?.pollPeg()]);
+        await session?.pollTokens();
       }
       state.problem = "";
     } catch (error) {
-      state.problem = sentence(error);
+      state.problem = toSentence(error);
     }
     redraw();
   });
-  return last;
+  return refreshQueue;
 }
 
-/** Follows the chain for as long as the page is open. */
-export async function follow() {
+/** Polls the chain for as long as the page is open. */
+export async function pollForever() {
   for (let tick = 0; ; tick++) {
     const isBusy = state.problem || state.session?.isBusy || location.hash === "#deposit";
     if (!document.hidden || tick === 0) await refresh(tick % (isBusy ? BUSY_TICKS : IDLE_TICKS) === 0);

@@ -1,4 +1,4 @@
-// What the browser remembers between visits. It is only a convenience: the chain has all that money depends on.
+// JSON values in `localStorage`. They are only a convenience: the chain has all that money depends on.
 
 import { settings } from "./server.mjs";
 
@@ -9,7 +9,7 @@ const key = (name) => `warpline ${settings.chain_id} ${name}`;
  * @param {string} name
  * @returns {any} `null` if nothing is stored.
  */
-export function recall(name) {
+export function loadLocal(name) {
   try {
     return JSON.parse(localStorage.getItem(key(name)) ?? "null");
   } catch {
@@ -21,7 +21,7 @@ export function recall(name) {
  * @param {string} name
  * @param {unknown} value
  */
-export function remember(name, value) {
+export function saveLocal(name, value) {
   try {
     localStorage.setItem(key(name), JSON.stringify(value));
   } catch {

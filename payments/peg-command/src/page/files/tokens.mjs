@@ -1,7 +1,7 @@
 // Stablecoins (ERC-20): their names, and an account's balances.
 
-import { decimal } from "./amounts.mjs";
-import { encode, rpc, settings, view } from "./server.mjs";
+import { formatDecimal } from "./amounts.mjs";
+import { callView, encode, rpc, settings } from "./server.mjs";
 
 /**
  * @typedef {{ address: string, name: string, unit: import("./amounts.mjs").Unit }} Token
@@ -9,22 +9,22 @@ import { encode, rpc, settings, view } from "./server.mjs";
  */
 
 /** @type {Map<string, Token>} */
-const known = new Map();
+const tokenCache = new Map();
 /** @type {Token[] | undefined} */
-let offered;
+let offeredTokens;
 
 /** @param {bigint} word */
 export const address = (word) => `0x${word.toString(16).padStart(40, "0")}`;
 /** @param {string} digits Hexadecimal, without a prefix. */
 export const bytes = (digits) => Uint8Array.from(digits.match(/../g) ?? [], (it) => parseInt(it, 16));
-/** All decimals that an amount has. @type {(token: Token, amount: bigint) => string} */
-export const exactly = ({ unit }, amount) => `${decimal(amount, unit.scale, unit.decimals, unit.scale)}\u00a0${unit.name}`;
+/** Formats an amount without rounding. @type {(token: Token, amount: bigint) => string} */
+export const formatTokenExact = ({ unit }, amount) => `${formatDecimal(amount, unit.scale, unit.decimals, unit.scale)}\u00a0${unit.name}`;
 /** @type {(of: { unit: Token["unit"] }, amount: bigint) => string} */
-export const money = ({ unit }, amount) =>
-  `${decimal(amount, unit.scale, unit.decimals, unit.decimals)}\u00a0${unit.name}`;
+export const formatToken = ({ unit }, amount) =>
+  `${formatDecimal(amount, unit.scale, unit.decimals, unit.decimals)}\u00a0${unit.name}`;
 
-/** Some old tokens return one word in place of a string. @param {bigint[]} answer */
-function text(answer) {
+/** Some old tokens return `bytes32` in place of a string. @param {bigint[]} answer */
+function decodeString(answer) {
   const digits = answer.slice(answer.length > 1 ? 2 : 0).map((it) => it.toString(16).padStart(64, "0"));
   return new TextDecoder().decode(bytes(digits.join(""))).replaceAll("\0", "");
 }
@@ -34,23 +34,23 @@ function text(answer) {
  * @returns {Promise<Token>}
  */
 export async function readToken(address) {
-  const found = known.get(address);
+  const found = tokenCache.get(address);
   if (found) return found;
   const [name, symbol, [digits]] = await Promise.all([
-    view(address, "name()").then(text, () => "Token"),
-    view(address, "symbol()").then(text),
-    view(address, "decimals()"),
+    callView(address, "name()").then(decodeString, () => "Token"),
+    callView(address, "symbol()").then(decodeString),
+    callView(address, "decimals()"),
   ]);
   if (digits === undefined) throw new Error(`The chain has no token at ${address}.`);
   const scale = Number(digits);
   const unit = { name: symbol, spellings: [symbol.toLowerCase()], scale, decimals: Math.min(scale, 2) };
-  known.set(address, { address, name, unit });
+  tokenCache.set(address, { address, name, unit });
   return { address, name, unit };
 }
 
 /** @type {(contract: string, getter: import("./server.mjs").Signature) => Promise<Token>} */
 export async function tokenOf(contract, getter) {
-  const [word] = await view(contract, getter);
+  const [word] = await callView(contract, getter);
   if (word === undefined) throw new Error(`The chain has no contract at ${contract}.`);
   return readToken(address(word));
 }
@@ -62,13 +62,13 @@ export async function tokenOf(contract, getter) {
  */
 export async function readHoldings(account) {
   const { tokens, market, pool } = settings;
-  offered ??= await Promise.all([
+  offeredTokens ??= await Promise.all([
     ...tokens.map(readToken),
     ...(market ? [tokenOf(market, "cash()")] : []),
     ...(pool ? [tokenOf(pool, "token()")] : []),
   ]);
   const data = encode("balanceOf(address)", account);
-  const distinct = [...new Map(offered.map((it) => [it.address, it])).values()];
+  const distinct = [...new Map(offeredTokens.map((it) => [it.address, it])).values()];
   return Promise.all(
     distinct.map(async (it) => ({ ...it, balance: BigInt(await rpc("eth_call", { to: it.address, data }, settings.block_tag)) })),
   );

@@ -1,6 +1,6 @@
 // The wallets that sign: those in the browser (EIP-1193, found by EIP-6963), and the accounts of a test network.
 
-import { ask, hex, settings } from "./server.mjs";
+import { fetchJson, hex, settings } from "./server.mjs";
 
 /**
  * @typedef {object} Provider
@@ -15,7 +15,7 @@ import { ask, hex, settings } from "./server.mjs";
  * @property {boolean} [isTest]
  */
 
-const REJECTED = 4001;
+const USER_REJECTED = 4001;
 const INJECTED = "window.ethereum";
 
 /** @type {Map<string, Wallet>} */
@@ -50,16 +50,16 @@ const testWallets = settings.test_accounts.map((account, index) => ({
   provider: {
     async request({ method, params = [] }) {
       if (method === "eth_chainId") return hex(settings.chain_id);
-      if (method === "personal_sign") return ask("wallet/test/sign", { account, message: params[0] });
-      if (method === "eth_signTypedData_v4") return ask("wallet/test/typed", { account, typed: JSON.parse(params[1]) });
-      if (method === "eth_sendTransaction") return ask("wallet/test/send", params[0]);
+      if (method === "personal_sign") return fetchJson("wallet/test/sign", { account, message: params[0] });
+      if (method === "eth_signTypedData_v4") return fetchJson("wallet/test/typed", { account, typed: JSON.parse(params[1]) });
+      if (method === "eth_sendTransaction") return fetchJson("wallet/test/send", params[0]);
       return [account];
     },
   },
 }));
 
 /**
- * Asks a wallet. Its errors keep their code.
+ * Sends an EIP-1193 request to a wallet. Its errors keep their code.
  * @param {Wallet} wallet
  * @param {string} method
  * @param {...unknown} params
@@ -68,8 +68,8 @@ export async function request(wallet, method, ...params) {
   try {
     return await wallet.provider.request({ method, params });
   } catch (error) {
-    if (Object(error).code !== REJECTED) throw error;
-    throw Object.assign(new Error("You have declined this in your wallet."), { code: REJECTED });
+    if (Object(error).code !== USER_REJECTED) throw error;
+    throw Object.assign(new Error("You have declined this in your wallet."), { code: USER_REJECTED });
   }
 }
 
@@ -77,7 +77,7 @@ export async function request(wallet, method, ...params) {
  * Switches the wallet to this chain, and adds the chain if the wallet lacks it.
  * @param {Wallet} wallet
  */
-export async function chooseChain(wallet) {
+export async function switchChain(wallet) {
   const chainId = hex(settings.chain_id);
   const isChosen = async () => BigInt(await request(wallet, "eth_chainId")) === BigInt(chainId);
   const choose = () => request(wallet, "wallet_switchEthereumChain", { chainId });
@@ -86,12 +86,12 @@ export async function chooseChain(wallet) {
     await choose();
   } catch (error) {
     // Wallets on phones report an unknown chain with other codes than 4902.
-    if (Object(error).code === REJECTED) throw error;
-    const isReal = settings.network === "bitcoin";
+    if (Object(error).code === USER_REJECTED) throw error;
+    const isMainnet = settings.network === "bitcoin";
     await request(wallet, "wallet_addEthereumChain", {
       chainId,
-      chainName: `Warpline ${settings.chain_id}${isReal ? "" : ` (${settings.network})`}`,
-      nativeCurrency: { name: isReal ? "Bitcoin" : "Test bitcoin", symbol: isReal ? "BTC" : "tBTC", decimals: 18 },
+      chainName: `Warpline ${settings.chain_id}${isMainnet ? "" : ` (${settings.network})`}`,
+      nativeCurrency: { name: isMainnet ? "Bitcoin" : "Test bitcoin", symbol: isMainnet ? "BTC" : "tBTC", decimals: 18 },
       rpcUrls: [new URL("wallet/rpc", location.href).href],
     });
     if (!(await isChosen())) await choose();
@@ -110,12 +110,12 @@ export async function chooseChain(wallet) {
  * @returns {Promise<string>}
  */
 export async function signTyped({ wallet, account }, { name, address }, type, message) {
-  const [primaryType, own] = type.split(/[()]/);
-  const [EIP712Domain, members] = ["string name,string version,uint256 chainId,address verifyingContract", own].map(
+  const [primaryType, fields] = type.split(/[()]/);
+  const [EIP712Domain, members] = ["string name,string version,uint256 chainId,address verifyingContract", fields].map(
     (list) => list.split(",").map((it) => ({ type: it.split(" ")[0], name: it.split(" ")[1] })),
   );
   const domain = { name, version: "1", chainId: settings.chain_id, verifyingContract: address };
   const typed = { types: { EIP712Domain, [primaryType]: members }, primaryType, domain, message };
-  await chooseChain(wallet);
+  await switchChain(wallet);
   return request(wallet, "eth_signTypedData_v4", account, JSON.stringify(typed));
 }
