@@ -14,6 +14,21 @@
 //!
 //! `openraft` elects the leader and copies the log. Only this crate knows it, and it knows the chain only as a
 //! [`Replica`].
+//!
+//! The crate gives the node an `Agreement`. The sequencer then hands each new block to the cluster, and gets all
+//! blocks back in the order of the Raft log (ADR 0042).
+//!
+//! | Modules | Task |
+//! |---|---|
+//! | `replica`, `node` | the chain as the cluster sees it, and its implementation by a running node |
+//! | `member` | one machine: its state, and its answers to the others |
+//! | `lead` | makes blocks, and transfers the leadership |
+//! | `watch` | decides whether this machine may lead and serve clients |
+//! | `relay` | forwards transactions to the leader |
+//! | `orders` | carries out the commands of `warpline cluster` |
+//! | `raft`, `log`, `machine`, `network` | the types and traits of `openraft` |
+//! | `peers` | compares the results of the machines |
+//! | `wire`, `tls` | the messages, and the authenticated connections |
 
 #![expect(clippy::result_large_err, reason = "openraft chooses the errors of its traits")]
 
@@ -45,10 +60,10 @@ mod simulation;
 pub use client::Operator;
 #[doc(hidden)]
 pub use heal::ask_for_first_block;
-pub use log::LogError;
+pub use log::{LogError, LogErrorKind};
 pub use operator::{MemberReport, Order, Report};
 pub use raft::MemberId;
 pub use recover::recover;
 pub use replica::{Failure, Outcome, Replica};
 pub use start::{ClusterConfig, agreement};
-pub use tls::{Keys, KeysError, make_authority, make_keys};
+pub use tls::{Keys, KeysError, KeysErrorKind, make_authority, make_keys};

@@ -7,6 +7,7 @@
 //! entries first go to a [write-ahead file](wal), and the next commit takes them along.
 
 mod adapter;
+mod error;
 #[cfg(test)]
 mod tests;
 mod wal;
@@ -33,7 +34,11 @@ use redb::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use warpline_format::{Newer, frame, inspect};
 
-use self::wal::{Epoch, Wal};
+pub use self::error::{LogError, LogErrorKind};
+use self::{
+    error::ADVICE,
+    wal::{Epoch, Wal},
+};
 use crate::{
     Failure,
     raft::{LogEntry, LogId, Member, MemberId, SnapshotMeta, Types},
@@ -78,40 +83,6 @@ pub(crate) struct Note {
     pub(crate) meta: SnapshotMeta,
     pub(crate) head: BlockNumHash,
 }
-
-/// A member that has forgotten a vote or an entry would void the guarantees of Raft.
-const ADVICE: &str = "Empty the file cluster.redb, remove this machine with `warpline cluster remove`, and add it again";
-
-/// Why the log cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum LogError {
-    /// The database cannot be opened. The node may be running.
-    #[error("cannot open the cluster's log: {0}")]
-    Open(#[from] redb::DatabaseError),
-    /// The database cannot be read or written.
-    #[error("the cluster's log: {0}")]
-    Database(#[from] redb::Error),
-    /// A write has failed earlier. The machine must stop, and reads the log again when it starts.
-    #[error(
-        "an earlier write to the cluster's log has failed: check the disk, and start the node again"
-    )]
-    Failed,
-    /// A value is damaged.
-    #[error("the cluster's log is damaged: {0}. {ADVICE}")]
-    Damaged(#[from] postcard::Error),
-}
-
-/// Implements the conversion that `?` needs for each error of `redb`.
-macro_rules! database_errors {
-    ($($error:ident),*) => {
-        $(impl From<redb::$error> for LogError {
-            fn from(error: redb::$error) -> Self {
-                Self::Database(error.into())
-            }
-        })*
-    };
-}
-database_errors!(TransactionError, TableError, StorageError, CommitError, SetDurabilityError);
 
 /// The log. Clones share it.
 #[derive(Clone, Debug)]

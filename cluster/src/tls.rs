@@ -54,6 +54,31 @@ pub enum KeysError {
     Make(#[from] rcgen::Error),
 }
 
+/// The cause of a [`KeysError`], without the types of other crates (ADR 0087).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeysErrorKind {
+    /// The file cannot be read.
+    Io,
+    /// The file has no keys of a machine, or damaged ones.
+    Invalid,
+    /// New keys cannot be made, for example from a damaged authority.
+    Make,
+}
+
+impl KeysError {
+    /// The cause. Match on it, and not on the variants, whose fields fix the versions of other crates.
+    pub const fn kind(&self) -> KeysErrorKind {
+        match self {
+            Self::File { source: pem::Error::Io(_), .. } => KeysErrorKind::Io,
+            Self::File { .. } | Self::Missing { .. } | Self::Invalid { .. } => {
+                KeysErrorKind::Invalid
+            }
+            Self::Make(_) => KeysErrorKind::Make,
+        }
+    }
+}
+
 /// The keys of one machine.
 #[derive(Clone)]
 pub struct Keys {

@@ -3,6 +3,16 @@
 //! A [`Survey`] executes each block on one thread, and as many blocks at once as there are threads.
 //! [`Answers`] is the folder with the files. A survey that was interrupted continues there.
 //!
+//! The crate is outside `crates/`, so that the default build does not compile parquet. It knows neither the command
+//! line nor how blocks are fetched.
+//!
+//! - `run.rs` takes undecoded inputs from `warpline-replay`, and examines each block on one thread.
+//! - `examine.rs` executes and verifies a block. `warpline-savings` computes the schedules, with gas in place of time.
+//! - `repeat.rs` executes each transaction again under another gas schedule.
+//! - `answers.rs` merges new rows into the files. It writes the table `replay` last. That table lists the complete
+//!   blocks, so an interrupted survey needs no other record.
+//! - `../python/` runs the command on Apache Spark. A task covers whole files, so no two tasks write the same file.
+//!
 //! ```
 //! use warpline_engine::{Engine, EngineConfig, Ethereum};
 //! use warpline_survey::{Answers, Question, Survey};
@@ -39,7 +49,7 @@ mod schedule;
 mod summary;
 mod table;
 
-pub use answers::{Answers, AnswersError};
+pub use answers::{Answers, AnswersError, AnswersErrorKind};
 pub use examine::{Answer, Status};
 pub use question::Question;
 pub use repeat::Verdict;

@@ -1,4 +1,3 @@
-
 use openraft::{
     CommittedLeaderId, EntryPayload,
     testing::{StoreBuilder, Suite},
@@ -28,8 +27,19 @@ fn a_failed_write_stops_the_machine() {
     let log = Log::in_backends(disk.files()).unwrap();
     disk.fail_after(0);
     assert!(log.put(FENCE, &"reason").is_err());
-    // Each machine looks for its fence all the time.
+    // Each machine polls for its fence all the time.
     assert!(matches!(log.get::<String>(FENCE), Err(LogError::Failed)));
+}
+
+#[test]
+fn a_log_that_is_open_elsewhere_has_its_own_kind_of_error() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = || Log::open(&folder.path().join("log"), 0);
+    let _first = open().unwrap();
+    assert_eq!(
+        open().unwrap_err().downcast_ref().map(LogError::kind),
+        Some(super::LogErrorKind::InUse)
+    );
 }
 
 #[test]
