@@ -24,7 +24,7 @@ use redb::{ReadableDatabase as _, ReadableTable, TableDefinition, WriteTransacti
 
 use crate::{
     Database, StorageError, TransactionPlace,
-    codec::Malformed,
+    codec::DecodeError,
     directory::{builder, open_error},
 };
 
@@ -35,11 +35,12 @@ const CACHE_BYTES: usize = 16 << 20;
 /// Adjacent runs become one run if they have at most this many entries together.
 const MAX_MERGED_ENTRIES: u64 = 1 << 16;
 
-/// The first block of a run to its [`Run`].
+/// Maps the first block of a run to its [`Run`].
 const RUNS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("runs");
-/// The first block of a run and a term, to the places in ascending order. A place is the RLP of the distance to
-/// the block of the place before, and that of the transaction's index.
-const PLACES: TableDefinition<'_, (u64, &[u8]), &[u8]> = TableDefinition::new("places");
+/// Maps the first block of a run and a search term to a posting list: the positions of the matching
+/// transactions, in ascending order. Each position is two RLP numbers: the block, as a delta from
+/// the previous position, and the transaction index.
+const POSTINGS: TableDefinition<'_, (u64, &[u8]), &[u8]> = TableDefinition::new("places");
 
 /// A property of a transaction by which the index finds it. A call is any frame of its trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,7 +56,7 @@ pub enum AddressTerm {
     From(Address),
     /// The address is called, or a creation has this address.
     To(Address),
-    /// The address gets the balance of a contract that destroys itself.
+    /// The address is the beneficiary of a `SELFDESTRUCT`.
     Heir(Address),
     /// The first address calls or creates the second, or leaves its balance to it.
     Pair(Address, Address),
@@ -78,7 +79,7 @@ impl AddressTerm {
     }
 }
 
-/// The blocks around a block that the index has, or lacks.
+/// A range of blocks that is either fully indexed or not indexed at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct IndexPart {
@@ -89,20 +90,21 @@ pub struct IndexPart {
 }
 
 /// Returns the hash of a block of the current chain; `None` if the chain has no such block.
-type Hashes<'c> = &'c dyn Fn(u64) -> Result<Option<B256>, StorageError>;
+type BlockHashLookup<'c> = &'c dyn Fn(u64) -> Result<Option<B256>, StorageError>;
 
+/// Consecutive indexed blocks.
 #[derive(Debug, alloy_rlp::RlpEncodable, alloy_rlp::RlpDecodable)]
 struct Run {
     first: u64,
-    /// Stored places after this block belong to removed blocks.
+    /// The last block. Postings after it are left over from a reorg, and are ignored.
     last: u64,
     entries: u64,
     /// The hashes of the [`checkpoints`].
     hashes: Vec<B256>,
 }
 
-/// The last block of a run, and those 1, 2, 4, … blocks before it. After the removal of some blocks, the run loses
-/// at most twice as many.
+/// The last block of a run, and those 1, 2, 4, … blocks before it. After a reorg of depth `n`, at
+/// most `2n` blocks must be indexed again.
 fn checkpoints(first: u64, last: u64) -> impl Iterator<Item = u64> {
     let distances = iter::once(0).chain((0..u64::BITS).map(|power| 1 << power));
     distances.take_while(move |distance| *distance <= last - first).map(move |it| last - it)
@@ -110,20 +112,23 @@ fn checkpoints(first: u64, last: u64) -> impl Iterator<Item = u64> {
 
 impl Run {
     /// The run that starts last among those that start at or before block `number`.
-    fn before(
+    fn at_or_before(
         runs: &impl ReadableTable<u64, &'static [u8]>,
         number: u64,
     ) -> Result<Option<Self>, StorageError> {
         let entry = runs.range(..=number)?.next_back().transpose()?;
         let decode = |rlp: &[u8]| match alloy_rlp::decode_exact::<Self>(rlp) {
-            Ok(run) if run.first > run.last => Err(damaged(Malformed::Overflow)),
+            Ok(run) if run.first > run.last => Err(damaged(DecodeError::Overflow)),
             run => run.map_err(damaged),
         };
         entry.map(|(_, run)| decode(run.value())).transpose()
     }
 
     /// The last checkpoint that is still part of the chain.
-    fn last_in(&self, chain: Hashes<'_>) -> Result<Option<u64>, StorageError> {
+    fn last_canonical_checkpoint(
+        &self,
+        chain: BlockHashLookup<'_>,
+    ) -> Result<Option<u64>, StorageError> {
         for (number, hash) in checkpoints(self.first, self.last).zip(&self.hashes) {
             if chain(number)? == Some(*hash) {
                 return Ok(Some(number));
@@ -135,7 +140,7 @@ impl Run {
     fn put(
         mut self,
         transaction: &WriteTransaction,
-        chain: Hashes<'_>,
+        chain: BlockHashLookup<'_>,
     ) -> Result<(), StorageError> {
         let hashes =
             checkpoints(self.first, self.last).map(|it| Ok(chain(it)?.unwrap_or_default()));
@@ -144,10 +149,10 @@ impl Run {
         Ok(())
     }
 
-    /// Removes the run, and returns its places by key.
-    fn take(&self, transaction: &WriteTransaction) -> Result<Vec<Listed>, StorageError> {
+    /// Removes the run, and returns its posting lists.
+    fn take(&self, transaction: &WriteTransaction) -> Result<Vec<PostingList>, StorageError> {
         transaction.open_table(RUNS)?.remove(self.first)?;
-        let mut table = transaction.open_table(PLACES)?;
+        let mut table = transaction.open_table(POSTINGS)?;
         let mut taken = Vec::new();
         let keys = (self.first, &[][..])..(self.first, &[u8::MAX][..]);
         for entry in table.extract_from_if(keys, |_, _| true)? {
@@ -158,8 +163,8 @@ impl Run {
     }
 }
 
-/// The key of a term, and its places.
-type Listed = (Vec<u8>, Vec<TransactionPlace>);
+/// The key of a search term, and the positions of the matching transactions.
+type PostingList = (Vec<u8>, Vec<TransactionPlace>);
 
 /// The index of addresses of a [`Database`]. It takes at most 16 MiB of memory besides its file. A database in
 /// memory has its index in memory.
@@ -219,7 +224,7 @@ impl AddressIndex {
         let index = Self { redb, path };
         let transaction = index.begin_write()?;
         transaction.open_table(RUNS)?;
-        transaction.open_table(PLACES)?;
+        transaction.open_table(POSTINGS)?;
         transaction.commit()?;
         Ok(index)
     }
@@ -244,9 +249,13 @@ impl AddressIndex {
     ///
     /// # Errors
     /// Fails if the index cannot be read or written, and with the errors of `chain`.
-    pub fn part_at(&mut self, number: u64, chain: Hashes<'_>) -> Result<IndexPart, StorageError> {
+    pub fn part_at(
+        &mut self,
+        number: u64,
+        chain: BlockHashLookup<'_>,
+    ) -> Result<IndexPart, StorageError> {
         let runs = self.redb.begin_read()?.open_table(RUNS)?;
-        let run = match Run::before(&runs, number)? {
+        let run = match Run::at_or_before(&runs, number)? {
             Some(run) if number <= run.last => run,
             before => {
                 let next = runs.range(number..)?.next().transpose()?;
@@ -255,7 +264,7 @@ impl AddressIndex {
                 return Ok(IndexPart { blocks, is_indexed: false });
             }
         };
-        let last = run.last_in(chain)?;
+        let last = run.last_canonical_checkpoint(chain)?;
         if last == Some(run.last) {
             return Ok(IndexPart { blocks: run.first..=run.last, is_indexed: true });
         }
@@ -275,7 +284,7 @@ impl AddressIndex {
         loop {
             let runs = self.redb.begin_read()?.open_table(RUNS)?;
             let first = runs.first()?.map_or(0, |(first, _)| first.value());
-            let Some(run) = Run::before(&runs, first)?.filter(|run| run.last < number) else {
+            let Some(run) = Run::at_or_before(&runs, first)?.filter(|run| run.last < number) else {
                 return Ok(());
             };
             let transaction = self.begin_write()?;
@@ -293,7 +302,7 @@ impl AddressIndex {
         part: &IndexPart,
         terms: &[AddressTerm],
     ) -> Result<Vec<TransactionPlace>, StorageError> {
-        let table = self.redb.begin_read()?.open_table(PLACES)?;
+        let table = self.redb.begin_read()?.open_table(POSTINGS)?;
         let mut found = Vec::new();
         for term in terms {
             if let Some(places) = table.get((*part.blocks.start(), &*term.key()))? {
@@ -314,24 +323,24 @@ impl AddressIndex {
         &mut self,
         blocks: RangeInclusive<u64>,
         mut entries: Vec<(AddressTerm, TransactionPlace)>,
-        chain: Hashes<'_>,
+        chain: BlockHashLookup<'_>,
     ) -> Result<(), StorageError> {
         let (first, last) = blocks.into_inner();
         let mut run = Run { first, last, entries: entries.len() as u64, hashes: Vec::new() };
         entries.sort_unstable_by_key(|(term, _)| *term);
-        let listed = entries
+        let posting_lists = entries
             .chunk_by(|one, other| one.0 == other.0)
             .map(|entries| (entries[0].0.key(), entries.iter().map(|(_, place)| *place).collect()));
-        let mut listed: Vec<Listed> = listed.collect();
+        let mut posting_lists: Vec<PostingList> = posting_lists.collect();
         let transaction = self.begin_write()?;
-        while let Some(other) = small_neighbour(&transaction, &run, chain)? {
-            listed.extend(other.take(&transaction)?);
+        while let Some(other) = mergeable_neighbour(&transaction, &run, chain)? {
+            posting_lists.extend(other.take(&transaction)?);
             (run.first, run.last) = (run.first.min(other.first), run.last.max(other.last));
             run.entries += other.entries;
         }
-        listed.sort_by(|one, other| one.0.cmp(&other.0));
-        let mut table = transaction.open_table(PLACES)?;
-        for lists in listed.chunk_by(|one, other| one.0 == other.0) {
+        posting_lists.sort_by(|one, other| one.0.cmp(&other.0));
+        let mut table = transaction.open_table(POSTINGS)?;
+        for lists in posting_lists.chunk_by(|one, other| one.0 == other.0) {
             let places = lists.iter().flat_map(|(_, places)| places.iter().copied()).collect();
             table.insert((run.first, &*lists[0].0), &*encode(places, run.first))?;
         }
@@ -343,18 +352,18 @@ impl AddressIndex {
 
 /// Returns an adjacent run of the same chain that should become a part of `run`. It is not much larger, so each
 /// entry is written only a logarithmic number of times.
-fn small_neighbour(
+fn mergeable_neighbour(
     transaction: &WriteTransaction,
     run: &Run,
-    chain: Hashes<'_>,
+    chain: BlockHashLookup<'_>,
 ) -> Result<Option<Run>, StorageError> {
     let runs = transaction.open_table(RUNS)?;
     for number in run.first.checked_sub(1).into_iter().chain(run.last.checked_add(1)) {
-        if let Some(other) = Run::before(&runs, number)?
+        if let Some(other) = Run::at_or_before(&runs, number)?
             && number <= other.last
             && other.entries <= 2 * run.entries + 64
             && other.entries + run.entries <= MAX_MERGED_ENTRIES
-            && other.last_in(chain)? == Some(other.last)
+            && other.last_canonical_checkpoint(chain)? == Some(other.last)
         {
             return Ok(Some(other));
         }
@@ -389,11 +398,12 @@ fn decode(
     Ok(places)
 }
 
-fn damaged(error: Malformed) -> StorageError {
+fn damaged(error: DecodeError) -> StorageError {
     StorageError::damaged(FILE_NAME, &[], error)
 }
 
-/// Replaces the files of older versions beside `path`. Searches compute what cannot be copied.
+/// Migrates and deletes the index files of older versions beside `path`. If the copy fails, later
+/// searches rebuild the index.
 fn migrate(path: &Path) -> Result<(), StorageError> {
     for (version, older) in (1..).zip(OLDER_FILE_NAMES.map(|name| path.with_file_name(name))) {
         // Version 1 has only the checksums of redb.

@@ -10,8 +10,8 @@ use warpline_primitives::{Receipt, RecoveredBlock, Transaction};
 
 use crate::{
     StorageError, StoredHeader,
-    codec::{self, Malformed},
-    packed::{CHUNK, Chunk, Packed},
+    codec::{self, DecodeError},
+    packed::{Chunk, PackedBlock, TRANSACTIONS_PER_CHUNK},
     store::{Record, Tables},
     tables::Table,
 };
@@ -28,9 +28,9 @@ pub struct StoredBlock<'v> {
 /// A [`StoredBlock`] that also reads its senders on demand.
 #[doc(hidden)]
 pub struct BlockReader {
-    pub(crate) packed: Packed,
+    pub(crate) packed: PackedBlock,
     /// The chunk of the last read, with its index.
-    last: RefCell<Option<(usize, Chunk)>>,
+    cached_chunk: RefCell<Option<(usize, Chunk)>>,
 }
 
 /// A receipt with the totals of the earlier receipts of its block.
@@ -119,7 +119,7 @@ impl StoredBlock<'_> {
 
 impl BlockReader {
     pub(crate) fn new(record: Record) -> Result<Self, StorageError> {
-        Ok(Self { packed: Packed::open(record)?, last: RefCell::default() })
+        Ok(Self { packed: PackedBlock::open(record)?, cached_chunk: RefCell::default() })
     }
 
     pub(crate) fn find(tables: &impl Tables, number: u64) -> Result<Option<Self>, StorageError> {
@@ -153,8 +153,8 @@ impl BlockReader {
         if index >= self.transaction_count() {
             return Ok(None);
         }
-        self.in_chunk(index / CHUNK, |chunk| {
-            sent(chunk)?.nth(index % CHUNK).map(decode).transpose()
+        self.with_chunk(index / TRANSACTIONS_PER_CHUNK, |chunk| {
+            raw_transactions(chunk)?.nth(index % TRANSACTIONS_PER_CHUNK).map(decode).transpose()
         })
     }
 
@@ -162,10 +162,11 @@ impl BlockReader {
         if index >= self.receipt_count() {
             return Ok(None);
         }
-        self.in_chunk(index / CHUNK, |chunk| {
+        self.with_chunk(index / TRANSACTIONS_PER_CHUNK, |chunk| {
             let receipts = chunk.receipts()?;
-            let Some([before @ .., receipt]) = receipts.get(..=index % CHUNK) else {
-                return Err(Malformed::InputTooShort);
+            let Some([before @ .., receipt]) = receipts.get(..=index % TRANSACTIONS_PER_CHUNK)
+            else {
+                return Err(DecodeError::InputTooShort);
             };
             let gas = before.last().map_or(Ok(chunk.gas_before), |it| codec::cumulative_gas(it))?;
             let logs: usize =
@@ -176,22 +177,22 @@ impl BlockReader {
     }
 
     pub fn receipts(&self) -> Result<Vec<Receipt>, StorageError> {
-        self.each_receipt(codec::decode_receipt)
+        self.map_receipts(codec::decode_receipt)
     }
 
     /// The logs of each receipt. This computes no bloom, which takes most of the time of a receipt.
     pub fn logs(&self) -> Result<Vec<Vec<Log>>, StorageError> {
-        self.each_receipt(codec::decode_logs)
+        self.map_receipts(codec::decode_logs)
     }
 
-    fn each_receipt<T>(
+    fn map_receipts<T>(
         &self,
-        decode: fn(&[u8]) -> Result<T, Malformed>,
+        decode: fn(&[u8]) -> Result<T, DecodeError>,
     ) -> Result<Vec<T>, StorageError> {
         let mut all = Vec::with_capacity(self.receipt_count());
         for chunk in 0..self.packed.chunks() {
             let add = |receipt: &[u8]| decode(receipt).map(|it| all.push(it));
-            self.in_chunk(chunk, |chunk| chunk.receipts()?.into_iter().try_for_each(add))?;
+            self.with_chunk(chunk, |chunk| chunk.receipts()?.into_iter().try_for_each(add))?;
         }
         Ok(all)
     }
@@ -199,14 +200,14 @@ impl BlockReader {
     pub fn truncated(&self, count: usize) -> Result<RecoveredBlock, StorageError> {
         let count = count.min(self.transaction_count());
         let mut transactions = Vec::with_capacity(count);
-        for chunk in 0..count.div_ceil(CHUNK) {
-            self.in_chunk(chunk, |chunk| {
-                let mut wanted = sent(chunk)?.take(count - transactions.len());
+        for chunk in 0..count.div_ceil(TRANSACTIONS_PER_CHUNK) {
+            self.with_chunk(chunk, |chunk| {
+                let mut wanted = raw_transactions(chunk)?.take(count - transactions.len());
                 wanted.try_for_each(|it| decode(it).map(|it| transactions.push(it)))
             })?;
         }
         let (ommers, withdrawals) =
-            after_transactions(self.packed.rest()).map_err(|_| self.packed.damaged())?;
+            decode_body_tail(self.packed.body_tail()).map_err(|_| self.packed.damaged())?;
         let StoredHeader { header, hash, .. } = self.header().clone();
         Ok(RecoveredBlock { header, hash, transactions, ommers, withdrawals })
     }
@@ -216,33 +217,35 @@ impl BlockReader {
         alloy_rlp::Header { list: true, payload_length }.length_with_payload()
     }
 
-    fn in_chunk<T>(
+    fn with_chunk<T>(
         &self,
         index: usize,
-        read: impl FnOnce(&Chunk) -> Result<T, Malformed>,
+        read: impl FnOnce(&Chunk) -> Result<T, DecodeError>,
     ) -> Result<T, StorageError> {
-        let mut last = self.last.borrow_mut();
-        let chunk = match last.take() {
-            Some((known, chunk)) if known == index => chunk,
+        let mut cached_chunk = self.cached_chunk.borrow_mut();
+        let chunk = match cached_chunk.take() {
+            Some((cached_index, chunk)) if cached_index == index => chunk,
             _ => self.packed.chunk(index)?,
         };
-        read(&last.insert((index, chunk)).1).map_err(|_| self.packed.damaged())
+        read(&cached_chunk.insert((index, chunk)).1).map_err(|_| self.packed.damaged())
     }
 }
 
 /// The RLP of a transaction, and its sender.
-type Sent<'c> = (&'c [u8], &'c [u8; 20]);
+type RawTransaction<'c> = (&'c [u8], &'c [u8; 20]);
 
-fn sent(chunk: &Chunk) -> Result<impl Iterator<Item = Sent<'_>>, Malformed> {
+fn raw_transactions(
+    chunk: &Chunk,
+) -> Result<impl Iterator<Item = RawTransaction<'_>>, DecodeError> {
     Ok(chunk.transactions()?.into_iter().zip(chunk.senders.as_chunks().0))
 }
 
-fn decode((rlp, sender): Sent<'_>) -> Result<Recovered<Transaction>, Malformed> {
+fn decode((rlp, sender): RawTransaction<'_>) -> Result<Recovered<Transaction>, DecodeError> {
     Ok(crate::with_sender(alloy_rlp::decode_exact(rlp)?, sender.into()))
 }
 
 /// Decodes the ommers and the withdrawals of a body.
-fn after_transactions(mut fields: &[u8]) -> Result<(Vec<Header>, Option<Withdrawals>), Malformed> {
+fn decode_body_tail(mut fields: &[u8]) -> Result<(Vec<Header>, Option<Withdrawals>), DecodeError> {
     let ommers = Vec::decode(&mut fields)?;
     let withdrawals = (!fields.is_empty()).then(|| alloy_rlp::decode_exact(fields));
     Ok((ommers, withdrawals.transpose()?))

@@ -65,23 +65,23 @@ struct StoredReceipt {
     logs: Vec<Log>,
 }
 
-pub(crate) type Malformed = alloy_rlp::Error;
+pub(crate) type DecodeError = alloy_rlp::Error;
 
 /// Splits the next item, including its header, from `rest`.
-pub(crate) fn raw_item<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
+pub(crate) fn raw_item<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     let mut after = *rest;
     let header = alloy_rlp::Header::decode(&mut after)?;
     let length = rest.len() - after.len() + header.payload_length;
-    let (item, next) = rest.split_at_checked(length).ok_or(Malformed::InputTooShort)?;
+    let (item, next) = rest.split_at_checked(length).ok_or(DecodeError::InputTooShort)?;
     *rest = next;
     Ok(item)
 }
 
 /// Splits a list from `rest`, and returns its items.
-pub(crate) fn items<'a>(rest: &mut &'a [u8]) -> Result<Vec<&'a [u8]>, Malformed> {
+pub(crate) fn items<'a>(rest: &mut &'a [u8]) -> Result<Vec<&'a [u8]>, DecodeError> {
     match alloy_rlp::Header::decode_raw(rest)? {
         alloy_rlp::PayloadView::List(items) => Ok(items),
-        alloy_rlp::PayloadView::String(_) => Err(Malformed::UnexpectedString),
+        alloy_rlp::PayloadView::String(_) => Err(DecodeError::UnexpectedString),
     }
 }
 
@@ -100,10 +100,10 @@ pub(crate) fn list(items: &[&[u8]]) -> Vec<u8> {
 impl StoredAccount {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let Account { balance, nonce, code_hash } = self.account;
-        let short =
+        let omit_default =
             |hash: B256, default: B256| if hash == default { Vec::new() } else { hash.to_vec() };
-        let root = short(self.storage_root, EMPTY_ROOT_HASH);
-        let code = short(code_hash, KECCAK_EMPTY);
+        let root = omit_default(self.storage_root, EMPTY_ROOT_HASH);
+        let code = omit_default(code_hash, KECCAK_EMPTY);
         let mut out = Vec::with_capacity(80);
         let (root, code) = (root.as_slice(), code.as_slice());
         let payload_length = nonce.length() + balance.length() + root.length() + code.length();
@@ -115,7 +115,7 @@ impl StoredAccount {
         out
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut rest = bytes;
         let mut fields = alloy_rlp::Header::decode_bytes(&mut rest, true)?;
         let nonce = u64::decode(&mut fields)?;
@@ -123,16 +123,16 @@ impl StoredAccount {
         let storage_root = hash_or(&mut fields, EMPTY_ROOT_HASH)?;
         let code_hash = hash_or(&mut fields, KECCAK_EMPTY)?;
         if !rest.is_empty() || !fields.is_empty() {
-            return Err(Malformed::UnexpectedLength);
+            return Err(DecodeError::UnexpectedLength);
         }
         Ok(Self { account: Account { balance, nonce, code_hash }, storage_root })
     }
 }
 
-fn hash_or(fields: &mut &[u8], default: B256) -> Result<B256, Malformed> {
+fn hash_or(fields: &mut &[u8], default: B256) -> Result<B256, DecodeError> {
     match alloy_rlp::Header::decode_bytes(fields, false)? {
         [] => Ok(default),
-        hash => B256::try_from(hash).map_err(|_| Malformed::UnexpectedLength),
+        hash => B256::try_from(hash).map_err(|_| DecodeError::UnexpectedLength),
     }
 }
 
@@ -147,9 +147,9 @@ impl StoredHeader {
 }
 
 /// Splits a stored header into hash, total difficulty and RLP.
-pub(crate) fn split_header(bytes: &[u8]) -> Result<(B256, U256, &[u8]), Malformed> {
-    let (hash, rest) = bytes.split_at_checked(32).ok_or(Malformed::InputTooShort)?;
-    let (difficulty, rlp) = rest.split_at_checked(32).ok_or(Malformed::InputTooShort)?;
+pub(crate) fn split_header(bytes: &[u8]) -> Result<(B256, U256, &[u8]), DecodeError> {
+    let (hash, rest) = bytes.split_at_checked(32).ok_or(DecodeError::InputTooShort)?;
+    let (difficulty, rlp) = rest.split_at_checked(32).ok_or(DecodeError::InputTooShort)?;
     Ok((B256::from_slice(hash), U256::from_be_slice(difficulty), rlp))
 }
 
@@ -177,24 +177,24 @@ pub(crate) fn encode_receipts(receipts: &[Receipt]) -> Vec<u8> {
     list(&[&all])
 }
 
-pub(crate) fn decode_logs(receipt: &[u8]) -> Result<Vec<Log>, Malformed> {
-    let mut fields = after_outcome(receipt)?;
+pub(crate) fn decode_logs(receipt: &[u8]) -> Result<Vec<Log>, DecodeError> {
+    let mut fields = fields_after_outcome(receipt)?;
     raw_item(&mut fields)?;
     alloy_rlp::decode_exact(fields)
 }
 
-pub(crate) fn decode_receipt(bytes: &[u8]) -> Result<Receipt, Malformed> {
+pub(crate) fn decode_receipt(bytes: &[u8]) -> Result<Receipt, DecodeError> {
     alloy_rlp::decode_exact::<StoredReceipt>(bytes)?.into_receipt()
 }
 
 /// Returns the cumulative gas of a stored receipt, without decoding its logs.
-pub(crate) fn cumulative_gas(receipt: &[u8]) -> Result<u64, Malformed> {
-    u64::decode(&mut after_outcome(receipt)?)
+pub(crate) fn cumulative_gas(receipt: &[u8]) -> Result<u64, DecodeError> {
+    u64::decode(&mut fields_after_outcome(receipt)?)
 }
 
 /// Returns the number of logs of a stored receipt, without decoding them.
-pub(crate) fn count_logs(receipt: &[u8]) -> Result<usize, Malformed> {
-    let mut fields = after_outcome(receipt)?;
+pub(crate) fn count_logs(receipt: &[u8]) -> Result<usize, DecodeError> {
+    let mut fields = fields_after_outcome(receipt)?;
     raw_item(&mut fields)?;
     let mut logs = alloy_rlp::Header::decode_bytes(&mut fields, true)?;
     let mut count = 0;
@@ -206,7 +206,7 @@ pub(crate) fn count_logs(receipt: &[u8]) -> Result<usize, Malformed> {
 }
 
 /// Returns the fields of a [`StoredReceipt`] after the type and the outcome.
-fn after_outcome(mut receipt: &[u8]) -> Result<&[u8], Malformed> {
+fn fields_after_outcome(mut receipt: &[u8]) -> Result<&[u8], DecodeError> {
     let mut fields = alloy_rlp::Header::decode_bytes(&mut receipt, true)?;
     raw_item(&mut fields)?;
     raw_item(&mut fields)?;
@@ -214,13 +214,13 @@ fn after_outcome(mut receipt: &[u8]) -> Result<&[u8], Malformed> {
 }
 
 impl StoredReceipt {
-    fn into_receipt(self) -> Result<Receipt, Malformed> {
+    fn into_receipt(self) -> Result<Receipt, DecodeError> {
         let tx_type = TxType::try_from(self.tx_type)
-            .map_err(|_| Malformed::Custom("unknown transaction type"))?;
+            .map_err(|_| DecodeError::Custom("unknown transaction type"))?;
         let status = match self.outcome.as_ref() {
             [status @ (0 | 1)] => Eip658Value::Eip658(*status == 1),
             root => Eip658Value::PostState(
-                B256::try_from(root).map_err(|_| Malformed::UnexpectedLength)?,
+                B256::try_from(root).map_err(|_| DecodeError::UnexpectedLength)?,
             ),
         };
         let Self { cumulative_gas_used, logs, .. } = self;
@@ -240,6 +240,6 @@ pub(crate) fn encode_slot(value: U256) -> Vec<u8> {
     value.to_be_bytes_trimmed_vec()
 }
 
-pub(crate) fn decode_slot(bytes: &[u8]) -> Result<U256, Malformed> {
-    U256::try_from_be_slice(bytes).ok_or(Malformed::Overflow)
+pub(crate) fn decode_slot(bytes: &[u8]) -> Result<U256, DecodeError> {
+    U256::try_from_be_slice(bytes).ok_or(DecodeError::Overflow)
 }

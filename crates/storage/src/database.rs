@@ -101,7 +101,9 @@ impl Database {
         Self { inner: Arc::new(inner) }.recover()
     }
 
-    /// Refuses unfinished tables, and notes how far the log must lead.
+    /// Rejects an unknown schema or an unfinished snapshot import. If the write-ahead log was
+    /// fsynced beyond the head, records its last block, so that the node can detect an incomplete
+    /// replay.
     fn recover(self) -> Result<Self, StorageError> {
         let mut writer = self.writer()?;
         let found =
@@ -112,11 +114,11 @@ impl Database {
         let known = writer
             .batch
             .number(Table::Meta, CONFIRMED)?
-            .max(writer.batch.number(Table::Own, HEAD)?);
-        if let Some(confirmed) =
-            self.disk().and_then(Disk::confirmed).filter(|it| Some(*it) > known)
+            .max(writer.batch.number(Table::Internal, HEAD)?);
+        if let Some(last_synced_block) =
+            self.disk().and_then(Disk::last_synced_block).filter(|it| Some(*it) > known)
         {
-            writer.set_lost_until(Some(confirmed))?;
+            writer.set_lost_until(Some(last_synced_block))?;
             writer.commit(Durability::Durable)?;
         }
         Ok(self)
@@ -131,7 +133,7 @@ impl Database {
         backend: impl redb::StorageBackend,
         genesis: &GenesisBlock,
     ) -> Result<Self, StorageError> {
-        let redb = on_redb(backend)?;
+        let redb = open_redb(backend)?;
         let old = redb.begin_read()?;
         let is_new = !old.list_tables()?.any(|table| redb::TableHandle::name(&table) == "meta");
         let found = (!is_new).then(|| schema::check(&redb)).transpose()?;
@@ -158,10 +160,11 @@ impl Database {
     /// # Errors
     /// Fails if the view cannot be read.
     pub fn copy_of(view: &View) -> Result<Self, StorageError> {
-        let store = Store::new(Backend::Memory(Memory::new(on_redb(InMemoryBackend::new())?)?));
+        let store = Store::new(Backend::Memory(Memory::new(open_redb(InMemoryBackend::new())?)?));
         let mut batch = Batch::begin(&store)?;
-        batch.set(Table::Own, HEAD, Some(&view.head().header.number.to_be_bytes()), true);
-        for table in Table::ALL.into_iter().filter(|it| !matches!(it, Table::Own | Table::Segments))
+        batch.set(Table::Internal, HEAD, Some(&view.head().header.number.to_be_bytes()), true);
+        for table in
+            Table::ALL.into_iter().filter(|it| !matches!(it, Table::Internal | Table::Segments))
         {
             for entry in view.tables.all(table) {
                 let (key, value) = entry?;
@@ -169,13 +172,13 @@ impl Database {
                     batch.add(table, &key, &value);
                     continue;
                 }
-                let (is_marked, record) =
-                    (store::is_marked(&value), view.tables.open(table, value)?);
+                let (has_transactions, record) =
+                    (store::has_transactions(&value), view.tables.open(table, value)?);
                 let data = match table {
                     Table::Blocks => record.read(0..record.len())?,
                     _ => record.data()?.into(),
                 };
-                batch.add_record(table, &key, &data, is_marked);
+                batch.add_record(table, &key, &data, has_transactions);
             }
             batch.commit(true)?;
         }
@@ -222,10 +225,11 @@ impl Database {
 impl Database {
     /// Whether an older release has created the database.
     pub fn is_migrated(&self) -> Result<bool, StorageError> {
-        Ok(self.inner.store.snapshot()?.get(Table::Own, legacy::MIGRATED)?.is_some())
+        Ok(self.inner.store.snapshot()?.get(Table::Internal, legacy::MIGRATED)?.is_some())
     }
 
-    /// Keeps older releases away, which would take the framing of the files beside the database for damage.
+    /// Sets the newest schema version, so that older releases refuse the directory. They would
+    /// report the newer format of the files beside the database as corruption.
     pub fn upgrade(&self) -> Result<(), StorageError> {
         let mut writer = self.writer()?;
         writer.upgrade()?;
@@ -247,7 +251,8 @@ impl Database {
         self.disk().map(Disk::bytes)
     }
 
-    /// The first damage that any read has found, or else the write that has ended all writing.
+    /// The first corruption that a read has found, or else the failed write that has made the
+    /// database read-only.
     pub fn fault(&self) -> Option<StorageError> {
         self.disk()?.check().err()
     }
@@ -262,7 +267,8 @@ impl Database {
         self.disk().map_or(Ok(()), Disk::settle)
     }
 
-    /// As [`settle`](Self::settle), and gives the space of removed entries back as far as the disk has room for that.
+    /// As [`settle`](Self::settle). Then reclaims the space of deleted entries, if the disk has
+    /// room for the compaction.
     pub fn shrink(&self) -> Result<(), StorageError> {
         self.disk().map_or(Ok(()), Disk::shrink)
     }
@@ -274,7 +280,7 @@ impl Database {
 
     /// Creates the file [`FILE_NAME`](Self::FILE_NAME) for a copy of a checkpoint.
     pub fn write_version(path: &Path) -> Result<(), StorageError> {
-        directory::write_marker(path)
+        directory::write_version_file(path)
     }
 }
 
@@ -288,7 +294,7 @@ pub enum Durability {
     Deferred,
 }
 
-fn on_redb(backend: impl redb::StorageBackend) -> Result<redb::Database, StorageError> {
+fn open_redb(backend: impl redb::StorageBackend) -> Result<redb::Database, StorageError> {
     builder().create_with_backend(backend).map_err(|error| open_error(Path::new(""), error))
 }
 

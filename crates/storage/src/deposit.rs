@@ -7,7 +7,7 @@ use alloy_consensus::Signed;
 use warpline_primitives::Transaction;
 
 /// Gives a decoded deposit its hash, which is not that of the stored bytes. Other transactions stay as they are.
-pub(crate) fn rehashed(transaction: Transaction) -> Transaction {
+pub(crate) fn with_deposit_hash(transaction: Transaction) -> Transaction {
     match transaction {
         Transaction::Eip1559(it) if it.tx().chain_id == 0 && it.signature().s().is_zero() => {
             let signature = *it.signature();

@@ -23,7 +23,7 @@ use warpline_format::disk::{lock_folder, sync_folder};
 
 use crate::{
     StorageError, legacy,
-    packed::Packed,
+    packed::PackedBlock,
     schema,
     store::{Backend, Batch, Disk, Store},
     tables::{FILE_NAME, FOLDER_NAME, FOLDER_SCHEMA, SCHEMA_VERSION},
@@ -31,7 +31,7 @@ use crate::{
 
 /// A migration reads each page once, so a larger cache would not help.
 const REDB_CACHE_BYTES: usize = 16 << 20;
-/// The file with only the version is smaller.
+/// Files up to this size always get an integrity check. The version file is one of them.
 const SMALL_FILE_BYTES: u64 = 2 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +39,7 @@ const SMALL_FILE_BYTES: u64 = 2 << 20;
     "cannot migrate from schema {found} to {SCHEMA_VERSION} ({cause}). No data is lost: check the \
      disk and its free space, and run the command again"
 )]
-struct Interrupted {
+struct MigrationError {
     found: u32,
     cause: StorageError,
 }
@@ -49,7 +49,7 @@ pub(crate) fn interrupted(path: &Path, found: u32, cause: StorageError) -> Stora
     match cause {
         cause @ StorageError::InUse { .. } => cause,
         cause if cause.is_damage() => cause,
-        cause => StorageError::io(path)(io::Error::other(Interrupted { found, cause })),
+        cause => StorageError::io(path)(io::Error::other(MigrationError { found, cause })),
     }
 }
 
@@ -67,10 +67,11 @@ pub(crate) fn open_error(path: &Path, error: DatabaseError) -> StorageError {
     }
 }
 
-/// Opens the redb file at `path` without changing it, and returns it with its schema. It keeps writers away.
+/// Opens the redb file at `path` without changing it, and returns it with its schema. The handle
+/// holds a lock that excludes writers.
 pub(crate) fn inspect(
     path: &Path,
-    is_thorough: bool,
+    check_integrity: bool,
 ) -> Result<(redb::Database, u32), StorageError> {
     let length = fs::metadata(path).map(|it| it.len()).map_err(|source| match source.kind() {
         io::ErrorKind::NotFound => StorageError::Absent { path: path.to_owned() },
@@ -80,13 +81,14 @@ pub(crate) fn inspect(
         return Err(open_error(path, io::Error::from(io::ErrorKind::UnexpectedEof).into()));
     }
     let mut builder = builder();
-    // Otherwise, redb believes a damaged page or panics.
-    builder.set_check_integrity_on_open(is_thorough || length <= SMALL_FILE_BYTES);
+    // Without the check, redb returns data from a corrupt page or panics.
+    builder.set_check_integrity_on_open(check_integrity || length <= SMALL_FILE_BYTES);
     let redb = warpline_format::inspect(&builder, path).map_err(|it| open_error(path, it))?;
     schema::check(&redb).map(|schema| (redb, schema))
 }
 
-/// Keeps all other processes away, also those of older releases.
+/// An exclusive lock on the version file. Older releases lock the same file, so it excludes them
+/// too.
 #[derive(Debug)]
 pub(crate) struct Lock(FileBackend);
 
@@ -105,25 +107,25 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // A child process can have a copy of the descriptor.
+        // Unlock explicitly, because a child process can have inherited the descriptor.
         let _ = self.0.close();
     }
 }
 
-fn unfinished(directory: &Path) -> PathBuf {
+fn staging_folder(directory: &Path) -> PathBuf {
     directory.join(FOLDER_NAME).with_added_extension("new")
 }
 
-/// Opens the tables in `directory`, after a migration if necessary. `budget` is memory in bytes.
+/// Opens the tables in `directory`, after a migration if necessary.
 pub(crate) fn open(
     directory: &Path,
-    budget: usize,
-    is_thorough: bool,
+    memory_budget_bytes: usize,
+    check_integrity: bool,
 ) -> Result<(Arc<Store>, Lock), StorageError> {
     let (path, folder) = (directory.join(FILE_NAME), directory.join(FOLDER_NAME));
     let found = match inspect(&path, false) {
-        // The tables have their version, too.
-        Err(error) if error.is_damage() && folder.exists() && !is_thorough => {
+        // A corrupt version file is not fatal, because the table `meta` also has the version.
+        Err(error) if error.is_damage() && folder.exists() && !check_integrity => {
             tracing::warn!(%error, "this file has only the version: check the disk, and copy the file from a new data directory");
             SCHEMA_VERSION
         }
@@ -132,10 +134,11 @@ pub(crate) fn open(
     if found < FOLDER_SCHEMA {
         require_no_tables(directory, "is from an older release")?;
         tracing::info!(from = found, to = SCHEMA_VERSION, "migrating the schema of the database");
-        // A reader, such as a backup, needs the file as it is.
+        // Fail if another process, such as a backup, is reading the old file.
         drop(Lock::take(&path)?);
-        let migrated = build(directory, budget, |store| {
-            // Fresh checksums must not hide damage.
+        let migrated = build(directory, memory_budget_bytes, |store| {
+            // Verify the old file first. Otherwise, the copy would give corrupt data valid
+            // checksums.
             let (old, schema) = inspect(&path, true)?;
             legacy::migrate(&old.begin_read()?, schema, Batch::begin(store)?)?;
             Ok(old)
@@ -144,12 +147,12 @@ pub(crate) fn open(
         tracing::info!("migrated the database");
     }
     let lock = Lock::take(&path)?;
-    if !folder.exists() && unfinished(directory).exists() {
-        let named =
-            fs::rename(unfinished(directory), &folder).and_then(|()| sync_folder(directory));
-        named.map_err(StorageError::io(&folder))?;
+    if !folder.exists() && staging_folder(directory).exists() {
+        let renamed =
+            fs::rename(staging_folder(directory), &folder).and_then(|()| sync_folder(directory));
+        renamed.map_err(StorageError::io(&folder))?;
     }
-    let disk = Disk::open(&folder, budget, is_thorough, Packed::parse)?;
+    let disk = Disk::open(&folder, memory_budget_bytes, check_integrity, PackedBlock::parse)?;
     Ok((Store::new(Backend::Disk(disk.into())), lock))
 }
 
@@ -163,13 +166,14 @@ pub(crate) fn require_no_tables(directory: &Path, problem: &str) -> Result<(), S
     if folder.exists() { Err(StorageError::io(&folder)(io::Error::other(advice))) } else { Ok(()) }
 }
 
-/// Does steps 1 and 2. The result of `fill` lives until the end, so that it can hold a lock.
+/// Fills the staging folder and commits it (steps 1 and 2 above). The result of `fill` lives until
+/// the end, so that it can hold a lock.
 pub(crate) fn build<T>(
     directory: &Path,
-    budget: usize,
+    memory_budget_bytes: usize,
     fill: impl FnOnce(&Arc<Store>) -> Result<T, StorageError>,
 ) -> Result<(), StorageError> {
-    let (path, folder) = (directory.join(FILE_NAME), unfinished(directory));
+    let (path, folder) = (directory.join(FILE_NAME), staging_folder(directory));
     let (io, in_use) = (StorageError::io(&folder), || StorageError::InUse { path: path.clone() });
     fs::create_dir_all(&folder).map_err(&io)?;
     let lock = lock_folder(&folder, &folder.with_added_extension("lock")).map_err(&io)?;
@@ -178,74 +182,78 @@ pub(crate) fn build<T>(
         // Another process was faster.
         return Err(in_use());
     }
-    let marker = folder.join(FILE_NAME);
-    let _held =
-        prepare(directory, budget, |store| write_marker(&marker).and_then(|()| fill(store)))?;
-    fs::rename(marker, &path).and_then(|()| sync_folder(directory)).map_err(&io)
+    let version_file = folder.join(FILE_NAME);
+    let _guard = fill_staging_folder(directory, memory_budget_bytes, |store| {
+        write_version_file(&version_file).and_then(|()| fill(store))
+    })?;
+    fs::rename(version_file, &path).and_then(|()| sync_folder(directory)).map_err(&io)
 }
 
-/// Does step 1.
-fn prepare<T>(
+/// Fills the staging folder (step 1 above), and removes it after a failure.
+fn fill_staging_folder<T>(
     directory: &Path,
-    budget: usize,
+    memory_budget_bytes: usize,
     fill: impl FnOnce(&Arc<Store>) -> Result<T, StorageError>,
 ) -> Result<T, StorageError> {
-    let folder = unfinished(directory);
+    let folder = staging_folder(directory);
     let io = StorageError::io(&folder);
-    let prepare = || {
+    let fill_staging_folder = || {
         for entry in
             fs::create_dir_all(&folder).and_then(|()| fs::read_dir(&folder)).map_err(&io)?
         {
             let old = entry.map_err(&io)?.path();
             fs::remove_file(&old).or_else(|_| fs::remove_dir_all(&old)).map_err(&io)?;
         }
-        let store = Store::new(Backend::Disk(Disk::create(&folder, budget, Packed::parse)?.into()));
-        let held = fill(&store)?;
+        let store = Store::new(Backend::Disk(
+            Disk::create(&folder, memory_budget_bytes, PackedBlock::parse)?.into(),
+        ));
+        let guard = fill(&store)?;
         store.disk().map_or(Ok(()), Disk::settle)?;
         sync_folder(directory).map_err(&io)?;
         // The data directory can be new, too. Its parent need not be readable.
         let _ = sync_folder(&directory.join(".."));
-        Ok(held)
+        Ok(guard)
     };
     // After a full disk, the operator needs the space back.
-    prepare().inspect_err(|_: &StorageError| drop(fs::remove_dir_all(&folder)))
+    fill_staging_folder().inspect_err(|_: &StorageError| drop(fs::remove_dir_all(&folder)))
 }
 
 /// Replaces damaged tables, which stay under another name.
 pub(crate) fn replace(
     directory: &Path,
-    budget: usize,
+    memory_budget_bytes: usize,
     fill: impl FnOnce(&Arc<Store>) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     let (_lock, folder) = (Lock::take(&directory.join(FILE_NAME))?, directory.join(FOLDER_NAME));
-    let aside = folder.with_added_extension("damaged");
-    if aside.exists() {
+    let quarantine = folder.with_added_extension("damaged");
+    if quarantine.exists() {
         let advice = "this folder is from earlier damage: check the disk, and delete the folder";
-        return Err(StorageError::io(&aside)(io::Error::other(advice)));
+        return Err(StorageError::io(&quarantine)(io::Error::other(advice)));
     }
-    prepare(directory, budget, fill)?;
-    fs::rename(&folder, aside)
+    fill_staging_folder(directory, memory_budget_bytes, fill)?;
+    fs::rename(&folder, quarantine)
         .and_then(|()| sync_folder(directory))
         .map_err(StorageError::io(&folder))
 }
 
-/// Replaces a damaged file with the version. The tables have their version, too.
-pub(crate) fn mend_marker(directory: &Path) -> Result<(), StorageError> {
+/// Rewrites the version file if it is corrupt. This loses nothing, because the table `meta` also
+/// has the version.
+pub(crate) fn repair_version_file(directory: &Path) -> Result<(), StorageError> {
     let (path, folder) = (directory.join(FILE_NAME), directory.join(FOLDER_NAME));
     if !folder.exists() || !inspect(&path, false).is_err_and(|error| error.is_damage()) {
         return Ok(());
     }
     let (_lock, new) = (Lock::take(&path)?, folder.join(FILE_NAME));
     File::create(&new).map_err(StorageError::io(&new))?;
-    write_marker(&new)?;
+    write_version_file(&new)?;
     fs::rename(new, &path).map_err(StorageError::io(&path))
 }
 
 /// Creates the redb file that has only the version.
-pub(crate) fn write_marker(path: &Path) -> Result<(), StorageError> {
+pub(crate) fn write_version_file(path: &Path) -> Result<(), StorageError> {
     let mut redb = builder().create(path).map_err(|error| open_error(path, error))?;
     let transaction = redb.begin_write()?;
-    schema::mark(&transaction)?;
+    schema::write_version(&transaction)?;
     transaction.commit()?;
     redb.compact().map_err(|error| StorageError::Redb(Box::new(error.into())))?;
     Ok(())

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use crate::{
     StorageError, View,
-    packed::Packed,
+    packed::PackedBlock,
     store::Tables as _,
-    tables::{NAMES, Table},
+    tables::{PUBLIC_TABLE_NAMES, Table},
 };
 
 /// The size of a table.
@@ -25,6 +25,17 @@ pub struct TableSize {
     pub file_bytes: u64,
 }
 
+/// The sizes of a physical table in bytes.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    /// Its uncompressed keys and values.
+    contents: u64,
+    /// Its entries in the LSM tree, before compression.
+    in_tree: u64,
+    /// Its records in segment files.
+    records: u64,
+}
+
 /// Receives the table name, key and value of each entry.
 pub type EntryVisitor<'v> = &'v mut dyn FnMut(&'static str, &[u8], &[u8]);
 
@@ -39,7 +50,7 @@ impl View {
             let (key, value) = entry?;
             let block = || {
                 let record = self.tables.record(Table::Blocks, &key)?;
-                Packed::open(record.ok_or_else(|| StorageError::missing(name, &key))?)
+                PackedBlock::open(record.ok_or_else(|| StorageError::missing(name, &key))?)
             };
             let value = match name {
                 "headers" => block()?.header.encode(),
@@ -59,7 +70,10 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn table_entries(&self) -> Result<Vec<(&'static str, u64)>, StorageError> {
-        NAMES.into_iter().map(|name| Ok((name, self.tables.count(Table::named(name))?))).collect()
+        PUBLIC_TABLE_NAMES
+            .into_iter()
+            .map(|name| Ok((name, self.tables.count(Table::named(name))?)))
+            .collect()
     }
 
     /// Returns the sizes of all tables. This reads the whole database.
@@ -67,20 +81,20 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn table_sizes(&self) -> Result<Vec<TableSize>, StorageError> {
-        let home = |name| if name == "access_lists" { Table::Blocks } else { Table::named(name) };
-        // For each table: the length of its contents, of its entries in the tree, and of its records.
-        let mut totals: BTreeMap<Table, [u64; 3]> = BTreeMap::new();
+        let physical_table =
+            |name| if name == "access_lists" { Table::Blocks } else { Table::named(name) };
+        let mut totals: BTreeMap<Table, Totals> = BTreeMap::new();
         let mut sizes = Vec::new();
-        for name in NAMES {
+        for name in PUBLIC_TABLE_NAMES {
             let mut size = TableSize { name, entries: 0, stored_bytes: 0, file_bytes: 0 };
             for entry in self.entries(name) {
                 size.entries += 1;
                 size.stored_bytes += entry?.iter().map(|it| it.len() as u64).sum::<u64>();
             }
-            totals.entry(home(name)).or_default()[0] += size.stored_bytes;
+            totals.entry(physical_table(name)).or_default().contents += size.stored_bytes;
             sizes.push(size);
         }
-        for (table, [contents, in_tree, records]) in &mut totals {
+        for (table, Totals { contents, in_tree, records }) in &mut totals {
             if !table.has_records() {
                 *in_tree = *contents;
                 continue;
@@ -91,12 +105,12 @@ impl View {
                 *records += self.tables.open(*table, value)?.file_bytes();
             }
         }
-        let all_in_tree = totals.values().map(|it| it[1]).sum();
+        let all_in_tree = totals.values().map(|it| it.in_tree).sum();
         let tree_bytes = self.tables.tree_bytes().unwrap_or(all_in_tree);
         for size in &mut sizes {
-            let [contents, in_tree, records] = totals[&home(size.name)];
-            let bytes = records + share(tree_bytes, in_tree, all_in_tree);
-            size.file_bytes = share(bytes, size.stored_bytes, contents);
+            let Totals { contents, in_tree, records } = totals[&physical_table(size.name)];
+            let bytes = records + prorate(tree_bytes, in_tree, all_in_tree);
+            size.file_bytes = prorate(bytes, size.stored_bytes, contents);
         }
         Ok(sizes)
     }
@@ -111,7 +125,7 @@ impl View {
         names: &[impl AsRef<str>],
         visitor: EntryVisitor<'_>,
     ) -> Result<(), StorageError> {
-        for name in NAMES {
+        for name in PUBLIC_TABLE_NAMES {
             if names.is_empty() || names.iter().any(|requested| requested.as_ref() == name) {
                 for entry in self.entries(name) {
                     entry.map(|[key, value]| visitor(name, &key, &value))?;
@@ -123,10 +137,10 @@ impl View {
 
     /// The names of all tables.
     pub fn table_names(&self) -> [&'static str; 18] {
-        NAMES
+        PUBLIC_TABLE_NAMES
     }
 }
 
-fn share(bytes: u64, part: u64, whole: u64) -> u64 {
+fn prorate(bytes: u64, part: u64, whole: u64) -> u64 {
     u64::try_from(u128::from(bytes) * u128::from(part) / u128::from(whole.max(1))).unwrap_or(bytes)
 }

@@ -11,8 +11,9 @@ use crate::{
     state::{decode_account, decode_slot},
 };
 
-/// Upper bound on the hashes of listed codes in memory. Beyond it, the list repeats codes.
-const MAX_LISTED_CODES: usize = 1 << 20;
+/// Upper bound on the set that deduplicates bytecode. A full set is cleared, so a code can be
+/// visited twice.
+const MAX_SEEN_CODES: usize = 1 << 20;
 
 impl StateView {
     /// Passes all accounts, codes and slots to `visit`.
@@ -23,21 +24,21 @@ impl StateView {
         &self,
         mut visit: impl FnMut(StateEntry) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (all, mut listed) = (&Nibbles::default(), HashSet::new());
-        self.each_leaf(TrieKey::Accounts, all, |key, value| {
+        let (root_path, mut seen_codes) = (&Nibbles::default(), HashSet::new());
+        self.for_each_leaf(TrieKey::Accounts, root_path, |key, value| {
             let stored = decode_account(key, value)?;
             let code_hash = stored.account.code_hash;
             visit(StateEntry::Account(key, stored))?;
-            if listed.len() == MAX_LISTED_CODES {
-                listed.clear();
+            if seen_codes.len() == MAX_SEEN_CODES {
+                seen_codes.clear();
             }
-            if code_hash != KECCAK_EMPTY && listed.insert(code_hash) {
+            if code_hash != KECCAK_EMPTY && seen_codes.insert(code_hash) {
                 visit(StateEntry::Code(self.code(code_hash)?))?;
             }
             if stored.storage_root == EMPTY_ROOT_HASH {
                 return Ok(());
             }
-            self.each_leaf(TrieKey::Storage(key), all, |slot, value| {
+            self.for_each_leaf(TrieKey::Storage(key), root_path, |slot, value| {
                 visit(StateEntry::Slot(slot, decode_slot(slot, value)?))
             })
         })

@@ -192,7 +192,7 @@ impl StorageError {
         }
     }
 
-    /// Programs of release 44ca2118 expect this cause in the variant `Forked`.
+    /// The enum is frozen, and released programs expect this cause in the variant `Forked`.
     pub(crate) fn before_snapshot(block: MissingBlock) -> Self {
         Self::Forked(Box::new(block))
     }

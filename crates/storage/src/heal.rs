@@ -7,12 +7,12 @@ use warpline_primitives::RecoveredBlock;
 
 use crate::{
     BlockReader, Database, DatabaseOptions, Durability, GenesisBlock, StorageError, directory,
-    packed::Packed,
+    packed::PackedBlock,
     store::{BlockId, salvage},
     tables::FOLDER_NAME,
 };
 
-/// What a damaged database has had.
+/// The result of inspecting a corrupt database.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Damage {
@@ -29,18 +29,19 @@ impl Database {
         directory: &Path,
         options: DatabaseOptions,
     ) -> Result<Result<Self, Damage>, StorageError> {
-        directory::mend_marker(directory)?;
+        directory::repair_version_file(directory)?;
         let folder = directory.join(FOLDER_NAME);
         let cause =
             match Self::open(directory, DatabaseOptions { check_integrity: true, ..options }) {
                 Err(error) if error.is_damage() && folder.exists() => error,
                 opened => return opened.map(Ok),
             };
-        let last_block = salvage::last_block(&folder, Packed::parse).unwrap_or(0);
+        let last_block = salvage::last_block(&folder, PackedBlock::parse).unwrap_or(0);
         Ok(Err(Damage { cause, last_block }))
     }
 
-    /// Sets the damaged tables aside, and starts new ones that have lost all blocks.
+    /// Moves the corrupt tables to another folder, and creates new ones with only the genesis
+    /// block.
     pub fn restart(
         directory: &Path,
         damage: &Damage,
@@ -60,14 +61,14 @@ impl Database {
 
     /// The newest intact block up to number `last` in the segment files in `folder`.
     pub fn salvage_id(folder: &Path, last: u64) -> Option<(u64, B256)> {
-        let mut blocks = salvage::blocks_backwards(folder, Packed::parse);
+        let mut blocks = salvage::blocks_backwards(folder, PackedBlock::parse);
         blocks.find_map(|(BlockId { number, hash }, _)| (number <= last).then_some((number, hash)))
     }
 
     /// The blocks from `first` on that the segment files in `folder` have intact, up to the first gap. The folder is
     /// that of the tables, and stays unchanged.
     pub fn salvage(folder: &Path, first: u64) -> impl Iterator<Item = RecoveredBlock> + use<> {
-        let blocks = salvage::blocks_backwards(folder, Packed::parse)
+        let blocks = salvage::blocks_backwards(folder, PackedBlock::parse)
             .map(|(block, record)| (block.number, record));
         let mut newest = BTreeMap::from_iter(blocks.take_while(|(number, _)| *number >= first));
         (first..).map_while(move |number| {

@@ -17,10 +17,10 @@ use crate::{
     packed,
     schema::SCHEMA,
     store::Batch,
-    tables::{HEAD, NAMES, SCHEMA_VERSION, Table},
+    tables::{HEAD, PUBLIC_TABLE_NAMES, SCHEMA_VERSION, Table},
 };
 
-/// [`Table::Own`] has this key after a migration.
+/// [`Table::Internal`] has this key after a migration.
 pub(crate) const MIGRATED: &[u8] = b"migrated";
 /// The size of one commit of a migration.
 const BATCH_BYTES: usize = 32 << 20;
@@ -30,15 +30,16 @@ type Bytes = &'static [u8];
 type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>;
 pub(crate) type Row = [Vec<u8>; 2];
 
-/// Reads and writes a table, whose types redb checks.
-pub(crate) struct Access {
+/// Untyped access to a redb table. redb opens a table only with the types with which it was
+/// created.
+pub(crate) struct LegacyTable {
     read: fn(&ReadTransaction, &str, Visit<'_>) -> Result<(), StorageError>,
     pub(crate) write: fn(&WriteTransaction, &str, &[Row]) -> Result<(), StorageError>,
     /// The lengths of a key and a value, if they are fixed.
     pub(crate) widths: [Option<usize>; 2],
 }
 
-impl Access {
+impl LegacyTable {
     pub(crate) fn of(name: &str) -> Self {
         match name {
             "meta" => Self::new::<&str, Bytes>(),
@@ -78,8 +79,9 @@ impl Access {
         }
     }
 
-    /// Converts an entry between both orders of bytes. Only numbers have these widths.
-    pub(crate) fn swapped(&self, key: &[u8], value: &[u8]) -> Row {
+    /// Converts the numbers of an entry between little-endian and big-endian. Only `u64` and `(u64,
+    /// u32)` have a width of 8 or 12 bytes.
+    pub(crate) fn swap_endianness(&self, key: &[u8], value: &[u8]) -> Row {
         let mut row = [key.to_vec(), value.to_vec()];
         for (field, _) in row.iter_mut().zip(self.widths).filter(|it| matches!(it.1, Some(8 | 12)))
         {
@@ -98,11 +100,12 @@ pub(crate) fn migrate(
     let tables = old.list_tables()?.map(|it| Ok(old.open_untyped_table(it)?.len()?));
     let entries = tables.sum::<Result<u64, StorageError>>()?;
     let (mut done, mut reported) = (0, Instant::now());
-    // Schema 1 stores a trie for each block with a history. Its further trie nodes stay valid.
-    for name in NAMES.into_iter().filter(|name| schema > 1 || *name != "tries") {
-        let (access, table) = (Access::of(name), Table::named(name));
+    // Schema 1 has no table `tries`, because it stores a trie for each block. So each block becomes
+    // a group of its own below.
+    for name in PUBLIC_TABLE_NAMES.into_iter().filter(|name| schema > 1 || *name != "tries") {
+        let (access, table) = (LegacyTable::of(name), Table::named(name));
         (access.read)(old, name, &mut |key, value| {
-            let [key, value] = access.swapped(key, value);
+            let [key, value] = access.swap_endianness(key, value);
             match table {
                 Table::Blocks if name == "headers" => copy_block(old, &key, value, &mut batch)?,
                 Table::Blocks => {}
@@ -125,7 +128,7 @@ pub(crate) fn migrate(
         })?;
     }
     batch.replace(Table::Meta, SCHEMA.as_bytes(), Some(&SCHEMA_VERSION.to_be_bytes()))?;
-    batch.set(Table::Own, MIGRATED, Some(&[]), true);
+    batch.set(Table::Internal, MIGRATED, Some(&[]), true);
     batch.commit(true)
 }
 
@@ -137,7 +140,7 @@ fn copy_block(
 ) -> Result<(), StorageError> {
     let read = |name| -> Result<_, StorageError> {
         let table = old.open_table(TableDefinition::<u64, Bytes>::new(name))?;
-        Ok(table.get(crate::tables::version_of(key))?.map(|it| it.value().to_vec()))
+        Ok(table.get(crate::tables::block_number_of(key))?.map(|it| it.value().to_vec()))
     };
     let part = |name| read(name)?.ok_or_else(|| StorageError::missing(name, key));
     let (body, senders, receipts) = (part("bodies")?, part("senders")?, part("receipts")?);
@@ -145,6 +148,6 @@ fn copy_block(
     let record = packed::pack(&block, packed::Packing::of(batch));
     let record = record.map_err(|error| StorageError::damaged("bodies", key, error))?;
     batch.add_record(Table::Blocks, key, &record, !block.senders.is_empty());
-    batch.set(Table::Own, HEAD, Some(key), true);
+    batch.set(Table::Internal, HEAD, Some(key), true);
     Ok(())
 }

@@ -5,6 +5,26 @@
 //! view, a [`StateView`] gives the state after any block whose history is available. It is a
 //! [`StateSource`](warpline_primitives::StateSource) for the engine and a
 //! [`NodeSource`](warpline_trie::NodeSource) for tries.
+//!
+//! This crate knows neither execution nor consensus rules. It stores one flat state by hashed keys,
+//! and the previous value of each change (ADR 0023).
+//!
+//! | Modules | Task |
+//! |---|---|
+//! | `store` | the key-value store: write batches, segment files, the write-ahead log, and the compaction of the LSM tree (ADR 0071) |
+//! | `tables`, `codec`, `packed`, `frame` | keys, encodings and compression |
+//! | `view`, `block`, `state`, `nodes`, `past` | reads of blocks, states and tries |
+//! | `write` | appends, reverts, pruning, and the import of a state snapshot |
+//! | `logs`, `addresses` | the indices of event logs and of addresses |
+//! | `directory`, `schema`, `legacy` | the data directory, its lock, and migrations |
+//! | `check`, `heal` | the consistency check, and the recovery from corruption |
+//!
+//! # Invariants
+//!
+//! - At most one writer exists at a time. A view never changes.
+//! - Segment files are fsynced before the LSM tree that points into them is flushed.
+//! - After corruption or a failed flush, the database refuses all writes until it is opened again.
+//! - A read of an expired block or a pruned state is an error, never an empty result.
 
 mod addresses;
 mod block;

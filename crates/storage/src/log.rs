@@ -1,4 +1,4 @@
-//! The write-ahead log: the newest segment file takes a block before any commit does.
+//! The write-ahead log: a block is appended to the newest segment file before it is committed.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::{
     tables::FOLDER_NAME,
 };
 
-/// A block in the form in which the log takes it.
+/// A block, encoded for the write-ahead log.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct LogRecord {
@@ -44,18 +44,18 @@ impl Database {
         self.disk().map_or(Ok(()), |disk| disk.log(record.block, &record.bytes))
     }
 
-    /// Waits until the disk has all logged blocks.
+    /// Fsyncs the write-ahead log.
     pub fn sync_log(&self) -> Result<(), StorageError> {
         self.disk().map_or(Ok(()), Disk::sync_log)
     }
 
-    /// The blocks that only the log has, oldest first.
+    /// The uncommitted blocks in the write-ahead log, oldest first.
     pub fn logged(&self) -> impl Iterator<Item = Result<RecoveredBlock, StorageError>> + use<> {
         let records = self.disk().map(Disk::log_records).unwrap_or_default();
         records.into_iter().map(|record| BlockReader::new(record)?.truncated(usize::MAX))
     }
 
-    /// Gives up the blocks that only the log has.
+    /// Discards the uncommitted blocks in the write-ahead log.
     pub fn end_log(&self) -> Result<(), StorageError> {
         let mut writer = self.writer()?;
         writer.batch.end_log();

@@ -7,17 +7,18 @@ use parking_lot::Mutex;
 
 use crate::{
     StorageError, View,
-    codec::Malformed,
-    store::{self, LAST_KEY},
-    tables::{LogTerm, Table, log_key, version_of},
+    codec::DecodeError,
+    store::{self, MAX_KEY},
+    tables::{LogTerm, Table, block_number_of, log_key},
 };
 
 /// The work of a lookup from the root of the index, as a multiple of a step to the next entry.
 const LOOKUP_WORK: u64 = 8;
-/// A cursor takes this many steps towards a block before it looks the block up.
+/// A cursor advances by at most this many entries before it falls back to a seek.
 const MAX_STEPS: usize = 3;
-/// A search without conditions lists the contracts if it has more blocks than this.
-const SHORT_RANGE: u64 = 4096;
+/// An unfiltered search of more blocks than this filters by all contracts that have logs, so that
+/// it skips blocks without logs.
+const MAX_UNFILTERED_BLOCKS: u64 = 4096;
 /// Upper bound on the contracts that such a search lists.
 const MAX_CONTRACTS: usize = 1000;
 
@@ -43,8 +44,8 @@ impl LogQuery {
 
 /// Finds the blocks that may have matching logs, in ascending order.
 ///
-/// The conditions take turns: each skips to its first block at or after that of the one before. So the rarest
-/// condition decides the work, and the length of the range does not.
+/// This is a leapfrog join: each condition skips to its first block at or after the previous match.
+/// So the cost depends on the rarest condition, and not on the length of the range.
 pub struct LogSearch<'v> {
     view: &'v View,
     last: u64,
@@ -52,7 +53,7 @@ pub struct LogSearch<'v> {
     work: u64,
 }
 
-/// The terms of which a log needs one.
+/// Alternative search terms. A log must match at least one.
 struct Condition {
     cursors: Vec<(LogTerm, Entries)>,
     /// The next block of each cursor that has one, with the cursor's index.
@@ -63,7 +64,7 @@ struct Condition {
 type Entries = Mutex<store::Entries>;
 
 fn next_block(entries: &mut Entries) -> Result<Option<u64>, StorageError> {
-    Ok(entries.get_mut().next().transpose()?.map(|(key, _)| version_of(&key)))
+    Ok(entries.get_mut().next().transpose()?.map(|(key, _)| block_number_of(&key)))
 }
 
 impl LogSearch<'_> {
@@ -125,7 +126,7 @@ impl View {
             return Ok(search);
         }
         let mut conditions = query.conditions();
-        if conditions.is_empty() && last - first > SHORT_RANGE {
+        if conditions.is_empty() && last - first > MAX_UNFILTERED_BLOCKS {
             conditions.extend(self.contracts_with_logs()?);
         }
         for terms in conditions {
@@ -174,10 +175,10 @@ impl View {
         // The entries of contracts are the last ones of the table.
         let mut start = log_key(LogTerm::Address(Address::ZERO), 0);
         while let Some((key, _)) =
-            self.tables.range(Table::Logs, &start, LAST_KEY).next().transpose()?
+            self.tables.range(Table::Logs, &start, MAX_KEY).next().transpose()?
         {
             let address = key.get(1..=Address::len_bytes()).map(Address::from_slice);
-            let damaged = || StorageError::damaged("logs", &key, Malformed::InputTooShort);
+            let damaged = || StorageError::damaged("logs", &key, DecodeError::InputTooShort);
             let term = LogTerm::Address(address.ok_or_else(damaged)?);
             if contracts.len() == MAX_CONTRACTS {
                 return Ok(None);

@@ -1,6 +1,6 @@
 //! Trie nodes: current ones, old ones, and those that are not stored.
 //!
-//! The database stores branches and extensions with more than [`MAX_UNSTORED`] leaves below them. Others
+//! The database stores branches and extensions with more than [`MAX_UNSTORED_LEAVES`] leaves below them. Others
 //! are made from their accounts or slots, which are adjacent in the tables. Most changed nodes of a
 //! large trie have few leaves, so this saves most of the writing. A database from schema 1 also has
 //! nodes with few leaves. Each stays valid, and is removed when it loses a leaf.
@@ -26,15 +26,15 @@ use warpline_trie::{
 
 use crate::{
     StateView, StorageError,
-    codec::{Malformed, raw_item},
+    codec::{DecodeError, raw_item},
     state::{decode_account, decode_slot},
     store::Tables as _,
-    tables::{Table, node_key, versioned},
+    tables::{Table, history_key, node_key},
 };
 
 /// Largest number of leaves below a node that is not stored. Making such a node takes a hash for each
 /// leaf, and storing it a write.
-pub(crate) const MAX_UNSTORED: usize = 32;
+pub(crate) const MAX_UNSTORED_LEAVES: usize = 32;
 
 const FULL: u8 = 0;
 const DELTA: u8 = 1;
@@ -46,7 +46,7 @@ type Leaf = (B256, Box<[u8]>);
 type Children<'a> = [&'a [u8]; 16];
 
 /// Returns the children of a branch, or `None` for an extension.
-fn children(rlp: &[u8]) -> Result<Option<Children<'_>>, Malformed> {
+fn children(rlp: &[u8]) -> Result<Option<Children<'_>>, DecodeError> {
     let mut rest = Header::decode_bytes(&mut &*rlp, true)?;
     let mut children = Children::default();
     let mut count = 0;
@@ -60,12 +60,12 @@ fn children(rlp: &[u8]) -> Result<Option<Children<'_>>, Malformed> {
     match count {
         17 => Ok(Some(children)),
         2 => Ok(None),
-        _ => Err(Malformed::Custom("neither a branch nor an extension")),
+        _ => Err(DecodeError::Custom("neither a branch nor an extension")),
     }
 }
 
 /// Encodes a branch with these children.
-fn branch(children: &Children<'_>) -> Vec<u8> {
+fn encode_branch(children: &Children<'_>) -> Vec<u8> {
     let payload_length = children.iter().map(|child| child.len()).sum::<usize>() + 1;
     let mut rlp = Vec::with_capacity(payload_length + 3);
     Header { list: true, payload_length }.encode(&mut rlp);
@@ -78,7 +78,7 @@ fn branch(children: &Children<'_>) -> Vec<u8> {
 
 /// Returns the version to store when a node changes from `old` to `new`. `None` means that there is
 /// no node.
-pub(crate) fn version(old: Option<&[u8]>, new: Option<&[u8]>) -> Result<Vec<u8>, Malformed> {
+pub(crate) fn version(old: Option<&[u8]>, new: Option<&[u8]>) -> Result<Vec<u8>, DecodeError> {
     let Some(old) = old else { return Ok(Vec::new()) };
     let new = new.map(children).transpose()?.flatten();
     let (Some(before), Some(after)) = (children(old)?, new) else {
@@ -96,7 +96,7 @@ pub(crate) fn version(old: Option<&[u8]>, new: Option<&[u8]>) -> Result<Vec<u8>,
 
 /// Rebuilds an old node from its later versions, oldest first.
 #[derive(Default)]
-struct Rebuild {
+struct NodeRebuilder {
     children: [Option<Vec<u8>>; 16],
     has_delta: bool,
 }
@@ -108,18 +108,18 @@ enum Progress {
     Complete(Option<Vec<u8>>),
 }
 
-impl Rebuild {
-    fn add(&mut self, version: &[u8]) -> Result<Progress, Malformed> {
+impl NodeRebuilder {
+    fn add(&mut self, version: &[u8]) -> Result<Progress, DecodeError> {
         match version.split_first() {
             None => Ok(Progress::Complete(None)),
             Some((&FULL, rlp)) => self.complete_with(Some(rlp)).map(Progress::Complete),
             Some((&DELTA, delta)) => self.add_delta(delta),
-            Some(_) => Err(Malformed::Custom("unknown kind of version")),
+            Some(_) => Err(DecodeError::Custom("unknown kind of version")),
         }
     }
 
-    fn add_delta(&mut self, delta: &[u8]) -> Result<Progress, Malformed> {
-        let (mask, mut items) = delta.split_first_chunk().ok_or(Malformed::InputTooShort)?;
+    fn add_delta(&mut self, delta: &[u8]) -> Result<Progress, DecodeError> {
+        let (mask, mut items) = delta.split_first_chunk().ok_or(DecodeError::InputTooShort)?;
         let mask = u16::from_be_bytes(*mask);
         self.has_delta = true;
         for (index, child) in self.children.iter_mut().enumerate() {
@@ -132,27 +132,30 @@ impl Rebuild {
             return Ok(Progress::Incomplete);
         }
         let all = self.children.each_ref().map(|child| child.as_deref().unwrap_or_default());
-        Ok(Progress::Complete(Some(branch(&all))))
+        Ok(Progress::Complete(Some(encode_branch(&all))))
     }
 
     /// Completes the node with the children of `base`, which is the next version or the current
     /// node.
-    fn complete_with(&self, base: Option<&[u8]>) -> Result<Option<Vec<u8>>, Malformed> {
+    fn complete_with(&self, base: Option<&[u8]>) -> Result<Option<Vec<u8>>, DecodeError> {
         if !self.has_delta {
             return Ok(base.map(<[u8]>::to_vec));
         }
         let base = base.map(children).transpose()?.flatten();
-        let mut all = base.ok_or(Malformed::Custom("children of a node that is not a branch"))?;
+        let mut all = base.ok_or(DecodeError::Custom("children of a node that is not a branch"))?;
         for (child, known) in all.iter_mut().zip(&self.children) {
             *child = known.as_deref().unwrap_or(child);
         }
-        Ok(Some(branch(&all)))
+        Ok(Some(encode_branch(&all)))
     }
 }
 
 /// Returns the node before a group, given its version and the node after the group.
-pub(crate) fn revert(version: &[u8], current: Option<&[u8]>) -> Result<Option<Vec<u8>>, Malformed> {
-    let mut node = Rebuild::default();
+pub(crate) fn revert(
+    version: &[u8],
+    current: Option<&[u8]>,
+) -> Result<Option<Vec<u8>>, DecodeError> {
+    let mut node = NodeRebuilder::default();
     match node.add(version)? {
         Progress::Complete(node) => Ok(node),
         Progress::Incomplete => node.complete_with(current),
@@ -176,9 +179,9 @@ impl StateView {
             return Ok(current.map(<[u8]>::to_vec));
         }
         let damaged = |error| StorageError::damaged("node_history", &key, error);
-        let first = versioned(&key, self.number() + 1);
-        let last = versioned(&key, u64::MAX);
-        let mut node = Rebuild::default();
+        let first = history_key(&key, self.number() + 1);
+        let last = history_key(&key, u64::MAX);
+        let mut node = NodeRebuilder::default();
         for entry in tables.range(Table::NodeHistory, &first, &last) {
             let version = tables.open(Table::NodeHistory, entry?.1)?.data()?;
             if let Progress::Complete(node) = node.add(&version).map_err(damaged)? {
@@ -201,8 +204,8 @@ impl StateView {
     /// would be stored otherwise.
     fn leaves_below(&self, trie: TrieKey, path: &Nibbles) -> Result<Vec<Leaf>, StorageError> {
         let mut leaves = Vec::new();
-        self.each_leaf(trie, path, |key, value| {
-            if leaves.len() == MAX_UNSTORED {
+        self.for_each_leaf(trie, path, |key, value| {
+            if leaves.len() == MAX_UNSTORED_LEAVES {
                 return Err(StorageError::missing("nodes", &node_key(trie, path)));
             }
             let leaf = match trie {

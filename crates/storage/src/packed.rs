@@ -17,20 +17,21 @@ use rayon::prelude::*;
 
 use crate::{
     StorageError, StoredHeader,
-    codec::{self, BlockValues, Malformed, items, list},
+    codec::{self, BlockValues, DecodeError, items, list},
     frame,
     store::{Batch, BlockId, Record},
 };
 
 /// The transactions in a chunk. Reading one of them decompresses all.
-pub(crate) const CHUNK: usize = 32;
-/// Fewer chunks are done before another thread has woken up.
+pub(crate) const TRANSACTIONS_PER_CHUNK: usize = 32;
+/// Below this number of chunks, waking another thread costs more than it saves.
 const CHUNKS_PER_JOB: usize = 2;
 const SENDER_BYTES: usize = 20;
 /// One read of this size gets most outlines.
 const FIRST_READ_BYTES: usize = 1024;
 
-/// Common fields of a header. No field is a list, so the first codes of lists stand for these.
+/// Frequent values of header fields. Each is stored as one byte from `0xc0` on. These RLP list
+/// prefixes are free, because no header field is a list.
 static COMMON_FIELDS: LazyLock<[Vec<u8>; 7]> = LazyLock::new(|| {
     [
         encode(EMPTY_OMMER_ROOT_HASH),
@@ -42,21 +43,25 @@ static COMMON_FIELDS: LazyLock<[Vec<u8>; 7]> = LazyLock::new(|| {
         encode(B64::ZERO),
     ]
 });
-/// Stands for the hash of the parent's hash, which a sole sequencer takes as its random value.
+/// Replaces a field that equals `keccak256(parent_hash)`, which a single sequencer uses as
+/// `prevRandao`.
 const HASHED_PARENT: u8 = 0xff;
 
+/// The first frame of a record.
 #[derive(Debug, RlpDecodable, RlpEncodable)]
 struct Outline {
     header: Bytes,
-    /// Empty for the hash of the header of a block without transactions.
+    /// The block hash. It can be empty for a block without transactions: the reader then hashes the
+    /// header.
     hash: Bytes,
     total_difficulty: U256,
-    /// The fields of the body after the transactions.
-    rest: Bytes,
+    /// The RLP of the ommers and the withdrawals.
+    body_tail: Bytes,
     transactions: usize,
     transaction_bytes: usize,
     receipts: usize,
-    /// For each chunk: its end after the senders, and the gas and the logs before it. Each has 8 bytes.
+    /// Three big-endian `u64` for each chunk: its end offset from the first chunk, and the
+    /// cumulative gas and the number of logs before it.
     chunks: Bytes,
     access_list_bytes: usize,
 }
@@ -67,8 +72,8 @@ pub(crate) enum Packing {
     /// In memory, compression would cost more time than it saves space.
     Plain,
     Compressed,
-    /// The same bytes, by the threads of the current rayon pool. A commit must not wait for these, because they
-    /// can wait for the commit.
+    /// As `Compressed`, on the current rayon pool. A commit must not use this: the pool's threads
+    /// can be waiting for the commit, which would deadlock.
     Parallel,
 }
 
@@ -79,7 +84,11 @@ impl Packing {
 
     /// The fastest way to compress a block with this number of `transactions`.
     pub(crate) const fn fastest(transactions: usize) -> Self {
-        if transactions < 2 * CHUNKS_PER_JOB * CHUNK { Self::Compressed } else { Self::Parallel }
+        if transactions < 2 * CHUNKS_PER_JOB * TRANSACTIONS_PER_CHUNK {
+            Self::Compressed
+        } else {
+            Self::Parallel
+        }
     }
 
     pub(crate) fn join<A: Send, B: Send>(
@@ -92,31 +101,35 @@ impl Packing {
 }
 
 /// Makes the record of a block.
-pub(crate) fn pack(block: &BlockValues, packing: Packing) -> Result<Vec<u8>, Malformed> {
+pub(crate) fn pack(block: &BlockValues, packing: Packing) -> Result<Vec<u8>, DecodeError> {
     let compresses = packing != Packing::Plain;
-    let put = |out: &mut Vec<u8>, data: &[u8], known: &[u8]| match compresses {
-        true => frame::compressed(out, data, known),
+    let append_frame = |out: &mut Vec<u8>, data: &[u8], dictionary: &[u8]| match compresses {
+        true => frame::compressed(out, data, dictionary),
         false => frame::plain(out, data),
     };
     let (hash, total_difficulty, header) = codec::split_header(&block.header)?;
     let mut rest = Header::decode_bytes(&mut &*block.body, true)?;
     let (transactions, receipts) = (items(&mut rest)?, items(&mut &*block.receipts)?);
     if block.senders.len() != SENDER_BYTES * transactions.len() {
-        return Err(Malformed::UnexpectedLength);
+        return Err(DecodeError::UnexpectedLength);
     }
     let chunk = |chunk| {
-        let sent = indices(chunk, transactions.len());
-        let own = &block.senders[SENDER_BYTES * sent.start..SENDER_BYTES * sent.end];
+        let range = indices(chunk, transactions.len());
+        let chunk_senders = &block.senders[SENDER_BYTES * range.start..SENDER_BYTES * range.end];
         let (receipts, mut data) = (&receipts[indices(chunk, receipts.len())], Vec::new());
-        put(&mut data, &[list(&transactions[sent]), list(receipts)].concat(), &as_topics(own));
+        append_frame(
+            &mut data,
+            &[list(&transactions[range]), list(receipts)].concat(),
+            &as_topics(chunk_senders),
+        );
         let gas = receipts.last().map(|it| codec::cumulative_gas(it)).transpose()?;
         let logs = receipts.iter().map(|it| codec::count_logs(it)).sum::<Result<usize, _>>()?;
-        Ok((own, data, gas, logs as u64))
+        Ok((chunk_senders, data, gas, logs as u64))
     };
     let (count, mut access_list) =
-        (transactions.len().max(receipts.len()).div_ceil(CHUNK), Vec::new());
-    let ((), framed): (_, Result<Vec<_>, Malformed>) = packing.join(
-        || block.access_list.iter().for_each(|list| put(&mut access_list, list, &[])),
+        (transactions.len().max(receipts.len()).div_ceil(TRANSACTIONS_PER_CHUNK), Vec::new());
+    let ((), framed): (_, Result<Vec<_>, DecodeError>) = packing.join(
+        || block.access_list.iter().for_each(|list| append_frame(&mut access_list, list, &[])),
         || match packing {
             Packing::Parallel => {
                 (0..count).into_par_iter().with_min_len(CHUNKS_PER_JOB).map(chunk).collect()
@@ -126,18 +139,18 @@ pub(crate) fn pack(block: &BlockValues, packing: Packing) -> Result<Vec<u8>, Mal
     );
     let (framed, mut senders, mut chunks) = (framed?, Vec::new(), Vec::new());
     let (mut end, mut gas, mut logs) = (0, 0, 0);
-    for (own, data, gas_after, own_logs) in &framed {
-        frame::plain(&mut senders, own);
+    for (chunk_senders, data, gas_after, chunk_logs) in &framed {
+        frame::plain(&mut senders, chunk_senders);
         end += data.len();
         chunks.extend([end as u64, gas, logs].map(u64::to_be_bytes).as_flattened());
-        (gas, logs) = (gas_after.unwrap_or(gas), logs + own_logs);
+        (gas, logs) = (gas_after.unwrap_or(gas), logs + chunk_logs);
     }
-    let is_implied = compresses && transactions.is_empty() && keccak256(header) == hash;
+    let omits_hash = compresses && transactions.is_empty() && keccak256(header) == hash;
     let outline = encode(Outline {
-        header: shorten(header, is_implied)?.into(),
-        hash: if is_implied { Bytes::new() } else { hash.into() },
+        header: abbreviate_header(header, omits_hash)?.into(),
+        hash: if omits_hash { Bytes::new() } else { hash.into() },
         total_difficulty,
-        rest: rest.to_vec().into(),
+        body_tail: rest.to_vec().into(),
         transactions: transactions.len(),
         transaction_bytes: transactions.iter().map(|it| it.len()).sum(),
         receipts: receipts.len(),
@@ -147,8 +160,8 @@ pub(crate) fn pack(block: &BlockValues, packing: Packing) -> Result<Vec<u8>, Mal
     let mut record =
         Vec::with_capacity(outline.len() + senders.len() + end + access_list.len() + 16);
     match logs {
-        // The bloom is mostly zeros.
-        1..16 => put(&mut record, &outline, &[]),
+        // With few logs, the bloom is mostly zeros and compresses well.
+        1..16 => append_frame(&mut record, &outline, &[]),
         _ => frame::plain(&mut record, &outline),
     }
     record.extend(senders);
@@ -157,12 +170,12 @@ pub(crate) fn pack(block: &BlockValues, packing: Packing) -> Result<Vec<u8>, Mal
     Ok(record)
 }
 
-/// The indices that a chunk has of `count` items.
+/// The range of indices that belongs to `chunk`, in a list of `count` items.
 fn indices(chunk: usize, count: usize) -> Range<usize> {
-    count.min(CHUNK * chunk)..count.min(CHUNK * (chunk + 1))
+    count.min(TRANSACTIONS_PER_CHUNK * chunk)..count.min(TRANSACTIONS_PER_CHUNK * (chunk + 1))
 }
 
-/// The senders as logs have them.
+/// The senders, padded to 32 bytes as in log topics. This is the zstd dictionary of their chunk.
 fn as_topics(senders: &[u8]) -> Vec<u8> {
     let topics =
         senders.as_chunks::<SENDER_BYTES>().0.iter().map(|it| B256::left_padding_from(it).0);
@@ -174,13 +187,18 @@ fn hashed_parent(fields: &[u8]) -> Vec<u8> {
     encode(keccak256(fields.get(1..=B256::len_bytes()).unwrap_or_default()))
 }
 
-fn shorten(mut header: &[u8], may_hash: bool) -> Result<Vec<u8>, Malformed> {
+/// Replaces frequent values of header fields by one byte each.
+fn abbreviate_header(
+    mut header: &[u8],
+    detects_hashed_parent: bool,
+) -> Result<Vec<u8>, DecodeError> {
     let (fields, mut short) = (items(&mut header)?, Vec::new());
-    let hashed = fields.first().filter(|_| may_hash).map(|parent| hashed_parent(parent));
+    let hashed =
+        fields.first().filter(|_| detects_hashed_parent).map(|parent| hashed_parent(parent));
     for field in fields {
         match (EMPTY_LIST_CODE..).zip(&*COMMON_FIELDS).find(|(_, common)| *common == field) {
             Some((code, _)) => short.push(code),
-            None if field[0] >= EMPTY_LIST_CODE => return Err(Malformed::UnexpectedList),
+            None if field[0] >= EMPTY_LIST_CODE => return Err(DecodeError::UnexpectedList),
             None if hashed.as_deref() == Some(field) => short.push(HASHED_PARENT),
             None => short.extend_from_slice(field),
         }
@@ -188,7 +206,7 @@ fn shorten(mut header: &[u8], may_hash: bool) -> Result<Vec<u8>, Malformed> {
     Ok(short)
 }
 
-fn expand(mut short: &[u8]) -> Result<Vec<u8>, Malformed> {
+fn expand_header(mut short: &[u8]) -> Result<Vec<u8>, DecodeError> {
     let mut fields = Vec::with_capacity(FIRST_READ_BYTES);
     while let [code, rest @ ..] = short {
         match code.checked_sub(EMPTY_LIST_CODE).map(|index| COMMON_FIELDS.get(usize::from(index))) {
@@ -205,7 +223,7 @@ fn expand(mut short: &[u8]) -> Result<Vec<u8>, Malformed> {
 }
 
 /// An open record.
-pub(crate) struct Packed {
+pub(crate) struct PackedBlock {
     record: Record,
     outline: Outline,
     outline_bytes: usize,
@@ -221,18 +239,18 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
-    pub(crate) fn transactions(&self) -> Result<Vec<&[u8]>, Malformed> {
+    pub(crate) fn transactions(&self) -> Result<Vec<&[u8]>, DecodeError> {
         items(&mut &*self.data)
     }
 
-    pub(crate) fn receipts(&self) -> Result<Vec<&[u8]>, Malformed> {
+    pub(crate) fn receipts(&self) -> Result<Vec<&[u8]>, DecodeError> {
         let mut rest = &*self.data;
         codec::raw_item(&mut rest)?;
         items(&mut rest)
     }
 }
 
-impl Packed {
+impl PackedBlock {
     pub(crate) fn open(record: Record) -> Result<Self, StorageError> {
         let mut start = record.read(0..record.len().min(FIRST_READ_BYTES))?;
         let outline_bytes = frame::length(&start).ok_or_else(|| record.damaged())?;
@@ -242,7 +260,7 @@ impl Packed {
         let decode = || {
             let outline = frame::open(&start[..outline_bytes], &[])?;
             let outline: Outline = alloy_rlp::decode_exact(outline).ok()?;
-            let rlp = expand(&outline.header).ok()?;
+            let rlp = expand_header(&outline.header).ok()?;
             let header = StoredHeader {
                 hash: B256::try_from(&**outline.hash).unwrap_or_else(|_| keccak256(&rlp)),
                 header: alloy_rlp::decode_exact(rlp).ok()?,
@@ -274,22 +292,22 @@ impl Packed {
         self.outline.receipts
     }
 
-    /// The fields of the body after the transactions.
-    pub(crate) fn rest(&self) -> &[u8] {
-        &self.outline.rest
+    /// The RLP of the ommers and the withdrawals.
+    pub(crate) fn body_tail(&self) -> &[u8] {
+        &self.outline.body_tail
     }
 
     /// The length of all fields of the body.
     pub(crate) fn body_bytes(&self) -> usize {
         let transactions = Header { list: true, payload_length: self.outline.transaction_bytes };
-        transactions.length_with_payload() + self.rest().len()
+        transactions.length_with_payload() + self.body_tail().len()
     }
 
     pub(crate) fn chunks(&self) -> usize {
-        self.totals().len()
+        self.chunk_index().len()
     }
 
-    fn totals(&self) -> &[[[u8; 8]; 3]] {
+    fn chunk_index(&self) -> &[[[u8; 8]; 3]] {
         self.outline.chunks.as_chunks().0.as_chunks().0
     }
 
@@ -299,7 +317,7 @@ impl Packed {
     }
 
     fn chunk_start(&self, chunk: usize) -> usize {
-        let before = self.totals()[..chunk].last().map_or(0, |[end, ..]| size(*end));
+        let before = self.chunk_index()[..chunk].last().map_or(0, |[end, ..]| decode_usize(*end));
         self.senders_start(self.chunks()).saturating_add(before)
     }
 
@@ -317,11 +335,16 @@ impl Packed {
     }
 
     pub(crate) fn chunk(&self, chunk: usize) -> Result<Chunk, StorageError> {
-        let [_, gas, logs] = *self.totals().get(chunk).ok_or_else(|| self.damaged())?;
+        let [_, gas, logs] = *self.chunk_index().get(chunk).ok_or_else(|| self.damaged())?;
         let senders = self.senders(chunk..chunk + 1)?;
         let part = self.chunk_start(chunk)..self.chunk_start(chunk + 1);
         let data = self.record.frame(part, &as_topics(&senders))?;
-        Ok(Chunk { senders, data, gas_before: u64::from_be_bytes(gas), logs_before: size(logs) })
+        Ok(Chunk {
+            senders,
+            data,
+            gas_before: u64::from_be_bytes(gas),
+            logs_before: decode_usize(logs),
+        })
     }
 
     pub(crate) fn access_list(&self) -> Result<Option<Vec<u8>>, StorageError> {
@@ -329,7 +352,7 @@ impl Packed {
         (length > 0).then(|| self.record.frame(start..start + length, &[])).transpose()
     }
 
-    /// The argument of [`pack`].
+    /// Unpacks the whole block. This is the inverse of [`pack`].
     pub(crate) fn values(&self) -> Result<BlockValues, StorageError> {
         let (mut transactions, mut senders, mut receipts) = (Vec::new(), Vec::new(), Vec::new());
         for chunk in 0..self.chunks() {
@@ -340,7 +363,7 @@ impl Packed {
         }
         Ok(BlockValues {
             header: self.header.encode(),
-            body: list(&[&list(&[&transactions]), self.rest()]),
+            body: list(&[&list(&[&transactions]), self.body_tail()]),
             senders,
             receipts: list(&[&receipts]),
             access_list: self.access_list()?,
@@ -348,7 +371,7 @@ impl Packed {
     }
 }
 
-fn size(bytes: [u8; 8]) -> usize {
+fn decode_usize(bytes: [u8; 8]) -> usize {
     usize::try_from(u64::from_be_bytes(bytes)).unwrap_or(usize::MAX)
 }
 

@@ -24,14 +24,14 @@ use warpline_trie::{
 
 use crate::{
     StateView, StorageError, StoredAccount,
-    store::LAST_KEY,
-    tables::{Table, version_of},
+    store::MAX_KEY,
+    tables::{Table, block_number_of},
     write::ChangedSlots,
 };
 
-/// What distinguishes the tries of a state from later ones that are stored.
+/// The tries of an old state, as an overlay on the next stored tries.
 #[derive(Debug)]
-pub(crate) struct PastTries {
+pub(crate) struct HistoricalTries {
     later: StateView,
     /// The accounts and slots that have changed since, by their hashes.
     changed: BTreeMap<B256, BTreeSet<B256>>,
@@ -39,19 +39,19 @@ pub(crate) struct PastTries {
     nodes: Mutex<HashMap<TrieKey, Arc<NodeUpdates>>>,
 }
 
-impl PastTries {
+impl HistoricalTries {
     /// Returns `None` if the database stores the tries of `state`.
     pub(crate) fn of(state: &StateView) -> Result<Option<Self>, StorageError> {
         let (view, number) = (state.view(), state.number());
-        let mut groups = view.tables.range(Table::Tries, &(number + 1).to_be_bytes(), LAST_KEY);
+        let mut groups = view.tables.range(Table::Tries, &(number + 1).to_be_bytes(), MAX_KEY);
         let last = match groups.next().transpose()? {
-            Some((last, first)) if version_of(&first) <= number => version_of(&last),
+            Some((last, first)) if block_number_of(&first) <= number => block_number_of(&last),
             _ => return Ok(None),
         };
         let mut changed: BTreeMap<B256, BTreeSet<B256>> = BTreeMap::new();
         for block in number + 1..=last {
             state.check_deadline()?;
-            let changes = view.changed(block)?;
+            let changes = view.change_set(block)?;
             assert!(changes.wiped.is_none(), "a block that wipes a storage is alone in its group");
             for account in changes.accounts {
                 changed.entry(account).or_default();
@@ -94,8 +94,8 @@ impl PastTries {
 
     /// Puts the old values back into a trie. Returns the nodes that this changes.
     fn nodes(&self, state: &StateView, trie: TrieKey) -> Result<Arc<NodeUpdates>, StorageError> {
-        let mut known = self.nodes.lock();
-        if let Some(nodes) = known.get(&trie) {
+        let mut cache = self.nodes.lock();
+        if let Some(nodes) = cache.get(&trie) {
             return Ok(Arc::clone(nodes));
         }
         let mut leaves = Vec::new();
@@ -127,7 +127,7 @@ impl PastTries {
             return Err(TrieError::DamagedNode(Box::new(damaged)).into());
         }
         let nodes = Arc::new(nodes);
-        known.insert(trie, Arc::clone(&nodes));
+        cache.insert(trie, Arc::clone(&nodes));
         Ok(nodes)
     }
 }

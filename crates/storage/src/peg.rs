@@ -1,4 +1,4 @@
-//! What the node of a chain with a peg stores and reads besides blocks.
+//! Storage for a Bitcoin sidechain: the state of its two-way peg, and the total supply.
 
 use alloy_primitives::U256;
 
@@ -6,7 +6,7 @@ use crate::{
     StorageError, View, Writer,
     state::decode_account,
     store::Tables as _,
-    tables::{Table, hash_in},
+    tables::{Table, trailing_hash},
 };
 
 /// Key of the peg's record in the table `meta`.
@@ -28,7 +28,7 @@ impl View {
     pub fn total_balance(&self) -> Result<U256, StorageError> {
         self.tables.all(Table::Accounts).try_fold(U256::ZERO, |total, entry| {
             let (key, value) = entry?;
-            let stored = decode_account(hash_in(&key), &value)?;
+            let stored = decode_account(trailing_hash(&key), &value)?;
             Ok(total.saturating_add(stored.account.balance))
         })
     }

@@ -8,7 +8,7 @@ use redb::{ReadableDatabase as _, TableDefinition, WriteTransaction};
 
 use crate::{
     StorageError,
-    tables::{FOLDER_SCHEMA, NAMES, SCHEMA_VERSION},
+    tables::{FOLDER_SCHEMA, PUBLIC_TABLE_NAMES, SCHEMA_VERSION},
 };
 
 /// Key of the version in the table `meta`.
@@ -27,8 +27,8 @@ pub(crate) fn check(redb: &redb::Database) -> Result<u32, StorageError> {
 }
 
 /// Replaces the tables of an older schema, if there are any, by the version.
-pub(crate) fn mark(transaction: &WriteTransaction) -> Result<(), StorageError> {
-    for name in NAMES {
+pub(crate) fn write_version(transaction: &WriteTransaction) -> Result<(), StorageError> {
+    for name in PUBLIC_TABLE_NAMES {
         transaction.delete_table(TableDefinition::<&str, &[u8]>::new(name))?;
     }
     transaction.open_table(META)?.insert(SCHEMA, &FOLDER_SCHEMA.to_be_bytes()[..])?;

@@ -14,7 +14,7 @@ use warpline_primitives::Transaction;
 /// transaction's RLP followed by the sender.
 pub fn with_sender(transaction: Transaction, sender: Address) -> Recovered<Transaction> {
     if !is_impersonated(&transaction, sender) {
-        return Recovered::new_unchecked(crate::deposit::rehashed(transaction), sender);
+        return Recovered::new_unchecked(crate::deposit::with_deposit_hash(transaction), sender);
     }
     let hash = keccak256([&alloy_rlp::encode(&transaction)[..], &sender[..]].concat());
     let transaction = match transaction {
@@ -30,7 +30,8 @@ pub fn with_sender(transaction: Transaction, sender: Address) -> Recovered<Trans
 /// Whether the signature is one of anvil's placeholders: `r` and `s` are both 0, or both 1 in older versions.
 pub fn is_impersonated(transaction: &Transaction, sender: Address) -> bool {
     let (r, s) = (transaction.signature().r(), transaction.signature().s());
-    // Two ones can be a valid signature. Earlier releases also used them for the address 1, with the plain hash.
+    // `r = s = 1` can be a valid signature. Older databases also use it for the address 1, with the
+    // ordinary hash.
     let is_ordinary = || {
         sender == Address::with_last_byte(1) || transaction.recover_signer().ok() == Some(sender)
     };

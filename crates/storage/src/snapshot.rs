@@ -18,9 +18,9 @@ use std::{
 use crate::{
     Database, DatabaseOptions, StorageError, View,
     directory::{self, builder, open_error},
-    legacy::{Access, Row},
+    legacy::{LegacyTable, Row},
     schema::SCHEMA,
-    tables::{FILE_NAME, NAMES, Table},
+    tables::{FILE_NAME, PUBLIC_TABLE_NAMES, Table},
 };
 
 /// The schema in the stream. Later schemas have the same tables, and `meta` has the schema of the database.
@@ -69,7 +69,7 @@ impl View {
     /// Fails if the database cannot be read, or if `out` fails.
     pub fn send_snapshot(&self, out: &mut dyn Write) -> Result<(), SnapshotError> {
         out.write_all(&STREAM_SCHEMA.to_be_bytes()).map_err(SnapshotError::Stream)?;
-        NAMES.into_iter().try_for_each(|name| send(self, name, out))?;
+        PUBLIC_TABLE_NAMES.into_iter().try_for_each(|name| send_table(self, name, out))?;
         out.flush().map_err(SnapshotError::Stream)
     }
 }
@@ -88,7 +88,7 @@ impl Database {
         path: &Path,
         options: DatabaseOptions,
     ) -> Result<(), SnapshotError> {
-        let found = u32::from_be_bytes(array(input).map_err(SnapshotError::Stream)?);
+        let found = u32::from_be_bytes(read_array(input).map_err(SnapshotError::Stream)?);
         if found != STREAM_SCHEMA {
             return Err(SnapshotError::Schema { found });
         }
@@ -98,7 +98,7 @@ impl Database {
             .set_cache_size(options.cache_bytes)
             .create(path)
             .map_err(|error| open_error(path, error))?;
-        NAMES.into_iter().try_for_each(|name| receive(input, &redb, name))
+        PUBLIC_TABLE_NAMES.into_iter().try_for_each(|name| receive_table(input, &redb, name))
     }
 
     /// Locks the database in `directory` without writing to it.
@@ -111,18 +111,25 @@ impl Database {
     }
 }
 
-fn send(view: &View, name: &'static str, out: &mut dyn Write) -> Result<(), SnapshotError> {
+fn send_table(view: &View, name: &'static str, out: &mut dyn Write) -> Result<(), SnapshotError> {
     let mut write = |bytes: &[u8]| out.write_all(bytes).map_err(SnapshotError::Stream);
-    // The oldest schema that knows a gap, or the record of a peg.
-    let schema = if view.lacks(1) { 4 } else { 2 + u32::from(view.peg_record()?.is_some()) };
-    let access = Access::of(name);
+    // Write the oldest schema that can hold the data: 4 with missing blocks, 3 with a peg record,
+    // otherwise 2.
+    let schema: u32 = if view.lacks(1) {
+        4
+    } else if view.peg_record()?.is_some() {
+        3
+    } else {
+        2
+    };
+    let access = LegacyTable::of(name);
     write(&view.tables.len(Table::named(name))?.to_be_bytes())?;
     for entry in view.entries(name) {
         let [key, mut value] = entry?;
         if name == "meta" && key == SCHEMA.as_bytes() {
             value = schema.to_be_bytes().into();
         }
-        for bytes in access.swapped(&key, &value) {
+        for bytes in access.swap_endianness(&key, &value) {
             write(&(bytes.len() as u64).to_be_bytes())?;
             write(&bytes)?;
         }
@@ -130,15 +137,19 @@ fn send(view: &View, name: &'static str, out: &mut dyn Write) -> Result<(), Snap
     Ok(())
 }
 
-fn receive(input: &mut dyn Read, redb: &redb::Database, name: &str) -> Result<(), SnapshotError> {
-    let mut remaining = u64::from_be_bytes(array(input).map_err(SnapshotError::Stream)?);
-    let access = Access::of(name);
+fn receive_table(
+    input: &mut dyn Read,
+    redb: &redb::Database,
+    name: &str,
+) -> Result<(), SnapshotError> {
+    let mut remaining = u64::from_be_bytes(read_array(input).map_err(SnapshotError::Stream)?);
+    let access = LegacyTable::of(name);
     loop {
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while remaining > 0 && bytes < TRANSACTION_BYTES {
             let mut row = Row::default();
             for (value, width) in row.iter_mut().zip(access.widths) {
-                field(input, width, value).map_err(SnapshotError::Stream)?;
+                read_field(input, width, value).map_err(SnapshotError::Stream)?;
                 bytes += value.len();
             }
             rows.push(row);
@@ -153,14 +164,14 @@ fn receive(input: &mut dyn Read, redb: &redb::Database, name: &str) -> Result<()
     }
 }
 
-fn array<const N: usize>(input: &mut dyn Read) -> io::Result<[u8; N]> {
+fn read_array<const N: usize>(input: &mut dyn Read) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     input.read_exact(&mut bytes).map(|()| bytes)
 }
 
 /// Reads a key or a value into `bytes`. `width` is its length, if the type has a fixed one.
-fn field(input: &mut dyn Read, width: Option<usize>, bytes: &mut Vec<u8>) -> io::Result<()> {
-    let length = u64::from_be_bytes(array(input)?);
+fn read_field(input: &mut dyn Read, width: Option<usize>, bytes: &mut Vec<u8>) -> io::Result<()> {
+    let length = u64::from_be_bytes(read_array(input)?);
     if width.is_some_and(|width| width as u64 != length) {
         return Err(io::ErrorKind::InvalidData.into());
     }

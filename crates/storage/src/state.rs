@@ -15,9 +15,9 @@ use warpline_trie::{StateTrie, TrieKey};
 use crate::{
     StorageError, View,
     codec::{self, StoredAccount},
-    past::PastTries,
+    past::HistoricalTries,
     store::{Cursor, Tables as _, Value},
-    tables::{Table, hash_in, leaf_keys, slot_key, version_of, versioned},
+    tables::{Table, block_number_of, history_key, leaf_keys, slot_key, trailing_hash},
 };
 
 /// The state after a block. Cheap to clone.
@@ -29,8 +29,8 @@ pub struct StateView {
     /// Whether the block is the head of the view. Then the history is not needed.
     is_head: bool,
     deadline: Option<Instant>,
-    /// What the tries need if the database stores only later ones. Computed when needed.
-    past: Arc<OnceLock<Option<PastTries>>>,
+    /// The lazily computed result of [`past`](Self::past).
+    past: Arc<OnceLock<Option<HistoricalTries>>>,
 }
 
 impl StateView {
@@ -85,14 +85,14 @@ impl StateView {
         self.is_head
     }
 
-    /// What distinguishes the tries from later ones. `None` if the database stores those of this
-    /// state.
-    pub(crate) fn past(&self) -> Result<Option<&PastTries>, StorageError> {
+    /// The overlay that derives this state's tries from later ones. `None` if the database stores
+    /// the tries of this state.
+    pub(crate) fn past(&self) -> Result<Option<&HistoricalTries>, StorageError> {
         if self.is_head {
             return Ok(None);
         }
         if self.past.get().is_none() {
-            let past = PastTries::of(self)?;
+            let past = HistoricalTries::of(self)?;
             // If another thread was faster, its result is the same.
             let _ = self.past.set(past);
         }
@@ -111,7 +111,7 @@ impl StateView {
     }
 
     /// Passes the hashed keys below `path` that have a value in this state to `visit`, in order, with that value.
-    pub(crate) fn each_leaf<E: From<StorageError>>(
+    pub(crate) fn for_each_leaf<E: From<StorageError>>(
         &self,
         trie: TrieKey,
         path: &Nibbles,
@@ -121,7 +121,7 @@ impl StateView {
         let mut current = self.view.tables.range(table, &first, &last);
         let mut entry = current.next().transpose()?;
         let history = || {
-            let last = versioned(&last, u64::MAX);
+            let last = history_key(&last, u64::MAX);
             Cursor::new(move |first| self.view.tables.range(table.history(), first, &last))
         };
         let mut history = (!self.is_head).then(history);
@@ -131,10 +131,10 @@ impl StateView {
             while let Some((version, old)) = history.seek(&from)? {
                 self.check_deadline()?;
                 let key = &version[..version.len().min(first.len())];
-                if version_of(version) > self.number {
+                if block_number_of(version) > self.number {
                     return Ok(Some((key.to_vec(), old.to_vec())));
                 }
-                from = versioned(key, self.number + 1);
+                from = history_key(key, self.number + 1);
             }
             Ok(None)
         };
@@ -146,14 +146,14 @@ impl StateView {
                 changed.take_if(|it| current_key.is_none_or(|key| *it.0 <= *key))
             {
                 if !old.is_empty() {
-                    visit(hash_in(&key), &old)?;
+                    visit(trailing_hash(&key), &old)?;
                 }
                 if current_key == Some(&key) {
                     entry = current.next().transpose()?;
                 }
-                changed = next_changed(versioned(&key, u64::MAX))?;
+                changed = next_changed(history_key(&key, u64::MAX))?;
             } else if let Some((key, value)) = entry {
-                visit(hash_in(&key), &value)?;
+                visit(trailing_hash(&key), &value)?;
                 entry = current.next().transpose()?;
             } else {
                 return Ok(());
@@ -192,7 +192,7 @@ impl View {
         key: &[u8],
     ) -> Result<Option<Value>, StorageError> {
         if number != self.head().header.number {
-            let (first, last) = (versioned(key, number + 1), versioned(key, u64::MAX));
+            let (first, last) = (history_key(key, number + 1), history_key(key, u64::MAX));
             if let Some(old) = self.tables.first_version(table.history(), &first, &last)? {
                 return Ok(Some(old).filter(|old| !old.is_empty()));
             }
@@ -211,12 +211,12 @@ pub(crate) fn decode_slot(key: B256, stored: &[u8]) -> Result<U256, StorageError
 }
 
 /// The key of an account. A contract reads many slots in a row, so each thread remembers its last one.
-fn hashed(address: Address) -> B256 {
+fn hash_address(address: Address) -> B256 {
     thread_local! {
         static LAST: Cell<Option<(Address, B256)>> = const { Cell::new(None) };
     }
-    let known = LAST.get().filter(|(last, _)| *last == address);
-    let key = known.map_or_else(|| keccak256(address), |(_, key)| key);
+    let cached = LAST.get().filter(|(last, _)| *last == address);
+    let key = cached.map_or_else(|| keccak256(address), |(_, key)| key);
     LAST.set(Some((address, key)));
     key
 }
@@ -225,15 +225,15 @@ impl StateSource for StateView {
     type Error = StorageError;
 
     fn account(&self, address: Address) -> Result<Option<Account>, StorageError> {
-        Ok(self.hashed_account(hashed(address))?.map(|stored| stored.account))
+        Ok(self.hashed_account(hash_address(address))?.map(|stored| stored.account))
     }
 
     fn storage(&self, address: Address, slot: U256) -> Result<U256, StorageError> {
-        self.hashed_slot(hashed(address), keccak256(slot.to_be_bytes::<32>()))
+        self.hashed_slot(hash_address(address), keccak256(slot.to_be_bytes::<32>()))
     }
 
     fn has_storage(&self, address: Address) -> Result<bool, StorageError> {
-        let account = self.hashed_account(hashed(address))?;
+        let account = self.hashed_account(hash_address(address))?;
         Ok(account.is_some_and(|account| account.storage_root != EMPTY_ROOT_HASH))
     }
 

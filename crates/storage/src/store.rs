@@ -29,18 +29,18 @@ use parking_lot::{Condvar, Mutex};
 #[doc(hidden)]
 pub use self::disk::{Checkpoint, CheckpointFile, Space};
 pub(crate) use self::{
-    batch::{Batch, Part},
+    batch::{Batch, PartialBatch},
     cursor::Cursor,
     disk::Disk,
     log::{BlockId, has_log},
     memory::Memory,
-    record::{Record, is_marked},
-    segments::Place,
+    record::{Record, has_transactions},
+    segments::RecordLocation,
 };
-use crate::{StorageError, codec::Malformed, tables::Table};
+use crate::{StorageError, codec::DecodeError, tables::Table};
 
-/// No key is larger.
-pub(crate) const LAST_KEY: &[u8] = &[u8::MAX; 128];
+/// An upper bound on all keys.
+pub(crate) const MAX_KEY: &[u8] = &[u8::MAX; 128];
 
 /// A key or a value, without a copy.
 pub(crate) enum Value {
@@ -83,7 +83,7 @@ pub(crate) trait Tables {
         table: Table,
         key: &[u8],
     ) -> Result<Option<[u8; N]>, StorageError> {
-        let damaged = |_| StorageError::damaged(table.name(), key, Malformed::UnexpectedLength);
+        let damaged = |_| StorageError::damaged(table.name(), key, DecodeError::UnexpectedLength);
         self.get(table, key)?.map(|value| (*value).try_into().map_err(damaged)).transpose()
     }
 
@@ -93,7 +93,7 @@ pub(crate) trait Tables {
 
     /// The number of entries, as the last commit has counted them.
     fn count(&self, table: Table) -> Result<u64, StorageError> {
-        Ok(self.number(Table::Own, [table as u8])?.unwrap_or_default())
+        Ok(self.number(Table::Internal, [table as u8])?.unwrap_or_default())
     }
 }
 
@@ -131,7 +131,7 @@ impl Snapshot {
     }
 
     pub(crate) fn all(&self, table: Table) -> Entries {
-        self.range(table, &[], LAST_KEY)
+        self.range(table, &[], MAX_KEY)
     }
 
     /// Counts the entries by reading them.
@@ -173,7 +173,7 @@ pub(crate) enum Backend {
 /// A backend with one [`Batch`] at a time.
 pub(crate) struct Store {
     backend: Backend,
-    /// A batch can move between threads, which the guard of a mutex cannot.
+    /// The write lock. It is a flag, because a batch must be `Send` and a mutex guard is not.
     has_batch: Mutex<bool>,
     batch_ended: Condvar,
 }

@@ -19,7 +19,8 @@ use warpline_trie::{Nibbles, TrieKey};
 
 /// The newest version of the tables and their encodings. Opening an older database migrates it.
 pub const SCHEMA_VERSION: u32 = 6;
-/// The first schema whose tables are in [`FOLDER_NAME`]. The file [`FILE_NAME`] names this one for later schemas too.
+/// The first schema whose tables are in [`FOLDER_NAME`]. The file [`FILE_NAME`] keeps this version
+/// under later schemas too.
 pub(crate) const FOLDER_SCHEMA: u32 = 5;
 
 /// Name of the file with the version, in the data directory.
@@ -27,13 +28,14 @@ pub(crate) const FILE_NAME: &str = "warpline.redb";
 /// Name of the folder with the tables, beside that file.
 pub(crate) const FOLDER_NAME: &str = "warpline.db";
 
-/// Key of the number of the head in [`Table::Own`].
+/// Key of the number of the head in [`Table::Internal`].
 pub(crate) const HEAD: &[u8] = b"head";
-/// Key in the table `meta` of the last block that the log had confirmed before a crash, until the head reaches it.
+/// Key in the table `meta` of the last block that was fsynced to the write-ahead log before a
+/// crash. It is removed when the head reaches that block.
 pub(crate) const CONFIRMED: &str = "confirmed";
 
-/// The tables as users see them.
-pub(crate) const NAMES: [&str; 18] = [
+/// The logical tables, which dumps and snapshots show.
+pub(crate) const PUBLIC_TABLE_NAMES: [&str; 18] = [
     "meta",
     "headers",
     "numbers",
@@ -57,11 +59,11 @@ pub(crate) const NAMES: [&str; 18] = [
 /// The stored tables. Their order is part of the format. Numbers in keys and values are big-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Table {
-    /// [`HEAD`], and each table to its number of entries.
-    Own,
+    /// The number of the [`HEAD`], and the number of entries of each table.
+    Internal,
     /// Single values by name.
     Meta,
-    /// Block number to the [record](crate::packed) of the block, which is marked if it has transactions.
+    /// Block number to the [record](crate::packed) of the block.
     Blocks,
     /// The numbers of the blocks whose records have an access list (EIP-7928).
     AccessLists,
@@ -96,11 +98,21 @@ pub(crate) enum Table {
     Segments,
 }
 
+// Arrays of rows are indexed by `table as usize`, and zipped with `Table::ALL`. Another order would
+// write rows into the wrong table.
+const _: () = {
+    let mut index = 0;
+    while index < Table::ALL.len() {
+        assert!(Table::ALL[index] as usize == index);
+        index += 1;
+    }
+};
+
 impl Table {
     pub(crate) const ALL: [Self; 17] = {
         use Table::*;
         [
-            Own,
+            Internal,
             Meta,
             Blocks,
             AccessLists,
@@ -122,7 +134,7 @@ impl Table {
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
-            Self::Own => "own",
+            Self::Internal => "own",
             Self::Meta => "meta",
             Self::Blocks => "headers",
             Self::AccessLists => "access_lists",
@@ -142,7 +154,7 @@ impl Table {
         }
     }
 
-    /// The table with the keys of one of the [`NAMES`].
+    /// The physical table behind a logical one. Bodies, senders and receipts are parts of `Blocks`.
     pub(crate) fn named(name: &str) -> Self {
         Self::ALL.into_iter().find(|table| table.name() == name).unwrap_or(Self::Blocks)
     }
@@ -171,12 +183,12 @@ pub(crate) fn slot_key(account: B256, slot: B256) -> [u8; 64] {
 }
 
 /// Returns the history key for `key` before `block`.
-pub(crate) fn versioned(key: &[u8], block: u64) -> Vec<u8> {
+pub(crate) fn history_key(key: &[u8], block: u64) -> Vec<u8> {
     [key, &block.to_be_bytes()].concat()
 }
 
 /// Returns the hash at the end of the key of an account or a slot.
-pub(crate) fn hash_in(key: &[u8]) -> B256 {
+pub(crate) fn trailing_hash(key: &[u8]) -> B256 {
     key.last_chunk().map_or(B256::ZERO, B256::from)
 }
 
@@ -237,7 +249,7 @@ pub(crate) fn node_key(trie: TrieKey, path: &Nibbles) -> Vec<u8> {
 }
 
 /// Returns the block number at the end of a key.
-pub(crate) fn version_of(key: &[u8]) -> u64 {
+pub(crate) fn block_number_of(key: &[u8]) -> u64 {
     let at = key.len().saturating_sub(8);
     key[at..].iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }

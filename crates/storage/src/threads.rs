@@ -1,10 +1,12 @@
-//! The threads of large writes. They have their own pool, because a new block must not wait behind their jobs.
+//! The thread pool for large writes. It is separate, so that the execution of a block never queues
+//! behind a write.
 
 use std::sync::LazyLock;
 
 use rayon::{ThreadPool, ThreadPoolBuilder, prelude::*};
 
-/// Fewer rows are done before another thread has woken up. Tests share even a few.
+/// Below this number of rows, waking another thread costs more than it saves. Tests lower it to
+/// reach the parallel path.
 pub(crate) const ROWS_PER_JOB: usize = if cfg!(test) { 3 } else { 1024 };
 
 /// `None` if the system refuses the threads.
@@ -14,7 +16,8 @@ static POOL: LazyLock<Option<ThreadPool>> = LazyLock::new(|| {
 
 fn pool_for(rows: usize) -> Option<&'static ThreadPool> {
     let pool = (rows > ROWS_PER_JOB).then(|| POOL.as_ref()).flatten()?;
-    // A waiting thread of another pool runs other jobs, and one of them could wait for this write.
+    // Run inline on a thread of another rayon pool. While it waited, it would steal jobs, and one
+    // that waits for this write would deadlock.
     Some(pool).filter(|pool| pool.current_thread_index() == rayon::current_thread_index())
 }
 

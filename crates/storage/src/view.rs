@@ -9,8 +9,8 @@ use crate::{
     BlockReader, StateView, StorageError, StoredBlock, StoredHeader,
     gap::{EXPIRES, ExpiredBlock, LAST_MISSING, MissingBlock},
     store::{self, Snapshot, Tables},
-    tables::{CONFIRMED, HEAD, Table, version_of},
-    write::{Changed, EARLIEST_STATE, loaded},
+    tables::{CONFIRMED, HEAD, Table, block_number_of},
+    write::{ChangeSet, EARLIEST_STATE, loaded},
 };
 
 /// A snapshot of the database, which any number of threads can read.
@@ -64,8 +64,8 @@ impl View {
         self.last_missing.map_or(Ok(()), expired)
     }
 
-    /// The last block that the node has confirmed, if it is after the head. Once the node has executed its log,
-    /// that means damage.
+    /// The last block that was durable before a crash, if it is after the head. A value that
+    /// remains after the replay of the write-ahead log means that blocks are lost.
     #[doc(hidden)]
     pub const fn lost_until(&self) -> Option<u64> {
         self.lost_until
@@ -197,7 +197,9 @@ impl View {
             &range.end().to_be_bytes(),
         );
         Ok(entries.filter_map(|entry| {
-            entry.map(|(key, value)| store::is_marked(&value).then(|| version_of(&key))).transpose()
+            entry
+                .map(|(key, value)| store::has_transactions(&value).then(|| block_number_of(&key)))
+                .transpose()
         }))
     }
 
@@ -255,8 +257,8 @@ impl View {
     }
 
     /// Returns the keys that block `number` changed.
-    pub(crate) fn changed(&self, number: u64) -> Result<Changed, StorageError> {
-        Changed::read(&self.tables, number)?.ok_or_else(|| missing("changes", number))
+    pub(crate) fn change_set(&self, number: u64) -> Result<ChangeSet, StorageError> {
+        ChangeSet::read(&self.tables, number)?.ok_or_else(|| missing("changes", number))
     }
 
     /// Returns the state after the head.
@@ -266,7 +268,7 @@ impl View {
 }
 
 pub(crate) fn last_header(tables: &impl Tables) -> Result<StoredHeader, StorageError> {
-    let number = tables.number(Table::Own, HEAD)?.unwrap_or_default();
+    let number = tables.number(Table::Internal, HEAD)?.unwrap_or_default();
     Ok(BlockReader::find(tables, number)?.ok_or_else(|| missing("headers", number))?.packed.header)
 }
 

@@ -12,7 +12,7 @@ mod wipe;
 
 pub(crate) use blocks::terms;
 pub use resume::{ResumeError, Resumption};
-pub(crate) use state::{Changed, ChangedSlots};
+pub(crate) use state::{ChangeSet, ChangedSlots};
 pub(crate) use wipe::storage_keys;
 
 use std::iter;
@@ -110,7 +110,7 @@ impl Writer {
         groups(blocks).try_for_each(|group| self.put_states(group, true))
     }
 
-    /// Sets the last block after the head that the node has confirmed.
+    /// Sets or clears [`View::lost_until`](crate::View::lost_until).
     #[doc(hidden)]
     pub fn set_lost_until(&mut self, last: Option<u64>) -> Result<(), StorageError> {
         let last = last.map(u64::to_be_bytes);

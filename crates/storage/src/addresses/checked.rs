@@ -1,14 +1,15 @@
-//! A file for redb in which each page is a frame, because redb verifies none when it reads.
+//! A redb backend with a checksum for each page, because redb verifies none when it reads.
 //!
-//! Pages no longer start at sectors, so a power failure can damage an old one. That suits only a cache.
+//! The checksums break the alignment of pages with disk sectors, so a torn write can corrupt a
+//! neighbouring page. This is acceptable only for a cache that can be rebuilt.
 
 use std::{fs::File, io, ops::Range, path::Path};
 
 use redb::{StorageBackend, backends::FileBackend};
 use warpline_format::{disk, frame};
 
-const PAGE: usize = 4096;
-const STORED_PAGE: usize = frame::HEADER_BYTES + PAGE;
+const PAGE_BYTES: usize = 4096;
+const STORED_PAGE_BYTES: usize = frame::HEADER_BYTES + PAGE_BYTES;
 
 #[derive(Debug)]
 pub(super) struct CheckedFile(pub(super) FileBackend);
@@ -18,34 +19,36 @@ fn damaged() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
-/// The place in the file of the first page of an access, and the place of the access in its pages.
+/// Translates a logical byte range. Returns the file offset of its first page, and the range
+/// relative to the start of that page.
 fn locate(offset: u64, length: usize) -> (u64, Range<usize>) {
-    let start = usize::try_from(offset % PAGE as u64).unwrap_or_default();
-    (offset / PAGE as u64 * STORED_PAGE as u64, start..start + length)
+    let start = usize::try_from(offset % PAGE_BYTES as u64).unwrap_or_default();
+    (offset / PAGE_BYTES as u64 * STORED_PAGE_BYTES as u64, start..start + length)
 }
 
 /// Copies a file of version 1, which is a plain file of redb, or of version 2.
 pub(super) fn copy(from: &Path, version: u32, to: &Path) -> io::Result<()> {
     let (from, mut stored) =
-        (File::open(from)?, vec![0; if version == 1 { PAGE } else { PAGE + 4 }]);
+        (File::open(from)?, vec![0; if version == 1 { PAGE_BYTES } else { PAGE_BYTES + 4 }]);
     let to = CheckedFile(FileBackend::new(File::create(to)?).map_err(io::Error::other)?);
     for (index, offset) in (0..).zip((0..from.metadata()?.len()).step_by(stored.len())) {
         disk::read_at(&from, &mut stored, offset)?;
         let page = if version == 1 { Some(&*stored) } else { frame::legacy::page(&stored) };
-        to.write(index * PAGE as u64, page.ok_or_else(damaged)?)?;
+        to.write(index * PAGE_BYTES as u64, page.ok_or_else(damaged)?)?;
     }
     to.sync_data()
 }
 
 impl CheckedFile {
-    fn pages(&self, position: u64, bytes: usize) -> io::Result<Vec<u8>> {
-        let (mut stored, mut pages) = (vec![0; bytes.div_ceil(PAGE) * STORED_PAGE], Vec::new());
+    fn read_pages(&self, position: u64, bytes: usize) -> io::Result<Vec<u8>> {
+        let (mut stored, mut pages) =
+            (vec![0; bytes.div_ceil(PAGE_BYTES) * STORED_PAGE_BYTES], Vec::new());
         self.0.read(position, &mut stored)?;
-        for stored in stored.chunks(STORED_PAGE) {
+        for stored in stored.chunks(STORED_PAGE_BYTES) {
             pages.extend_from_slice(match frame::split_plain(stored) {
                 Some((page, [])) => page,
                 // The file has grown, and this page was never written.
-                _ if stored == [0; STORED_PAGE] => &stored[..PAGE],
+                _ if stored == [0; STORED_PAGE_BYTES] => &stored[..PAGE_BYTES],
                 _ => return Err(damaged()),
             });
         }
@@ -55,25 +58,26 @@ impl CheckedFile {
 
 impl StorageBackend for CheckedFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.len()?.div_ceil(STORED_PAGE as u64) * PAGE as u64)
+        Ok(self.0.len()?.div_ceil(STORED_PAGE_BYTES as u64) * PAGE_BYTES as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let (position, part) = locate(offset, out.len());
-        self.pages(position, part.end).map(|pages| out.copy_from_slice(&pages[part]))
+        self.read_pages(position, part.end).map(|pages| out.copy_from_slice(&pages[part]))
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let (position, part) = locate(offset, data.len());
-        let is_whole = part.start == 0 && part.end.is_multiple_of(PAGE);
-        let mut pages = if is_whole { vec![0; part.end] } else { self.pages(position, part.end)? };
+        let is_page_aligned = part.start == 0 && part.end.is_multiple_of(PAGE_BYTES);
+        let mut pages =
+            if is_page_aligned { vec![0; part.end] } else { self.read_pages(position, part.end)? };
         pages[part].copy_from_slice(data);
-        let stored: Vec<_> = pages.chunks(PAGE).map(frame::plain).collect();
+        let stored: Vec<_> = pages.chunks(PAGE_BYTES).map(frame::plain).collect();
         self.0.write(position, &stored.concat())
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.0.set_len(length.div_ceil(PAGE as u64) * STORED_PAGE as u64)
+        self.0.set_len(length.div_ceil(PAGE_BYTES as u64) * STORED_PAGE_BYTES as u64)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -88,11 +92,11 @@ mod tests {
     #[test]
     fn a_read_gets_what_was_written_or_an_error() {
         let file = CheckedFile(FileBackend::new(tempfile::tempfile().unwrap()).unwrap());
-        file.set_len(3 * PAGE as u64).unwrap();
+        file.set_len(3 * PAGE_BYTES as u64).unwrap();
         file.write(4094, &[1, 2, 3]).unwrap();
         let mut found = [9; 5];
         file.read(4093, &mut found).unwrap();
-        assert_eq!((found, file.len().unwrap()), ([0, 1, 2, 3, 0], 3 * PAGE as u64));
+        assert_eq!((found, file.len().unwrap()), ([0, 1, 2, 3, 0], 3 * PAGE_BYTES as u64));
         file.0.write(5000, &[8]).unwrap();
         assert_eq!(file.read(4093, &mut found).unwrap_err().kind(), io::ErrorKind::InvalidData);
     }

@@ -46,19 +46,23 @@ impl View {
         let receipts = self.receipts(number)?.ok_or_else(|| missing("receipts", number))?;
         let transactions: Vec<_> = block.transactions.iter().map(|tx| tx.inner()).collect();
         let header = &block.header;
-        let root = |part, expected: B256, found: B256| {
+        let check_root = |part, expected: B256, found: B256| {
             let is_equal = expected == found;
             is_equal.then_some(()).ok_or(CheckError::BlockRoot { number, part, expected, found })
         };
-        root("transactions", header.transactions_root, calculate_transaction_root(&transactions))?;
-        root("ommers", header.ommers_hash, calculate_ommers_root(&block.ommers))?;
+        check_root(
+            "transactions",
+            header.transactions_root,
+            calculate_transaction_root(&transactions),
+        )?;
+        check_root("ommers", header.ommers_hash, calculate_ommers_root(&block.ommers))?;
         let withdrawals = block.withdrawals.as_deref().map(|list| calculate_withdrawals_root(list));
-        root(
+        check_root(
             "withdrawals",
             header.withdrawals_root.unwrap_or_default(),
             withdrawals.unwrap_or_default(),
         )?;
-        root("receipts", header.receipts_root, calculate_receipt_root(&receipts))?;
+        check_root("receipts", header.receipts_root, calculate_receipt_root(&receipts))?;
         for (index, transaction) in transactions.iter().enumerate() {
             let place = self.transaction(*transaction.tx_hash())?;
             if place != Some(TransactionPlace { block: number, index }) {

@@ -8,39 +8,44 @@ use super::{CheckError, CheckReport};
 use crate::{
     View, nodes,
     store::Tables as _,
-    tables::{Table, node_key, version_of, versioned},
+    tables::{Table, block_number_of, history_key, node_key},
     view::{damaged, missing},
     write::storage_keys,
 };
 
 impl View {
     pub(super) fn check_history(&self, report: &mut CheckReport) -> Result<(), CheckError> {
-        let (mut accounts, mut slots, mut count) = (0, 0, 0);
+        let (mut accounts, mut slots, mut node_versions) = (0, 0, 0);
         let (earliest, head) = (self.earliest_state(), self.head().header.number);
         let root_key = node_key(TrieKey::Accounts, &Nibbles::default());
-        // The root node of the account trie. The loop undoes one group after another.
+        // The root node of the account trie. The loop reverts it by one group of blocks at a time.
+        // The blocks of a group share one stored trie.
         let mut root = self.tables.get(Table::Nodes, &root_key)?.map(|node| node.to_vec());
         for block in (earliest + 1..=head).rev() {
-            let changed = self.changed(block)?;
+            let changed = self.change_set(block)?;
             for (table, key) in changed.keys() {
-                let version = self.tables.get(table.history(), &versioned(&key, block))?;
+                let version = self.tables.get(table.history(), &history_key(&key, block))?;
                 version.ok_or_else(|| missing(table.history().name(), block))?;
-                *if table == Table::Accounts { &mut accounts } else { &mut slots } += 1;
+                if table == Table::Accounts {
+                    accounts += 1;
+                } else {
+                    slots += 1;
+                }
             }
             for (table, first, last) in changed.wiped().flat_map(storage_keys) {
-                let count = if table == Table::Slots { &mut slots } else { &mut count };
+                let counter = if table == Table::Slots { &mut slots } else { &mut node_versions };
                 for entry in self.tables.range(table.history(), &first, &last) {
-                    *count += u64::from(version_of(&entry?.0) == block);
+                    *counter += u64::from(block_number_of(&entry?.0) == block);
                 }
             }
             for key in &changed.nodes {
-                let version = self.tables.record(Table::NodeHistory, &versioned(key, block))?;
+                let version = self.tables.record(Table::NodeHistory, &history_key(key, block))?;
                 let version = version.ok_or_else(|| missing("node_history", block))?.data()?;
                 if *key == *root_key {
                     root = nodes::revert(&version, root.as_deref())
                         .map_err(|error| damaged("node_history", block, error))?;
                 }
-                count += 1;
+                node_versions += 1;
             }
             if let Some(first) = self.tables.number(Table::Tries, block.to_be_bytes())?
                 // The oldest group can start with expired blocks.
@@ -53,8 +58,8 @@ impl View {
         self.check_count(Table::Changes, head - earliest)?;
         self.check_count(Table::AccountHistory, accounts)?;
         self.check_count(Table::SlotHistory, slots)?;
-        self.check_count(Table::NodeHistory, count)?;
-        report.versions = accounts + slots + count;
+        self.check_count(Table::NodeHistory, node_versions)?;
+        report.versions = accounts + slots + node_versions;
         Ok(())
     }
 
@@ -62,7 +67,7 @@ impl View {
     fn check_root(&self, number: u64, root: Option<&[u8]>) -> Result<(), CheckError> {
         let header = self.header(number)?.ok_or_else(|| missing("headers", number))?;
         let (expected, found) = (header.header.state_root, root.map(keccak256));
-        // Without a stored root node, the state has few accounts.
+        // A trie with few accounts has no stored root node, so there is no hash to compare.
         let Some(found) = found.filter(|_| expected != EMPTY_ROOT_HASH) else { return Ok(()) };
         if expected == found { Ok(()) } else { Err(CheckError::StateRoot { expected, found }) }
     }
@@ -72,7 +77,7 @@ impl View {
         let mut next = self.head().header.number;
         for group in self.tables.all(Table::Tries).rev() {
             let (last, first) =
-                group.map(|(last, first)| (version_of(&last), version_of(&first)))?;
+                group.map(|(last, first)| (block_number_of(&last), block_number_of(&first)))?;
             if last != next || first > next {
                 return Err(missing("tries", next).into());
             }

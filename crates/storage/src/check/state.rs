@@ -14,7 +14,7 @@ use crate::{
     StateView, StorageError, View,
     state::{decode_account, decode_slot},
     store::Tables as _,
-    tables::{Table, hash_in, leaf_keys, node_key},
+    tables::{Table, leaf_keys, node_key, trailing_hash},
 };
 
 impl View {
@@ -22,7 +22,7 @@ impl View {
         let mut builder = HashBuilder::default();
         for entry in self.tables.all(Table::Accounts) {
             let (key, stored) = entry?;
-            let key = hash_in(&key);
+            let key = trailing_hash(&key);
             let stored = decode_account(key, &stored)?;
             // The count below finds the slots of an account that should have none.
             let expected = stored.storage_root;
@@ -53,7 +53,7 @@ impl View {
         for entry in self.tables.range(table, &first, &last) {
             let (key, value) = entry?;
             let (slot, value) =
-                (Nibbles::unpack(hash_in(&key)), decode_slot(hash_in(&key), &value)?);
+                (Nibbles::unpack(trailing_hash(&key)), decode_slot(trailing_hash(&key), &value)?);
             builder.add_leaf(slot, alloy_rlp::encode_fixed_size(&value).as_ref());
             report.slots += 1;
         }
@@ -76,11 +76,11 @@ impl View {
         report: &mut CheckReport,
     ) -> Result<(), CheckError> {
         let state = self.state();
-        let mut walk = Walk { state: &state, nodes: 0 };
+        let mut walk = TrieWalker { state: &state, nodes: 0 };
         walk.trie(TrieKey::Accounts, state.root())?;
         for entry in self.tables.all(Table::Accounts) {
             let (key, stored) = entry?;
-            let key = hash_in(&key);
+            let key = trailing_hash(&key);
             let stored = decode_account(key, &stored)?;
             walk.trie(TrieKey::Storage(key), stored.storage_root)?;
         }
@@ -90,12 +90,12 @@ impl View {
 }
 
 /// Visits all stored nodes from the root.
-struct Walk<'s> {
+struct TrieWalker<'s> {
     state: &'s StateView,
     nodes: u64,
 }
 
-impl Walk<'_> {
+impl TrieWalker<'_> {
     fn trie(&mut self, trie: TrieKey, root: B256) -> Result<(), CheckError> {
         if root == EMPTY_ROOT_HASH {
             return Ok(());
@@ -125,7 +125,8 @@ impl Walk<'_> {
         self.children(trie, path, &rlp)
     }
 
-    /// Nodes from schema 1 can outlast the node above them.
+    /// Whether a descendant of `path` is stored. Schema 1 stored small subtries too, and their
+    /// nodes can remain after their parent was removed.
     fn stores_nodes_below(&self, trie: TrieKey, path: &Nibbles) -> Result<bool, CheckError> {
         let key = node_key(trie, path);
         // The last byte of the key is larger than every nibble.

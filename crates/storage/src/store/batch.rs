@@ -7,13 +7,13 @@ use lsm_tree::Slice;
 use super::{
     Backend, BlockId, Entry, Record, Snapshot, Store, Tables, Value, record,
     rows::TableRows,
-    segments::Place,
+    segments::RecordLocation,
     spill::{self, Spill},
     tree::Row,
 };
 use crate::{StorageError, tables::Table, threads};
 
-/// The memory of a row without its key and value.
+/// The estimated memory overhead of a row, besides its key and value.
 const OVERHEAD_BYTES: usize = 100;
 /// The entries that a scan reads at once.
 const SCAN_ENTRIES: usize = 4096;
@@ -27,28 +27,30 @@ pub(super) type Rows = [TableRows; Table::ALL.len()];
 #[derive(Default)]
 pub(super) struct Changes {
     pub(super) rows: Rows,
-    /// Earlier rows that have left the memory.
+    /// Earlier rows that were spilled to disk.
     pub(super) spill: Option<Spill>,
-    /// The last block that has come from the log.
+    /// The last block of this commit that is in the write-ahead log already.
     pub(super) logged: Option<BlockId>,
-    /// Whether the chain has departed from the log, whose blocks then no longer count.
+    /// Whether the chain has diverged from the write-ahead log, whose uncommitted blocks are then
+    /// discarded.
     pub(super) ends_log: bool,
-    /// The first block that still needs its record in `Blocks`, and in the history. 0 changes nothing.
-    pub(super) kept_from: [u64; 2],
+    /// The oldest block to keep in the segment files of blocks, and in those of the history. 0
+    /// keeps all.
+    pub(super) first_retained_block: [u64; 2],
 }
 
 /// The rows from a single thread. A read of the batch finds these rows only after [`Batch::merge`].
 #[derive(Default)]
-pub(crate) struct Part {
+pub(crate) struct PartialBatch {
     rows: [Vec<(Slice, Option<Slice>)>; Table::ALL.len()],
-    growth: [i64; Table::ALL.len()],
+    entry_count_delta: [i64; Table::ALL.len()],
     bytes: usize,
 }
 
-impl Part {
+impl PartialBatch {
     /// As [`Batch::set`].
     pub(crate) fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>, existed: bool) {
-        self.growth[table as usize] += i64::from(value.is_some()) - i64::from(existed);
+        self.entry_count_delta[table as usize] += i64::from(value.is_some()) - i64::from(existed);
         self.bytes += entry_bytes(key, value);
         if existed || value.is_some() {
             self.rows[table as usize].push((key.into(), value.map(Into::into)));
@@ -70,7 +72,7 @@ pub(crate) struct Batch {
     base: Snapshot,
     changes: Changes,
     /// The change in the number of entries of each table.
-    growth: [i64; Table::ALL.len()],
+    entry_count_delta: [i64; Table::ALL.len()],
     bytes: usize,
 }
 
@@ -79,9 +81,15 @@ impl Batch {
     pub(crate) fn begin(store: &Arc<Store>) -> Result<Self, StorageError> {
         let mut has_batch = store.has_batch.lock();
         store.batch_ended.wait_while(&mut has_batch, |it| *it);
-        let (base, (changes, growth)) = (store.snapshot()?, Default::default());
+        let base = store.snapshot()?;
         *has_batch = true;
-        Ok(Self { store: Arc::clone(store), base, changes, growth, bytes: 0 })
+        Ok(Self {
+            store: Arc::clone(store),
+            base,
+            changes: Changes::default(),
+            entry_count_delta: [0; Table::ALL.len()],
+            bytes: 0,
+        })
     }
 
     /// The approximate size of the changes in memory.
@@ -95,7 +103,7 @@ impl Batch {
 
     /// Replaces or removes an entry without reading it. `existed` keeps the count right.
     pub(crate) fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>, existed: bool) {
-        self.growth[table as usize] += i64::from(value.is_some()) - i64::from(existed);
+        self.entry_count_delta[table as usize] += i64::from(value.is_some()) - i64::from(existed);
         self.bytes += entry_bytes(key, value);
         if existed || value.is_some() {
             self.changes.rows[table as usize].insert(key.into(), value.map(Into::into));
@@ -103,11 +111,12 @@ impl Batch {
     }
 
     /// Takes the changes of `parts`, with a thread for each table. The last change of a key wins.
-    pub(crate) fn merge(&mut self, mut parts: Vec<Part>) {
+    pub(crate) fn merge(&mut self, mut parts: Vec<PartialBatch>) {
         let count = parts.iter().flat_map(|part| &part.rows).map(Vec::len).sum();
         self.bytes += parts.iter().map(|part| part.bytes).sum::<usize>();
         let tables = self.changes.rows.iter_mut().enumerate().map(|(table, rows)| {
-            self.growth[table] += parts.iter().map(|part| part.growth[table]).sum::<i64>();
+            self.entry_count_delta[table] +=
+                parts.iter().map(|part| part.entry_count_delta[table]).sum::<i64>();
             (rows, Vec::from_iter(parts.iter_mut().map(|part| mem::take(&mut part.rows[table]))))
         });
         threads::map(tables, count, |(rows, lists)| {
@@ -142,36 +151,53 @@ impl Batch {
         Ok(old)
     }
 
-    /// Adds a record with a new key, which ends with the number of its block. The table itself has the mark, so
-    /// a search for marked records opens none.
-    pub(crate) fn add_record(&mut self, table: Table, key: &[u8], data: &[u8], is_marked: bool) {
+    /// Adds a record with a new key, which ends with the number of its block. The flag
+    /// `has_transactions` stays in the table, so a scan skips empty blocks without reading segment
+    /// files.
+    pub(crate) fn add_record(
+        &mut self,
+        table: Table,
+        key: &[u8],
+        data: &[u8],
+        has_transactions: bool,
+    ) {
+        debug_assert!(table.has_records(), "readers of other tables expect no flag byte");
         self.changes.ends_log |= table == Table::Blocks;
-        self.add(table, key, &record::inline(data, is_marked));
+        self.add(table, key, &record::inline(data, has_transactions));
     }
 
-    /// The place of a block's record in the log.
-    pub(crate) fn logged(&self, block: BlockId) -> Option<Place> {
+    /// The location of a block's record in the write-ahead log.
+    pub(crate) fn logged(&self, block: BlockId) -> Option<RecordLocation> {
         self.store.disk()?.logged(block)
     }
 
     /// Adds the record of a block from the log.
-    pub(crate) fn add_logged(&mut self, block: BlockId, place: Place, is_marked: bool) {
+    pub(crate) fn add_logged(
+        &mut self,
+        block: BlockId,
+        location: RecordLocation,
+        has_transactions: bool,
+    ) {
         self.changes.logged = Some(block);
-        self.add(Table::Blocks, &block.number.to_be_bytes(), &record::pointer(place, is_marked));
+        self.add(
+            Table::Blocks,
+            &block.number.to_be_bytes(),
+            &record::pointer(location, has_transactions),
+        );
     }
 
-    /// Gives up the blocks that only the log has.
+    /// Discards the uncommitted blocks in the write-ahead log.
     pub(crate) const fn end_log(&mut self) {
         self.changes.ends_log = true;
     }
 
-    /// Promises that no record of `table` before block `number` remains, so that their files can go. Both tables
-    /// of the history share their files.
-    pub(crate) fn keep_from(&mut self, table: Table, number: u64) {
-        self.changes.kept_from[super::disk::stream_of(table)] = number;
+    /// Allows the deletion of the segment files of `table` before block `number`. The caller must
+    /// have removed their records. `Changes` and `NodeHistory` share their files.
+    pub(crate) fn retain_from(&mut self, table: Table, number: u64) {
+        self.changes.first_retained_block[super::disk::stream_of(table)] = number;
     }
 
-    /// The entries with the keys from `first` to `last`, which is not smaller.
+    /// The entries with keys in `first..=last`. Requires `first <= last`.
     pub(crate) fn range<'b>(
         &'b self,
         table: Table,
@@ -229,10 +255,12 @@ impl Batch {
 
     /// Writes the changes, and leaves an empty batch on the new contents.
     pub(crate) fn commit(&mut self, is_durable: bool) -> Result<(), StorageError> {
-        for (table, growth) in Table::ALL.into_iter().zip(mem::take(&mut self.growth)) {
-            if growth != 0 {
-                let count = self.count(table)?.saturating_add_signed(growth);
-                self.set(Table::Own, &[table as u8], Some(&count.to_be_bytes()), true);
+        for (table, entry_count_delta) in
+            Table::ALL.into_iter().zip(mem::take(&mut self.entry_count_delta))
+        {
+            if entry_count_delta != 0 {
+                let count = self.count(table)?.saturating_add_signed(entry_count_delta);
+                self.set(Table::Internal, &[table as u8], Some(&count.to_be_bytes()), true);
             }
         }
         let changes = mem::take(&mut self.changes);
@@ -245,7 +273,7 @@ impl Batch {
     }
 }
 
-/// The sorted `old` entries after the sorted `new` rows.
+/// Merges two sorted iterators. A `new` row replaces or deletes the `old` entry with its key.
 fn overlay(
     new: impl Iterator<Item = Result<Row, StorageError>>,
     old: impl Iterator<Item = Entry>,
@@ -283,7 +311,8 @@ impl Tables for Batch {
 
     fn open(&self, table: Table, value: Value) -> Result<Record, StorageError> {
         match self.store.disk() {
-            // A block from the log can be in a file that the base does not know.
+            // A block from the write-ahead log can be in a segment file that is newer than the base
+            // snapshot.
             Some(disk) if table == Table::Blocks => Record::new(table, value, &disk.block_files()),
             _ => self.base.open(table, value),
         }
@@ -292,7 +321,8 @@ impl Tables for Batch {
 
 impl Drop for Batch {
     fn drop(&mut self) {
-        // The next batch uses the same folder.
+        // Delete the spill before releasing the write lock, because the next batch uses the same
+        // folder.
         self.changes.spill = None;
         *self.store.has_batch.lock() = false;
         self.store.batch_ended.notify_one();

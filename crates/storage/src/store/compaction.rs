@@ -17,20 +17,21 @@ use std::{
 use lsm_tree::compaction::Leveled;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::tree::{LEVELS, Shape, Tree};
+use super::tree::{LEVELS, LevelStats, Tree};
 use crate::StorageError;
 
-const LAST: usize = LEVELS - 1;
-/// Tests reach each kind of merge with a small tree.
+const LAST_LEVEL: usize = LEVELS - 1;
+/// The unit of all limits. Tests shrink it, so that a small tree reaches each kind of merge.
 const MIB: u64 = if cfg!(test) { 1 << 9 } else { 1 << 20 };
-/// A level may have this fraction of the next one. A low ratio rewrites each entry least often.
+/// The smallest size ratio between adjacent levels. A low ratio keeps the write amplification low.
 const MIN_RATIO: u64 = 4;
-/// The ratio rises in a tree whose first level would exceed this, because each merge of level 0 rewrites that level.
-const MAX_FIRST_BYTES: u64 = 256 * MIB;
+/// The size ratio grows until the limit of level 1 is at most this, because each merge of level 0
+/// rewrites the next level.
+const MAX_BASE_LEVEL_BYTES: u64 = 256 * MIB;
 /// Level 0 is merged at this number of flushes.
-const FLUSHES: usize = 4;
-/// A further flush waits for that merge.
-const MAX_FLUSHES: usize = 12;
+const L0_COMPACTION_TRIGGER: usize = 4;
+/// Writes stall at this number of flushes in level 0.
+const L0_STALL_TRIGGER: usize = 12;
 /// The free space that a merge needs in a large tree, where it takes only some files of each level.
 pub(super) const MAX_MERGE_BYTES: u64 = 2048 * MIB;
 const MIN_FILE_BYTES: u64 = 64 * MIB;
@@ -39,7 +40,10 @@ const FILES_PER_LEVEL: u64 = 512;
 /// One thread is left for level 0 during a long merge.
 const THREADS: usize = 2;
 
-/// The threads. Dropping this value stops them.
+// A stalled writer would wait for ever if no merge of level 0 were due.
+const _: () = assert!(L0_COMPACTION_TRIGGER <= L0_STALL_TRIGGER);
+
+/// The background threads for compaction. Dropping this value stops them.
 pub(super) struct Compactor {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
@@ -55,8 +59,8 @@ struct Shared {
 struct Plan {
     /// The levels that a thread reads or writes.
     busy: [bool; LEVELS],
-    /// The levels that must become empty. [`Leveled`] merges only files within the keys of the next level, so one
-    /// that has passed its first or last file on can block the level above it.
+    /// The levels that must be emptied first. [`Leveled`] merges only files within the key range of
+    /// the next level. A level whose range has shrunk can therefore block the level above it.
     draining: [bool; LEVELS],
 }
 
@@ -79,23 +83,24 @@ impl Compactor {
     }
 
     /// Starts the merges that are due after a flush, and waits if they are far behind.
-    pub(super) fn keep_up(&self) {
-        self.wait_while(|_, shape| shape.flushes >= MAX_FLUSHES);
+    pub(super) fn apply_backpressure(&self) {
+        self.wait_while(|_, level_stats| level_stats.flushes >= L0_STALL_TRIGGER);
     }
 
     /// Waits until no merge is due.
     pub(super) fn settle(&self) {
-        self.wait_while(|plan, shape| {
-            plan.busy.contains(&true) || plan.next(shape, self.shared.tree.free_bytes()).is_some()
+        self.wait_while(|plan, level_stats| {
+            plan.busy.contains(&true)
+                || plan.next(level_stats, self.shared.tree.free_bytes()).is_some()
         });
     }
 
-    fn wait_while(&self, is_behind: impl Fn(&Plan, Shape) -> bool) {
+    fn wait_while(&self, is_behind: impl Fn(&Plan, LevelStats) -> bool) {
         let Shared { tree, plan, changed } = &*self.shared;
         let mut plan = plan.lock();
         changed.notify_all();
         changed.wait_while(&mut plan, |plan| {
-            tree.faults.check().is_ok() && is_behind(plan, tree.shape())
+            tree.faults.check().is_ok() && is_behind(plan, tree.level_stats())
         });
     }
 }
@@ -103,7 +108,10 @@ impl Compactor {
 impl Drop for Compactor {
     fn drop(&mut self) {
         self.shared.tree.stop();
-        self.wait_while(|_, _| false);
+        // Under the lock, no thread is between its check of the stop flag and its wait.
+        let plan = self.shared.plan.lock();
+        self.shared.changed.notify_all();
+        drop(plan);
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
     }
 }
@@ -112,83 +120,90 @@ impl Shared {
     fn run(&self) {
         let (tree, mut plan) = (&self.tree, self.plan.lock());
         while !tree.is_stopped() && tree.faults.check().is_ok() {
-            let shape = tree.shape();
-            let Some(merge) = plan.next(shape, tree.free_bytes()) else {
+            let level_stats = tree.level_stats();
+            let Some(merge) = plan.next(level_stats, tree.free_bytes()) else {
                 self.changed.wait(&mut plan);
                 continue;
             };
-            plan.busy[merge.levels(shape)].fill(true);
+            plan.busy[merge.levels(level_stats)].fill(true);
             match MutexGuard::unlocked(&mut plan, || {
-                catch_unwind(AssertUnwindSafe(|| merge.run(tree, shape)))
+                catch_unwind(AssertUnwindSafe(|| merge.run(tree, level_stats)))
             }) {
-                Ok(Ok(is_blocked)) => plan.note(merge, is_blocked, tree.shape()),
-                // The faults of the tree have the cause.
+                Ok(Ok(is_blocked)) => plan.record_result(merge, is_blocked, tree.level_stats()),
+                // `Tree::faults` has recorded the error, which ends this loop.
                 Ok(Err(_)) => {}
                 Err(_) => _ = tree.failed(io::Error::other("a compaction has panicked").into()),
             }
-            plan.busy[merge.levels(shape)].fill(false);
+            plan.busy[merge.levels(level_stats)].fill(false);
             self.changed.notify_all();
         }
         self.changed.notify_all();
     }
 }
 
-impl Shape {
+impl LevelStats {
     /// The first level after 0 that has files. [`Leveled`] counts levels from there.
-    fn first(&self) -> usize {
-        (1..LAST).find(|level| self.bytes[*level] > 0).unwrap_or(LAST)
+    fn base_level(&self) -> usize {
+        (1..LAST_LEVEL).find(|level| self.bytes[*level] > 0).unwrap_or(LAST_LEVEL)
     }
 }
 
 impl Plan {
     /// The merge of the free level that is furthest above its limit. `free_bytes` is the space on the disk.
-    fn next(&self, shape: Shape, free_bytes: u64) -> Option<Merge> {
-        let Shape { bytes, flushes, .. } = shape;
-        let share = |level: usize, ratio| (level..LAST).fold(bytes[LAST], |bytes, _| bytes / ratio);
-        let ratio = (MIN_RATIO..u64::MAX).find(|ratio| share(1, *ratio) <= MAX_FIRST_BYTES)?;
+    fn next(&self, level_stats: LevelStats, free_bytes: u64) -> Option<Merge> {
+        let LevelStats { bytes, flushes, .. } = level_stats;
+        let target_bytes = |level: usize, ratio| {
+            (level..LAST_LEVEL).fold(bytes[LAST_LEVEL], |bytes, _| bytes / ratio)
+        };
+        let ratio =
+            (MIN_RATIO..u64::MAX).find(|ratio| target_bytes(1, *ratio) <= MAX_BASE_LEVEL_BYTES)?;
         let limit =
-            |level: usize| if self.draining[level] { 1 } else { share(level, ratio).max(1) };
-        let first = shape.first();
+            |level: usize| if self.draining[level] { 1 } else { target_bytes(level, ratio).max(1) };
+        let first = level_stats.base_level();
         let opens_level = first > 1 && limit(first - 1).min(bytes[first] / 2) >= bytes[0];
-        let of_flushes = Merge { from: 0, to: first - usize::from(opens_level) };
-        let merges = (first..LAST).filter(|from| !self.draining[from + 1]);
+        let l0_merge = Merge { from: 0, to: first - usize::from(opens_level) };
+        let merges = (first..LAST_LEVEL).filter(|from| !self.draining[from + 1]);
         let merges =
             merges.map(|from| (bytes[from] * 100 / limit(from), Merge { from, to: from + 1 }));
-        // On a full disk, a failed merge would also end the prune that makes room.
+        // Postpone a merge that does not fit on the disk. Its failure would stop all writes,
+        // including the pruning that frees space.
         let fits = |it: &Merge| (bytes[it.from] + bytes[it.to]).min(MAX_MERGE_BYTES) < free_bytes;
         merges
-            .chain([((flushes * 100 / FLUSHES) as u64, of_flushes)])
-            .filter(|(percent, it)| *percent >= 100 && !self.busy[it.levels(shape)].contains(&true))
-            .filter(|(_, it)| fits(it) || it.from == 0 && flushes >= MAX_FLUSHES)
+            .chain([((flushes * 100 / L0_COMPACTION_TRIGGER) as u64, l0_merge)])
+            .filter(|(percent, it)| {
+                *percent >= 100 && !self.busy[it.levels(level_stats)].contains(&true)
+            })
+            .filter(|(_, it)| fits(it) || it.from == 0 && flushes >= L0_STALL_TRIGGER)
             .max()
             .map(|(_, merge)| merge)
     }
 
-    fn note(&mut self, merge: Merge, is_blocked: bool, after: Shape) {
+    fn record_result(&mut self, merge: Merge, is_blocked: bool, after: LevelStats) {
         self.draining[merge.to] |= is_blocked;
         self.draining.iter_mut().zip(after.bytes).for_each(|(it, bytes)| *it &= bytes > 0);
-        assert!(!self.draining[LAST], "the last level has no next one");
+        assert!(!self.draining[LAST_LEVEL], "the last level has no next one");
     }
 }
 
 impl Merge {
-    /// The levels that the merge may change. The first level shares its settings with level 0, which can win.
-    fn levels(self, shape: Shape) -> RangeInclusive<usize> {
-        if self.from <= shape.first() {
-            0..=self.to.max(shape.first())
+    /// The levels that the merge may change. The base level shares its settings with level 0, so
+    /// [`Leveled`] may merge level 0 instead.
+    fn levels(self, level_stats: LevelStats) -> RangeInclusive<usize> {
+        if self.from <= level_stats.base_level() {
+            0..=self.to.max(level_stats.base_level())
         } else {
             self.from..=self.to
         }
     }
 
     /// Returns whether the level `to` has blocked the merge.
-    fn run(self, tree: &Tree, before: Shape) -> Result<bool, StorageError> {
+    fn run(self, tree: &Tree, before: LevelStats) -> Result<bool, StorageError> {
         tree.compact(&self.strategy(before))?;
-        if tree.shape() != before {
+        if tree.level_stats() != before {
             Ok(false)
-        } else if self.to < before.first() {
-            Self { to: before.first(), ..self }.run(tree, before)
-        } else if self.to == LAST {
+        } else if self.to < before.base_level() {
+            Self { to: before.base_level(), ..self }.run(tree, before)
+        } else if self.to == LAST_LEVEL {
             tree.merge_all().map(|()| false).map_err(|error| tree.failed(error))
         } else {
             Ok(true)
@@ -197,24 +212,25 @@ impl Merge {
 
     /// [`Leveled`] merges the level that is furthest above its limit. The limit of level 0 is a number of files, that
     /// of the first level is this number times the size of a file, and ratios give the others.
-    fn strategy(self, shape: Shape) -> Leveled {
+    fn strategy(self, level_stats: LevelStats) -> Leveled {
         const UNLIMITED: u64 = 1 << 60;
-        let (bytes, first) = (shape.bytes, shape.first());
-        let usual = (bytes[LAST] / FILES_PER_LEVEL).max(MIN_FILE_BYTES);
+        let (bytes, first) = (level_stats.bytes, level_stats.base_level());
+        let default_file_bytes = (bytes[LAST_LEVEL] / FILES_PER_LEVEL).max(MIN_FILE_BYTES);
         let mut limits = [UNLIMITED; LEVELS];
         let (files, file_bytes) = if self.to < first {
-            // It opens a level if all others exceed their limits. Each of them then gets the limit of the next one.
+            // `Leveled` starts a new base level if all others exceed their limits. Each level then
+            // gets the limit of the next one.
             (first..LEVELS)
                 .for_each(|level| limits[level - first + 1] = bytes[level] + bytes[level] / 64 + 1);
-            (1, usual.min(bytes[first] - bytes[first] / 8 - 1))
+            (1, default_file_bytes.min(bytes[first] - bytes[first] / 8 - 1))
         } else if self.from == 0 {
-            let files = u8::try_from(shape.flushed_files).unwrap_or(u8::MAX).max(1);
-            (files, usual.max(bytes[first] / u64::from(files) + 1))
+            let files = u8::try_from(level_stats.flushed_files).unwrap_or(u8::MAX).max(1);
+            (files, default_file_bytes.max(bytes[first] / u64::from(files) + 1))
         } else if self.from == first {
-            (1, usual.min(bytes[first] - 1))
+            (1, default_file_bytes.min(bytes[first] - 1))
         } else {
             limits[self.from - first] = 2;
-            (u8::MAX, usual)
+            (u8::MAX, default_file_bytes)
         };
         limits[0] = u64::from(files) * file_bytes;
         Leveled::default()
@@ -234,12 +250,12 @@ mod tests {
 
     use super::*;
     use crate::{
-        store::{LAST_KEY, batch::Rows},
+        store::{MAX_KEY, batch::Rows},
         tables::Table,
     };
 
     /// A tree, its expected entries, and the bytes that its merges have written.
-    struct Load {
+    struct Workload {
         folder: tempfile::TempDir,
         tree: Tree,
         plan: Plan,
@@ -248,7 +264,7 @@ mod tests {
         merges: Vec<u64>,
     }
 
-    impl Load {
+    impl Workload {
         fn new() -> Self {
             let folder = tempfile::tempdir().unwrap();
             let tree = Tree::open(folder.path(), 0, Arc::default()).unwrap();
@@ -284,14 +300,14 @@ mod tests {
                 }
                 self.count += entries;
                 // Each flush of a database has its first and its last table.
-                for table in [Table::Own, Table::Segments] {
+                for table in [Table::Internal, Table::Segments] {
                     rows[table as usize].insert("key".into(), Some("value".into()));
                 }
                 self.tree.flush(rows).unwrap();
-                while let Some(merge) = self.plan.next(self.tree.shape(), u64::MAX) {
+                while let Some(merge) = self.plan.next(self.tree.level_stats(), u64::MAX) {
                     let before = self.files();
-                    let is_blocked = merge.run(&self.tree, self.tree.shape()).unwrap();
-                    self.plan.note(merge, is_blocked, self.tree.shape());
+                    let is_blocked = merge.run(&self.tree, self.tree.level_stats()).unwrap();
+                    self.plan.record_result(merge, is_blocked, self.tree.level_stats());
                     self.merges.push(self.files().difference(&before).map(|it| it.0).sum());
                 }
             }
@@ -301,13 +317,13 @@ mod tests {
 
     #[test]
     fn merges_stay_small_in_a_growing_tree_and_keep_the_newest_values() {
-        let mut load = Load::new();
+        let mut load = Workload::new();
         assert!(load.run(160, 60) < 12);
         assert!(*load.merges.iter().max().unwrap() < MAX_MERGE_BYTES / 2);
         // Rewriting the last level at every fourth flush would cost over a hundred times as much as the flushes.
         assert!(load.run(120, 10) < 20);
         assert!(load.run(12, 200) < 20);
-        let found = load.tree.snapshot().range(Table::Codes, &[], LAST_KEY).map(Result::unwrap);
+        let found = load.tree.snapshot().range(Table::Codes, &[], MAX_KEY).map(Result::unwrap);
         let expected = load.expected.into_iter().filter_map(|(key, value)| Some((key, value?)));
         assert!(found.map(|(key, value)| (key.to_vec(), value.to_vec())).eq(expected));
     }
@@ -319,10 +335,10 @@ mod tests {
         let (mut expected, mut snapshots) = (BTreeMap::new(), Vec::new());
         for step in 0..=24_u8 {
             let mut rows = Rows::default();
-            for dice in &keccak256([step])[..12] {
+            for random in &keccak256([step])[..12] {
                 let (table, key) =
-                    ([Table::Accounts, Table::Codes][usize::from(dice & 1)], dice >> 4);
-                let value = (dice & 6 != 0).then_some(step);
+                    ([Table::Accounts, Table::Codes][usize::from(random & 1)], random >> 4);
+                let value = (random & 6 != 0).then_some(step);
                 rows[table as usize].insert([key].into(), value.map(|it| [it].into()));
                 expected.insert((table as usize, key), value);
             }
@@ -349,15 +365,15 @@ mod tests {
         let (table, mut versions, mut shortcuts) =
             (Table::AccountHistory, BTreeMap::<u8, u8>::new(), 0);
         for step in 0..120_u8 {
-            let (dice, mut rows) = (keccak256([step]), Rows::default());
+            let (random, mut rows) = (keccak256([step]), Rows::default());
             let row = &mut rows[table as usize];
-            let removed = match dice[0] % 8 {
+            let removed = match random[0] % 8 {
                 0 => [versions.pop_first(), None],
                 1 | 2 => [versions.pop_last(), versions.pop_last()],
                 _ => [None; 2],
             };
             removed.into_iter().flatten().for_each(|(block, _)| row.insert([block].into(), None));
-            let block = versions.keys().last().unwrap_or(&0) + 1 + dice[1] % 3;
+            let block = versions.keys().last().unwrap_or(&0) + 1 + random[1] % 3;
             versions.insert(block, step);
             row.insert([block].into(), Some([step].into()));
             tree.write(rows);
@@ -367,11 +383,11 @@ mod tests {
             if step % 30 == 0 {
                 tree.merge_all().unwrap();
             } else if step % 6 == 0 {
-                Merge { from: 0, to: 5 }.run(&tree, tree.shape()).unwrap();
+                Merge { from: 0, to: 5 }.run(&tree, tree.level_stats()).unwrap();
             }
             let snapshot = tree.snapshot();
             for first in 0..block + 4 {
-                if let Some(found) = snapshot.oldest(table, &[first], LAST_KEY).unwrap() {
+                if let Some(found) = snapshot.oldest(table, &[first], MAX_KEY).unwrap() {
                     assert_eq!(
                         found.first(),
                         versions.range(first..).next().map(|it| it.1),
@@ -403,13 +419,13 @@ mod tests {
             let bytes = [mib[0], 0, 0, 0, mib[1], mib[2], mib[3]].map(|it: u64| it * MIB);
             let plan =
                 Plan { busy: std::array::from_fn(|level| Some(level) == busy), ..Plan::default() };
-            let shape = Shape { bytes, flushes, flushed_files: flushes };
+            let level_stats = LevelStats { bytes, flushes, flushed_files: flushes };
             assert_eq!(
-                plan.next(shape, u64::MAX).map(|it| (it.from, it.to)),
+                plan.next(level_stats, u64::MAX).map(|it| (it.from, it.to)),
                 expected,
                 "{flushes} {mib:?}"
             );
-            assert_eq!(plan.next(shape, 0), None, "a full disk postpones the merge");
+            assert_eq!(plan.next(level_stats, 0), None, "a full disk postpones the merge");
         }
     }
 }

@@ -24,26 +24,30 @@ use super::{
     batch::{Changes, Rows},
     compaction::{Compactor, MAX_MERGE_BYTES},
     faults::Faults,
-    log::{Log, Parse},
+    log::{Log, ParseBlock},
     manifest, record,
-    segments::{Extent, Place, Segment, Stream},
+    segments::{Extent, RecordLocation, Segment, Stream},
     spill::{self, Spill},
     tree::{self, Tree},
 };
 use crate::{
     StorageError, frame,
-    tables::{Table, version_of},
+    tables::{Table, block_number_of},
 };
 
 pub(super) const TREE: &str = "tree";
 pub(super) const STREAMS: [&str; 2] = ["blocks", "history"];
-/// The shares of the memory budget for the cache of the tree, and for its memtable.
-const CACHE_SHARE: usize = 6;
-const MEMTABLE_SHARE: usize = 32;
+/// Indices into [`STREAMS`].
+pub(super) const BLOCK_STREAM: usize = 0;
+const HISTORY_STREAM: usize = 1;
+/// The block cache and the memtable get the memory budget divided by these numbers.
+const CACHE_DIVISOR: usize = 6;
+const MEMTABLE_DIVISOR: usize = 32;
 /// With a smaller memtable, compactions would write too much. With a larger one, a restart would take long.
 const MIN_MEMTABLE_BYTES: usize = 4 << 20;
 const MAX_MEMTABLE_BYTES: usize = 128 << 20;
-/// A pointer and a frame are not much smaller than this.
+/// Records up to this size stay in the LSM tree, because a pointer and a frame header would save
+/// little.
 const MAX_INLINE_BYTES: usize = 40;
 /// The records of a commit are written in pieces of about this size.
 const WRITE_BYTES: usize = 1 << 20;
@@ -62,7 +66,7 @@ pub struct Space {
 
 /// The index of the stream with the records of `table`.
 pub(super) fn stream_of(table: Table) -> usize {
-    usize::from(table != Table::Blocks)
+    if table == Table::Blocks { BLOCK_STREAM } else { HISTORY_STREAM }
 }
 
 pub(crate) struct Disk {
@@ -70,16 +74,16 @@ pub(crate) struct Disk {
     tree: Tree,
     memtable_bytes: u64,
     /// Locked before `log`.
-    writing: Mutex<Writing>,
+    write_state: Mutex<WriteState>,
     log: Mutex<Log>,
     current: Mutex<Arc<Snapshot>>,
 }
 
-struct Writing {
+struct WriteState {
     history: Stream,
     /// Starts with the first flush, so that reading changes no file.
     compactor: Option<Compactor>,
-    /// Files that only the last flush still needs.
+    /// Expired files to which the flushed tree still points. The next flush releases them.
     expired: Vec<Arc<Segment>>,
     is_flushed: bool,
 }
@@ -104,7 +108,7 @@ impl Snapshot {
 pub struct Checkpoint {
     /// The files.
     pub files: Vec<CheckpointFile>,
-    _kept: (tree::Files, Arc<Snapshot>),
+    _pinned: (tree::Files, Arc<Snapshot>),
 }
 
 /// A file of a [`Checkpoint`].
@@ -116,49 +120,59 @@ pub struct CheckpointFile {
     pub name: String,
     /// The bytes that belong to the checkpoint. The file may grow.
     pub length: u64,
-    /// The contents of a file that the database replaces.
+    /// The contents of a file that the database can overwrite during the backup.
     pub contents: Option<alloy_primitives::Bytes>,
 }
 
 impl Disk {
     /// Creates empty tables in a new folder.
-    pub(crate) fn create(folder: &Path, budget: usize, parse: Parse) -> Result<Self, StorageError> {
+    pub(crate) fn create(
+        folder: &Path,
+        memory_budget_bytes: usize,
+        parse: ParseBlock,
+    ) -> Result<Self, StorageError> {
         drop(Tree::open(&folder.join(TREE), 0, Arc::default())?);
-        Self::open(folder, budget, false, parse)
+        Self::open(folder, memory_budget_bytes, false, parse)
     }
 
-    /// Opens the tables. `budget` is the memory of the whole node in bytes, and `is_thorough` reads all files.
+    /// Opens the tables. The memory budget is that of the whole node. `check_integrity` verifies
+    /// all files.
     pub(crate) fn open(
         folder: &Path,
-        budget: usize,
-        is_thorough: bool,
-        parse: Parse,
+        memory_budget_bytes: usize,
+        check_integrity: bool,
+        parse: ParseBlock,
     ) -> Result<Self, StorageError> {
         let faults = Arc::new(Faults::default());
-        manifest::check(&folder.join(TREE), is_thorough, &faults)?;
+        manifest::check(&folder.join(TREE), check_integrity, &faults)?;
         manifest::move_foreign_files(&folder.join(TREE), &folder.join("foreign"))?;
         spill::clean(folder);
-        let tree = Tree::open(&folder.join(TREE), budget / CACHE_SHARE, Arc::clone(&faults))?;
+        let tree = Tree::open(
+            &folder.join(TREE),
+            memory_budget_bytes / CACHE_DIVISOR,
+            Arc::clone(&faults),
+        )?;
         let snapshot = tree.snapshot();
         let [blocks, history] = STREAMS.map(|name| {
             let stored = snapshot.get(Table::Segments, name.as_bytes())?;
             let extents = stored.map(|it| alloy_rlp::decode_exact::<Vec<Extent>>(&*it)).transpose();
             let extents = extents.map_err(|error| faults.damaged(&folder.join(TREE), error))?;
             let extents = extents.unwrap_or_default();
-            Stream::open(folder.join(name), &extents, is_thorough, Arc::clone(&faults))
+            Stream::open(folder.join(name), &extents, check_integrity, Arc::clone(&faults))
         });
         let (history, log) = (history?, Log::recover(folder, blocks?, parse)?);
         history.trim()?;
         log.stream.trim()?;
         sync_folder(folder).map_err(StorageError::io(folder))?;
         let memtable_bytes =
-            (budget / MEMTABLE_SHARE).clamp(MIN_MEMTABLE_BYTES, MAX_MEMTABLE_BYTES);
+            (memory_budget_bytes / MEMTABLE_DIVISOR).clamp(MIN_MEMTABLE_BYTES, MAX_MEMTABLE_BYTES);
         Ok(Self {
             folder: folder.to_owned(),
             tree,
             memtable_bytes: memtable_bytes as u64,
             current: Snapshot::new(snapshot, &log, &history).into(),
-            writing: Writing { history, compactor: None, expired: vec![], is_flushed: true }.into(),
+            write_state: WriteState { history, compactor: None, expired: vec![], is_flushed: true }
+                .into(),
             log: log.into(),
         })
     }
@@ -196,18 +210,18 @@ impl Disk {
         self.log.lock().sync()
     }
 
-    /// The blocks that only the log has.
+    /// The uncommitted blocks in the write-ahead log.
     pub(crate) fn log_records(&self) -> Vec<Record> {
         self.log.lock().records()
     }
 
-    /// The last block that the disk had confirmed before a crash.
-    pub(crate) fn confirmed(&self) -> Option<u64> {
-        self.log.lock().confirmed
+    /// The last block that was fsynced to the write-ahead log before a crash.
+    pub(crate) fn last_synced_block(&self) -> Option<u64> {
+        self.log.lock().last_synced_block
     }
 
-    pub(super) fn logged(&self, block: BlockId) -> Option<Place> {
-        self.log.lock().place_of(block)
+    pub(super) fn logged(&self, block: BlockId) -> Option<RecordLocation> {
+        self.log.lock().location_of(block)
     }
 
     pub(super) fn block_files(&self) -> Arc<Vec<Arc<Segment>>> {
@@ -217,7 +231,7 @@ impl Disk {
     /// Moves rows of an unfinished commit to the disk. Their records stay unused if that commit never comes.
     pub(super) fn spill(&self, changes: &mut Changes) -> Result<(), StorageError> {
         self.check()?;
-        store_records(Table::NodeHistory, &mut changes.rows, &mut self.writing.lock().history)?;
+        store_records(Table::NodeHistory, &mut changes.rows, &mut self.write_state.lock().history)?;
         let spill = changes.spill.take().map_or_else(|| Spill::create(&self.folder), Ok)?;
         changes.spill.insert(spill).take(&mut changes.rows)
     }
@@ -230,152 +244,164 @@ impl Disk {
         if changes.spill.is_some() {
             self.spill(&mut changes)?;
         }
-        let writing = &mut *self.writing.lock();
+        let write_state = &mut *self.write_state.lock();
         self.check()?;
-        let Changes { mut rows, spill, logged, ends_log, kept_from } = changes;
-        let fail = |error| self.noted(error);
+        let Changes { mut rows, spill, logged, ends_log, first_retained_block } = changes;
+        let fail = |error| self.record_failure(error);
         for table in [Table::Changes, Table::NodeHistory] {
-            store_records(table, &mut rows, &mut writing.history).map_err(fail)?;
+            store_records(table, &mut rows, &mut write_state.history).map_err(fail)?;
         }
-        let end = writing.history.newest().end();
-        writing.expired.extend(writing.history.take_before(kept_from[1], end));
+        let end = write_state.history.newest().end();
+        write_state
+            .expired
+            .extend(write_state.history.take_before(first_retained_block[HISTORY_STREAM], end));
         let mut log = self.log.lock();
         store_records(Table::Blocks, &mut rows, &mut log.stream).map_err(fail)?;
         log.commit(logged, ends_log);
         let end = log.committed().last().map_or(0, Extent::end);
-        writing.expired.extend(log.stream.take_before(kept_from[0], end));
+        write_state.expired.extend(log.stream.take_before(first_retained_block[BLOCK_STREAM], end));
         drop(log);
-        writing.is_flushed &= !ends_log && spill.is_none() && rows.iter().all(|it| it.is_empty());
+        write_state.is_flushed &=
+            !ends_log && spill.is_none() && rows.iter().all(|it| it.is_empty());
         if is_durable
             || spill.is_some()
             || self.tree.memtable_bytes_with(&rows) >= self.memtable_bytes
         {
-            self.flush_with(writing, rows, spill.as_ref())?;
+            self.flush_with(write_state, rows, spill.as_ref())?;
         } else {
             self.tree.write(rows);
         }
-        self.publish(writing);
+        self.publish(write_state);
         Ok(())
     }
 
-    fn publish(&self, writing: &Writing) {
+    fn publish(&self, write_state: &WriteState) {
         let tree = self.tree.snapshot();
-        let new = Snapshot::new(tree, &self.log.lock(), &writing.history);
+        let new = Snapshot::new(tree, &self.log.lock(), &write_state.history);
         // Dropping the old snapshot can delete files, for which no reader should wait.
         let _old = mem::replace(&mut *self.current.lock(), new);
     }
 
-    /// Remembers a failed write, so that the tables take no further one.
-    fn noted(&self, error: StorageError) -> StorageError {
+    /// Records a failed write, which makes the database read-only.
+    fn record_failure(&self, error: StorageError) -> StorageError {
         match error {
-            StorageError::Io { path, source } => self.tree.faults.unwritten(&path, &source),
+            StorageError::Io { path, source } => self.tree.faults.write_failed(&path, &source),
             error => error,
         }
     }
 
-    fn flush(&self, writing: &mut Writing) -> Result<(), StorageError> {
-        self.flush_with(writing, Rows::default(), None)
+    fn flush(&self, write_state: &mut WriteState) -> Result<(), StorageError> {
+        self.flush_with(write_state, Rows::default(), None)
     }
 
     /// Makes all commits durable. `rows` and `spill` are those of the last one, if the memtable lacks them.
     fn flush_with(
         &self,
-        writing: &mut Writing,
+        write_state: &mut WriteState,
         mut rows: Rows,
         spill: Option<&Spill>,
     ) -> Result<(), StorageError> {
-        if !writing.is_flushed {
-            // A failed flush loses its rows. A second one would take their blocks out of the log.
+        if !write_state.is_flushed {
+            // Never flush after a failed flush. Its rows are lost, and a second flush would still
+            // remove their blocks from the write-ahead log.
             self.check()?;
-            let fail = |error| self.noted(error);
-            writing.history.sync().map_err(fail)?;
+            let fail = |error| self.record_failure(error);
+            // Fsync the segment files first. Otherwise, a power failure could leave a tree that
+            // points to missing records.
+            write_state.history.sync().map_err(fail)?;
             self.log.lock().stream.sync().map_err(fail)?;
-            for (name, extents) in STREAMS.into_iter().zip(self.extents(writing)) {
+            for (name, extents) in STREAMS.into_iter().zip(self.extents(write_state)) {
                 let extents = alloy_rlp::encode(extents).into();
                 rows[Table::Segments as usize].insert(name.into(), Some(extents));
             }
             let streamed =
                 |table| spill.filter(|_| spill::TABLES.contains(&table)).map(|it| it.all(table));
             self.tree.flush_with(rows, &streamed).map_err(fail)?;
-            writing.is_flushed = true;
-            writing.expired.drain(..).for_each(|segment| segment.expire());
-            self.compactor(writing)?.keep_up();
+            write_state.is_flushed = true;
+            // Delete only after the flush. Until then, a crash restores a tree that lists these
+            // files.
+            write_state.expired.drain(..).for_each(|segment| segment.expire());
+            self.compactor(write_state)?.apply_backpressure();
         }
         self.log.lock().flushed();
         Ok(())
     }
 
-    fn extents(&self, writing: &Writing) -> [Vec<Extent>; 2] {
-        [self.log.lock().committed(), writing.history.extents.clone()]
+    fn extents(&self, write_state: &WriteState) -> [Vec<Extent>; 2] {
+        [self.log.lock().committed(), write_state.history.extents.clone()]
     }
 
-    fn compactor<'w>(&self, writing: &'w mut Writing) -> Result<&'w Compactor, StorageError> {
+    fn compactor<'w>(
+        &self,
+        write_state: &'w mut WriteState,
+    ) -> Result<&'w Compactor, StorageError> {
         let started =
-            writing.compactor.take().map_or_else(|| Compactor::start(self.tree.clone()), Ok);
-        Ok(writing.compactor.insert(started.map_err(|error| self.tree.failed(error.into()))?))
+            write_state.compactor.take().map_or_else(|| Compactor::start(self.tree.clone()), Ok);
+        Ok(write_state.compactor.insert(started.map_err(|error| self.tree.failed(error.into()))?))
     }
 
     /// Makes all commits durable.
     pub(crate) fn make_durable(&self) -> Result<(), StorageError> {
-        let writing = &mut *self.writing.lock();
-        self.flush(writing).inspect(|()| self.publish(writing))
+        let write_state = &mut *self.write_state.lock();
+        self.flush(write_state).inspect(|()| self.publish(write_state))
     }
 
     /// Waits for the compactions that are due.
     pub(crate) fn settle(&self) -> Result<(), StorageError> {
-        let writing = &mut *self.writing.lock();
-        self.compactor(writing)?.settle();
-        self.check().inspect(|()| self.publish(writing))
+        let write_state = &mut *self.write_state.lock();
+        self.compactor(write_state)?.settle();
+        self.check().inspect(|()| self.publish(write_state))
     }
 
-    /// Merges a small tree whole, because only the last level drops removed entries. A large one has few of them.
+    /// Runs a full compaction of a small tree, because only the last level drops tombstones. In a
+    /// large tree, they take a small share.
     pub(crate) fn shrink(&self) -> Result<(), StorageError> {
         self.settle()?;
-        let writing = &mut *self.writing.lock();
+        let write_state = &mut *self.write_state.lock();
         if self.snapshot().tree.bytes <= MAX_MERGE_BYTES {
             self.tree.merge_all_if_room()?;
         }
-        self.publish(writing);
+        self.publish(write_state);
         Ok(())
     }
 
     /// Makes all commits durable, and lists the files that have them.
     pub(crate) fn checkpoint(&self) -> Result<Checkpoint, StorageError> {
-        let writing = &mut *self.writing.lock();
+        let write_state = &mut *self.write_state.lock();
         self.check()?;
-        self.flush(writing)?;
-        self.publish(writing);
-        let ((tables, small), snapshot) = (self.tree.pin()?, self.snapshot());
+        self.flush(write_state)?;
+        self.publish(write_state);
+        let ((tables, manifest_files), snapshot) = (self.tree.pin()?, self.snapshot());
         let mut files = Vec::new();
         for name in tables.names().map(|name| format!("{TREE}/{name}")) {
             let path = self.folder.join(&name);
             let length =
-                fs::metadata(&path).map_err(|it| self.tree.faults.unread(&path, it))?.len();
+                fs::metadata(&path).map_err(|it| self.tree.faults.read_failed(&path, it))?.len();
             files.push(CheckpointFile { name, length, contents: None });
         }
-        files.extend(small.map(|(name, bytes)| CheckpointFile {
+        files.extend(manifest_files.map(|(name, bytes)| CheckpointFile {
             name: format!("{TREE}/{name}"),
             length: bytes.len() as u64,
             contents: Some(bytes.into()),
         }));
-        for (stream, extents) in STREAMS.into_iter().zip(self.extents(writing)) {
+        for (stream, extents) in STREAMS.into_iter().zip(self.extents(write_state)) {
             files.extend(extents.iter().map(|it| CheckpointFile {
                 name: format!("{stream}/{}", super::segments::file_name(it.start)),
                 length: it.length,
                 contents: None,
             }));
         }
-        Ok(Checkpoint { files, _kept: (tables, snapshot) })
+        Ok(Checkpoint { files, _pinned: (tables, snapshot) })
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        let writing = &mut *self.writing.lock();
-        if !writing.is_flushed
+        let write_state = &mut *self.write_state.lock();
+        if !write_state.is_flushed
             && !std::thread::panicking()
             && self.check().is_ok()
-            && let Err(error) = self.flush(writing)
+            && let Err(error) = self.flush(write_state)
         {
             tracing::error!(%error, "the last commits are not on the disk");
         }
@@ -389,20 +415,22 @@ fn store_records(table: Table, rows: &mut Rows, stream: &mut Stream) -> Result<(
         let (mut bytes, mut last_block, start) = (Vec::new(), 0, stream.newest().end());
         while let Some((key, value)) = rows.next_if(|_| bytes.len() < WRITE_BYTES) {
             let Some(value) = value else { continue };
-            let (offset, block) = (bytes.len(), version_of(key));
-            // Block 0 never expires, and would keep its file.
+            let (offset, block) = (bytes.len(), block_number_of(key));
+            // Block 0 stays inline. It never expires, so it would pin its segment file.
             match record::inline_data(value).filter(|it| it.len() > MAX_INLINE_BYTES && block > 0) {
                 None => continue,
                 Some(frames) if table == Table::Blocks => bytes.extend_from_slice(frames),
                 Some(keys) if table == Table::Changes => frame::compressed(&mut bytes, keys, &[]),
                 Some(hashes) => frame::plain(&mut bytes, hashes),
             }
-            let place = Place { position: start + offset as u64, length: bytes.len() - offset };
-            *value = record::pointer(place, record::is_marked(value)).into();
+            let location =
+                RecordLocation { position: start + offset as u64, length: bytes.len() - offset };
+            *value = record::pointer(location, record::has_transactions(value)).into();
             last_block = last_block.max(block);
         }
         if !bytes.is_empty() {
-            stream.append(&bytes, last_block)?;
+            let location = stream.append(&bytes, last_block)?;
+            assert_eq!(location.position, start, "the new pointers lead to the appended records");
         }
     }
     Ok(())

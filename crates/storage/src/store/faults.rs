@@ -1,4 +1,5 @@
-//! Remembers the first damage and the first failed write of a database. Either one ends all writing.
+//! Records the first corruption and the first failed write of a database. Either one makes it
+//! read-only.
 
 use std::{
     error::Error,
@@ -34,28 +35,29 @@ impl Fault {
     }
 }
 
-/// Whether a failed read shows that stored bytes are gone. Other failures can pass.
-pub(super) fn is_loss(error: &io::Error) -> bool {
+/// Whether a failed read shows that stored bytes are gone. Other failures can be transient.
+pub(super) fn is_data_loss(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
     const EIO: i32 = 5;
     matches!(error.kind(), InvalidData | NotFound | UnexpectedEof)
         || cfg!(unix) && error.raw_os_error() == Some(EIO)
 }
 
-/// Repeats `write` while it finds no free file descriptor, for about ten minutes. A failed `open` has lost nothing,
-/// unlike a failed fsync. The node's health shows the wait as a hanging disk.
+/// Retries `write` for about ten minutes while the process is out of file descriptors. Unlike a
+/// failed fsync, a failed `open` loses nothing. The node's health check reports the wait as a
+/// stalled disk.
 pub(super) fn retry_open<T, E: Error + 'static>(
     mut write: impl FnMut() -> Result<T, E>,
 ) -> Result<T, E> {
     const ATTEMPTS: u32 = 250;
-    const PAUSE_STEP: Duration = Duration::from_millis(20);
+    const BACKOFF_STEP: Duration = Duration::from_millis(20);
     for attempt in 1..ATTEMPTS {
         match write() {
             Err(error) if is_out_of_files(&error) => {
                 if attempt == 1 {
                     tracing::warn!(%error, "the database waits for a file descriptor: raise the limit on open files");
                 }
-                thread::sleep(attempt * PAUSE_STEP);
+                thread::sleep(attempt * BACKOFF_STEP);
             }
             result => return result,
         }
@@ -74,11 +76,15 @@ impl Faults {
         error
     }
 
-    pub(super) fn unread(&self, path: &Path, source: io::Error) -> StorageError {
-        if is_loss(&source) { self.damaged(path, source) } else { StorageError::io(path)(source) }
+    pub(super) fn read_failed(&self, path: &Path, source: io::Error) -> StorageError {
+        if is_data_loss(&source) {
+            self.damaged(path, source)
+        } else {
+            StorageError::io(path)(source)
+        }
     }
 
-    pub(super) fn unwritten(&self, path: &Path, source: &io::Error) -> StorageError {
+    pub(super) fn write_failed(&self, path: &Path, source: &io::Error) -> StorageError {
         let (path, message) = (path.to_owned(), source.to_string());
         self.write.get_or_init(|| Fault { path, kind: source.kind(), message }).error()
     }

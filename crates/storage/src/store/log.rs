@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A power failure can tear records that were not synced, and a flipped bit looks the same. So the file `confirmed`
-//! says how far the last sync went. It is not synced itself, because it may safely be behind.
+//! (the sync marker) says how far the last fsync went. It needs no fsync itself, because it may lag.
 
 use std::{
     collections::VecDeque,
@@ -20,40 +20,40 @@ pub(crate) use alloy_eips::BlockNumHash as BlockId;
 use super::{
     Record,
     faults::retry_open,
-    segments::{Extent, Place, Stream},
+    segments::{Extent, RecordLocation, Stream},
 };
 use crate::{StorageError, frame};
 
-const CONFIRMED: &str = "confirmed";
+const SYNC_MARKER_FILE: &str = "confirmed";
 
 /// Checks the block with which a record starts, and returns it with its length.
-pub(super) type Parse = fn(Record) -> Result<(BlockId, usize), StorageError>;
+pub(super) type ParseBlock = fn(Record) -> Result<(BlockId, usize), StorageError>;
 
 /// Whether the stream in `folder` may have blocks that the tree lacks.
 pub(crate) fn has_log(folder: &Path) -> bool {
-    folder.join(CONFIRMED).exists()
+    folder.join(SYNC_MARKER_FILE).exists()
 }
 
 /// The end of the synced records in `folder` and their last block, if the log is in use.
 pub(super) fn last_sync(folder: &Path) -> Option<(u64, u64)> {
-    read_mark(&folder.join(CONFIRMED)).ok()?
+    read_sync_marker(&folder.join(SYNC_MARKER_FILE)).ok()?
 }
 
 pub(super) struct Log {
     pub(super) stream: Stream,
     /// The blocks without a commit, oldest first.
     pending: VecDeque<Pending>,
-    /// The last block that the disk had confirmed before the start, if the tree lacked it then.
-    pub(super) confirmed: Option<u64>,
-    /// The last appended block, until a sync.
-    unconfirmed: Option<u64>,
-    mark: PathBuf,
+    /// The last block that was fsynced before this start, if it was not flushed to the tree.
+    pub(super) last_synced_block: Option<u64>,
+    /// The last appended block, until the next fsync.
+    last_unsynced: Option<u64>,
+    sync_marker: PathBuf,
 }
 
 struct Pending {
     block: BlockId,
-    place: Place,
-    /// The newest file without this block.
+    location: RecordLocation,
+    /// The extent of the newest segment file before this block was appended.
     before: Extent,
 }
 
@@ -62,26 +62,28 @@ impl Log {
     pub(super) fn recover(
         folder: &Path,
         stream: Stream,
-        parse: Parse,
+        parse: ParseBlock,
     ) -> Result<Self, StorageError> {
-        let mark = folder.join(CONFIRMED);
-        let synced = read_mark(&mark)?.filter(|(end, _)| *end > stream.newest().end());
-        let (pending, confirmed) = (VecDeque::new(), synced.map(|(_, number)| number));
-        let mut log = Self { stream, pending, confirmed, unconfirmed: None, mark };
+        let sync_marker = folder.join(SYNC_MARKER_FILE);
+        let synced =
+            read_sync_marker(&sync_marker)?.filter(|(end, _)| *end > stream.newest().end());
+        let (pending, last_synced_block) = (VecDeque::new(), synced.map(|(_, number)| number));
+        let mut log = Self { stream, pending, last_synced_block, last_unsynced: None, sync_marker };
         while let Some((segment, rest)) = log.stream.tail()? {
             match parse(Record::Stored(segment.clone(), rest)) {
                 Ok((block, length)) => {
                     let before = log.stream.newest();
-                    let place =
-                        log.stream.note(&segment.read(rest.position, length)?, block.number);
-                    log.pending.push_back(Pending { block, place, before });
+                    let location = log
+                        .stream
+                        .extend_extent(&segment.read(rest.position, length)?, block.number);
+                    log.pending.push_back(Pending { block, location, before });
                 }
                 Err(error) if !error.is_damage() => return Err(error),
                 Err(_) => {
                     let (file, byte) = (segment.path.display(), rest.position - segment.start);
                     if synced.is_some_and(|(end, _)| end > rest.position) {
                         tracing::error!(%file, byte, "a confirmed block is damaged");
-                        log.set_aside(&segment.path).map_err(StorageError::io(&segment.path))?;
+                        log.quarantine(&segment.path).map_err(StorageError::io(&segment.path))?;
                     } else {
                         tracing::warn!(%file, byte, "a crash has left an unfinished block");
                     }
@@ -90,24 +92,28 @@ impl Log {
             }
         }
         if !log.pending.is_empty() {
-            log.open_mark().map_err(StorageError::io(&log.mark))?;
+            log.open_sync_marker().map_err(StorageError::io(&log.sync_marker))?;
         }
         Ok(log)
     }
 
-    /// Keeps the file at `path` and the later ones for inspection.
-    fn set_aside(&self, path: &Path) -> io::Result<()> {
-        let later = self.stream.strays()?.into_iter().map(|it| it.1).filter(|it| **it > *path);
+    /// Copies the file at `path` and the later ones for inspection, before the recovery truncates
+    /// them.
+    fn quarantine(&self, path: &Path) -> io::Result<()> {
+        let later =
+            self.stream.orphan_files()?.into_iter().map(|it| it.1).filter(|it| **it > *path);
         let mut files = later.chain([path.to_owned()]);
         files.try_for_each(|it| fs::copy(&it, it.with_extension("damaged")).map(drop))
     }
 
-    fn open_mark(&self) -> io::Result<File> {
-        retry_open(|| File::options().write(true).create(true).truncate(false).open(&self.mark))
+    fn open_sync_marker(&self) -> io::Result<File> {
+        retry_open(|| {
+            File::options().write(true).create(true).truncate(false).open(&self.sync_marker)
+        })
     }
 
-    pub(super) fn place_of(&self, block: BlockId) -> Option<Place> {
-        self.index_of(block).map(|index| self.pending[index].place)
+    pub(super) fn location_of(&self, block: BlockId) -> Option<RecordLocation> {
+        self.index_of(block).map(|index| self.pending[index].location)
     }
 
     fn index_of(&self, block: BlockId) -> Option<usize> {
@@ -118,43 +124,51 @@ impl Log {
 
     /// The records of the blocks without a commit.
     pub(super) fn records(&self) -> Vec<Record> {
-        self.pending.iter().filter_map(|it| Record::at(it.place, &self.stream.segments)).collect()
+        self.pending
+            .iter()
+            .filter_map(|it| Record::at(it.location, &self.stream.segments))
+            .collect()
     }
 
     pub(super) fn append(&mut self, block: BlockId, record: &[u8]) -> Result<(), StorageError> {
         let is_next = self.pending.back().is_none_or(|it| it.block.number + 1 == block.number);
         assert!(is_next, "the log has consecutive blocks");
         if self.pending.is_empty() {
-            self.open_mark().map_err(StorageError::io(&self.mark))?;
+            self.open_sync_marker().map_err(StorageError::io(&self.sync_marker))?;
         }
         let before = self.stream.newest();
-        let place = self.stream.append(record, block.number)?;
-        self.pending.push_back(Pending { block, place, before });
-        self.unconfirmed = Some(block.number);
+        let location = self.stream.append(record, block.number)?;
+        self.pending.push_back(Pending { block, location, before });
+        self.last_unsynced = Some(block.number);
         Ok(())
     }
 
-    /// Waits until the disk has all blocks.
+    /// Fsyncs the log. The sync marker is written afterwards, so it never claims a block that is
+    /// not durable.
     pub(super) fn sync(&mut self) -> Result<(), StorageError> {
         self.stream.sync()?;
-        if let Some(number) = self.unconfirmed.take() {
-            let (mut mark, data) = (Vec::new(), [self.stream.newest().end(), number]);
-            frame::plain(&mut mark, data.map(u64::to_be_bytes).as_flattened());
-            // The blocks are safe. On a full disk, the next write reports the cause.
-            let _ = self.open_mark().and_then(|mut file| file.write_all(&mark));
+        if let Some(number) = self.last_unsynced.take() {
+            let (mut sync_marker, data) = (Vec::new(), [self.stream.newest().end(), number]);
+            frame::plain(&mut sync_marker, data.map(u64::to_be_bytes).as_flattened());
+            // The blocks are durable, and a stale marker is safe. On a full disk, the next write
+            // reports the error.
+            let _ = self.open_sync_marker().and_then(|mut file| file.write_all(&sync_marker));
         }
         Ok(())
     }
 
-    /// Notes a commit that has the blocks up to `last`, or `ends` the log.
-    pub(super) fn commit(&mut self, last: Option<BlockId>, ends: bool) {
+    /// Removes the pending blocks up to `last`, which a commit contains. `discards_rest` removes
+    /// the later ones too.
+    pub(super) fn commit(&mut self, last: Option<BlockId>, discards_rest: bool) {
         let count = last
             .map_or(0, |it| 1 + self.index_of(it).expect("a commit takes its blocks from the log"));
-        self.pending.drain(..if ends { self.pending.len() } else { count });
-        self.unconfirmed.take_if(|_| ends);
+        self.pending.drain(..if discards_rest { self.pending.len() } else { count });
+        if discards_rest {
+            self.last_unsynced = None;
+        }
     }
 
-    /// The contents of the files without the pending blocks.
+    /// The extents of the segment files without the pending blocks.
     pub(super) fn committed(&self) -> Vec<Extent> {
         let mut extents = self.stream.extents.clone();
         if let Some(Pending { before, .. }) = self.pending.front() {
@@ -164,23 +178,24 @@ impl Log {
         extents
     }
 
-    /// Notes that the files of the tree have all commits.
+    /// Removes the sync marker after a flush, unless blocks are still pending.
     pub(super) fn flushed(&mut self) {
         if self.pending.is_empty() {
-            (self.confirmed, self.unconfirmed) = (None, None);
-            // A mark that stays names a block that the tree has, or knows as lost.
-            let _ = fs::remove_file(&self.mark);
+            (self.last_synced_block, self.last_unsynced) = (None, None);
+            // A leftover marker is harmless: the tree contains its block, or has recorded it as
+            // lost.
+            let _ = fs::remove_file(&self.sync_marker);
         }
     }
 }
 
 /// The end of the synced records, and their last block. `None` if the file is missing, torn or damaged.
-fn read_mark(path: &Path) -> Result<Option<(u64, u64)>, StorageError> {
-    let mark = match fs::read(path) {
+fn read_sync_marker(path: &Path) -> Result<Option<(u64, u64)>, StorageError> {
+    let sync_marker = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        mark => mark.map_err(StorageError::io(path))?,
+        sync_marker => sync_marker.map_err(StorageError::io(path))?,
     };
-    Ok(frame::open(&mark, &[]).and_then(|data| match data.as_chunks().0 {
+    Ok(frame::open(&sync_marker, &[]).and_then(|data| match data.as_chunks().0 {
         [end, number] => Some((u64::from_be_bytes(*end), u64::from_be_bytes(*number))),
         _ => None,
     }))

@@ -1,7 +1,7 @@
 //! Checks the files of the LSM tree without opening it.
 //!
 //! lsm-tree verifies each block that it reads. But it trusts its manifest, by which it deletes files, and it
-//! allocates memory for the directory of a file before it verifies that. Its errors name no file either.
+//! allocates memory for the table of contents of a file before it verifies that. Its errors name no file either.
 //!
 //! ```text
 //! current     number and checksum of the manifest
@@ -24,35 +24,40 @@ use crate::StorageError;
 pub(super) const CURRENT: &str = "current";
 
 /// The contents of the file [`CURRENT`] for a manifest.
-fn current(number: u64, manifest: &[u8]) -> Vec<u8> {
+fn encode_current(number: u64, manifest: &[u8]) -> Vec<u8> {
     [&number.to_le_bytes()[..], &xxh3_128(manifest).to_le_bytes(), &[0]].concat()
 }
 
-/// Checks the manifest and the directory of each file. With `is_thorough`, it reads all bytes.
-pub(super) fn check(folder: &Path, is_thorough: bool, faults: &Faults) -> Result<(), StorageError> {
+/// Checks the manifest and the table of contents of each file. With `check_integrity`, it reads all bytes.
+pub(super) fn check(
+    folder: &Path,
+    check_integrity: bool,
+    faults: &Faults,
+) -> Result<(), StorageError> {
     let path = folder.join(CURRENT);
-    let found = fs::read(&path).map_err(|error| faults.unread(&path, error))?;
-    let number = array(&mut &*found).map_err(|error| faults.unread(&path, error))?;
+    let found = fs::read(&path).map_err(|error| faults.read_failed(&path, error))?;
+    let number = read_array(&mut &*found).map_err(|error| faults.read_failed(&path, error))?;
     let number = u64::from_le_bytes(number);
     let manifest = folder.join(format!("v{number}"));
     match fs::read(&manifest) {
-        Ok(bytes) if current(number, &bytes) == found => {}
-        Err(error) if !super::faults::is_loss(&error) => {
-            return Err(faults.unread(&manifest, error));
+        Ok(bytes) if encode_current(number, &bytes) == found => {}
+        Err(error) if !super::faults::is_data_loss(&error) => {
+            return Err(faults.read_failed(&manifest, error));
         }
         _ => return Err(faults.damaged(&path, format_args!("or {} is", manifest.display()))),
     }
-    for (path, checksum) in files(&manifest).map_err(|error| faults.unread(&manifest, error))? {
-        let checked =
-            if is_thorough { check_file(&path, checksum) } else { check_directory(&path) };
-        checked.map_err(|error| faults.unread(&path, error))?;
+    for (path, checksum) in
+        files(&manifest).map_err(|error| faults.read_failed(&manifest, error))?
+    {
+        let checked = if check_integrity { check_file(&path, checksum) } else { check_toc(&path) };
+        checked.map_err(|error| faults.read_failed(&path, error))?;
     }
     Ok(())
 }
 
-/// Moves the files of other programs, such as rsync or an editor, from the tree to the folder `aside`. lsm-tree
+/// Moves the files of other programs, such as rsync or an editor, from the tree to the folder `quarantine`. lsm-tree
 /// refuses unknown names among its tables, and deletes each file whose name starts like that of a manifest.
-pub(super) fn move_foreign_files(tree: &Path, aside: &Path) -> Result<(), StorageError> {
+pub(super) fn move_foreign_files(tree: &Path, quarantine: &Path) -> Result<(), StorageError> {
     let is_number = |name: &str| name.parse::<u64>().is_ok_and(|it| it.to_string() == name);
     for (folder, prefix) in [(tree.join("tables"), ""), (tree.to_owned(), "v")] {
         // Opening the tree reports a folder that cannot be read.
@@ -65,11 +70,11 @@ pub(super) fn move_foreign_files(tree: &Path, aside: &Path) -> Result<(), Storag
             {
                 continue;
             }
-            let mut target = aside.join(name);
+            let mut target = quarantine.join(name);
             while target.exists() {
                 target.add_extension("again");
             }
-            fs::create_dir_all(aside).and_then(|()| fs::rename(&path, &target)).map_err(
+            fs::create_dir_all(quarantine).and_then(|()| fs::rename(&path, &target)).map_err(
                 |error| {
                     let advice = format!(
                         "this is no file of the database, and cannot be moved ({error}): remove it"
@@ -88,11 +93,12 @@ fn files(manifest: &Path) -> io::Result<Vec<(PathBuf, u128)>> {
     let reader = sfa::Reader::new(manifest).map_err(io::Error::other)?;
     let section = reader.toc().section(b"tables").ok_or(io::ErrorKind::InvalidData)?;
     let (input, mut files) = (&mut section.buf_reader(manifest)?, Vec::new());
-    for _level in 0..u8::from_le_bytes(array(input)?) {
-        for _run in 0..u8::from_le_bytes(array(input)?) {
-            for _file in 0..u32::from_le_bytes(array(input)?) {
-                let (id, [_kind], checksum) = (array(input)?, array(input)?, array(input)?);
-                let _sequence_number = array::<8>(input)?;
+    for _level in 0..u8::from_le_bytes(read_array(input)?) {
+        for _run in 0..u8::from_le_bytes(read_array(input)?) {
+            for _file in 0..u32::from_le_bytes(read_array(input)?) {
+                let (id, [_kind], checksum) =
+                    (read_array(input)?, read_array(input)?, read_array(input)?);
+                let _sequence_number = read_array::<8>(input)?;
                 let name = format!("tables/{}", u64::from_le_bytes(id));
                 files.push((manifest.with_file_name(name), u128::from_le_bytes(checksum)));
             }
@@ -104,31 +110,32 @@ fn files(manifest: &Path) -> io::Result<Vec<(PathBuf, u128)>> {
 pub(super) fn check_file(path: &Path, checksum: u128) -> io::Result<()> {
     let mut hasher = Xxh3::new();
     disk::read_all(File::open(path)?, |bytes| hasher.update(bytes))?;
-    require(hasher.digest128() == checksum)
+    require_intact(hasher.digest128() == checksum)
 }
 
-/// A file ends with its directory and a trailer, whose last fields are the directory's checksum, start and length.
-fn check_directory(path: &Path) -> io::Result<()> {
-    const MAX_DIRECTORY_BYTES: u64 = 1 << 16;
+/// A file ends with its table of contents (TOC) and a trailer. The trailer ends with the TOC's
+/// checksum, offset and length.
+fn check_toc(path: &Path) -> io::Result<()> {
+    const MAX_TOC_BYTES: u64 = 1 << 16;
     let (file, mut trailer) = (File::open(path)?, [0; 32]);
     let end = file.metadata()?.len().saturating_sub(trailer.len() as u64);
     disk::read_at(&file, &mut trailer, end)?;
     let input = &mut &trailer[..];
-    let checksum = u128::from_le_bytes(array(input)?);
-    let [start, length] = [array(input)?, array(input)?].map(u64::from_le_bytes);
-    require(start < end)?;
-    let mut directory = vec![0; length.min(MAX_DIRECTORY_BYTES) as usize];
-    disk::read_at(&file, &mut directory, start)?;
-    require(xxh3_128(&directory) == checksum)
+    let checksum = u128::from_le_bytes(read_array(input)?);
+    let [start, length] = [read_array(input)?, read_array(input)?].map(u64::from_le_bytes);
+    require_intact(start < end)?;
+    let mut toc = vec![0; length.min(MAX_TOC_BYTES) as usize];
+    disk::read_at(&file, &mut toc, start)?;
+    require_intact(xxh3_128(&toc) == checksum)
 }
 
-fn require(is_intact: bool) -> io::Result<()> {
+fn require_intact(is_intact: bool) -> io::Result<()> {
     is_intact
         .then_some(())
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "wrong checksum"))
 }
 
-fn array<const N: usize>(input: &mut impl Read) -> io::Result<[u8; N]> {
+fn read_array<const N: usize>(input: &mut impl Read) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     input.read_exact(&mut bytes).map(|()| bytes)
 }

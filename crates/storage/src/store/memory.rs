@@ -1,4 +1,4 @@
-//! Tables without a folder: redb keeps them in memory, or on a storage of the caller.
+//! The redb backend, which keeps the tables in memory or on the caller's `StorageBackend`.
 
 use std::iter;
 
@@ -13,9 +13,28 @@ pub(crate) struct Memory(redb::Database);
 
 pub(crate) struct Snapshot(Vec<ReadOnlyTable<Bytes, Bytes>>);
 
-/// The names differ from those of older schemas, whose tables the same storage can have.
+/// The names are part of the stored format. They differ from the names of schemas 1 to 4, because a
+/// migration has both sets of tables in one redb database.
 fn definition(table: Table) -> TableDefinition<'static, Bytes, Bytes> {
-    TableDefinition::new(&"0123456789abcdefghij"[table as usize..][..1])
+    TableDefinition::new(match table {
+        Table::Internal => "0",
+        Table::Meta => "1",
+        Table::Blocks => "2",
+        Table::AccessLists => "3",
+        Table::Changes => "4",
+        Table::Tries => "5",
+        Table::Accounts => "6",
+        Table::Slots => "7",
+        Table::Nodes => "8",
+        Table::Codes => "9",
+        Table::Numbers => "a",
+        Table::Transactions => "b",
+        Table::Logs => "c",
+        Table::AccountHistory => "d",
+        Table::SlotHistory => "e",
+        Table::NodeHistory => "f",
+        Table::Segments => "g",
+    })
 }
 
 impl Memory {
@@ -45,7 +64,7 @@ impl Memory {
         }
         for (table, rows) in Table::ALL.into_iter().zip(rows).filter(|it| !it.1.is_empty()) {
             if table == Table::Meta && rows.get(schema::SCHEMA.as_bytes()).is_some() {
-                schema::mark(&transaction)?;
+                schema::write_version(&transaction)?;
             }
             let mut table = transaction.open_table(definition(table))?;
             for (key, value) in rows.into_entries() {

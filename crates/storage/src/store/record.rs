@@ -1,4 +1,5 @@
-//! A record: a value that may be large and never changes. On a disk, a segment file has it.
+//! A record is an immutable value that may be large. On disk, the table holds a pointer into a
+//! segment file.
 //!
 //! ```text
 //! value in the table   flags (1 byte) ++ the record, or its position and length as RLP
@@ -10,21 +11,25 @@ use alloy_rlp::{Decodable as _, Encodable as _};
 
 use super::{
     Value,
-    segments::{Place, Segment},
+    segments::{RecordLocation, Segment},
 };
-use crate::{StorageError, codec::Malformed, frame, tables::Table};
+use crate::{StorageError, codec::DecodeError, frame, tables::Table};
 
 const POINTER: u8 = 1;
-const MARKED: u8 = 2;
+const HAS_TRANSACTIONS: u8 = 2;
 
-pub(super) fn inline(data: &[u8], is_marked: bool) -> Vec<u8> {
-    [&[MARKED * u8::from(is_marked)], data].concat()
+const fn block_flags(has_transactions: bool) -> u8 {
+    if has_transactions { HAS_TRANSACTIONS } else { 0 }
 }
 
-pub(super) fn pointer(place: Place, is_marked: bool) -> Vec<u8> {
-    let mut value = vec![POINTER | (MARKED * u8::from(is_marked))];
-    place.position.encode(&mut value);
-    place.length.encode(&mut value);
+pub(super) fn inline(data: &[u8], has_transactions: bool) -> Vec<u8> {
+    [&[block_flags(has_transactions)], data].concat()
+}
+
+pub(super) fn pointer(location: RecordLocation, has_transactions: bool) -> Vec<u8> {
+    let mut value = vec![POINTER | block_flags(has_transactions)];
+    location.position.encode(&mut value);
+    location.length.encode(&mut value);
     value
 }
 
@@ -33,14 +38,14 @@ pub(super) fn inline_data(value: &[u8]) -> Option<&[u8]> {
     value.split_first().and_then(|(flags, data)| (flags & POINTER == 0).then_some(data))
 }
 
-/// Whether [`Batch::add_record`](super::Batch::add_record) has marked the record of this value.
-pub(crate) fn is_marked(value: &[u8]) -> bool {
-    value.first().is_some_and(|flags| flags & MARKED != 0)
+/// Whether this table value is the record of a block with transactions.
+pub(crate) fn has_transactions(value: &[u8]) -> bool {
+    value.first().is_some_and(|flags| flags & HAS_TRANSACTIONS != 0)
 }
 
 pub(crate) enum Record {
     Inline(Table, Value),
-    Stored(Arc<Segment>, Place),
+    Stored(Arc<Segment>, RecordLocation),
 }
 
 impl Record {
@@ -55,20 +60,20 @@ impl Record {
         let stored = || {
             let rlp = &mut value.get(1..)?;
             let (position, length) = (u64::decode(rlp).ok()?, usize::decode(rlp).ok()?);
-            Self::at(Place { position, length }, segments)
+            Self::at(RecordLocation { position, length }, segments)
         };
         stored().ok_or_else(|| StorageError::missing(table.name(), &value))
     }
 
-    pub(super) fn at(place: Place, segments: &[Arc<Segment>]) -> Option<Self> {
-        let before = &segments[..segments.partition_point(|it| it.start <= place.position)];
-        Some(Self::Stored(Arc::clone(before.last()?), place))
+    pub(super) fn at(location: RecordLocation, segments: &[Arc<Segment>]) -> Option<Self> {
+        let before = &segments[..segments.partition_point(|it| it.start <= location.position)];
+        Some(Self::Stored(Arc::clone(before.last()?), location))
     }
 
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Inline(_, value) => value.len() - 1,
-            Self::Stored(_, place) => place.length,
+            Self::Stored(_, location) => location.length,
         }
     }
 
@@ -76,7 +81,7 @@ impl Record {
     pub(super) const fn end(&self) -> u64 {
         match self {
             Self::Inline(..) => 0,
-            Self::Stored(_, place) => place.position + place.length as u64,
+            Self::Stored(_, location) => location.position + location.length as u64,
         }
     }
 
@@ -90,15 +95,21 @@ impl Record {
         match self {
             _ if part.start > part.end || part.end > self.len() => Err(self.damaged()),
             Self::Inline(_, value) => Ok(value[1..][part].into()),
-            Self::Stored(segment, place) => {
-                segment.read(place.position + part.start as u64, part.len()).map(Into::into)
+            Self::Stored(segment, location) => {
+                segment.read(location.position + part.start as u64, part.len()).map(Into::into)
             }
         }
     }
 
-    /// Reads the data of the frame at `part`. `known` is the argument of [`frame::compressed`].
-    pub(crate) fn frame(&self, part: Range<usize>, known: &[u8]) -> Result<Vec<u8>, StorageError> {
-        frame::open(&self.read(part)?, known).map(Cow::into_owned).ok_or_else(|| self.damaged())
+    /// Reads the data of the frame at `part`. `dictionary` is the argument of [`frame::compressed`].
+    pub(crate) fn frame(
+        &self,
+        part: Range<usize>,
+        dictionary: &[u8],
+    ) -> Result<Vec<u8>, StorageError> {
+        frame::open(&self.read(part)?, dictionary)
+            .map(Cow::into_owned)
+            .ok_or_else(|| self.damaged())
     }
 
     /// Reads a record of the history, which is one frame in a file.
@@ -113,9 +124,9 @@ impl Record {
     pub(crate) fn damaged(&self) -> StorageError {
         match self {
             Self::Inline(table, _) => {
-                StorageError::damaged(table.name(), &[], Malformed::Custom("malformed record"))
+                StorageError::damaged(table.name(), &[], DecodeError::Custom("malformed record"))
             }
-            Self::Stored(segment, place) => segment.damaged(place.position),
+            Self::Stored(segment, location) => segment.damaged(location.position),
         }
     }
 }

@@ -35,7 +35,7 @@ impl TableRows {
         self.0.get(&Reverse(key.into()))
     }
 
-    /// The keys from `first` to `last`, which is not smaller.
+    /// The rows with keys in `first..=last`. Requires `first <= last`.
     pub(super) fn range(
         &self,
         first: &[u8],

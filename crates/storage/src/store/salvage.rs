@@ -1,4 +1,5 @@
-//! Reads what the files of damaged tables still show. The tree and the segment files are independent witnesses.
+//! Recovers blocks and the last head from a corrupt database. The LSM tree and the segment files
+//! are read independently, so either can be corrupt.
 
 use std::{
     fs,
@@ -10,20 +11,20 @@ use warpline_format::frame;
 
 use super::{
     BlockId, Record,
-    disk::{STREAMS, TREE},
+    disk::{BLOCK_STREAM, STREAMS, TREE},
     faults::Faults,
-    log::{self, Parse},
+    log::{self, ParseBlock},
     manifest,
-    segments::{Place, Segment, Stream},
+    segments::{RecordLocation, Segment, Stream},
     tree::Tree,
 };
-use crate::tables::{CONFIRMED, HEAD, Table, version_of};
+use crate::tables::{CONFIRMED, HEAD, Table, block_number_of};
 
 /// After a damaged record, the search for the next one ends after this many bytes.
 const MAX_GAP_BYTES: usize = 16 << 20;
 
-/// The last block that the tree, the segment files or the mark of the last sync in `folder` names.
-pub(crate) fn last_block(folder: &Path, parse: Parse) -> Option<u64> {
+/// The highest block according to the LSM tree, the segment files and the sync marker in `folder`.
+pub(crate) fn last_block(folder: &Path, parse: ParseBlock) -> Option<u64> {
     let newest = blocks_backwards(folder, parse).next();
     let end = newest.as_ref().map_or(0, |(_, record)| record.end());
     let unreadable = log::last_sync(folder).filter(|(synced, _)| *synced > end);
@@ -36,17 +37,17 @@ pub(crate) fn last_block(folder: &Path, parse: Parse) -> Option<u64> {
 fn last_in_tree(folder: &Path) -> Option<u64> {
     manifest::check(folder, false, &Faults::default()).ok()?;
     let tree = Tree::open(folder, 0, Arc::default()).ok()?.snapshot();
-    let number = |table, key| Some(version_of(&tree.get(table, key).ok()??));
-    number(Table::Own, HEAD).max(number(Table::Meta, CONFIRMED.as_bytes()))
+    let number = |table, key| Some(block_number_of(&tree.get(table, key).ok()??));
+    number(Table::Internal, HEAD).max(number(Table::Meta, CONFIRMED.as_bytes()))
 }
 
 /// The intact blocks in the segment files in `folder`, newest first.
 pub(crate) fn blocks_backwards(
     folder: &Path,
-    parse: Parse,
+    parse: ParseBlock,
 ) -> impl Iterator<Item = (BlockId, Record)> + use<> {
-    let stream = Stream::open(folder.join(STREAMS[0]), &[], false, Arc::default()).ok();
-    let files = stream.as_ref().and_then(|it| it.strays().ok()).unwrap_or_default();
+    let stream = Stream::open(folder.join(STREAMS[BLOCK_STREAM]), &[], false, Arc::default()).ok();
+    let files = stream.as_ref().and_then(|it| it.orphan_files().ok()).unwrap_or_default();
     let of_file = move |(start, path): (u64, PathBuf)| {
         let length = usize::try_from(fs::metadata(path).ok()?.len()).ok()?;
         Some(
@@ -57,28 +58,34 @@ pub(crate) fn blocks_backwards(
     };
     let mut lowest = u64::MAX;
     files.into_iter().rev().filter_map(of_file).flatten().filter(move |(block, _)| {
-        // A later record with this number or a lower one has removed the block from the chain.
+        // A later record with the same or a lower number means that a reorg has removed this block.
         let is_in_chain = block.number < lowest;
         lowest = lowest.min(block.number);
         is_in_chain
     })
 }
 
-fn blocks_in(segment: &Arc<Segment>, end: usize, parse: Parse) -> Vec<(BlockId, Record)> {
-    let record = |at: usize, length| {
-        Record::Stored(Arc::clone(segment), Place { position: segment.start + at as u64, length })
+fn blocks_in(segment: &Arc<Segment>, end: usize, parse: ParseBlock) -> Vec<(BlockId, Record)> {
+    let record = |offset: usize, length| {
+        Record::Stored(
+            Arc::clone(segment),
+            RecordLocation { position: segment.start + offset as u64, length },
+        )
     };
-    let block_at = |at| parse(record(at, end - at)).ok().map(|(block, length)| (at, block, length));
+    let block_at = |offset| {
+        parse(record(offset, end - offset)).ok().map(|(block, length)| (offset, block, length))
+    };
     let next_intact = |from: usize| {
         let bytes =
             segment.read(segment.start + from as u64, MAX_GAP_BYTES.min(end - from)).ok()?;
-        let mut frames = (1..bytes.len()).filter(|at| frame::split(&bytes[*at..]).is_some());
-        frames.find_map(|at| block_at(from + at))
+        let mut frames =
+            (1..bytes.len()).filter(|offset| frame::split(&bytes[*offset..]).is_some());
+        frames.find_map(|offset| block_at(from + offset))
     };
     let (mut blocks, mut next) = (Vec::new(), 0);
-    while let Some((at, block, length)) = block_at(next).or_else(|| next_intact(next)) {
-        blocks.push((block, record(at, length)));
-        next = at + length;
+    while let Some((offset, block, length)) = block_at(next).or_else(|| next_intact(next)) {
+        blocks.push((block, record(offset, length)));
+        next = offset + length;
     }
     blocks
 }

@@ -20,7 +20,8 @@ use warpline_format::{disk, resources::FileShares};
 use super::faults::{Faults, retry_open};
 use crate::StorageError;
 
-/// A file is full at this share of its stream. So expiry and backups work in small steps, and files stay few.
+/// A new file starts when the newest one has the size of the stream divided by this. So expiry and
+/// backups work in small steps, with few files.
 const FILES_PER_STREAM: u64 = 16;
 const MIN_FILE_BYTES: u64 = 64 << 10;
 const MAX_FILE_BYTES: u64 = 1 << 30;
@@ -29,14 +30,14 @@ pub(super) fn file_name(start: u64) -> String {
     format!("{start:016}.seg")
 }
 
-/// The place of a record in its stream, in bytes.
+/// The byte range of a record in its stream.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct RecordLocation {
     pub(super) position: u64,
     pub(super) length: usize,
 }
 
-/// The contents of a file at some time.
+/// The valid byte range of a segment file, as the LSM tree stores it.
 #[derive(Clone, Copy, Debug, Default, RlpDecodable, RlpEncodable)]
 pub(super) struct Extent {
     pub(super) start: u64,
@@ -63,17 +64,17 @@ pub(crate) struct Segment {
     pub(super) start: u64,
     pub(super) path: PathBuf,
     is_expired: AtomicBool,
-    open: Arc<Cache<u64, Arc<File>>>,
+    open_files: Arc<Cache<u64, Arc<File>>>,
     faults: Arc<Faults>,
 }
 
 impl Segment {
     pub(super) fn read(&self, position: u64, length: usize) -> Result<Vec<u8>, StorageError> {
         let mut bytes = vec![0; length];
-        self.open
+        self.open_files
             .get_or_insert_with(&self.start, || File::open(&self.path).map(Arc::new))
             .and_then(|file| disk::read_at(&file, &mut bytes, position - self.start))
-            .map_err(|error| self.faults.unread(&self.path, error))?;
+            .map_err(|error| self.faults.read_failed(&self.path, error))?;
         Ok(bytes)
     }
 
@@ -86,12 +87,12 @@ impl Segment {
         self.is_expired.store(true, Ordering::Relaxed);
     }
 
-    /// Checks the length of the file, and with `is_thorough` all its bytes.
-    fn check(&self, extent: &Extent, is_thorough: bool) -> io::Result<()> {
+    /// Checks the length of the file, and with `check_integrity` all its bytes.
+    fn check(&self, extent: &Extent, check_integrity: bool) -> io::Result<()> {
         if fs::metadata(&self.path)?.len() < extent.length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if is_thorough {
+        if check_integrity {
             let mut hasher = crc32fast::Hasher::new();
             disk::read_all(File::open(&self.path)?.take(extent.length), |it| hasher.update(it))?;
             if hasher.finalize() != extent.checksum {
@@ -104,9 +105,9 @@ impl Segment {
 
 impl Drop for Segment {
     fn drop(&mut self) {
-        self.open.remove(&self.start);
+        self.open_files.remove(&self.start);
         if *self.is_expired.get_mut() {
-            // The next start removes a file that stays.
+            // If this fails, the next start removes the file.
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -114,12 +115,12 @@ impl Drop for Segment {
 
 pub(super) struct Stream {
     folder: PathBuf,
-    /// The files, oldest first, and the contents of each.
+    /// The files, oldest first. `extents` has the same order.
     pub(super) segments: Arc<Vec<Arc<Segment>>>,
     pub(super) extents: Vec<Extent>,
-    /// The newest file, if it has bytes that the disk has not confirmed.
+    /// The newest file, if it needs an fsync.
     unsynced: Option<File>,
-    open: Arc<Cache<u64, Arc<File>>>,
+    open_files: Arc<Cache<u64, Arc<File>>>,
     faults: Arc<Faults>,
 }
 
@@ -128,16 +129,21 @@ impl Stream {
     pub(super) fn open(
         folder: PathBuf,
         extents: &[Extent],
-        is_thorough: bool,
+        check_integrity: bool,
         faults: Arc<Faults>,
     ) -> Result<Self, StorageError> {
-        let (open, (segments, known)) =
-            (Arc::new(Cache::new(FileShares::current().segments)), Default::default());
-        let mut stream = Self { folder, segments, extents: known, unsynced: None, open, faults };
+        let mut stream = Self {
+            folder,
+            segments: Arc::default(),
+            extents: Vec::new(),
+            unsynced: None,
+            open_files: Arc::new(Cache::new(FileShares::current().segments)),
+            faults,
+        };
         for extent in extents {
             let segment = stream.push(*extent);
-            let checked = segment.check(extent, is_thorough);
-            checked.map_err(|error| stream.faults.unread(&segment.path, error))?;
+            let checked = segment.check(extent, check_integrity);
+            checked.map_err(|error| stream.faults.read_failed(&segment.path, error))?;
         }
         Ok(stream)
     }
@@ -159,8 +165,8 @@ impl Stream {
     }
 
     pub(super) fn segment(&self, start: u64, faults: Arc<Faults>) -> Arc<Segment> {
-        let (path, open) = (self.path(start), Arc::clone(&self.open));
-        Arc::new(Segment { start, path, is_expired: false.into(), open, faults })
+        let (path, open_files) = (self.path(start), Arc::clone(&self.open_files));
+        Arc::new(Segment { start, path, is_expired: false.into(), open_files, faults })
     }
 
     /// The contents of the newest file.
@@ -168,9 +174,9 @@ impl Stream {
         self.extents.last().copied().unwrap_or_default()
     }
 
-    /// Returns the file that continues the stream after a crash, with its further bytes. Damage in these bytes
-    /// is no fault of the database.
-    pub(super) fn tail(&mut self) -> Result<Option<(Arc<Segment>, Place)>, StorageError> {
+    /// Returns the bytes after the known end of the stream, for the recovery after a crash. They
+    /// can be torn, so an error in them does not mark the database as corrupt.
+    pub(super) fn tail(&mut self) -> Result<Option<(Arc<Segment>, RecordLocation)>, StorageError> {
         let position = self.newest().end();
         if (self.extents.is_empty() || self.newest().length > 0) && self.path(position).exists() {
             self.push(Extent::at(position));
@@ -179,11 +185,11 @@ impl Stream {
         let segment = self.segment(newest.start, Arc::default());
         let length = fs::metadata(&segment.path).map_err(StorageError::io(&segment.path))?.len();
         let length = usize::try_from(length - newest.length).unwrap_or(usize::MAX);
-        Ok((length > 0).then_some((segment, Place { position, length })))
+        Ok((length > 0).then_some((segment, RecordLocation { position, length })))
     }
 
-    /// Counts `bytes` as the next ones of the newest file.
-    pub(super) fn note(&mut self, bytes: &[u8], last_block: u64) -> Place {
+    /// Adds `bytes`, which are in the newest file already, to its length and checksum.
+    pub(super) fn extend_extent(&mut self, bytes: &[u8], last_block: u64) -> RecordLocation {
         let position = self.newest().end();
         let extent = self.extents.last_mut().expect("the bytes are in a file");
         let mut hasher = crc32fast::Hasher::new_with_initial(extent.checksum);
@@ -191,32 +197,32 @@ impl Stream {
         extent.checksum = hasher.finalize();
         extent.length += bytes.len() as u64;
         extent.last_block = extent.last_block.max(last_block);
-        Place { position, length: bytes.len() }
+        RecordLocation { position, length: bytes.len() }
     }
 
     /// The segment files in the folder that are not part of the stream, in order.
-    pub(super) fn strays(&self) -> io::Result<Vec<(u64, PathBuf)>> {
+    pub(super) fn orphan_files(&self) -> io::Result<Vec<(u64, PathBuf)>> {
         let start = |path: &Path| path.file_name()?.to_str()?.strip_suffix(".seg")?.parse().ok();
-        let is_stray =
+        let is_orphan =
             |start: &u64| self.extents.binary_search_by_key(start, |it| it.start).is_err();
-        let mut strays = Vec::new();
+        let mut orphan_files = Vec::new();
         for entry in fs::read_dir(&self.folder)? {
             let path = entry?.path();
-            strays.extend(
+            orphan_files.extend(
                 start(&path)
-                    .filter(|it| is_stray(it) && self.path(*it) == path)
+                    .filter(|it| is_orphan(it) && self.path(*it) == path)
                     .map(|start| (start, path)),
             );
         }
-        strays.sort_unstable();
-        Ok(strays)
+        orphan_files.sort_unstable();
+        Ok(orphan_files)
     }
 
     /// Removes all bytes that are not part of the stream, and makes the others durable.
     pub(super) fn trim(&self) -> Result<(), StorageError> {
         let trim = || {
             fs::create_dir_all(&self.folder)?;
-            self.strays()?.into_iter().try_for_each(|(_, path)| fs::remove_file(path))?;
+            self.orphan_files()?.into_iter().try_for_each(|(_, path)| fs::remove_file(path))?;
             if let Some(newest) = self.extents.last() {
                 let file = File::options().write(true).open(self.path(newest.start))?;
                 if file.metadata()?.len() > newest.length {
@@ -230,16 +236,22 @@ impl Stream {
     }
 
     /// Appends whole records. After a failure, the stream is as before.
-    pub(super) fn append(&mut self, bytes: &[u8], last_block: u64) -> Result<Place, StorageError> {
-        let kept = self.newest().end() - self.extents.first().map_or(0, |it| it.start);
-        let full = (kept / FILES_PER_STREAM).clamp(MIN_FILE_BYTES, MAX_FILE_BYTES);
-        if self.extents.last().is_none_or(|it| it.length >= full) {
+    pub(super) fn append(
+        &mut self,
+        bytes: &[u8],
+        last_block: u64,
+    ) -> Result<RecordLocation, StorageError> {
+        let stream_bytes = self.newest().end() - self.extents.first().map_or(0, |it| it.start);
+        let rotation_bytes =
+            (stream_bytes / FILES_PER_STREAM).clamp(MIN_FILE_BYTES, MAX_FILE_BYTES);
+        if self.extents.last().is_none_or(|it| it.length >= rotation_bytes) {
+            // Fsync before the rotation, so that a power failure can tear only the newest file.
             self.sync()?;
             let start = self.newest().end();
             retry_open(|| File::create(self.path(start)))
                 .map_err(StorageError::io(&self.path(start)))?;
             retry_open(|| disk::sync_folder(&self.folder))
-                .map_err(|it| self.faults.unwritten(&self.folder, &it))?;
+                .map_err(|it| self.faults.write_failed(&self.folder, &it))?;
             self.push(Extent::at(start));
         }
         let (path, length) = (self.path(self.newest().start), self.newest().length);
@@ -249,17 +261,19 @@ impl Stream {
             .map_or_else(|| retry_open(|| File::options().append(true).open(&path)), Ok);
         let file = self.unsynced.insert(file.map_err(StorageError::io(&path))?);
         if let Err(source) = file.write_all(bytes) {
-            disk::truncate(file, &path, length).map_err(|it| self.faults.unwritten(&path, &it))?;
+            disk::truncate(file, &path, length)
+                .map_err(|it| self.faults.write_failed(&path, &it))?;
             return Err(StorageError::Io { path, source });
         }
-        Ok(self.note(bytes, last_block))
+        Ok(self.extend_extent(bytes, last_block))
     }
 
-    /// Waits for the disk. A failure is final: the system may have dropped the bytes, and report success next time.
+    /// Fsyncs the newest file. A failure is final: the kernel may have dropped the dirty pages, and
+    /// report success next time.
     pub(super) fn sync(&mut self) -> Result<(), StorageError> {
         self.faults.check()?;
         let synced = self.unsynced.take().map_or(Ok(()), |file| file.sync_data());
-        synced.map_err(|error| self.faults.unwritten(&self.path(self.newest().start), &error))
+        synced.map_err(|error| self.faults.write_failed(&self.path(self.newest().start), &error))
     }
 
     /// Takes out the oldest files as long as they have only records of blocks before `number`, and end before

@@ -11,7 +11,7 @@ use std::{
 use lsm_tree::Slice;
 
 use super::{
-    LAST_KEY,
+    MAX_KEY,
     batch::Rows,
     tree::{Row, Snapshot, Tree},
 };
@@ -23,7 +23,8 @@ pub(super) const TABLES: [Table; 4] =
 const FOLDER: &str = "scratch";
 const CACHE_BYTES: usize = 1 << 20;
 const OPEN_FILES: usize = 16;
-/// The first byte of each value. A removal has no bytes, because the tree would hide a tombstone.
+/// The first byte of each value. A deletion is stored as an empty value, because reads of the
+/// scratch tree would skip a tombstone.
 const PRESENT: u8 = 1;
 
 pub(super) struct Spill {
@@ -44,7 +45,7 @@ impl Drop for Scratch {
 
 /// Removes what a crash has left in the folder of a database.
 pub(super) fn clean(database: &Path) {
-    drop(Scratch(database.join(FOLDER)));
+    let _ = fs::remove_dir_all(database.join(FOLDER));
 }
 
 fn decode(value: &[u8]) -> Option<Slice> {
@@ -96,6 +97,6 @@ impl Spill {
     }
 
     pub(super) fn all(&self, table: Table) -> Box<dyn Iterator<Item = Result<Row, StorageError>>> {
-        Box::new(self.range(table, &[], LAST_KEY))
+        Box::new(self.range(table, &[], MAX_KEY))
     }
 }

@@ -28,18 +28,19 @@ use warpline_format::resources::{self, FileShares};
 use super::{
     Entries, Value,
     batch::Rows,
-    faults::{Faults, is_loss, retry_open},
+    faults::{Faults, is_data_loss, retry_open},
     manifest,
     row_cache::RowCache,
     rows::TableRows,
 };
 use crate::{StorageError, tables::Table, threads};
 
-/// No snapshot needs an old entry from a new file.
-const KEEPS_NO_OLD_ENTRY: SeqNo = SeqNo::MAX;
-/// The share of the cache for single values. Pages get the rest.
-const ROW_SHARE: usize = 3;
-/// A flush ends a file with the first table that brings it to this number of entries. Each file gets a thread.
+/// Lets flushes and compactions drop all overwritten entries. Each snapshot pins its own files.
+const GC_WATERMARK: SeqNo = SeqNo::MAX;
+/// The row cache gets the cache size divided by this. The block cache gets the rest.
+const ROW_CACHE_DIVISOR: usize = 3;
+/// A flush starts a new file at the first table boundary after this number of entries. The files
+/// are written in parallel.
 const FILE_ENTRIES: usize = if cfg!(test) { 4 } else { 1 << 14 };
 pub(super) const LEVELS: usize = 7;
 /// The size of the files after a merge of the whole tree.
@@ -50,21 +51,21 @@ pub(super) struct Tree {
     tree: AnyTree,
     sequence: SequenceNumberCounter,
     folder: Arc<Path>,
-    stop: Stop,
+    stop: AbortFilter,
     rows: Arc<RowCache>,
     pub(super) faults: Arc<Faults>,
 }
 
-/// The numbers of a commit.
+/// The sequence numbers of a commit.
 struct Commit {
     sequence: SeqNo,
-    /// Its number in the cache of rows, once it has changed one.
+    /// Its number in the row cache, assigned with its first cached row.
     cached: OnceLock<u64>,
 }
 
 /// The sizes of the levels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Shape {
+pub(super) struct LevelStats {
     pub(super) bytes: [u64; LEVELS],
     /// The number of flushes in level 0. A read looks at each of them.
     pub(super) flushes: usize,
@@ -75,20 +76,20 @@ pub(super) struct Shape {
 /// A key with its new value. `None` removes the entry.
 pub(super) type Row = (Slice, Option<Slice>);
 /// Starts to read the sorted rows of a table, if they are not in memory.
-type Streamed<'s> =
+type SpilledRows<'s> =
     dyn Fn(Table) -> Option<Box<dyn Iterator<Item = Result<Row, StorageError>>>> + Sync + 's;
 /// A table with its entries from the memtable, and its newer rows.
-type Flushed = (Table, Vec<InternalValue>, TableRows);
+type FlushInput = (Table, Vec<InternalValue>, TableRows);
 
-type Get = dyn Fn(&[u8]) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
+type GetFn = dyn Fn(&[u8]) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
 
-type Oldest = dyn Fn(Slice, Slice) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
+type OldestFn = dyn Fn(Slice, Slice) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
 
 /// The closures hold types that lsm-tree does not export.
 pub(super) struct Snapshot {
-    get: Box<Get>,
+    get: Box<GetFn>,
     /// The first entry of a range below level 0, unless a later write has its key.
-    oldest: Box<Oldest>,
+    oldest: Box<OldestFn>,
     range: Box<dyn Fn(Key, Key) -> Entries + Send + Sync>,
     files: Arc<Files>,
     rows: Arc<RowCache>,
@@ -104,14 +105,14 @@ pub(super) struct Files {
     faults: Arc<Faults>,
 }
 
-/// A name and the contents.
-type SmallFile = (String, Vec<u8>);
+/// The name and the contents of a file.
+type ManifestFile = (String, Vec<u8>);
 type Key = SmallVec<[u8; 96]>;
 
-fn key_in(table: Table, key: &[u8]) -> Key {
-    let mut whole = Key::from_slice(&[table as u8]);
-    whole.extend_from_slice(key);
-    whole
+fn prefixed_key(table: Table, key: &[u8]) -> Key {
+    let mut prefixed = Key::from_slice(&[table as u8]);
+    prefixed.extend_from_slice(key);
+    prefixed
 }
 
 impl Tree {
@@ -131,11 +132,11 @@ impl Tree {
         open_files: usize,
         faults: Arc<Faults>,
     ) -> Result<Self, StorageError> {
-        let (sequence, stop) = (SequenceNumberCounter::default(), Stop::default());
+        let (sequence, stop) = (SequenceNumberCounter::default(), AbortFilter::default());
         // Only level 0 has its indices and Bloom filters in memory. The cache takes pages of the others.
         let (pinned, paged) =
             (PinningPolicy::new([true, false]), PinningPolicy::new([false, true]));
-        let row_bytes = cache_bytes / ROW_SHARE;
+        let row_bytes = cache_bytes / ROW_CACHE_DIVISOR;
         let opened = Config::new(folder, sequence.clone(), SequenceNumberCounter::default())
             .use_cache(Arc::new(Cache::with_capacity_bytes((cache_bytes - row_bytes) as u64)))
             .use_descriptor_table(Some(Arc::new(DescriptorTable::new(open_files))))
@@ -147,7 +148,7 @@ impl Tree {
             .with_compaction_filter_factory(Some(Arc::new(stop.clone())))
             .open();
         let tree = opened.map_err(|error| match error {
-            lsm_tree::Error::Io(error) if !is_loss(&error) => StorageError::io(folder)(error),
+            lsm_tree::Error::Io(error) if !is_data_loss(&error) => StorageError::io(folder)(error),
             // Only a wrong checksum or a missing file proves damage.
             error => manifest::check(folder, true, &faults)
                 .err()
@@ -160,9 +161,9 @@ impl Tree {
 
     /// No write or flush may run meanwhile.
     pub(super) fn snapshot(&self) -> Snapshot {
-        let whole = self.tree.get_version_history_lock().latest_version();
+        let super_version = self.tree.get_version_history_lock().latest_version();
         let (version, sequence) = (self.tree.current_version(), self.sequence.get());
-        let memtable = Arc::clone(&whole.active_memtable);
+        let memtable = Arc::clone(&super_version.active_memtable);
         let files = Arc::new(self.files(version.iter_tables()));
         let runs = version.iter_levels().flat_map(|level| level.iter());
         let runs: Arc<[_]> = runs.cloned().collect();
@@ -191,14 +192,14 @@ impl Tree {
             }
             Ok(if found.is_some() && get_above(&last, flushes)?.is_none() { found } else { None })
         };
-        let blamed = Arc::clone(&files);
+        let range_files = Arc::clone(&files);
         let range = move |first: Key, last: Key| -> Entries {
-            let (keys, files) = (first..=last, Arc::clone(&blamed));
+            let (keys, files) = (first..=last, Arc::clone(&range_files));
             let entries =
-                lsm_tree::Tree::create_internal_range(whole.clone(), &keys, sequence, None);
+                lsm_tree::Tree::create_internal_range(super_version.clone(), &keys, sequence, None);
             Box::new(entries.map(move |entry| match entry {
                 Ok(it) => Ok((Value::Prefixed(it.key.user_key), Value::Shared(it.value))),
-                Err(error) => Err(files.blame(error, keys.start(), keys.end())),
+                Err(error) => Err(files.diagnose(error, keys.start(), keys.end())),
             }))
         };
         Snapshot {
@@ -234,8 +235,8 @@ impl Tree {
         });
     }
 
-    /// Writes the memtable and `rows` to level 0 in one step, and waits for the disk. The rows are sorted already,
-    /// so they pass by the memtable's skip list. After a failure, the tree must take no more changes.
+    /// Writes the memtable and `rows` to level 0 atomically, with fsync. The rows are sorted
+    /// already, so they bypass the memtable. After a failure, the tree must take no more changes.
     pub(super) fn flush(&self, rows: Rows) -> Result<(), StorageError> {
         self.flush_with(rows, &|_| None)
     }
@@ -244,7 +245,7 @@ impl Tree {
     pub(super) fn flush_with(
         &self,
         rows: Rows,
-        streamed: &Streamed<'_>,
+        streamed: &SpilledRows<'_>,
     ) -> Result<(), StorageError> {
         let (sealed, commit) = (self.tree.rotate_memtable(), self.next_commit());
         let mut old = sealed.iter().flat_map(|memtable| memtable.iter()).peekable();
@@ -278,7 +279,7 @@ impl Tree {
         let replaced = sealed.as_ref().map(|memtable| memtable.id());
         // One change of the manifest adds all files, so a crash leaves all of them or none.
         retry_open(|| {
-            self.tree.register_tables(&files, None, None, replaced.as_slice(), KEEPS_NO_OLD_ENTRY)
+            self.tree.register_tables(&files, None, None, replaced.as_slice(), GC_WATERMARK)
         })
         .map_err(|error| self.failed(error))
     }
@@ -287,23 +288,23 @@ impl Tree {
     fn write_files(
         &self,
         commit: &Commit,
-        tables: &[Flushed],
-        streamed: &Streamed<'_>,
+        tables: &[FlushInput],
+        streamed: &SpilledRows<'_>,
     ) -> lsm_tree::Result<Vec<lsm_tree::Table>> {
-        let unread = &Cell::new(None);
+        let read_error = &Cell::new(None);
         let entries = tables.iter().flat_map(|(table, old, new)| {
             let stream = streamed(*table);
             assert!(stream.is_none() || new.is_empty(), "the rows of a table have one source");
             let stream = stream
                 .into_iter()
                 .flatten()
-                .map_while(|row| row.map_err(|it| unread.set(Some(it))).ok());
+                .map_while(|row| row.map_err(|it| read_error.set(Some(it))).ok());
             let new =
                 self.entries(commit, *table, new.iter().map(|(key, value)| (key, value.clone())));
-            newest(old, new.chain(self.entries(commit, *table, stream)))
+            merge_newest(old, new.chain(self.entries(commit, *table, stream)))
         });
         let written = self.tree.flush_to_tables(entries.map(Ok))?;
-        match unread.take() {
+        match read_error.take() {
             Some(error) => Err(io::Error::other(error).into()),
             None => Ok(written.map(|(files, _)| files).unwrap_or_default()),
         }
@@ -322,8 +323,8 @@ impl Tree {
     ) -> impl Iterator<Item = InternalValue> {
         let sequence = commit.sequence;
         rows.map(move |(key, value)| {
-            let key = Slice::from(&*key_in(table, key.borrow()));
-            if RowCache::takes(table) {
+            let key = Slice::from(&*prefixed_key(table, key.borrow()));
+            if RowCache::caches(table) {
                 self.rows.put(
                     *commit.cached.get_or_init(|| self.rows.begin_commit()),
                     &key,
@@ -339,10 +340,10 @@ impl Tree {
         })
     }
 
-    pub(super) fn shape(&self) -> Shape {
+    pub(super) fn level_stats(&self) -> LevelStats {
         let version = self.tree.current_version();
         let bytes = std::array::from_fn(|level| version.level(level).map_or(0, |it| it.size()));
-        Shape {
+        LevelStats {
             bytes,
             flushes: version.l0().run_count(),
             flushed_files: version.l0().table_count(),
@@ -354,16 +355,17 @@ impl Tree {
     }
 
     pub(super) fn compact(&self, strategy: &Leveled) -> Result<(), StorageError> {
-        let compact = || self.tree.compact(Arc::new(strategy.clone()), KEEPS_NO_OLD_ENTRY);
+        let compact = || self.tree.compact(Arc::new(strategy.clone()), GC_WATERMARK);
         retry_open(compact).map_err(|it| self.failed(it))
     }
 
     /// Merges all levels into the last one.
     pub(super) fn merge_all(&self) -> lsm_tree::Result<()> {
-        retry_open(|| self.tree.major_compact(MERGED_FILE_BYTES, KEEPS_NO_OLD_ENTRY))
+        retry_open(|| self.tree.major_compact(MERGED_FILE_BYTES, GC_WATERMARK))
     }
 
-    /// Only the merge itself shows how much space it needs. The next start removes the files of a failed one.
+    /// Runs a full compaction, and ignores a full disk, because the needed space is not known in
+    /// advance. The next start removes the partial output.
     pub(super) fn merge_all_if_room(&self) -> Result<(), StorageError> {
         match self.merge_all() {
             Err(lsm_tree::Error::Io(error)) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
@@ -384,25 +386,26 @@ impl Tree {
     pub(super) fn failed(&self, error: lsm_tree::Error) -> StorageError {
         match error {
             lsm_tree::Error::Io(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
-                self.faults.unwritten(&self.folder, &error)
+                self.faults.write_failed(&self.folder, &error)
             }
             error => {
-                self.files(self.tree.current_version().iter_tables()).blame(error, &[], &[0xff])
+                self.files(self.tree.current_version().iter_tables()).diagnose(error, &[], &[0xff])
             }
         }
     }
 
-    /// Returns the current files, and the two that make them a tree.
-    pub(super) fn pin(&self) -> Result<(Files, [SmallFile; 2]), StorageError> {
+    /// Pins the current SST files. Also returns the manifest and the file `current` that belong to
+    /// them.
+    pub(super) fn pin(&self) -> Result<(Files, [ManifestFile; 2]), StorageError> {
         loop {
             let version = self.tree.current_version();
             let name = format!("v{}", version.id());
             let read = [&*name, manifest::CURRENT].map(|name| fs::read(self.folder.join(name)));
-            // A compaction replaces both files.
+            // Retry if a compaction has replaced both files meanwhile.
             if version.id() == self.tree.current_version().id() {
                 let [list, current] = read.map(|it| it.map_err(StorageError::io(&self.folder)));
-                let small = [(name, list?), (manifest::CURRENT.into(), current?)];
-                return Ok((self.files(version.iter_tables()), small));
+                let manifest_files = [(name, list?), (manifest::CURRENT.into(), current?)];
+                return Ok((self.files(version.iter_tables()), manifest_files));
             }
         }
     }
@@ -410,7 +413,7 @@ impl Tree {
 
 /// Merges sorted entries. The memtable has the newest entry of a key first, and no snapshot needs an older one from
 /// a new file.
-fn newest(
+fn merge_newest(
     memtable: &[InternalValue],
     new: impl Iterator<Item = InternalValue>,
 ) -> impl Iterator<Item = InternalValue> {
@@ -426,13 +429,13 @@ fn newest(
 
 impl Snapshot {
     pub(super) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StorageError> {
-        let key = key_in(table, key);
+        let key = prefixed_key(table, key);
         let read = || match (self.get)(&key) {
             Ok(entry) => Ok(entry.filter(|it| !it.is_tombstone()).map(|it| it.value)),
-            Err(error) => Err(self.files.blame(error, &key, &key)),
+            Err(error) => Err(self.files.diagnose(error, &key, &key)),
         };
         let value =
-            if RowCache::takes(table) { self.rows.get(self.commit, &key, read) } else { read() };
+            if RowCache::caches(table) { self.rows.get(self.commit, &key, read) } else { read() };
         Ok(value?.map(Value::Shared))
     }
 
@@ -443,14 +446,14 @@ impl Snapshot {
         first: &[u8],
         last: &[u8],
     ) -> Result<Option<Value>, StorageError> {
-        let [first, last] = [first, last].map(|key| key_in(table, key));
+        let [first, last] = [first, last].map(|key| prefixed_key(table, key));
         let entry = (self.oldest)(Slice::from(&*first), Slice::from(&*last));
-        let entry = entry.map_err(|error| self.files.blame(error, &first, &last))?;
+        let entry = entry.map_err(|error| self.files.diagnose(error, &first, &last))?;
         Ok(entry.filter(|it| !it.is_tombstone()).map(|it| Value::Shared(it.value)))
     }
 
     pub(super) fn range(&self, table: Table, first: &[u8], last: &[u8]) -> Entries {
-        (self.range)(key_in(table, first), key_in(table, last))
+        (self.range)(prefixed_key(table, first), prefixed_key(table, last))
     }
 }
 
@@ -460,10 +463,12 @@ impl Files {
         self.tables.iter().map(|it| format!("tables/{}", it.id()))
     }
 
-    /// Finds the file that has failed a read of the keys from `first` to `last`.
-    fn blame(&self, error: lsm_tree::Error, first: &[u8], last: &[u8]) -> StorageError {
+    /// Converts a failed read of `first..=last` into an error that names the corrupt file.
+    fn diagnose(&self, error: lsm_tree::Error, first: &[u8], last: &[u8]) -> StorageError {
         match error {
-            lsm_tree::Error::Io(error) if !is_loss(&error) => StorageError::io(&self.folder)(error),
+            lsm_tree::Error::Io(error) if !is_data_loss(&error) => {
+                StorageError::io(&self.folder)(error)
+            }
             error => self.faults.damage().unwrap_or_else(|| {
                 let keys = (Bound::Included(first), Bound::Included(last));
                 let tables = self.tables.iter();
@@ -481,11 +486,12 @@ impl Files {
     }
 }
 
-/// Ends a compaction early. lsm-tree installs the result of a compaction that its own signal has stopped.
+/// A compaction filter that aborts the compaction with an error. lsm-tree's own stop signal would
+/// install the partial result.
 #[derive(Clone, Default)]
-struct Stop(Arc<AtomicBool>);
+struct AbortFilter(Arc<AtomicBool>);
 
-impl Factory for Stop {
+impl Factory for AbortFilter {
     fn name(&self) -> &'static str {
         "stop"
     }
@@ -495,7 +501,7 @@ impl Factory for Stop {
     }
 }
 
-impl CompactionFilter for Stop {
+impl CompactionFilter for AbortFilter {
     fn filter_item(&mut self, _: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
         match self.0.load(Ordering::Relaxed) {
             true => Err(io::Error::other("the database is closed").into()),

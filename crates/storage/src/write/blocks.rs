@@ -7,7 +7,7 @@ use crate::{
     BlockReader, StorageError, StoredHeader,
     codec::{self, BlockValues},
     packed::{self, Packing},
-    store::{BlockId, Part, Place},
+    store::{BlockId, PartialBatch, RecordLocation},
     tables::{HEAD, LogTerm, Table, log_key},
     threads,
     view::{damaged, missing},
@@ -30,9 +30,9 @@ impl ExecutedBlock<'_> {
         packed::pack(&values, packing).map_err(|error| damaged("bodies", block.number(), error))
     }
 
-    fn index_entries(&self) -> Part {
+    fn index_entries(&self) -> PartialBatch {
         let Self { block, receipts, access_list, .. } = self;
-        let (mut part, key) = (Part::default(), &block.number().to_be_bytes());
+        let (mut part, key) = (PartialBatch::default(), &block.number().to_be_bytes());
         part.add(Table::Numbers, &block.hash.0, key);
         for (transaction, index) in block.transactions.iter().zip(0_u32..) {
             let place = [&key[..], &index.to_be_bytes()].concat();
@@ -47,7 +47,7 @@ impl ExecutedBlock<'_> {
 }
 
 enum BlockRecord {
-    Logged(Place),
+    Logged(RecordLocation),
     New(Vec<u8>),
 }
 
@@ -64,13 +64,14 @@ impl Writer {
         });
         let (records, entries): (Vec<_>, _) = prepared.into_iter().unzip();
         for (executed @ ExecutedBlock { block, .. }, record) in blocks.iter().zip(records) {
-            let (key, is_marked) = (&block.number().to_be_bytes(), !block.transactions.is_empty());
+            let (key, has_transactions) =
+                (&block.number().to_be_bytes(), !block.transactions.is_empty());
             match record? {
                 BlockRecord::Logged(place) => {
-                    self.batch.add_logged(executed.id(), place, is_marked)
+                    self.batch.add_logged(executed.id(), place, has_transactions)
                 }
                 BlockRecord::New(record) => {
-                    self.batch.add_record(Table::Blocks, key, &record, is_marked)
+                    self.batch.add_record(Table::Blocks, key, &record, has_transactions)
                 }
             }
             self.set_head(block.number());
@@ -80,7 +81,7 @@ impl Writer {
     }
 
     pub(super) fn set_head(&mut self, number: u64) {
-        self.batch.set(Table::Own, HEAD, Some(&number.to_be_bytes()), true);
+        self.batch.set(Table::Internal, HEAD, Some(&number.to_be_bytes()), true);
     }
 
     pub(super) fn block(&self, number: u64) -> Result<BlockReader, StorageError> {

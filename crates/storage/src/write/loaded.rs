@@ -1,15 +1,15 @@
-//! Writes blocks that the node has not executed, such as those of a state file.
+//! Writes blocks that a development node has loaded from a state dump, without executing them.
 //!
-//! The header of such a block has the state root of another program. The table `meta` has the root of the stored
-//! state. Only databases in memory get these entries.
+//! The state root in such a header comes from another client, and can differ from the root of the
+//! stored state. The table `meta` has the latter. Only databases in memory get these entries.
 
 use alloy_primitives::B256;
 
 use super::{EARLIEST_STATE, ExecutedBlock, Writer};
 use crate::{
     StorageError,
-    store::{LAST_KEY, Tables},
-    tables::{Table, version_of},
+    store::{MAX_KEY, Tables},
+    tables::{Table, block_number_of},
 };
 
 /// Key of the number of the first block in the table `meta`. Only a database with such blocks has it.
@@ -42,7 +42,7 @@ impl Writer {
         }
         self.remove_roots_from(0)?;
         // The new blocks can have lower numbers than the pruned ones.
-        self.batch.keep_from(Table::Changes, 0);
+        self.batch.retain_from(Table::Changes, 0);
         self.put_blocks(blocks)?;
         self.put_states(&[*last], false)?;
         let number = last.block.number();
@@ -76,8 +76,8 @@ impl Writer {
     }
 
     pub(super) fn first_block(&self) -> Result<u64, StorageError> {
-        let first = self.batch.range(Table::Blocks, &[], LAST_KEY).next().transpose()?;
-        Ok(first.map_or(0, |(number, _)| version_of(&number)))
+        let first = self.batch.range(Table::Blocks, &[], MAX_KEY).next().transpose()?;
+        Ok(first.map_or(0, |(number, _)| block_number_of(&number)))
     }
 }
 

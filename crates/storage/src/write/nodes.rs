@@ -1,4 +1,7 @@
 //! Writes the changed trie nodes and their history.
+//!
+//! A group is a range of blocks that share one stored trie. Only nodes with more than
+//! [`MAX_UNSTORED_LEAVES`] leaves below them are stored.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +12,20 @@ use warpline_trie::{NodeUpdates, TrieKey};
 use super::{ExecutedBlock, Writer};
 use crate::{
     StorageError,
-    nodes::{self, MAX_UNSTORED},
-    store::{Cursor, LAST_KEY, Tables as _},
-    tables::{Table, bounds, leaf_keys, node_key, versioned},
+    nodes::{self, MAX_UNSTORED_LEAVES},
+    store::{Cursor, MAX_KEY, Tables as _},
+    tables::{Table, bounds, history_key, leaf_keys, node_key},
     threads,
 };
 
 /// The keys of nodes that may have changed, with their RLP before a group.
 pub(super) type OldNodes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// The keys that a trie may have gained in a group, and those that it has lost, in order.
+/// The sorted keys that a group may have inserted into a trie, and those that it has deleted.
 #[derive(Debug, Default)]
-pub(super) struct Leaves {
-    pub(super) gained: Vec<B256>,
-    pub(super) lost: Vec<B256>,
+pub(super) struct LeafChanges {
+    pub(super) inserted: Vec<B256>,
+    pub(super) deleted: Vec<B256>,
 }
 
 /// The path of a node, and its new RLP unless the node is removed.
@@ -36,17 +39,17 @@ impl Writer {
     pub(super) fn put_nodes(
         &mut self,
         blocks: &[ExecutedBlock<'_>],
-        leaves: &BTreeMap<TrieKey, Leaves>,
+        leaves: &BTreeMap<TrieKey, LeafChanges>,
     ) -> Result<OldNodes, StorageError> {
         let accounts = Vec::from_iter(blocks.iter().map(|block| &block.trie.accounts));
         let mut tries = BTreeMap::from([(TrieKey::Accounts, accounts)]);
         for (account, storage) in blocks.iter().flat_map(|block| &block.trie.storages) {
             tries.entry(TrieKey::Storage(*account)).or_default().push(&storage.nodes);
         }
-        let (count, same) =
-            (blocks.iter().map(|block| block.trie.written()).sum(), Leaves::default());
+        let (count, unchanged) =
+            (blocks.iter().map(|block| block.trie.written()).sum(), LeafChanges::default());
         let writes = threads::map(tries, count, |(trie, updates)| {
-            self.trie_writes(trie, Some(leaves.get(&trie).unwrap_or(&same)), &updates)
+            self.trie_writes(trie, Some(leaves.get(&trie).unwrap_or(&unchanged)), &updates)
         });
         let mut old = OldNodes::new();
         writes.into_iter().try_for_each(|writes| self.replace_nodes(writes?, &mut old))?;
@@ -64,12 +67,17 @@ impl Writer {
         for (key, old) in old {
             let new = self.batch.get(Table::Nodes, &key)?;
             // A wipe has stored the whole old node already.
-            let has_version =
-                has_wiped && self.batch.get(Table::NodeHistory, &versioned(&key, last))?.is_some();
+            let has_version = has_wiped
+                && self.batch.get(Table::NodeHistory, &history_key(&key, last))?.is_some();
             if !has_version && old.as_deref() != new.as_deref() {
                 let version = nodes::version(old.as_deref(), new.as_deref())
                     .map_err(|error| StorageError::damaged("nodes", &key, error))?;
-                self.batch.add_record(Table::NodeHistory, &versioned(&key, last), &version, false);
+                self.batch.add_record(
+                    Table::NodeHistory,
+                    &history_key(&key, last),
+                    &version,
+                    false,
+                );
                 changed.push(key.into());
             }
         }
@@ -81,7 +89,7 @@ impl Writer {
     pub(super) fn trie_writes<'u>(
         &self,
         trie: TrieKey,
-        leaves: Option<&Leaves>,
+        leaves: Option<&LeafChanges>,
         updates: &[&'u NodeUpdates],
     ) -> Result<Writes<'u>, StorageError> {
         let mut changes: Vec<Change<'_>> = Vec::new();
@@ -98,28 +106,33 @@ impl Writer {
             }
             is_same
         });
-        // The path of the last node with few leaves. All nodes below it have few, too.
-        let mut few: Option<Nibbles> = None;
-        let mut stored = Cursor::new(|first| self.batch.range(Table::Nodes, first, LAST_KEY));
+        // The root of the last subtrie that is too small to store. Its descendants are not stored
+        // either.
+        let mut small_subtrie: Option<Nibbles> = None;
+        let mut stored = Cursor::new(|first| self.batch.range(Table::Nodes, first, MAX_KEY));
         let mut writes = Vec::new();
         for (index, &(path, rlp)) in changes.iter().enumerate() {
             let key = node_key(trie, &path);
             // The last byte is larger than every nibble, so the keys of the subtree end with `key`.
-            let had_many = stored.seek(&key[..key.len() - 1])?.is_some_and(|next| *next.0 <= *key);
-            let mut new = rlp.filter(|_| few.is_none_or(|few| !path.starts_with(&few)));
+            let was_stored =
+                stored.seek(&key[..key.len() - 1])?.is_some_and(|next| *next.0 <= *key);
+            let mut new = rlp.filter(|_| {
+                small_subtrie.is_none_or(|small_subtrie| !path.starts_with(&small_subtrie))
+            });
             if new.is_some() {
-                let has_many = match leaves.map(|it| if had_many { &it.lost } else { &it.gained }) {
-                    Some(keys) if !has_below(keys, &path) => had_many,
-                    _ => {
-                        proves_many_leaves(&path, &changes[index..])
-                            || self.has_many_leaves(trie, &path)?
-                    }
-                };
-                if !has_many {
-                    (few, new) = (Some(path), None);
+                let must_store =
+                    match leaves.map(|it| if was_stored { &it.deleted } else { &it.inserted }) {
+                        Some(keys) if !any_key_below(keys, &path) => was_stored,
+                        _ => {
+                            proves_many_leaves(&path, &changes[index..])
+                                || self.has_many_leaves(trie, &path)?
+                        }
+                    };
+                if !must_store {
+                    (small_subtrie, new) = (Some(path), None);
                 }
             }
-            if new.is_some() || had_many {
+            if new.is_some() || was_stored {
                 writes.push((key, new));
             }
         }
@@ -141,13 +154,13 @@ impl Writer {
     /// Whether the node at `path` has so many leaves below it that it is stored.
     fn has_many_leaves(&self, trie: TrieKey, path: &Nibbles) -> Result<bool, StorageError> {
         let (table, first, last) = leaf_keys(trie, path);
-        let mut leaves = self.batch.range(table, &first, &last).take(MAX_UNSTORED + 1);
-        Ok(leaves.try_fold(0, |count, leaf| leaf.map(|_| count + 1))? > MAX_UNSTORED)
+        let mut leaves = self.batch.range(table, &first, &last).take(MAX_UNSTORED_LEAVES + 1);
+        Ok(leaves.try_fold(0, |count, leaf| leaf.map(|_| count + 1))? > MAX_UNSTORED_LEAVES)
     }
 }
 
 /// Whether one of the sorted `keys` starts with `path`.
-fn has_below(keys: &[B256], path: &Nibbles) -> bool {
+fn any_key_below(keys: &[B256], path: &Nibbles) -> bool {
     let (first, last) = bounds(path);
     keys.get(keys.partition_point(|key| *key < first)).is_some_and(|key| *key <= last)
 }
@@ -166,6 +179,6 @@ fn proves_many_leaves(path: &Nibbles, changes: &[Change<'_>]) -> bool {
         // A subtree has one leaf, and one more for each child of a branch after the first.
         let children = rlp.len().saturating_sub(EMPTY_BRANCH_BYTES) / CHILD_BYTES;
         leaves += children.saturating_sub(1);
-        leaves > MAX_UNSTORED
+        leaves > MAX_UNSTORED_LEAVES
     })
 }

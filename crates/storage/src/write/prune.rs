@@ -5,7 +5,7 @@ use crate::{
     StorageError,
     gap::{EXPIRES, LAST_MISSING},
     store::Tables as _,
-    tables::{Table, versioned},
+    tables::{Table, history_key},
 };
 
 impl Writer {
@@ -23,15 +23,15 @@ impl Writer {
         for block in first + 1..=until {
             let changed = self.take_changes(block)?;
             for (table, key) in changed.keys() {
-                self.batch.discard(table.history(), &versioned(&key, block));
+                self.batch.discard(table.history(), &history_key(&key, block));
             }
             changed.wiped().try_for_each(|account| self.prune_wipe(account, block))?;
             for key in changed.nodes {
-                self.batch.discard(Table::NodeHistory, &versioned(&key, block));
+                self.batch.discard(Table::NodeHistory, &history_key(&key, block));
             }
             self.batch.replace(Table::Tries, &block.to_be_bytes(), None)?;
         }
-        self.batch.keep_from(Table::Changes, until + 1);
+        self.batch.retain_from(Table::Changes, until + 1);
         self.put_meta(EARLIEST_STATE, &until.to_be_bytes())?;
         Ok(until)
     }
@@ -43,28 +43,29 @@ impl Writer {
     #[doc(hidden)]
     pub fn expire(&mut self, states: u64, blocks: u64) -> Result<bool, StorageError> {
         /// The opcode `BLOCKHASH` reaches this far.
-        const READABLE_HASHES: u64 = 256;
+        const BLOCKHASH_WINDOW: u64 = 256;
         const MIN_WORK_BYTES: usize = 8 << 20;
-        let work = self.batch.bytes().max(MIN_WORK_BYTES);
-        let (states, limit) = (states.min(self.head()?.header.number), self.batch.bytes() + work);
+        let work_bytes = self.batch.bytes().max(MIN_WORK_BYTES);
+        let (states, limit_bytes) =
+            (states.min(self.head()?.header.number), self.batch.bytes() + work_bytes);
         let mut earliest = self.earliest_state()?;
-        while earliest < states && self.batch.bytes() < limit {
+        while earliest < states && self.batch.bytes() < limit_bytes {
             earliest = self.prune(states, 1)?;
         }
-        let blocks = blocks.min(earliest.saturating_sub(READABLE_HASHES));
-        let missing = self.batch.number(Table::Meta, LAST_MISSING)?;
+        let blocks = blocks.min(earliest.saturating_sub(BLOCKHASH_WINDOW));
+        let last_missing = self.batch.number(Table::Meta, LAST_MISSING)?;
         let mut next =
-            missing.map_or_else(|| self.first_block().map(|it| it.max(1)), |it| Ok(it + 1))?;
-        while next < blocks && self.batch.bytes() < limit + work {
+            last_missing.map_or_else(|| self.first_block().map(|it| it.max(1)), |it| Ok(it + 1))?;
+        while next < blocks && self.batch.bytes() < limit_bytes + work_bytes {
             assert!(
-                next > 0 && next + READABLE_HASHES < earliest,
+                next > 0 && next + BLOCKHASH_WINDOW < earliest,
                 "no remaining state needs the block"
             );
             self.remove_block(next)?;
             self.put_meta(LAST_MISSING, &next.to_be_bytes())?;
             self.put_meta(EXPIRES, &[])?;
             next += 1;
-            self.batch.keep_from(Table::Blocks, next);
+            self.batch.retain_from(Table::Blocks, next);
         }
         Ok(earliest < states || next < blocks)
     }

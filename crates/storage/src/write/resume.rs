@@ -17,14 +17,14 @@ use crate::{
     Database, Durability, StateEntry, StorageError, StoredAccount, codec,
     gap::LAST_MISSING,
     schema::SCHEMA,
-    store::{LAST_KEY, Tables as _},
+    store::{MAX_KEY, Tables as _},
     tables::{SCHEMA_VERSION, Table, node_key, slot_key},
 };
 
 /// The size of one transaction. It bounds the memory, for a state of any size.
 const BATCH_BYTES: usize = 8 << 20;
 /// The schema of an unfinished database.
-const UNFINISHED: u32 = 0;
+const UNFINISHED_SCHEMA: u32 = 0;
 
 /// Why a database does not take a state.
 #[derive(Debug, thiserror::Error)]
@@ -82,7 +82,7 @@ pub struct Resumption {
 }
 
 impl Writer {
-    fn nodes_of(&mut self, trie: TrieKey) -> impl FnMut(Nibbles, &[u8]) + '_ {
+    fn node_sink(&mut self, trie: TrieKey) -> impl FnMut(Nibbles, &[u8]) + '_ {
         move |path, rlp| self.batch.add(Table::Nodes, &node_key(trie, &path), rlp)
     }
 }
@@ -98,9 +98,9 @@ impl Database {
             return Err(ResumeError::NotNew);
         }
         for table in [Table::Accounts, Table::Slots, Table::Codes, Table::Nodes] {
-            writer.batch.clear(table, &[], LAST_KEY)?;
+            writer.batch.clear(table, &[], MAX_KEY)?;
         }
-        writer.put_meta(SCHEMA, &UNFINISHED.to_be_bytes())?;
+        writer.put_meta(SCHEMA, &UNFINISHED_SCHEMA.to_be_bytes())?;
         let (accounts, slots) = Default::default();
         Ok(Resumption { writer, first_block: u64::MAX, accounts, account: None, slots })
     }
@@ -147,13 +147,13 @@ impl Resumption {
     }
 
     fn put(&mut self, entry: StateEntry) -> Result<(), ResumeError> {
-        let is_in_place = match (entry, self.account) {
+        let is_in_order = match (entry, self.account) {
             (StateEntry::Account(key, stored), _) => {
-                self.close_account()?;
+                self.finish_account()?;
                 self.account = Some((key, stored));
                 self.writer.batch.add(Table::Accounts, &key.0, &stored.encode());
                 let leaf = account_leaf(&stored.account, stored.storage_root);
-                self.accounts.push(key, leaf, &mut self.writer.nodes_of(TrieKey::Accounts))
+                self.accounts.push(key, leaf, &mut self.writer.node_sink(TrieKey::Accounts))
             }
             (StateEntry::Code(code), Some((key, stored))) => {
                 let hash = stored.account.code_hash;
@@ -169,18 +169,18 @@ impl Resumption {
                     &slot_key(key, slot),
                     &codec::encode_slot(value),
                 );
-                let mut store = self.writer.nodes_of(TrieKey::Storage(key));
+                let mut store = self.writer.node_sink(TrieKey::Storage(key));
                 self.slots.push(slot, storage_leaf(value), &mut store)
             }
             (StateEntry::Code(_) | StateEntry::Slot(..), _) => false,
         };
-        is_in_place.then_some(()).ok_or(ResumeError::Misplaced)
+        is_in_order.then_some(()).ok_or(ResumeError::Misplaced)
     }
 
     /// Checks that the last account has its code and all its slots.
-    fn close_account(&mut self) -> Result<(), ResumeError> {
+    fn finish_account(&mut self) -> Result<(), ResumeError> {
         let Some((account, stored)) = self.account.take() else { return Ok(()) };
-        let found = self.slots.finish(&mut self.writer.nodes_of(TrieKey::Storage(account)));
+        let found = self.slots.finish(&mut self.writer.node_sink(TrieKey::Storage(account)));
         if found != stored.storage_root {
             return Err(ResumeError::StorageRoot { account, expected: stored.storage_root, found });
         }
@@ -191,8 +191,8 @@ impl Resumption {
     }
 
     fn commit(mut self, peg_record: Option<&[u8]>) -> Result<(), ResumeError> {
-        self.close_account()?;
-        let found = self.accounts.finish(&mut self.writer.nodes_of(TrieKey::Accounts));
+        self.finish_account()?;
+        let found = self.accounts.finish(&mut self.writer.node_sink(TrieKey::Accounts));
         let head = self.writer.head()?.header;
         if found != head.state_root {
             return Err(ResumeError::StateRoot { expected: head.state_root, found });
@@ -202,6 +202,7 @@ impl Resumption {
             writer.put_meta(LAST_MISSING, &(self.first_block - 1).to_be_bytes())?;
         }
         writer.put_meta(EARLIEST_STATE, &head.number.to_be_bytes())?;
+        // Only this commit makes the database usable, so a crash cannot expose an unverified state.
         writer.put_meta(SCHEMA, &SCHEMA_VERSION.to_be_bytes())?;
         peg_record.map_or(Ok(()), |record| writer.put_peg_record(record))?;
         Ok(writer.commit(Durability::Durable)?)

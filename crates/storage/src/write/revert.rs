@@ -5,11 +5,11 @@ use std::sync::Arc;
 use alloy_primitives::Bytes;
 use warpline_trie::{NodeUpdates, TrieKey};
 
-use super::{Writer, nodes::OldNodes, state::Changed};
+use super::{Writer, nodes::OldNodes, state::ChangeSet};
 use crate::{
     StorageError, nodes,
-    store::{Tables as _, is_marked},
-    tables::{Table, version_of, versioned},
+    store::{Tables as _, has_transactions},
+    tables::{Table, block_number_of, history_key},
     view::missing,
 };
 
@@ -36,7 +36,7 @@ impl Writer {
         if view.loaded_from.is_some() {
             self.remove_roots_from(number + 1)?;
         }
-        let mut divided = None;
+        let mut split_group = None;
         for block in (number + 1..=view.head().header.number).rev() {
             let changed = self.take_changes(block)?;
             self.revert_state(block, &changed)?;
@@ -44,10 +44,10 @@ impl Writer {
             self.set_head(block - 1);
             self.batch.end_log();
             let first = self.batch.replace(Table::Tries, &block.to_be_bytes(), None)?;
-            let Some(first) = first.map(|first| version_of(&first)) else { continue };
+            let Some(first) = first.map(|first| block_number_of(&first)) else { continue };
             let group = Group { first, last: block, nodes: changed.nodes };
             if first <= number {
-                divided = Some(group);
+                split_group = Some(group);
             } else {
                 self.revert_nodes(&group)?;
             }
@@ -58,32 +58,38 @@ impl Writer {
             "a revert is the first change of its transaction"
         );
         if number < view.head().header.number {
-            self.repeat_record(number)?;
+            self.reappend_head(number)?;
         }
-        match (divided, state.past()?) {
-            (Some(group), Some(past)) => self.shorten(group, number, &past.all(&state)?),
+        match (split_group, state.past()?) {
+            (Some(group), Some(past)) => self.truncate_group(group, number, &past.all(&state)?),
             _ => Ok(()),
         }
     }
 
-    /// Appends the record of the new head again. After damage to the tree, the last record of the segment files then
-    /// still names the head, and no removed block returns.
-    fn repeat_record(&mut self, number: u64) -> Result<(), StorageError> {
+    /// Appends the record of the new head again. If the LSM tree is lost, the recovery takes the
+    /// last record as the head, and would otherwise restore reverted blocks.
+    fn reappend_head(&mut self, number: u64) -> Result<(), StorageError> {
         let key = number.to_be_bytes();
         if self.batch.is_on_disk()
             && let Some(value) = self.batch.get(Table::Blocks, &key)?
         {
-            let (is_marked, record) = (is_marked(&value), self.batch.open(Table::Blocks, value)?);
+            let (has_transactions, record) =
+                (has_transactions(&value), self.batch.open(Table::Blocks, value)?);
             self.batch.discard(Table::Blocks, &key);
-            self.batch.add_record(Table::Blocks, &key, &record.read(0..record.len())?, is_marked);
+            self.batch.add_record(
+                Table::Blocks,
+                &key,
+                &record.read(0..record.len())?,
+                has_transactions,
+            );
         }
         Ok(())
     }
 
     /// Restores the accounts and slots before a block.
-    fn revert_state(&mut self, block: u64, changed: &Changed) -> Result<(), StorageError> {
+    fn revert_state(&mut self, block: u64, changed: &ChangeSet) -> Result<(), StorageError> {
         for (table, key) in changed.keys() {
-            let old_key = versioned(&key, block);
+            let old_key = history_key(&key, block);
             let old = self.batch.replace(table.history(), &old_key, None)?;
             let old = old.ok_or_else(|| StorageError::missing(table.history().name(), &old_key))?;
             self.batch.replace(table, &key, Some(&*old).filter(|old| !old.is_empty()))?;
@@ -102,7 +108,7 @@ impl Writer {
     /// Removes the history of the nodes that a group changed. Returns the nodes before the group.
     fn take_old_nodes(&mut self, group: &Group) -> Result<OldNodes, StorageError> {
         let old = group.nodes.iter().map(|key| {
-            let old_key = versioned(key, group.last);
+            let old_key = history_key(key, group.last);
             let version = self.batch.record(Table::NodeHistory, &old_key)?;
             let version = version.ok_or_else(|| StorageError::missing("node_history", &old_key))?;
             self.batch.discard(Table::NodeHistory, &old_key);
@@ -116,7 +122,7 @@ impl Writer {
 
     /// Makes block `number` the last one of a group whose later blocks were removed. `changes` lead
     /// from the stored trie to that after the block.
-    fn shorten(
+    fn truncate_group(
         &mut self,
         group: Group,
         number: u64,
@@ -126,9 +132,9 @@ impl Writer {
         for (trie, nodes) in changes {
             self.replace_nodes(self.trie_writes(*trie, None, &[nodes])?, &mut old)?;
         }
-        // Without the changes of the block, the states before it are pruned.
+        // A block without a change set has a pruned history, so it needs no old nodes.
         if self.batch.get(Table::Changes, &number.to_be_bytes())?.is_some() {
-            let changed = Changed {
+            let changed = ChangeSet {
                 nodes: self.put_old_nodes(number, old, false)?,
                 ..self.take_changes(number)?
             };
@@ -139,9 +145,9 @@ impl Writer {
     }
 
     /// Removes and returns the list of keys that a block changed.
-    pub(super) fn take_changes(&mut self, block: u64) -> Result<Changed, StorageError> {
+    pub(super) fn take_changes(&mut self, block: u64) -> Result<ChangeSet, StorageError> {
         let changed =
-            Changed::read(&self.batch, block)?.ok_or_else(|| missing("changes", block))?;
+            ChangeSet::read(&self.batch, block)?.ok_or_else(|| missing("changes", block))?;
         self.batch.discard(Table::Changes, &block.to_be_bytes());
         Ok(changed)
     }

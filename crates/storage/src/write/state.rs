@@ -9,11 +9,11 @@ use warpline_crypto::keccak256_each;
 use warpline_primitives::AccountDiff;
 use warpline_trie::TrieKey;
 
-use super::{ExecutedBlock, Writer, nodes::Leaves};
+use super::{ExecutedBlock, Writer, nodes::LeafChanges};
 use crate::{
     StorageError, StoredAccount, codec,
-    store::{Batch, Part, Tables},
-    tables::{Table, account_of_node, hash_in, slot_key, versioned},
+    store::{Batch, PartialBatch, Tables},
+    tables::{Table, account_of_node, history_key, slot_key, trailing_hash},
     threads::{self, ROWS_PER_JOB},
     view::damaged,
 };
@@ -21,7 +21,7 @@ use crate::{
 /// The keys that a block changed. Reverting and pruning need them to find the history entries.
 #[derive(Debug, Default, RlpDecodable, RlpEncodable)]
 #[rlp(trailing)]
-pub(crate) struct Changed {
+pub(crate) struct ChangeSet {
     pub(crate) accounts: Vec<B256>,
     pub(crate) slots: Vec<ChangedSlots>,
     /// For the last block of a group, the keys of the table `nodes` that the group changed.
@@ -37,7 +37,7 @@ pub(crate) struct ChangedSlots {
     pub(crate) slots: Vec<B256>,
 }
 
-impl Changed {
+impl ChangeSet {
     pub(crate) fn read(tables: &impl Tables, block: u64) -> Result<Option<Self>, StorageError> {
         let Some(record) = tables.record(Table::Changes, &block.to_be_bytes())? else {
             return Ok(None);
@@ -58,7 +58,8 @@ impl Changed {
         self.wiped.iter().flatten().copied()
     }
 
-    /// Names these sorted accounts in place of their slots and nodes.
+    /// Marks the storage of these sorted accounts as wiped, and drops their single slots and nodes
+    /// from the lists.
     fn set_wiped(&mut self, accounts: Vec<B256>) {
         let is_wiped = |account: B256| accounts.binary_search(&account).is_ok();
         self.slots.retain(|it| !is_wiped(it.account));
@@ -95,7 +96,7 @@ struct SlotChange {
 /// The changes of one key, oldest first.
 enum Versions<'c> {
     Account(&'c [AccountChange<'c>]),
-    /// With the hashed address.
+    /// The first field is the hashed address of the account.
     Slot(B256, &'c [SlotChange]),
 }
 
@@ -111,9 +112,9 @@ struct Group<'g> {
 
 /// The rows for some keys of a group.
 #[derive(Default)]
-struct Prepared {
-    rows: Part,
-    leaves: BTreeMap<TrieKey, Leaves>,
+struct PreparedRows {
+    rows: PartialBatch,
+    leaves: BTreeMap<TrieKey, LeafChanges>,
 }
 
 impl Writer {
@@ -139,13 +140,13 @@ impl Writer {
         }
         let (prepared, mut changed) =
             Group { batch: &self.batch, blocks, first, has_history, wiped: &wiped }.prepare()?;
-        let (mut parts, mut leaves) = (Vec::new(), BTreeMap::<_, Leaves>::new());
+        let (mut parts, mut leaves) = (Vec::new(), BTreeMap::<_, LeafChanges>::new());
         for prepared in prepared {
             parts.push(prepared.rows);
-            for (trie, Leaves { gained, lost }) in prepared.leaves {
+            for (trie, LeafChanges { inserted, deleted }) in prepared.leaves {
                 let all = leaves.entry(trie).or_default();
-                all.gained.extend(gained);
-                all.lost.extend(lost);
+                all.inserted.extend(inserted);
+                all.deleted.extend(deleted);
             }
         }
         self.batch.merge(parts);
@@ -162,7 +163,7 @@ impl Writer {
         Ok(())
     }
 
-    pub(super) fn put_changes(&mut self, block: u64, changed: &Changed) {
+    pub(super) fn put_changes(&mut self, block: u64, changed: &ChangeSet) {
         self.batch.add_record(
             Table::Changes,
             &block.to_be_bytes(),
@@ -174,7 +175,7 @@ impl Writer {
 
 impl Group<'_> {
     /// The new rows in the order of their keys, and the keys of each block.
-    fn prepare(&self) -> Result<(Vec<Prepared>, Vec<Changed>), StorageError> {
+    fn prepare(&self) -> Result<(Vec<PreparedRows>, Vec<ChangeSet>), StorageError> {
         let count = self.blocks.iter().map(ExecutedBlock::changes).sum();
         let hashed = threads::map(self.blocks.iter().enumerate(), count, |(block, executed)| {
             let keys = keccak256_each(executed.state.accounts().map(|(address, _)| address));
@@ -182,13 +183,13 @@ impl Group<'_> {
             Vec::from_iter(accounts.map(|((_, diff), key)| AccountChange { key, block, diff }))
         });
         let mut changes: Vec<_> = hashed.into_iter().flatten().collect();
-        threads::sort(&mut changes, |a, b| order(&a.key, &b.key));
+        threads::sort(&mut changes, |a, b| compare_hashes(&a.key, &b.key));
         let accounts = changes.chunk_by(|a, b| a.key == b.key);
         let with_slots =
             accounts.clone().filter(|it| it.iter().any(|it| !it.diff.storage.is_empty()));
         let storages = threads::map(with_slots, count, |it| (it[0].key, Self::slot_changes(it)));
 
-        let mut changed: Vec<_> = self.blocks.iter().map(|_| Changed::default()).collect();
+        let mut changed: Vec<_> = self.blocks.iter().map(|_| ChangeSet::default()).collect();
         changes.iter().for_each(|it| changed[it.block].accounts.push(it.key));
         let mut keys: Vec<_> = accounts.map(Versions::Account).collect();
         for (account, slots) in &storages {
@@ -198,7 +199,7 @@ impl Group<'_> {
             );
         }
         let prepared = threads::map(keys.chunks(ROWS_PER_JOB), keys.len(), |keys| {
-            let mut prepared = Prepared::default();
+            let mut prepared = PreparedRows::default();
             for versions in keys {
                 match *versions {
                     Versions::Account(changes) => self.put_account(changes, &mut prepared)?,
@@ -230,14 +231,14 @@ impl Group<'_> {
             let slots = slots.into_iter().zip(diff.storage.iter());
             values.extend(slots.map(|(slot, (_, &value))| SlotChange { slot, block, value }));
         }
-        threads::sort(&mut values, |a, b| order(&a.slot, &b.slot));
+        threads::sort(&mut values, |a, b| compare_hashes(&a.slot, &b.slot));
         values
     }
 
     fn put_account(
         &self,
         changes: &[AccountChange<'_>],
-        to: &mut Prepared,
+        out: &mut PreparedRows,
     ) -> Result<(), StorageError> {
         let key = changes[0].key;
         let (old, mut storage_root) = self.old_account(key)?;
@@ -248,7 +249,7 @@ impl Group<'_> {
                 diff.account.map(|account| StoredAccount { account, storage_root }.encode());
             (block, stored.unwrap_or_default())
         });
-        self.put_leaf(TrieKey::Accounts, &key.0, old, values, self.has_history, to);
+        self.put_leaf(TrieKey::Accounts, &key.0, old, values, self.has_history, out);
         Ok(())
     }
 
@@ -256,21 +257,21 @@ impl Group<'_> {
         &self,
         account: B256,
         changes: &[SlotChange],
-        to: &mut Prepared,
+        out: &mut PreparedRows,
     ) -> Result<(), StorageError> {
         let key = slot_key(account, changes[0].slot);
         let old = self.batch.get(Table::Slots, &key)?.as_deref().unwrap_or_default().to_vec();
         let values = changes.iter().map(|it| (it.block, codec::encode_slot(it.value)));
         // A block can create a destroyed contract again. The history must keep the value before the wipe.
         let has_version = self.wiped.binary_search(&account).is_ok()
-            && self.batch.get(Table::SlotHistory, &versioned(&key, self.first))?.is_some();
+            && self.batch.get(Table::SlotHistory, &history_key(&key, self.first))?.is_some();
         self.put_leaf(
             TrieKey::Storage(account),
             &key,
             old,
             values,
             self.has_history && !has_version,
-            to,
+            out,
         );
         Ok(())
     }
@@ -283,27 +284,31 @@ impl Group<'_> {
         mut stored: Vec<u8>,
         values: impl Iterator<Item = (usize, Vec<u8>)>,
         adds_history: bool,
-        to: &mut Prepared,
+        out: &mut PreparedRows,
     ) {
         let table = if trie == TrieKey::Accounts { Table::Accounts } else { Table::Slots };
         let existed = !stored.is_empty();
         for (block, value) in values {
             if adds_history {
-                to.rows.add(table.history(), &versioned(key, self.first + block as u64), &stored);
+                out.rows.add(
+                    table.history(),
+                    &history_key(key, self.first + block as u64),
+                    &stored,
+                );
             }
             stored = value;
         }
-        to.rows.set(table, key, Some(&*stored).filter(|it| !it.is_empty()), existed);
+        out.rows.set(table, key, Some(&*stored).filter(|it| !it.is_empty()), existed);
         if !existed {
-            to.leaves.entry(trie).or_default().gained.push(hash_in(key));
+            out.leaves.entry(trie).or_default().inserted.push(trailing_hash(key));
         } else if stored.is_empty() {
-            to.leaves.entry(trie).or_default().lost.push(hash_in(key));
+            out.leaves.entry(trie).or_default().deleted.push(trailing_hash(key));
         }
     }
 }
 
 /// The order of two hashes. Their first words nearly always decide, without a call of `memcmp`.
-fn order(one: &B256, other: &B256) -> Ordering {
+fn compare_hashes(one: &B256, other: &B256) -> Ordering {
     let start = |hash: &B256| hash.first_chunk().copied().map(u64::from_be_bytes);
     start(one).cmp(&start(other)).then_with(|| one.cmp(other))
 }

@@ -9,14 +9,14 @@ use warpline_trie::TrieKey;
 use super::Writer;
 use crate::{
     StorageError, nodes,
-    store::{LAST_KEY, Tables as _},
-    tables::{Table, trie_prefix, version_of, versioned},
+    store::{MAX_KEY, Tables as _},
+    tables::{Table, block_number_of, history_key, trie_prefix},
 };
 
 /// The tables with the storage of `account`, each with the first and the last key. Their histories have the same bounds.
 pub(crate) fn storage_keys(account: B256) -> [(Table, Vec<u8>, Vec<u8>); 2] {
     [(Table::Slots, account.to_vec()), (Table::Nodes, trie_prefix(TrieKey::Storage(account)))]
-        .map(|(table, prefix)| (table, prefix.clone(), [&prefix, LAST_KEY].concat()))
+        .map(|(table, prefix)| (table, prefix.clone(), [&prefix, MAX_KEY].concat()))
 }
 
 impl Writer {
@@ -28,11 +28,11 @@ impl Writer {
                 batch.discard(table, key);
                 let Some(block) = block else { return Ok(()) };
                 if table == Table::Slots {
-                    batch.add(Table::SlotHistory, &versioned(key, block), &old);
+                    batch.add(Table::SlotHistory, &history_key(key, block), &old);
                 } else {
                     let version = nodes::version(Some(&old), None)
                         .map_err(|error| StorageError::damaged("nodes", key, error))?;
-                    batch.add_record(Table::NodeHistory, &versioned(key, block), &version, false);
+                    batch.add_record(Table::NodeHistory, &history_key(key, block), &version, false);
                 }
                 Ok(())
             })?;
@@ -44,8 +44,8 @@ impl Writer {
     pub(super) fn revert_wipe(&mut self, account: B256, block: u64) -> Result<(), StorageError> {
         for (table, first, last) in storage_keys(account) {
             self.batch.scan(table.history(), &first, &last, |batch, version, value| {
-                assert!(version_of(version) <= block, "the history ends at the head");
-                if version_of(version) < block {
+                assert!(block_number_of(version) <= block, "the history ends at the head");
+                if block_number_of(version) < block {
                     return Ok(());
                 }
                 let old = if table == Table::Slots {
@@ -66,7 +66,7 @@ impl Writer {
     pub(super) fn prune_wipe(&mut self, account: B256, block: u64) -> Result<(), StorageError> {
         for (table, first, last) in storage_keys(account) {
             self.batch.scan(table.history(), &first, &last, |batch, version, _| {
-                if version_of(version) == block {
+                if block_number_of(version) == block {
                     batch.discard(table.history(), version);
                 }
                 Ok(())

@@ -9,10 +9,10 @@ use alloy_trie::{
     nodes::{BranchNodeRef, ExtensionNodeRef, LeafNodeRef, RlpNode},
 };
 
-use crate::nodes::MAX_UNSTORED;
+use crate::nodes::MAX_UNSTORED_LEAVES;
 
 /// Receives the path and the RLP of each node that the database stores.
-pub(super) type Store<'s> = &'s mut dyn FnMut(Nibbles, &[u8]);
+pub(super) type NodeSink<'s> = &'s mut dyn FnMut(Nibbles, &[u8]);
 
 #[derive(Debug, Default)]
 pub(super) struct SortedTrie {
@@ -34,29 +34,33 @@ struct Branch {
 impl SortedTrie {
     /// Adds a leaf. Returns false, and changes nothing, unless `key` is larger than all earlier keys.
     #[must_use]
-    pub(super) fn push(&mut self, key: B256, value: Box<[u8]>, store: Store<'_>) -> bool {
+    pub(super) fn push(&mut self, key: B256, value: Box<[u8]>, store: NodeSink<'_>) -> bool {
         if let Some((last, _)) = &self.last {
             if key <= *last {
                 return false;
             }
-            let shared = Nibbles::unpack(last).common_prefix_length(&Nibbles::unpack(key));
-            self.place_last(Some(shared), store);
+            let common_prefix = Nibbles::unpack(last).common_prefix_length(&Nibbles::unpack(key));
+            self.insert_last_leaf(Some(common_prefix), store);
         }
         self.last = Some((key, value));
         true
     }
 
     /// Returns the root, and leaves an empty trie.
-    pub(super) fn finish(&mut self, store: Store<'_>) -> B256 {
-        self.place_last(None, store).map_or(EMPTY_ROOT_HASH, keccak256)
+    pub(super) fn finish(&mut self, store: NodeSink<'_>) -> B256 {
+        self.insert_last_leaf(None, store).map_or(EMPTY_ROOT_HASH, keccak256)
     }
 
     /// Puts the last leaf into its branch, and completes the branches that the next key does not pass. That key
-    /// has `shared` nibbles in common with the last one. Without a next key, returns the RLP of the root.
-    fn place_last(&mut self, shared: Option<usize>, store: Store<'_>) -> Option<Vec<u8>> {
+    /// has `common_prefix` nibbles in common with the last one. Without a next key, returns the RLP of the root.
+    fn insert_last_leaf(
+        &mut self,
+        common_prefix: Option<usize>,
+        store: NodeSink<'_>,
+    ) -> Option<Vec<u8>> {
         let (key, value) = self.last.take()?;
         let key = Nibbles::unpack(key);
-        let start = self.open_parent(shared);
+        let start = self.open_parent(common_prefix);
         let mut rlp = alloy_rlp::encode(LeafNodeRef::new(&key.slice(start..), &value));
         let mut leaves = 1;
         loop {
@@ -64,28 +68,31 @@ impl SortedTrie {
             parent.children.push(RlpNode::from_rlp(&rlp));
             parent.mask.set_bit(key.get_unchecked(parent.depth));
             parent.leaves += leaves;
-            let branch = self.open.pop_if(|parent| Some(parent.depth) != shared)?;
+            let branch = self.open.pop_if(|parent| Some(parent.depth) != common_prefix)?;
             leaves = branch.leaves;
-            let mut keep = |depth: usize, rlp: Vec<u8>| {
-                if leaves > MAX_UNSTORED {
+            let mut store_if_large = |depth: usize, rlp: Vec<u8>| {
+                if leaves > MAX_UNSTORED_LEAVES {
                     store(key.slice(..depth), &rlp);
                 }
                 rlp
             };
             let node = BranchNodeRef::new(&branch.children, branch.mask);
-            rlp = keep(branch.depth, alloy_rlp::encode(node));
-            let start = self.open_parent(shared);
+            rlp = store_if_large(branch.depth, alloy_rlp::encode(node));
+            let start = self.open_parent(common_prefix);
             if start < branch.depth {
                 let (path, child) = (key.slice(start..branch.depth), RlpNode::from_rlp(&rlp));
-                rlp = keep(start, alloy_rlp::encode(ExtensionNodeRef::new(&path, &child)));
+                rlp =
+                    store_if_large(start, alloy_rlp::encode(ExtensionNodeRef::new(&path, &child)));
             }
         }
     }
 
-    /// Opens the branch at which the next key turns off, if it is below all open ones. Returns the depth of the
+    /// Opens the branch at which the next key diverges, if it is below all open ones. Returns the depth of the
     /// children of the deepest branch.
-    fn open_parent(&mut self, shared: Option<usize>) -> usize {
-        if let Some(depth) = shared.filter(|_| shared > self.open.last().map(|it| it.depth)) {
+    fn open_parent(&mut self, common_prefix: Option<usize>) -> usize {
+        if let Some(depth) =
+            common_prefix.filter(|_| common_prefix > self.open.last().map(|it| it.depth))
+        {
             self.open.push(Branch { depth, ..Branch::default() });
         }
         self.open.last().map_or(0, |parent| parent.depth + 1)
@@ -125,7 +132,7 @@ mod tests {
             let empty = (TrieKey::Accounts, EMPTY_ROOT_HASH);
             let (expected, nodes) = change_leaves(Arc::new(MemoryTables::new()), empty, leaves)?;
             let below = |path| keys.iter().filter(|it| Nibbles::unpack(it).starts_with(path)).count();
-            let large = nodes.written.iter().filter(|(path, _)| below(path) > MAX_UNSTORED);
+            let large = nodes.written.iter().filter(|(path, _)| below(path) > MAX_UNSTORED_LEAVES);
             prop_assert_eq!(root, expected);
             prop_assert_eq!(stored, large.map(|(path, rlp)| (*path, rlp.to_vec())).collect());
         }
