@@ -24,7 +24,7 @@ const SAT_PER_BITCOIN: u64 = 100_000_000;
 pub struct Msat(u64);
 
 impl Msat {
-    /// Nothing.
+    /// Zero millisatoshis.
     pub const ZERO: Self = Self(0);
     /// The 21 million bitcoin that can exist.
     pub const MAX_MONEY: Self = Self::from_sat(21_000_000 * SAT_PER_BITCOIN);
@@ -195,7 +195,7 @@ pub enum AmountError {
 }
 
 impl AmountError {
-    /// Advises two spellings that [`Price::read`] accepts.
+    /// The error for an ambiguous amount. It suggests two spellings that [`Price::read`] accepts.
     fn ambiguous(thousands: Decimal, amount: Decimal, unit: Unit) -> Self {
         let mut amount = amount.round_dp(unit.decimals()).normalize();
         if amount.scale() == 3 {
@@ -206,7 +206,7 @@ impl AmountError {
 }
 
 impl Price {
-    /// The highest amount in a currency.
+    /// The highest amount in a fiat currency: 10^15.
     const MAX: Decimal = Decimal::from_parts(0xa4c6_8000, 0x0003_8d7e, 0, false, 0);
 
     /// Creates a price.
@@ -226,14 +226,15 @@ impl Price {
             amount.rescale(max);
         }
         let price = Self { amount, unit };
-        let is_possible = match unit {
+        let is_in_range = match unit {
             Unit::Currency(_) => amount <= Self::MAX,
             _ => price.in_bitcoin().is_some_and(|amount| amount <= Msat::MAX_MONEY),
         };
-        if is_possible { Ok(price) } else { Err(AmountError::TooLarge) }
+        if is_in_range { Ok(price) } else { Err(AmountError::TooLarge) }
     }
 
-    /// The price of an invoice that is free, or whose payer has not chosen the amount yet. No text is read as it.
+    /// The price of a free invoice, or of one whose payer has not chosen the amount yet. Parsing
+    /// never returns it.
     pub fn zero(unit: Unit) -> Self {
         let decimals = if matches!(unit, Unit::Currency(_)) { unit.decimals() } else { 0 };
         Self { amount: Decimal::new(0, decimals), unit }
@@ -280,9 +281,13 @@ impl FromStr for Price {
             return Err(format());
         }
         let unit: Unit = unit.parse()?;
-        let (written, needed) = (amount.scale(), amount.normalize().scale());
-        let can_have_three = unit != Unit::Satoshi && unit.decimals() >= 3;
-        if written == 3 && needed < 3 && amount >= Decimal::ONE && !can_have_three {
+        let (written_decimals, significant_decimals) = (amount.scale(), amount.normalize().scale());
+        let allows_three_decimals = unit != Unit::Satoshi && unit.decimals() >= 3;
+        if written_decimals == 3
+            && significant_decimals < 3
+            && amount >= Decimal::ONE
+            && !allows_three_decimals
+        {
             let amount = amount.normalize();
             return Err(AmountError::Ambiguous {
                 thousands: (amount * Decimal::ONE_THOUSAND).normalize(),
@@ -311,7 +316,7 @@ impl TryFrom<String> for Price {
 mod tests {
     use super::*;
 
-    fn refusal(text: &str) -> String {
+    fn parse_error(text: &str) -> String {
         text.parse::<Price>().unwrap_err().to_string()
     }
 
@@ -341,23 +346,23 @@ mod tests {
 
     #[test]
     fn impossible_prices_are_refused() {
-        assert!(refusal("12.50").contains("such as `12.50 EUR`"));
-        assert!(refusal("1e9 EUR").contains("such as"));
-        assert!(refusal("12,50 EUR").contains("such as"));
-        assert!(refusal("5 EURO").contains("unknown currency `EURO`"));
-        assert_eq!(refusal("12.505 EUR"), "EUR has at most 2 decimals");
+        assert!(parse_error("12.50").contains("such as `12.50 EUR`"));
+        assert!(parse_error("1e9 EUR").contains("such as"));
+        assert!(parse_error("12,50 EUR").contains("such as"));
+        assert!(parse_error("5 EURO").contains("unknown currency `EURO`"));
+        assert_eq!(parse_error("12.505 EUR"), "EUR has at most 2 decimals");
         for (text, expected) in [
             ("1.250 EUR", "write 1250 or 1.25"),
             ("5.000 sat", "write 5000 or 5"),
             ("1.250 JPY", "write 1250 or 1.25"),
         ] {
-            assert!(refusal(text).ends_with(expected), "{}", refusal(text));
+            assert!(parse_error(text).ends_with(expected), "{}", parse_error(text));
         }
-        assert_eq!(refusal("0.5 JPY"), "JPY has at most 0 decimals");
-        assert_eq!(refusal("0 EUR"), "the amount must be greater than zero");
-        assert_eq!(refusal("-1 sat"), "the amount must be greater than zero");
-        assert_eq!(refusal("21000001 BTC"), "the amount is too large");
-        assert_eq!(refusal("1000000000000001 EUR"), "the amount is too large");
+        assert_eq!(parse_error("0.5 JPY"), "JPY has at most 0 decimals");
+        assert_eq!(parse_error("0 EUR"), "the amount must be greater than zero");
+        assert_eq!(parse_error("-1 sat"), "the amount must be greater than zero");
+        assert_eq!(parse_error("21000001 BTC"), "the amount is too large");
+        assert_eq!(parse_error("1000000000000001 EUR"), "the amount is too large");
         assert_eq!(Price::MAX, Decimal::from(1_000_000_000_000_000_u64));
     }
 }

@@ -1,4 +1,4 @@
-//! What has happened to an invoice between two moments. A shop's software is told about it.
+//! Derives events from two states of an invoice. The shop sends them as webhooks.
 
 use crate::{
     PaymentState, Status,
@@ -12,14 +12,14 @@ pub enum Change {
     PaymentReceived {
         /// The payment.
         source: PaymentSource,
-        /// Whether it came after the end of the invoice.
+        /// Whether it came after the invoice expired.
         is_late: bool,
     },
     /// A payment has become final.
     PaymentSettled {
         /// The payment.
         source: PaymentSource,
-        /// Whether it came after the end of the invoice.
+        /// Whether it came after the invoice expired.
         is_late: bool,
     },
     /// The invoice has a new status.
@@ -72,8 +72,8 @@ pub fn changes(before: Moment<'_>, after: Moment<'_>) -> Vec<Change> {
     }
     let (old, new) = (before.status(), after.status());
     if old != new {
-        let is_skipped = new == Status::Settled && old != Status::Processing;
-        changes.extend(is_skipped.then_some(Change::Status(Status::Processing)));
+        let skips_processing = new == Status::Settled && old != Status::Processing;
+        changes.extend(skips_processing.then_some(Change::Status(Status::Processing)));
         changes.push(Change::Status(new));
     }
     changes

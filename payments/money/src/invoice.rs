@@ -5,9 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{IssuedAmount, Msat};
 
-/// Payments count as timely until this many seconds after the end.
+/// Payments count as timely until this many seconds after the expiry.
 const GRACE_S: u64 = 60;
-/// A payment can be short by this part of the amount. Exchanges deduct their fee from withdrawals.
+/// The tolerated underpayment is the amount divided by this. Exchanges deduct their fee from
+/// withdrawals.
 const MAX_SHORTFALL_DIVISOR: u64 = 100;
 
 /// What the merchant and the payer have agreed on.
@@ -33,18 +34,18 @@ impl Terms {
             amount,
             created_at,
             expires_at: created_at.saturating_add(valid_for_s),
-            confirmations: confirmations(amount),
+            confirmations: required_confirmations(amount),
             max_shortfall: Msat::new(amount.get() / MAX_SHORTFALL_DIVISOR),
         }
     }
 
-    /// The last second in which a payment counts as timely: a minute after the end, because the shop
+    /// The last second in which a payment counts as timely: a minute after the expiry, because the shop
     /// sees a payment later than the payer sends it.
     pub const fn last_second(&self) -> u64 {
         self.expires_at.saturating_add(GRACE_S)
     }
 
-    /// Whether a payment at this Unix time comes after the end.
+    /// Whether a payment at this Unix time comes after the expiry.
     #[doc(hidden)]
     pub const fn is_late_at(&self, received_at: u64) -> bool {
         received_at > self.last_second()
@@ -63,7 +64,7 @@ impl Terms {
 }
 
 /// The confirmations after which a payment of this size is final.
-const fn confirmations(amount: Msat) -> u32 {
+const fn required_confirmations(amount: Msat) -> u32 {
     match amount.sat_ceil() {
         0..=1_000_000 => 1,
         1_000_001..=10_000_000 => 3,
@@ -86,18 +87,18 @@ pub enum PaymentSource {
         /// The number of the block.
         block: u64,
     },
-    /// Issued money, which an event of its contract reports.
+    /// A transfer of a stablecoin (ERC-20).
     Issued {
         /// The hash of the transaction.
         transaction: [u8; 32],
-        /// The number of the event in its block.
+        /// The log index in the block.
         event: u64,
         /// What the payer has paid. For the invoice, only [`Payment::amount`] counts.
         amount: IssuedAmount,
     },
 }
 
-/// How certain a payment is.
+/// The confirmation state of a payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PaymentState {
@@ -105,13 +106,13 @@ pub enum PaymentState {
     Final,
     /// Its transaction is in the block at this height.
     InBlock(u32),
-    /// Its transaction waits for a block.
+    /// Its transaction is in the mempool.
     Unconfirmed,
-    /// Another transaction has spent its coins, or all nodes have forgotten it.
+    /// Its transaction was double-spent, or evicted from the mempool.
     Gone,
 }
 
-/// A payment as it is known now.
+/// A payment in its last known state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Payment {
     /// What identifies the payment.
@@ -122,19 +123,19 @@ pub struct Payment {
     pub fee: Msat,
     /// When the payment was first seen, in Unix seconds.
     pub received_at: u64,
-    /// How certain it is.
+    /// The confirmation state.
     pub state: PaymentState,
 }
 
 impl Payment {
-    /// Whether the payer has paid with issued money, and not with bitcoin.
+    /// Whether the payer has paid with a stablecoin, and not with bitcoin.
     pub const fn is_issued(&self) -> bool {
         matches!(self.source, PaymentSource::Issued { .. })
     }
 
     /// Whether this is one of the [final payments](Invoice::final_payments) of an invoice with these terms.
     pub fn is_final_bitcoin(&self, terms: Terms, tip: u32) -> bool {
-        let confirmations = terms.confirmations.max(confirmations(self.amount));
+        let confirmations = terms.confirmations.max(required_confirmations(self.amount));
         !self.is_issued() && Terms { confirmations, ..terms }.blocks_to_final(self.state, tip) == 0
     }
 }
@@ -171,7 +172,7 @@ pub enum Status {
     Settled,
     /// The payer has not paid enough in time.
     Expired,
-    /// A payment disappeared after the end, or the merchant has decided so.
+    /// A payment disappeared after the expiry, or the merchant has decided so.
     Invalid,
 }
 
@@ -209,7 +210,7 @@ impl Invoice {
         Self { terms, payments: Vec::new(), decision: None }
     }
 
-    /// Records what is known about a payment now. Returns whether it is new.
+    /// Inserts or updates a payment. Returns whether the invoice has changed.
     ///
     /// Reports can be repeated. The earliest time counts, because a shop that was offline sees a
     /// payment later than it was made.
@@ -224,7 +225,7 @@ impl Invoice {
         std::mem::replace(known, new) != new
     }
 
-    /// Whether no bitcoin block can change anything about the payments any more.
+    /// Whether each payment that has not disappeared is [final](Self::final_payments).
     pub fn is_final(&self, tip: u32) -> bool {
         let present = self.payments.iter().filter(|it| it.state != PaymentState::Gone);
         present.count() == self.final_payments(tip).count()
@@ -238,7 +239,8 @@ impl Invoice {
             payments.iter().partition(|it| terms.is_late_at(it.received_at));
         let is_gone = |payment: &&Payment| payment.state == PaymentState::Gone;
         let (gone, timely): (Vec<&Payment>, Vec<&Payment>) = timely.into_iter().partition(is_gone);
-        // A replacement has the time of the payment that it replaces. Only one of them could arrive.
+        // A replacement (RBF) inherits the time of the payment that it replaces. Only one of them
+        // can confirm, so they count once.
         let replaces = |new: &Payment, old: &Payment| match (new.source, old.source) {
             (PaymentSource::Bitcoin(a), PaymentSource::Bitcoin(b)) => {
                 a.txid != b.txid && new.received_at == old.received_at
@@ -255,11 +257,11 @@ impl Invoice {
         let (paid, paid_late) = (sum(&timely), sum(&late));
         let missing = |payment: &&Payment| terms.blocks_to_final(payment.state, tip);
         let is_enough = |amount: Msat| amount.plus(terms.max_shortfall) >= terms.amount;
-        let certain: Vec<_> = timely.iter().copied().filter(|it| missing(it) == 0).collect();
+        let finalized: Vec<_> = timely.iter().copied().filter(|it| missing(it) == 0).collect();
         let status = match decision {
             Some(Decision::Invalid) => Status::Invalid,
             Some(Decision::Settled) => Status::Settled,
-            None if is_enough(sum(&certain)) => Status::Settled,
+            None if is_enough(sum(&finalized)) => Status::Settled,
             None if is_enough(paid) => Status::Processing,
             None if now <= terms.last_second() => Status::New,
             None if is_enough(paid.plus(lost)) => Status::Invalid,
@@ -285,7 +287,7 @@ mod tests {
     use super::*;
 
     const CREATED: u64 = 1_000;
-    const END: u64 = CREATED + 900;
+    const EXPIRY: u64 = CREATED + 900;
     const TIP: u32 = 100;
 
     fn invoice(sat: u64) -> Invoice {
@@ -301,7 +303,7 @@ mod tests {
     }
 
     /// The status, and the due, late and overpaid satoshis, of an invoice of 10,000 sat.
-    fn after(payments: &[Payment], now: u64) -> (Status, u64, u64, u64) {
+    fn summary_after(payments: &[Payment], now: u64) -> (Status, u64, u64, u64) {
         let mut invoice = invoice(10_000);
         payments.iter().for_each(|&payment| _ = invoice.record(payment));
         let Summary { status, due, paid_late, overpaid, .. } = invoice.summary(now, TIP);
@@ -312,51 +314,54 @@ mod tests {
     fn the_status_follows_from_payments_and_time() {
         use PaymentState::{Final, Gone, InBlock, Unconfirmed};
         use Status::{Expired, Invalid, New, Processing, Settled};
-        assert_eq!(after(&[], CREATED), (New, 10_000, 0, 0));
-        assert_eq!(after(&[], END + GRACE_S + 1), (Expired, 10_000, 0, 0));
+        assert_eq!(summary_after(&[], CREATED), (New, 10_000, 0, 0));
+        assert_eq!(summary_after(&[], EXPIRY + GRACE_S + 1), (Expired, 10_000, 0, 0));
         let lightning = |sat, at| payment(1, sat, at, Final);
-        assert_eq!(after(&[lightning(10_000, END)], END), (Settled, 0, 0, 0));
-        assert_eq!(after(&[lightning(10_000, END + GRACE_S)], u64::MAX), (Settled, 0, 0, 0));
-        let late = lightning(10_000, END + GRACE_S + 1);
-        assert_eq!(after(&[late], u64::MAX), (Expired, 10_000, 10_000, 0));
-        let bitcoin = |sat, state| payment(2, sat, END, state);
-        assert_eq!(after(&[bitcoin(10_000, Unconfirmed)], END), (Processing, 0, 0, 0));
-        assert_eq!(after(&[bitcoin(10_000, Unconfirmed)], u64::MAX), (Processing, 0, 0, 0));
-        assert_eq!(after(&[bitcoin(12_000, InBlock(TIP))], END), (Settled, 0, 0, 2_000));
-        assert_eq!(after(&[bitcoin(10_000, Gone)], END), (New, 10_000, 0, 0));
-        assert_eq!(after(&[bitcoin(10_000, Gone)], u64::MAX), (Invalid, 10_000, 0, 0));
-        assert_eq!(after(&[bitcoin(1_000, Gone)], u64::MAX), (Expired, 10_000, 0, 0));
+        assert_eq!(summary_after(&[lightning(10_000, EXPIRY)], EXPIRY), (Settled, 0, 0, 0));
+        assert_eq!(
+            summary_after(&[lightning(10_000, EXPIRY + GRACE_S)], u64::MAX),
+            (Settled, 0, 0, 0)
+        );
+        let late = lightning(10_000, EXPIRY + GRACE_S + 1);
+        assert_eq!(summary_after(&[late], u64::MAX), (Expired, 10_000, 10_000, 0));
+        let bitcoin = |sat, state| payment(2, sat, EXPIRY, state);
+        assert_eq!(summary_after(&[bitcoin(10_000, Unconfirmed)], EXPIRY), (Processing, 0, 0, 0));
+        assert_eq!(summary_after(&[bitcoin(10_000, Unconfirmed)], u64::MAX), (Processing, 0, 0, 0));
+        assert_eq!(summary_after(&[bitcoin(12_000, InBlock(TIP))], EXPIRY), (Settled, 0, 0, 2_000));
+        assert_eq!(summary_after(&[bitcoin(10_000, Gone)], EXPIRY), (New, 10_000, 0, 0));
+        assert_eq!(summary_after(&[bitcoin(10_000, Gone)], u64::MAX), (Invalid, 10_000, 0, 0));
+        assert_eq!(summary_after(&[bitcoin(1_000, Gone)], u64::MAX), (Expired, 10_000, 0, 0));
     }
 
     #[test]
     fn a_payer_can_pay_in_parts_and_slightly_less() {
-        let part = payment(1, 4_000, END, PaymentState::Final);
-        assert_eq!(after(&[part], END), (Status::New, 6_000, 0, 0));
-        let rest = payment(2, 5_900, END, PaymentState::Unconfirmed);
-        assert_eq!(after(&[part, rest], END), (Status::Processing, 0, 0, 0));
-        let less = payment(2, 5_899, END, PaymentState::Unconfirmed);
-        assert_eq!(after(&[part, less], END), (Status::New, 101, 0, 0));
+        let part = payment(1, 4_000, EXPIRY, PaymentState::Final);
+        assert_eq!(summary_after(&[part], EXPIRY), (Status::New, 6_000, 0, 0));
+        let rest = payment(2, 5_900, EXPIRY, PaymentState::Unconfirmed);
+        assert_eq!(summary_after(&[part, rest], EXPIRY), (Status::Processing, 0, 0, 0));
+        let less = payment(2, 5_899, EXPIRY, PaymentState::Unconfirmed);
+        assert_eq!(summary_after(&[part, less], EXPIRY), (Status::New, 101, 0, 0));
     }
 
     #[test]
     fn a_replaced_part_is_not_a_lost_payment() {
-        let half = |id, state| payment(id, 5_000, END, state);
+        let half = |id, state| payment(id, 5_000, EXPIRY, state);
         let (old, new) = (half(1, PaymentState::Gone), half(2, PaymentState::InBlock(TIP)));
-        assert_eq!(after(&[old, new], u64::MAX), (Status::Expired, 5_000, 0, 0));
-        assert_eq!(after(&[old, half(2, PaymentState::Gone)], u64::MAX).0, Status::Expired);
+        assert_eq!(summary_after(&[old, new], u64::MAX), (Status::Expired, 5_000, 0, 0));
+        assert_eq!(summary_after(&[old, half(2, PaymentState::Gone)], u64::MAX).0, Status::Expired);
         let other = Payment { received_at: CREATED, ..old };
-        assert_eq!(after(&[other, new], u64::MAX).0, Status::Invalid);
+        assert_eq!(summary_after(&[other, new], u64::MAX).0, Status::Invalid);
     }
 
     #[test]
     fn larger_amounts_need_more_confirmations() {
         for (sat, confirmations) in [(1_000_000, 1), (1_000_001, 3), (10_000_001, 6)] {
             let mut invoice = invoice(sat);
-            invoice.record(payment(1, sat, END, PaymentState::InBlock(TIP)));
-            let missing = |tip| invoice.summary(END, tip).missing_confirmations;
+            invoice.record(payment(1, sat, EXPIRY, PaymentState::InBlock(TIP)));
+            let missing = |tip| invoice.summary(EXPIRY, tip).missing_confirmations;
             assert_eq!(missing(TIP), confirmations - 1);
             assert_eq!(missing(TIP - 1), confirmations, "the block is not part of the chain");
-            let status = |tip| invoice.summary(END, tip).status;
+            let status = |tip| invoice.summary(EXPIRY, tip).status;
             assert_eq!(status(TIP + confirmations - 1), Status::Settled);
             if confirmations > 1 {
                 assert_eq!(status(TIP + confirmations - 2), Status::Processing);
@@ -376,9 +381,9 @@ mod tests {
     #[test]
     fn the_earliest_report_decides_whether_a_payment_is_timely() {
         let late = payment(1, 10_000, u64::MAX, PaymentState::Unconfirmed);
-        let timely = Payment { received_at: END, state: PaymentState::InBlock(TIP), ..late };
-        assert_eq!(after(&[late, timely], u64::MAX).0, Status::Settled);
-        assert_eq!(after(&[timely, late], u64::MAX).0, Status::Processing);
+        let timely = Payment { received_at: EXPIRY, state: PaymentState::InBlock(TIP), ..late };
+        assert_eq!(summary_after(&[late, timely], u64::MAX).0, Status::Settled);
+        assert_eq!(summary_after(&[timely, late], u64::MAX).0, Status::Processing);
     }
 
     fn reports() -> impl Strategy<Value = Vec<Payment>> {
@@ -388,7 +393,7 @@ mod tests {
             Just(PaymentState::Unconfirmed),
             Just(PaymentState::Gone),
         ];
-        let report = (0..4_u8, 1..15_000_u64, CREATED..END + 200, state);
+        let report = (0..4_u8, 1..15_000_u64, CREATED..EXPIRY + 200, state);
         proptest::collection::vec(
             report.prop_map(|(id, sat, at, state)| payment(id, sat, at, state)),
             0..8,
@@ -408,7 +413,7 @@ mod tests {
         }
 
         #[test]
-        fn no_satoshi_is_lost(reports in reports(), now in CREATED..END + 200) {
+        fn no_satoshi_is_lost(reports in reports(), now in CREATED..EXPIRY + 200) {
             let mut invoice = invoice(10_000);
             reports.iter().for_each(|&report| _ = invoice.record(report));
             let summary = invoice.summary(now, TIP);

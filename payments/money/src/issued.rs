@@ -1,4 +1,4 @@
-//! Issued money: tokens with the value of a currency.
+//! Amounts of stablecoins ("issued money"): tokens with the value of a fiat currency.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Msat, Terms, Unit};
 
-/// An amount of issued money, with all the decimals that the money has.
+/// An amount of a stablecoin, with all decimals of the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct IssuedAmount {
     /// The number of tokens.
@@ -27,10 +27,10 @@ impl fmt::Display for IssuedAmount {
     }
 }
 
-/// Issued money has another unit than an invoice. So it counts as the part of the invoice that it pays, and the
-/// full price always pays the whole invoice.
+/// An invoice counts in millisatoshis. A payment in a stablecoin is credited pro rata, so the full
+/// price always pays the whole invoice.
 impl Terms {
-    /// What `paid` counts for an invoice that costs `price`. Parts of the smallest unit do not count.
+    /// The amount to credit if `paid` of the `price` has arrived, rounded down.
     pub fn part_for(&self, paid: Decimal, price: Decimal) -> Msat {
         let part = Decimal::from(self.amount.get()).checked_mul(paid.normalize());
         let part = part.and_then(|part| part.checked_div(price)).and_then(|part| part.to_u64());

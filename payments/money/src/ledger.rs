@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::Msat;
 
-/// A place or a person that has money.
+/// An account of the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Account {
     /// The merchant's own bitcoin wallet.
@@ -13,15 +13,15 @@ pub enum Account {
     Lightning,
     /// The shop's accounts on a Warpline chain.
     Coins,
-    /// The merchant's own account with issued money.
+    /// The merchant's own account with a stablecoin.
     Issued,
     /// Customers: they pay, and get refunds.
     Customers,
-    /// Customers' money that the shop sends on. Its balance is what the shop still owes, below zero.
+    /// Customers' money that the shop forwards. A negative balance is the shop's liability.
     Remittances,
     /// Other receivers of the merchant's payments.
     Others,
-    /// Networks and Lightning providers.
+    /// Network fees, and the fees of Lightning service providers.
     Fees,
 }
 
@@ -45,9 +45,9 @@ impl fmt::Display for Account {
 pub struct Booking {
     /// The time in Unix seconds.
     pub at: u64,
-    /// The account that has less now.
+    /// The account that the money leaves.
     pub from: Account,
-    /// The account that has more now.
+    /// The account that receives the money.
     pub to: Account,
     /// The amount.
     pub amount: Msat,

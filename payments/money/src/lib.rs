@@ -20,6 +20,15 @@
 //! });
 //! assert_eq!(invoice.summary(1_700_000_021, 0).status, Status::Settled);
 //! ```
+//!
+//! # Rules
+//!
+//! - An invoice has no stored status (`invoice`).
+//! - Recording a payment is idempotent. Its source identifies it, such as an outpoint or a payment
+//!   hash.
+//! - The shop starts an outgoing payment only from the state [`TransferState::Allowed`]
+//!   (`transfer`).
+//! - Bookings are double-entry, so all accounts add up to zero (`ledger`).
 
 mod amount;
 mod change;

@@ -13,7 +13,7 @@ const MAX_AGE_S: u64 = 60;
 const MAX_PRICE: Decimal = Decimal::from_parts(0, 0, 1, false, 0);
 /// The number of sources that must agree.
 const MIN_SOURCES: usize = 3;
-/// The largest difference between two sources that agree, as a part of their median.
+/// The largest difference between two sources that agree, as a fraction of their median: 2%.
 const MAX_SPREAD: Decimal = Decimal::from_parts(2, 0, 0, false, 2);
 
 /// The price of one bitcoin in a currency.
@@ -85,8 +85,8 @@ pub enum RateError {
 /// Fails unless three prices agree that are at most a minute old. Fails too if as many others agree on another price.
 pub fn median(answers: &[SourcePrice], now: u64) -> Result<Decimal, RateError> {
     let is_recent = |answer: &&SourcePrice| {
-        let is_possible = answer.per_bitcoin > Decimal::ZERO && answer.per_bitcoin <= MAX_PRICE;
-        is_possible && now.abs_diff(answer.quoted_at) <= MAX_AGE_S
+        let is_in_range = answer.per_bitcoin > Decimal::ZERO && answer.per_bitcoin <= MAX_PRICE;
+        is_in_range && now.abs_diff(answer.quoted_at) <= MAX_AGE_S
     };
     let mut prices: Vec<_> = answers.iter().filter(is_recent).map(|it| it.per_bitcoin).collect();
     prices.sort_unstable();
@@ -96,20 +96,23 @@ pub fn median(answers: &[SourcePrice], now: u64) -> Result<Decimal, RateError> {
     let spread = RateError::Spread { lowest: prices[0], highest: prices[prices.len() - 1] };
     let width = |group: &[Decimal]| group[group.len() - 1] - group[0];
     for size in (MIN_SOURCES..=prices.len()).rev() {
-        let groups = || prices.windows(size).filter(|it| width(it) <= middle(it) * MAX_SPREAD);
+        let groups =
+            || prices.windows(size).filter(|it| width(it) <= median_of_sorted(it) * MAX_SPREAD);
         let Some(group) = groups().min_by_key(|it| width(it)) else { continue };
-        // Official and street rates can form two camps, and only the merchant can choose between them.
+        // Two disjoint clusters of equal size, such as official and parallel-market rates, give no
+        // price.
         if groups().any(|other| other[0] > group[size - 1] || other[size - 1] < group[0]) {
             break;
         }
-        // Between two middle prices of the group, the other sources decide.
-        return Ok(middle(&prices).clamp(group[(size - 1) / 2], group[size / 2]));
+        // A group of even size has two middle prices. Within them, choose the value nearest to the
+        // median of all sources.
+        return Ok(median_of_sorted(&prices).clamp(group[(size - 1) / 2], group[size / 2]));
     }
     Err(spread)
 }
 
 /// The median of sorted prices, of which there is at least one.
-fn middle(prices: &[Decimal]) -> Decimal {
+fn median_of_sorted(prices: &[Decimal]) -> Decimal {
     match prices.len() % 2 {
         0 => (prices[prices.len() / 2 - 1] + prices[prices.len() / 2]) / Decimal::TWO,
         _ => prices[prices.len() / 2],

@@ -28,18 +28,18 @@ pub enum PaymentSource {
         /// The number of the block.
         block: u64,
     },
-    /// Issued money, which an event of its contract reports.
+    /// A transfer of a stablecoin (ERC-20).
     Issued {
         /// The hash of the transaction.
         transaction: [u8; 32],
-        /// The number of the event in its block.
+        /// The log index in the block.
         event: u64,
         /// What the payer has paid. For the invoice, only [`Payment::amount`] counts.
         amount: IssuedAmount,
     },
 }
 
-/// A payment as it is known now.
+/// A payment in its last known state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Payment {
     /// What identifies the payment.
@@ -50,7 +50,7 @@ pub struct Payment {
     pub fee: Msat,
     /// When the payment was first seen, in Unix seconds.
     pub received_at: u64,
-    /// How certain it is.
+    /// The confirmation state.
     pub state: PaymentState,
 }
 
@@ -72,14 +72,14 @@ pub enum Change {
     PaymentReceived {
         /// The payment.
         source: PaymentSource,
-        /// Whether it came after the end of the invoice.
+        /// Whether it came after the invoice expired.
         is_late: bool,
     },
     /// A payment has become final.
     PaymentSettled {
         /// The payment.
         source: PaymentSource,
-        /// Whether it came after the end of the invoice.
+        /// Whether it came after the invoice expired.
         is_late: bool,
     },
     /// The invoice has a new status.
@@ -98,7 +98,7 @@ pub struct Moment<'i> {
     pub tip: u32,
 }
 
-/// A place or a person that has money.
+/// An account of the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Account {
     /// The merchant's own bitcoin wallet.
@@ -107,15 +107,15 @@ pub enum Account {
     Lightning,
     /// The shop's accounts on a Warpline chain.
     Coins,
-    /// The merchant's own account with issued money.
+    /// The merchant's own account with a stablecoin.
     Issued,
     /// Customers: they pay, and get refunds.
     Customers,
-    /// Customers' money that the shop sends on. Its balance is what the shop still owes, below zero.
+    /// Customers' money that the shop forwards. A negative balance is the shop's liability.
     Remittances,
     /// Other receivers of the merchant's payments.
     Others,
-    /// Networks and Lightning providers.
+    /// Network fees, and the fees of Lightning service providers.
     Fees,
 }
 
@@ -124,23 +124,23 @@ pub enum Account {
 pub struct Booking {
     /// The time in Unix seconds.
     pub at: u64,
-    /// The account that has less now.
+    /// The account that the money leaves.
     pub from: Account,
-    /// The account that has more now.
+    /// The account that receives the money.
     pub to: Account,
     /// The amount.
     pub amount: Msat,
 }
 
 impl Payment {
-    /// Whether the payer has paid with issued money, and not with bitcoin.
+    /// Whether the payer has paid with a stablecoin, and not with bitcoin.
     pub const fn is_issued(&self) -> bool {
         matches!(self.source, PaymentSource::Issued { .. })
     }
 }
 
 impl Terms {
-    /// Whether a payment came after the end.
+    /// Whether a payment came after the expiry.
     pub const fn is_late(&self, payment: &Payment) -> bool {
         self.is_late_at(payment.received_at)
     }
@@ -157,7 +157,7 @@ impl Invoice {
         Self { terms, payments: Vec::new(), decision: None }
     }
 
-    /// Records what is known about a payment now. Returns whether it is new.
+    /// Inserts or updates a payment. Returns whether the invoice has changed.
     ///
     /// Reports can be repeated. The earliest time counts, because a shop that was offline sees a
     /// payment later than it was made.
@@ -174,7 +174,7 @@ impl Invoice {
         is_new
     }
 
-    /// Whether no bitcoin block can change anything about the payments any more.
+    /// Whether each payment that has not disappeared is [final](Self::final_payments).
     pub fn is_final(&self, tip: u32) -> bool {
         internal::Invoice::of(self).is_final(tip)
     }
@@ -193,7 +193,7 @@ impl Invoice {
             .filter(move |it| internal::Payment::of(it).is_final_bitcoin(self.terms, tip))
     }
 
-    /// Plans a refund of bitcoin. `returned` is the sum of the shares of earlier ones, `then` the rate at
+    /// Plans a refund of bitcoin. `returned` is the sum of the shares of earlier ones, `invoice_rate` the rate at
     /// which the invoice was made, and `today` the present one. The result is in whole satoshis,
     /// because wallets make no other Lightning invoices.
     ///
@@ -201,13 +201,13 @@ impl Invoice {
     /// Fails if less has arrived, or if a rate is missing.
     pub fn refund(
         &self,
-        wish: RefundWish,
+        request: RefundWish,
         returned: Msat,
         tip: u32,
-        then: Option<Rate>,
+        invoice_rate: Option<Rate>,
         today: Option<Rate>,
     ) -> Result<Refund, RefundError> {
-        internal::Invoice::of(self).refund(wish, returned, tip, then, today)
+        internal::Invoice::of(self).refund(request, returned, tip, invoice_rate, today)
     }
 }
 

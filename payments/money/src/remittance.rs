@@ -1,4 +1,4 @@
-//! What a shop keeps from money that it sends on.
+//! The fee and the exchange spread that a shop keeps from a remittance.
 
 use rust_decimal::{Decimal, RoundingStrategy, prelude::ToPrimitive as _};
 use serde::{Deserialize, Serialize};
@@ -36,7 +36,8 @@ impl Split {
         self.sent.plus(self.fee).plus(self.spread)
     }
 
-    /// The same for a `part` of the payment, which is at most 1. The amounts are rounded down.
+    /// The split of a partial payment. `part` is a fraction of at most 1. The amounts are rounded
+    /// down.
     #[must_use]
     pub fn part(&self, part: Decimal) -> Self {
         let reduce = |amount: Msat| {
@@ -53,10 +54,10 @@ impl Margin {
     /// # Errors
     /// Fails if one of them is negative, or if nothing is left for the receiver.
     pub fn new(fee: Decimal, spread: Decimal) -> Result<Self, MarginError> {
-        let is_possible = fee >= Decimal::ZERO
+        let is_valid = fee >= Decimal::ZERO
             && spread >= Decimal::ZERO
             && fee.checked_add(spread).is_some_and(|it| it < Decimal::ONE_HUNDRED);
-        if is_possible { Ok(Self { fee, spread }) } else { Err(MarginError) }
+        if is_valid { Ok(Self { fee, spread }) } else { Err(MarginError) }
     }
 
     /// The fee in percent.
@@ -78,7 +79,7 @@ impl Margin {
         let (fee, spread) = (part(self.fee)?, part(self.spread)?);
         let left = paid.minus(fee).minus(spread);
         let sent = Msat::from_sat(left.get() / MSAT_PER_SAT);
-        // The rest of the last satoshi is a part of the fee.
+        // The fee absorbs the rounding to whole satoshis.
         let fee = paid.minus(sent).minus(spread);
         (sent > Msat::ZERO).then_some(Split { sent, fee, spread })
     }

@@ -8,8 +8,8 @@ use crate::{
     invoice::{Invoice, Payment},
 };
 
-/// After this time, no Lightning payment can arrive any more: eight days. Nodes on the way give up after at
-/// most 1,008 blocks.
+/// The time after which a Lightning payment counts as no longer in flight: eight days. Its HTLCs
+/// time out after at most 1,008 blocks.
 pub const MAX_FLIGHT_S: u64 = 8 * 24 * 3_600;
 
 /// The state of a transfer.
@@ -28,7 +28,7 @@ pub const MAX_FLIGHT_S: u64 = 8 * 24 * 3_600;
 /// `Failed` then. Payments by hand include those of a partner to bank accounts. They can come back later:
 /// `Returned`. A bank can pay after the shop has given the payment up. That leads to `Sent`, too.
 ///
-/// Only `Allowed` leads to `Sending` and `ByHand`, so no money leaves without a decision. Each order has its own identifier,
+/// Only `Allowed` leads to `Sending` and `ByHand`, so no money leaves without a decision. Each payment attempt (`order`) has its own id,
 /// so a late report about an earlier order changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -37,7 +37,7 @@ pub enum TransferState {
     Open {
         /// Why the last destination was not paid.
         problem: Option<String>,
-        /// The last order, if it has failed.
+        /// The id of the last payment attempt, if it has failed.
         #[serde(default)]
         failed: Option<sha256::Hash>,
     },
@@ -53,21 +53,21 @@ pub enum TransferState {
         /// Why the policy has not decided.
         reason: String,
     },
-    /// The money can leave, and the wallet has not looked at the destination yet.
+    /// The transfer is approved, and the wallet has not resolved the destination yet.
     Allowed {
         /// The receiver.
         to: String,
     },
-    /// The merchant must pay from the own wallet, because the shop has no key for it.
+    /// The merchant must pay manually from an external wallet, whose keys the shop does not have.
     ByHand {
         /// The bitcoin address.
         to: String,
     },
-    /// The wallet pays.
+    /// The payment is in flight.
     Sending {
         /// The receiver.
         to: String,
-        /// What identifies the order.
+        /// The id of the payment attempt.
         order: sha256::Hash,
         /// The Lightning invoice or offer that the wallet pays.
         request: String,
@@ -85,7 +85,8 @@ pub enum TransferState {
         /// The preimage of the Lightning payment; `None` if the merchant has paid by hand.
         preimage: Option<String>,
     },
-    /// The policy has refused to send the money. The reason could warn a suspect.
+    /// The AML policy has refused the transfer. Showing the reason to the receiver could tip off a
+    /// suspect.
     Refused {
         /// The reason.
         reason: String,
@@ -138,17 +139,17 @@ pub enum TransferStep {
         /// The receiver.
         to: String,
     },
-    /// The shop's policy decides about a destination. An answer that comes after the decision of a
-    /// person changes nothing.
+    /// The shop's AML policy has screened a destination. A verdict after a manual decision is
+    /// ignored.
     Judge {
-        /// The destination in the question.
+        /// The screened destination.
         to: String,
         /// The answer.
         verdict: Verdict,
     },
     /// A person lets a held transfer leave.
     Release,
-    /// The shop cannot pay there.
+    /// The destination cannot be paid.
     Refuse {
         /// The reason.
         problem: String,
@@ -179,7 +180,7 @@ pub enum TransferStep {
     },
     /// The wallet will pay.
     Send {
-        /// What identifies the order. It was never used before.
+        /// The id of the payment attempt. It was never used before.
         order: sha256::Hash,
         /// The Lightning invoice or offer.
         request: String,
@@ -188,7 +189,7 @@ pub enum TransferStep {
     },
     /// The payment has arrived.
     Succeed {
-        /// What identifies the order.
+        /// The id of the payment attempt.
         order: sha256::Hash,
         /// The time in Unix seconds.
         at: u64,
@@ -199,7 +200,7 @@ pub enum TransferStep {
     },
     /// The payment has failed, and no money has left.
     Fail {
-        /// What identifies the order.
+        /// The id of the payment attempt.
         order: sha256::Hash,
         /// The reason.
         problem: String,
@@ -224,7 +225,7 @@ impl TransferState {
     #[must_use]
     pub fn after(&self, step: TransferStep, is_refund: bool) -> Option<Self> {
         use TransferStep as Step;
-        let end = |problem, failed| match is_refund {
+        let failure_state = |problem, failed| match is_refund {
             true => Self::Open { problem: Some(problem), failed },
             false => Self::Failed { problem, failed },
         };
@@ -238,10 +239,11 @@ impl TransferState {
                 | Self::ByHand { .. },
                 Step::Cancel { .. },
             ) => Self::Cancelled,
+            // Before the HTLCs time out, a cancelled payment could still settle.
             (Self::Sending { since, .. }, Step::Cancel { at }) if at >= since + MAX_FLIGHT_S => {
                 Self::Cancelled
             }
-            (Self::Named { to }, Step::Judge { to: asked, verdict }) if to == asked => {
+            (Self::Named { to }, Step::Judge { to: screened, verdict }) if to == screened => {
                 match verdict {
                     Verdict::Allow => Self::Allowed { to },
                     Verdict::Hold { reason } => Self::Held { to, reason },
@@ -250,7 +252,7 @@ impl TransferState {
             }
             (Self::Held { to, .. }, Step::Release) => Self::Allowed { to },
             (Self::Named { .. } | Self::Allowed { .. }, Step::Refuse { problem }) => {
-                end(problem, None)
+                failure_state(problem, None)
             }
             (Self::Allowed { .. }, Step::LeaveToMerchant { to }) => Self::ByHand { to },
             (Self::ByHand { to }, Step::PaidByHand { at }) => {
@@ -267,7 +269,8 @@ impl TransferState {
                 Self::Sent { to, at, preimage: None, .. },
                 Step::Return { at: returned_at, problem },
             ) => Self::Returned { to, at, returned_at, problem },
-            // The statement of the bank contains both movements.
+            // The bank has returned the payment before it was recorded as sent. The statement has
+            // the debit and the credit.
             (Self::ByHand { .. }, Step::Return { problem, .. }) => {
                 Self::Failed { problem, failed: None }
             }
@@ -279,7 +282,7 @@ impl TransferState {
             {
                 Self::Sent { to, at, fee, preimage: Some(preimage) }
             }
-            // Lightning nodes rarely report a failure first, and then the success.
+            // In rare cases, a Lightning node reports a failure and then a success for one payment.
             (
                 Self::Open { failed, .. } | Self::Failed { failed, .. },
                 Step::Succeed { order, at, fee, preimage },
@@ -289,13 +292,13 @@ impl TransferState {
             (Self::Sending { order, .. }, Step::Fail { order: failed, problem })
                 if order == failed =>
             {
-                end(problem, Some(order))
+                failure_state(problem, Some(order))
             }
             _ => return None,
         })
     }
 
-    /// Whether the shop works on it.
+    /// Whether the shop advances the transfer without a person.
     pub const fn is_under_way(&self) -> bool {
         matches!(self, Self::Named { .. } | Self::Allowed { .. } | Self::Sending { .. })
     }
@@ -309,7 +312,7 @@ impl TransferState {
     }
 }
 
-/// How much to return.
+/// The requested amount of a refund.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefundWish {
     /// The satoshis that have arrived.
@@ -335,7 +338,7 @@ pub struct Refund {
 /// There is nothing to return, or not that much.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RefundError {
-    /// The refund exceeds what has arrived for good.
+    /// The refund exceeds the final payments.
     #[error("at most {left} of this invoice can be returned")]
     TooMuch {
         /// What was not returned yet.
@@ -353,7 +356,7 @@ impl Invoice {
         self.payments.iter().filter(move |it| it.is_final_bitcoin(self.terms, tip))
     }
 
-    /// Plans a refund of bitcoin. `returned` is the sum of the shares of earlier ones, `then` the rate at
+    /// Plans a refund of bitcoin. `returned` is the sum of the shares of earlier ones, `invoice_rate` the rate at
     /// which the invoice was made, and `today` the present one. The result is in whole satoshis,
     /// because wallets make no other Lightning invoices.
     ///
@@ -361,10 +364,10 @@ impl Invoice {
     /// Fails if less has arrived, or if a rate is missing.
     pub fn refund(
         &self,
-        wish: RefundWish,
+        request: RefundWish,
         returned: Msat,
         tip: u32,
-        then: Option<Rate>,
+        invoice_rate: Option<Rate>,
         today: Option<Rate>,
     ) -> Result<Refund, RefundError> {
         let (late, timely): (Vec<_>, Vec<_>) =
@@ -375,15 +378,16 @@ impl Invoice {
         let left = received.minus(returned);
         // What the received satoshis are worth today. The rate of the invoice holds only for the
         // money that it asked for.
-        let worth = match (then, today) {
-            (Some(then), Some(today)) if then.currency == today.currency => {
+        let worth = match (invoice_rate, today) {
+            (Some(invoice_rate), Some(today)) if invoice_rate.currency == today.currency => {
                 let priced = timely.min(self.terms.amount);
-                let today = today.to_bitcoin(then.value(priced)).ok_or(RefundError::NoRate)?;
+                let today =
+                    today.to_bitcoin(invoice_rate.value(priced)).ok_or(RefundError::NoRate)?;
                 today.plus(received.minus(priced))
             }
             _ => received,
         };
-        let refund = match wish {
+        let refund = match request {
             RefundWish::AsPaid => Refund { amount: left, share: left },
             RefundWish::Excess => {
                 let issued = self.payments.iter().filter(|it| it.is_issued());
@@ -394,13 +398,15 @@ impl Invoice {
                 let excess = timely.minus(price).plus(late).minus(returned);
                 Refund { amount: excess, share: excess }
             }
-            RefundWish::AsPriced => Refund { amount: part(worth, left, received), share: left },
+            RefundWish::AsPriced => {
+                Refund { amount: mul_div_ceil(worth, left, received), share: left }
+            }
             RefundWish::Exactly(price) => match price.in_bitcoin() {
                 Some(amount) => Refund { amount, share: amount },
                 None => {
                     let amount = today.and_then(|today| today.to_bitcoin(price.amount()));
                     let amount = amount.ok_or(RefundError::NoRate)?;
-                    Refund { amount, share: part(received, amount, worth) }
+                    Refund { amount, share: mul_div_ceil(received, amount, worth) }
                 }
             },
         };
@@ -413,11 +419,11 @@ impl Invoice {
 }
 
 /// `whole * numerator / denominator`, rounded up.
-fn part(whole: Msat, numerator: Msat, denominator: Msat) -> Msat {
+fn mul_div_ceil(whole: Msat, numerator: Msat, denominator: Msat) -> Msat {
     let [whole, numerator, denominator] =
         [whole, numerator, denominator].map(|it| u128::from(it.get()));
-    let part = (whole * numerator).div_ceil(denominator.max(1));
-    Msat::new(u64::try_from(part).unwrap_or(u64::MAX))
+    let mul_div_ceil = (whole * numerator).div_ceil(denominator.max(1));
+    Msat::new(u64::try_from(mul_div_ceil).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]
@@ -466,7 +472,7 @@ mod tests {
         #[test]
         fn money_leaves_at_most_once(steps in steps(), is_refund: bool) {
             let mut state = TransferState::OPEN;
-            let mut can_leave = None;
+            let mut in_flight = None;
             let mut used = Vec::new();
             let (mut allowed, mut held) = (false, false);
             for step in steps {
@@ -489,16 +495,16 @@ mod tests {
                     TransferStep::LeaveToMerchant { .. } => prop_assert!(allowed && !held),
                     TransferStep::Send { order, .. } => {
                         prop_assert!(allowed && !held);
-                        prop_assert_eq!(can_leave, None);
-                        can_leave = Some(order);
+                        prop_assert_eq!(in_flight, None);
+                        in_flight = Some(order);
                         used.push(order);
                     }
                     TransferStep::Fail { order, .. } => {
-                        prop_assert_eq!(can_leave, Some(order));
-                        can_leave = None;
+                        prop_assert_eq!(in_flight, Some(order));
+                        in_flight = None;
                     }
                     TransferStep::PaidByHand { .. } | TransferStep::Cancel { .. } => {
-                        prop_assert_eq!(can_leave, None);
+                        prop_assert_eq!(in_flight, None);
                     }
                     _ => {}
                 }
@@ -528,9 +534,9 @@ mod tests {
         use PaymentState::{Final, Unconfirmed};
         let invoice =
             paid(&[(12_000, 1_500, Final), (500, 9_999, Final), (7_000, 1_500, Unconfirmed)]);
-        let refund = |wish, returned| {
+        let refund = |request, returned| {
             let refund =
-                invoice.refund(wish, Msat::from_sat(returned), 1, euro(50_000), euro(100_000));
+                invoice.refund(request, Msat::from_sat(returned), 1, euro(50_000), euro(100_000));
             refund.map(|it| (it.amount.sat_ceil(), it.share.sat_ceil()))
         };
         let exactly = |price: &str| RefundWish::Exactly(price.parse().unwrap());

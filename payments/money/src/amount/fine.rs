@@ -1,4 +1,4 @@
-//! The price of a single request, which tokens can pay in parts of a cent.
+//! Prices with fractions of a cent, for API requests that are paid in stablecoins.
 
 use std::fmt;
 

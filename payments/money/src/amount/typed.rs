@@ -60,15 +60,15 @@ impl Price {
     }
 }
 
-/// The amount and the unit in a text, whatever its size and its decimals.
+/// Parses the amount and the unit, without checking the range or the number of decimals.
 pub(super) fn read(text: &str, default: Option<Unit>) -> Result<(Decimal, Unit), AmountError> {
     let text = text.trim();
     if text.len() > MAX_BYTES {
         return Err(AmountError::Format(format!("{} characters", text.chars().count())));
     }
     let format = || AmountError::Format(text.replace(char::is_control, " "));
-    let plain: String = text.chars().filter_map(plain).collect();
-    let (before, number, after) = split(&plain).ok_or_else(format)?;
+    let normalized: String = text.chars().filter_map(normalize_char).collect();
+    let (before, number, after) = split(&normalized).ok_or_else(format)?;
     if before.contains('-') || after.contains('-') || (before, after) == ("(", ")") {
         return Err(AmountError::NotPositive);
     }
@@ -76,20 +76,20 @@ pub(super) fn read(text: &str, default: Option<Unit>) -> Result<(Decimal, Unit),
         [name, ""] | ["", name] => name.split_once(' ').unwrap_or((name, "")).into(),
         names => names,
     };
-    if names.concat().contains(['(', ')', ',', '+']) || plain.contains(char::is_control) {
+    if names.concat().contains(['(', ')', ',', '+']) || normalized.contains(char::is_control) {
         return Err(format());
     }
     let unit = match names {
         ["", ""] => default.ok_or_else(format)?,
-        [name, ""] => unit(name, default)?,
+        [name, ""] => parse_unit(name, default)?,
         // `$12 USD`: the code decides, and the sign must agree with it.
         [first, second] => {
             let code = second.parse().or_else(|_| first.parse()).map_err(|_| format())?;
-            let agrees = |name| unit(name, Some(code)) == Ok(code);
+            let agrees = |name| parse_unit(name, Some(code)) == Ok(code);
             (agrees(first) && agrees(second)).then_some(code).ok_or_else(format)?
         }
     };
-    let amount = amount(number, unit).ok_or_else(format)??;
+    let amount = parse_number(number, unit).ok_or_else(format)??;
     // Some wallets write `₿21,000` for 21,000 satoshis (BIP 177).
     if names.contains(&"₿") && names.contains(&"") && amount >= Decimal::ONE {
         return Err(AmountError::UnknownUnit("₿".to_owned()));
@@ -98,7 +98,7 @@ pub(super) fn read(text: &str, default: Option<Unit>) -> Result<(Decimal, Unit),
 }
 
 /// Replaces a character from another keyboard or a word processor with its form in ASCII.
-fn plain(character: char) -> Option<char> {
+fn normalize_char(character: char) -> Option<char> {
     let digit = |zero: char| char::from_digit(u32::from(character) - u32::from(zero), 10);
     match character {
         // These marks are invisible, and come along with copied text.
@@ -135,10 +135,10 @@ fn split(text: &str) -> Option<(&str, &str, &str)> {
     Some((text[..start].trim(), &text[start..end], after.trim()))
 }
 
-fn unit(name: &str, default: Option<Unit>) -> Result<Unit, AmountError> {
+fn parse_unit(name: &str, default: Option<Unit>) -> Result<Unit, AmountError> {
     let lower = name.to_lowercase();
     let lower = lower.trim_end_matches('.');
-    let is_own_sign = |unit: &Unit| match unit {
+    let is_symbol_of = |unit: &Unit| match unit {
         Unit::Currency(Currency::CHF) => ["fr", "sfr"].contains(&lower),
         Unit::Currency(currency) => {
             let sign = currency.symbol().symbol.to_lowercase();
@@ -149,17 +149,19 @@ fn unit(name: &str, default: Option<Unit>) -> Result<Unit, AmountError> {
         _ => false,
     };
     let named = || NAMES.iter().find(|(it, _)| *it == lower).map(|&(_, unit)| unit);
-    let unit = lower.parse().ok().or_else(|| default.filter(is_own_sign)).or_else(named);
+    let unit = lower.parse().ok().or_else(|| default.filter(is_symbol_of)).or_else(named);
     unit.ok_or_else(|| AmountError::UnknownUnit(name.to_owned()))
 }
 
 /// Reads digits with separators. `None` if they are no number.
-fn amount(number: &str, unit: Unit) -> Option<Result<Decimal, AmountError>> {
+fn parse_number(number: &str, unit: Unit) -> Option<Result<Decimal, AmountError>> {
     // A point or a comma that appears twice separates groups.
-    let mark = number.chars().rfind(|it| ['.', ','].contains(it));
-    let mark = mark.filter(|&mark| number.matches(mark).count() == 1);
-    let (whole, fraction) = mark.and_then(|it| number.split_once(it)).unwrap_or((number, ""));
-    let digits = ungrouped(whole).filter(|_| is_digits(fraction))?;
+    let decimal_mark = number.chars().rfind(|it| ['.', ','].contains(it));
+    let decimal_mark =
+        decimal_mark.filter(|&decimal_mark| number.matches(decimal_mark).count() == 1);
+    let (whole, fraction) =
+        decimal_mark.and_then(|it| number.split_once(it)).unwrap_or((number, ""));
+    let digits = strip_group_separators(whole).filter(|_| is_digits(fraction))?;
     let exact = |text: String| Decimal::from_str_exact(&text).ok();
     let Some(amount) = exact(format!("0{digits}.{fraction}0")) else {
         let decimals = AmountError::Decimals { unit, max: unit.decimals() };
@@ -168,11 +170,12 @@ fn amount(number: &str, unit: Unit) -> Option<Result<Decimal, AmountError>> {
     if fraction.len() != 3 || !is_digits(whole) || amount < Decimal::ONE {
         return Some(Ok(amount));
     }
-    // One mark before three digits remains, as in `1.250`.
+    // The ambiguous case: one separator before three digits, as in `1.250`.
     let thousands = exact(format!("{digits}{fraction}"))?;
-    let has_groups = ungrouped(number).is_some();
-    Some(match (unit, mark) {
-        // Wallets write `21,000 sats`. The pages write parts of a satoshi after a point.
+    let has_groups = strip_group_separators(number).is_some();
+    Some(match (unit, decimal_mark) {
+        // Wallets write `21,000 sats`. A point stays ambiguous, because the shop's pages use it for
+        // millisatoshis.
         (Unit::Satoshi, Some(',')) if has_groups => Ok(thousands),
         (Unit::Currency(_), _) if has_groups && unit.decimals() == 0 => Ok(thousands),
         (Unit::Bitcoin | Unit::Currency(_), Some('.')) if unit.decimals() >= 3 => Ok(amount),
@@ -181,7 +184,7 @@ fn amount(number: &str, unit: Unit) -> Option<Result<Decimal, AmountError>> {
 }
 
 /// The digits of a whole number without the separators of its groups. `None` if a group has a wrong length.
-fn ungrouped(whole: &str) -> Option<String> {
+fn strip_group_separators(whole: &str) -> Option<String> {
     let Some(separator) = whole.chars().find(|it| !it.is_ascii_digit()) else {
         return Some(whole.to_owned());
     };
@@ -312,7 +315,7 @@ mod tests {
         fn no_digit_is_lost_or_invented(text in "[0-9]{0,4}[-0-9.,' €$₿k٣é]{0,8}", unit in units()) {
             if let Ok(price) = Price::read(&text, Some(unit)) {
                 let digits = |text: &str| {
-                    let digits: String = text.chars().filter_map(plain).filter(char::is_ascii_digit).collect();
+                    let digits: String = text.chars().filter_map(normalize_char).filter(char::is_ascii_digit).collect();
                     digits.trim_matches('0').to_owned()
                 };
                 prop_assert_eq!(digits(&text), digits(&price.to_string()));
