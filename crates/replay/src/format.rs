@@ -68,6 +68,9 @@ pub(crate) fn decode(
 }
 
 /// The problem of an input that is well-formed, but cannot be used.
+///
+/// [`InputProblem`] is exhaustive and released, so it cannot get a variant for this cause (ADR
+/// 0070). `Unreadable` carries the message, although no I/O has failed.
 pub(crate) fn unusable(reason: impl Into<String>) -> InputProblem {
     InputProblem::Unreadable(io::Error::other(reason.into()))
 }

@@ -60,8 +60,13 @@ struct Fork {
     kind: u8,
     /// A block number or a timestamp.
     at: u64,
-    /// For the merge: the block at which the network splits, if any. For Regolith: the parameters of the rollup.
-    fork_block: Vec<u64>,
+    /// The meaning depends on `name`:
+    ///
+    /// - the merge: the block at which the network splits, if any;
+    /// - Regolith: the rollup's EIP-1559 elasticity and two denominators, and a flag for large
+    ///   contracts;
+    /// - [`DEVELOPMENT`] and [`CONFIDENTIAL`]: see these constants.
+    parameters: Vec<u64>,
     /// Only for the merge: the terminal total difficulty.
     difficulty: U256,
 }
@@ -125,11 +130,11 @@ impl Rules {
         let mut parameters =
             [elasticity, denominator, canyon_denominator].map(|it| it.get().into()).to_vec();
         parameters.push(schedule.has_large_contracts.into());
-        let entry = |fork: OpFork, at, fork_block| Fork {
+        let entry = |fork: OpFork, at, parameters| Fork {
             name: fork.name().to_owned(),
             kind: AT_TIME,
             at,
-            fork_block,
+            parameters,
             difficulty: U256::ZERO,
         };
         let later = schedule.forks.iter().map(|(fork, at)| entry(*fork, *at, Vec::new()));
@@ -153,7 +158,7 @@ impl Rules {
         });
         let mut schedule = OpSchedule::new(forks.collect::<Result<Vec<_>, _>>()?);
         let [elasticity, denominator, canyon_denominator, large @ (0 | 1)] =
-            regolith.fork_block[..]
+            regolith.parameters[..]
         else {
             return Err(unknown(regolith));
         };
@@ -214,11 +219,11 @@ impl Rules {
 }
 
 fn relaxations(chain: &ChainSpec) -> impl Iterator<Item = Fork> {
-    let entry = |name: &str, fork_block| Fork {
+    let entry = |name: &str, parameters| Fork {
         name: name.to_owned(),
         kind: AT_BLOCK,
         at: 0,
-        fork_block,
+        parameters,
         difficulty: U256::ZERO,
     };
     let parameters = chain.dev_rules().map_or_else(Vec::new, |it| {
@@ -235,7 +240,7 @@ fn relaxations(chain: &ChainSpec) -> impl Iterator<Item = Fork> {
 }
 
 fn relaxed(chain: ChainSpec, entry: &Fork) -> Result<ChainSpec, ChainProblem> {
-    match (&*entry.name, &entry.fork_block[..]) {
+    match (&*entry.name, &entry.parameters[..]) {
         (EQUAL_TIMESTAMPS, []) => Ok(chain.with_equal_timestamps()),
         (CONFIDENTIAL, &[time]) => chain.with_confidential_time(time).ok_or_else(|| {
             ChainProblem::UnknownFork("Confidential, of the feature `confidential`".into())
@@ -285,8 +290,8 @@ impl Fork {
             // `Rules::of` filters these forks out.
             ForkCondition::Never => (AT_TIME, u64::MAX, None, U256::ZERO),
         };
-        let fork_block = fork_block.into_iter().collect();
-        Self { name: fork.name().to_owned(), kind, at, fork_block, difficulty }
+        let parameters = fork_block.into_iter().collect();
+        Self { name: fork.name().to_owned(), kind, at, parameters, difficulty }
     }
 
     fn condition(&self) -> Result<(EthereumHardfork, ForkCondition), ChainProblem> {
@@ -296,7 +301,7 @@ impl Fork {
             AT_TIME => ForkCondition::Timestamp(self.at),
             AT_DIFFICULTY => ForkCondition::TTD {
                 activation_block_number: self.at,
-                fork_block: self.fork_block.first().copied(),
+                fork_block: self.parameters.first().copied(),
                 total_difficulty: self.difficulty,
             },
             kind => return Err(ChainProblem::UnknownCondition { fork, kind }),
