@@ -1,11 +1,6 @@
 //! Machines of a cluster in one process, with their own databases and JSON-RPC servers.
 
-use std::{
-    fs,
-    net::SocketAddr,
-    path::PathBuf,
-    time::{Duration, Instant},
-};
+use std::{fs, net::SocketAddr, path::PathBuf, time::Duration};
 
 use alloy_consensus::TxEip1559;
 use alloy_eips::{
@@ -30,9 +25,10 @@ use warpline_node::{
 };
 use warpline_primitives::Key;
 use warpline_storage::{Database, DatabaseOptions};
+use warpline_testkit::harness::eventually;
 
 /// The time for anything that must happen.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT_S: u64 = 60;
 const CHAIN_ID: u64 = 7002;
 /// A contract whose price differs between the sound machines and a faulty one.
 pub(crate) const MODEXP: Address = address!("0x0000000000000000000000000000000000000005");
@@ -247,9 +243,5 @@ impl Machine {
 
 /// Waits until `holds` returns true.
 pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let started = Instant::now();
-    while !holds().await {
-        assert!(started.elapsed() < PATIENCE, "does not happen: {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually!(what, holds().await, timeout_s = TIMEOUT_S, interval_ms = 50);
 }

@@ -1,19 +1,18 @@
 //! Headless Chromium, for the tests of web pages.
 
 use std::{
-    fs,
-    io::{self, BufRead as _, BufReader, Read as _, Write as _},
-    net::TcpStream,
+    fs, io,
     path::Path,
-    process::{Child, Command, Stdio},
-    thread,
-    time::{Duration, Instant},
+    process::{Command, Stdio},
+    time::Duration,
 };
 
 use serde_json::{Value, json};
 
-/// The time to start, and to show a change. Only a page that hangs takes this long, even on a busy machine.
-const PATIENCE: Duration = Duration::from_mins(2);
+use crate::harness::{Process, Request, Wait};
+
+/// The limit for one WebDriver command. Only a page that hangs takes this long, even on a busy machine.
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Screens below this width in pixels are phones.
 const PHONE_BELOW: u32 = 600;
@@ -28,7 +27,7 @@ const NAME: &str = "const name = (it) => [it.ariaLabel, ...[...it.labels ?? []].
 /// A browser that chromedriver controls (WebDriver, W3C). Its methods block, and panic after a failure.
 #[derive(Debug)]
 pub struct Browser {
-    driver: Child,
+    _driver: Process,
     address: String,
     session: String,
 }
@@ -59,11 +58,9 @@ impl Browser {
 
     /// Starts a browser of this width in pixels.
     pub fn start(width: u32) -> Self {
-        crate::set_deadline();
         let port = crate::free_port();
         let mut driver = Command::new("chromedriver");
-        let driver = driver.arg(format!("--port={port}")).stdout(Stdio::null()).spawn();
-        let driver = driver.expect("chromedriver is installed");
+        let driver = Process::spawn(driver.arg(format!("--port={port}")).stdout(Stdio::null()));
         let size = format!("--window-size={width},900");
         // Chromium refuses to run as root with its sandbox.
         let options = ["--headless", "--disable-gpu", "--no-sandbox", &size];
@@ -72,40 +69,19 @@ impl Browser {
             "goog:loggingPrefs": { "browser": "SEVERE" },
         } } });
         let mut browser =
-            Self { driver, address: format!("127.0.0.1:{port}"), session: String::new() };
-        let start = Instant::now();
-        while browser.session.is_empty() {
-            assert!(start.elapsed() < PATIENCE, "chromedriver does not answer");
-            thread::sleep(Duration::from_millis(50));
-            if let Ok(answer) = browser.send("POST", "/session", &wanted) {
-                let id = answer["sessionId"].as_str().expect("Chromium starts");
-                browser.session = format!("/session/{}", id);
-            }
-        }
+            Self { _driver: driver, address: format!("127.0.0.1:{port}"), session: String::new() };
+        let answer =
+            crate::wait_for("chromedriver", || browser.send("POST", "/session", &wanted).ok());
+        let id = answer["sessionId"].as_str().expect("Chromium starts");
+        browser.session = format!("/session/{id}");
         browser
     }
 
     fn send(&self, method: &str, path: &str, body: &Value) -> io::Result<Value> {
-        let (mut stream, body) = (TcpStream::connect(&self.address)?, body.to_string());
-        let length = body.len();
-        write!(
-            stream,
-            "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
-             Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
-        )?;
+        let request = Request::new(&format!("{method} {path}"), body).timeout(TIMEOUT);
         // chromedriver does not close the connection.
-        stream.set_read_timeout(Some(PATIENCE))?;
-        let (mut reader, mut length, mut line) = (BufReader::new(stream), 0, String::new());
-        while line != "\r\n" {
-            line.clear();
-            reader.read_line(&mut line)?;
-            if let Some(value) = line.to_lowercase().strip_prefix("content-length:") {
-                length = value.trim().parse().map_err(io::Error::other)?;
-            }
-        }
-        let mut body = vec![0; length];
-        reader.read_exact(&mut body)?;
-        let mut answer: Value = serde_json::from_slice(&body)?;
+        let response = request.write_to(&self.address)?.try_response()?;
+        let mut answer: Value = serde_json::from_str(&response.body)?;
         Ok(answer["value"].take())
     }
 
@@ -224,19 +200,14 @@ impl Browser {
 
     /// Waits until a script returns something other than `null` or `false`, and returns that.
     pub fn wait_until(&self, script: &str) -> Value {
-        let start = Instant::now();
-        loop {
+        let outcome = Wait::BLOCKING.poll(|| {
             let result = self.run(script);
             // A script fails while the next page loads.
-            if !result.is_null() && result != false && result.get("error").is_none() {
-                return result;
-            }
-            if start.elapsed() > PATIENCE {
-                let shown = self.run("return document.body.innerText");
-                panic!("{script} returns {result} in\n{}", shown.as_str().unwrap_or_default());
-            }
-            thread::sleep(Duration::from_millis(50));
-        }
+            let is_ready = !result.is_null() && result != false && result.get("error").is_none();
+            if is_ready { Ok(result) } else { Err(result) }
+        });
+        outcome
+            .unwrap_or_else(|result| panic!("{script} returns {result} in\n{}", self.wait_for("")))
     }
 
     /// Loads a page.
@@ -263,16 +234,12 @@ impl Browser {
 
     /// Waits until the page shows a text, and returns all its text.
     pub fn wait_for(&self, text: &str) -> String {
-        let start = Instant::now();
-        loop {
-            let shown = self.run("return document.body.innerText");
-            let shown = shown.as_str().unwrap_or_default();
-            if shown.contains(text) {
-                return shown.to_owned();
+        Wait::BLOCKING.retry(|| {
+            match self.run("return document.body.innerText").as_str().unwrap_or_default() {
+                shown if shown.contains(text) => Ok(shown.to_owned()),
+                shown => Err(format!("no {text:?} in\n{shown}")),
             }
-            assert!(start.elapsed() < PATIENCE, "no {text:?} in\n{shown}");
-            thread::sleep(Duration::from_millis(50));
-        }
+        })
     }
 }
 
@@ -280,7 +247,5 @@ impl Drop for Browser {
     fn drop(&mut self) {
         // This ends the browser. chromedriver alone would leave it running.
         let _ = self.send("DELETE", &self.session, &json!({}));
-        let _ = self.driver.kill();
-        let _ = self.driver.wait();
     }
 }

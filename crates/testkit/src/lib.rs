@@ -37,6 +37,8 @@ mod check;
 mod deadline;
 mod deprecated;
 mod engines;
+#[doc(hidden)]
+pub mod harness;
 mod hints;
 mod integration;
 mod interface;

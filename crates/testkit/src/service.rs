@@ -4,19 +4,18 @@ use std::{
     collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
-    process::{Child, Command},
+    process::Command,
     thread,
-    time::{Duration, Instant},
 };
 
 use tempfile::NamedTempFile;
 
-const PATIENCE: Duration = Duration::from_mins(2);
+use crate::harness::{Process, Wait};
 
 /// A server process. Dropping it kills the process, and prints its output if the test has failed.
 #[derive(Debug)]
 pub struct Service {
-    child: Child,
+    child: Process,
     log: NamedTempFile,
 }
 
@@ -26,10 +25,9 @@ impl Service {
     /// # Errors
     /// Fails if the program cannot start.
     pub fn start(command: &mut Command) -> io::Result<Self> {
-        crate::set_deadline();
         let log = NamedTempFile::new()?;
         command.stdout(log.as_file().try_clone()?).stderr(log.as_file().try_clone()?);
-        Ok(Self { child: command.spawn()?, log })
+        Ok(Self { child: Process::try_spawn(command)?, log })
     }
 
     /// Waits for a line that starts with `label`, and returns the next word.
@@ -51,8 +49,7 @@ impl Service {
     /// # Panics
     /// If the process fails, or does not end within two minutes.
     pub fn stop(mut self) {
-        let sent = Command::new("sh").arg("-c").arg(format!("kill {}", self.child.id())).status();
-        assert!(sent.is_ok_and(|status| status.success()), "cannot send SIGTERM");
+        self.child.signal("TERM");
         let status = wait_for("the end of the process", || self.child.try_wait().ok()?);
         assert!(status.success(), "{status}");
     }
@@ -65,28 +62,18 @@ impl Service {
 impl Drop for Service {
     #[expect(clippy::print_stdout, reason = "the test runner shows it with the failure")]
     fn drop(&mut self) {
-        // Both fail only if the process has ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
         if thread::panicking() {
             println!("output of process {}:\n{}", self.child.id(), self.output());
         }
     }
 }
 
-/// Calls `look` until it returns a value.
+/// Calls `poll` until it returns a value.
 ///
 /// # Panics
 /// After two minutes. The message contains `what`.
-pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let start = Instant::now();
-    loop {
-        if let Some(value) = look() {
-            return value;
-        }
-        assert!(start.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
-        thread::sleep(Duration::from_millis(50));
-    }
+pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    Wait::BLOCKING.retry(|| poll().ok_or_else(|| what.to_owned()))
 }
 
 /// The bytes of all files below `folder`, for tests that a command writes nothing.

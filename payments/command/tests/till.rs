@@ -28,10 +28,10 @@ mod users;
 use std::{
     collections::BTreeSet,
     fs,
-    io::{BufRead as _, BufReader},
+    io::BufRead as _,
     net::SocketAddr,
     path::Path,
-    process::{Child, Command, Output, Stdio},
+    process::{Command, Output, Stdio},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -48,7 +48,10 @@ use warpline_lightning::{
     },
 };
 use warpline_regtest::Regtest;
-use warpline_testkit::free_port;
+use warpline_testkit::{
+    free_port,
+    harness::{Process, wait_until},
+};
 use warpline_till::Payout;
 
 const TPUB: &str = "tpubDC5FSnBiZDMmhiuCmWAYsLwgLYrrT9rAqvTySfuCCrgsWz8wxMXUS9Tb9iVMvcRbvFcAHGkMD5Kx8koh4GquNGNTfohfk7pgjhaPCdXpoba";
@@ -94,7 +97,7 @@ async fn init_lightning(directory: &Path) -> LocalNetwork {
 
 /// A running shop. It is killed when it is dropped.
 struct Serving {
-    child: Child,
+    child: Process,
     /// The key and the address of the Lightning node, if others can connect to it.
     node: Option<(PublicKey, SocketAddr)>,
 }
@@ -103,9 +106,9 @@ impl Serving {
     fn start(directory: &Path) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_till"));
         let command = command.current_dir(directory).arg("serve").stdout(Stdio::piped());
-        let mut shop = Self { child: command.spawn().unwrap(), node: None };
+        let mut shop = Self { child: Process::spawn(command), node: None };
         // The shop prints its addresses when it is ready.
-        let lines = BufReader::new(shop.child.stdout.take().unwrap()).lines();
+        let lines = shop.child.take_stdout().lines();
         for line in lines.map(Result::unwrap) {
             if let Some((key, address)) = line.split_once('@') {
                 let key = key.trim_start_matches("node").trim();
@@ -122,17 +125,7 @@ impl Serving {
 impl Serving {
     /// Stops the shop as a service manager does.
     fn stop(mut self) {
-        let id = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &id]).status().unwrap().success());
-        assert!(self.child.wait().unwrap().success());
-    }
-}
-
-impl Drop for Serving {
-    fn drop(&mut self) {
-        // On Unix this is SIGKILL. It fails if the shop has stopped already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        assert!(self.child.stop("TERM").success());
     }
 }
 
@@ -147,10 +140,6 @@ fn call(directory: &Path, path: &str, body: Option<&Value>) -> Option<Value> {
         None => ureq::get(&url).header("authorization", login).call(),
     };
     serde_json::from_str(&answer.ok()?.body_mut().read_to_string().ok()?).ok()
-}
-
-fn until(what: &str, mut is_true: impl FnMut() -> bool) {
-    warpline_testkit::wait_for(what, || is_true().then_some(()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -172,7 +161,7 @@ async fn a_merchant_sets_up_a_shop_and_is_paid() {
     let address: Address<_> = methods[0]["destination"].as_str().unwrap().parse().unwrap();
     bitcoin.pay(&address.assume_checked(), Amount::from_sat(50_000));
     bitcoin.mine(1);
-    until("paid", || call(directory, &path, None).is_some_and(|it| it["status"] == "Settled"));
+    wait_until("paid", || call(directory, &path, None).is_some_and(|it| it["status"] == "Settled"));
 
     let books =
         self::printed(directory, &["books", "--since", "2020-01-01", "--until", "2120-12-31"]);
@@ -184,7 +173,7 @@ async fn a_merchant_sets_up_a_shop_and_is_paid() {
     let customer = "bcrt1qw508d6qejxtdg4y5r3zarvary0c5xw7kygt080";
     ureq::post(link).send_form([("to", customer)]).unwrap();
     let refunds = || self::printed(directory, &["transfers"]);
-    until("the customer's address", || {
+    wait_until("the customer's address", || {
         refunds().contains(&format!("your own wallet to {customer}"))
     });
     let id = refunds().split(' ').next().unwrap().to_owned();
@@ -202,16 +191,16 @@ async fn a_merchant_moves_lightning_money_to_the_own_wallet() {
     let invoice = call(directory, "/invoices", Some(&body)).unwrap();
     let path = format!("/invoices/{}", invoice["id"].as_str().unwrap());
     let request = || lightning_request(directory, &invoice);
-    until("a Lightning invoice", || request().is_some());
+    wait_until("a Lightning invoice", || request().is_some());
     network.pay(&request().unwrap()).await.unwrap();
-    until("paid", || call(directory, &path, None).is_some_and(|it| it["status"] == "Settled"));
+    wait_until("paid", || call(directory, &path, None).is_some_and(|it| it["status"] == "Settled"));
     // After a kill, LDK may close the channel by force, and its money then waits for 144 blocks.
     shop.stop();
 
     let mut command = Command::new(env!("CARGO_BIN_EXE_till"));
     let command = command.current_dir(directory).arg("withdraw").stdout(Stdio::piped());
-    let mut withdraw = command.spawn().unwrap();
-    until("the channel is closed", || {
+    let mut withdraw = Process::spawn(command);
+    wait_until("the channel is closed", || {
         network.bitcoin.mine(1);
         std::thread::sleep(Duration::from_millis(500));
         withdraw.try_wait().unwrap().is_some()
@@ -249,10 +238,12 @@ async fn a_restarted_shop_receives_over_its_old_channel() {
         let shop = Serving::start(directory);
         let body = json!({ "amount": sat, "currency": "sat" });
         let invoice = call(directory, "/invoices", Some(&body)).unwrap();
-        until("a Lightning invoice", || lightning_request(directory, &invoice).is_some());
+        wait_until("a Lightning invoice", || lightning_request(directory, &invoice).is_some());
         network.pay(&lightning_request(directory, &invoice).unwrap()).await.unwrap();
         let path = format!("/invoices/{}", invoice["id"].as_str().unwrap());
-        until("paid", || call(directory, &path, None).is_some_and(|it| it["status"] == "Settled"));
+        wait_until("paid", || {
+            call(directory, &path, None).is_some_and(|it| it["status"] == "Settled")
+        });
         let payments = lightning(directory, &invoice).unwrap()["payments"].clone();
         assert_eq!(payments.as_array().unwrap().len(), 1, "{payments}");
         shop.stop();
@@ -316,7 +307,7 @@ async fn kill_a_shop(kills: u64) -> String {
         is_paid = network.pay(&bolt11).await.is_ok();
         payments.spawn(async move { (invoice, is_paid) });
     }
-    until("a refund after the kills", || {
+    wait_until("a refund after the kills", || {
         let Some(refund) = refund(directory, &network) else { return false };
         let state = refund_state(directory, &refund.0, Instant::now() + PATIENCE);
         refunds.push(refund);
@@ -330,7 +321,9 @@ async fn kill_a_shop(kills: u64) -> String {
             continue;
         }
         let path = format!("/invoices/{}", invoice["id"].as_str().unwrap());
-        until("paid", || call(directory, &path, None).is_some_and(|it| it["status"] == "Settled"));
+        wait_until("paid", || {
+            call(directory, &path, None).is_some_and(|it| it["status"] == "Settled")
+        });
         let method = lightning(directory, &invoice).unwrap();
         assert_eq!(method["payments"].as_array().unwrap().len(), 1, "{method}");
         paid += 1;
@@ -432,8 +425,8 @@ async fn people_pay_each_other_without_a_shop() {
     let network = init_lightning(directory).await;
     let mut command = Command::new(env!("CARGO_BIN_EXE_till"));
     let command = command.current_dir(directory).args(["receive", "50000", "sat"]);
-    let mut receive = command.stdout(Stdio::piped()).spawn().unwrap();
-    let lines = BufReader::new(receive.stdout.take().unwrap()).lines();
+    let mut receive = Process::spawn(command.stdout(Stdio::piped()));
+    let lines = receive.take_stdout().lines();
     let mut lines = lines.map(Result::unwrap);
     let link = lines.find(|line| line.contains("lightning")).unwrap();
     network
@@ -465,9 +458,9 @@ async fn a_payment_is_held_released_and_proven() {
     let shop = Serving::start(directory);
     let body = json!({ "amount": "50000", "currency": "sat" });
     let invoice = call(directory, "/invoices", Some(&body)).unwrap();
-    until("a Lightning invoice", || lightning_request(directory, &invoice).is_some());
+    wait_until("a Lightning invoice", || lightning_request(directory, &invoice).is_some());
     network.pay(&lightning_request(directory, &invoice).unwrap()).await.unwrap();
-    until("money that the node can send", || {
+    wait_until("money that the node can send", || {
         let balance = call(directory, "/lightning/BTC/balance", None);
         balance.is_some_and(|it| it["offchain"]["local"] != "0")
     });
@@ -566,7 +559,9 @@ async fn a_killed_shop_loses_no_invoice_and_no_payment() {
     let _shop = Serving::start(directory);
     for id in paid {
         let path = format!("/invoices/{id}");
-        until("paid", || call(directory, &path, None).is_some_and(|it| it["status"] == "Settled"));
+        wait_until("paid", || {
+            call(directory, &path, None).is_some_and(|it| it["status"] == "Settled")
+        });
         let methods = call(directory, &format!("{path}/payment-methods"), None).unwrap();
         assert_eq!(methods[0]["payments"].as_array().unwrap().len(), 1);
         assert_eq!(methods[0]["paymentMethodPaid"], "0.0005");

@@ -21,7 +21,7 @@ use warpline_lightning::{
     ldk_node::lightning_invoice::{Bolt11InvoiceDescription, Description},
 };
 use warpline_money::{Msat, RefundWish, Status, TransferState};
-use warpline_testkit::Browser;
+use warpline_testkit::{Browser, harness::eventually};
 use warpline_till::{
     Attempt, Cashier, Clock, InvoiceId, KeyInfo, Lightning as _, NewInvoice, Outcome, Rates,
     Record, Shop, ShopConfig, TransferId, TransferKind, Wallet as _,
@@ -115,13 +115,7 @@ impl Drop for World {
 }
 
 async fn until(what: &str, is_true: impl Fn() -> bool) {
-    let wait = async {
-        while !is_true() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(60), wait).await;
-    assert!(waited.is_ok(), "{what}: not within a minute");
+    eventually!(what, is_true(), timeout_s = 60);
 }
 
 async fn listen() -> (TcpListener, String) {

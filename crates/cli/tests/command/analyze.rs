@@ -1,12 +1,6 @@
 //! `warpline analyze contract`.
 
 use std::path::PathBuf;
-#[cfg(feature = "rpc")]
-use std::{
-    io::{Read as _, Write as _},
-    net::TcpListener,
-    thread,
-};
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -140,19 +134,16 @@ fn invalid_input_is_refused_with_the_reason() {
 /// Starts a node that answers one request.
 #[cfg(feature = "rpc")]
 fn node(answer: &'static str) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    thread::spawn(move || {
-        let (mut stream, _) = listener.accept().unwrap();
-        let (mut request, mut buffer) = (Vec::new(), [0; 1024]);
-        while !request.ends_with(b"}") {
-            let count = stream.read(&mut buffer).unwrap();
-            request.extend_from_slice(&buffer[..count]);
-        }
+    use std::io::{BufReader, Write as _};
+
+    use warpline_testkit::harness::{read_request, serve_tcp};
+
+    let address = serve_tcp(move |mut stream| {
+        read_request(&mut BufReader::new(&stream))?;
         let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close";
-        write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{answer}", answer.len()).unwrap();
+        write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{answer}", answer.len())
     });
-    url
+    format!("http://{address}")
 }
 
 #[cfg(feature = "rpc")]

@@ -125,15 +125,17 @@ fn unusable_inputs_end_with_status_2() {
 fn a_killed_process_is_reported() {
     use std::process::{Command, Stdio};
 
+    use warpline_testkit::harness::Process;
+
     let folder = TempDir::new().unwrap();
     let file = folder.path().join("witness.json");
     std::fs::write(&file, Sample::of_mainnet().witness().to_string()).unwrap();
-    let mut audit = Command::new(crate::program())
-        .args(["audit", "--repeat", "1000000"])
-        .arg(&file)
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut audit = Process::spawn(
+        Command::new(crate::program())
+            .args(["audit", "--repeat", "1000000"])
+            .arg(&file)
+            .stdout(Stdio::piped()),
+    );
     let tasks = format!("/proc/{}/task", audit.id());
     while audit.try_wait().unwrap().is_none() {
         // The threads that start the processes end at any time.

@@ -6,13 +6,13 @@ use std::{
     io::{Read as _, Write as _},
     os::unix::net::UnixStream,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     thread,
 };
 
 use serde_json::json;
 use warpline_storage::{Database, DatabaseOptions};
-use warpline_testkit::{files_in, sample, wait_for};
+use warpline_testkit::{files_in, harness::Process, sample, wait_for};
 
 use crate::{
     dev::{ALICE, BOB, Dev},
@@ -135,10 +135,10 @@ fn nothing_is_overwritten_and_no_damaged_backup_is_restored() {
 }
 
 /// Starts a backup, and takes its request in the place of the node.
-fn intercept(folder: &Path) -> (Child, UnixStream) {
+fn intercept(folder: &Path) -> (Process, UnixStream) {
     let mut command = Command::new(crate::program());
     command.current_dir(folder).args(["db", "backup", "backup", "--datadir", "data"]);
-    let child = command.stderr(Stdio::piped()).spawn().unwrap();
+    let child = Process::spawn(command.stderr(Stdio::piped()));
     let mut stream = wait_for("the socket", || {
         let mut entries = fs::read_dir(folder.join("data")).unwrap().flatten();
         entries.find_map(|entry| UnixStream::connect(entry.path()).ok())
@@ -169,12 +169,11 @@ fn an_interrupted_backup_leaves_nothing_under_its_name() {
         assert!(!folder.join("backup").exists() && !unfinished.exists());
     }
 
-    let (mut child, mut node) = intercept(folder);
+    let (child, mut node) = intercept(folder);
     node.write_all(&answer).unwrap();
     let second = stderr(&run(folder, "db backup backup --datadir data").code(2));
     assert!(second.contains("another command is writing"), "{second}");
-    child.kill().unwrap();
-    child.wait().unwrap();
+    drop(child);
     assert!(!folder.join("backup").exists() && !Database::exists(&unfinished));
     fs::rename(aside, tables).unwrap();
     drop(database);
@@ -195,7 +194,7 @@ fn an_interrupted_backup_leaves_nothing_under_its_name() {
 fn a_restored_member_joins_its_cluster_as_a_new_machine() {
     use crate::{
         ready::Watched,
-        upgrade_node::{result, send_next, until},
+        upgrade_node::{result, send_next},
     };
 
     let sample = sample("420feae/node");
@@ -205,7 +204,7 @@ fn a_restored_member_joins_its_cluster_as_a_new_machine() {
         Watched::start(&folder.join(name), &["--mine", "auto", "--cluster.listen", address])
     };
     let order = |line: String| {
-        until(|| match run(folder, &format!("cluster {line}")) {
+        warpline_testkit::harness::retry(|| match run(folder, &format!("cluster {line}")) {
             done if done.get_output().status.success() => Ok(stdout(&done)),
             failed => Err(stderr(&failed)),
         })

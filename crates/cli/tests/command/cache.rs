@@ -8,6 +8,7 @@ use std::{
 
 use serde_json::json;
 use tempfile::TempDir;
+use warpline_testkit::harness::{Process, wait_until};
 
 use crate::{
     json,
@@ -165,17 +166,16 @@ fn an_interrupted_fetch_can_continue() {
         let is_late = is_trace && TRACED.fetch_add(1, Ordering::Relaxed) >= 2;
         if is_late { Fault::Silence } else { Fault::None }
     });
-    let mut child = std::process::Command::new(crate::program())
-        .args(["fetch", "--fetch-ahead", "1", "--blocks", "1..=6", "--rpc", &slow.url])
-        .env("XDG_CACHE_HOME", &cache)
-        .arg("--genesis")
-        .arg(&genesis)
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
-    warpline_testkit::wait_for("block 3", || (TRACED.load(Ordering::Relaxed) >= 3).then_some(()));
-    child.kill().unwrap();
-    child.wait().unwrap();
+    let child = Process::spawn(
+        std::process::Command::new(crate::program())
+            .args(["fetch", "--fetch-ahead", "1", "--blocks", "1..=6", "--rpc", &slow.url])
+            .env("XDG_CACHE_HOME", &cache)
+            .arg("--genesis")
+            .arg(&genesis)
+            .stdout(Stdio::null()),
+    );
+    wait_until("block 3", || TRACED.load(Ordering::Relaxed) >= 3);
+    drop(child);
 
     let mock = Mock::start(Served::small_chain());
     let out = folder.path().join("blocks.capture");

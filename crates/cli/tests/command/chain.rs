@@ -12,6 +12,7 @@ use std::{
 
 use serde_json::json;
 use tempfile::TempDir;
+use warpline_testkit::harness::Process;
 
 #[cfg(feature = "rpc")]
 use crate::replay_json;
@@ -219,15 +220,14 @@ fn an_import_survives_being_killed() {
     let (mut interrupted, mut resumed) = (0, 0);
     for kill in 0..kills {
         let part = &parts[usize::try_from(dice.below(3)).unwrap()];
-        let mut child = Command::new(crate::program())
-            .args(["import", part.to_str().unwrap(), "--datadir"])
-            .arg(data.path())
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
+        let child = Process::spawn(
+            Command::new(crate::program())
+                .args(["import", part.to_str().unwrap(), "--datadir"])
+                .arg(data.path())
+                .stdout(Stdio::null()),
+        );
         thread::sleep(Duration::from_micros(dice.below(takes)));
-        child.kill().unwrap();
-        child.wait().unwrap();
+        drop(child);
         let checked = run(data.path(), &["db", "check"]);
         assert!(checked.contains("no damage"), "kill {kill}: {checked}");
         let stats = run(data.path(), &["db", "stats"]);
@@ -277,8 +277,7 @@ fn a_node_imports_serves_and_stops_at_sigterm() {
         stderr(&command.args(["db", "stats", "--datadir"]).arg(data.path()).assert().code(2));
     assert!(said.contains("in use by another process"), "{said}");
 
-    Command::new("kill").args(["-TERM", &node.child.id().to_string()]).status().unwrap();
-    let status = node.child.wait().unwrap();
+    let status = node.child.stop("TERM");
     assert!(status.success(), "{status}");
     let mut logs = String::new();
     node.child.stderr.take().unwrap().read_to_string(&mut logs).unwrap();
@@ -297,8 +296,7 @@ fn a_node_with_an_incomplete_block_stops_at_sigterm() {
     let mut node = Node::start(data.path(), &["--import", "-"]);
     let begun = [0xfa, 0x10, 0, 0, 0];
     node.child.stdin.as_mut().unwrap().write_all(&begun).unwrap();
-    Command::new("kill").args(["-TERM", &node.child.id().to_string()]).status().unwrap();
-    let status = node.child.wait().unwrap();
+    let status = node.child.stop("TERM");
     assert!(status.success(), "{status}");
     assert!(run(data.path(), &["db", "check"]).contains("no damage: 1 block"));
 }
@@ -319,8 +317,7 @@ fn a_second_signal_stops_a_node_at_once() {
     client.read_exact(&mut answer).unwrap();
     assert_eq!(&answer, b"HTTP/1.1 100");
     let status = warpline_testkit::wait_for("the end of the node", || {
-        let id = node.child.id().to_string();
-        Command::new("kill").args(["-INT", &id]).status().unwrap();
+        node.child.signal("INT");
         node.child.try_wait().unwrap()
     });
     assert_eq!(status.code(), Some(130));

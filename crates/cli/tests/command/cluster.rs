@@ -3,20 +3,18 @@
 use std::{
     env,
     fs::{self, File},
-    io,
     path::Path,
-    thread,
 };
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use warpline_testkit::sample;
+use warpline_testkit::{harness::retry, sample};
 
 use crate::{
     node::Node,
     stderr, stdout,
     upgrade_node::{
-        assert_answers, assert_refused, put_and_crash, read_json, result, run, send_next, until,
+        assert_answers, assert_refused, put_and_crash, read_json, result, run, send_next,
     },
 };
 
@@ -64,9 +62,7 @@ impl Cluster {
         let member = ["--cluster.listen", ADDRESSES[machine], "--cluster.keys", &keys];
         let mut node =
             Node::start(path(&machine.to_string()).as_ref(), &[&chain, &member, options].concat());
-        // A full pipe would stop the node.
-        let mut log = node.child.stderr.take().unwrap();
-        thread::spawn(move || io::copy(&mut log, &mut io::sink()));
+        node.child.drain_stderr();
         node
     }
 
@@ -77,7 +73,7 @@ impl Cluster {
 
     /// Repeats an order until it succeeds, because an election can interrupt it.
     fn order(&self, machine: usize, order: &str) -> String {
-        until(|| self.try_order(machine, order))
+        retry(|| self.try_order(machine, order))
     }
 
     fn status(&self, machine: usize) -> Value {
@@ -86,7 +82,7 @@ impl Cluster {
 
     /// Waits until the status of a machine has a leader and fulfils `holds`.
     fn wait_for(&self, machine: usize, holds: impl Fn(&Value) -> bool) -> Value {
-        until(|| match self.status(machine) {
+        retry(|| match self.status(machine) {
             status if !status["leader"].is_null() && holds(&status) => Ok(status),
             status => Err(status.to_string()),
         })
@@ -124,7 +120,7 @@ fn an_operator_builds_changes_and_recovers_a_cluster() {
     nodes.iter().for_each(|node| assert_has(node, &receipt));
 
     // A leader cannot be removed, so this needs the handover.
-    until(|| {
+    retry(|| {
         cluster.try_order(2, &format!("handover {}", ADDRESSES[1]))?;
         cluster.try_order(2, &format!("remove {}", ADDRESSES[0]))
     });

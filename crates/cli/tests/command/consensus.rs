@@ -7,10 +7,13 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use bitcoin_hashes::{Hash as _, HashEngine as _, Hmac, HmacEngine, sha256};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use warpline_testkit::harness::Request;
+#[cfg(feature = "rpc")]
+use warpline_testkit::harness::retry;
 
-use crate::node::{Node, request};
+use crate::node::Node;
 
-/// The header with a fresh token for the Engine API.
+/// The value of the header `Authorization`, with a fresh JWT for the Engine API.
 pub(crate) fn authorization(secret: &[u8]) -> String {
     let claims = json!({ "iat": UNIX_EPOCH.elapsed().unwrap().as_secs() });
     let parts = [json!({ "alg": "HS256", "typ": "JWT" }), claims];
@@ -18,7 +21,7 @@ pub(crate) fn authorization(secret: &[u8]) -> String {
     let mut hmac = HmacEngine::<sha256::Hash>::new(secret);
     hmac.input(signed.as_bytes());
     let signature = BASE64.encode(Hmac::from_engine(hmac).to_byte_array());
-    format!("Authorization: Bearer {signed}.{signature}\r\n")
+    format!("Bearer {signed}.{signature}")
 }
 
 /// A node with the Engine API. Dropping it kills the process.
@@ -46,10 +49,9 @@ impl Driven {
     }
 
     pub(crate) fn call(&self, method: &str, params: &Value) -> Value {
-        let body = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
-        let line = format!("POST / HTTP/1.1\r\n{}", authorization(&[7; 32]).trim_end());
-        let (_, answer) = request(&self.engine, &line, &body.to_string());
-        let mut answer: Value = serde_json::from_str(&answer).unwrap();
+        let request =
+            Request::rpc(method, params).header("Authorization", &authorization(&[7; 32]));
+        let mut answer = request.send(&self.engine).json();
         assert!(answer.get("error").is_none(), "{method}: {answer}");
         answer["result"].take()
     }
@@ -170,7 +172,7 @@ fn a_gap_is_filled_from_another_node_up_to_the_chosen_block() {
     let url = format!("http://{}", maker.node.http);
     let node = Driven::start(folder.path(), "node", &["--follow", &url]);
     assert_eq!(node.send(&blocks[35]), "SYNCING");
-    crate::upgrade_node::until(|| match node.choose(&blocks[35], None) {
+    retry(|| match node.choose(&blocks[35], None) {
         status if status == "VALID" => Ok(()),
         status => Err(status.to_string()),
     });
@@ -190,12 +192,10 @@ fn a_gap_is_filled_although_the_client_repeats_its_old_head() {
     assert_eq!(node.send(&blocks[19]), "SYNCING");
     assert_eq!(node.choose(&genesis, None), "VALID");
     // That choice may have come after the last missing block, and has then moved it to a side branch.
-    crate::upgrade_node::until(|| {
-        match node.node.call("eth_syncing", &json!([]))["result"].take() {
-            Value::Bool(false) => Ok(()),
-            _ if node.hash("latest") == blocks[18]["blockHash"] => Ok(()),
-            progress => Err(progress.to_string()),
-        }
+    retry(|| match node.node.call("eth_syncing", &json!([]))["result"].take() {
+        Value::Bool(false) => Ok(()),
+        _ if node.hash("latest") == blocks[18]["blockHash"] => Ok(()),
+        progress => Err(progress.to_string()),
     });
     assert_eq!(node.choose(&blocks[19], None), "VALID");
 }

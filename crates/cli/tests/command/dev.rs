@@ -1,11 +1,10 @@
 //! `warpline dev`: starts the program, and uses it as development tools do.
 
 use std::{
-    io::{self, BufRead, BufReader, Read, Write},
-    net::TcpStream,
+    io::{self, BufRead, BufReader},
     os::unix::process::CommandExt as _,
     path::Path,
-    process::{Child, ChildStdout, Command, Stdio},
+    process::{ChildStdout, Command, Stdio},
     thread,
     time::Duration,
 };
@@ -13,6 +12,7 @@ use std::{
 use alloy_consensus::crypto::secp256k1::recover_signer;
 use alloy_primitives::{Signature, eip191_hash_message, hex};
 use serde_json::{Value, json};
+use warpline_testkit::harness::{Process, Request, Response};
 
 pub(crate) const ALICE: &str = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266";
 pub(crate) const BOB: &str = "0x70997970C51812dc3A010C7d01b50e0d17dc79C8";
@@ -22,7 +22,7 @@ const CREATE_REVERTING: &str = "0x6460006000fd6000526005601bf3";
 
 /// A running node. Dropping it kills the process.
 pub(crate) struct Dev {
-    child: Child,
+    child: Process,
     /// Everything up to the address.
     pub(crate) printed: String,
     pub(crate) address: String,
@@ -49,11 +49,10 @@ impl Dev {
 
     /// Also returns the output after the address.
     pub(crate) fn start_with_output(command: &mut Command) -> (Self, BufReader<ChildStdout>) {
-        warpline_testkit::set_deadline();
         let command = command.args(["-p", "0"]).stdout(Stdio::piped());
-        let child = command.spawn().unwrap();
+        let child = Process::spawn(command);
         let mut dev = Self { child, printed: String::new(), address: String::new() };
-        let mut output = BufReader::new(dev.child.stdout.take().unwrap());
+        let mut output = dev.child.take_stdout();
         while dev.address.is_empty() {
             let start = dev.printed.len();
             assert!(output.read_line(&mut dev.printed).unwrap() > 0, "{}", dev.printed);
@@ -64,38 +63,14 @@ impl Dev {
         (dev, output)
     }
 
-    /// Sends a request from a page of `origin`. Returns the status and the answer.
-    fn request(&self, origin: Option<&str>, method: &str, params: &Value) -> (u16, String) {
-        self.try_request(origin, method, params).unwrap()
-    }
-
-    fn try_request(
-        &self,
-        origin: Option<&str>,
-        method: &str,
-        params: &Value,
-    ) -> io::Result<(u16, String)> {
-        let mut stream = TcpStream::connect(&self.address)?;
-        stream.set_read_timeout(Some(Duration::from_secs(60)))?;
-        let body = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
-        let body = body.to_string();
-        let origin = origin.map(|origin| format!("Origin: {origin}\r\n")).unwrap_or_default();
-        write!(
-            stream,
-            "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n{origin}\
-             Connection: close\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        )?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        let (head, body) = answer.split_once("\r\n\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
-        Ok((head[9..12].parse().unwrap(), body.to_owned()))
+    fn try_send(&self, request: Request) -> io::Result<Response> {
+        request.timeout(Duration::from_mins(1)).try_send(&self.address)
     }
 
     pub(crate) fn answer(&self, method: &str, params: &Value) -> Value {
-        let (status, answer) = self.request(None, method, params);
-        assert_eq!(status, 200, "{method}: {answer}");
-        serde_json::from_str(&answer).unwrap()
+        let response = self.try_send(Request::rpc(method, params)).unwrap();
+        assert_eq!(response.status, 200, "{method}: {}", response.body);
+        response.json()
     }
 
     pub(crate) fn call(&self, method: &str, params: Value) -> Value {
@@ -131,7 +106,7 @@ impl Dev {
     /// Pays until the node is killed. Returns the receipts.
     fn pay_until_killed(&self, sender: &str) -> Vec<Value> {
         let call = |method, params| {
-            let (_, answer) = self.try_request(None, method, &params).ok()?;
+            let answer = self.try_send(Request::rpc(method, &params)).ok()?.body;
             serde_json::from_str::<Value>(&answer).ok()?.get("result").cloned()
         };
         let pay = || {
@@ -141,22 +116,9 @@ impl Dev {
         std::iter::from_fn(pay).collect()
     }
 
-    pub(crate) fn signal(&self, signal: &str) {
-        let id = self.child.id().to_string();
-        assert!(Command::new("kill").args([signal, &id]).status().unwrap().success());
-    }
-
     /// Ends the process as a terminal does, and waits for it.
     pub(crate) fn stop(mut self) {
-        self.signal("-INT");
-        assert!(self.child.wait().unwrap().success());
-    }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        assert!(self.child.stop("INT").success());
     }
 }
 
@@ -238,7 +200,7 @@ fn no_receipt_is_lost_when_the_node_is_killed() {
             let clients = [ALICE, BOB].map(|sender| scope.spawn(|| dev.pay_until_killed(sender)));
             // The kill comes before, during or after the first write to the database.
             thread::sleep(Duration::from_millis(kill * 397 % 1500));
-            dev.signal("-KILL");
+            dev.child.signal("KILL");
             clients.map(|client| client.join().unwrap()).concat()
         });
         drop(dev);
@@ -560,7 +522,8 @@ fn only_local_pages_have_access() {
         ("http://localhost.evil.example", 403),
         ("null", 403),
     ] {
-        let (found, answer) = dev.request(Some(origin), "eth_accounts", &json!([]));
-        assert_eq!(found, status, "{origin}: {answer}");
+        let request = Request::rpc("eth_accounts", &json!([])).header("Origin", origin);
+        let response = dev.try_send(request).unwrap();
+        assert_eq!(response.status, status, "{origin}: {}", response.body);
     }
 }

@@ -3,11 +3,11 @@
 use std::{fs, path::Path, process::Command};
 
 use serde_json::{Value, json};
+use warpline_testkit::harness::Request;
 
 use crate::{
     dev::{ALICE, BOB, Dev},
     dev_methods::with_blob,
-    node::request,
 };
 
 /// Polls until a log arrives, and returns the member `removed` of all changes.
@@ -63,7 +63,7 @@ fn a_filter_has_all_transactions_even_after_their_revert() {
 #[test]
 fn blobs_survive_restarts_and_their_loss_is_an_error() {
     let (transaction, hash) = with_blob(ALICE, ("cellProofs", 128));
-    let beacon = |dev: &Dev| request(&dev.address, "GET /eth/v1/beacon/blobs/1 HTTP/1.1", "");
+    let beacon = |dev: &Dev| Request::get("/eth/v1/beacon/blobs/1").send(&dev.address);
     for option in ["--state", "--datadir"] {
         let folder = tempfile::tempdir().unwrap();
         let start = || Dev::start(&[option, folder.path().to_str().unwrap()]);
@@ -72,7 +72,10 @@ fn blobs_survive_restarts_and_their_loss_is_an_error() {
         for _ in 0..2 {
             dev.stop();
             dev = start();
-            assert!(beacon(&dev).1.contains(transaction["blobs"][0].as_str().unwrap()), "{option}");
+            assert!(
+                beacon(&dev).body.contains(transaction["blobs"][0].as_str().unwrap()),
+                "{option}"
+            );
             assert!(
                 dev.call("anvil_getBlobsByTransactionHash", json!([sent])) == transaction["blobs"]
             );
@@ -80,9 +83,9 @@ fn blobs_survive_restarts_and_their_loss_is_an_error() {
         if option == "--datadir" {
             let file = folder.path().join(format!("blobs/{hash}/{}", sent.as_str().unwrap()));
             fs::write(&file, [&[1], &fs::read(&file).unwrap()[1..]].concat()).unwrap();
-            assert!(beacon(&dev).0.contains(" 500 "));
+            assert_eq!(beacon(&dev).status, 500);
             fs::remove_file(file).unwrap();
-            assert!(beacon(&dev).0.contains(" 404 "));
+            assert_eq!(beacon(&dev).status, 404);
         }
     }
 }

@@ -7,12 +7,12 @@ use std::{
 
 use alloy_primitives::{Address, B256, keccak256};
 use serde_json::{Value, json};
+use warpline_testkit::harness::retry;
 
 use crate::{
     dev::{ALICE, BOB, Dev},
     dev_state::{anvil, send},
     node::{Node, page},
-    upgrade_node::until,
     upgrade_node::{DATABASES, extends, read_json},
 };
 
@@ -141,7 +141,7 @@ fn an_idle_node_completes_its_index_after_the_first_search() {
     make_chain(folder.path(), 70, 4096);
     let node = Counting::start(folder.path(), &[]);
     node.call("ots_searchTransactionsBefore", json!([ALICE, 0, 1]));
-    until(|| match node.work()["indexed_blocks"] {
+    retry(|| match node.work()["indexed_blocks"] {
         72 => Ok(()),
         count => Err(format!("{count} blocks are indexed")),
     });

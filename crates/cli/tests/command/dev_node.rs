@@ -3,14 +3,14 @@
 
 use std::{
     collections::HashMap,
-    io::{BufRead, BufReader, Read, Write},
-    net::{TcpListener, TcpStream},
-    sync::{Arc, Mutex},
-    thread,
+    io::{BufReader, Write},
+    net::TcpStream,
+    sync::Mutex,
 };
 
 use alloy_primitives::{B256, hex, keccak256};
 use serde_json::{Value, json};
+use warpline_testkit::harness::{read_request, serve_tcp};
 
 /// How the node behaves.
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,17 +35,8 @@ struct Chain {
 
 /// Starts the node, which runs until the process ends. Returns its URL.
 pub(crate) fn start(habits: Habits) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let chain = Arc::new(Mutex::new(Chain::default()));
-    thread::spawn(move || {
-        for stream in listener.incoming() {
-            let chain = chain.clone();
-            // The client may disconnect at any time.
-            thread::spawn(move || drop(serve(&stream.unwrap(), habits, &chain)));
-        }
-    });
-    url
+    let chain = Mutex::new(Chain::default());
+    format!("http://{}", serve_tcp(move |stream| serve(&stream, habits, &chain)))
 }
 
 /// Answers the requests of a connection.
@@ -54,22 +45,8 @@ fn serve(stream: &TcpStream, habits: Habits, chain: &Mutex<Chain>) -> std::io::R
     stream.set_nodelay(true)?;
     let (mut reader, mut writer) = (BufReader::new(stream), stream);
     loop {
-        let mut length = 0;
-        loop {
-            let mut line = String::new();
-            if reader.read_line(&mut line)? == 0 {
-                return Ok(());
-            }
-            if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
-                length = value.trim().parse().unwrap();
-            }
-            if line.trim().is_empty() {
-                break;
-            }
-        }
-        let mut body = vec![0; length];
-        reader.read_exact(&mut body)?;
-        let text = answer(&serde_json::from_slice(&body).unwrap(), habits, chain).to_string();
+        let body = read_request(&mut reader)?;
+        let text = answer(&serde_json::from_str(&body).unwrap(), habits, chain).to_string();
         write!(writer, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{text}", text.len())?;
     }
 }

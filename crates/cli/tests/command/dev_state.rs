@@ -10,6 +10,7 @@ use std::{
 use alloy_primitives::{B256, U256, hex};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use warpline_testkit::harness::{Process, wait_until};
 
 use crate::dev::{ALICE, BOB, Dev, ETHER};
 
@@ -60,7 +61,7 @@ pub(crate) fn send(dev: &Dev, transaction: Value) -> Value {
 }
 
 fn wait(is_done: impl Fn() -> bool) {
-    warpline_testkit::wait_for("the node", || is_done().then_some(()));
+    wait_until("the node", is_done);
 }
 
 /// Makes [`HEIGHT`] blocks with several kinds of transactions. Returns their hashes.
@@ -506,12 +507,11 @@ fn a_file_that_cannot_be_written_fails_the_start_or_the_end() {
 
     let mut command = Command::new(crate::program());
     command.args(["dev", "-p", "0", "--dump-state", &file.1]);
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let printed = std::io::BufReader::new(child.stdout.take().unwrap());
-    let mut lines = std::io::BufRead::lines(printed);
+    let mut child = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
+    let mut lines = std::io::BufRead::lines(child.take_stdout());
     assert!(lines.any(|line| line.unwrap().starts_with("Listening on")));
     file.0.close().unwrap();
-    assert!(Command::new("kill").arg(child.id().to_string()).status().unwrap().success());
+    child.signal("TERM");
     let output = child.wait_with_output().unwrap();
     assert!(!output.status.success());
     assert!(String::from_utf8_lossy(&output.stderr).contains("the state is not saved"));

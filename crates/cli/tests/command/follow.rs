@@ -3,11 +3,12 @@
 use std::{
     io::{BufRead as _, BufReader, Lines},
     path::Path,
-    process::{Child, ChildStdout, Command, Stdio},
+    process::{ChildStdout, Command, Stdio},
     sync::Arc,
 };
 
 use serde_json::{Value, json};
+use warpline_testkit::harness::Process;
 
 use crate::{
     dev::{ALICE, BOB, Dev, ETHER},
@@ -16,7 +17,7 @@ use crate::{
     served::Served,
 };
 
-struct Verifier(Child, Lines<BufReader<ChildStdout>>);
+struct Verifier(Process, Lines<BufReader<ChildStdout>>);
 
 impl Verifier {
     fn start(
@@ -35,8 +36,8 @@ impl Verifier {
             .current_dir(folder)
             .args(["replay", "--follow", "--from", "1", "--rpc", &proxy.url])
             .stdout(Stdio::piped());
-        let mut child = command.spawn().unwrap();
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        let mut child = Process::spawn(&mut command);
+        let lines = child.take_stdout().lines();
         let mut verifier = Self(child, lines);
         verifier.says("Not checked: the chain before block 1");
         verifier
@@ -48,14 +49,7 @@ impl Verifier {
     }
 
     fn stop(mut self) -> Option<i32> {
-        Command::new("kill").arg(self.0.id().to_string()).status().unwrap();
-        self.0.wait().unwrap().code()
-    }
-}
-
-impl Drop for Verifier {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
+        self.0.stop("TERM").code()
     }
 }
 

@@ -5,19 +5,19 @@ mod earlier;
 mod options;
 
 use std::{
-    io::{self, BufRead as _, BufReader, Read as _, Write as _},
-    net::{TcpListener, TcpStream},
+    io::{self, BufReader, Write as _},
+    net::TcpStream,
     process::Command,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
-    thread,
 };
 
 use alloy_primitives::{Address, B256, U256};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use warpline_testkit::harness::{Request, read_request, serve_tcp};
 
 use crate::dev::{ALICE, BOB, Dev, ETHER};
 
@@ -48,17 +48,10 @@ struct Proxy {
 
 impl Wire {
     fn to(self, node: &Dev) -> Proxy {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
         let (requests, target) = (Arc::<AtomicUsize>::default(), node.address.clone());
         let count = Arc::clone(&requests);
-        thread::spawn(move || {
-            for client in listener.incoming() {
-                let (target, count) = (target.clone(), Arc::clone(&count));
-                thread::spawn(move || self.forward(client?, &target, &count));
-            }
-        });
-        Proxy { url, requests }
+        let address = serve_tcp(move |client| self.forward(client, &target, &count));
+        Proxy { url: format!("http://{address}"), requests }
     }
 
     /// Forwards all requests of a connection.
@@ -66,25 +59,13 @@ impl Wire {
         let mut reader = BufReader::new(client.try_clone()?);
         let mut has_pause = self.has_pause;
         loop {
-            let (mut length, mut line) = (0, String::new());
-            while line != "\r\n" {
-                line.clear();
-                if reader.read_line(&mut line)? == 0 {
-                    return Ok(());
-                }
-                let lower = line.to_lowercase();
-                if let Some(value) = lower.strip_prefix("content-length:") {
-                    length = value.trim().parse().unwrap();
-                }
-            }
-            let mut body = vec![0; length];
-            reader.read_exact(&mut body)?;
+            let body = read_request(&mut reader)?;
             let number = count.fetch_add(1, Ordering::Relaxed);
             if self.is_busy && number % 3 == 2 {
                 write!(&client, "HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\n\r\n")?;
                 continue;
             }
-            if has_pause && String::from_utf8_lossy(&body).contains(&"c0".repeat(20)) {
+            if has_pause && body.contains(&"c0".repeat(20)) {
                 has_pause = false;
                 write!(
                     &client,
@@ -92,7 +73,7 @@ impl Wire {
                 )?;
                 continue;
             }
-            let requests: Value = serde_json::from_slice(&body)?;
+            let requests: Value = serde_json::from_str(&body)?;
             let answers = match &requests {
                 Value::Array(all) => {
                     all.iter().map(|one| self.answer(one, target)).collect::<Result<_, _>>()?
@@ -111,17 +92,8 @@ impl Wire {
             let error = json!({ "code": -32601, "message": "the method does not exist" });
             return Ok(json!({ "jsonrpc": "2.0", "id": request["id"], "error": error }));
         }
-        let mut node = TcpStream::connect(target)?;
-        let body = request.to_string();
-        write!(
-            node,
-            "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
-             Connection: close\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        )?;
-        let mut answer = String::new();
-        node.read_to_string(&mut answer)?;
-        let mut answer: Value = serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1)?;
+        let response = Request::new("POST /", request).try_send(target)?;
+        let mut answer: Value = serde_json::from_str(&response.body)?;
         // Values of development nodes are not kept.
         if method == "web3_clientVersion" {
             answer["result"] = json!("Geth/test");

@@ -15,6 +15,9 @@ use crate::{
 #[ignore = "needs shared data"]
 fn an_import_stopped_by_a_signal_keeps_complete_blocks() {
     use std::process::{Command, Stdio};
+
+    use warpline_testkit::harness::Process;
+
     let folder = rpc_compat();
     let chain = fs::read(folder.join("chain.rlp")).unwrap();
     // More than fits into a pipe: when the write returns, the import is running and handles
@@ -22,19 +25,16 @@ fn an_import_stopped_by_a_signal_keeps_complete_blocks() {
     let twice = [&chain[..], &chain].concat();
     for (signal, code, cut) in [("INT", 130, 1), ("TERM", 143, 0)] {
         let data = initialised(&folder);
-        let mut child = Command::new(crate::program())
-            .args(["import", "-", "--datadir"])
-            .arg(data.path())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut child = Process::spawn(
+            Command::new(crate::program())
+                .args(["import", "-", "--datadir"])
+                .arg(data.path())
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped()),
+        );
         let mut input = child.stdin.take().unwrap();
         input.write_all(&twice[..twice.len() - cut]).unwrap();
-        Command::new("kill")
-            .args([&format!("-{signal}"), &child.id().to_string()])
-            .status()
-            .unwrap();
+        child.signal(signal);
         let output = child.wait_with_output().unwrap();
         drop(input);
         assert_eq!(output.status.code(), Some(code), "{output:?}");

@@ -1,32 +1,25 @@
 //! The page of `examples/lending` in headless Chromium, with a market on a development node.
 
 use std::{
-    io::{BufRead as _, BufReader},
-    process::{Child, Command, Stdio},
-    thread,
-    time::{Duration, Instant},
+    io::BufRead as _,
+    process::{Command, Stdio},
 };
 
 use alloy_primitives::{hex, keccak256};
 use serde_json::{Value, json};
-use warpline_testkit::Browser;
+use warpline_testkit::{
+    Browser,
+    harness::{Process, Wait},
+};
 
 use crate::dev::Dev;
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/lending");
 
 /// A development node, and the program that creates the market and serves the page.
 struct Example {
+    _program: Process,
     dev: Dev,
-    program: Child,
-}
-
-impl Drop for Example {
-    fn drop(&mut self) {
-        let _ = self.program.kill();
-        let _ = self.program.wait();
-    }
 }
 
 /// Opens the page of a new market in a browser of this width in pixels.
@@ -36,9 +29,9 @@ fn open(width: u32) -> (Browser, Example) {
     let rpc = format!("http://{}", dev.address);
     let mut command = Command::new("node");
     command.args([&format!("{FOLDER}/start.mjs"), "--port", "0", "--rpc", &rpc]);
-    let mut program = command.stdout(Stdio::piped()).spawn().expect("Node.js is installed");
-    let mut lines = BufReader::new(program.stdout.take().unwrap()).lines();
-    let example = Example { dev, program };
+    let mut program = Process::spawn(command.stdout(Stdio::piped()));
+    let mut lines = program.take_stdout().lines();
+    let example = Example { _program: program, dev };
     let url = lines.find_map(|line| Some(line.unwrap().strip_prefix("Open ")?.to_owned()));
     browser.open(&url.expect("the market is there"));
     browser.wait_for("You have no loan.");
@@ -47,11 +40,10 @@ fn open(width: u32) -> (Browser, Example) {
 
 /// Repeats a script until it returns true, because the page accepts one action at a time.
 fn until(browser: &Browser, script: &str) {
-    let start = Instant::now();
-    while browser.run(script) != true {
-        assert!(start.elapsed() < PATIENCE, "{script}: {}", browser.wait_for(""));
-        thread::sleep(Duration::from_millis(50));
-    }
+    Wait { timeout_s: 30, ..Wait::BLOCKING }.retry(|| match browser.run(script) {
+        Value::Bool(true) => Ok(()),
+        _ => Err(format!("{script}: {}", browser.wait_for(""))),
+    });
 }
 
 fn submit(browser: &Browser, action: &str, amount: &str) {

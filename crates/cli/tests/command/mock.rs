@@ -2,8 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    io::{BufRead as _, BufReader, Read, Write},
-    net::TcpListener,
+    io::{BufReader, Read, Write},
     sync::{Arc, Mutex},
     thread,
     time::Duration,
@@ -11,6 +10,7 @@ use std::{
 
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
+use warpline_testkit::harness::{read_request, serve_tcp};
 
 use crate::served::Served;
 
@@ -75,30 +75,20 @@ impl Mock {
         faults: impl FnMut(&[String]) -> Fault + Send + 'static,
         tls: Option<Arc<ServerConfig>>,
     ) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let scheme = if tls.is_some() { "https" } else { "http" };
-        let mock = Self {
-            url: format!("{scheme}://{}/secret-key", listener.local_addr().unwrap()),
+        let mut mock = Self {
+            url: String::new(),
             served: Arc::new(served),
             calls: Arc::default(),
             faults: Arc::new(Mutex::new(Box::new(faults))),
         };
         let (served, calls, faults) =
             (mock.served.clone(), mock.calls.clone(), mock.faults.clone());
-        thread::spawn(move || {
-            for stream in listener.incoming() {
-                let (served, calls, faults) = (served.clone(), calls.clone(), faults.clone());
-                let tls = tls.clone().map(|tls| ServerConnection::new(tls).unwrap());
-                thread::spawn(move || {
-                    let stream = stream.unwrap();
-                    // The client may disconnect at any time.
-                    drop(match tls {
-                        None => serve(stream, &served, &calls, &faults),
-                        Some(tls) => serve(StreamOwned::new(tls, stream), &served, &calls, &faults),
-                    });
-                });
-            }
+        let address = serve_tcp(move |stream| match tls.clone().map(ServerConnection::new) {
+            None => serve(stream, &served, &calls, &faults),
+            Some(tls) => serve(StreamOwned::new(tls.unwrap(), stream), &served, &calls, &faults),
         });
+        mock.url = format!("{scheme}://{address}/secret-key");
         mock
     }
 
@@ -120,20 +110,7 @@ fn serve(
     faults: &Mutex<Box<Faults>>,
 ) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream);
-    let mut length = 0;
-    loop {
-        let mut line = String::new();
-        reader.read_line(&mut line)?;
-        if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
-            length = value.trim().parse().unwrap();
-        }
-        if line.trim().is_empty() {
-            break;
-        }
-    }
-    let mut body = vec![0; length];
-    reader.read_exact(&mut body)?;
-    let request: Value = serde_json::from_slice(&body).unwrap();
+    let request: Value = serde_json::from_str(&read_request(&mut reader)?).unwrap();
     let questions: Vec<&Value> = match &request {
         Value::Array(questions) => questions.iter().collect(),
         question => vec![question],

@@ -8,11 +8,12 @@ use std::{
     collections::BTreeSet,
     io::{self, BufRead as _, BufReader},
     path::Path,
-    process::{Child, Command},
+    process::Command,
 };
 
 use serde_json::json;
 use warpline_chain::{ChainSpec, EthereumHardfork};
+use warpline_testkit::harness::Process;
 
 use self::{
     Expected::{Ends, Runs},
@@ -108,21 +109,12 @@ const WITHOUT_BLOCKS: [(&str, &str); 6] = [
     ),
 ];
 
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
-    }
-}
-
 /// The output of a command up to the first line with `text`, or else to its end.
 fn output_until(folder: &Path, line: &str, text: &str) -> String {
     let (reader, writer) = io::pipe().unwrap();
     let mut command = Command::new(crate::program());
     command.current_dir(folder).args(line.split(' ')).env("NO_COLOR", "1");
-    let _running =
-        Running(command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap());
+    let _running = Process::spawn(command.stdout(writer.try_clone().unwrap()).stderr(writer));
     // The command holds the ends for writing, which would keep the pipe open.
     drop(command);
     let (mut reader, mut output) = (BufReader::new(reader), String::new());

@@ -1,24 +1,21 @@
 //! A sequencer and its followers over time: restarts, damage, expiry, and a way back.
 #![cfg(all(unix, feature = "rpc"))]
 
-use std::{
-    fs,
-    os::unix::fs::MetadataExt as _,
-    panic::{AssertUnwindSafe, catch_unwind},
-    path::Path,
-    process::Command,
-};
+use std::{fs, os::unix::fs::MetadataExt as _, path::Path, process::Command};
 
 use alloy_primitives::{Address, B256, U64};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use warpline_testkit::{files_in, free_port};
+use warpline_testkit::{
+    files_in, free_port,
+    harness::{Process, retry},
+};
 use warpline_workloads::{Call, Key, LoadKind, Payload, Terms};
 
 use crate::{
     ready::Watched,
     stderr, stdout,
-    upgrade_node::{read_json, result, run, until},
+    upgrade_node::{read_json, result, run},
 };
 
 /// A folder with a genesis file, and a data directory for each node.
@@ -207,8 +204,8 @@ fn a_damaged_sequencer_leaves_service_and_heals_from_its_follower() {
     world.refuses("db backup backup --datadir maker", FIRST_SEGMENT);
     let answer = maker.node.call("eth_getTransactionReceipt", &json!([payment(2).hash]));
     assert!(answer["error"].is_object(), "{answer}");
-    until(|| {
-        Some(maker.readiness()).filter(|it| it.1.contains(FIRST_SEGMENT)).ok_or("ready".into())
+    retry(|| {
+        Some(maker.readiness()).filter(|it| it.body.contains(FIRST_SEGMENT)).ok_or("ready".into())
     });
     drop(maker);
     world.refuses(
@@ -259,7 +256,7 @@ fn an_evicted_transaction_does_not_return_after_a_kill() {
     let is_known = |node: &Watched| {
         node.node.call("eth_getTransactionByHash", &json!([payment(1).hash]))["result"].is_object()
     };
-    until(|| (!is_known(&maker)).then_some(()).ok_or("it still waits".into()));
+    retry(|| (!is_known(&maker)).then_some(()).ok_or("it still waits".into()));
     maker.pay(0);
     drop(maker);
     assert!(!is_known(&world.start("maker", "--mine 60m")));
@@ -337,20 +334,19 @@ fn a_sequencer_waits_while_its_clock_is_ahead_of_its_peer() {
         .args(["-m", "-f", "-1d", "printenv", "LD_PRELOAD"])
         .output()
         .unwrap();
-    let mut late = Command::new(env!("CARGO_BIN_EXE_warpline"))
-        .args(
-            format!("node --chain genesis.json --datadir late --http --http.port {port}")
-                .split(' '),
-        )
-        .env("LD_PRELOAD", str::from_utf8(&library.stdout).unwrap().trim())
-        .envs([("FAKETIME", "-1d"), ("DONT_FAKE_MONOTONIC", "1")])
-        .current_dir(world.path())
-        .spawn()
-        .unwrap();
+    let late = Process::spawn(
+        Command::new(env!("CARGO_BIN_EXE_warpline"))
+            .args(
+                format!("node --chain genesis.json --datadir late --http --http.port {port}")
+                    .split(' '),
+            )
+            .env("LD_PRELOAD", str::from_utf8(&library.stdout).unwrap().trim())
+            .envs([("FAKETIME", "-1d"), ("DONT_FAKE_MONOTONIC", "1")])
+            .current_dir(world.path()),
+    );
     let maker = world.start("maker", &format!("--mine 10ms --peer http://127.0.0.1:{port}"));
-    let progress = catch_unwind(AssertUnwindSafe(|| maker.await_syncing("its clock is behind")));
-    late.kill().and_then(|()| late.wait()).unwrap();
-    assert_eq!(progress.unwrap()["currentBlock"], "0x0");
+    assert_eq!(maker.await_syncing("its clock is behind")["currentBlock"], "0x0");
+    drop(late);
     let _corrected = world.start("late", &format!("--http.port {port}"));
     maker.await_block(1);
 }

@@ -1,11 +1,6 @@
 //! Output files: written completely or not at all, and never over an input.
 
-use std::{
-    fs,
-    io::{BufRead as _, BufReader},
-    path::Path,
-    process::Stdio,
-};
+use std::{fs, io::BufRead as _, path::Path, process::Stdio};
 
 use assert_cmd::assert::Assert;
 use tempfile::TempDir;
@@ -216,29 +211,28 @@ const REPORTS: [&[&str]; 3] = [
 #[test]
 #[cfg(unix)]
 fn an_interrupted_command_leaves_the_older_report() {
+    use warpline_testkit::harness::Process;
+
     for command in REPORTS {
         let folder = TempDir::new().unwrap();
         fs::write(folder.path().join("older.html"), "older").unwrap();
         fs::write(folder.path().join("older.json"), "older").unwrap();
         let before = contents(folder.path());
-        let mut running = std::process::Command::new(crate::program())
-            .current_dir(folder.path())
-            .args(command)
-            .arg("older.html")
-            // The command cannot finish this many repetitions.
-            .args(["--repeat", "4000000000"])
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut running = Process::spawn(
+            std::process::Command::new(crate::program())
+                .current_dir(folder.path())
+                .args(command)
+                .arg("older.html")
+                // The command cannot finish this many repetitions.
+                .args(["--repeat", "4000000000"])
+                .stdout(Stdio::piped()),
+        );
         // The command checks the output files before it prints the heading of its table.
         let mut heading = String::new();
-        let mut lines = BufReader::new(running.stdout.take().unwrap());
+        let mut lines = running.take_stdout();
         lines.read_line(&mut heading).unwrap();
         // Not SIGINT: a process that a script has started in the background ignores it.
-        let interrupted =
-            std::process::Command::new("kill").args(["-TERM", &running.id().to_string()]).status();
-        assert!(interrupted.unwrap().success(), "{command:?}");
-        assert!(!running.wait().unwrap().success(), "{command:?}");
+        assert!(!running.stop("TERM").success(), "{command:?}");
         assert_eq!(contents(folder.path()), before, "{command:?}: {heading}");
     }
 }

@@ -4,7 +4,7 @@ use alloy_primitives::{Address, B256, U256, hex};
 use serde_json::{Value, json};
 use warpline_federation::ChainNode;
 use warpline_primitives::Key;
-use warpline_testkit::{Interface, sample, wait_for};
+use warpline_testkit::{Interface, harness::wait_until, sample, wait_for};
 
 use crate::peg::world::{Server, World, address, wallet};
 
@@ -66,7 +66,7 @@ async fn the_audit_finds_each_coin_and_keeps_its_interface() {
     deposit();
     let key = Key::checked(world.read("user.key").trim().parse::<B256>().unwrap()).unwrap();
     chain.send(&key, payer, U256::from(7_000 * SATOSHI + 5), Default::default()).unwrap();
-    wait_for("the payment", || (node.balance_sat(&hidden.to_string()) > 0).then_some(()));
+    wait_until("the payment", || node.balance_sat(&hidden.to_string()) > 0);
     let own = format!("--key user.key --rpc {}", node.url);
     world.peg(&format!("withdraw peg.toml {} 50000 --max-fee 1 {own}", wallet(1)));
     node.await_final();

@@ -3,20 +3,23 @@
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus},
+    process::{Command, ExitStatus},
     time::Duration,
 };
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use warpline_http::{Client, Request, Settings};
-use warpline_testkit::wait_for;
+use warpline_testkit::{
+    harness::{Process, wait_until},
+    wait_for,
+};
 
 /// A running `warpline peg demo`. Dropping it kills the command, and waits for the end of its parts.
 pub(crate) struct Demo {
     /// What `--json` has printed.
     pub(crate) summary: Value,
-    process: Child,
+    process: Process,
     /// The working folder, with the output and the temporary folder `tmp`.
     folder: TempDir,
 }
@@ -39,7 +42,7 @@ impl Demo {
         let mut command = Command::new(crate::program());
         command.args(["peg", "demo", "--json"]).args(args).current_dir(&folder).env("TMPDIR", tmp);
         command.stdout(File::create(out).unwrap()).stderr(File::create(err).unwrap());
-        Self { summary: Value::Null, process: command.spawn().unwrap(), folder }
+        Self { summary: Value::Null, process: Process::spawn(&mut command), folder }
     }
 
     /// A text in the summary, such as `/shop/url`.
@@ -81,7 +84,7 @@ impl Drop for Demo {
     fn drop(&mut self) {
         // Both fail only if the process has ended already.
         let _ = (self.process.kill(), self.process.wait());
-        wait_for("the end of all parts", || self.processes().is_empty().then_some(()));
+        wait_until("the end of all parts", || self.processes().is_empty());
     }
 }
 
@@ -122,8 +125,7 @@ mod tests {
         fn signal(&self, name: &str, words: &str) {
             let found =
                 wait_for(words, || self.processes().into_iter().find(|it| it.1.contains(words)));
-            let line = format!("kill -{name} {}", found.0);
-            assert!(Command::new("sh").args(["-c", &line]).status().unwrap().success());
+            warpline_testkit::harness::send_signal(found.0, name);
         }
 
         /// Waits for the command's end, checks that it has left nothing, and returns its errors.
@@ -189,7 +191,7 @@ mod tests {
                 all.find(|it| it.starts_with("lnbcrt")).map(str::to_owned)
             });
             self.ask(demo, "/pay", &json!({ "bolt11": bolt11 }));
-            wait_for("the sale", || (demo.shop(&path)["status"] == "Settled").then_some(()));
+            wait_until("the sale", || demo.shop(&path)["status"] == "Settled");
             path
         }
 
@@ -229,9 +231,7 @@ mod tests {
             "till send --yes --directory shop {}",
             invoice["bolt11"].as_str().unwrap()
         ));
-        wait_for("the payment", || {
-            (visitor.lightning_msat(&demo) == had_msat + 2_000_000).then_some(())
-        });
+        wait_until("the payment", || visitor.lightning_msat(&demo) == had_msat + 2_000_000);
 
         demo.signal("KILL", "keys/operator-2.key");
         let error = demo.ended(2);
@@ -255,7 +255,7 @@ mod tests {
         let mut demo = Demo::spawn(&["--port", "0"]);
         demo.signal("0", " node ");
         demo.signal("KILL", "peg demo ");
-        wait_for("the end of all parts", || demo.processes().is_empty().then_some(()));
+        wait_until("the end of all parts", || demo.processes().is_empty());
         assert_eq!(demo.wait().code(), None);
         assert_eq!(fs::read_dir(demo.folder.path().join("tmp")).unwrap().count(), 0);
     }

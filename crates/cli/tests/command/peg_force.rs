@@ -5,12 +5,12 @@ use std::{env, path::Path};
 use bitcoin::Amount;
 use serde_json::{Value, json};
 use warpline_regtest::Regtest;
-use warpline_testkit::wait_for;
-
-use crate::{
-    node::request,
-    peg::world::{Server, World, address, wallet},
+use warpline_testkit::{
+    harness::{Request, wait_until},
+    wait_for,
 };
+
+use crate::peg::world::{Server, World, address, wallet};
 
 fn force_line(world: &World, node: &Server, to: u8) -> String {
     let nodes = format!("--rpc {} --bitcoin {}", node.url, world.bitcoin_url());
@@ -80,15 +80,14 @@ fn a_published_request_is_paid_although_the_maker_ignores_it() {
     world.write("node/treasury.jsonl", &history.lines().map(without_requests).collect::<String>());
     let maker = censor();
     let stuck = follower.head() + 3;
-    wait_for("blocks of the censor", || (maker.head() > stuck).then_some(()));
+    wait_until("blocks of the censor", || maker.head() > stuck);
     let error = wait_for("the signer's refusal", || {
         world.status(&operator)["not_signing"].as_str().map(str::to_owned)
     });
     assert!(error.contains("ignores the withdrawal"), "{error}");
     let metrics = follower.process.announced("metrics: http://");
-    let refuses =
-        || request(&metrics, "GET /ready HTTP/1.1", "").1.contains("ignores the withdrawal");
-    wait_for("the node's refusal", || refuses().then_some(()));
+    let refuses = || Request::get("/ready").send(&metrics).body.contains("ignores the withdrawal");
+    wait_until("the node's refusal", refuses);
     assert!(follower.head() < stuck);
 
     // The operators appoint another maker, from the follower's next block on.

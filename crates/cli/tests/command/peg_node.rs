@@ -5,7 +5,7 @@ use std::fs;
 use bitcoin::Amount;
 use serde_json::{Value, json};
 use tempfile::tempdir;
-use warpline_testkit::{free_port, sample, wait_for};
+use warpline_testkit::{free_port, harness::wait_until, sample};
 
 use crate::peg::world::{Server, World, address};
 
@@ -24,11 +24,11 @@ fn start(world: &World, name: &str, port: u16, more: &str) -> Server {
 }
 
 fn wait_for_log(world: &World, name: &str, text: &str) {
-    wait_for(text, || world.read(&format!("{name}.log")).contains(text).then_some(()));
+    wait_until(text, || world.read(&format!("{name}.log")).contains(text));
 }
 
 fn wait_for_block(node: &Server, number: u64) {
-    wait_for("a block", || (node.head() >= number).then_some(()));
+    wait_until("a block", || node.head() >= number);
 }
 
 fn run(world: &World, line: &str) -> String {
@@ -86,7 +86,7 @@ async fn a_chain_of_420feae_advances_only_with_the_options() {
     let account = world.account();
     assert_eq!(Server::start(reads, "http:").balance_sat(&account), expected["balance"]);
     let imports = start(world, "other", 0, "--import chain.rlp");
-    wait_for("the import", || (imports.balance_sat(&account) == expected["balance"]).then_some(()));
+    wait_until("the import", || imports.balance_sat(&account) == expected["balance"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -169,7 +169,7 @@ async fn a_cluster_waits_for_a_lagging_member_and_does_not_fork_from_old_disks()
     };
     let order = |order: &str| {
         let mut command = world.command(&world.program, &format!("cluster {order} --at {at}"));
-        wait_for(order, || command.output().unwrap().status.success().then_some(()));
+        wait_until(order, || command.output().unwrap().status.success());
     };
     let first = member("first", &at, "");
     order("init");
@@ -186,10 +186,10 @@ async fn a_cluster_waits_for_a_lagging_member_and_does_not_fork_from_old_disks()
     wait_for_log(world, "second", "cannot follow the bitcoin network");
     world.bitcoin.mine(1);
     let mut lead = world.command(&world.program, &format!("cluster handover {at} --at {at}"));
-    wait_for("a block that waits", || {
+    wait_until("a block that waits", || {
         // On a slow machine, the second member can become the leader at any time.
         lead.output().unwrap();
-        world.read("second.log").contains("of the cluster waits").then_some(())
+        world.read("second.log").contains("of the cluster waits")
     });
     world.write("cookie", "user:password");
     wait_for_block(&second, first.head() + 1);

@@ -6,7 +6,7 @@ use alloy_primitives::B256;
 use bitcoin::Amount;
 use serde_json::Value;
 use warpline_federation::{ChainNode, Description, PegConfig};
-use warpline_testkit::{sample, wait_for};
+use warpline_testkit::{harness::wait_until, sample, wait_for};
 
 use crate::peg::world::{Server, World, address, wallet};
 
@@ -125,7 +125,7 @@ async fn after_a_deep_reorganisation_deposits_arrive_and_a_new_node_joins() {
         world.bitcoin.mine(1);
         let (_, hash) = bitcoin.best_block().unwrap();
         let named = || ChainNode::new(&node.url).newest().unwrap().parent_beacon_block_root;
-        wait_for("the bitcoin block on the chain", || (named()[..] == hash[..]).then_some(()));
+        wait_until("the bitcoin block on the chain", || named()[..] == hash[..]);
         hash
     });
     world.bitcoin.remove_blocks(2);
@@ -138,7 +138,7 @@ async fn after_a_deep_reorganisation_deposits_arrive_and_a_new_node_joins() {
     logged.current_dir(&world.folder).arg("-c").arg(line).arg(&world.program);
     let operator = Server::start(logged, "operator:");
     let both = format!("{}, {}", replaced[0], replaced[1]);
-    wait_for("both blocks in the log", || world.read("a.log").contains(&both).then_some(()));
+    wait_until("both blocks in the log", || world.read("a.log").contains(&both));
     drop(operator);
 
     let line = format!("replaced peg.toml --rpc {} --bitcoin {}", node.url, world.bitcoin_url());

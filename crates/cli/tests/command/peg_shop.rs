@@ -1,7 +1,7 @@
 //! A shop takes its coins to bitcoin through a peg with real operators.
 
 use bitcoin::Amount;
-use warpline_testkit::wait_for;
+use warpline_testkit::harness::wait_until;
 
 use crate::peg::world::{World, address, after};
 
@@ -44,7 +44,7 @@ async fn a_shop_withdraws_its_coins_to_its_wallet() {
     till("withdraw");
     world.bitcoin.mine(1);
     world.mine_until("the payment", || world.bitcoin.coins_at(&wallet) > Amount::ZERO);
-    wait_for("the shop to see it", || till("transfers").contains("paid to").then_some(()));
+    wait_until("the shop to see it", || till("transfers").contains("paid to"));
 
     let books = till("books");
     let booked = |accounts| after(&books, accounts).trim_end_matches(',').parse::<u64>().unwrap();

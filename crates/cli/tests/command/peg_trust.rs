@@ -13,7 +13,10 @@ use warpline_bitcoind::BitcoinNode;
 use warpline_federation::{AddressBook, ChainNode, Description, Follower, Operator, OperatorError};
 use warpline_peg::{Anchor, EMERGENCY_BLOCKS, Limits, PegOut, RECLAIM_BLOCKS, Refusal, Sweep};
 use warpline_regtest::Regtest;
-use warpline_testkit::wait_for;
+use warpline_testkit::{
+    harness::{Request, wait_until},
+    wait_for,
+};
 
 use crate::peg::world::{Server, World, address, after, wallet};
 
@@ -206,13 +209,13 @@ fn a_block_maker_can_stop_payments_but_cannot_take_bitcoin() {
     let forged = world.read("seen").replace(&credit(&account), &credit(&thief));
     world.write("node/treasury.jsonl", &forged);
     chain.node = world.node();
-    wait_for("the forged credit", || (chain.node.balance_sat(&thief) > 0).then_some(()));
+    wait_until("the forged credit", || chain.node.balance_sat(&thief) > 0);
 
     let mut own =
         world.node_of("own", &format!("--metrics 127.0.0.1:0 --follow {}", chain.node.url));
     let metrics = own.process.announced("metrics: http://");
-    let problem = || crate::node::request(&metrics, "GET /ready HTTP/1.1", "").1;
-    wait_for("an honest node's refusal", || problem().contains("has wrong credits").then_some(()));
+    let problem = || Request::get("/ready").send(&metrics).body;
+    wait_until("an honest node's refusal", || problem().contains("has wrong credits"));
     assert_eq!(own.balance_sat(&thief), 0);
 
     // Operators that use the maker's node make its blocks final, but still pay nothing.

@@ -13,7 +13,10 @@ use bitcoin::Amount;
 use serde_json::{Value, json};
 use warpline_federation::{ChainNode, PEG_ADDRESS};
 use warpline_http::{Client, Request, Settings};
-use warpline_testkit::wait_for;
+use warpline_testkit::{
+    harness::{Process, serve, wait_until},
+    wait_for,
+};
 
 use crate::peg::world::{Server, World, address, after, wallet};
 
@@ -194,7 +197,7 @@ async fn amounts_outside_the_limits_are_explained() {
     let said = warnings(&world, &format!("{withdraw} 50000 --max-fee 1 --operator {}", b.url));
     assert!(said.contains("use `--max-fee "), "{said}");
     let reasons = || [0, 1].map(|id| world.status(&b)["open_requests"][id]["reason"].clone());
-    wait_for("the reasons", || (reasons() == ["above_limit", "fee"]).then_some(()));
+    wait_until("the reasons", || reasons() == ["above_limit", "fee"]);
     assert!(world.peg(suggested(&said)).contains(r#""reason": "fee""#));
 
     drop((a, b, node));
@@ -213,7 +216,7 @@ async fn a_wiped_operator_gets_all_addresses_and_finds_earlier_deposits() {
     let [a, b] = world.operators(&node, &world.program, 1);
     assert_eq!(send(&Request::post(&a.url, "{}").path("/address-book")).0, 403);
     let to = address(&world.peg(&address_line(&account, &a)));
-    wait_for("the copy", || (world.status(&b)["addresses"] == 1).then_some(()));
+    wait_until("the copy", || world.status(&b)["addresses"] == 1);
     drop((a, b));
     fs::remove_dir_all(world.folder.join("a")).unwrap();
     let book = world.read("b/addresses.jsonl");
@@ -267,7 +270,7 @@ async fn operators_and_nodes_show_their_state_and_serve_the_metrics_of_the_alert
     world.bitcoin.pay(&address(&world.peg(&address_line(&account, &b))), Amount::from_sat(50_000));
     world.mine_until("the credit", || node.balance_sat(&account) > 0);
     node.await_final();
-    wait_for("readiness", || (get(&b.url, "/ready").0 == 200).then_some(()));
+    wait_until("readiness", || get(&b.url, "/ready").0 == 200);
     let (status, owed) = (world.status(&b), 20_000 + node.balance_sat(&account));
     let reserve = status["treasury"]["value"].as_u64().unwrap() - owed;
     assert!(status["owed"] == owed && status["reserve"] == reserve, "{status}");
@@ -293,7 +296,7 @@ async fn operators_and_nodes_show_their_state_and_serve_the_metrics_of_the_alert
 
     drop((a, node));
     let is_alone = || metrics(&b.url).contains("\nwarpline_operator_reachable_peers 0\n");
-    wait_for("the lost peer", || is_alone().then_some(()));
+    wait_until("the lost peer", is_alone);
     let status = world.status(&b);
     assert!(status["not_signing"].is_string() && status["is_stopped"] == false, "{status}");
     assert_eq!((get(&b.url, "/ready").0, get(&b.url, "/health").0), (503, 200));
@@ -316,10 +319,8 @@ async fn the_answer_of_an_operator_of_420feae_is_compared() {
     let (status, watched) = (recorded["status"].to_string(), world.read("address.txt"));
     let routes = axum::Router::new().route("/status", axum::routing::get(status));
     let answer = axum::routing::post(json!({ "address": watched.trim() }).to_string());
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (account, operator) = (world.account(), listener.local_addr().unwrap());
-    tokio::spawn(axum::serve(listener, routes.route("/addresses", answer)).into_future());
-    let line = format!("address peg.toml {account} --key user.key --operator http://{operator}");
+    let (account, operator) = (world.account(), serve!(routes.route("/addresses", answer)));
+    let line = format!("address peg.toml {account} --key user.key --operator {operator}");
     assert_eq!(world.peg(&line), watched);
     world.write("peg.toml", &world.read("peg.toml").replace(&world.key("b"), &world.key("user")));
     refused(&world, &line, "watches another address");
@@ -370,7 +371,7 @@ async fn an_operator_says_what_has_become_of_deposits_and_requests() {
     let paid = world.bitcoin.pay(&address(&world.peg(&line)), Amount::from_sat(300_000));
     world.bitcoin.mine(3);
     let mine_sweep = || {
-        wait_for("a sweep", || (!world.bitcoin.is_pool_empty()).then_some(()));
+        wait_until("a sweep", || !world.bitcoin.is_pool_empty());
         world.bitcoin.mine(1);
     };
     mine_sweep();
@@ -380,7 +381,7 @@ async fn an_operator_says_what_has_become_of_deposits_and_requests() {
     assert!(!said.contains("reclaim"), "{said}");
     refused(&world, &format!("{} --paid {paid}:0", address_line(ODD_ACCOUNT, &b)), "no unspent");
     world.bitcoin.mine(2);
-    wait_for("the credit", || (node.balance_sat(&account) > 0).then_some(()));
+    wait_until("the credit", || node.balance_sat(&account) > 0);
     node.await_final();
     assert!(report().contains("the coins are in the account"));
 
@@ -452,22 +453,19 @@ async fn an_interrupted_command_sends_once_and_a_syncing_node_gets_a_warning() {
         let answer = || shared.lock().unwrap().answer(&body.parse().unwrap()).to_string();
         std::future::ready(tokio::task::block_in_place(answer))
     });
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let user = format!("--key user.key --rpc http://{}", listener.local_addr().unwrap());
-    tokio::spawn(axum::serve(listener, axum::Router::new().route("/", answer)).into_future());
+    let url = serve!(axum::Router::new().route("/", answer));
+    let user = format!("--key user.key --rpc {url}");
 
     let run_until = |line: &str, text: &str| {
         let log = fs::File::create(world.folder.join("said")).unwrap();
         let mut command = world.command(&world.program, &format!("peg {line} {user}"));
-        let child = command.stdout(log.try_clone().unwrap()).stderr(log).spawn();
-        wait_for(text, || world.read("said").contains(text).then_some(()));
-        child.unwrap()
+        let child = Process::spawn(command.stdout(log.try_clone().unwrap()).stderr(log));
+        wait_until(text, || world.read("said").contains(text));
+        child
     };
     let interrupt = |first: &str, second: &str, text: &str, nonce: u64| {
         gateway.lock().unwrap().holds_next = true;
-        let mut first = run_until(first, "is sent");
-        first.kill().unwrap();
-        first.wait().unwrap();
+        drop(run_until(first, "is sent"));
         let mut second = run_until(second, "has a pending transaction");
         let held = gateway.lock().unwrap().held.take();
         node.ask::<B256>("eth_sendRawTransaction", json!([held])).unwrap();

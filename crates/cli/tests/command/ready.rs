@@ -1,18 +1,16 @@
 //! `/ready` and `eth_syncing` of real processes.
 
-use std::{
-    fs,
-    io::{self, Write as _},
-    path::Path,
-    thread,
-};
+use std::{fs, io::Write as _, path::Path};
 
 use serde_json::{Value, json};
-use warpline_testkit::sample;
+use warpline_testkit::{
+    harness::{Request, Response, retry},
+    sample,
+};
 
 use crate::{
-    node::{Node, page, request},
-    upgrade_node::{read_json, run, until},
+    node::{Node, page},
+    upgrade_node::{read_json, run},
 };
 
 /// A node with a metrics server.
@@ -24,25 +22,20 @@ pub(crate) struct Watched {
 impl Watched {
     pub(crate) fn start(data: &Path, arguments: &[&str]) -> Self {
         let mut node = Node::start(data, &[&["--metrics", "127.0.0.1:0"], arguments].concat());
-        // A full pipe would stop the node.
-        let mut log = node.child.stderr.take().unwrap();
-        thread::spawn(move || io::copy(&mut log, &mut io::sink()));
+        node.child.drain_stderr();
         Self { metrics: node.announced("metrics: http://"), node }
     }
 
-    /// The head and the body of the answer of `/ready`.
-    pub(crate) fn readiness(&self) -> (String, String) {
-        request(&self.metrics, "GET /ready HTTP/1.1", "")
+    pub(crate) fn readiness(&self) -> Response {
+        Request::get("/ready").send(&self.metrics)
     }
 
     /// Waits for these answers of `/ready` and `eth_syncing`, and returns the latter.
     pub(crate) fn await_state(&self, status: u16, text: &str, is_syncing: bool) -> Value {
-        until(|| {
-            let (head, body) = self.readiness();
+        retry(|| {
+            let Response { status: found, body, .. } = self.readiness();
             let syncing = self.node.call("eth_syncing", &json!([]))["result"].take();
-            let fits = head.starts_with(&format!("HTTP/1.1 {status}"))
-                && body.contains(text)
-                && (syncing != false) == is_syncing;
+            let fits = found == status && body.contains(text) && (syncing != false) == is_syncing;
             if fits { Ok(syncing) } else { Err(format!("{body} eth_syncing: {syncing}")) }
         })
     }
@@ -113,18 +106,14 @@ fn a_follower_is_not_ready_while_its_upstream_node_hangs() {
         Watched::start(&sample.path().join(name), &["--follow", &url])
     };
     let upstream = Watched::start(&sample.path().join("data"), &[]);
-    let signal = |name: &str| {
-        let line = format!("kill -{name} {}", upstream.node.child.id());
-        assert!(std::process::Command::new("sh").args(["-c", &line]).status().unwrap().success());
-    };
     let head = upstream.node.call("eth_blockNumber", &json!([]))["result"].take();
     let follower = follow("first", &upstream);
     follower.await_ready();
-    signal("STOP");
+    upstream.node.child.signal("STOP");
     let progress = follower.await_syncing("upstream node");
     assert_eq!([&progress["currentBlock"], &progress["highestBlock"]], [&head; 2]);
     let indirect = follow("second", &follower);
     indirect.await_syncing("the upstream node is syncing");
-    signal("CONT");
+    upstream.node.child.signal("CONT");
     follower.await_ready();
 }

@@ -16,10 +16,13 @@ use std::{
 use alloy_primitives::{B256, U64};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use warpline_testkit::{Service, files_in, sample, wait_for};
+use warpline_testkit::{
+    Service, files_in,
+    harness::{Process, Request, wait_until},
+    sample, wait_for,
+};
 
 use crate::{
-    node::request,
     stderr, stdout,
     upgrade_node::{read_json, run},
 };
@@ -48,9 +51,7 @@ impl Node {
     }
 
     fn answer(&self, method: &str, params: &Value) -> Value {
-        let body = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
-        serde_json::from_str(&request(&self.address, "POST / HTTP/1.1", &body.to_string()).1)
-            .unwrap()
+        Request::rpc(method, params).send(&self.address).json()
     }
 
     fn call(&self, method: &str, params: &Value) -> Value {
@@ -71,7 +72,7 @@ impl Node {
 
 fn wait_for_log(folder: &Path, name: &str, text: &str) {
     let log = || fs::read_to_string(folder.join(format!("{name}.log"))).unwrap();
-    wait_for(text, || log().contains(text).then_some(()));
+    wait_until(text, || log().contains(text));
 }
 
 fn output(folder: &Path, line: &str) -> String {
@@ -228,12 +229,11 @@ fn a_refused_or_killed_start_leaves_no_database() {
 
     let mut command = Command::new(crate::program());
     command.current_dir(folder).args(init_line("new", "-", hash).split(' '));
-    let mut killed = command.stdin(Stdio::piped()).spawn().unwrap();
+    let killed = Process::spawn(command.stdin(Stdio::piped()));
     killed.stdin.as_ref().unwrap().write_all(&good[..good.len() - 1]).unwrap();
     let unfinished = folder.join(".new.warpline-unfinished/warpline.redb");
-    wait_for("the unfinished database", || unfinished.exists().then_some(()));
-    killed.kill().unwrap();
-    killed.wait().unwrap();
+    wait_until("the unfinished database", || unfinished.exists());
+    drop(killed);
     assert_refused(folder, "db check --datadir new", "no database");
     output(folder, &init_line("new", "good", hash));
     assert!(!unfinished.exists());

@@ -7,6 +7,7 @@ use std::{
 };
 
 use tempfile::TempDir;
+use warpline_testkit::harness::Process;
 
 use crate::{sample::Sample, stderr, stdout, warpline};
 
@@ -117,12 +118,9 @@ const PRINTING: [&[&str]; 4] = [
 #[test]
 fn a_pipe_that_closes_early_is_no_error() {
     for args in PRINTING {
-        let mut child = Command::new(crate::program())
-            .args(args)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut child = Process::spawn(
+            Command::new(crate::program()).args(args).stdout(Stdio::piped()).stderr(Stdio::piped()),
+        );
         let mut output = child.stdout.take().unwrap();
         output.read_exact(&mut [0]).unwrap();
         drop(output);

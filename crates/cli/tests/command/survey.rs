@@ -10,7 +10,7 @@ use std::{
 
 use serde_json::Value;
 use tempfile::TempDir;
-use warpline_testkit::shared_data;
+use warpline_testkit::{harness::Process, shared_data};
 
 use crate::{sample::Sample, stdout, warpline};
 
@@ -181,13 +181,12 @@ fn a_killed_survey_continues_and_ends_with_the_same_files() {
     let killed = folder.path().join("killed");
     let mut kills = 0;
     for wait in (0..).map(|power| Duration::from_millis(100 << power)) {
-        let mut child = command(&killed).spawn().unwrap();
+        let mut child = Process::spawn(&mut command(&killed));
         std::thread::sleep(wait);
         if child.try_wait().unwrap().is_some_and(|status| status.success()) {
             break;
         }
-        child.kill().unwrap();
-        child.wait().unwrap();
+        drop(child);
         kills += 1;
     }
     println!("killed {kills} times");

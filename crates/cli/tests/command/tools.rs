@@ -5,7 +5,7 @@ mod fees;
 
 use std::{
     fs::{self, File},
-    io::{BufRead, BufReader, Write},
+    io::{BufRead, Write},
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -13,6 +13,7 @@ use std::{
 use alloy_primitives::{hex, keccak256};
 use serde_json::Value;
 use tempfile::TempDir;
+use warpline_testkit::harness::Process;
 
 use crate::{
     chain::{initialised, rpc_compat, run},
@@ -86,15 +87,15 @@ fn run_script(script: &str, package: &str) {
     let (ws, metrics) = (node.announced("ws: "), node.announced("metrics: http://"));
 
     let errors = data.path().join("errors");
-    let mut child = Command::new("node")
-        .arg(tools.join(script))
-        .args([format!("http://{}", node.http), ws])
-        .stdout(Stdio::piped())
-        .stderr(File::create(&errors).unwrap())
-        .spawn()
-        .unwrap();
+    let mut child = Process::spawn(
+        Command::new("node")
+            .arg(tools.join(script))
+            .args([format!("http://{}", node.http), ws])
+            .stdout(Stdio::piped())
+            .stderr(File::create(&errors).unwrap()),
+    );
     let mut said = Vec::new();
-    for line in BufReader::new(child.stdout.take().unwrap()).lines() {
+    for line in child.take_stdout().lines() {
         let line = line.unwrap();
         if line == "subscribed" {
             node.child.stdin.take().unwrap().write_all(&rest).unwrap();

@@ -2,18 +2,13 @@
 //!
 //! `dev/samples/write_node.py` lets a release write the samples, and its answers about them.
 
-use std::{
-    fs,
-    path::Path,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{fs, path::Path};
 
 use assert_cmd::assert::Assert;
 use redb::{ReadableDatabase as _, TableDefinition};
 use serde_json::{Value, json};
 use warpline_storage::SCHEMA_VERSION;
-use warpline_testkit::sample;
+use warpline_testkit::{harness::retry, sample};
 
 use crate::{dev::Dev, node::Node, stderr, stdout, warpline};
 
@@ -44,21 +39,9 @@ pub(crate) fn read_json(path: &Path) -> Value {
     serde_json::from_slice(&fs::read(path).unwrap()).unwrap()
 }
 
-/// Repeats `attempt` until it succeeds. The error says what is missing.
-pub(crate) fn until<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let started = Instant::now();
-    loop {
-        match attempt() {
-            Ok(value) => return value,
-            Err(error) => assert!(started.elapsed() < Duration::from_mins(3), "{error}"),
-        }
-        thread::sleep(Duration::from_millis(50));
-    }
-}
-
 /// Repeats a call until it has a result.
 pub(crate) fn result(node: &Node, method: &str, params: &Value) -> Value {
-    until(|| match node.call(method, params) {
+    retry(|| match node.call(method, params) {
         answer if answer["result"].is_null() => Err(format!("{method} {params}: {answer}")),
         answer => Ok(answer["result"].clone()),
     })

@@ -2,7 +2,6 @@
 
 mod calls;
 pub(crate) mod chain;
-pub(crate) mod client;
 mod compat;
 mod hostile;
 mod metrics;

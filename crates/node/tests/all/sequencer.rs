@@ -19,7 +19,7 @@ use warpline_node::{
 use warpline_primitives::{RecoveredBlock, StateSource as _};
 use warpline_replay::{Capture, decode_block};
 use warpline_storage::{Database, DatabaseOptions};
-use warpline_testkit::Key;
+use warpline_testkit::{Key, harness::wait_until};
 
 /// Number of accounts with a balance: the keys from 1 to this number.
 const SENDERS: u8 = 8;
@@ -245,7 +245,7 @@ fn blocks_at_an_interval_may_be_empty() {
     while number() < 3 {}
     add(&sequencer, &[signed(1, 0, |_| {})]);
     let is_empty = || sequencer.with_pool(|pool| pool.counts()) == (0, 0);
-    warpline_testkit::wait_for("an empty mempool", || is_empty().then_some(()));
+    wait_until("an empty mempool", is_empty);
     let view = thread.stop().reader().view();
     let count = |number| view.block(number).unwrap().unwrap().transactions.len();
     let counts: Vec<_> = (1..=view.head().header.number).map(count).collect();

@@ -10,8 +10,9 @@ use warpline_coin::{ChainNode, issued::IssuedMoney};
 use warpline_contracts::issued_money;
 use warpline_primitives::Key;
 use warpline_regtest::DevNode;
+use warpline_testkit::harness::wait_until;
 
-use crate::{PATIENCE, Serving, call, free_port, kills, printed, till, until};
+use crate::{PATIENCE, Serving, call, free_port, kills, printed, till};
 
 /// The keys of the node's first accounts.
 const ISSUER: B256 = b256!("0xac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80");
@@ -101,7 +102,9 @@ fn a_killed_shop_loses_and_repeats_no_issued_money() {
     let _shop = Serving::start(directory);
     for invoice in &invoices {
         let path = format!("/invoices/{}", invoice["id"].as_str().unwrap());
-        until("paid", || call(directory, &path, None).is_some_and(|it| it["status"] == "Settled"));
+        wait_until("paid", || {
+            call(directory, &path, None).is_some_and(|it| it["status"] == "Settled")
+        });
         let method = method(directory, invoice).unwrap();
         assert_eq!(method["payments"].as_array().unwrap().len(), 1, "{method}");
         assert_eq!(method["paymentMethodPaid"], "12.50");

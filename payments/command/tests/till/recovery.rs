@@ -11,10 +11,13 @@ use bitcoin::{Address, Amount, Network};
 use serde_json::{Value, json};
 use warpline_lightning::LocalNetwork;
 use warpline_regtest::Regtest;
-use warpline_testkit::{Service, free_port};
+use warpline_testkit::{
+    Service, free_port,
+    harness::{Process, wait_until},
+};
 use warpline_till::Payout;
 
-use crate::{Serving, TPUB, call, init, init_lightning, lightning_request, printed, till, until};
+use crate::{Serving, TPUB, call, init, init_lightning, lightning_request, printed, till};
 
 const CUSTOMER: &str = "bcrt1qw508d6qejxtdg4y5r3zarvary0c5xw7kygt080";
 
@@ -48,7 +51,7 @@ fn new_address(directory: &Path) -> String {
 }
 
 fn await_settled(directory: &Path, path: &str) {
-    until("paid", || call(directory, path, None).is_some_and(|it| it["status"] == "Settled"));
+    wait_until("paid", || call(directory, path, None).is_some_and(|it| it["status"] == "Settled"));
 }
 
 /// Deletes the folder of a shop, and restores `shop.zip`.
@@ -115,7 +118,7 @@ async fn a_restored_shop_holds_refunds_that_may_have_been_paid() {
     let count = |text| run(directory, "transfers").matches(text).count();
     let (taken, open) = (offer(), offer());
     take(&taken);
-    until("the customer's address", || count("pay it from your own wallet") == 1);
+    wait_until("the customer's address", || count("pay it from your own wallet") == 1);
     run(directory, "backup shop.zip");
 
     assert!(lose_and_restore(directory, shop).contains("that were open: 2"));
@@ -123,7 +126,7 @@ async fn a_restored_shop_holds_refunds_that_may_have_been_paid() {
     take(&open);
     // The lost shop may have made this refund, too.
     take(&offer());
-    until("three holds", || count("restored from a backup") == 3);
+    wait_until("three holds", || count("restored from a backup") == 3);
     assert_eq!(count("pay it from your own wallet"), 0);
     let id = run(directory, "transfers").split(' ').next().unwrap().to_owned();
     let released =
@@ -182,12 +185,11 @@ fn try_with_blocks(
     let log = directory.join("output");
     let mut command = Command::new(env!("CARGO_BIN_EXE_till"));
     let command = command.current_dir(directory).args(line.split(' ')).stdin(Stdio::null());
-    let child = command.stdout(fs::File::create(&log).unwrap()).spawn().unwrap();
-    let mut running = Serving { child, node: None };
+    let mut running = Process::spawn(command.stdout(fs::File::create(&log).unwrap()));
     let output = || fs::read_to_string(&log).unwrap();
     // The deadline of the test ends this loop.
     loop {
-        if let Some(status) = running.child.try_wait().unwrap() {
+        if let Some(status) = running.try_wait().unwrap() {
             return (status.success(), output());
         }
         if look(&output()) {
@@ -201,10 +203,10 @@ fn try_with_blocks(
 async fn sell(directory: &Path, network: &LocalNetwork) -> u64 {
     let shop = Serving::start(directory);
     let (invoice, path) = invoice(directory, 200_000);
-    until("a Lightning invoice", || lightning_request(directory, &invoice).is_some());
+    wait_until("a Lightning invoice", || lightning_request(directory, &invoice).is_some());
     network.pay(&lightning_request(directory, &invoice).unwrap()).await.unwrap();
     await_settled(directory, &path);
-    until("the funding transaction", || !network.bitcoin.is_pool_empty());
+    wait_until("the funding transaction", || !network.bitcoin.is_pool_empty());
     network.bitcoin.mine(1);
     let sat = balance(directory, "total");
     shop.stop();
@@ -254,8 +256,8 @@ async fn a_shop_without_its_database_finds_its_channel_by_itself() {
         fs::remove_file(directory.join(file)).unwrap();
     }
     let _shop = Serving::start(directory);
-    until("the provider's close", || !network.bitcoin.is_pool_empty());
-    until("the balance", || {
+    wait_until("the provider's close", || !network.bitcoin.is_pool_empty());
+    wait_until("the balance", || {
         network.bitcoin.mine(1);
         std::thread::sleep(Duration::from_millis(500));
         balance(directory, "total") == in_channel
@@ -316,7 +318,7 @@ async fn an_esplora_server_finds_coins_beyond_the_gap_of_the_wallet() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_till"));
     let mut recover = Service::start(command.current_dir(directory).arg("recover")).unwrap();
     assert!(recover.announced("Found").contains("80000"));
-    until("the transaction that collects them", || !bitcoin.is_pool_empty());
+    wait_until("the transaction that collects them", || !bitcoin.is_pool_empty());
     drop(recover);
     // The simulated server lacks requests of LDK, so a node takes over.
     let settings = directory.join("till/till.toml");

@@ -26,10 +26,9 @@ use warpline_lightning::{
         payment::{PaymentDirection, PaymentStatus},
     },
 };
+use warpline_testkit::harness::{serve, wait_until};
 
-use crate::{
-    Serving, call, free_port, init, kills, lightning_request, printed, reconnected, till, until,
-};
+use crate::{Serving, call, free_port, init, kills, lightning_request, printed, reconnected, till};
 
 /// The prices of one bitcoin in this test.
 const PRICES: &str = r#"{"EUR": 50000, "PHP": 3000000}"#;
@@ -49,10 +48,7 @@ impl Business {
         let network = LocalNetwork::start(&directory).await.unwrap();
         let listen = format!("127.0.0.1:{}", free_port());
         init(&directory, &network.bitcoin, &["--currency", "EUR", "--lightning-listen", &listen]);
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        let routes = axum::Router::new().fallback(|| async { PRICES });
-        tokio::spawn(async move { axum::serve(listener, routes).await });
+        let url = serve!(axum::Router::new().fallback(|| async { PRICES }));
         let settings = directory.join("till/till.toml");
         let mut text = fs::read_to_string(&settings).unwrap();
         for source in ["a", "b", "c"] {
@@ -77,7 +73,7 @@ impl Business {
         let (node, address) = shop.node.unwrap();
         network.open_channel(node, address, 1_000_000).await.unwrap();
         // The shop learns the channel's fees after the provider finds the channel usable.
-        until("a route to the shop", || {
+        wait_until("a route to the shop", || {
             let body = json!({ "amount": 500, "currency": "sat" });
             let probe = call(&directory, "/invoices", Some(&body)).unwrap();
             let request = lightning_request(&directory, &probe);
@@ -99,7 +95,7 @@ impl Business {
     }
 
     async fn pay_by_lightning(&self, invoice: &Value) {
-        until("a Lightning invoice", || lightning_request(&self.directory, invoice).is_some());
+        wait_until("a Lightning invoice", || lightning_request(&self.directory, invoice).is_some());
         let request = lightning_request(&self.directory, invoice).unwrap();
         self.network.pay(&request).await.unwrap();
     }
@@ -131,7 +127,7 @@ fn page(url: &str) -> String {
 }
 
 fn until_page(url: &str, expected: &str) -> String {
-    until(expected, || page(url).contains(expected));
+    wait_until(expected, || page(url).contains(expected));
     page(url)
 }
 
@@ -286,7 +282,7 @@ impl Business {
     /// Waits until the customer's page agrees with the receiver's wallet. Unless the remittance `can_wait`, it
     /// must arrive or come back. Without an open channel, the shop cannot learn of either.
     fn until_end(&self, sent: &Sent, can_wait: bool, is_open: bool) {
-        until("the end of a remittance", || {
+        wait_until("the end of a remittance", || {
             let (text, has_arrived) = (page(&sent.link), self.has_arrived(sent));
             let is_refunded = text.contains("/refund/");
             assert!(!(is_refunded && has_arrived), "sent and refunded: {text}");
@@ -313,14 +309,14 @@ async fn a_killed_business_sends_nothing_twice() {
             business.pay_by_lightning(&remittance.invoice).await;
             // The first kill finds no payment under way, so that the channel is likely to stay open.
             if kill == 0 {
-                until("a remittance", || page(&remittance.link).contains("Arrived"));
+                wait_until("a remittance", || page(&remittance.link).contains("Arrived"));
             }
             sent.push(remittance);
         }
         let pause_ms = if kill == 0 { 500 } else { 13 * ((kill - 1) % 17) };
         std::thread::sleep(std::time::Duration::from_millis(pause_ms));
         business.shop = None;
-        until("the provider notices the kill", || !business.network.has_channel(node));
+        wait_until("the provider notices the kill", || !business.network.has_channel(node));
         let log = printed(&business.directory, &["audit", "export", "--format", "jsonl"]);
         business.shop = Some(Serving::start(&business.directory));
         business.network.connect(node, address).await.unwrap();

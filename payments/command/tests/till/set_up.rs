@@ -7,7 +7,9 @@ use std::{
     process::{Command, Stdio},
 };
 
-use super::{Serving, TPUB, printed, till};
+use warpline_testkit::harness::Process;
+
+use super::{TPUB, printed, till};
 
 /// No server listens on this port.
 const INIT: [&str; 5] = ["init", "--network", "regtest", "--esplora", "http://127.0.0.1:1"];
@@ -109,8 +111,8 @@ fn a_log_in_a_pipe_has_no_colour_codes() {
         .arg("serve")
         .env_remove("CLICOLOR_FORCE")
         .env_remove("WARPLINE_LOG");
-    let mut shop = Serving { child: command.stderr(Stdio::piped()).spawn().unwrap(), node: None };
-    let line = BufReader::new(shop.child.stderr.take().unwrap()).lines().next().unwrap().unwrap();
+    let mut shop = Process::spawn(command.stderr(Stdio::piped()));
+    let line = BufReader::new(shop.stderr.take().unwrap()).lines().next().unwrap().unwrap();
     assert!(line.contains(" WARN ") && !line.contains('\x1b'), "{line:?}");
 }
 

@@ -10,6 +10,7 @@ use warpline_bitcoind::MempoolEntry;
 use warpline_federation::{Peers, Wait};
 use warpline_peg::{PegIn, Refusal, Sweep};
 use warpline_regtest::Regtest;
+use warpline_testkit::harness::serve;
 
 use crate::world::{CONFIRMATIONS, World, account, key, public, sat};
 
@@ -131,9 +132,7 @@ async fn a_proposer_meets_an_operator_with_another_estimate() {
         let signatures = sweep.build(&peg).unwrap().sign(&key(2));
         Ok(Json(json!({ "operator": public(2), "signatures": signatures })))
     };
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    world.peers[0] = Peers::new(vec![format!("http://{}", listener.local_addr().unwrap())]);
-    tokio::spawn(axum::serve(listener, Router::new().route("/sweeps", post(sign))).into_future());
+    world.peers[0] = Peers::new(vec![serve!(Router::new().route("/sweeps", post(sign)))]);
     world.peg_in(account(61).address, sat(500_000)).await;
     world.bitcoin.mine(1);
     let sent = sweep(&world).await;

@@ -15,7 +15,11 @@ use bitcoin::OutPoint;
 use warpline_federation::{Description, Notice, Peers, Vote, routes};
 use warpline_peg::Group;
 use warpline_regtest::Regtest;
-use warpline_testkit::{Interface, wait_for};
+use warpline_testkit::{
+    Interface,
+    harness::{serve, wait_until},
+    wait_for,
+};
 
 use crate::world::{CONFIRMATIONS, World, account, key, public, sat};
 
@@ -102,10 +106,8 @@ async fn an_operator_keeps_its_interface() {
             Response::<axum::body::Body>::from_parts(head, answer.into())
         }
     });
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
+    let url = serve!(routes.layer(record));
     world.peers[0] = Peers::new(vec![url.clone()]);
-    tokio::spawn(axum::serve(listener, routes.layer(record)).into_future());
     use_the_peg(&world).await;
     lower_the_threshold(&world).await;
     world.operators[0].share_addresses(&world.peers[0], Duration::from_secs(1)).unwrap();
@@ -119,9 +121,9 @@ async fn an_operator_keeps_its_interface() {
             "version 2 has no ballots"
         );
         let mut all = Vec::new();
-        wait_for("a page of addresses", || {
+        wait_until("a page of addresses", || {
             all.extend(exchanges.try_iter());
-            all.iter().any(|it| it.0 == "POST /address-book").then_some(())
+            all.iter().any(|it| it.0 == "POST /address-book")
         });
         (all, exchanges)
     });

@@ -7,6 +7,7 @@ use bitcoin::{Amount, OutPoint};
 use tokio::process::Command;
 use warpline_federation::{Notice, OperatorError};
 use warpline_peg::{Anchor, PegIn, Refusal, Sweep, Terms, Treasury};
+use warpline_testkit::harness::serve;
 
 use crate::world::{CONFIRMATIONS, World, account, key, public, sat};
 
@@ -148,9 +149,7 @@ async fn payments_by_wallets_cost_about_a_satoshi() {
 async fn a_request_with_too_many_values_is_refused() {
     let world = World::new(2, 2).await;
     let routes = warpline_federation::routes(world.operators[0].clone());
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/addresses", listener.local_addr().unwrap());
-    tokio::spawn(axum::serve(listener, routes).into_future());
+    let url = serve!(routes) + "/addresses";
     let request = warpline_http::Request::post(&url, format!("[{}0]", "0,".repeat(40_000)));
     let settings = warpline_http::Settings::within(std::time::Duration::from_secs(120));
     let send = move || warpline_http::Client::new(settings).send(&request);

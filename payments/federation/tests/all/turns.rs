@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 use warpline_federation::{Peers, Rounds};
 use warpline_peg::{Anchor, Refusal};
-use warpline_testkit::wait_for;
+use warpline_testkit::{harness::serve, wait_for};
 
 use crate::world::{CONFIRMATIONS, World, account, public, sat};
 
@@ -26,9 +26,7 @@ async fn turn(world: &World, at: usize, answer: &(StatusCode, Value), meanwhile:
         _ = released.await;
         (answer.0, Json(answer.1))
     });
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let peers = Peers::new(vec![format!("http://{}", listener.local_addr().unwrap())]);
-    tokio::spawn(axum::serve(listener, routes).into_future());
+    let peers = Peers::new(vec![serve!(routes)]);
     let stop = Arc::new(AtomicBool::new(false));
     let (operator, is_stopped) = (Arc::clone(&world.operators[at]), Arc::clone(&stop));
     // The first turn since 1970 still lasts.

@@ -34,6 +34,7 @@ use warpline_primitives::Key;
 use warpline_regtest::Regtest;
 use warpline_replay::{JsonRpc, RpcAnswer, RpcRequest, TransportError};
 use warpline_storage::Database;
+use warpline_testkit::harness::eventually;
 
 /// The time for anything that must happen.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -346,15 +347,12 @@ impl World {
         what: &str,
         condition: impl Fn() -> bool + Send + Sync + 'static,
     ) {
-        let (start, condition) = (Instant::now(), Arc::new(condition));
-        loop {
+        let condition = Arc::new(condition);
+        let poll = || {
             let condition = Arc::clone(&condition);
-            if self.run(move || condition()).await {
-                return;
-            }
-            assert!(start.elapsed() < PATIENCE, "not after {PATIENCE:?}: {what}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+            self.run(move || condition())
+        };
+        eventually!(what, poll().await, timeout_s = PATIENCE.as_secs(), interval_ms = 50);
     }
 
     /// Stops all nodes, which fails if one has failed. Checks that the treasury covers what the chain owes.

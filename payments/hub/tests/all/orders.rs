@@ -18,11 +18,12 @@ use bitcoin::{
     hashes::{Hash as _, sha256},
 };
 use serde_json::json;
-use tokio::{net::TcpListener, sync::mpsc};
+use tokio::sync::mpsc;
 use warpline_coin::ChainNode;
 use warpline_http::{Client, Request};
 use warpline_hub::{HubClient, Info};
 use warpline_money::Msat;
+use warpline_testkit::harness::serve;
 use warpline_till::{
     Attempt, Clock, Order, Outcome, Rates, Shop, ShopConfig, Wallet as _, http, open_store,
 };
@@ -30,13 +31,6 @@ use warpline_till::{
 use crate::world::{CHAIN, CUSTOMER, HUB, key, run, start_chain, start_chain_at};
 
 const MAX_FEE: Msat = Msat::from_sat(100);
-
-async fn serve(routes: Router) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    tokio::spawn(axum::serve(listener, routes).into_future());
-    url
-}
 
 fn order(name: &str, request: String) -> Order {
     Order { id: sha256::Hash::hash(name.as_bytes()), request, amount: Msat::from_sat(5_000) }
@@ -54,7 +48,7 @@ async fn two_equal_orders_never_share_a_transaction() {
         let request = Request::post(&chain, body);
         Ok(run(move || Client::new(http::settings(true)).send(&request).unwrap().body).await)
     };
-    let url = serve(Router::new().route("/", post(forward))).await;
+    let url = serve!(Router::new().route("/", post(forward)));
     let directory = tempfile::tempdir().unwrap();
     let (lossy, store) = (ChainNode::new(&url), open_store(directory.path()).unwrap());
     let client = HubClient::new(&url, Network::Regtest, lossy, key(CUSTOMER), store).unwrap();
@@ -106,7 +100,7 @@ async fn a_hub_of_an_older_release_gets_a_short_lock() {
     let hub =
         Router::new().route("/v1", get(async move || Json(info))).route("/v1/send", post(send));
     let directory = tempfile::tempdir().unwrap();
-    let (url, store) = (serve(hub).await, open_store(directory.path()).unwrap());
+    let (url, store) = (serve!(hub), open_store(directory.path()).unwrap());
     let client = HubClient::new(&url, Network::Regtest, node, key(CUSTOMER), store).unwrap();
     let attempt = client.pay(&order("tea", "lnbcrt1".to_owned()), MAX_FEE, true).await;
     assert_eq!(attempt, Attempt::Pending);
@@ -119,8 +113,8 @@ async fn an_absent_a_refusing_and_an_outdated_hub_reach_the_health() {
     let nowhere = "http://127.0.0.1:1";
     for url in [
         nowhere.to_owned(),
-        serve(Router::new().fallback(async || StatusCode::FORBIDDEN)).await,
-        serve(Router::new()).await,
+        serve!(Router::new().fallback(async || StatusCode::FORBIDDEN)),
+        serve!(Router::new()),
     ] {
         let directory = tempfile::tempdir().unwrap();
         let store = open_store(directory.path()).unwrap();

@@ -11,6 +11,7 @@ use warpline_lightning::ldk_node::{
     lightning_invoice::{Bolt11InvoiceDescription, Currency, Description, InvoiceBuilder},
 };
 use warpline_money::{Msat, PaymentSource, TransferState};
+use warpline_testkit::harness::eventually;
 use warpline_till::{Attempt, LightningWish, Outcome, Receiver, Wallet as _};
 
 use crate::world::{HUB, World, key, until};
@@ -189,11 +190,8 @@ async fn coins_of_the_chain_pay_an_invoice() {
 
     // After the end of the invoice, the coins move to the shop's first account.
     world.advance(1_000);
-    let start = Instant::now();
-    while world.coins(world.account).await < Msat::from_sat(4_990) {
-        assert!(start.elapsed() < Duration::from_secs(300), "the coins stay");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    let have_moved = async || world.coins(world.account).await >= Msat::from_sat(4_990);
+    eventually!("the coins move", have_moved().await, timeout_s = 300, interval_ms = 200);
     // A late payment to the same account is recorded, too.
     world.pay(account, 100).await;
     until("the late payment", || payments().len() == 3).await;

@@ -32,6 +32,7 @@ use warpline_node::{
 use warpline_peg::Group;
 use warpline_primitives::Key;
 use warpline_storage::Database;
+use warpline_testkit::harness::{eventually, wait_until};
 use warpline_till::{
     Cashier, Clock, CoinPayout, InvoiceId, NewInvoice, Rates, Record, RemittanceConfig, Shop,
     ShopConfig, open_store, store::Store, watch_coins,
@@ -180,12 +181,7 @@ pub(crate) async fn run<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'sta
 }
 
 pub(crate) async fn until(what: &str, is_true: impl Fn() -> bool) {
-    let wait = async {
-        while !is_true() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    assert!(tokio::time::timeout(PATIENCE, wait).await.is_ok(), "not after {PATIENCE:?}: {what}");
+    eventually!(what, is_true(), timeout_s = PATIENCE.as_secs());
 }
 
 /// Starts a chain on which the hub and the customer have a bitcoin.
@@ -244,7 +240,7 @@ async fn start_edited_chain(
     let first = node.clone();
     // The time of the genesis block is 0.
     let is_started = move || first.newest().unwrap().number.to::<u64>() > 0;
-    run(move || warpline_testkit::wait_for("block 1", || is_started().then_some(()))).await;
+    run(move || wait_until("block 1", is_started)).await;
     (stop, node, url)
 }
 

@@ -24,6 +24,7 @@ use warpline_lightning::{
 };
 use warpline_money::Msat;
 use warpline_regtest::Regtest;
+use warpline_testkit::harness::eventually;
 use warpline_till::{Description, Lightning as _, LightningWish, open_store};
 
 use crate::listen;
@@ -54,11 +55,8 @@ async fn open(options: NodeOptions) -> Result<StopOnDrop, OpenError> {
     Ok(node)
 }
 
-/// The deadline of the test ends a wait that is too long.
 async fn until(is_true: impl Fn() -> bool) {
-    while !is_true() {
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
+    eventually!("the node's state", is_true(), interval_ms = 20);
 }
 
 async fn serve(routes: Router) -> (u16, String) {

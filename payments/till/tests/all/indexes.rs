@@ -5,33 +5,16 @@ mod scan;
 #[cfg(target_os = "linux")]
 mod work;
 
-use std::{path::Path, time::Duration};
-
 use redb::{TableDefinition, TableHandle as _, WriteTransaction};
 use serde_json::{Value, json};
 use warpline_money::{Decision, Msat};
-use warpline_till::{
-    InvoiceId, LightningPayment, NewInvoice, open_store,
-    store::{Store, StoreError},
-};
+use warpline_till::{InvoiceId, LightningPayment, NewInvoice, store::StoreError};
 
 use self::history::History;
 use crate::{
     refunds::key,
     world::{START, World},
 };
-
-/// Opens the database when the last shop has let go of it.
-async fn store(directory: &Path) -> Store {
-    loop {
-        match open_store(directory) {
-            Err(error) if error.to_string().contains("already open") => {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-            store => return store.unwrap(),
-        }
-    }
-}
 
 /// Leaves the database as a release without indexes would.
 fn to_version_3(transaction: &WriteTransaction) -> Result<(), StoreError> {

@@ -12,6 +12,7 @@ use warpline_contracts::issued_money;
 use warpline_money::{Currency, Status};
 use warpline_primitives::Key;
 use warpline_regtest::DevNode;
+use warpline_testkit::harness::eventually;
 use warpline_till::{
     Clock, InvoiceId, IssuedMoney, NewInvoice, Rates, Shop, ShopConfig, follow_issued, open_store,
 };
@@ -276,9 +277,7 @@ async fn the_books_agree_with_the_chain() {
         let row = |row: &str| row.split(',').skip(2).collect::<Vec<_>>().join(",");
         table.lines().skip(1).map(row).collect::<Vec<_>>()
     };
-    while rows().await.len() < 4 {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually!("four rows", rows().await.len() >= 4, interval_ms = 50);
     let expected = [
         "17,customers,issued money,,12.500000,EUR",
         "17,issued money,customers,,2.500000,EUR",
@@ -319,9 +318,7 @@ async fn give_back(world: &World, chain: &Arc<Chain>, units: u64) {
     };
     let (before, merchant) = (rows().await, Arc::clone(chain));
     run(move || merchant.transfer(MERCHANT, Key::new(PAYER).address, units)).await;
-    while rows().await == before {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually!("a new row", rows().await != before, interval_ms = 50);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -415,9 +412,7 @@ async fn a_shop_with_issued_money_alone_needs_no_price_of_bitcoin_but_its_chain(
     });
     let (chain, shop, id) = chain.await;
     let record = || shop.get(id).unwrap().unwrap();
-    while record().invoice.payments.is_empty() {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually!("the payment", !record().invoice.payments.is_empty(), interval_ms = 50);
     let link = shop.links(&record()).any().unwrap();
     assert!(link.ends_with("&uint256=6250000"), "{link}");
     let chain = run(move || {
@@ -425,9 +420,7 @@ async fn a_shop_with_issued_money_alone_needs_no_price_of_bitcoin_but_its_chain(
         chain
     });
     let chain = chain.await;
-    while shop.summary(&record()).status != Status::Settled {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually!("settlement", shop.summary(&record()).status == Status::Settled, interval_ms = 50);
     following.abort();
 
     // Another chain, which is shorter at first, and other money at the same address.

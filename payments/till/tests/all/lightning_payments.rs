@@ -1,11 +1,8 @@
 //! Payments over a simulated Lightning node.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
 };
 
 use bitcoin::{
@@ -17,6 +14,7 @@ use tempfile::TempDir;
 use tokio::sync::Semaphore;
 use warpline_money::Msat;
 use warpline_regtest::Regtest;
+use warpline_testkit::harness::eventually;
 use warpline_till::{
     BitcoinNode, BitcoinSource, Clock, InvoiceId, Lightning, LightningError, LightningPayment,
     LightningRequest, LightningWish, NewInvoice, Payout, Rates, Record, Requested, Shop,
@@ -126,12 +124,7 @@ async fn create(shop: &Shop, price: &str) -> Record {
 }
 
 async fn record_when(shop: &Shop, id: InvoiceId, is_true: impl Fn(&Record) -> bool) -> Record {
-    loop {
-        match shop.get(id).unwrap().filter(&is_true) {
-            Some(record) => return record,
-            None => tokio::time::sleep(Duration::from_millis(5)).await,
-        }
-    }
+    eventually!("the invoice's state", shop.get(id).unwrap().filter(&is_true))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -158,9 +151,7 @@ async fn a_small_invoice_gets_an_address_if_the_node_refuses() {
     let bitcoin = Regtest::start().await.unwrap();
     let source = BitcoinNode::new(&format!("http://{}", bitcoin.address()), "user", "password");
     tokio::spawn(watch(shop.clone(), BitcoinSource::Node(source)));
-    while shop.height() != bitcoin.height() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!("the newest block", shop.height() == bitcoin.height());
     let Record { id, address, .. } = create(&shop, "5000 sat").await;
     assert_eq!(address, None);
     node.answers.add_permits(1);

@@ -3,7 +3,7 @@
 use axum::{Router, response::Html};
 use serde_json::json;
 use warpline_money::Decision;
-use warpline_testkit::Browser;
+use warpline_testkit::{Browser, harness::wait_until};
 
 use crate::{receipts::counter_sale, refunds::key, world::World};
 
@@ -167,13 +167,13 @@ async fn a_payer_without_scripts_pays_by_keyboard() {
     payer.choose("Bezahlen", "Wallet öffnen");
     let record = world.shop.list(0, 1, |_| true).unwrap().remove(0);
     // The page loads itself again, which can interrupt the keys.
-    warpline_testkit::wait_for("a copy", || {
+    wait_until("a copy", || {
         browser.tab_to("Lightning-Rechnung");
         browser.press_with(Browser::CONTROL, "ac");
         browser.set_scripts(true);
         let copy = browser.clipboard().to_lowercase();
         browser.set_scripts(false);
-        world.record(record.id).requests.iter().any(|it| it.bolt11 == copy).then_some(())
+        world.record(record.id).requests.iter().any(|it| it.bolt11 == copy)
     });
     payer.open(&format!("/i/{}?lang=de", record.id));
     world.settle(record.id).await;

@@ -1,17 +1,15 @@
 //! Prices of bitcoin from sources that can be wrong.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
 };
 
 use axum::{Router, extract::Path, http::StatusCode, routing::get};
 use rust_decimal::Decimal;
 use tokio::sync::Notify;
 use warpline_money::Currency;
+use warpline_testkit::harness::{eventually, serve};
 use warpline_till::{RateFeed, RateSource, Rates};
 
 /// A source whose price the test chooses. Without a price, it fails.
@@ -26,9 +24,7 @@ async fn source(price: &Arc<AtomicU64>) -> RateSource {
 
 async fn serve(routes: Router) -> RateSource {
     warpline_testkit::set_deadline();
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/{{CODE}}", listener.local_addr().unwrap());
-    tokio::spawn(async move { axum::serve(listener, routes).await });
+    let url = serve!(routes) + "/{CODE}";
     RateSource { url: url.leak(), path: "{CODE}" }
 }
 
@@ -53,9 +49,7 @@ async fn a_rate_is_renewed_while_it_is_used() {
     assert_eq!(price(1_019).await, Decimal::ZERO);
     // This call gets the old rate, and a new one follows.
     assert_eq!(price(1_030).await, Decimal::ZERO);
-    while price(1_031).await != Decimal::ONE {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually!("the new rate", price(1_031).await == Decimal::ONE);
     // A rate that is too old is not used.
     prices.iter().for_each(|it| it.store(100_002, Ordering::Relaxed));
     assert_eq!(price(1_100).await, Decimal::TWO);

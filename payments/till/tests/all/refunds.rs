@@ -7,6 +7,7 @@ use bitcoin::hashes::{Hash as _, sha256};
 use serde_json::{Value, json};
 use warpline_coin::Accounts;
 use warpline_money::Msat;
+use warpline_testkit::harness::eventually;
 use warpline_till::{
     Clock, CoinPayout, InvoiceId, KeyInfo, Lightning, LightningPayment, LightningWish, Outcome,
     Permission, Rates, RefundKey, Requested, Shop, open_store, pages,
@@ -38,15 +39,11 @@ impl World {
 
     /// Waits until the page of a refund contains a text.
     pub(crate) async fn until_page(&self, refund: RefundKey, expected: &str) {
-        for _ in 0..12_000 {
+        eventually!(format!("`{expected}` for {:?}", self.shop.refund(refund)), {
             let (status, page) = self.page(&format!("/refund/{refund}")).await;
             assert_eq!(status, 200);
-            if page.contains(expected) {
-                return;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-        panic!("no `{expected}` for {:?}", self.shop.refund(refund));
+            page.contains(expected)
+        });
     }
 
     pub(crate) fn payments(&self) -> Vec<(String, Msat)> {

@@ -4,6 +4,7 @@ use bitcoin::hashes::{Hash as _, sha256};
 use rust_decimal::Decimal;
 use serde_json::{Value, json};
 use warpline_money::{Decision, Msat};
+use warpline_testkit::harness::eventually;
 use warpline_till::{InvoiceId, LightningPayment, Outcome, QuoteId, Record};
 
 use crate::world::World;
@@ -26,13 +27,10 @@ impl World {
 
     /// The payment hash of a Lightning invoice over the missing amount.
     async fn payment_hash(&self, id: InvoiceId) -> sha256::Hash {
-        loop {
+        eventually!("a Lightning invoice", {
             let record = self.shop.get_with_lightning(id).await.unwrap().unwrap();
-            if let Some(request) = record.request_for(&self.shop.summary(&record)) {
-                return request.payment_hash;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
-        }
+            record.request_for(&self.shop.summary(&record)).map(|request| request.payment_hash)
+        })
     }
 
     /// Pays an invoice by Lightning, or a part of it.
@@ -53,15 +51,12 @@ impl World {
     }
 
     pub(crate) async fn until_remittance(&self, key: QuoteId, expected: &str) -> String {
-        for _ in 0..12_000 {
-            let (status, page) = self.page(&format!("/remit/{key}")).await;
+        let path = format!("/remit/{key}");
+        eventually!(self.page(&path).await.1 + " lacks " + expected, {
+            let (status, page) = self.page(&path).await;
             assert_eq!(status, 200, "{page}");
-            if page.contains(expected) {
-                return page;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-        panic!("no `{expected}`: {}", self.page(&format!("/remit/{key}")).await.1);
+            page.contains(expected).then_some(page)
+        })
     }
 
     /// Lets the customer take the first refund that the page offers.

@@ -7,6 +7,7 @@ use bitcoin::{Network, hashes::Hash as _};
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 use warpline_money::{Msat, TransferState};
+use warpline_testkit::harness::{eventually, serve};
 use warpline_till::{Cashier, KeyInfo, Payout, Permission, RefundKey, Shop};
 
 use crate::world::{TPUB, World};
@@ -44,26 +45,25 @@ impl World {
     }
 
     async fn until_state(&self, id: &str, state: &str) {
-        for _ in 0..10_000 {
-            if self.state(id).await == state {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        panic!("{id} is {}, not {state}", self.state(id).await);
+        eventually!(
+            format!("{id} is {}, not {state}", self.state(id).await),
+            self.state(id).await == state,
+            timeout_s = 300
+        );
     }
 
     /// Waits until the policy holds a payment, and returns its identifier.
     pub(crate) async fn held(&self) -> String {
-        for _ in 0..10_000 {
-            let transfers = self.call("GET", PAYOUTS, Value::Null).await.1;
-            let mut transfers = transfers.as_array().unwrap().iter();
-            if let Some(held) = transfers.find(|it| it["state"] == "AwaitingApproval") {
-                return held["id"].as_str().unwrap().to_owned();
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        panic!("the policy holds nothing");
+        eventually!(
+            "a held payment",
+            {
+                let transfers = self.call("GET", PAYOUTS, Value::Null).await.1;
+                let mut transfers = transfers.as_array().unwrap().iter();
+                let held = transfers.find(|it| it["state"] == "AwaitingApproval");
+                held.map(|held| held["id"].as_str().unwrap().to_owned())
+            },
+            timeout_s = 300
+        )
     }
 
     pub(crate) async fn release(&self, id: &str) -> u16 {
@@ -212,10 +212,7 @@ async fn an_answer_after_the_decision_of_a_person_changes_nothing() {
         let _ = wait.clone().wait_for(|is_decided| *is_decided).await;
         "allow"
     });
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/", listener.local_addr().unwrap());
-    let server = axum::serve(listener, Router::new().route("/", answer));
-    tokio::spawn(async move { server.await.unwrap() });
+    let url = serve!(Router::new().route("/", answer)) + "/";
 
     let world = World::with_policy(&url, Duration::from_millis(300)).await;
     let sent = world.send("lnfriend").await;

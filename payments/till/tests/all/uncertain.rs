@@ -3,6 +3,7 @@
 use bitcoin::hashes::{Hash as _, sha256};
 use serde_json::{Value, json};
 use warpline_money::{Decision, Msat, TransferState};
+use warpline_testkit::harness::eventually;
 use warpline_till::{Outcome, RefundKey};
 
 use crate::world::World;
@@ -12,13 +13,10 @@ const PAID: Outcome = Outcome::Paid { fee: Msat::new(7), preimage: [2; 32] };
 impl World {
     /// Waits for this many uncertain payments.
     pub(crate) async fn uncertain(&self, count: usize) -> Vec<Value> {
-        loop {
+        eventually!("the uncertain payments", {
             let all: Vec<_> = serde_json::from_value(self.get("uncertain-payments").await).unwrap();
-            if all.len() == count {
-                return all;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
+            (all.len() == count).then_some(all)
+        })
     }
 
     /// Records the outcome of the only uncertain payment.

@@ -15,11 +15,12 @@ use parking_lot::Mutex;
 use rust_decimal::Decimal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::{net::TcpListener, task::JoinHandle, time::sleep};
+use tokio::{net::TcpListener, task::JoinHandle};
 use warpline_bank::BankAccount;
 use warpline_coin::ChainNode;
 use warpline_money::{Currency, Margin, Status};
 use warpline_regtest::{Regtest, Servers};
+use warpline_testkit::harness::{eventually, wait_until};
 use warpline_till::{
     BitcoinNode, BitcoinSource, Cashier, Clock, InvoiceId, IssuedMoney, KeyInfo, Lightning,
     Partner, Payout, Permission, Policy, Rates, Record, RemittanceConfig, Shop, ShopConfig,
@@ -33,7 +34,7 @@ pub(crate) const START: u64 = 4_000_000_000;
 /// The public key of a wallet on a test network.
 pub(crate) const TPUB: &str = "tpubDC5FSnBiZDMmhiuCmWAYsLwgLYrrT9rAqvTySfuCCrgsWz8wxMXUS9Tb9iVMvcRbvFcAHGkMD5Kx8koh4GquNGNTfohfk7pgjhaPCdXpoba";
 /// Tests wait at most this long for something that happens in the background.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT_S: u64 = 60;
 
 /// How a shop sees the bitcoin network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -265,9 +266,7 @@ impl World {
         let is_unseen = |it: &Record| {
             it.invoice.terms.last_second() < now && self.shop.summary(it).status == Status::New
         };
-        warpline_testkit::wait_for("the ends of invoices", || {
-            self.shop.list(0, 1, is_unseen).unwrap().is_empty().then_some(())
-        });
+        wait_until("the ends of invoices", || self.shop.list(0, 1, is_unseen).unwrap().is_empty());
     }
 
     /// Puts the clocks of the shop and of the network forward, without waiting.
@@ -282,12 +281,7 @@ impl World {
 
     /// Waits until `is_true`.
     pub(crate) async fn until(&self, what: &str, is_true: impl Fn() -> bool) {
-        let waited = tokio::time::timeout(PATIENCE, async {
-            while !is_true() {
-                sleep(Duration::from_millis(5)).await;
-            }
-        });
-        assert!(waited.await.is_ok(), "{what}: not within a minute");
+        eventually!(what, is_true(), timeout_s = TIMEOUT_S);
     }
 
     /// The same, while the shop's time runs 200 times as fast.
@@ -453,14 +447,12 @@ async fn open(
 }
 
 /// Opens a database when nothing uses it any more.
-async fn free_store(directory: &Path) -> Store {
-    loop {
+pub(crate) async fn free_store(directory: &Path) -> Store {
+    eventually!(
+        "the database's lock",
         match open_store(directory) {
-            Ok(store) => break store,
-            Err(error) if error.to_string().contains("already open") => {
-                sleep(Duration::from_millis(5)).await;
-            }
-            Err(error) => panic!("{error}"),
+            Err(error) if error.to_string().contains("already open") => None,
+            store => Some(store.unwrap()),
         }
-    }
+    )
 }

@@ -1,10 +1,9 @@
 //! Payers who cheat, and accidents.
 
 use std::{
-    io::{BufRead as _, BufReader},
+    io::BufRead as _,
     path::Path,
     process::{Command, Stdio},
-    time::Duration,
 };
 
 use alloy_primitives::{B256, U256, address, uint};
@@ -13,6 +12,7 @@ use axum::http::HeaderMap;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use tokio::task::JoinSet;
 use warpline_primitives::Key;
+use warpline_testkit::harness::{Process, eventually};
 use warpline_till::{AttachedPayments as _, Clock, store::Store};
 use warpline_voucher::abi::{ChannelConfig, Voucher, domain};
 
@@ -130,14 +130,13 @@ async fn the_last_coins_for_fees_are_kept_for_claims() {
 
 /// Opens a database that its last user has just closed, in the background.
 async fn open_when_free(path: &Path) -> Store {
-    loop {
+    eventually!(
+        "the database's lock",
         match Store::open(path) {
-            Err(error) if error.to_string().contains("already open") => {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-            store => return store.unwrap(),
+            Err(error) if error.to_string().contains("already open") => None,
+            store => Some(store.unwrap()),
         }
-    }
+    )
 }
 
 /// Pays itself until the process is killed, and prints each total after the answer. `arguments` are the address of
@@ -179,8 +178,8 @@ async fn a_killed_seller_has_every_voucher_that_was_answered() {
         let mut command = Command::new(std::env::current_exe().unwrap());
         let command = command.args(["--exact", THIS_TEST, "--nocapture"]);
         let command = command.env("KILLED_SELLER", format!("{} {}", node.url, path.display()));
-        let mut seller = command.stdout(Stdio::piped()).spawn().unwrap();
-        let lines = BufReader::new(seller.stdout.take().unwrap()).lines().map(Result::unwrap);
+        let mut seller = Process::spawn(command.stdout(Stdio::piped()));
+        let lines = seller.take_stdout().lines().map(Result::unwrap);
         let mut totals = lines.filter_map(|line| line.strip_prefix("paid ")?.parse::<u64>().ok());
         let before_kill = totals.nth(20 + 7 * kill).unwrap();
         seller.kill().unwrap();

@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc};
 use axum::{Router, http::StatusCode};
 use bitcoin::Network;
 use rust_decimal::Decimal;
-use tokio::net::TcpListener;
+use warpline_testkit::harness::serve;
 use warpline_till::{
     Clock, Rates, Shop, ShopConfig,
     gate::{self, GateConfig},
@@ -18,20 +18,13 @@ use crate::{
     world::{DELAY_S, PRICE, RECEIVER, World},
 };
 
-async fn serve(routes: Router) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    tokio::spawn(async move { axum::serve(listener, routes).await.unwrap() });
-    url
-}
-
 /// Starts a gate in front of a service that answers each path but one.
 async fn gate(world: &World) -> String {
     let answer = async |path: axum::http::Uri| match path.path() {
         "/broken" => (StatusCode::INTERNAL_SERVER_ERROR, "out of order"),
         _ => (StatusCode::OK, "the forecast"),
     };
-    let upstream = serve(Router::new().fallback(answer)).await.parse().unwrap();
+    let upstream = serve!(Router::new().fallback(answer)).parse().unwrap();
     let config = ShopConfig::new(Network::Regtest, "");
     let rates = Rates::fixed(Decimal::from(50_000));
     let shop = Shop::open(config, world.store.clone(), Clock::system(), rates, None).await.unwrap();
@@ -41,7 +34,7 @@ async fn gate(world: &World) -> String {
         upstream,
         public_url: String::new(),
     };
-    serve(gate::routes(shop, config, Some(Arc::new(world.vouchers.clone())))).await
+    serve!(gate::routes(shop, config, Some(Arc::new(world.vouchers.clone()))))
 }
 
 #[tokio::test(flavor = "multi_thread")]

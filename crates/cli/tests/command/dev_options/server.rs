@@ -2,12 +2,13 @@
 
 use std::{
     fs,
-    io::{BufRead as _, BufReader, Read as _, Write as _},
-    net::{Shutdown, TcpStream},
+    io::{BufRead as _, BufReader, Write as _},
+    net::Shutdown,
     os::unix::net::UnixStream,
 };
 
 use serde_json::{Value, json};
+use warpline_testkit::harness::Request;
 
 use super::{anvil, refusal};
 use crate::dev::Dev;
@@ -15,17 +16,9 @@ use crate::dev::Dev;
 const CALL: &str = r#"{"jsonrpc": "2.0", "id": 1, "method": "eth_chainId"}"#;
 
 /// Returns the whole response, in lower case.
-fn request(address: &str, start: &str, (host, origin): (&str, &str), body: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    let head = format!(
-        "{start} HTTP/1.1\r\nHost: {host}\r\nOrigin: {origin}\r\nContent-Type: application/json\r\n\
-         Connection: close\r\nContent-Length: {}\r\n\r\n",
-        body.len()
-    );
-    stream.write_all((head + body).as_bytes()).unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
-    response.to_lowercase()
+fn request(address: &str, route: &str, (host, origin): (&str, &str), body: &str) -> String {
+    let response = Request::new(route, body).host(host).header("Origin", origin).send(address);
+    (response.head + &response.body).to_lowercase()
 }
 
 const LOCAL: (&str, &str) = ("localhost", "http://localhost:3000");

@@ -11,6 +11,7 @@ use std::{
 use serde_json::json;
 use tar::{EntryType, GnuExtSparseHeader, Header};
 use tempfile::TempDir;
+use warpline_testkit::harness::Process;
 
 use super::capped;
 use crate::{sample::Sample, stdout, warpline};
@@ -24,7 +25,7 @@ fn assert_refused(folder: &Path, arguments: &str, expected: &str) {
     let mut command = capped(MEMORY_MIB);
     command.args(arguments.split(' ')).current_dir(folder);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().unwrap();
+    let mut child = Process::spawn(&mut command);
     let mut input = child.stdin.take().unwrap();
     thread::spawn(move || while input.write_all(&[b' '; 1 << 16]).is_ok() {});
     let output = child.wait_with_output().unwrap();

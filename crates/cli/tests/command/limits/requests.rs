@@ -2,15 +2,15 @@
 
 use std::{
     env, fs,
-    io::{BufRead as _, BufReader, Read as _, Write as _},
-    net::TcpStream,
-    process::{Child, Stdio},
+    io::{BufRead as _, BufReader, Write as _},
+    process::Stdio,
 };
 
 use alloy_primitives::hex;
 use flate2::{Compression, write::GzEncoder};
 use serde_json::{Value, json};
 use warpline_limits::JsonLimit;
+use warpline_testkit::harness::{Http, Process, Ws};
 
 use super::capped;
 use crate::dev::ALICE;
@@ -27,14 +27,14 @@ enum Transport {
 const TRANSPORTS: [Transport; 2] = [Transport::Http, Transport::WebSocket];
 
 struct Node {
-    child: Child,
+    child: Process,
     address: String,
 }
 
 impl Node {
     fn start() -> Self {
         let arguments = ["dev", "-p", "0"];
-        let child = capped(4096).args(arguments).stdout(Stdio::piped()).spawn().unwrap();
+        let child = Process::spawn(capped(4096).args(arguments).stdout(Stdio::piped()));
         let mut node = Self { child, address: String::new() };
         let mut lines = BufReader::new(node.child.stdout.as_mut().unwrap()).lines();
         let address = lines.find_map(|it| Some(it.unwrap().strip_prefix("Listening on ")?.into()));
@@ -47,34 +47,14 @@ impl Node {
     }
 
     fn ask(&self, transport: Transport, body: &str) -> Value {
-        let mut tcp = &TcpStream::connect(&self.address).unwrap();
-        let request = match transport {
-            Transport::Http => format!(
-                "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
-                 Content-Length: {}\r\n\r\n{body}",
-                body.len()
-            ),
-            Transport::WebSocket => "GET / HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\n\
-                 Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
-                 Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
-                .to_owned(),
-        };
-        tcp.write_all(request.as_bytes()).unwrap();
-        let mut answer = BufReader::new(tcp);
-        assert!(answer.by_ref().lines().any(|line| line.unwrap().is_empty()));
-        if let Transport::WebSocket = transport {
-            let length = (body.len() as u64).to_be_bytes();
-            tcp.write_all(&[&[0x81, 0xff], &length[..], &[0; 4], body.as_bytes()].concat())
-                .unwrap();
-            // The server's pings are empty.
-            let mut header = [0; 2];
-            while header[0] != 0x81 {
-                answer.read_exact(&mut header).unwrap();
+        match transport {
+            Transport::Http => Http::connect(&self.address).post(body).json(),
+            Transport::WebSocket => {
+                let mut ws = Ws::connect(&self.address);
+                ws.try_send(body).unwrap();
+                ws.receive()
             }
-            let length_bytes = [0, 2, 8][usize::from(header[1].saturating_sub(125))];
-            answer.read_exact(&mut vec![0; length_bytes]).unwrap();
         }
-        serde_json::Deserializer::from_reader(answer).into_iter().next().unwrap().unwrap()
     }
 
     /// Returns the answer, and the bytes by which the peak exceeds the earlier resident memory.
@@ -86,13 +66,6 @@ impl Node {
         };
         let before = bytes("VmRSS:");
         (self.ask(transport, body), bytes("VmHWM:").saturating_sub(before))
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

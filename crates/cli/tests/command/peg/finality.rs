@@ -5,7 +5,7 @@ use std::fs;
 use bitcoin::Amount;
 use serde_json::{Value, json};
 use warpline_federation::ChainNode;
-use warpline_testkit::{free_port, wait_for};
+use warpline_testkit::{free_port, harness::wait_until, wait_for};
 
 use super::world::{Server, World, address, wallet};
 
@@ -223,7 +223,7 @@ async fn a_moved_peg_outlasts_a_deep_reorganisation_and_sweeps_nothing_into_a_st
     fs::remove_dir_all(world.folder.join("node")).unwrap();
     let sequencer = peg.sequencer(&format!("--peg.peer {}", url(peg.nodes[0])));
     peg.await_coins(&world.account(), 800_000);
-    wait_for("the operator", || world.status(&a)["stalled"].is_null().then_some(()));
+    wait_until("the operator", || world.status(&a)["stalled"].is_null());
 
     drop((sequencer, a, b));
     assert!(world.refusal(&format!("{} --peer=x", peg.operate_line(0))).contains("give it before"));

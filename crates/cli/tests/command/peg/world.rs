@@ -11,7 +11,7 @@ use bitcoin::{Address, Amount, Network, ScriptBuf};
 use serde_json::{Value, json};
 use warpline_federation::ChainNode;
 use warpline_regtest::Regtest;
-use warpline_testkit::{Service, free_port, wait_for};
+use warpline_testkit::{Service, free_port, harness::wait_until};
 
 pub(crate) struct World {
     pub(crate) program: PathBuf,
@@ -42,9 +42,7 @@ impl Server {
     /// Waits until the node's present head is final. Operators, audits and shops see only final blocks.
     pub(crate) fn await_final(&self) {
         let (head, node) = (self.head(), ChainNode::new(&self.url));
-        wait_for("a final block", || {
-            (node.newest().unwrap().number.to::<u64>() >= head).then_some(())
-        });
+        wait_until("a final block", || node.newest().unwrap().number.to::<u64>() >= head);
     }
 }
 
@@ -201,11 +199,11 @@ impl World {
 
     /// Mines each bitcoin transaction that appears, until `is_done`.
     pub(crate) fn mine_until(&self, what: &str, is_done: impl Fn() -> bool) {
-        wait_for(what, || {
+        wait_until(what, || {
             if !self.bitcoin.is_pool_empty() {
                 self.bitcoin.mine(1);
             }
-            is_done().then_some(())
+            is_done()
         });
     }
 }

@@ -1,17 +1,15 @@
 //! The JSON-RPC methods, pages and metrics of running nodes. A node cannot list its methods, so the tests
 //! ask it for each name in its sources.
 
-use std::{
-    fs,
-    io::{BufRead as _, BufReader, Read as _, Write as _},
-    net::TcpStream,
-    thread,
-    time::{Duration, Instant},
-};
+use std::fs;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use warpline_testkit::{Interface, wait_for};
+use warpline_testkit::{
+    Interface,
+    harness::{Request, Response, Wait, Ws},
+    wait_for,
+};
 
 use super::{literals, repository, texts};
 use crate::{
@@ -21,72 +19,23 @@ use crate::{
     warpline,
 };
 
-const PATIENCE: Duration = Duration::from_secs(120);
 const METHOD_NOT_FOUND: i64 = -32601;
 
 fn database() -> TempDir {
     initialised(&repository().join("examples/rpc_block"))
 }
 
-fn connect(address: &str) -> TcpStream {
-    let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    stream
-}
-
-/// Returns the body of the answer, unless its status is 4xx. Each line of `headers` ends with CRLF.
-fn request(address: &str, route: &str, headers: &str, body: &str) -> Option<String> {
-    let mut stream = connect(address);
-    let request = format!(
-        "{route} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n{headers}\
-         Connection: close\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    (!head.starts_with("HTTP/1.1 4")).then(|| body.to_owned())
-}
-
-fn call(method: &str, params: Value) -> String {
-    json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params }).to_string()
-}
-
-/// Sends one short call over a WebSocket, and returns the first answer.
-fn ask_by_websocket(address: &str, call: &str) -> String {
-    let mut stream = BufReader::new(connect(address));
-    let upgrade = "GET / HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
-                   Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
-    stream.get_mut().write_all(upgrade.as_bytes()).unwrap();
-    stream.by_ref().lines().map(Result::unwrap).find(String::is_empty).unwrap();
-    // RFC 6455, section 5.2: a text frame with a length of 7 bits, and a mask of zeros.
-    assert!(call.len() < 126, "{call}");
-    let head = [0x81, 0x80 | u8::try_from(call.len()).unwrap(), 0, 0, 0, 0];
-    stream.get_mut().write_all(&[&head, call.as_bytes()].concat()).unwrap();
-    let mut read = |length: usize| {
-        let mut bytes = vec![0; length];
-        stream.read_exact(&mut bytes).unwrap();
-        bytes
-    };
-    loop {
-        let head = read(2);
-        let length = match head[1] {
-            126 => u16::from_be_bytes(read(2).try_into().unwrap()),
-            length => length.into(),
-        };
-        let payload = read(length.into());
-        if head[0] == 0x81 {
-            return String::from_utf8(payload).unwrap();
-        }
-    }
+/// Returns the response, unless its status is 4xx.
+fn accepted(address: &str, request: Request) -> Option<Response> {
+    let response = request.send(address);
+    (response.status / 100 != 4).then_some(response)
 }
 
 /// Adds the methods that a server knows. The calls have invalid parameters, so they change nothing.
-fn add_methods(interface: &mut Interface, server: &str, ask: impl Fn(&str) -> String) {
+fn add_methods(interface: &mut Interface, server: &str, ask: impl Fn(&str, &Value) -> Value) {
     for method in literals(&["crates/node/src"]) {
         let Some((namespace, name)) = method.split_once('_') else { continue };
-        let answer: Value = ask(&call(&method, json!(vec![0; 8]))).parse().unwrap();
+        let answer = ask(&method, &json!(vec![0; 8]));
         if answer["error"]["code"] != METHOD_NOT_FOUND {
             interface.add(&format!("{server} {namespace}_"), [name]);
         }
@@ -95,9 +44,7 @@ fn add_methods(interface: &mut Interface, server: &str, ask: impl Fn(&str) -> St
 
 fn add_pages(interface: &mut Interface, address: &str) {
     let mut paths = literals(&["crates/node/src"]);
-    paths.retain(|it| {
-        it.starts_with('/') && request(address, &format!("GET {it}"), "", "").is_some()
-    });
+    paths.retain(|it| it.starts_with('/') && accepted(address, Request::get(it)).is_some());
     interface.add("GET", paths);
 }
 
@@ -110,9 +57,13 @@ fn the_node_keeps_its_interface() {
     let mut node = Node::start(data.path(), &[&options[..], &[secret.to_str().unwrap()]].concat());
     let engine = node.announced("authrpc: http://");
     let mut interface = Interface::default();
-    add_methods(&mut interface, "http", |call| request(&node.http, "POST /", "", call).unwrap());
-    add_methods(&mut interface, "authrpc", |call| {
-        request(&engine, "POST /", &crate::consensus::authorization(&[7; 32]), call).unwrap()
+    add_methods(&mut interface, "http", |method, params| {
+        accepted(&node.http, Request::rpc(method, params)).unwrap().json()
+    });
+    add_methods(&mut interface, "authrpc", |method, params| {
+        let token = crate::consensus::authorization(&[7; 32]);
+        let request = Request::rpc(method, params).header("Authorization", &token);
+        accepted(&engine, request).unwrap().json()
     });
     interface.check("node");
 }
@@ -140,7 +91,9 @@ fn the_development_node_keeps_its_interface() {
     ] {
         interface.add_json(method, &dev.call(method, params));
     }
-    add_methods(&mut interface, "ws", |call| ask_by_websocket(&dev.address, call));
+    add_methods(&mut interface, "ws", |method, params| {
+        Ws::connect(&dev.address).call(method, &params.to_string())
+    });
     add_pages(&mut interface, &dev.address);
     interface.check("dev");
 }
@@ -149,16 +102,13 @@ fn the_development_node_keeps_its_interface() {
 fn all_metrics(addresses: [&str; 2]) -> String {
     let sources = [texts("crates/node/src", "rs"), texts("cluster/src", "rs")].concat().concat();
     let names = sources.split("&str = \"warpline_").skip(1).filter_map(|it| it.split('"').next());
-    let (mut missing, start) = (names.collect::<Vec<_>>(), Instant::now());
-    loop {
+    let mut missing: Vec<_> = names.collect();
+    Wait::BLOCKING.retry(|| {
         let metrics = addresses.map(|address| page(address, "/metrics")).concat();
         missing.retain(|name| !metrics.contains(&format!("# TYPE warpline_{name} ")));
-        if missing.is_empty() {
-            return metrics;
-        }
-        assert!(start.elapsed() < PATIENCE, "this test must make the node set {missing:?}");
-        thread::sleep(Duration::from_millis(50));
-    }
+        let error = format!("this test must make the node set {missing:?}");
+        if missing.is_empty() { Ok(metrics) } else { Err(error) }
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,13 +1,13 @@
 //! A machine of a cluster that starts from a snapshot.
 
 use serde_json::Value;
-use warpline_testkit::{free_port, wait_for};
+use warpline_testkit::{
+    free_port,
+    harness::{retry, wait_until},
+};
 
 use super::{BLOCK, Node, assert_refused, init_line, output, send_next, short_chain};
-use crate::{
-    cluster::outcome,
-    upgrade_node::{run, until},
-};
+use crate::{cluster::outcome, upgrade_node::run};
 
 #[test]
 fn a_member_from_a_snapshot_joins_votes_and_leads() {
@@ -24,7 +24,7 @@ fn a_member_from_a_snapshot_joins_votes_and_leads() {
     let try_order =
         |order: &str, at: &str| outcome(order, &run(folder, &format!("cluster {order} --at {at}")));
     // An election can interrupt an order.
-    let order = |order: &str, at: &str| until(|| try_order(order, at));
+    let order = |order: &str, at: &str| retry(|| try_order(order, at));
     // The founder's only note of its position in the log is older than all blocks of the snapshot.
     let old = member("old", &first, "5ms");
     order("init", &first);
@@ -43,7 +43,7 @@ fn a_member_from_a_snapshot_joins_votes_and_leads() {
     let status = || serde_json::from_str::<Value>(&order("status --json -", &second)).unwrap();
     // An election can also take the lead away again.
     let lead = |then: String| {
-        until(|| {
+        retry(|| {
             run(folder, &format!("cluster handover {second} --at {second}"));
             let status = status();
             (status["leader"] == status["id"]).then_some(()).ok_or_else(|| status.to_string())?;
@@ -60,9 +60,7 @@ fn a_member_from_a_snapshot_joins_votes_and_leads() {
 
     let new = member("new", &second, "200ms");
     let head = new.head() + 2;
-    wait_for("a final block", || {
-        (status()["finalized"]["number"].as_u64() >= Some(head)).then_some(())
-    });
+    wait_until("a final block", || status()["finalized"]["number"].as_u64() >= Some(head));
     assert_eq!(status()["fence"], Value::Null);
     let _late = member("late", &third, "200ms");
     order("status", &third);

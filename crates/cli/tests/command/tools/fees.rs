@@ -4,7 +4,7 @@ use std::{fs, path::Path, process::Command};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use warpline_testkit::wait_for;
+use warpline_testkit::{harness::wait_until, wait_for};
 
 use super::{foundry, installed};
 use crate::node::Node;
@@ -43,9 +43,7 @@ fn follow(folder: &Path, name: &str, other: &Node) -> Node {
 }
 
 fn assert_suggests(node: &Node, tip: &str) {
-    wait_for(tip, || {
-        (node.call("eth_maxPriorityFeePerGas", &json!([]))["result"] == tip).then_some(())
-    });
+    wait_until(tip, || node.call("eth_maxPriorityFeePerGas", &json!([]))["result"] == tip);
     let history = node.call("eth_feeHistory", &json!(["0xa", "latest", [20, 90]]));
     let rewards = history["result"]["reward"].as_array().unwrap();
     assert!(rewards.iter().all(|it| *it == json!([tip, tip])), "{history}");

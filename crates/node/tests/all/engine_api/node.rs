@@ -14,10 +14,10 @@ use sha2::Sha256;
 use tempfile::TempDir;
 use warpline_chain::REQUEST_CONTRACTS;
 use warpline_node::SequencerConfig;
+use warpline_testkit::harness::Http;
 
 use crate::rpc::{
     chain::Served,
-    client::Http,
     node::{self, Node},
 };
 

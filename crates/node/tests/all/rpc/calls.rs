@@ -2,10 +2,10 @@
 
 use alloy_primitives::U256;
 use serde_json::{Value, json};
+use warpline_testkit::harness::Http;
 
 use super::{
     chain::Served,
-    client::Http,
     node::{Node, config, conformance, fresh},
 };
 

@@ -8,12 +8,12 @@ use std::{
 
 use serde_json::json;
 use warpline_node::config::RpcConfig;
-use warpline_testkit::wait_for;
-
-use super::{
-    client::{Http, Ws},
-    node::{Node, config, fresh},
+use warpline_testkit::{
+    harness::{Http, Ws, wait_until},
+    wait_for,
 };
+
+use super::node::{Node, config, fresh};
 
 const CHAIN_ID: &str = r#"{"jsonrpc":"2.0","id":1,"method":"eth_chainId"}"#;
 
@@ -255,9 +255,7 @@ fn the_number_of_connections_is_limited() {
     let mut sockets = vec![node.ws()];
     assert_eq!(sockets[0].call("eth_chainId", "[]")["result"], "0x539");
     drop(slow);
-    wait_for("a free connection", || {
-        (Http::connect(node.http).post(CHAIN_ID).status == 200).then_some(())
-    });
+    wait_until("a free connection", || Http::connect(node.http).post(CHAIN_ID).status == 200);
 
     let refused = wait_for("a refusal", || {
         let (ws, response) = Ws::try_connect(node.ws, "");
@@ -268,7 +266,7 @@ fn the_number_of_connections_is_limited() {
     assert_eq!(sockets.len(), 5);
     assert_eq!(sockets[0].call("eth_chainId", "[]")["result"], "0x539");
     drop(sockets);
-    wait_for("a free connection", || (Ws::try_connect(node.ws, "").1.status == 101).then_some(()));
+    wait_until("a free connection", || Ws::try_connect(node.ws, "").1.status == 101);
 }
 
 #[test]

@@ -6,11 +6,9 @@ use warpline_node::{
     Condition, Health,
     metrics::{self, MetricsServer},
 };
+use warpline_testkit::harness::Http;
 
-use super::{
-    client::Http,
-    node::{Node, config, fresh},
-};
+use super::node::{Node, config, fresh};
 
 #[test]
 fn calls_are_counted_by_method_and_outcome() {

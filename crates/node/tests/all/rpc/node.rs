@@ -8,11 +8,9 @@ use warpline_node::{
     follow::BlockMaker,
     rpc::{RpcContext, RpcServer},
 };
+use warpline_testkit::harness::{Http, Ws};
 
-use super::{
-    chain::Served,
-    client::{Http, Ws},
-};
+use super::chain::Served;
 
 pub(crate) struct Node {
     pub(crate) served: Served,

@@ -7,10 +7,10 @@ use alloy_primitives::{Address, B256, Signature, TxKind};
 use serde_json::{Value, json};
 use warpline_node::event::{ChainEvent, EventBlock};
 use warpline_primitives::RecoveredBlock;
+use warpline_testkit::harness::{Http, Ws};
 
 use super::{
     chain::Executed,
-    client::Http,
     node::{Node, config, fresh},
 };
 
@@ -120,7 +120,7 @@ fn subscriptions_report_heads_and_logs() {
     let mut http = chain.node.http();
     let header = http.result("eth_getHeaderByNumber", r#"["latest"]"#);
     assert_eq!(head["params"]["result"], header);
-    let receive = |ws: &mut super::client::Ws, count: usize| {
+    let receive = |ws: &mut Ws, count: usize| {
         let notification = (0..count).map(|_| ws.receive()["params"].take());
         let (mut to_all, mut to_second) = (Vec::new(), Vec::new());
         for mut notification in notification {

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use warpline_node::Finality;
+use warpline_testkit::harness::Http;
 
 use super::node::{Node, config, conformance, fresh};
 
@@ -13,7 +14,7 @@ const PAYEE: &str = "0x7dcd17433742f4c0ca53122ab541d0ba67fc27df";
 fn the_state_after_any_block_can_be_read() {
     let node = conformance();
     let mut http = node.http();
-    let balance = |http: &mut super::client::Http, block: &str| {
+    let balance = |http: &mut Http, block: &str| {
         let balance = http.result("eth_getBalance", &format!(r#"["{PAYEE}",{block}]"#));
         u64::from_str_radix(&balance.as_str().unwrap()[2..], 16).unwrap()
     };

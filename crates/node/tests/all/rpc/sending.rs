@@ -5,10 +5,10 @@ use std::{net::SocketAddr, sync::Arc};
 use serde_json::{Value, json, value::RawValue};
 use warpline_node::{Mining, SequencerConfig, follow::BlockMaker};
 use warpline_replay::{JsonRpc, RpcAnswer, RpcFault, RpcRequest, TransportError};
+use warpline_testkit::harness::Http;
 
 use super::{
     chain::Served,
-    client::Http,
     node::{Node, config, fresh},
 };
 use crate::sequencer::{genesis, signed};

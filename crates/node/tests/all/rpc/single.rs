@@ -3,10 +3,10 @@
 use alloy_primitives::{TxKind, U256, hex};
 use serde_json::{Value, json};
 use warpline_node::{Mining, Publish, SequencerConfig};
+use warpline_testkit::harness::Http;
 
 use super::{
     chain::Served,
-    client::Http,
     node::{Node, config, conformance},
 };
 use crate::sequencer::{genesis, signed};

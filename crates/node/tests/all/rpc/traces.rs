@@ -5,11 +5,9 @@ use alloy_primitives::{B256, Bytes};
 use alloy_rlp::Decodable as _;
 use serde_json::{Value, json};
 use warpline_primitives::Transaction;
+use warpline_testkit::harness::Http;
 
-use super::{
-    client::Http,
-    node::{Node, config, conformance, fresh},
-};
+use super::node::{Node, config, conformance, fresh};
 
 const CONTRACT: &str = "0x00000000000000000000000000000000000000cc";
 

@@ -10,11 +10,10 @@ use warpline_chain::EthereumHardforks as _;
 use warpline_engine::{ExecuteOptions, Strategy};
 use warpline_primitives::{CommitObserver, RecoveredBlock, StateSource as _};
 use warpline_replay::{BlockInput, Input, Origin, decode_document};
-use warpline_testkit::Key;
+use warpline_testkit::{Key, harness::Http};
 
 use super::{
     chain::Served,
-    client::Http,
     node::{Node, config, conformance},
 };
 

@@ -12,7 +12,7 @@ use rust_decimal::Decimal;
 use serde_json::json;
 use warpline_coin::WEI_PER_SAT;
 use warpline_contracts::{CHANNELS_ADDRESS, PEG_V2};
-use warpline_testkit::{Service, free_port, wait_for};
+use warpline_testkit::{Service, free_port, harness::wait_until, wait_for};
 use warpline_till::{CoinWallet, Payout};
 
 use self::world::{Fault, World};
@@ -116,10 +116,10 @@ async fn a_payment_whose_fee_has_become_too_low_is_replaced() {
     chain.ask("evm_setAutomine", &json!([false]));
     world.kill(&send, Fault::LoseAnswer);
     let _shop = world.serve();
-    wait_for("the payment", || {
+    wait_until("the payment", || {
         chain.ask("anvil_setNextBlockBaseFeePerGas", &json!(["0x10000"]));
         chain.ask("evm_mine", &json!([]));
-        world.till("transfers").contains("paid to").then_some(())
+        world.till("transfers").contains("paid to")
     });
     world.says(&send, "Sent.");
     assert_eq!(world.sat(ANA), 5_000.into());

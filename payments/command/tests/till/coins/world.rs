@@ -21,7 +21,11 @@ use tokio::task::block_in_place;
 use warpline_coin::{Accounts, ChainNode, WEI_PER_SAT};
 use warpline_contracts::PEG;
 use warpline_regtest::{DevNode, Regtest};
-use warpline_testkit::{Service, free_port, wait_for};
+use warpline_testkit::{
+    Service, free_port,
+    harness::{serve, wait_until},
+    wait_for,
+};
 use warpline_till::CoinWallet;
 
 use crate::{TPUB, call, printed, till, upgrade::payer::Payer};
@@ -83,12 +87,7 @@ impl World {
                 || ureq::get(format!("http://{server}{uri}")).call()?.body_mut().read_to_string();
             block_in_place(get).map_err(|_| StatusCode::NOT_FOUND)
         };
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        tokio::spawn(
-            axum::serve(listener, Router::new().route("/", post(rpc)).fallback(esplora))
-                .into_future(),
-        );
+        let url = serve!(Router::new().route("/", post(rpc)).fallback(esplora));
         let world = Self { payer: Payer::on(chain), bitcoin, proxy, url, folder };
         world.till(&format!("init --network regtest --chain {}", world.url));
         for port in ["9740", "9741"] {
@@ -150,7 +149,7 @@ impl World {
     pub(super) fn kill(&self, line: &str, fault: Fault) {
         self.proxy.lock().unwrap().fault = fault;
         let command = self.start(line);
-        wait_for(line, || (self.proxy.lock().unwrap().fault == Fault::Struck).then_some(()));
+        wait_until(line, || self.proxy.lock().unwrap().fault == Fault::Struck);
         drop(command);
         self.proxy.lock().unwrap().fault = Fault::None;
     }

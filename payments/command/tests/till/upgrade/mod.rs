@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, env, fs, path::Path, process::Command};
 use bitcoin::{Address, Amount};
 use serde_json::{Value, json};
 use warpline_regtest::Regtest;
-use warpline_testkit::{files_in, sample, wait_for};
+use warpline_testkit::{files_in, harness::wait_until, sample, wait_for};
 
 use self::{
     payer::{PRICE_MSAT, Payer},
@@ -270,8 +270,8 @@ fn sell(world: &World, peer: &Peer, sat: u64) -> String {
 }
 
 fn take_refund(world: &World, peer: &Peer, refund: &Value, sat: u64) {
-    wait_for("money that the shop can send", || {
-        (world.get("/lightning/BTC/balance")["offchain"]["local"] != "0").then_some(())
+    wait_until("money that the shop can send", || {
+        world.get("/lightning/BTC/balance")["offchain"]["local"] != "0"
     });
     let page =
         refund["viewLink"].as_str().unwrap().replace("shop.invalid", &world.address("pages"));

@@ -12,7 +12,7 @@ use warpline_lightning::{
     },
 };
 use warpline_regtest::Regtest;
-use warpline_testkit::{Service, wait_for};
+use warpline_testkit::{Service, harness::wait_until, wait_for};
 use warpline_till::open_store;
 
 use super::world::World;
@@ -46,12 +46,10 @@ impl Peer {
         let ldk = self.ldk();
         bitcoin.pay(&ldk.onchain_payment().new_address().unwrap(), Amount::ONE_BTC);
         bitcoin.mine(1);
-        wait_for("coins", || {
-            (ldk.list_balances().spendable_onchain_balance_sats > 0).then_some(())
-        });
+        wait_until("coins", || ldk.list_balances().spendable_onchain_balance_sats > 0);
         let (key, address) = node_of(shop);
         ldk.open_channel(key, address, 1_000_000, None, None).unwrap();
-        wait_for("the funding transaction", || (!bitcoin.is_pool_empty()).then_some(()));
+        wait_until("the funding transaction", || !bitcoin.is_pool_empty());
         bitcoin.mine(6);
         self.settled_channel();
     }

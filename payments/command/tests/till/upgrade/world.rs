@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::{Value, json};
 use warpline_regtest::Regtest;
-use warpline_testkit::{Service, set_deadline, wait_for};
+use warpline_testkit::{Service, harness::wait_until, set_deadline};
 
 use super::payer::{Payer, SELLER};
 use crate::{call, free_port};
@@ -97,7 +97,7 @@ impl World {
         let claims = self.folder.join("till/claims.json");
         fs::remove_file(&claims).unwrap();
         let gate = self.gate(payer);
-        wait_for("the claims", || claims.exists().then_some(()));
+        wait_until("the claims", || claims.exists());
         gate
     }
 
@@ -121,6 +121,6 @@ impl World {
 
     pub(super) fn wait_until(&self, path: &str, member: &str, value: &str) {
         let what = format!("{path} with {member} {value}");
-        wait_for(&what, || (self.get(path)[member] == value).then_some(()));
+        wait_until(&what, || self.get(path)[member] == value);
     }
 }

@@ -179,7 +179,7 @@ impl History {
     async fn while_closed(&mut self, change: impl AsyncFnOnce(&Store)) {
         let directory = mem::replace(&mut self.world.directory, tempfile::tempdir().unwrap());
         self.world.restart(|_| {}).await;
-        let store = super::store(directory.path()).await;
+        let store = crate::world::free_store(directory.path()).await;
         change(&store).await;
         store.close().await;
         let _other = mem::replace(&mut self.world.directory, directory);

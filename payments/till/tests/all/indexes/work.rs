@@ -33,7 +33,8 @@ async fn open(directory: &TempDir, clock: Clock) -> Shop {
         currency: "EUR".parse().unwrap(),
         ..ShopConfig::new(Network::Regtest, "https://shop.example")
     };
-    let (store, node) = (super::store(directory.path()).await, Arc::new(FakeNode::default()));
+    let (store, node) =
+        (crate::world::free_store(directory.path()).await, Arc::new(FakeNode::default()));
     Shop::open(config, store, clock, Rates::fixed(50_000.into()), Some(node)).await.unwrap()
 }
 
@@ -125,7 +126,7 @@ async fn ten_times_the_invoices_cost_at_most_twice_the_reads() {
     let (few, many) = (pages(&small, "books.csv").await.0, pages(&large, "books.csv").await.0);
     assert!(many > 5 * few, "the count misses a scan: {few} pages, and then {many}");
     // This shop needs several transactions for its migration, and sends the file in parts.
-    let store = super::store(large.0.path()).await;
+    let store = crate::world::free_store(large.0.path()).await;
     store.write(super::to_version_3).await.unwrap();
     store.close().await;
     let statement = pages(&large, "books.xml").await.1;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use warpline_money::{Msat, TransferState};
+use warpline_testkit::harness::wait_until;
 use warpline_till::{InvoiceId, Role, Transfer};
 
 use super::{HOSTILE, PASSWORD};
@@ -102,8 +103,8 @@ async fn the_overview_names_what_needs_attention() {
     owner.submit("/office/webhooks", &[("url", &url)]).shows("whsec_");
     world.invoice("50000", "sat").await;
     world.until("a failure", || !received.lock().is_empty()).await;
-    warpline_testkit::wait_for("the warning", || {
-        owner.get("/office/").text().contains(&format!("Webhooks to {url} fail")).then_some(())
+    wait_until("the warning", || {
+        owner.get("/office/").text().contains(&format!("Webhooks to {url} fail"))
     });
 }
 
