@@ -29,9 +29,21 @@ import { address, formatToken } from "./tokens.mjs";
  */
 const CALLS = [
   { to: settings.peg, name: "cancel(uint256)", icon: "back", title: "Withdrawal cancelled", returnsCoins: true },
-  { to: settings.swap, name: "refund((bytes32,address,address,uint256,uint256,uint256),bytes)", icon: "back", title: "Coins taken back", returnsCoins: true },
+  {
+    to: settings.swap,
+    name: "refund((bytes32,address,address,uint256,uint256,uint256),bytes)",
+    icon: "back",
+    title: "Coins taken back",
+    returnsCoins: true,
+  },
   { to: settings.market, name: "addCollateral()", icon: "borrow", title: "Collateral added" },
-  { to: settings.market, name: "removeCollateral(uint128)", icon: "borrow", title: "Collateral back", returnsCoins: true },
+  {
+    to: settings.market,
+    name: "removeCollateral(uint128)",
+    icon: "borrow",
+    title: "Collateral back",
+    returnsCoins: true,
+  },
   { to: settings.market, name: "borrow(uint128)", icon: "borrow", title: "Borrowed" },
   { to: settings.market, name: "repay(uint128)", icon: "borrow", title: "Repaid" },
   { to: settings.pool, name: "register(bytes32[3])", icon: "private", title: "Private balance set up" },

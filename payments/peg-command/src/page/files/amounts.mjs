@@ -33,7 +33,8 @@ export const divideUp = (a, b) => (a + b - 1n) / b;
 export function readAmount(text, chosen, units) {
   const normalized = text.normalize("NFKC").trim();
   if (!normalized) throw new Error("Enter an amount.");
-  const [, number, name] = (normalized.length <= MAX_LENGTH && /^([\d.,\s_'’]*[\d.,])\s*(\p{L}*)$/u.exec(normalized)) || [];
+  const [, number, name] =
+    (normalized.length <= MAX_LENGTH && /^([\d.,\s_'’]*[\d.,])\s*(\p{L}*)$/u.exec(normalized)) || [];
   const unit = name ? units.find((it) => it.spellings.includes(name.toLowerCase())) : chosen;
   if (!number || !unit) throw new Error(`Enter a number of ${units.map((it) => it.name).join(" or ")}.`);
   const [whole, rawFraction] = splitDecimal(number, unit);

@@ -94,9 +94,16 @@ function summary(loan) {
     h("h2", "", loan.debt > 0n ? "You owe" : "You have no loan"),
     loan.debt > 0n && h("p", "figure", formatToken(loan, market.roundDebt(loan))),
     loan.debt > 0n &&
-      progressBar(Number((ratio * 100n) / LIQUIDATION_LTV), kind, `Loan to value ${ratio} %, liquidation above ${LIQUIDATION_LTV} %`),
+      progressBar(
+        Number((ratio * 100n) / LIQUIDATION_LTV),
+        kind,
+        `Loan to value ${ratio} %, liquidation above ${LIQUIDATION_LTV} %`,
+      ),
     loan.isStale &&
-      notice("warn", "This price of bitcoin is more than ten minutes old. A loan may be closer to liquidation than it looks."),
+      notice(
+        "warn",
+        "This price of bitcoin is more than ten minutes old. A loan may be closer to liquidation than it looks.",
+      ),
     ratio > MAX_LTV &&
       notice(kind, `Above ${LIQUIDATION_LTV} %, anybody can liquidate your loan. Repay a part, or add collateral.`),
     factList(
@@ -110,7 +117,12 @@ function summary(loan) {
 }
 
 /** @type {(value: bigint) => Step} */
-const addCollateralStep = (value) => ({ name: "Lock the collateral", to: MARKET, value, data: encode("addCollateral()") });
+const addCollateralStep = (value) => ({
+  name: "Lock the collateral",
+  to: MARKET,
+  value,
+  data: encode("addCollateral()"),
+});
 /** @type {(value: bigint) => Step} */
 const removeCollateralStep = (value) => ({
   name: "Take the collateral back",
@@ -137,7 +149,8 @@ function borrowForm(shownLoan, propose) {
     if (!isSuggested) return;
     try {
       const missing =
-        market.collateralFor({ ...shownLoan, debt: shownLoan.debt + amount.read() }, market.SUGGESTED_LTV) - shownLoan.collateral;
+        market.collateralFor({ ...shownLoan, debt: shownLoan.debt + amount.read() }, market.SUGGESTED_LTV) -
+        shownLoan.collateral;
       if (missing > 0n) collateral.set(missing);
       else collateral.input.value = "";
     } catch {
@@ -150,7 +163,12 @@ function borrowForm(shownLoan, propose) {
       const [cash, value] = [amount.read(), collateral.isEmpty() ? 0n : collateral.read()];
       const after = { ...loan, debt: loan.debt + cash, collateral: loan.collateral + value };
       checkRatio(after);
-      const borrowStep = { name: `Borrow ${formatToken(loan, cash)}`, to: MARKET, data: encode("borrow(uint128)", cash), extraGas };
+      const borrowStep = {
+        name: `Borrow ${formatToken(loan, cash)}`,
+        to: MARKET,
+        data: encode("borrow(uint128)", cash),
+        extraGas,
+      };
       return {
         title: "Review the loan",
         amount: formatToken(loan, cash),
@@ -186,7 +204,10 @@ function borrowForm(shownLoan, propose) {
 function repayForm(shownLoan, propose) {
   const amount = amountField("Amount to repay", {
     units: [shownLoan.unit],
-    maxButton: { label: "Everything", amount: () => market.roundDebt({ ...shownLoan, debt: market.debtInOneHour(shownLoan) }) },
+    maxButton: {
+      label: "Everything",
+      amount: () => market.roundDebt({ ...shownLoan, debt: market.debtInOneHour(shownLoan) }),
+    },
   });
   const submit = () =>
     propose((loan) => {

@@ -49,7 +49,10 @@ export function deposit(root, session) {
       live(() => (state.status?.is_stopped ? [] : [code.cloneNode(true), copyable("Your bitcoin address", address)])),
     );
     const pay = () => fetchJson("wallet/faucet/bitcoin", { address, amount_sat: FAUCET_SAT }).then(() => refresh());
-    setChildren(faucetBox, settings.has_faucet && testnetPanel(secondaryButton(`Send me ${sat(fromSat(FAUCET_SAT))}`, pay)));
+    setChildren(
+      faucetBox,
+      settings.has_faucet && testnetPanel(secondaryButton(`Send me ${sat(fromSat(FAUCET_SAT))}`, pay)),
+    );
   };
   const reason = h(
     "p",
@@ -73,7 +76,8 @@ export function deposit(root, session) {
 async function addressOf(session) {
   const { wallet, account } = session;
   const message = `0x${[...new TextEncoder().encode(MESSAGE)].map((it) => it.toString(16).padStart(2, "0")).join("")}`;
-  const signature = loadLocal(signatureStorageKey(session)) ?? (await request(wallet, "personal_sign", message, account));
+  const signature =
+    loadLocal(signatureStorageKey(session)) ?? (await request(wallet, "personal_sign", message, account));
   const owner = await fetchJson("wallet/owner", { account, message, signature });
   saveLocal(signatureStorageKey(session), signature);
   return String((await fetchJson("addresses", { terms: { recipient: account, owner } })).address);

@@ -201,4 +201,5 @@ export function secondaryButton(label, action) {
  * A box with tools, such as the faucet, that only a test network has.
  * @param {...Child} children
  */
-export const testnetPanel = (...children) => h("aside", "aid", h("p", "label", icon("flask"), "Test network"), ...children);
+export const testnetPanel = (...children) =>
+  h("aside", "aid", h("p", "label", icon("flask"), "Test network"), ...children);

@@ -41,7 +41,11 @@ export function home(root, session) {
       "section",
       "card activity",
       h("h2", "", "Activity"),
-      !hasFinality && notice("warn", "On this chain, the sequencer can undo payments until Bitcoin anchors them. That can take a week."),
+      !hasFinality &&
+        notice(
+          "warn",
+          "On this chain, the sequencer can undo payments until Bitcoin anchors them. That can take a week.",
+        ),
       live(() => activity(root, session)),
     ),
     h(
@@ -57,11 +61,24 @@ export function home(root, session) {
 /** @param {import("./state.mjs").Session} session */
 function holdings({ tokens, loan }) {
   const rows = tokens.map((it) =>
-    activityRow({ link: `#money?token=${it.address}`, icon: "wallet", title: it.name, cash: formatToken(it, it.balance) }),
+    activityRow({
+      link: `#money?token=${it.address}`,
+      icon: "wallet",
+      title: it.name,
+      cash: formatToken(it, it.balance),
+    }),
   );
   if (loan?.debt) {
     const stage = `Loan to value ${loanToValue(loan)} %${loan.isStale ? ", from old figures" : ""}`;
-    rows.push(activityRow({ link: "#borrow", icon: "borrow", title: "Your debt", stage, cash: formatToken(loan, -roundDebt(loan)) }));
+    rows.push(
+      activityRow({
+        link: "#borrow",
+        icon: "borrow",
+        title: "Your debt",
+        stage,
+        cash: formatToken(loan, -roundDebt(loan)),
+      }),
+    );
   }
   return [rows.length > 0 && card(h("h2", "", "Stablecoins"), ...rows)];
 }

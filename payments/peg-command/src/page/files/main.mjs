@@ -17,7 +17,9 @@ import { discover } from "./wallets.mjs";
 import { withdraw } from "./withdraw.mjs";
 
 /** @type {Map<string, import("./state.mjs").View>} */
-const VIEWS = new Map(Object.entries({ home, pay, request, deposit, withdraw, entry, money: stablecoin, account: accountView }));
+const VIEWS = new Map(
+  Object.entries({ home, pay, request, deposit, withdraw, entry, money: stablecoin, account: accountView }),
+);
 if (settings.market) VIEWS.set("borrow", borrow);
 if (settings.pool) VIEWS.set("private", privateBalance);
 /** @type {import("./dom.mjs").Icon[]} */

@@ -34,27 +34,47 @@ export function stablecoin(root, session, query) {
     if (token.balance === shownBalance) return;
     setChildren(balance, card(h("h2", "", token.name), h("p", "figure", formatToken(token, token.balance))));
     if (!forms.firstChild) setChildren(forms, ...payForm(token));
-    setChildren(history, card(...movementRows(token, await readMovements(session.account, token.address), "your private balance")));
+    setChildren(
+      history,
+      card(...movementRows(token, await readMovements(session.account, token.address), "your private balance")),
+    );
     shownBalance = token.balance;
   });
   /** @param {Holding} token */
   const payForm = ({ address, unit }) => {
     const to = textField("To", "Account or link of an invoice");
-    const amount = amountField("Amount", { units: [unit], maxButton: { label: "Everything", amount: async () => (await read()).balance } });
+    const amount = amountField("Amount", {
+      units: [unit],
+      maxButton: { label: "Everything", amount: async () => (await read()).balance },
+    });
     to.input.value = query.get("to") ?? "";
     const next = async () =>
       pay(root, session, await read(), await readReceiver(to.input.value, address, amount, session.account));
-    return [card(form("Review", next, to.element, amount.element)), testRecipients(session, (it) => (to.input.value = it), false)];
+    return [
+      card(form("Review", next, to.element, amount.element)),
+      testRecipients(session, (it) => (to.input.value = it), false),
+    ];
   };
-  setChildren(root, heading("Stablecoin", "Pay a friend or a shop. Some shops pay the network fee for you."), errorText, balance, forms, history);
+  setChildren(
+    root,
+    heading("Stablecoin", "Pay a friend or a shop. Some shops pay the network fee for you."),
+    errorText,
+    balance,
+    forms,
+    history,
+  );
 }
 
 /** @type {(root: HTMLElement, session: Session, token: Holding, receiver: Receiver) => Promise<void>} */
 async function pay(root, session, token, receiver) {
   const { account, value, sponsor, name, text } = receiver;
   const [amount, next] = [formatTokenExact(token, value), `money?token=${token.address}`];
-  if (value > token.balance) throw new Error(`This needs ${amount}, and you have ${formatToken(token, token.balance)}.`);
-  const notes = [copyable("To the account", account), duplicateWarning(await readMovements(session.account, token.address), receiver)];
+  if (value > token.balance)
+    throw new Error(`This needs ${amount}, and you have ${formatToken(token, token.balance)}.`);
+  const notes = [
+    copyable("To the account", account),
+    duplicateWarning(await readMovements(session.account, token.address), receiver),
+  ];
   if (!sponsor) {
     const steps = [{ name: "Pay", to: token.address, data: encode("transfer(address,uint256)", account, value) }];
     const texts = { title: "Review the payment", amount, action: "Pay now", facts: invoiceFacts(receiver), notes };
@@ -64,9 +84,17 @@ async function pay(root, session, token, receiver) {
   const confirm = async () => {
     const [from, { url, valid_before, nonce }] = [session.account, sponsor];
     const message = { from, to: account, value: String(value), validAfter: 0, validBefore: valid_before, nonce };
-    await fetchJson(url, { token: token.address, from, signature: await signTyped(session, token, EIP3009_TYPE, message) }, "shop");
+    await fetchJson(
+      url,
+      { token: token.address, from, signature: await signTyped(session, token, EIP3009_TYPE, message) },
+      "shop",
+    );
     await refresh();
-    show("Paid", notice("good", "The shop has sent your payment."), h("a", { class: "button", href: `#${next}` }, "Done"));
+    show(
+      "Paid",
+      notice("good", "The shop has sent your payment."),
+      h("a", { class: "button", href: `#${next}` }, "Done"),
+    );
   };
   /** @type {(title: string, ...rest: import("./dom.mjs").Child[]) => void} */
   const show = (title, ...rest) => {
@@ -74,5 +102,10 @@ async function pay(root, session, token, receiver) {
     setChildren(root, heading(title), card(h("p", "figure centre", amount), terms, ...rest));
     root.querySelector("h1")?.focus();
   };
-  show("Review the payment", ...notes, form("Pay now", confirm), h("a", { class: "button quiet", href: `#${next}` }, "Back"));
+  show(
+    "Review the payment",
+    ...notes,
+    form("Pay now", confirm),
+    h("a", { class: "button quiet", href: `#${next}` }, "Back"),
+  );
 }

@@ -19,7 +19,10 @@ export async function readMovements(account, contract, decrypt = BigInt) {
   /** @type {(Omit<Movement, "amount"> & { amount: string })[]} */
   const all = await fetchJson("wallet/movements", { account, contract });
   return all
-    .map((it) => ({ ...it, amount: it.amount.startsWith("0x") ? decrypt(it.amount, it.is_received) : BigInt(it.amount) }))
+    .map((it) => ({
+      ...it,
+      amount: it.amount.startsWith("0x") ? decrypt(it.amount, it.is_received) : BigInt(it.amount),
+    }))
     .filter((it) => it.amount > 0n);
 }
 
@@ -45,7 +48,9 @@ export function movementRows(token, movements, pool) {
 
 /** @type {(movements: Movement[], payment: { account: string, value: bigint }) => import("./dom.mjs").Child} */
 export function duplicateWarning(movements, { account, value }) {
-  const duplicate = movements.find((it) => !it.is_received && BigInt(it.other) === BigInt(account) && it.amount === value);
+  const duplicate = movements.find(
+    (it) => !it.is_received && BigInt(it.other) === BigInt(account) && it.amount === value,
+  );
   const isRecent = duplicate && Date.now() / 1000 - duplicate.time < DAY_S;
   return isRecent && notice("warn", `You paid the same amount to this account on ${date(duplicate.time)}.`);
 }

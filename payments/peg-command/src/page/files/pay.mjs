@@ -40,7 +40,9 @@ const ORDER_TTL_S = 3600n;
 /** @type {import("./state.mjs").View} */
 export function pay(root, session, query) {
   const to = textField("To", "Account, payment link or Lightning invoice", 3);
-  const amount = amountField("Amount", { maxButton: { label: "Everything", amount: () => spendable(session, PAYMENT_GAS) } });
+  const amount = amountField("Amount", {
+    maxButton: { label: "Everything", amount: () => spendable(session, PAYMENT_GAS) },
+  });
   to.input.value = query.get("to") ?? "";
   const submit = async () => {
     if (!to.input.value.trim()) throw new Error("Paste an account, a payment link or a Lightning invoice.");
@@ -52,7 +54,8 @@ export function pay(root, session, query) {
     }
     const requested = requestedWei(destination);
     const value = requested > 0n && amount.isEmpty() ? requested : amount.read();
-    if (requested > 0n && value !== requested) throw new Error(`The request asks for ${sat(requested)}. Leave the amount empty.`);
+    if (requested > 0n && value !== requested)
+      throw new Error(`The request asks for ${sat(requested)}. Leave the amount empty.`);
     // The warnings about an earlier payment need the newest entries.
     await refresh(false);
     await (destination.kind === "lightning" ? payLightning : payAccount)(root, session, destination, value);
@@ -85,10 +88,13 @@ export function testRecipients(session, enter, hasLightning = settings.has_hub) 
   const friend = settings.test_accounts.find((it) => it.toLowerCase() !== session.account.toLowerCase());
   const buttons = [
     friend && secondaryButton("A friend", () => enter(friend)),
-    settings.has_faucet && secondaryButton("The shop", async () => enter((await fetchJson("wallet/faucet/invoice", {})).link)),
+    settings.has_faucet &&
+      secondaryButton("The shop", async () => enter((await fetchJson("wallet/faucet/invoice", {})).link)),
     settings.has_faucet &&
       hasLightning &&
-      secondaryButton("A Lightning invoice", async () => enter((await fetchJson("wallet/faucet/lightning", {})).bolt11)),
+      secondaryButton("A Lightning invoice", async () =>
+        enter((await fetchJson("wallet/faucet/lightning", {})).bolt11),
+      ),
   ];
   return buttons.some(Boolean) && testnetPanel(h("p", "", "Fill in somebody to pay:"), h("div", "choices", ...buttons));
 }
@@ -106,7 +112,9 @@ async function readDestination(session, text) {
   const [url, request] = [invoiceUrl(text), readRequest(text)];
   if (!url) return request ? viewOf(request) : fetchJson("wallet/destination", { text });
   const [{ shop, coins, lightning, requests }] = await Promise.all([readInvoice(url), refresh()]);
-  const affordable = requests.find((it) => session.tokens.some((token) => token.address === it.contract && token.balance >= it.value));
+  const affordable = requests.find((it) =>
+    session.tokens.some((token) => token.address === it.contract && token.balance >= it.value),
+  );
   for (const paymentMethod of [coins, settings.has_hub && lightning].filter(Boolean)) {
     const found = await fetchJson("wallet/destination", { text: paymentMethod }).catch(() => undefined);
     if (!["account", "lightning"].includes(found?.kind)) continue;
@@ -117,7 +125,8 @@ async function readDestination(session, text) {
 }
 
 /** In wei, or 0 if the user chooses. @param {Destination} destination */
-const requestedWei = ({ kind, amount_msat, value }) => (kind === "lightning" ? fromSat(amount_msat) / 1000n : BigInt(value ?? 0));
+const requestedWei = ({ kind, amount_msat, value }) =>
+  kind === "lightning" ? fromSat(amount_msat) / 1000n : BigInt(value ?? 0);
 
 /** @type {(root: HTMLElement, session: Session, destination: Destination, value: bigint) => Promise<void>} */
 async function payAccount(root, session, destination, value) {

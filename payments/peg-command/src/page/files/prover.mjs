@@ -4,7 +4,16 @@ import { words } from "./server.mjs";
 import { bytes } from "./tokens.mjs";
 
 /** The index of a name is its operation code in the WebAssembly module. */
-const OPERATIONS = /** @type {const} */ (["registration", "available", "pending", "sent", "received", "pay", "withdraw", "handOver"]);
+const OPERATIONS = /** @type {const} */ ([
+  "registration",
+  "available",
+  "pending",
+  "sent",
+  "received",
+  "pay",
+  "withdraw",
+  "handOver",
+]);
 
 /** @typedef {(operation: typeof OPERATIONS[number], input?: bigint[], amount?: bigint) => bigint[]} Prover */
 
@@ -20,14 +29,19 @@ export async function openProver(secret) {
   const page = {
     read: (at, length) => memory(at, length).set(inputBytes),
     random: (at, length) => crypto.getRandomValues(memory(at, length)),
-    write: (at, length) => (outputHex = Array.from(memory(at, length), (it) => it.toString(16).padStart(2, "0")).join("")),
+    write: (at, length) =>
+      (outputHex = Array.from(memory(at, length), (it) => it.toString(16).padStart(2, "0")).join("")),
   };
   /** @type {any} */
   const exports = (await WebAssembly.instantiateStreaming(fetch("wallet/prover.wasm"), { page })).instance.exports;
   return (operation, input = [], amount = 0n) => {
-    [inputBytes, outputHex] = [bytes(secret.slice(2) + input.map((it) => it.toString(16).padStart(64, "0")).join("")), ""];
+    [inputBytes, outputHex] = [
+      bytes(secret.slice(2) + input.map((it) => it.toString(16).padStart(64, "0")).join("")),
+      "",
+    ];
     exports.run(OPERATIONS.indexOf(operation), inputBytes.length, amount);
-    if (!outputHex) throw new Error("Your key does not fit this balance. Reload the page, and use the wallet that set it up.");
+    if (!outputHex)
+      throw new Error("Your key does not fit this balance. Reload the page, and use the wallet that set it up.");
     return words(outputHex);
   };
 }

@@ -30,7 +30,12 @@ export async function readInvoice(url) {
   });
   if (invoice.status !== "New") throw new Error(`This invoice ${STATUS_TEXTS[invoice.status] ?? "is closed"}.`);
   const { coins, lightning, description, expires_at, issued = [], signed = [] } = invoice;
-  const shop = { name: String(invoice.shop), site: new URL(url).host, text: description && String(description), expires_at };
+  const shop = {
+    name: String(invoice.shop),
+    site: new URL(url).host,
+    text: description && String(description),
+    expires_at,
+  };
   return { shop, coins, lightning, signed, requests: issued.map(readRequest).filter(Boolean) };
 }
 
@@ -45,13 +50,20 @@ export function invoiceUrl(text) {
  * @returns {TokenRequest | undefined} Nothing unless the text asks for a token on this chain.
  */
 export function readRequest(text) {
-  const [, contract, chain, query] = /^ethereum:(0x[\da-f]{40})(?:@(\d+))?\/(?:transfer|pay)\?(.*)$/i.exec(text.trim()) ?? [];
+  const [, contract, chain, query] =
+    /^ethereum:(0x[\da-f]{40})(?:@(\d+))?\/(?:transfer|pay)\?(.*)$/i.exec(text.trim()) ?? [];
   const { address = "", bytes32 = "0x0", uint256 = "0", ...others } = Object.fromEntries(new URLSearchParams(query));
   const [, whole, fraction = "", exponent = "0"] = /^(\d+)(?:\.(\d+))?(?:e(\d\d?))?$/i.exec(uint256) ?? [];
   const zeros = Number(exponent) - fraction.length;
   const isValid = /^0x[\da-f]{40} 0x[\da-f]{1,64}$/i.test(`${address} ${bytes32}`) && whole && zeros >= 0;
-  if (!isValid || Object.keys(others).length > 0 || Number(chain ?? settings.chain_id) !== settings.chain_id) return undefined;
-  return { contract: contract.toLowerCase(), account: address, tag: bytes32, value: BigInt(whole + fraction + "0".repeat(zeros)) };
+  if (!isValid || Object.keys(others).length > 0 || Number(chain ?? settings.chain_id) !== settings.chain_id)
+    return undefined;
+  return {
+    contract: contract.toLowerCase(),
+    account: address,
+    tag: bytes32,
+    value: BigInt(whole + fraction + "0".repeat(zeros)),
+  };
 }
 
 /**

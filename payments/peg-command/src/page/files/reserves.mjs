@@ -102,7 +102,9 @@ function trustedParties({ operators: { threshold, keys }, handovers }) {
   const { emergency } = settings;
   const changes = handovers > 0 ? ` The operators have changed ${pluralize(handovers, "time")}.` : "";
   const quorum = Math.max(threshold, Math.floor(keys.length / 2) + 1);
-  const finality = hasFinality ? ` A payment is final when its block has ${pluralize(quorum, "signature")} of theirs.` : "";
+  const finality = hasFinality
+    ? ` A payment is final when its block has ${pluralize(quorum, "signature")} of theirs.`
+    : "";
   const all = [
     [
       `${threshold} of ${pluralize(keys.length, "operator")}`,

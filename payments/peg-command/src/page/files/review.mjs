@@ -54,7 +54,9 @@ async function gasPrices() {
   const cap = BigInt(settings.max_gas_price ?? expected + base);
   if (expected > cap) {
     const [currentFee, maxFee] = [expected, cap].map((it) => fee(it * TRANSFER_GAS));
-    throw new Error(`The chain asks ${currentFee} for a payment, and this page offers at most ${maxFee}. Try again later.`);
+    throw new Error(
+      `The chain asks ${currentFee} for a payment, and this page offers at most ${maxFee}. Try again later.`,
+    );
   }
   /** @type {(budget?: GasBudget) => bigint} */
   const gas = (budget) => budget?.[block.slotNumber ? 1 : 0] ?? 0n;
@@ -67,7 +69,10 @@ async function gasPrices() {
  * @param {GasBudget[]} budgets
  */
 export async function spendable(session, ...budgets) {
-  const [balance, { highest, gas }] = await Promise.all([rpc("eth_getBalance", session.account, "latest"), gasPrices()]);
+  const [balance, { highest, gas }] = await Promise.all([
+    rpc("eth_getBalance", session.account, "latest"),
+    gasPrices(),
+  ]);
   const rest = BigInt(balance) - (sum(budgets.map(gas)) + gas(await exitGas(session.account))) * highest;
   return rest > 0n ? wholeSat(rest) : 0n;
 }
@@ -99,7 +104,8 @@ async function estimate(session, { steps, spareGas, isSpending }) {
   const missing = value + (limit + price.gas(spareGas)) * price.highest - balance;
   if (missing > 0n) throw new Error(`You need ${fee(missing)} more, because the network fee needs coins too.`);
   const repayReserve = value > 0n || isSpending ? price.gas(await exitGas(session.account)) * price.highest : 0n;
-  if (missing + repayReserve > 0n) throw new Error(`You must keep ${fee(repayReserve)} for the network fees that repay your loan.`);
+  if (missing + repayReserve > 0n)
+    throw new Error(`You must keep ${fee(repayReserve)} for the network fees that repay your loan.`);
   return { value, price, expected: sum(gases) * price.expected, highest: limit * price.highest };
 }
 

@@ -18,8 +18,12 @@ const STORAGE_KEY = `sponsor ${POOL_DOMAIN.address}`;
 let url = loadLocal(STORAGE_KEY) ?? "";
 
 export function sponsorForm() {
-  const [field, status] = [textField("Address of your sponsor", "https://…", 1), h("p", { class: "soft", role: "status" })];
-  const show = () => (status.textContent = url ? "Your sponsor pays them." : "You pay them, unless an employer or a shop sponsors you.");
+  const [field, status] = [
+    textField("Address of your sponsor", "https://…", 1),
+    h("p", { class: "soft", role: "status" }),
+  ];
+  const show = () =>
+    (status.textContent = url ? "Your sponsor pays them." : "You pay them, unless an employer or a shop sponsors you.");
   const choose = async () => {
     const chosen = field.input.value.trim().replace(/\/+$/, "");
     if (chosen && !/^https?:\/\//i.test(chosen)) throw new Error("The address must start with https://.");
@@ -34,19 +38,33 @@ export function sponsorForm() {
 }
 
 /** The ABI encoding of `bytes`, without a prefix. @param {string} hex */
-const encodeBytes = (hex) => (hex.length / 2 - 1).toString(16).padStart(64, "0") + hex.slice(2).padEnd(Math.ceil((hex.length - 2) / 64) * 64, "0");
+const encodeBytes = (hex) =>
+  (hex.length / 2 - 1).toString(16).padStart(64, "0") + hex.slice(2).padEnd(Math.ceil((hex.length - 2) / 64) * 64, "0");
 
 /** @type {(session: Session, data: string, nonce: bigint) => Promise<void>} */
 async function send(session, data, nonce) {
   const [owner, pool] = [session.account, POOL_DOMAIN.address];
   await rpc("eth_call", { from: owner, to: pool, data }, "latest");
-  const action = Object.entries(SELECTORS).find(([, it]) => data.startsWith(it))?.[0].split("(")[0];
+  const action = Object.entries(SELECTORS)
+    .find(([, it]) => data.startsWith(it))?.[0]
+    .split("(")[0];
   const to = action === "pay" ? `0x${data.slice(34, 74)}` : owner;
   const { timestamp } = await rpc("eth_getBlockByNumber", "latest", false);
   const deadline = Math.max(Number(timestamp), Math.floor(Date.now() / 1000)) + SIGNATURE_VALIDITY_S;
-  const signature = await signTyped(session, POOL_DOMAIN, EIP712_TYPE, { owner, action, to, data, nonce: String(nonce), deadline });
+  const signature = await signTyped(session, POOL_DOMAIN, EIP712_TYPE, {
+    owner,
+    action,
+    to,
+    data,
+    nonce: String(nonce),
+    deadline,
+  });
   const [call, signed] = [data, signature].map(encodeBytes);
-  const input = (encode("execute(address,bytes,uint64,bytes)", owner, 128, deadline, 128 + call.length / 2) + call + signed).toLowerCase();
+  const input = (
+    encode("execute(address,bytes,uint64,bytes)", owner, 128, deadline, 128 + call.length / 2) +
+    call +
+    signed
+  ).toLowerCase();
   const { transaction } = await fetchJson(`${url}/calls`, { pool, input }, "sponsor");
   await waitForReceipt(transaction);
   // The sponsor could name any successful transaction.
@@ -68,8 +86,16 @@ export async function reviewCalls(root, session, plan) {
     await plan.before?.();
     for (const step of plan.steps.slice(sent)) {
       const nonce = firstNonce + BigInt(sent);
-      if ((await readNonce()) !== nonce) throw new Error("A call of yours has arrived since this review. Go back, and look at your movements.");
-      setChildren(progress, stepper(plan.steps.map((it) => it.name), sent, "Sign this in your wallet."));
+      if ((await readNonce()) !== nonce)
+        throw new Error("A call of yours has arrived since this review. Go back, and look at your movements.");
+      setChildren(
+        progress,
+        stepper(
+          plan.steps.map((it) => it.name),
+          sent,
+          "Sign this in your wallet.",
+        ),
+      );
       await send(session, (await step.prepare?.()) ?? step.data ?? "0x", nonce).finally(() => setChildren(progress));
       sent++;
     }
@@ -79,6 +105,10 @@ export async function reviewCalls(root, session, plan) {
   const back = h("a", { class: "button quiet", href: `#${plan.next}` }, "Back");
   const notes = (plan.notes ?? []).map((it) => (typeof it === "string" ? notice("info", it) : it));
   const terms = factList(...plan.facts, ["Network fee", "paid by your sponsor"]);
-  setChildren(root, heading(plan.title), card(h("p", "figure centre", plan.amount), terms, ...notes, form(plan.action, confirm, progress), back));
+  setChildren(
+    root,
+    heading(plan.title),
+    card(h("p", "figure centre", plan.amount), terms, ...notes, form(plan.action, confirm, progress), back),
+  );
   root.querySelector("h1")?.focus();
 }

@@ -150,7 +150,8 @@ export class Session {
   async pollTokens() {
     this.tokens = await readHoldings(this.account);
     // An error only marks the loan as stale here. The Borrow view shows the cause.
-    if (settings.market) this.loan = await readLoan(this.account).catch(() => this.loan && { ...this.loan, isStale: true });
+    if (settings.market)
+      this.loan = await readLoan(this.account).catch(() => this.loan && { ...this.loan, isStale: true });
   }
 
   #openRequests() {

@@ -18,7 +18,8 @@ export const address = (word) => `0x${word.toString(16).padStart(40, "0")}`;
 /** @param {string} digits Hexadecimal, without a prefix. */
 export const bytes = (digits) => Uint8Array.from(digits.match(/../g) ?? [], (it) => parseInt(it, 16));
 /** Formats an amount without rounding. @type {(token: Token, amount: bigint) => string} */
-export const formatTokenExact = ({ unit }, amount) => `${formatDecimal(amount, unit.scale, unit.decimals, unit.scale)}\u00a0${unit.name}`;
+export const formatTokenExact = ({ unit }, amount) =>
+  `${formatDecimal(amount, unit.scale, unit.decimals, unit.scale)}\u00a0${unit.name}`;
 /** @type {(of: { unit: Token["unit"] }, amount: bigint) => string} */
 export const formatToken = ({ unit }, amount) =>
   `${formatDecimal(amount, unit.scale, unit.decimals, unit.decimals)}\u00a0${unit.name}`;
@@ -70,6 +71,9 @@ export async function readHoldings(account) {
   const data = encode("balanceOf(address)", account);
   const distinct = [...new Map(offeredTokens.map((it) => [it.address, it])).values()];
   return Promise.all(
-    distinct.map(async (it) => ({ ...it, balance: BigInt(await rpc("eth_call", { to: it.address, data }, settings.block_tag)) })),
+    distinct.map(async (it) => ({
+      ...it,
+      balance: BigInt(await rpc("eth_call", { to: it.address, data }, settings.block_tag)),
+    })),
   );
 }

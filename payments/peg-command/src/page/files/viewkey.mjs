@@ -19,13 +19,20 @@ export async function deriveSecret(session, seed) {
   const warning = settings.unlock_warning;
   const signature = await (seed === 0n
     ? signTyped(session, POOL_DOMAIN, "Unlock(string warning)", { warning })
-    : signTyped(session, POOL_DOMAIN, "UnlockWithSeed(string warning,bytes32 seed)", { warning, seed: `0x${seed.toString(16).padStart(64, "0")}` }));
+    : signTyped(session, POOL_DOMAIN, "UnlockWithSeed(string warning,bytes32 seed)", {
+        warning,
+        seed: `0x${seed.toString(16).padStart(64, "0")}`,
+      }));
   return signature.slice(0, 130).padEnd(130, "0");
 }
 
 /** @param {string} secret */
 export const downloadLink = (secret) =>
-  h("a", { class: "button", download: "pool.view", href: `data:application/octet-stream,${secret}%0A` }, "Download the view key");
+  h(
+    "a",
+    { class: "button", download: "pool.view", href: `data:application/octet-stream,${secret}%0A` },
+    "Download the view key",
+  );
 
 /** @type {(label: string, onSecret: (secret: string) => Promise<void>) => HTMLElement} */
 export function importForm(label, onSecret) {
@@ -56,7 +63,11 @@ export async function withNewKey(root, session, seed, onSecret) {
     if (saved !== secret) throw new Error("This is another file. Choose the one that you have just downloaded.");
     await onSecret(secret);
   });
-  const reason = "This account is a contract, or its signatures vary. So its wallet cannot give the same key each time.";
-  const warning = notice("warn", "Without this file, nobody can spend the private balance. Keep it in two safe places.");
+  const reason =
+    "This account is a contract, or its signatures vary. So its wallet cannot give the same key each time.";
+  const warning = notice(
+    "warn",
+    "Without this file, nobody can spend the private balance. Keep it in two safe places.",
+  );
   setChildren(root, heading("Save your view key", reason), card(warning, downloadLink(secret), confirm));
 }

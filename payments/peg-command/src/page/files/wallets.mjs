@@ -51,7 +51,8 @@ const testWallets = settings.test_accounts.map((account, index) => ({
     async request({ method, params = [] }) {
       if (method === "eth_chainId") return hex(settings.chain_id);
       if (method === "personal_sign") return fetchJson("wallet/test/sign", { account, message: params[0] });
-      if (method === "eth_signTypedData_v4") return fetchJson("wallet/test/typed", { account, typed: JSON.parse(params[1]) });
+      if (method === "eth_signTypedData_v4")
+        return fetchJson("wallet/test/typed", { account, typed: JSON.parse(params[1]) });
       if (method === "eth_sendTransaction") return fetchJson("wallet/test/send", params[0]);
       return [account];
     },
@@ -91,7 +92,11 @@ export async function switchChain(wallet) {
     await request(wallet, "wallet_addEthereumChain", {
       chainId,
       chainName: `Warpline ${settings.chain_id}${isMainnet ? "" : ` (${settings.network})`}`,
-      nativeCurrency: { name: isMainnet ? "Bitcoin" : "Test bitcoin", symbol: isMainnet ? "BTC" : "tBTC", decimals: 18 },
+      nativeCurrency: {
+        name: isMainnet ? "Bitcoin" : "Test bitcoin",
+        symbol: isMainnet ? "BTC" : "tBTC",
+        decimals: 18,
+      },
       rpcUrls: [new URL("wallet/rpc", location.href).href],
     });
     if (!(await isChosen())) await choose();

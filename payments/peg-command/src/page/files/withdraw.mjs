@@ -23,7 +23,9 @@ const DEFAULT_MAX_FEE_SAT = 5000;
 /** @type {import("./state.mjs").View} */
 export function withdraw(root, session, query) {
   const to = textField("Bitcoin address", "Address or bitcoin: link");
-  const amount = amountField("Amount", { maxButton: { label: "Everything", amount: () => spendable(session, WITHDRAW_GAS, CANCEL_GAS) } });
+  const amount = amountField("Amount", {
+    maxButton: { label: "Everything", amount: () => spendable(session, WITHDRAW_GAS, CANCEL_GAS) },
+  });
   to.input.value = query.get("to") ?? "";
   if (/^\d{1,30}$/.test(query.get("amount") ?? "")) amount.set(BigInt(query.get("amount") ?? 0));
   const submit = async () => {
@@ -34,7 +36,11 @@ export function withdraw(root, session, query) {
     const requested = BigInt(destination.value ?? 0);
     if (requested > 0n && !amount.isEmpty() && amount.read() !== requested)
       throw new Error(`The link asks for ${sat(requested)}. Leave the amount empty.`);
-    await review(root, session, plan(await fetchJson("status"), destination, requested || amount.read(), requested > 0n));
+    await review(
+      root,
+      session,
+      plan(await fetchJson("status"), destination, requested || amount.read(), requested > 0n),
+    );
   };
   const hint = live(() => [
     h("p", "soft small", `You have ${sat(wholeSat(session.balance))}. The bitcoin fee comes out of the amount.`),
