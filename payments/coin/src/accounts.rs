@@ -1,4 +1,4 @@
-//! The accounts that follow from a secret.
+//! Derives Ethereum accounts from a seed (BIP 32).
 
 use alloy_primitives::{Address, B256};
 use bitcoin::{
@@ -9,11 +9,11 @@ use bitcoin::{
 use warpline_primitives::Key;
 
 /// The accounts of a seed, in the order in which wallets such as MetaMask show them (BIP 44, `m/44'/60'/0'/0`).
-/// So the owner can restore them there from the same words.
+/// So the owner can restore them there from the same seed phrase.
 #[derive(Clone)]
 pub struct Accounts {
     parent: Xpriv,
-    curve: Secp256k1<All>,
+    secp: Secp256k1<All>,
 }
 
 /// The addresses of [`Accounts`]. They reveal no key.
@@ -26,38 +26,38 @@ impl Accounts {
     /// # Panics
     /// Never for a seed that is not chosen to fail: the chance is below 2^-120, as in all later methods.
     pub fn new(seed: &[u8; 64]) -> Self {
-        let curve = Secp256k1::new();
+        let secp = Secp256k1::new();
         let path = [44, 60, 0].map(|index| ChildNumber::Hardened { index });
         let path: DerivationPath =
             [path.as_slice(), &[ChildNumber::Normal { index: 0 }]].concat().into();
-        // The network changes only how a key is written.
+        // The network changes only how a key is serialized.
         let parent = Xpriv::new_master(NetworkKind::Main, seed)
-            .and_then(|master| master.derive_priv(&curve, &path))
+            .and_then(|master| master.derive_priv(&secp, &path))
             .expect("all hashes are valid keys, except with negligible chance");
-        Self { parent, curve }
+        Self { parent, secp }
     }
 
-    /// The key of the account with this number.
+    /// The key of the account with this index.
     ///
     /// # Panics
-    /// If the number is 2^31 or more.
+    /// If the index is 2^31 or more.
     pub fn key(&self, index: u32) -> Key {
-        let child = self.parent.derive_priv(&self.curve, &[ChildNumber::Normal { index }]);
+        let child = self.parent.derive_priv(&self.secp, &[ChildNumber::Normal { index }]);
         let child = child.expect("the number is below 2^31");
         Key::new(B256::new(child.private_key.secret_bytes()))
     }
 
     /// The addresses of the accounts.
     pub fn addresses(&self) -> Addresses {
-        Addresses(Xpub::from_priv(&self.curve, &self.parent))
+        Addresses(Xpub::from_priv(&self.secp, &self.parent))
     }
 }
 
 impl Addresses {
-    /// The address of the account with this number.
+    /// The address of the account with this index.
     ///
     /// # Panics
-    /// If the number is 2^31 or more.
+    /// If the index is 2^31 or more.
     pub fn get(&self, index: u32) -> Address {
         let child =
             self.0.derive_pub(&Secp256k1::verification_only(), &[ChildNumber::Normal { index }]);

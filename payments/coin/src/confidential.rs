@@ -1,4 +1,4 @@
-//! A pool of confidential money on the chain: `ConfidentialMoney.sol`.
+//! A client of `ConfidentialMoney.sol`, a pool that holds a stablecoin in encrypted balances.
 
 use std::ops::RangeInclusive;
 
@@ -67,7 +67,7 @@ sol! {
     }
 }
 
-/// Each view key follows from a signature of this text. Another text would lock all balances.
+/// Each view key is derived from a signature of this text. Another text would lock all balances.
 pub const WARNING: &str =
     "This signature lets the page read your private balance and payments. It moves no money.";
 
@@ -114,7 +114,7 @@ pub fn parse_secret(text: &str) -> Result<B512, &'static str> {
     )
 }
 
-/// What never changes about a pool.
+/// A deployed pool, with its immutable parameters.
 #[derive(Clone, Debug)]
 pub struct Pool {
     pub node: ChainNode,
@@ -132,7 +132,7 @@ impl Pool {
         // Many other contracts have `token` too.
         node.view(address, &Contract::auditorCall {}, at)?;
         let version = match node.view(address, &Contract::versionCall {}, at) {
-            // Version 1 lacks the function. Any other refusal, such as of pruned state, says nothing about the pool.
+            // Version 1 lacks the function. Any other error, such as for pruned state, says nothing about the pool.
             Err(ChainNodeError::Refused { message, .. }) if message.contains("revert") => 1,
             version => version?,
         };

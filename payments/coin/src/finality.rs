@@ -1,4 +1,5 @@
-//! The final and the newest block. Only the first can pay, but the second can already reveal a preimage or pass a deadline.
+//! The finalized and the latest block. A payment counts only once it is finalized, but the latest block can
+//! already reveal the preimage of an HTLC or pass its timeout.
 
 use std::time::UNIX_EPOCH;
 
@@ -6,7 +7,7 @@ use serde_json::json;
 
 use crate::{Block, ChainNode, ChainNodeError};
 
-/// Finality pauses if a block has waited this many seconds for its certificate.
+/// Finality counts as stalled if a block has waited this many seconds for the operators' finality certificate.
 const MAX_LAG_S: u64 = 30;
 
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! The gas that a sender keeps coins for, before it can estimate a transaction.
+//! Gas budgets, with which a sender reserves coins for a transaction that it cannot estimate yet.
 //!
 //! The gas limit of a transaction always comes from an estimate. A budget decides only about reserves and quoted fees.
 //! A budget that is too low lets the node refuse a transaction, and moves no money.
@@ -15,26 +15,26 @@ use crate::{ChainNode, ChainNodeError};
 /// costs 12,100 instead of 5,000 (EIP-8038).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GasBudget {
-    before: u64,
+    pre_amsterdam: u64,
     amsterdam: u64,
 }
 
 impl GasBudget {
-    /// What a payment costs more if it creates the account of its receiver.
+    /// The extra gas of a payment that creates the account of its receiver.
     pub const NEW_ACCOUNT: Self = Self::new(0, 183_600);
 
-    pub const fn new(before: u64, amsterdam: u64) -> Self {
-        Self { before, amsterdam }
+    pub const fn new(pre_amsterdam: u64, amsterdam: u64) -> Self {
+        Self { pre_amsterdam, amsterdam }
     }
 
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
-        Self::new(self.before + other.before, self.amsterdam + other.amsterdam)
+        Self::new(self.pre_amsterdam + other.pre_amsterdam, self.amsterdam + other.amsterdam)
     }
 }
 
 /// The gas of a payment to an existing account without code, under all forks.
-const PAYMENT: u64 = 21_000;
+const TRANSFER_GAS: u64 = 21_000;
 
 impl ChainNode {
     /// Whether the chain has reached Amsterdam.
@@ -52,7 +52,7 @@ impl ChainNode {
     /// The gas of a budget under the chain's present rules.
     #[doc(hidden)]
     pub fn gas(&self, budget: GasBudget) -> Result<u64, ChainNodeError> {
-        Ok(if self.has_amsterdam()? { budget.amsterdam } else { budget.before })
+        Ok(if self.has_amsterdam()? { budget.amsterdam } else { budget.pre_amsterdam })
     }
 
     /// The wei that the gas of a budget costs now.
@@ -67,6 +67,6 @@ impl ChainNode {
         let surcharge = self.gas(GasBudget::NEW_ACCOUNT)?;
         let is_new =
             surcharge > 0 && self.funds(to)?.is_zero() && self.transactions_of(to, "latest")? == 0;
-        Ok(PAYMENT + if is_new { surcharge } else { 0 })
+        Ok(TRANSFER_GAS + if is_new { surcharge } else { 0 })
     }
 }

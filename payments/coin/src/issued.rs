@@ -1,4 +1,4 @@
-//! Issued money on the chain: `IssuedMoney.sol`.
+//! A client of the stablecoin ("issued money"), an ERC-20 token with an allowlist: `IssuedMoney.sol`.
 
 use std::ops::RangeInclusive;
 
@@ -49,16 +49,16 @@ sol! {
 
 pub use IssuedMoney::IssuedMoneyEvents;
 
-const LOGS: &str = "eth_getLogs";
-/// Marks a sub-address (TIP-1022). An account with these bytes would need 2^80 attempts.
-const MARK: [u8; 10] = [0xfd; 10];
+const GET_LOGS: &str = "eth_getLogs";
+/// Marks a sub-address (TIP-1022). Finding a key whose address has these bytes would take 2^80 attempts.
+const SUB_ADDRESS_MARKER: [u8; 10] = [0xfd; 10];
 
-/// An address for payments to the account with this number on the issuer's list. `tag` distinguishes the
+/// A sub-address: an alias that forwards payments to the account with this number on the issuer's list. `tag` distinguishes the
 /// addresses of one account.
 pub fn sub_address(number: u32, tag: [u8; 6]) -> Address {
     let mut address = [0; 20];
     address[..4].copy_from_slice(&number.to_be_bytes());
-    address[4..14].copy_from_slice(&MARK);
+    address[4..14].copy_from_slice(&SUB_ADDRESS_MARKER);
     address[14..].copy_from_slice(&tag);
     address.into()
 }
@@ -66,7 +66,7 @@ pub fn sub_address(number: u32, tag: [u8; 6]) -> Address {
 /// The tag of a sub-address; `None` if it is an ordinary address.
 pub fn tag(address: Address) -> Option<[u8; 6]> {
     let (start, tag) = address.split_last_chunk()?;
-    (start[4..] == MARK).then_some(*tag)
+    (start[4..] == SUB_ADDRESS_MARKER).then_some(*tag)
 }
 
 /// Tokens that an account has received or sent.
@@ -90,7 +90,7 @@ pub struct TokenTransfer {
     pub units: U256,
 }
 
-/// An event that a contract has reported.
+/// An event that a contract has emitted.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Log {
@@ -118,13 +118,13 @@ impl Log {
     /// Does [`decode`](Self::decode) for other events.
     #[doc(hidden)]
     pub fn decode_as<E: SolEventInterface>(&self) -> Result<E, ChainNodeError> {
-        E::decode_raw_log(&self.topics, &self.data).map_err(|_| ChainNodeError::Format(LOGS))
+        E::decode_raw_log(&self.topics, &self.data).map_err(|_| ChainNodeError::Format(GET_LOGS))
     }
 
     fn transfer(&self) -> Result<IssuedMoney::Transfer, ChainNodeError> {
         match self.decode()? {
             IssuedMoneyEvents::Transfer(transfer) => Ok(transfer),
-            _ => Err(ChainNodeError::Format(LOGS)),
+            _ => Err(ChainNodeError::Format(GET_LOGS)),
         }
     }
 }
@@ -147,8 +147,8 @@ impl ChainNode {
         };
         let mut logs = transfers(Some(account), None, blocks.clone())?;
         logs.extend(transfers(None, Some(account), blocks)?);
-        // All buyers of a paywall pay one sub-address.
-        let (mut found, mut asked, mut payments) =
+        // All buyers of a paywall pay one sub-address, so its logs are cached by address and block.
+        let (mut found, mut cache_key, mut cached_payments) =
             (Vec::with_capacity(logs.len()), None, Vec::new());
         for log in logs {
             let IssuedMoney::Transfer { from, to, value } = log.transfer()?;
@@ -159,14 +159,16 @@ impl ChainNode {
             let is_received = to == account;
             let tag = tag(from);
             let other = match tag {
-                // The contract reports the payment to the sub-address just before.
+                // The contract emits two logs in a row: from the payer to the sub-address, and from there to its owner.
                 Some(_) => {
-                    if asked.replace((from, block)) != Some((from, block)) {
-                        payments = transfers(None, Some(from), block..=block)?;
+                    if cache_key != Some((from, block)) {
+                        cache_key = Some((from, block));
+                        cached_payments = transfers(None, Some(from), block..=block)?;
                     }
-                    let before = event.checked_sub(1);
-                    let payment = payments.iter().find(|it| Some(it.log_index.to()) == before);
-                    payment.ok_or(ChainNodeError::Format(LOGS))?.transfer()?.from
+                    let previous_index = event.checked_sub(1);
+                    let payment =
+                        cached_payments.iter().find(|it| Some(it.log_index.to()) == previous_index);
+                    payment.ok_or(ChainNodeError::Format(GET_LOGS))?.transfer()?.from
                 }
                 None if is_received => from,
                 None => to,
@@ -202,7 +204,7 @@ impl ChainNode {
         let (from, to) = (U64::from(*blocks.start()), U64::from(*blocks.end()));
         let filter =
             json!({ "address": contract, "topics": topics, "fromBlock": from, "toBlock": to });
-        match self.ask(LOGS, json!([filter])) {
+        match self.ask(GET_LOGS, json!([filter])) {
             Err(ChainNodeError::Refused { .. }) if from < to => {
                 let (first, last) = blocks.into_inner();
                 let middle = first.midpoint(last);

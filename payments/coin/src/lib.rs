@@ -2,10 +2,15 @@
 //!
 //! The coin is bitcoin. It has 18 decimals, because wallets expect them, so a satoshi is 10^10 wei.
 //!
-//! All methods of [`ChainNode`] wait for the node. Call them on a thread that can wait.
+//! The methods of [`ChainNode`] block until the node answers. Do not call them on an async executor's thread.
+//!
+//! A payment takes its gas limit from the node's estimate. Reserves for later payments come from a `GasBudget`
+//! (`gas.rs`), which has a separate value for Amsterdam.
+//!
+//! The peg's contract is declared once: its ABI in `peg.rs`, and its storage slots in `peg_contract.rs` of
+//! `warpline-chain`.
 
 mod accounts;
-mod caution;
 #[doc(hidden)]
 pub mod confidential;
 mod finality;
@@ -16,11 +21,12 @@ mod node;
 #[doc(hidden)]
 pub mod peg;
 mod replacing;
+mod safeguards;
 mod stored;
 
 pub use accounts::{Accounts, Addresses, address};
-pub use caution::{USUAL_CAP, chosen_gas_cap};
 pub use node::{Block, ChainNode, ChainNodeError, Receipt, SignedTransaction};
+pub use safeguards::{USUAL_CAP, chosen_gas_cap};
 pub use stored::Fate;
 #[doc(hidden)]
 pub use {finality::Tips, replacing::Bid};
@@ -36,7 +42,7 @@ pub fn wei(amount: Amount) -> U256 {
     U256::from(amount.to_sat()) * U256::from(WEI_PER_SAT)
 }
 
-/// An amount in wei as bitcoin. Parts of a satoshi do not count.
+/// An amount in wei as bitcoin, rounded down to whole satoshis.
 pub fn satoshis(wei: U256) -> Amount {
     Amount::from_sat((wei / U256::from(WEI_PER_SAT)).saturating_to())
 }

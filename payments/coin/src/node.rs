@@ -22,25 +22,25 @@ use warpline_http::{Answer, Failure, Rpc, Settings, compat, shown};
 use warpline_primitives::Key;
 
 use crate::{
-    caution::{Countersigned, MAX_GAS_PRICE, USUAL_CAP, chosen_gas_cap},
+    safeguards::{CertificateSupport, MAX_GAS_PRICE_ENV, USUAL_CAP, chosen_gas_cap},
     satoshis, wei,
 };
 
-/// The longest answer of a node in bytes.
-const MAX_ANSWER: u64 = 64 << 20;
-/// The first and the longest time between two looks for a receipt.
-const LOOKS: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(1)];
+const MAX_RESPONSE_BYTES: u64 = 64 << 20;
+/// The bounds of the backoff between two polls for a receipt.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A connection to a node of the chain. Cheap to clone.
 #[derive(Clone)]
 pub struct ChainNode {
     rpc: Rpc,
     url: Arc<str>,
-    /// Held while a transaction takes its number, so that two of them cannot get the same.
-    turn: Arc<Mutex<()>>,
+    /// Held from reading the pending nonce until the broadcast, so that two transactions cannot get the same nonce.
+    nonce_lock: Arc<Mutex<()>>,
     /// Set once the node has refused `eth_getHeaderAndWithdrawals`, but has returned the whole blocks.
-    needs_whole_blocks: Arc<AtomicBool>,
-    countersigned: Arc<Countersigned>,
+    needs_full_blocks: Arc<AtomicBool>,
+    certificate_support: Arc<CertificateSupport>,
 }
 
 impl fmt::Debug for ChainNode {
@@ -98,8 +98,8 @@ pub struct Block {
     pub timestamp: U64,
     /// The price of gas in wei, without a tip.
     pub base_fee_per_gas: U128,
-    /// The bitcoin block up to which the chain has credits (EIP-4788). The bytes are in the order in which
-    /// Bitcoin hashes them.
+    /// The bitcoin block up to which the chain has credited peg-ins, in the field of EIP-4788. The bytes are in
+    /// the order in which Bitcoin hashes them.
     pub parent_beacon_block_root: B256,
 }
 
@@ -108,9 +108,9 @@ pub struct Block {
 pub struct SignedTransaction {
     /// The encoded transaction.
     pub encoded: Bytes,
-    /// What identifies it.
+    /// The transaction hash.
     pub hash: B256,
-    /// Its number among the transactions of its sender.
+    /// The sender's nonce.
     pub nonce: u64,
 }
 
@@ -118,7 +118,7 @@ pub struct SignedTransaction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Receipt {
-    /// What identifies the transaction.
+    /// The transaction hash.
     pub transaction_hash: B256,
     /// The number of its block.
     pub block_number: U64,
@@ -130,7 +130,7 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// Whether the transaction has changed something.
+    /// Whether the transaction ran without reverting.
     pub fn has_succeeded(&self) -> bool {
         !self.status.is_zero()
     }
@@ -145,13 +145,13 @@ impl ChainNode {
     /// A node with JSON-RPC over HTTP at `url`.
     pub fn new(url: &str) -> Self {
         let settings =
-            Settings { max_bytes: MAX_ANSWER, ..Settings::within(Duration::from_secs(30)) };
+            Settings { max_bytes: MAX_RESPONSE_BYTES, ..Settings::within(Duration::from_secs(30)) };
         Self {
             rpc: Rpc::new(url, settings),
             url: url.into(),
-            turn: Arc::default(),
-            needs_whole_blocks: Arc::default(),
-            countersigned: Arc::default(),
+            nonce_lock: Arc::default(),
+            needs_full_blocks: Arc::default(),
+            certificate_support: Arc::default(),
         }
     }
 
@@ -181,9 +181,10 @@ impl ChainNode {
         method: &'static str,
         params: impl IntoIterator<Item = Value>,
     ) -> Result<Vec<T>, ChainNodeError> {
-        let answers =
-            self.answers(method, params).map_err(|it| self.unanswered(compat::error(it)))?;
-        answers.into_iter().map(|answer| self.read(method, answer)).collect()
+        let answers = self
+            .send_batch(method, params)
+            .map_err(|it| self.connection_error(compat::error(it)))?;
+        answers.into_iter().map(|answer| self.parse_response(method, answer)).collect()
     }
 
     /// The header and the withdrawals of each block, in the JSON form of a block; `None` for a missing one.
@@ -197,28 +198,30 @@ impl ChainNode {
         blocks: &[Value],
     ) -> Result<Vec<Option<T>>, ChainNodeError> {
         const METHOD: &str = "eth_getHeaderAndWithdrawals";
-        let mut is_refused = false;
-        if !self.needs_whole_blocks.load(Ordering::Relaxed) {
-            match self.answers(METHOD, blocks.iter().map(|it| json!([it]))) {
+        let mut is_unsupported = false;
+        if !self.needs_full_blocks.load(Ordering::Relaxed) {
+            match self.send_batch(METHOD, blocks.iter().map(|it| json!([it]))) {
                 Ok(answers) if answers.iter().all(Result::is_ok) => {
-                    return answers.into_iter().map(|it| self.read(METHOD, it)).collect();
+                    return answers.into_iter().map(|it| self.parse_response(METHOD, it)).collect();
                 }
                 Ok(answers) => {
-                    is_refused =
+                    is_unsupported =
                         answers.iter().any(|it| it.as_ref().is_err_and(|it| !it.is_unavailable()));
                 }
                 // Some proxies refuse an unknown method with a status.
-                Err(Failure::Status { status, .. }) if status < 500 => is_refused = status != 429,
-                Err(failure) => return Err(self.unanswered(compat::error(failure))),
+                Err(Failure::Status { status, .. }) if status < 500 => {
+                    is_unsupported = status != 429
+                }
+                Err(failure) => return Err(self.connection_error(compat::error(failure))),
             }
         }
-        let whole =
+        let full_blocks =
             self.ask_all("eth_getBlockByNumber", blocks.iter().map(|it| json!([it, false])))?;
-        self.needs_whole_blocks.fetch_or(is_refused, Ordering::Relaxed);
-        Ok(whole)
+        self.needs_full_blocks.fetch_or(is_unsupported, Ordering::Relaxed);
+        Ok(full_blocks)
     }
 
-    fn answers(
+    fn send_batch(
         &self,
         method: &'static str,
         params: impl IntoIterator<Item = Value>,
@@ -228,7 +231,7 @@ impl ChainNode {
         self.rpc.send(&calls).map_err(|it| it.failure)
     }
 
-    fn read<T: DeserializeOwned>(
+    fn parse_response<T: DeserializeOwned>(
         &self,
         method: &'static str,
         answer: Answer,
@@ -237,9 +240,9 @@ impl ChainNode {
             Ok(result) => {
                 serde_json::from_str(result.get()).map_err(|_| ChainNodeError::Format(method))
             }
-            // Callers take `Refused` as the verdict of the chain, and give up a payment.
+            // Callers take `Refused` as a definite rejection, and give up a payment.
             Err(fault) if fault.is_unavailable() => {
-                Err(self.unanswered(Box::new(compat::Error::Other(fault.into()))))
+                Err(self.connection_error(Box::new(compat::Error::Other(fault.into()))))
             }
             Err(fault) => {
                 let reason = fault.data.and_then(|data| data.parse().ok()).unwrap_or_default();
@@ -248,11 +251,11 @@ impl ChainNode {
         }
     }
 
-    fn unanswered(&self, source: Box<compat::Error>) -> ChainNodeError {
+    fn connection_error(&self, source: Box<compat::Error>) -> ChainNodeError {
         ChainNodeError::Connection { url: shown(&self.url).into(), source }
     }
 
-    /// The number of the chain.
+    /// The chain ID (EIP-155).
     ///
     /// # Errors
     /// Fails if the node does not answer, as all later methods do.
@@ -272,42 +275,44 @@ impl ChainNode {
         }
     }
 
-    /// Says that the chain is a sidechain of version 3, so that no node can deny it.
+    /// Requires finality certificates (version 3 of the peg's rules), even if the node claims to have none.
     #[doc(hidden)]
     pub fn expect_certificates(&self) {
-        self.countersigned.note(true);
+        self.certificate_support.set(true);
     }
 
-    fn is_countersigned(&self) -> Result<bool, ChainNodeError> {
-        if let Some(known) = self.countersigned.get() {
-            return Ok(known);
+    fn has_certificates(&self) -> Result<bool, ChainNodeError> {
+        if let Some(cached) = self.certificate_support.get() {
+            return Ok(cached);
         }
-        let is_true =
-            match self.answers("eth_getCertificates", [json!([U64::MAX])]).map(|mut it| it.pop()) {
-                Ok(Some(Ok(answer))) => answer.get().starts_with('{'),
-                Ok(Some(Err(fault))) if fault.is_unavailable() => {
-                    return self.read("eth_getCertificates", Err(fault));
-                }
-                // Some proxies refuse an unknown method with a status.
-                Ok(_) | Err(Failure::Status { status: ..429, .. }) => false,
-                Err(failure) => return Err(self.unanswered(compat::error(failure))),
-            };
-        self.countersigned.note(is_true);
-        Ok(is_true)
+        let has_certificates = match self
+            .send_batch("eth_getCertificates", [json!([U64::MAX])])
+            .map(|mut it| it.pop())
+        {
+            Ok(Some(Ok(answer))) => answer.get().starts_with('{'),
+            Ok(Some(Err(fault))) if fault.is_unavailable() => {
+                return self.parse_response("eth_getCertificates", Err(fault));
+            }
+            // Some proxies refuse an unknown method with a status.
+            Ok(_) | Err(Failure::Status { status: ..429, .. }) => false,
+            Err(failure) => return Err(self.connection_error(compat::error(failure))),
+        };
+        self.certificate_support.set(has_certificates);
+        Ok(has_certificates)
     }
 
-    /// The tag of the block whose transactions count: `finalized` on a sidechain of version 3, and otherwise `latest`.
+    /// The tag of the newest settled block: `finalized` on a sidechain of version 3, and otherwise `latest`.
     #[doc(hidden)]
     pub fn settled_tag(&self) -> Result<&'static str, ChainNodeError> {
-        Ok(if self.is_countersigned()? { "finalized" } else { "latest" })
+        Ok(if self.has_certificates()? { "finalized" } else { "latest" })
     }
 
-    /// Lowers a price of gas in wei to the sender's cap. An unreadable cap gives the usual one, on any chain.
-    pub(crate) fn capped(&self, price: u128) -> Result<u128, ChainNodeError> {
+    /// Lowers a price of gas in wei to the sender's cap. An invalid cap falls back to the default, on any chain.
+    pub(crate) fn cap_gas_price(&self, price: u128) -> Result<u128, ChainNodeError> {
         Ok(match chosen_gas_cap() {
             Ok(Some(cap)) => price.min(cap),
             Err(_) => price.min(USUAL_CAP),
-            _ if price > USUAL_CAP && self.is_countersigned()? => USUAL_CAP,
+            _ if price > USUAL_CAP && self.has_certificates()? => USUAL_CAP,
             _ => price,
         })
     }
@@ -346,7 +351,7 @@ impl ChainNode {
         C::abi_decode_returns(&answer).map_err(|_| ChainNodeError::Format(METHOD))
     }
 
-    /// The coins of an account. Parts of a satoshi do not count.
+    /// The balance of an account, rounded down to whole satoshis.
     ///
     /// # Errors
     /// Fails if the node does not answer.
@@ -354,7 +359,7 @@ impl ChainNode {
         Ok(satoshis(self.funds(account)?))
     }
 
-    /// The coins of an account in wei.
+    /// The balance of an account in wei.
     ///
     /// # Errors
     /// Fails if the node does not answer.
@@ -362,7 +367,7 @@ impl ChainNode {
         self.ask("eth_getBalance", json!([account, "latest"]))
     }
 
-    /// The coins of an account after the block with the hash `at`, in wei.
+    /// The balance of an account after the block with the hash `at`, in wei.
     ///
     /// # Errors
     /// Fails if the node does not answer.
@@ -370,7 +375,7 @@ impl ChainNode {
         self.ask("eth_getBalance", json!([account, { "blockHash": at }]))
     }
 
-    /// The coins of several accounts after the block with the hash `at`, in wei and in the same order.
+    /// The balances of several accounts after the block with the hash `at`, in wei and in the same order.
     ///
     /// # Errors
     /// Fails if the node does not answer.
@@ -413,40 +418,46 @@ impl ChainNode {
         self.send_after(key, to, value, input, |_| Ok::<_, ChainNodeError>(()))
     }
 
-    /// Sends a transaction like [`send`](Self::send), but first lets `note` write it down. With the note,
+    /// Sends a transaction like [`send`](Self::send), but first lets `persist` store it. With that record,
     /// [`submit`](Self::submit) can repeat exactly this transaction after a crash.
     ///
     /// # Errors
-    /// Fails if `note` does, or if the node does not answer or refuses the transaction.
+    /// Fails if `persist` does, or if the node does not answer or refuses the transaction.
     pub fn send_after<E: From<ChainNodeError>>(
         &self,
         key: &Key,
         to: Address,
         value: U256,
         input: Bytes,
-        note: impl FnOnce(&SignedTransaction) -> Result<(), E>,
+        persist: impl FnOnce(&SignedTransaction) -> Result<(), E>,
     ) -> Result<B256, E> {
-        self.send_to(key, TxKind::Call(to), value, input, note)
+        self.send_to(key, TxKind::Call(to), value, input, persist)
     }
 
     /// Sends the creation `code` of a contract. Returns the transaction, and the contract's address.
     #[doc(hidden)]
     pub fn create(&self, key: &Key, code: Bytes) -> Result<(B256, Address), ChainNodeError> {
         let mut nonce = 0;
-        let note = |it: &SignedTransaction| {
+        let record_nonce = |it: &SignedTransaction| {
             nonce = it.nonce;
             Ok::<_, ChainNodeError>(())
         };
-        Ok((self.send_to(key, TxKind::Create, U256::ZERO, code, note)?, key.address.create(nonce)))
+        Ok((
+            self.send_to(key, TxKind::Create, U256::ZERO, code, record_nonce)?,
+            key.address.create(nonce),
+        ))
     }
 
-    /// The gas of a call.
+    /// Estimates the gas of a call.
     #[doc(hidden)]
     pub fn estimate(&self, call: &Value) -> Result<U64, ChainNodeError> {
-        let early = alloy_primitives::keccak256("AuthorizationNotValidNow(uint256,uint256)");
+        let not_valid_yet =
+            alloy_primitives::keccak256("AuthorizationNotValidNow(uint256,uint256)");
         match self.ask("eth_estimateGas", json!([call])) {
-            // The newest block of an idle chain can be older than a signed transfer's start.
-            Err(ChainNodeError::Refused { reason, .. }) if reason.starts_with(&early[..4]) => {
+            // The newest block of an idle chain can be older than the `validAfter` of a signed transfer (EIP-3009).
+            Err(ChainNodeError::Refused { reason, .. })
+                if reason.starts_with(&not_valid_yet[..4]) =>
+            {
                 self.ask("eth_estimateGas", json!([call, "pending"]))
             }
             gas => gas,
@@ -459,16 +470,16 @@ impl ChainNode {
         to: TxKind,
         value: U256,
         input: Bytes,
-        note: impl FnOnce(&SignedTransaction) -> Result<(), E>,
+        persist: impl FnOnce(&SignedTransaction) -> Result<(), E>,
     ) -> Result<B256, E> {
         let call = json!({ "from": key.address, "to": to, "value": value, "input": input });
         let gas = self.estimate(&call)?;
         let chain_id = self.chain_id()?;
         let tip = self.ask::<U128>("eth_maxPriorityFeePerGas", json!([]))?.to::<u128>();
         let base_fee = self.latest()?.base_fee_per_gas.to::<u128>();
-        let wanted = base_fee.saturating_mul(2).saturating_add(tip);
-        let price = self.capped(wanted)?;
-        let _turn = self.turn.lock();
+        let uncapped_price = base_fee.saturating_mul(2).saturating_add(tip);
+        let price = self.cap_gas_price(uncapped_price)?;
+        let _nonce_guard = self.nonce_lock.lock();
         let nonce = self.transactions_of(key.address, "pending")?;
         let transaction = key.sign(TxEip1559 {
             chain_id,
@@ -484,13 +495,14 @@ impl ChainNode {
         });
         let encoded = transaction.inner().encoded_2718().into();
         let signed = SignedTransaction { encoded, hash: *transaction.inner().hash(), nonce };
-        note(&signed)?;
+        // Persist before the broadcast. Otherwise a sender that crashes in between would pay again with a new nonce.
+        persist(&signed)?;
         let mut sent = self.submit(&signed);
         if let Err(ChainNodeError::Refused { message, .. }) = &mut sent
-            && price < wanted
+            && price < uncapped_price
         {
             *message += &format!(
-                ". The chain asks {wanted} wei for each unit of gas, and your cap is {price}: wait, or raise {MAX_GAS_PRICE}"
+                ". The chain asks {uncapped_price} wei for each unit of gas, and your cap is {price}: wait, or raise {MAX_GAS_PRICE_ENV}"
             );
         }
         Ok(sent?)
@@ -499,19 +511,19 @@ impl ChainNode {
     /// Sends a signed transaction. Waits up to ten seconds for room in a full mempool.
     ///
     /// # Errors
-    /// Fails if the node does not answer, or if it refuses the transaction, for example because it has it.
+    /// Fails if the node does not answer, or if it refuses the transaction, for example as already known.
     pub fn submit(&self, transaction: &SignedTransaction) -> Result<B256, ChainNodeError> {
-        const ATTEMPTS: u32 = 40;
-        const PAUSE: std::time::Duration = std::time::Duration::from_millis(250);
-        /// These refusals have no code of their own. The words are those of Geth.
-        const FULL: [&str; 2] = ["txpool is full", "account limit exceeded"];
+        const MAX_RETRIES: u32 = 40;
+        const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+        /// Geth's messages for a full mempool. These errors have no code of their own.
+        const MEMPOOL_FULL: [&str; 2] = ["txpool is full", "account limit exceeded"];
         let send = || self.ask("eth_sendRawTransaction", json!([transaction.encoded]));
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_RETRIES {
             match send() {
                 Err(ChainNodeError::Refused { message, .. })
-                    if FULL.iter().any(|it| message.contains(it)) =>
+                    if MEMPOOL_FULL.iter().any(|it| message.contains(it)) =>
                 {
-                    std::thread::sleep(PAUSE)
+                    sleep(RETRY_INTERVAL)
                 }
                 sent => return sent,
             }
@@ -535,7 +547,7 @@ impl ChainNode {
         self.ask("eth_getTransactionReceipt", json!([transaction]))
     }
 
-    /// Waits until a transaction is in a block, at most for `patience`. On a sidechain of version 3, that block must be
+    /// Waits until a transaction is in a block, at most for `timeout`. On a sidechain of version 3, that block must be
     /// final.
     ///
     /// # Errors
@@ -543,21 +555,21 @@ impl ChainNode {
     pub fn wait(
         &self,
         transaction: B256,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Option<Receipt>, ChainNodeError> {
-        let (start, [mut pause, longest]) = (Instant::now(), LOOKS);
+        let (start, mut interval) = (Instant::now(), MIN_POLL_INTERVAL);
         loop {
             let mut receipt = self.receipt(transaction)?;
-            if receipt.is_some() && self.is_countersigned()? {
-                // The first receipt may be from a branch that has lost since.
-                let last = self.newest()?.number;
-                receipt = self.receipt(transaction)?.filter(|it| it.block_number <= last);
+            if receipt.is_some() && self.has_certificates()? {
+                // The first receipt may be from a block that a reorg has removed, so read it again after the final block.
+                let finalized = self.newest()?.number;
+                receipt = self.receipt(transaction)?.filter(|it| it.block_number <= finalized);
             }
-            if receipt.is_some() || start.elapsed() >= patience {
+            if receipt.is_some() || start.elapsed() >= timeout {
                 return Ok(receipt);
             }
-            sleep(pause);
-            pause = longest.min(pause * 5 / 4);
+            sleep(interval);
+            interval = MAX_POLL_INTERVAL.min(interval * 5 / 4);
         }
     }
 

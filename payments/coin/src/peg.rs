@@ -40,7 +40,7 @@ alloy_sol_types::sol! {
     }
 }
 
-/// The number of the request in the receipt of a call of `withdraw`, whose contract is at `peg`.
+/// The ID of the peg-out request in the receipt of a call of `withdraw`, whose contract is at `peg`.
 pub fn request_in(receipt: &Value, peg: Address) -> Option<U256> {
     // Since Amsterdam, the first log is that of the coins' transfer (EIP-7708).
     let is_of_peg =

@@ -1,4 +1,4 @@
-//! Transactions that their sender stores before they leave. After a crash, the sender repeats the same
+//! Transactions that their sender stores before the broadcast. After a crash, the sender repeats the same
 //! transaction, so the chain executes it at most once.
 
 use alloy_consensus::{Transaction as _, TxEip1559, TxEnvelope};
@@ -9,7 +9,7 @@ use warpline_primitives::Key;
 
 use crate::{Block, ChainNode, ChainNodeError, Receipt, SignedTransaction};
 
-/// What has become of a signed transaction.
+/// The status of a signed transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// It waits for a block.
@@ -31,7 +31,7 @@ impl SignedTransaction {
 }
 
 impl ChainNode {
-    /// The fate of a transaction of `sender` as of the block `at`. A node that lacks the transaction gets it again.
+    /// The status of a transaction of `sender` as of the block `at`. Rebroadcasts it if the node lacks it.
     ///
     /// # Errors
     /// Fails if the node does not answer.
@@ -44,12 +44,13 @@ impl ChainNode {
         if self.nonce_at(sender, at)? > transaction.nonce {
             return Ok(self.receipt(transaction.hash)?.map_or(Fate::Replaced, Fate::Included));
         }
-        let is_taken = || self.transactions_of(sender, "pending").map(|it| it > transaction.nonce);
-        if is_taken()? {
+        let is_nonce_used =
+            || self.transactions_of(sender, "pending").map(|it| it > transaction.nonce);
+        if is_nonce_used()? {
             return Ok(Fate::Pending);
         }
         match self.submit(transaction) {
-            Err(ChainNodeError::Refused { message, .. }) if !is_taken()? => {
+            Err(ChainNodeError::Refused { message, .. }) if !is_nonce_used()? => {
                 Ok(Fate::Refused(message))
             }
             Ok(_) | Err(ChainNodeError::Refused { .. }) => Ok(Fate::Pending),
@@ -69,8 +70,8 @@ impl ChainNode {
         chain_id: u64,
         at: &Block,
     ) -> Result<Option<(SignedTransaction, U256)>, ChainNodeError> {
-        let funds = self.funds_at(key.address, at.hash)?;
-        if funds.is_zero() {
+        let balance = self.funds_at(key.address, at.hash)?;
+        if balance.is_zero() {
             return Ok(None);
         }
         // Since Amsterdam, a call without value needs less gas than a payment.
@@ -78,8 +79,8 @@ impl ChainNode {
         let gas: U64 = self.ask("eth_estimateGas", json!([payment, { "blockHash": at.hash }]))?;
         // The base fee may double. The tip takes the rest of the price, so that no dust stays.
         let price = self.gas_price()?.saturating_add(at.base_fee_per_gas.to());
-        let price = U256::from(self.capped(price.saturating_to())?);
-        let value = funds.saturating_sub(price.saturating_mul(gas.to()));
+        let price = U256::from(self.cap_gas_price(price.saturating_to())?);
+        let value = balance.saturating_sub(price.saturating_mul(gas.to()));
         if value.is_zero() {
             return Ok(None);
         }

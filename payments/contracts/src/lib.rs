@@ -1,6 +1,8 @@
 //! The contracts that hold and move bitcoin on a Warpline chain.
 //!
 //! `artifacts/` contains their compiled form. A genesis file has them at fixed addresses.
+//!
+//! The crate also has the stablecoin (`IssuedMoney.sol`) and its confidential pool (`ConfidentialMoney.sol`).
 
 use std::sync::LazyLock;
 
@@ -18,17 +20,17 @@ macro_rules! embedded {
 /// Version 1 of `Peg.sol`. It never changes, because the genesis blocks of running chains contain it.
 pub static PEG: LazyLock<Artifact> = embedded!("PegV1");
 
-/// `Peg.sol`: requests for payments on the bitcoin network. It keeps the functions and the storage layout of
-/// [`PEG`]. Its acceptances also cover the content of the requests, the peg and the chain's history.
+/// `Peg.sol`: the queue of peg-out requests. It keeps the functions and the storage layout of
+/// [`PEG`]. The operators' signatures also cover the content of the requests, the peg and the chain's history.
 pub static PEG_V2: LazyLock<Artifact> = embedded!("Peg");
 
-/// `Swap.sol`: exchanges with payments elsewhere.
+/// `Swap.sol`: HTLCs for submarine swaps.
 pub static SWAP: LazyLock<Artifact> = embedded!("Swap");
 
 /// The address of [`SWAP`] in the genesis block.
 pub const SWAP_ADDRESS: Address = address!("0000000000000000000000000000000053574150");
 
-/// `Channels.sol`: payment channels for programs.
+/// `Channels.sol`: payment channels for x402.
 pub static CHANNELS: LazyLock<Artifact> = embedded!("Channels");
 
 /// Version 1 of `Collector.sol`, which moves tokens into a payment channel.
@@ -41,15 +43,15 @@ static SAT_V2: LazyLock<Artifact> = embedded!("Sat");
 
 static MULTICALL: LazyLock<Artifact> = embedded!("Multicall");
 
-/// Version 1 of `ConfidentialMoney.sol`: a pool of issued money with encrypted balances. Its creation code needs arguments.
+/// Version 1 of `ConfidentialMoney.sol`: a stablecoin pool with encrypted balances. Its creation code needs arguments.
 pub static CONFIDENTIAL_MONEY: LazyLock<Artifact> = embedded!("ConfidentialMoneyV1");
 /// Version 2, with the same arguments. It takes signed calls, and its view keys and its auditor can change.
 pub static CONFIDENTIAL_MONEY_V2: LazyLock<Artifact> = embedded!("ConfidentialMoney");
 
-/// `IssuedMoney.sol`: money of an issuer. Its creation code needs arguments.
+/// `IssuedMoney.sol`: an ERC-20 stablecoin. Its creation code needs arguments.
 pub static ISSUED_MONEY: LazyLock<Artifact> = embedded!("IssuedMoney");
 
-/// The code that creates money: [`ISSUED_MONEY`] with its name, its symbol, its number of decimals, and whether all
+/// The creation code of [`ISSUED_MONEY`] with its name, its symbol, its number of decimals, and whether all
 /// accounts can receive it.
 pub fn issued_money(name: &str, symbol: &str, decimals: u8, is_open: bool) -> Bytes {
     let arguments = (name.to_owned(), symbol.to_owned(), U256::from(decimals), is_open);
@@ -90,8 +92,9 @@ pub fn payment_accounts_json() -> String {
     format!("{{\n{}\n}}", payment_accounts().map(account).join(",\n"))
 }
 
-/// The contracts of x402 that the chain lacks. A call without code would succeed, and count as a payment.
-const MISSING: [Address; 11] = [
+/// The contracts of x402 that the chain lacks. They get code that reverts, because a call of an
+/// account without code would succeed, and count as a payment.
+const UNSUPPORTED_X402_CONTRACTS: [Address; 11] = [
     // The proxies and the collector for Permit2.
     address!("0x402085c248EeA27D92E8b30b2C58ed07f9E20001"),
     address!("0x4020A4f3b7b90ccA423B9fabCc0CE57C6C240002"),
@@ -111,16 +114,17 @@ const MISSING: [Address; 11] = [
 /// wallets, have the interface of Multicall3, and revert where x402 expects other contracts.
 pub fn payment_accounts_v2() -> impl Iterator<Item = (Address, Bytes)> {
     const REVERT: Bytes = alloy_primitives::bytes!("600080fd");
-    let own = [
+    let contracts = [
         (SWAP_ADDRESS, &SWAP),
         (CHANNELS_ADDRESS, &CHANNELS),
         (COLLECTOR_ADDRESS, &COLLECTOR_V2),
         (SAT_ADDRESS, &SAT_V2),
         (address!("0xcA11bde05977b3631167028862bE2a173976CA11"), &MULTICALL),
     ];
-    own.map(|(address, it)| (address, it.deployed_bytecode.clone()))
+    contracts
+        .map(|(address, it)| (address, it.deployed_bytecode.clone()))
         .into_iter()
-        .chain(MISSING.map(|it| (it, REVERT)))
+        .chain(UNSUPPORTED_X402_CONTRACTS.map(|it| (it, REVERT)))
 }
 
 #[cfg(test)]

@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 
 use super::ChainNode;
 
-const OWN: &str = "eth_getHeaderAndWithdrawals";
-const STANDARD: &str = "eth_getBlockByNumber";
+const HEADER_METHOD: &str = "eth_getHeaderAndWithdrawals";
+const BLOCK_METHOD: &str = "eth_getBlockByNumber";
 
-/// A node that answers [`OWN`] with `status` and the members of `own`. The channel has the requested methods.
-fn node(status: u16, own: Value) -> (ChainNode, Receiver<Value>) {
+/// A node that answers [`HEADER_METHOD`] with `status` and the members of `response`. The channel has the requested methods.
+fn node(status: u16, response: Value) -> (ChainNode, Receiver<Value>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let node = ChainNode::new(&listener.local_addr().unwrap().to_string());
     let (sender, methods) = mpsc::channel();
@@ -25,8 +25,8 @@ fn node(status: u16, own: Value) -> (ChainNode, Receiver<Value>) {
             let mut body = vec![0; length.unwrap().parse().unwrap()];
             stream.read_exact(&mut body).unwrap();
             let call: Value = serde_json::from_slice(&body).unwrap();
-            let (status, mut answer) = match call["method"] == OWN {
-                true => (status, own.clone()),
+            let (status, mut answer) = match call["method"] == HEADER_METHOD {
+                true => (status, response.clone()),
                 false => (200, json!({ "result": call["params"] })),
             };
             answer["id"] = call["id"].clone();
@@ -47,7 +47,7 @@ fn a_node_with_headers_is_not_asked_for_whole_blocks() {
     for result in [Some(json!("header")), None] {
         let (node, methods) = node(200, json!({ "result": result }));
         assert_eq!(header(&node), result);
-        assert_eq!(methods.try_iter().collect::<Vec<_>>(), [OWN]);
+        assert_eq!(methods.try_iter().collect::<Vec<_>>(), [HEADER_METHOD]);
     }
 }
 
@@ -59,18 +59,22 @@ fn a_node_that_refuses_headers_is_asked_for_them_once() {
         for node in [node.clone(), node] {
             assert_eq!(header(&node), Some(json!(["0x7", false])), "{status}");
         }
-        assert_eq!(methods.try_iter().collect::<Vec<_>>(), [OWN, STANDARD, STANDARD], "{status}");
+        assert_eq!(
+            methods.try_iter().collect::<Vec<_>>(),
+            [HEADER_METHOD, BLOCK_METHOD, BLOCK_METHOD],
+            "{status}"
+        );
     }
 }
 
 #[test]
-fn a_syncing_node_gives_no_verdict() {
+fn the_error_of_a_syncing_node_is_no_rejection() {
     let message =
         "this node is catching up, and has reached block 7. Ask again later, or ask another node";
     // A contract can revert with the same words.
-    for (code, is_verdict) in [(-32005, false), (3, true)] {
+    for (code, is_rejection) in [(-32005, false), (3, true)] {
         let (node, _methods) = node(200, json!({ "error": { "code": code, "message": message } }));
-        let error = node.ask::<Value>(OWN, json!([])).unwrap_err();
-        assert_eq!(matches!(error, crate::ChainNodeError::Refused { .. }), is_verdict, "{error}");
+        let error = node.ask::<Value>(HEADER_METHOD, json!([])).unwrap_err();
+        assert_eq!(matches!(error, crate::ChainNodeError::Refused { .. }), is_rejection, "{error}");
     }
 }
