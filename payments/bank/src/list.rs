@@ -1,4 +1,4 @@
-//! A table of payments, such as salaries. Each column is obeyed, refused, or reported as unused.
+//! Reads a CSV table of payments, such as salaries, for a bank's payment order. Each column is used, rejected, or reported as unused.
 
 mod columns;
 mod spelling;
@@ -131,15 +131,15 @@ impl PaymentList {
         let table = Table::read(file, columns::is_known)?;
         let columns = Columns::new(&table.headings.cells)?;
         let mut reader = Reader { table: &table, columns, currency, sum: Decimal::ZERO };
-        let (mut list, mut rows) = (Vec::new(), BTreeMap::new());
+        let (mut list, mut row_by_id) = (Vec::new(), BTreeMap::new());
         let mut guessed_cells = table.has_guesses().then(Vec::new);
         for row in table.rows() {
             let row = row?;
-            let at = |problem| ListError::Row { row: row.number, problem };
-            let Some(transfer) = reader.row(&row).map_err(at)? else { continue };
-            reader.columns.note_unused(&row.cells, currency)?;
-            if let Some(first) = rows.insert(transfer.id.clone(), row.number) {
-                return Err(at(RowError::Repeated { id: transfer.id, first }));
+            let row_error = |problem| ListError::Row { row: row.number, problem };
+            let Some(transfer) = reader.row(&row).map_err(row_error)? else { continue };
+            reader.columns.record_unused(&row.cells, currency)?;
+            if let Some(first) = row_by_id.insert(transfer.id.clone(), row.number) {
+                return Err(row_error(RowError::Repeated { id: transfer.id, first }));
             }
             if let Some(cells) = guessed_cells.as_mut().filter(|_| table.is_guessed(&row)) {
                 cells.extend(reader.guessed_cells(&row));
@@ -168,16 +168,21 @@ impl Reader<'_> {
     fn row(&self, row: &Row) -> Result<Option<Checked>, RowError> {
         let filled = row.cells.iter().filter(|cell| !cell.is_empty()).count();
         if row.number < self.table.headings.number {
-            return if filled < 4 { Ok(None) } else { Err(RowError::AboveHeadings) };
+            return if filled < Column::REQUIRED.len() {
+                Ok(None)
+            } else {
+                Err(RowError::AboveHeadings)
+            };
         }
         if filled == 1 && row.cells[0].starts_with('#') {
             return Ok(None);
         }
-        self.check_shape(row)?;
+        self.check_separators(row)?;
         let cell = |column| self.columns.cell(&row.cells, column);
         let [id, name, account] = [Column::Id, Column::Name, Column::Account].map(cell);
-        let is_label = |text: &str| matches!(&*columns::key(text), "" | "total" | "sum");
-        if [id, name, account].into_iter().all(is_label) && !cell(Column::Amount).is_empty() {
+        let is_total_label =
+            |text: &str| matches!(&*columns::normalize(text), "" | "total" | "sum");
+        if [id, name, account].into_iter().all(is_total_label) && !cell(Column::Amount).is_empty() {
             let (found, expected) = (self.amount(&row.cells)?, self.sum);
             return if found == expected {
                 Ok(None)
@@ -185,7 +190,7 @@ impl Reader<'_> {
                 Err(RowError::Total { found, expected })
             };
         }
-        if let Some(column) = Column::NEEDED.into_iter().find(|it| cell(*it).is_empty()) {
+        if let Some(column) = Column::REQUIRED.into_iter().find(|it| cell(*it).is_empty()) {
             return Err(RowError::Missing(column.name()));
         }
         if self.table.is_guessed(row) && spelling::is_garbled(&short(name)) {
@@ -205,7 +210,7 @@ impl Reader<'_> {
         Ok(Some(transfer))
     }
 
-    /// The cells of a payment that another encoding would change, as the order has them.
+    /// The cells of a payment that another encoding would change, transliterated as in the payment order.
     fn guessed_cells(&self, row: &Row) -> impl Iterator<Item = (usize, String)> {
         let columns = [Column::Name, Column::Text].into_iter().chain(Column::ADDRESS);
         let cells = columns.map(|column| self.columns.cell(&row.cells, column));
@@ -213,7 +218,7 @@ impl Reader<'_> {
     }
 
     /// Finds separators within cells. They move the later cells into other columns.
-    fn check_shape(&self, row: &Row) -> Result<(), RowError> {
+    fn check_separators(&self, row: &Row) -> Result<(), RowError> {
         let (headings, cells) = (&self.table.headings.cells, &row.cells);
         let amount = self.columns.position(Column::Amount).unwrap_or_default();
         // The number of cells proves nothing, because a row can leave out its last ones.
@@ -238,19 +243,19 @@ impl Reader<'_> {
 
     fn amount(&self, cells: &[String]) -> Result<Decimal, RowError> {
         let unit = Unit::Currency(self.currency);
-        let other =
+        let wrong_currency =
             |found: &str| RowError::Currency { found: short(found), expected: self.currency };
         for named in [self.columns.cell(cells, Column::Currency), self.columns.currency] {
-            // The reader of amounts knows the codes and the symbols.
+            // Parsing `1 EUR` or `1 €` checks a currency's code or symbol.
             let price = Price::read(&format!("1 {}", short(named)), Some(unit));
             if !price.is_ok_and(|it| it.unit() == unit && it.amount() == Decimal::ONE) {
-                return Err(other(named));
+                return Err(wrong_currency(named));
             }
         }
         let text = short(self.columns.cell(cells, Column::Amount));
         match Price::read(&text, Some(unit)) {
             Ok(price) if price.unit() == unit => Ok(price.amount()),
-            Ok(price) => Err(other(price.unit().code())),
+            Ok(price) => Err(wrong_currency(price.unit().code())),
             Err(problem) => Err(RowError::Amount { text, problem }),
         }
     }

@@ -7,7 +7,7 @@ use warpline_money::Currency;
 use crate::text::short;
 
 /// Parts of headings that can change the receiver, the amount or the day. An unknown column with one of them is refused.
-const WEIGHTY: [&str; 22] = [
+const PAYMENT_KEYWORDS: [&str; 22] = [
     "account",
     "address",
     "amount",
@@ -74,7 +74,7 @@ pub(super) enum Column {
     Country,
 }
 
-/// The headings of each column, as [`key`] writes them. The first one is its name.
+/// The headings of each column, as [`normalize`] writes them. The first one is its name.
 const HEADINGS: [(Column, &[&str]); 12] = [
     (Column::Id, &["id", "endtoendid"]),
     (Column::Name, &["name"]),
@@ -91,7 +91,7 @@ const HEADINGS: [(Column, &[&str]); 12] = [
 ];
 
 impl Column {
-    pub(super) const NEEDED: [Self; 4] = [Self::Id, Self::Name, Self::Account, Self::Amount];
+    pub(super) const REQUIRED: [Self; 4] = [Self::Id, Self::Name, Self::Account, Self::Amount];
     pub(super) const ADDRESS: [Self; 5] =
         [Self::Street, Self::Building, Self::Postcode, Self::Town, Self::Country];
 
@@ -100,15 +100,15 @@ impl Column {
     }
 
     fn of(heading: &str) -> Option<Self> {
-        let key = key(heading);
-        let known = HEADINGS.iter().find(|(_, names)| names.contains(&key.as_str()));
+        let normalized = normalize(heading);
+        let known = HEADINGS.iter().find(|(_, names)| names.contains(&normalized.as_str()));
         let amount = amount_currency(heading).map(|_| Self::Amount);
         amount.or(known.map(|(column, _)| *column)).filter(|_| !is_note(heading))
     }
 }
 
 /// A heading in lower case, without spaces and punctuation.
-pub(super) fn key(heading: &str) -> String {
+pub(super) fn normalize(heading: &str) -> String {
     short(heading).to_lowercase().chars().filter(|it| it.is_alphanumeric()).collect()
 }
 
@@ -148,11 +148,13 @@ impl<'t> Columns<'t> {
                 Some(Some(first)) => {
                     return Err(ColumnError::Twice(short(&headings[first]), short(heading)));
                 }
-                None if !heading.is_empty() && !is_note(heading) => drop(unknown.insert(at)),
+                None if !heading.is_empty() && !is_note(heading) => {
+                    unknown.insert(at);
+                }
                 _ => {}
             }
         }
-        if let Some(column) = Column::NEEDED.into_iter().find(|it| !positions.contains_key(it)) {
+        if let Some(column) = Column::REQUIRED.into_iter().find(|it| !positions.contains_key(it)) {
             return Err(ColumnError::Missing {
                 column: column.name(),
                 found: short(&headings.join(", ")),
@@ -172,8 +174,8 @@ impl<'t> Columns<'t> {
         self.position(column).and_then(|at| cells.get(at)).map_or("", String::as_str)
     }
 
-    /// Notes the unknown columns in which a row has content, and refuses those that concern the payment.
-    pub(super) fn note_unused(
+    /// Records the unknown columns in which a row has content, and refuses those that concern the payment.
+    pub(super) fn record_unused(
         &mut self,
         cells: &[String],
         currency: Currency,
@@ -183,7 +185,8 @@ impl<'t> Columns<'t> {
             let is_first = self.unused.insert(*at);
             // The heading of the currencies can be in any language.
             let is_other_currency = Currency::from_code(cell).is_some_and(|it| it != currency);
-            if is_other_currency || (is_first && WEIGHTY.iter().any(|it| key(heading).contains(it)))
+            if is_other_currency
+                || (is_first && PAYMENT_KEYWORDS.iter().any(|it| normalize(heading).contains(it)))
             {
                 return Err(ColumnError::Unknown(short(heading)));
             }

@@ -6,10 +6,10 @@ use warpline_money::{Currency, Price, Unit};
 const CURRENCY_WORDS: [&str; 8] = ["euro", "euros", "fr", "ft", "kr", "kč", "lei", "zł"];
 
 /// Whether two cells can be the parts of one amount before and after a comma, as in `1,200.50` or `200,50 €`.
-pub(super) fn is_split_amount(whole: &str, next: &str, currency: Currency) -> bool {
+pub(super) fn is_split_amount(integer_part: &str, next: &str, currency: Currency) -> bool {
     let is_digit = |it: char| it.is_ascii_digit();
-    let before = whole.trim_end_matches(is_digit);
-    let last_digits = whole.len() - before.len();
+    let before = integer_part.trim_end_matches(is_digit);
+    let last_digits = integer_part.len() - before.len();
     // In `1.200,50` the point groups thousands, and in `Fr.200,50` it ends a word.
     let has_decimals = before.strip_suffix('.').is_some_and(|units| {
         !units.ends_with(char::is_alphabetic) && (last_digits != 3 || matches!(units, "" | "0"))
@@ -36,19 +36,24 @@ pub(super) fn is_garbled(name: &str) -> bool {
     let characters: Vec<_> = format!(" {name} ").chars().collect();
     characters.windows(3).any(|window| {
         let &[before, it, after] = window else { return false };
-        let (follows, precedes) = (before.is_alphabetic(), after.is_alphabetic());
+        let (follows_letter, precedes_letter) = (before.is_alphabetic(), after.is_alphabetic());
         match it {
             _ if it.is_ascii() || it.is_whitespace() => false,
             // Apostrophes, and the soft hyphen.
             '’' | '‘' | '´' | '\u{ad}' => false,
-            '–' | '—' => follows && after.is_lowercase(),
+            '–' | '—' => follows_letter && after.is_lowercase(),
             // Catalan has `l·l`.
-            '·' => (follows || precedes) && !matches!((before, after), ('l', 'l') | ('L', 'L')),
-            '„' | '“' | '”' | '«' | '»' => follows && precedes,
-            '®' | '™' | '©' | '°' | 'ª' | 'º' => precedes,
-            _ if it.is_uppercase() => before.is_lowercase() || (follows && after.is_lowercase()),
+            '·' => {
+                (follows_letter || precedes_letter)
+                    && !matches!((before, after), ('l', 'l') | ('L', 'L'))
+            }
+            '„' | '“' | '”' | '«' | '»' => follows_letter && precedes_letter,
+            '®' | '™' | '©' | '°' | 'ª' | 'º' => precedes_letter,
+            _ if it.is_uppercase() => {
+                before.is_lowercase() || (follows_letter && after.is_lowercase())
+            }
             _ if it.is_lowercase() && !matches!(it, 'ƒ' | 'µ') => false,
-            _ => follows || precedes,
+            _ => follows_letter || precedes_letter,
         }
     })
 }
