@@ -55,7 +55,7 @@ use warpline_testkit::{
 use warpline_till::Payout;
 
 const TPUB: &str = "tpubDC5FSnBiZDMmhiuCmWAYsLwgLYrrT9rAqvTySfuCCrgsWz8wxMXUS9Tb9iVMvcRbvFcAHGkMD5Kx8koh4GquNGNTfohfk7pgjhaPCdXpoba";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn till(directory: &Path, args: &[&str]) -> Output {
     warpline_testkit::set_deadline();
@@ -302,14 +302,14 @@ async fn kill_a_shop(kills: u64) -> String {
     let start = Instant::now();
     let mut is_paid = false;
     while !is_paid {
-        assert!(start.elapsed() < PATIENCE, "the shop takes no payments after the kills");
+        assert!(start.elapsed() < TIMEOUT, "the shop takes no payments after the kills");
         let Some((invoice, bolt11)) = buy(directory) else { continue };
         is_paid = network.pay(&bolt11).await.is_ok();
         payments.spawn(async move { (invoice, is_paid) });
     }
     wait_until("a refund after the kills", || {
         let Some(refund) = refund(directory, &network) else { return false };
-        let state = refund_state(directory, &refund.0, Instant::now() + PATIENCE);
+        let state = refund_state(directory, &refund.0, Instant::now() + TIMEOUT);
         refunds.push(refund);
         state == "Completed"
     });
@@ -391,8 +391,8 @@ fn refund_state(directory: &Path, id: &str, end: Instant) -> Value {
 fn refund(directory: &Path, network: &LocalNetwork) -> Option<(String, PaymentId)> {
     let paid = call(directory, "/invoices?status=Settled&take=1", None)?;
     let path = format!("/invoices/{}/refund", paid[0]["id"].as_str()?);
-    let wish = json!({ "refundVariant": "Custom", "customAmount": 100, "customCurrency": "sat" });
-    let refund = call(directory, &path, Some(&wish))?;
+    let params = json!({ "refundVariant": "Custom", "customAmount": 100, "customCurrency": "sat" });
+    let refund = call(directory, &path, Some(&params))?;
     let text = Description::new("refund".to_owned()).unwrap();
     let text = Bolt11InvoiceDescription::Direct(text);
     let invoice = network.customer().ldk().bolt11_payment().receive(100_000, &text, 3_600).unwrap();

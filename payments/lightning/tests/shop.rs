@@ -83,10 +83,10 @@ impl World {
 
     /// A refund of an invoice, taken with the text `to`.
     async fn refund(&self, invoice: InvoiceId, sat: u64, to: &str) -> TransferId {
-        let wish = RefundWish::Exactly(Msat::from_sat(sat).into());
+        let params = RefundWish::Exactly(Msat::from_sat(sat).into());
         let key = KeyInfo::new("test", &[]);
         let refund =
-            self.cashier.refund(invoice, wish, Default::default(), &key, None).await.unwrap();
+            self.cashier.refund(invoice, params, Default::default(), &key, None).await.unwrap();
         let TransferKind::Refund { key, .. } = refund.kind() else { panic!("{refund:?}") };
         assert!(self.shop.take_refund(key, to, Default::default()).await.unwrap());
         refund.id

@@ -123,11 +123,11 @@ fn frames_below_frames_are_named_by_the_way_to_them() {
     let inner = Asm::new().call(leaf, 0).call(leaf, 0);
     let case = case(Fork::Prague, Asm::new().call(INNER, 0).delegate_call(INNER), inner);
     let list = trace(&case, &flat(json!({})));
-    let ways: Vec<_> =
+    let trace_addresses: Vec<_> =
         list.as_array().unwrap().iter().map(|it| it["traceAddress"].clone()).collect();
     let expected = [json!([]), json!([0]), json!([0, 0]), json!([0, 1]), json!([1])];
-    assert_eq!(ways[..5], expected);
-    assert_eq!(ways[5..], [json!([1, 0]), json!([1, 1])]);
+    assert_eq!(trace_addresses[..5], expected);
+    assert_eq!(trace_addresses[5..], [json!([1, 0]), json!([1, 1])]);
     assert_eq!(list[4]["action"]["callType"], "delegatecall");
 }
 

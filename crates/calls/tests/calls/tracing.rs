@@ -152,14 +152,15 @@ fn workloads_are_traced_as_in_sequence() {
 
 /// Transactions that share slots, read the beneficiary, create and destroy contracts, and fail.
 fn hostile(fork: Fork) -> Case {
-    let (counter, looker, dying) = (account(0xcc), account(0xdd), account(0xde));
+    let (counter, reader, dying) = (account(0xcc), account(0xdd), account(0xde));
     let senders: Vec<_> = (0..16).map(|n| account(0xa0 + n)).collect();
     let beneficiary = warpline_testkit::BENEFICIARY;
-    let look = Asm::new().balance(beneficiary).push(0).op(op::SSTORE).push(1).add_to_slot(1);
+    let read_balance =
+        Asm::new().balance(beneficiary).push(0).op(op::SSTORE).push(1).add_to_slot(1);
     let die = Asm::new().push(1).add_to_slot(3).push_address(counter).op(op::SELFDESTRUCT);
     let txs = senders.iter().enumerate().map(|(n, sender)| match n % 5 {
         0 => Tx::call(*sender, counter).value(alloy_primitives::U256::from(1)),
-        1 => Tx::call(*sender, looker),
+        1 => Tx::call(*sender, reader),
         2 => Tx::pay(*sender, beneficiary, 5),
         3 => Tx::call(*sender, dying),
         _ => Tx::call(*sender, counter).gas(30_000),
@@ -168,7 +169,7 @@ fn hostile(fork: Fork) -> Case {
     Case::new(fork)
         .fund_all(senders)
         .contract(counter, Asm::new().push(1).add_to_slot(0))
-        .contract(looker, look)
+        .contract(reader, read_balance)
         .contract(dying, die)
         .txs(txs)
 }

@@ -66,17 +66,18 @@ fn blocks_of_a_node_are_verified_in_parts() {
     run(data.path(), &["import", folder.join("chain.rlp").to_str().unwrap()]);
     let node = Node::start(data.path(), &["--http.api", "eth,debug"]);
     let (url, genesis) = (format!("http://{}", node.http), folder.join("genesis.json"));
-    for way in ["witness", "traces"] {
+    for state_source in ["witness", "traces"] {
         let options = ["--rpc", &url, "--blocks", "40..=latest", "--no-cache", "--repeat", "1"];
         let options =
-            [&options[..], &["--genesis", genesis.to_str().unwrap(), "--state", way]].concat();
+            [&options[..], &["--genesis", genesis.to_str().unwrap(), "--state", state_source]]
+                .concat();
         let (assert, report) = run_json::<PathBuf>("audit", &options, &[]);
         assert.code(0);
         let blocks = report["blocks"].as_array().unwrap();
-        assert_eq!(blocks.len(), 15, "{way}: {report:#}");
+        assert_eq!(blocks.len(), 15, "{state_source}: {report:#}");
         for block in blocks {
-            assert!(block["proof"].as_str().unwrap().ends_with(" root"), "{way}: {block}");
-            assert!(!block["parts"].as_array().unwrap().is_empty(), "{way}: {block}");
+            assert!(block["proof"].as_str().unwrap().ends_with(" root"), "{state_source}: {block}");
+            assert!(!block["parts"].as_array().unwrap().is_empty(), "{state_source}: {block}");
         }
     }
 }

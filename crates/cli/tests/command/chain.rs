@@ -334,20 +334,20 @@ fn all_blocks_of_a_node_can_be_replayed() {
     run(data.path(), &["import", folder.join("chain.rlp").to_str().unwrap()]);
     let node = Node::start(data.path(), &["--http.api", "eth,debug"]);
     let (url, genesis) = (format!("http://{}", node.http), folder.join("genesis.json"));
-    for (way, before_byzantium, after) in [
+    for (state_source, before_byzantium, after) in [
         ("witness", "state-root", "state-root"),
         // Receipts before Byzantium contain state roots, which traces cannot reproduce.
         ("traces", "gas-and-bloom", "receipts-root"),
     ] {
-        let blocks = ["--blocks", "1..=54", "--state", way, "--no-cache", "--rpc", &url];
+        let blocks = ["--blocks", "1..=54", "--state", state_source, "--no-cache", "--rpc", &url];
         let options = [&blocks[..], &["--genesis", genesis.to_str().unwrap()]].concat();
         let (assert, report) = replay_json::<&Path>(&options, &[]);
         assert.success();
-        assert_eq!(report["summary"]["verified"], 54, "{way}: {report:#}");
+        assert_eq!(report["summary"]["verified"], 54, "{state_source}: {report:#}");
         for block in report["blocks"].as_array().unwrap() {
             let expected =
                 if block["number"].as_u64() < Some(9) { before_byzantium } else { after };
-            assert_eq!(block["proof"], expected, "{way}: {block}");
+            assert_eq!(block["proof"], expected, "{state_source}: {block}");
         }
     }
 }

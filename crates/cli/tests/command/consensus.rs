@@ -110,9 +110,9 @@ fn the_valid_and_final_blocks_of_an_earlier_release_stay() {
 fn valid_and_final_blocks_survive_a_kill() {
     let folder = TempDir::new().unwrap();
     let start = || Driven::start(folder.path(), "node", &[]);
-    let maker = Driven::start(folder.path(), "maker", &[]);
-    let blocks = maker.make_chain(4);
-    let sibling = maker.make(&blocks[1]["blockHash"], 37);
+    let proposer = Driven::start(folder.path(), "proposer", &[]);
+    let blocks = proposer.make_chain(4);
+    let sibling = proposer.make(&blocks[1]["blockHash"], 37);
 
     let node = start();
     for block in [&blocks[0], &blocks[1], &blocks[2], &sibling] {
@@ -145,7 +145,7 @@ fn valid_and_final_blocks_survive_a_kill() {
 fn unreadable_files_are_left_out_and_written_again() {
     let folder = TempDir::new().unwrap();
     let start = || Driven::start(folder.path(), "node", &[]);
-    let blocks = Driven::start(folder.path(), "maker", &[]).make_chain(2);
+    let blocks = Driven::start(folder.path(), "proposer", &[]).make_chain(2);
     let files = folder.path().join("node/consensus");
     drop(start());
     let block = format!("2-{}.block", blocks[1]["blockHash"].as_str().unwrap());
@@ -167,9 +167,9 @@ fn unreadable_files_are_left_out_and_written_again() {
 #[cfg(feature = "rpc")]
 fn a_gap_is_filled_from_another_node_up_to_the_chosen_block() {
     let folder = TempDir::new().unwrap();
-    let maker = Driven::start(folder.path(), "maker", &["--http.api=all"]);
-    let blocks = maker.make_chain(40);
-    let url = format!("http://{}", maker.node.http);
+    let proposer = Driven::start(folder.path(), "proposer", &["--http.api=all"]);
+    let blocks = proposer.make_chain(40);
+    let url = format!("http://{}", proposer.node.http);
     let node = Driven::start(folder.path(), "node", &["--follow", &url]);
     assert_eq!(node.send(&blocks[35]), "SYNCING");
     retry(|| match node.choose(&blocks[35], None) {
@@ -184,9 +184,9 @@ fn a_gap_is_filled_from_another_node_up_to_the_chosen_block() {
 #[cfg(feature = "rpc")]
 fn a_gap_is_filled_although_the_client_repeats_its_old_head() {
     let folder = TempDir::new().unwrap();
-    let maker = Driven::start(folder.path(), "maker", &["--http.api=all"]);
-    let blocks = maker.make_chain(20);
-    let url = format!("http://{}", maker.node.http);
+    let proposer = Driven::start(folder.path(), "proposer", &["--http.api=all"]);
+    let blocks = proposer.make_chain(20);
+    let url = format!("http://{}", proposer.node.http);
     let node = Driven::start(folder.path(), "node", &["--follow", &url]);
     let genesis = json!({ "blockHash": node.hash("earliest") });
     assert_eq!(node.send(&blocks[19]), "SYNCING");

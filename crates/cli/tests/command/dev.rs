@@ -273,8 +273,8 @@ fn the_node_signs_transactions() {
     dev.call("eth_sendRawTransaction", json!([raw]));
     let account = dev.call("eth_getAccountInfo", json!([contract, "latest"]));
     assert_eq!(account, json!({"balance": ETHER, "nonce": "0x1", "code": "0x60006000fd"}));
-    let stranger = "0x00000000000000000000000000000000000000aa";
-    let said = dev.error("eth_sendTransaction", json!([{"from": stranger, "to": BOB}]));
+    let unknown_sender = "0x00000000000000000000000000000000000000aa";
+    let said = dev.error("eth_sendTransaction", json!([{"from": unknown_sender, "to": BOB}]));
     assert!(said.starts_with("no key for 0x"), "{said}");
 }
 

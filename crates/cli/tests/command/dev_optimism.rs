@@ -12,16 +12,16 @@ use warpline_op::TxDeposit;
 use crate::dev::{ALICE, BOB, Dev};
 
 /// An account without a key and without money.
-const STRANGER: &str = "0x00000000000000000000000000000000000000aa";
+const DEPOSITOR: &str = "0x00000000000000000000000000000000000000aa";
 const RECEIVER: &str = "0x00000000000000000000000000000000000000bb";
 const P256_VERIFY: &str = "0x0000000000000000000000000000000000000100";
 /// Logs nothing under no topic, and creates a contract of one byte.
 const CREATE_LOGGING: &str = "0x60006000a060016000f3";
 
-/// A deposit of the stranger that mints 256 wei and pays 64, with the changes in `members`.
+/// A deposit that mints 256 wei and pays 64, with the changes in `members`.
 fn deposit(source: u8, members: Value) -> Value {
     let mut deposit = json!({
-        "from": STRANGER, "to": RECEIVER, "sourceHash": B256::with_last_byte(source),
+        "from": DEPOSITOR, "to": RECEIVER, "sourceHash": B256::with_last_byte(source),
         "mint": "0x100", "value": "0x40", "gas": "0x20000", "isSystemTx": false,
     });
     deposit.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
@@ -32,7 +32,7 @@ fn deposit(source: u8, members: Value) -> Value {
 fn raw_deposit(source: u8) -> Bytes {
     let deposit = TxDeposit {
         source_hash: B256::with_last_byte(source),
-        from: STRANGER.parse().unwrap(),
+        from: DEPOSITOR.parse().unwrap(),
         to: TxKind::Call(RECEIVER.parse().unwrap()),
         mint: 0x100,
         value: U256::from(0x40),
@@ -75,7 +75,7 @@ fn a_deposit_has_its_own_hash_encoding_and_receipt() {
     let (raw, hash) = (raw_deposit(1), keccak256(raw_deposit(1)));
     assert_eq!(dev.call("eth_signTransaction", json!([deposit(1, json!({}))])), json!(raw));
     assert_eq!(dev.send(deposit(1, json!({})))["transactionHash"], json!(hash));
-    assert_eq!([balance(&dev, STRANGER), balance(&dev, RECEIVER)], [0xc0, 0x40].map(U256::from));
+    assert_eq!([balance(&dev, DEPOSITOR), balance(&dev, RECEIVER)], [0xc0, 0x40].map(U256::from));
     for _ in ["in memory", "in the database"] {
         assert_eq!(dev.call("eth_getRawTransactionByHash", json!([hash])), json!(raw));
         let transaction = dev.call("eth_getTransactionByHash", json!([hash]));
@@ -110,7 +110,7 @@ fn a_deposit_has_its_own_hash_encoding_and_receipt() {
     dev.call("anvil_rollback", json!([1]));
     dev.send(json!({"from": ALICE, "to": BOB}));
     assert_eq!(dev.call("eth_getTransactionReceipt", json!([hash])), Value::Null);
-    assert_eq!(balance(&dev, STRANGER), U256::ZERO);
+    assert_eq!(balance(&dev, DEPOSITOR), U256::ZERO);
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn a_failed_deposit_mints_and_raises_the_nonce() {
         let receipt = dev.send(deposit(nonce, members));
         let found = ["status", "gasUsed", "depositNonce"].map(|it| receipt[it].clone());
         assert_eq!(found, ["0x0", gas, &format!("{nonce:#x}")]);
-        assert_eq!(balance(&dev, STRANGER), U256::from(nonce + 1) << 8);
+        assert_eq!(balance(&dev, DEPOSITOR), U256::from(nonce + 1) << 8);
     }
     let receipt = dev.send(deposit(9, json!({"to": null, "input": CREATE_LOGGING, "gas": null})));
     assert_eq!(dev.call("eth_getCode", json!([receipt["contractAddress"], "latest"])), "0x00");
@@ -177,7 +177,7 @@ fn deposits_wait_in_the_pool_and_return_with_a_snapshot() {
     let second = send(deposit(2, json!({"from": ALICE})));
     let signed = send(json!({"from": ALICE, "to": BOB}));
     assert_eq!(dev.call("eth_getTransactionByHash", json!([first]))["type"], "0x7e");
-    assert_eq!(dev.call("txpool_contentFrom", json!([STRANGER]))["pending"]["0"]["hash"], first);
+    assert_eq!(dev.call("txpool_contentFrom", json!([DEPOSITOR]))["pending"]["0"]["hash"], first);
     assert_eq!(dev.number("eth_getBalance", json!([RECEIVER, "pending"])), 0x80);
     let snapshot = dev.call("evm_snapshot", json!([]));
     for is_last in [false, true] {
@@ -190,18 +190,18 @@ fn deposits_wait_in_the_pool_and_return_with_a_snapshot() {
     let traces = dev.call("debug_traceBlockByNumber", json!(["0x1", {"tracer": "callTracer"}]));
     assert_eq!(traces[1]["result"]["value"], "0x40");
     assert_eq!(dev.call("trace_transaction", json!([second]))[0]["action"]["to"], RECEIVER);
-    assert_eq!(dev.call("ots_traceTransaction", json!([first]))[0]["from"], STRANGER);
+    assert_eq!(dev.call("ots_traceTransaction", json!([first]))[0]["from"], DEPOSITOR);
     assert_eq!(dev.call("warpline_explainBlock", json!(["0x1"]))["number"], 1);
-    // The stranger has money only after its deposit.
-    let payment = json!({"from": STRANGER, "to": BOB, "value": "0xc0"});
+    // The depositor has money only after its deposit.
+    let payment = json!({"from": DEPOSITOR, "to": BOB, "value": "0xc0"});
     let options = json!({"tracer": "callTracer", "txIndex": "0x2"});
     assert_eq!(dev.call("debug_traceCall", json!([payment, "0x1", options]))["value"], "0xc0");
 
     send(deposit(3, json!({})));
-    dev.call("anvil_removePoolTransactions", json!([STRANGER]));
+    dev.call("anvil_removePoolTransactions", json!([DEPOSITOR]));
     assert_eq!(dev.call("txpool_status", json!([]))["pending"], "0x0");
     dev.call("anvil_reorg", json!([1, [[deposit(4, json!({})), 0], [raw_deposit(5), 0]]]));
-    assert_eq!(balance(&dev, STRANGER), U256::from(0x180));
+    assert_eq!(balance(&dev, DEPOSITOR), U256::from(0x180));
 }
 
 #[test]
@@ -346,7 +346,7 @@ fn transcript(dev: &Dev) -> Vec<Value> {
                 "status gasUsed effectiveGasPrice contractAddress logsBloom depositReceiptVersion",
             ),
             only(&block, "transactionsRoot baseFeePerGas gasUsed excessBlobGas"),
-            json!((vaults(dev), [ALICE, STRANGER, RECEIVER].map(|it| balance(dev, it)))),
+            json!((vaults(dev), [ALICE, DEPOSITOR, RECEIVER].map(|it| balance(dev, it)))),
         ]);
     }
     answers

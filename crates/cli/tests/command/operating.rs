@@ -98,13 +98,15 @@ impl Watched {
 #[test]
 fn a_payroll_survives_a_killed_sequencer() {
     let world = World::new();
-    let maker = world.start("maker", "--mine 60m");
-    (0..500).for_each(|nonce| assert_eq!(maker.send(nonce)["result"], json!(payment(nonce).hash)));
-    drop(maker);
-    drop(world.start("maker", "--mine 60m --txpool.max-count 10"));
-    fs::rename(world.path().join("maker/mempool.old"), world.path().join("maker/mempool")).unwrap();
-    world.start("maker", "--mine auto").receipt(499);
-    let limited = world.start("maker", "--mine 60m --txpool.max-account-slots 1");
+    let sequencer = world.start("primary", "--mine 60m");
+    (0..500)
+        .for_each(|nonce| assert_eq!(sequencer.send(nonce)["result"], json!(payment(nonce).hash)));
+    drop(sequencer);
+    drop(world.start("primary", "--mine 60m --txpool.max-count 10"));
+    fs::rename(world.path().join("primary/mempool.old"), world.path().join("primary/mempool"))
+        .unwrap();
+    world.start("primary", "--mine auto").receipt(499);
+    let limited = world.start("primary", "--mine 60m --txpool.max-account-slots 1");
     assert!(limited.send(500)["result"].is_string());
     assert!(limited.send(501).to_string().contains("account limit exceeded"));
 }
@@ -113,37 +115,37 @@ fn a_payroll_survives_a_killed_sequencer() {
 fn a_follower_turns_to_another_upstream_node_and_keeps_its_final_blocks() {
     let (world, port) = (World::new(), free_port());
     let making = format!("--mine auto --http.port {port}");
-    let maker = world.start("maker", &making);
-    let relay = world.start("relay", &format!("--follow {}", maker.url()));
-    let following = format!("--follow {} --follow {}", maker.url(), relay.url());
+    let sequencer = world.start("primary", &making);
+    let relay = world.start("relay", &format!("--follow {}", sequencer.url()));
+    let following = format!("--follow {} --follow {}", sequencer.url(), relay.url());
     let follower = world.start("follower", &following);
     follower.pay(0);
     drop(relay);
     let receipt = follower.pay(1);
-    drop((maker, follower));
+    drop((sequencer, follower));
 
     world.refuses(
-        "db rewind 1 --datadir maker",
+        "db rewind 1 --datadir primary",
         "would remove blocks 2 to 2 with 1 readable transaction",
     );
-    world.refuses("db rewind --yes --datadir maker", "no block would be removed");
-    run(world.path(), "db rewind 1 --yes --datadir maker").success();
+    world.refuses("db rewind --yes --datadir primary", "no block would be removed");
+    run(world.path(), "db rewind 1 --yes --datadir primary").success();
     let other = Address::repeat_byte(9);
-    let maker =
-        world.start("maker", &format!("--mine 100ms --beneficiary {other} --http.port {port}"));
-    maker.await_block(3);
+    let sequencer =
+        world.start("primary", &format!("--mine 100ms --beneficiary {other} --http.port {port}"));
+    sequencer.await_block(3);
     let follower = world.start("follower", &following);
     follower.await_syncing("the finalized block 2");
     assert_eq!(follower.receipt(1), receipt);
 
     // Neither the longer nor the shorter branch wins by itself.
     drop(follower);
-    let shorter = world.start("follower", &format!("--mine auto --peer {}", maker.url()));
+    let shorter = world.start("follower", &format!("--mine auto --peer {}", sequencer.url()));
     shorter.await_syncing("warpline db rewind 1`");
     assert_eq!(shorter.receipt(1), receipt);
-    drop(maker);
+    drop(sequencer);
     world
-        .start("maker", &format!("--mine auto --peer {}", shorter.url()))
+        .start("primary", &format!("--mine auto --peer {}", shorter.url()))
         .await_syncing("warpline db rewind 1`");
 }
 
@@ -155,7 +157,7 @@ fn blocks_from_the_future_are_not_followed_and_can_be_removed() {
     fs::write(world.path().join("genesis.json"), genesis.to_string()).unwrap();
     // A program can choose any timestamp, and a child can have that of its parent.
     let source = warpline_node::ChainSource::Json(genesis.to_string().into());
-    let (data, block) = (world.path().join("maker"), source.genesis_block().unwrap());
+    let (data, block) = (world.path().join("primary"), source.genesis_block().unwrap());
     let database = warpline_storage::Database::create(&data, &block, Default::default()).unwrap();
     let mut chain =
         warpline_node::Chain::in_database(database, Default::default(), Default::default())
@@ -167,49 +169,53 @@ fn blocks_from_the_future_are_not_followed_and_can_be_removed() {
         .unwrap();
     drop(chain);
 
-    let maker = world.start("maker", "--mine 10ms");
-    maker.await_state(503, "warpline db rewind", false);
-    let follower = world.start("follower", &format!("--follow {}", maker.url()));
+    let sequencer = world.start("primary", "--mine 10ms");
+    sequencer.await_state(503, "warpline db rewind", false);
+    let follower = world.start("follower", &format!("--follow {}", sequencer.url()));
     assert_eq!(follower.await_syncing("s ahead of this node's clock")["currentBlock"], "0x0");
-    drop(maker);
-    let printed = stdout(&run(world.path(), "db rewind --yes --datadir maker").success());
+    drop(sequencer);
+    let printed = stdout(&run(world.path(), "db rewind --yes --datadir primary").success());
     assert!(printed.contains("removed blocks 1 to 1 "), "{printed}");
 }
 
 #[test]
 fn a_damaged_sequencer_leaves_service_and_heals_from_its_follower() {
     let world = World::new();
-    let maker = world.start("maker", "--mine auto");
-    let follower = world.start("follower", &format!("--follow {}", maker.url()));
+    let sequencer = world.start("primary", "--mine auto");
+    let follower = world.start("follower", &format!("--follow {}", sequencer.url()));
     let receipts: Vec<_> = (0..5).map(|nonce| follower.pay(nonce)).collect();
     let heals = |options: &str| {
-        let maker =
-            world.start("maker", &format!("--mine auto --peer {} {options}", follower.url()));
-        maker.await_ready();
-        assert_eq!((0..5).map(|nonce| maker.receipt(nonce)).collect::<Vec<_>>(), receipts);
-        drop(maker);
-        run(world.path(), "db check --datadir maker").success();
+        let sequencer =
+            world.start("primary", &format!("--mine auto --peer {} {options}", follower.url()));
+        sequencer.await_ready();
+        assert_eq!((0..5).map(|nonce| sequencer.receipt(nonce)).collect::<Vec<_>>(), receipts);
+        drop(sequencer);
+        run(world.path(), "db check --datadir primary").success();
     };
-    drop(maker);
+    drop(sequencer);
     // Only the log has the blocks.
-    world.damage("maker");
+    world.damage("primary");
     for command in ["node --mine auto", "db backup backup"] {
-        world
-            .refuses(&format!("{command} --datadir maker"), "the confirmed blocks 3 to 5 are lost");
+        world.refuses(
+            &format!("{command} --datadir primary"),
+            "the confirmed blocks 3 to 5 are lost",
+        );
     }
     heals("");
 
-    world.damage("maker");
-    let maker = world.start("maker", "--mine auto");
-    world.refuses("db backup backup --datadir maker", FIRST_SEGMENT);
-    let answer = maker.node.call("eth_getTransactionReceipt", &json!([payment(2).hash]));
+    world.damage("primary");
+    let sequencer = world.start("primary", "--mine auto");
+    world.refuses("db backup backup --datadir primary", FIRST_SEGMENT);
+    let answer = sequencer.node.call("eth_getTransactionReceipt", &json!([payment(2).hash]));
     assert!(answer["error"].is_object(), "{answer}");
     retry(|| {
-        Some(maker.readiness()).filter(|it| it.body.contains(FIRST_SEGMENT)).ok_or("ready".into())
+        Some(sequencer.readiness())
+            .filter(|it| it.body.contains(FIRST_SEGMENT))
+            .ok_or("ready".into())
     });
-    drop(maker);
+    drop(sequencer);
     world.refuses(
-        "node --mine auto --chain genesis.json --db.heal --datadir maker",
+        "node --mine auto --chain genesis.json --db.heal --datadir primary",
         "needs another node",
     );
     heals("--db.heal");
@@ -218,62 +224,63 @@ fn a_damaged_sequencer_leaves_service_and_heals_from_its_follower() {
 #[test]
 fn healing_takes_only_the_own_chain_and_keeps_the_mempool() {
     let world = World::new();
-    let maker = world.start("maker", "--mine auto");
-    let receipts: Vec<_> = (0..5).map(|nonce| maker.pay(nonce)).collect();
-    assert!(maker.send(6)["result"].is_string());
-    drop(maker);
-    run(world.path(), "db check --datadir maker").success();
+    let sequencer = world.start("primary", "--mine auto");
+    let receipts: Vec<_> = (0..5).map(|nonce| sequencer.pay(nonce)).collect();
+    assert!(sequencer.send(6)["result"].is_string());
+    drop(sequencer);
+    run(world.path(), "db check --datadir primary").success();
     let other =
         world.start("other", &format!("--mine 100ms --beneficiary {}", Address::repeat_byte(9)));
     let empty = world.start("empty", "");
     other.await_block(6);
     let heal = |peer: &Watched| format!("--mine auto --db.heal --peer {}", peer.url());
     let refuses = |peer, reason| {
-        world.refuses(&format!("node --chain genesis.json --datadir maker {}", heal(peer)), reason)
+        world
+            .refuses(&format!("node --chain genesis.json --datadir primary {}", heal(peer)), reason)
     };
 
-    fs::write(world.path().join("maker/warpline.db/tree/current"), "damaged").unwrap();
+    fs::write(world.path().join("primary/warpline.db/tree/current"), "damaged").unwrap();
     refuses(&other, "its block 5 is not that of this node");
-    let maker = world.start("maker", &heal(&empty));
-    maker.await_ready();
-    assert_eq!(maker.receipt(4), receipts[4]);
-    maker.pay(5);
-    maker.receipt(6);
-    drop(maker);
+    let sequencer = world.start("primary", &heal(&empty));
+    sequencer.await_ready();
+    assert_eq!(sequencer.receipt(4), receipts[4]);
+    sequencer.pay(5);
+    sequencer.receipt(6);
+    drop(sequencer);
 
-    run(world.path(), "db check --datadir maker").success();
-    fs::remove_dir_all(world.path().join("maker/warpline.db.damaged")).unwrap();
-    fs::remove_file(world.path().join("maker").join(FIRST_SEGMENT)).unwrap();
+    run(world.path(), "db check --datadir primary").success();
+    fs::remove_dir_all(world.path().join("primary/warpline.db.damaged")).unwrap();
+    fs::remove_file(world.path().join("primary").join(FIRST_SEGMENT)).unwrap();
     refuses(&empty, "it lacks the blocks 1 to 6");
-    world.start("maker", &format!("{} --db.give-up-after 0", heal(&empty))).await_ready();
+    world.start("primary", &format!("{} --db.give-up-after 0", heal(&empty))).await_ready();
 }
 
 #[test]
 fn an_evicted_transaction_does_not_return_after_a_kill() {
     let world = World::new();
-    let maker = world.start("maker", "--mine 10ms --txpool.lifetime 1s");
-    assert!(maker.send(1)["result"].is_string());
+    let sequencer = world.start("primary", "--mine 10ms --txpool.lifetime 1s");
+    assert!(sequencer.send(1)["result"].is_string());
     let is_known = |node: &Watched| {
         node.node.call("eth_getTransactionByHash", &json!([payment(1).hash]))["result"].is_object()
     };
-    retry(|| (!is_known(&maker)).then_some(()).ok_or("it still waits".into()));
-    maker.pay(0);
-    drop(maker);
-    assert!(!is_known(&world.start("maker", "--mine 60m")));
+    retry(|| (!is_known(&sequencer)).then_some(()).ok_or("it still waits".into()));
+    sequencer.pay(0);
+    drop(sequencer);
+    assert!(!is_known(&world.start("primary", "--mine 60m")));
 }
 
 #[test]
 fn expired_data_gets_an_error_and_backups_share_their_files() {
     let world = World::new();
-    let maker = world.start("maker", "--mine 1ms");
-    let old = maker.pay(0);
-    maker.await_block(
+    let sequencer = world.start("primary", "--mine 1ms");
+    let old = sequencer.pay(0);
+    sequencer.await_block(
         serde_json::from_value::<U64>(old["blockNumber"].clone()).unwrap().to::<u64>() + 1000,
     );
-    run(world.path(), "db backup first --datadir maker").success();
-    let new = maker.pay(1);
-    run(world.path(), "db backup second --base first --datadir maker").success();
-    drop(maker);
+    run(world.path(), "db backup first --datadir primary").success();
+    let new = sequencer.pay(1);
+    run(world.path(), "db backup second --base first --datadir primary").success();
+    drop(sequencer);
     assert_eq!(fs::metadata(world.path().join("second").join(FIRST_SEGMENT)).unwrap().nlink(), 2);
     fs::remove_dir_all(world.path().join("first")).unwrap();
     run(world.path(), "db restore second --datadir window").success();
@@ -344,22 +351,22 @@ fn a_sequencer_waits_while_its_clock_is_ahead_of_its_peer() {
             .envs([("FAKETIME", "-1d"), ("DONT_FAKE_MONOTONIC", "1")])
             .current_dir(world.path()),
     );
-    let maker = world.start("maker", &format!("--mine 10ms --peer http://127.0.0.1:{port}"));
-    assert_eq!(maker.await_syncing("its clock is behind")["currentBlock"], "0x0");
+    let sequencer = world.start("primary", &format!("--mine 10ms --peer http://127.0.0.1:{port}"));
+    assert_eq!(sequencer.await_syncing("its clock is behind")["currentBlock"], "0x0");
     drop(late);
     let _corrected = world.start("late", &format!("--http.port {port}"));
-    maker.await_block(1);
+    sequencer.await_block(1);
 }
 
 #[test]
 fn the_outer_frame_of_a_trace_has_no_intrinsic_gas() {
     let world = World::new();
-    let maker = world.start("maker", "--mine auto --http.api all");
+    let sequencer = world.start("primary", "--mine auto --http.api all");
     let terms = Terms { chain_id: 7, max_fee: 10_000_000_000 };
     // The precompile SHA-256 takes 60 gas for an empty input.
     let call = Call { gas_limit: 30_000, ..LoadKind::Ether.call(Address::with_last_byte(2)) };
     let Payload { raw, hash } = terms.sign(&payer(), 0, call);
-    let ask = |method: &str, params: Value| result(&maker.node, method, &params);
+    let ask = |method: &str, params: Value| result(&sequencer.node, method, &params);
     let block = ask("eth_sendRawTransactionSync", json!([raw, 30_000]))["blockNumber"].take();
     let gas = |frames: &Value| json!([frames[0]["action"]["gas"], frames[0]["result"]["gasUsed"]]);
     let request = json!({"to": Address::with_last_byte(2), "gas": U64::from(30_000)});

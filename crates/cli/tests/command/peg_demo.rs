@@ -186,8 +186,9 @@ mod tests {
             let invoice = self.ask(demo, "/invoice", &json!({ "amount_sat": 30_000 }));
             let path = format!("/invoices/{}", invoice["id"].as_str().unwrap());
             let bolt11 = wait_for("a Lightning invoice", || {
-                let ways = demo.shop(&format!("{path}/payment-methods"));
-                let mut all = ways.as_array()?.iter().filter_map(|it| it["destination"].as_str());
+                let methods = demo.shop(&format!("{path}/payment-methods"));
+                let mut all =
+                    methods.as_array()?.iter().filter_map(|it| it["destination"].as_str());
                 all.find(|it| it.starts_with("lnbcrt")).map(str::to_owned)
             });
             self.ask(demo, "/pay", &json!({ "bolt11": bolt11 }));

@@ -1,4 +1,4 @@
-//! `warpline peg force`, with a block maker that takes no transaction of the user, and one that sees no request.
+//! `warpline peg force`, with a sequencer that takes no transaction of the user, and one that sees no request.
 
 use std::{env, path::Path};
 
@@ -48,9 +48,9 @@ fn a_published_request_is_paid_although_the_maker_ignores_it() {
     let make = "--mine 300ms --peg.alone --peg.maker-key";
     let port = warpline_testkit::free_port();
     let censor = || world.node_of("node", &format!("{make} maker.key --http.port {port}"));
-    let maker = censor();
+    let sequencer = censor();
     let mut follower =
-        world.node_of("follower", &format!("--metrics 127.0.0.1:0 --follow {}", maker.url));
+        world.node_of("follower", &format!("--metrics 127.0.0.1:0 --follow {}", sequencer.url));
     let (operator, account) =
         (world.operator(&world.program, "a", &follower, "--sweep-every 1"), world.account());
     let deposits = world
@@ -59,12 +59,12 @@ fn a_published_request_is_paid_although_the_maker_ignores_it() {
     world.mine_until("the credit", || follower.balance_sat(&account) > 0);
     let is_paid = |to| world.bitcoin.coins_at(&wallet(to)) > Amount::from_sat(99_000);
 
-    // An honest maker takes the request from Bitcoin.
+    // An honest sequencer takes the request from Bitcoin.
     force(&world, &follower, 1);
     world.mine_until("the first withdrawal", || is_paid(1));
 
-    // This maker's history lacks the second request, so it passes the deadline.
-    drop(maker);
+    // This sequencer's history lacks the second request, so it passes the deadline.
+    drop(sequencer);
     force(&world, &follower, 2);
     world.bitcoin.mine(10);
     let last = format!("\"height\":{},", world.bitcoin.height());
@@ -78,9 +78,9 @@ fn a_published_request_is_paid_although_the_maker_ignores_it() {
         format!("{block}\n")
     };
     world.write("node/treasury.jsonl", &history.lines().map(without_requests).collect::<String>());
-    let maker = censor();
+    let sequencer = censor();
     let stuck = follower.head() + 3;
-    wait_until("blocks of the censor", || maker.head() > stuck);
+    wait_until("blocks of the censor", || sequencer.head() > stuck);
     let error = wait_for("the signer's refusal", || {
         world.status(&operator)["not_signing"].as_str().map(str::to_owned)
     });
@@ -90,17 +90,20 @@ fn a_published_request_is_paid_although_the_maker_ignores_it() {
     wait_until("the node's refusal", refuses);
     assert!(follower.head() < stuck);
 
-    // The operators appoint another maker, from the follower's next block on.
-    drop((maker, operator));
+    // The operators appoint another sequencer, from the follower's next block on.
+    drop((sequencer, operator));
     let (block, spare) = (follower.head() + 1, world.key("spare"));
     world.peg(&format!("makers peg.toml --rpc {} --block {block} --makers {spare}", follower.url));
     drop(follower);
-    let maker = world.node_of("follower", &format!("{make} spare.key"));
-    let _operator = world.operator(&world.program, "a", &maker, "--sweep-every 1");
+    let sequencer = world.node_of("follower", &format!("{make} spare.key"));
+    let _operator = world.operator(&world.program, "a", &sequencer, "--sweep-every 1");
     world.mine_until("the second withdrawal", || is_paid(2));
-    assert!((290_000..300_000).contains(&maker.balance_sat(&account)), "each request has run once");
+    assert!(
+        (290_000..300_000).contains(&sequencer.balance_sat(&account)),
+        "each request has run once"
+    );
 
-    let line = force_line(&world, &maker, 3);
+    let line = force_line(&world, &sequencer, 3);
     let payment = world.bitcoin.pay(&address(&world.peg(&line)), Amount::from_sat(5_000));
     world.bitcoin.mine(1);
     world.peg(&format!("{line} --fee-rate 2 --payment {payment}:0 --abandon"));

@@ -68,8 +68,8 @@ async fn a_chain_of_420feae_advances_only_with_the_options() {
     let world = &World::restore(folder.path()).await;
     run(world, "export --datadir node chain.rlp");
     let follow = format!("--follow http://{}", world.bitcoin.address());
-    for way in ["--mine 1s", &follow, "--authrpc.port 0", "--import chain.rlp"] {
-        assert_refused(world, &format!("{NODE} node {way}"), "add --peg.config and --peg.bitcoin");
+    for mode in ["--mine 1s", &follow, "--authrpc.port 0", "--import chain.rlp"] {
+        assert_refused(world, &format!("{NODE} node {mode}"), "add --peg.config and --peg.bitcoin");
     }
     assert_refused(world, "dev --port 0 --datadir node", "has a peg");
     run(world, "init genesis.json --datadir new");
@@ -126,8 +126,8 @@ async fn a_maker_with_an_old_or_empty_disk_catches_up() {
     wait_for_block(&old, 1);
     old.process.stop();
 
-    let maker = make("maker", "--peg.alone");
-    let follower = start(world, "follower", 0, &format!("--follow {}", maker.url));
+    let sequencer = make("maker", "--peg.alone");
+    let follower = start(world, "follower", 0, &format!("--follow {}", sequencer.url));
     wait_for_block(&follower, 1);
     let [a, b] = world.operators(&follower, &world.program, 1);
     let operators = format!("--operator {} --operator {}", a.url, b.url);
@@ -135,7 +135,7 @@ async fn a_maker_with_an_old_or_empty_disk_catches_up() {
     world.bitcoin.pay(&address(&deposits), Amount::from_sat(500_000));
     world.mine_until("the credit", || follower.balance_sat(&account) > 0);
     let balance = follower.balance_sat(&account);
-    drop((a, b, maker));
+    drop((a, b, sequencer));
 
     let old = make("old", "--peg.alone");
     let stuck = old.head();
@@ -144,10 +144,10 @@ async fn a_maker_with_an_old_or_empty_disk_catches_up() {
     assert_eq!(old.head(), stuck);
     drop(old);
     for name in ["old", "empty"] {
-        let maker = make(name, &format!("--peg.peer {}", follower.url));
+        let sequencer = make(name, &format!("--peg.peer {}", follower.url));
         wait_for_log(world, name, "caught up with the peers");
-        wait_for_block(&follower, maker.head() + 1);
-        assert_eq!([&maker, &follower].map(|node| node.balance_sat(&account)), [balance; 2]);
+        wait_for_block(&follower, sequencer.head() + 1);
+        assert_eq!([&sequencer, &follower].map(|node| node.balance_sat(&account)), [balance; 2]);
     }
 }
 
@@ -250,7 +250,7 @@ async fn only_a_signed_block_of_a_peer_holds_a_cluster_up() {
         start(world, name, 0, &format!("{mine} {peers} --cluster.listen 127.0.0.1:{}", free_port()))
     };
     let _believes = member("believes");
-    // In this description, the other key is no maker.
+    // In this description, the other key is no sequencer.
     world.write("peg.toml", &old);
     let _doubts = member("doubts");
     wait_for_log(world, "doubts", "caught up with the peers");

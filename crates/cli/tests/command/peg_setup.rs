@@ -19,7 +19,7 @@ fn reader(world: &World) -> Server {
     Server::start(world.command(&world.program, &node_line("node")), "http:")
 }
 
-fn maker(world: &World, key: &str) -> Server {
+fn sequencer(world: &World, key: &str) -> Server {
     world.node_of("node", &format!("--mine 300ms --peg.maker-key {key}.key --peg.alone"))
 }
 
@@ -27,10 +27,11 @@ fn reach(node: &Server, number: u64) -> B256 {
     wait_for("the block", || ChainNode::new(&node.url).block(number).unwrap()).hash
 }
 
-/// A new node checks all blocks of `maker`.
-fn follow_from_block_0(world: &World, maker: &Server) {
-    let (copy, number) = (world.node_of("copy", &format!("--follow {}", maker.url)), maker.head());
-    assert_eq!(reach(&copy, number), reach(maker, number));
+/// A new node checks all blocks of `sequencer`.
+fn follow_from_block_0(world: &World, sequencer: &Server) {
+    let (copy, number) =
+        (world.node_of("copy", &format!("--follow {}", sequencer.url)), sequencer.head());
+    assert_eq!(reach(&copy, number), reach(sequencer, number));
 }
 
 fn description(world: &World) -> Description {
@@ -84,7 +85,7 @@ async fn a_chain_of_420feae_upgrades_pays_an_open_withdrawal_and_replaces_its_ma
     assert_eq!(world.peg("genesis peg.toml"), world.read("genesis.json"));
     node.process.stop();
 
-    let node = maker(&world, "lost");
+    let node = sequencer(&world, "lost");
     reach(&node, fork + 1);
     let id = description(&world).check_node(&ChainNode::new(&node.url)).unwrap();
     assert_eq!(id, Some(description(&world).id()));
@@ -100,7 +101,7 @@ async fn a_chain_of_420feae_upgrades_pays_an_open_withdrawal_and_replaces_its_ma
     let (next, key) = (node.head() + 1, world.key("new"));
     world.peg(&format!("makers peg.toml --rpc {} --block {next} --makers {key}", node.url));
     node.process.stop();
-    let node = maker(&world, "new");
+    let node = sequencer(&world, "new");
     reach(&node, next);
     follow_from_block_0(&world, &node);
     node.process.stop();
@@ -161,10 +162,10 @@ async fn a_wrong_first_treasury_or_a_foreign_history_stops_the_start() {
     let folder = sample("420feae/peg");
     let world = World::restore(folder.path()).await;
     let (node, right) = (reader(&world), world.read("peg.toml"));
-    let maker = world.node_line().replace("--datadir node", "--datadir new");
+    let sequencer = world.node_line().replace("--datadir node", "--datadir new");
     let first = description(&world).treasury.unwrap();
     world.write("peg.toml", &right.replace("value = 1000000", "value = 2000000"));
-    for line in [maker, world.operate_line("a", &node.url)] {
+    for line in [sequencer, world.operate_line("a", &node.url)] {
         refuses(&world, &line, "that pays 2000000 satoshis");
     }
     let history = world.read("a/history.jsonl");
@@ -187,7 +188,7 @@ async fn a_missed_or_planned_change_of_makers_moves_to_a_later_block() {
     let missed = world.read("peg.toml");
     node.process.stop();
     world.write("peg.toml", &old);
-    let node = maker(&world, "maker");
+    let node = sequencer(&world, "maker");
     reach(&node, 2);
     node.process.stop();
 
@@ -204,7 +205,7 @@ async fn a_missed_or_planned_change_of_makers_moves_to_a_later_block() {
         assert_eq!(description(&world).maker_changes(), changes);
     }
     node.process.stop();
-    let node = maker(&world, "new");
+    let node = sequencer(&world, "new");
     reach(&node, next);
     world.peg(&line(&node, 1_000_000, "maker"));
     assert_eq!(description(&world).maker_changes(), [1, next, 1_000_000]);

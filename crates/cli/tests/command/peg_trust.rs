@@ -191,7 +191,7 @@ fn a_block_maker_can_stop_payments_but_cannot_take_bitcoin() {
     let (world, account) = (&chain.world, chain.world.account());
     let thief = after(&world.peg("key thief.key"), "account:");
     let balance = chain.node.balance_sat(&account);
-    // While the maker makes no blocks, swept deposits get no credit.
+    // While the sequencer makes no blocks, swept deposits get no credit.
     chain.node.process.stop();
     chain.node = world.node_of("node", "");
     let operators = start(world, &chain.node, ["a", "b", "c"], 2);
@@ -203,7 +203,7 @@ fn a_block_maker_can_stop_payments_but_cannot_take_bitcoin() {
     drop(operators);
     assert_eq!(chain.node.balance_sat(&account), balance);
 
-    // The maker's copy of the history gives one of them to a thief.
+    // The sequencer's copy of the history gives one of them to a thief.
     chain.node.process.stop();
     let credit = |to: &str| format!(r#""{stolen}:0","recipient":"{}""#, to.to_lowercase());
     let forged = world.read("seen").replace(&credit(&account), &credit(&thief));
@@ -218,7 +218,7 @@ fn a_block_maker_can_stop_payments_but_cannot_take_bitcoin() {
     wait_until("an honest node's refusal", || problem().contains("has wrong credits"));
     assert_eq!(own.balance_sat(&thief), 0);
 
-    // Operators that use the maker's node make its blocks final, but still pay nothing.
+    // Operators that use the sequencer's node make its blocks final, but still pay nothing.
     let _operators = start(world, &chain.node, ["a", "b", "c"], 2);
     let node = ChainNode::new(&chain.node.url);
     let key = warpline_federation::account_key(&chain.key("thief"));

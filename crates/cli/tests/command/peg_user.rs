@@ -138,10 +138,10 @@ async fn a_wrong_description_account_or_chain_costs_nothing() {
     let peg = warpline_federation::Description::read(&world.folder.join("peg.toml")).unwrap();
     refused(&world, &withdraw(peg.peg().treasury_address(), &node.url), "is the treasury");
 
-    let stranger = world.key("stranger");
+    let outsider = world.key("stranger");
     for wrong in [
-        right.replace(&world.key("b"), &stranger),
-        right.replace(&world.key("emergency"), &stranger),
+        right.replace(&world.key("b"), &outsider),
+        right.replace(&world.key("emergency"), &outsider),
         right.replace("confirmations = 1", "confirmations = 2"),
         right.replace(":0\"", ":1\""),
     ] {
@@ -229,12 +229,12 @@ async fn a_wiped_operator_gets_all_addresses_and_finds_earlier_deposits() {
         let status = world.status(&world.operator(&world.program, name, &node, ""));
         assert_eq!(status["bitcoin_block"], world.bitcoin.height());
     }
-    let strangers = (1..=520).map(|it| {
-        let stranger = json!({ "terms": { "recipient": format!("0x{it:040}"), "owner": owner } });
-        format!("{stranger}\n")
+    let outsiders = (1..=520).map(|it| {
+        let outsider = json!({ "terms": { "recipient": format!("0x{it:040}"), "owner": owner } });
+        format!("{outsider}\n")
     });
     let addresses = book.lines().filter(|it| it.contains("terms")).map(|it| format!("{it}\n"));
-    world.write("b/addresses.jsonl", &strangers.chain(addresses).collect::<String>());
+    world.write("b/addresses.jsonl", &outsiders.chain(addresses).collect::<String>());
     let b = world.operator(&world.program, "b", &node, "");
     let a = world.operator(&world.program, "a", &node, &format!("--peer {}", b.url));
     world.mine_until("the credit", || node.balance_sat(&account) > 295_000);

@@ -20,10 +20,10 @@ fn sample() -> Served {
 }
 
 /// The report of the sample block, from a node whose witness has this `state`.
-fn replayed(state: &Value, way: &str) -> Value {
+fn replayed(state: &Value, state_source: &str) -> Value {
     let (mock, cache) = (Mock::start(sample().with_witness_state(state)), TempDir::new().unwrap());
     let mut command = ask("replay", &mock, NUMBER, cache.path());
-    json(&command.args(["--state", way, "--json", "-"]).assert())["blocks"][0].take()
+    json(&command.args(["--state", state_source, "--json", "-"]).assert())["blocks"][0].take()
 }
 
 #[test]

@@ -75,18 +75,18 @@ fn a_node_is_ready_only_after_a_complete_import() {
 fn a_maker_that_cannot_make_blocks_is_not_ready() {
     let sample = sample("420feae/node");
     let folder = sample.path();
-    let maker = Watched::start(&folder.join("data"), &["--mine", "auto"]);
-    maker.await_ready();
+    let sequencer = Watched::start(&folder.join("data"), &["--mine", "auto"]);
+    sequencer.await_ready();
     // The node cannot create the file that marks its log.
     let obstacle = folder.join("data/warpline.db/confirmed");
     fs::create_dir(&obstacle).unwrap();
-    maker.node.call(
+    sequencer.node.call(
         "eth_sendRawTransaction",
         &json!([fs::read_to_string(folder.join("next.hex")).unwrap()]),
     );
-    maker.await_state(503, "blocks cannot be written", false);
+    sequencer.await_state(503, "blocks cannot be written", false);
     fs::remove_dir(obstacle).unwrap();
-    maker.await_ready();
+    sequencer.await_ready();
 
     let mut genesis = read_json(&folder.join("genesis.json"));
     genesis["timestamp"] = json!("0xffffffffff");

@@ -27,7 +27,7 @@ const POOR: Address = account(0x99);
 const COUNTER: Address = account(0xcc);
 
 /// The strategies, with the number of workers.
-const WAYS: [Strategy; 4] =
+const STRATEGIES: [Strategy; 4] =
     [Strategy::Sequential, Strategy::Parallel(1), Strategy::Parallel(2), Strategy::Parallel(8)];
 
 fn case() -> Case {
@@ -204,7 +204,7 @@ fn a_build_that_is_cancelled_at_any_commit_is_a_valid_prefix() {
     within(LIMIT, move || {
         let (draft, state) = (case.block(), case.state());
         let engines = Engines::take(case.chain());
-        for strategy in WAYS {
+        for strategy in STRATEGIES {
             let mut ends = Vec::new();
             for at in 0.. {
                 let engine = engines.eight();
@@ -245,7 +245,7 @@ fn an_execution_that_is_cancelled_at_any_commit_says_so() {
         let engines = Engines::take(case.chain());
         let built = engines.one().build(&case.block(), state, Budget::default(), Strategy::Auto);
         let block = built_block(&case.block(), &built.expect("a block can be built"));
-        for strategy in WAYS {
+        for strategy in STRATEGIES {
             let engine = engines.eight();
             let expected = engine.execute(&block, state).expect("a valid block");
             for at in 0..block.transactions.len() {
@@ -274,7 +274,7 @@ fn a_list_is_not_executed_from_once_cancelled() {
         let list = list.access_list.expect("it was asked for");
         let cancellation = Cancellation::default();
         cancellation.cancel();
-        for strategy in WAYS {
+        for strategy in STRATEGIES {
             let options = ExecuteOptions::from(strategy)
                 .access_list(AccessListMode::Verify(&list))
                 .cancelled_by(&cancellation);

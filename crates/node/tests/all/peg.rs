@@ -74,8 +74,8 @@ fn only_the_credits_of_bitcoin_are_made_or_taken() {
 #[test]
 fn only_blocks_of_the_named_maker_are_taken() {
     let chain = |key: Option<u8>| {
-        let maker = key.map(B256::repeat_byte);
-        bound(None, &Arc::new(Bitcoin { height: 1.into(), maker, ..Bitcoin::default() }))
+        let sequencer_key = key.map(B256::repeat_byte);
+        bound(None, &Arc::new(Bitcoin { height: 1.into(), sequencer_key, ..Bitcoin::default() }))
     };
     let [right, other, unsigned] =
         [Some(1), Some(2), None].map(|key| make(&mut chain(key), credits(0, 1)));
@@ -188,9 +188,9 @@ fn the_upgrade_also_applies_on_side_branches_and_in_recovery() {
     let bitcoin = Arc::new(Bitcoin { height: 2.into(), upgrade, ..Bitcoin::default() });
     let [folder, crashed] = [(); 2].map(|()| tempdir().unwrap());
     drop(bound(Some(crashed.path()), &bitcoin));
-    let mut maker = bound(Some(folder.path()), &bitcoin);
-    maker.log_blocks().unwrap();
-    let block = try_make(&mut maker, credits(0, 1), acceptance()).unwrap();
+    let mut sequencer = bound(Some(folder.path()), &bitcoin);
+    sequencer.log_blocks().unwrap();
+    let block = try_make(&mut sequencer, credits(0, 1), acceptance()).unwrap();
     // The other database gets only the log.
     let log = "warpline.db/blocks/0000000000000000.seg";
     fs::copy(folder.path().join(log), crashed.path().join(log)).unwrap();
@@ -198,7 +198,7 @@ fn the_upgrade_also_applies_on_side_branches_and_in_recovery() {
     let mut follower = bound(None, &bitcoin);
     make(&mut follower, credits(0, 2));
     follower.import(block.clone()).unwrap();
-    for chain in [maker, follower, open(Some(crashed.path()), true)] {
+    for chain in [sequencer, follower, open(Some(crashed.path()), true)] {
         let state = chain.reader().view().state();
         let contract = state.account(PEG_ADDRESS).unwrap().unwrap();
         assert_eq!((contract.code_hash, contract.balance), (keccak256(&code), U256::ONE));

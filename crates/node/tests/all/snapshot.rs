@@ -168,26 +168,26 @@ fn only_an_anchor_of_version_2_proves_a_snapshot() {
 #[test]
 fn credits_continue_after_a_snapshot_on_each_branch() {
     let (bitcoin, folder) = (Bitcoin::at(3), tempdir().unwrap());
-    let (mut maker, blocks) = long_chain(&bitcoin);
-    let file = snapshot_of(&mut maker, 300);
+    let (mut sequencer, blocks) = long_chain(&bitcoin);
+    let file = snapshot_of(&mut sequencer, 300);
     assert_eq!(load(Some(folder.path()), &bitcoin, &file).unwrap(), 300);
 
     let mut new = bound(Some(folder.path()), &bitcoin);
     assert_eq!(new.peg().unwrap().record().final_block(), *bitcoin.anchor.lock());
     assert!(try_make(&mut new, credits(0, 3), None).is_err());
     make(&mut new, credits(2, 2));
-    // The maker's branch starts at the block of the snapshot, and replaces that block.
+    // The sequencer's branch starts at the block of the snapshot, and replaces that block.
     for credits in [credits(2, 3), credits(3, 3)] {
-        new.import(make(&mut maker, credits)).unwrap();
+        new.import(make(&mut sequencer, credits)).unwrap();
     }
-    assert_eq!(new.head(), maker.head());
+    assert_eq!(new.head(), sequencer.head());
     drop(new);
 
     // Bitcoin drops the last sweep, and the one before it anchors a block that the node lacks.
     bitcoin.anchors(&blocks[0]);
     *bitcoin.height.lock() = 4;
     let mut new = bound(Some(folder.path()), &bitcoin);
-    maker.import(make(&mut new, credits(3, 4))).unwrap();
-    assert!(snapshot_of(&mut new, 303) == snapshot_of(&mut maker, 303));
+    sequencer.import(make(&mut new, credits(3, 4))).unwrap();
+    assert!(snapshot_of(&mut new, 303) == snapshot_of(&mut sequencer, 303));
     new.database().check(|_| {}).unwrap();
 }

@@ -119,7 +119,7 @@ fn a_payment_to_another_account_is_reported_until_it_comes_back() {
 }
 
 /// Entries that pay both transfers.
-fn ways_to_pay() -> Vec<Vec<String>> {
+fn paying_entries() -> Vec<Vec<String>> {
     let both = payment("a", "200") + &payment("b", "50");
     let of_order = "<TxDtls><Refs><PmtInfId>ORDER</PmtInfId><EndToEndId>NOTPROVIDED</EndToEndId></Refs></TxDtls>";
     let total = "<Btch><PmtInfId>ORDER</PmtInfId><TtlAmt Ccy=\"EUR\">250</TtlAmt></Btch>";
@@ -163,7 +163,7 @@ fn ways_to_pay() -> Vec<Vec<String>> {
 
 #[test]
 fn a_payment_that_the_bank_has_made_is_paid() {
-    for entries in ways_to_pay() {
+    for entries in paying_entries() {
         for kind in [52, 53, 54] {
             expect(&[camt(kind, &entries)], "paid, paid");
         }
@@ -279,16 +279,16 @@ fn a_status_report_refuses_an_order_or_a_payment() {
 proptest! {
     #[test]
     fn any_files_that_show_the_same_bookings_count_them_once(
-        ways in prop::array::uniform3(prop::sample::select(ways_to_pay())),
+        variants in prop::array::uniform3(prop::sample::select(paying_entries())),
         kinds in prop::collection::vec(52..=54_u8, 1..6),
     ) {
-        let files: Vec<_> = kinds.iter().map(|kind| camt(*kind, &ways[usize::from(kind - 52)])).collect();
+        let files: Vec<_> = kinds.iter().map(|kind| camt(*kind, &variants[usize::from(kind - 52)])).collect();
         prop_assert_eq!(states_in(Currency::EUR, &files), "paid, paid");
     }
 
     #[test]
     fn a_damaged_file_is_read_or_refused_without_a_panic(
-        entries in prop::sample::select(ways_to_pay()),
+        entries in prop::sample::select(paying_entries()),
         is_status: bool,
         at in any::<prop::sample::Index>(),
         length in 0..40_usize,

@@ -45,9 +45,9 @@ fn a_list_is_ordered_and_found_in_the_files_of_the_bank() {
     };
     save("all.xml", &statement("250.50"));
     save("part.xml", &statement("200.50"));
-    let stranger = "<TxDtls><Refs><EndToEndId>a</EndToEndId></Refs><RltdPties><CdtrAcct><Id>\
+    let other_creditor = "<TxDtls><Refs><EndToEndId>a</EndToEndId></Refs><RltdPties><CdtrAcct><Id>\
          <IBAN>GB33BUKB20201555555555</IBAN></Id></CdtrAcct></RltdPties></TxDtls></NtryDtls>";
-    save("stranger.xml", &statement("200.50").replace("</NtryDtls>", stranger));
+    save("stranger.xml", &statement("200.50").replace("</NtryDtls>", other_creditor));
     save("other.xml", &statement("9.00"));
     save(
         "status.xml",

@@ -12,7 +12,7 @@ use warpline_primitives::Key;
 use warpline_regtest::DevNode;
 use warpline_testkit::harness::wait_until;
 
-use crate::{PATIENCE, Serving, call, free_port, kills, printed, till};
+use crate::{Serving, TIMEOUT, call, free_port, kills, printed, till};
 
 /// The keys of the node's first accounts.
 const ISSUER: B256 = b256!("0xac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80");
@@ -41,7 +41,7 @@ impl Chain {
     fn send(&self, from: B256, call: &impl SolCall) {
         let input = call.abi_encode().into();
         let sent = self.node.send(&Key::new(from), self.token, U256::ZERO, input).unwrap();
-        assert!(self.node.wait(sent, PATIENCE).unwrap().unwrap().has_succeeded());
+        assert!(self.node.wait(sent, TIMEOUT).unwrap().unwrap().has_succeeded());
     }
 
     /// Sets up a shop that takes only this money.
@@ -63,7 +63,7 @@ impl Chain {
     }
 }
 
-/// The way to pay an invoice.
+/// The payment method of an invoice.
 fn method(directory: &Path, invoice: &Value) -> Option<Value> {
     let path = format!("/invoices/{}/payment-methods", invoice["id"].as_str()?);
     let methods = call(directory, &path, None)?;

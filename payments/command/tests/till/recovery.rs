@@ -169,9 +169,9 @@ fn with_blocks(
     directory: &Path,
     bitcoin: &Regtest,
     name: &str,
-    look: impl FnMut(&str) -> bool,
+    should_mine: impl FnMut(&str) -> bool,
 ) -> String {
-    let (is_success, output) = try_with_blocks(directory, bitcoin, name, look);
+    let (is_success, output) = try_with_blocks(directory, bitcoin, name, should_mine);
     assert!(is_success, "{output}");
     output
 }
@@ -180,7 +180,7 @@ fn try_with_blocks(
     directory: &Path,
     bitcoin: &Regtest,
     line: &str,
-    mut look: impl FnMut(&str) -> bool,
+    mut should_mine: impl FnMut(&str) -> bool,
 ) -> (bool, String) {
     let log = directory.join("output");
     let mut command = Command::new(env!("CARGO_BIN_EXE_till"));
@@ -192,7 +192,7 @@ fn try_with_blocks(
         if let Some(status) = running.try_wait().unwrap() {
             return (status.success(), output());
         }
-        if look(&output()) {
+        if should_mine(&output()) {
             bitcoin.mine(1);
         }
         std::thread::sleep(Duration::from_millis(500));

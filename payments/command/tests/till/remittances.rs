@@ -87,8 +87,8 @@ impl Business {
     /// Fills in the form of the page, and confirms the quote. Returns the address of the customer's page
     /// and the invoice.
     fn order(&self, to: &Value, amount: &str) -> Option<(String, Value)> {
-        let wish = json!({ "destination": to, "amount": amount, "currency": "EUR" });
-        let quote = call(&self.directory, "/quotes", Some(&wish))?;
+        let params = json!({ "destination": to, "amount": amount, "currency": "EUR" });
+        let quote = call(&self.directory, "/quotes", Some(&params))?;
         let path = format!("/quotes/{}/invoice", quote["id"].as_str()?);
         let invoice = call(&self.directory, &path, Some(&json!({})))?;
         Some((quote["checkoutLink"].as_str()?.to_owned(), invoice))
@@ -156,8 +156,8 @@ async fn a_worker_sends_satoshis_home() {
     assert_eq!(business.balance("customers"), Decimal::from(-600), "the fee and the spread");
 
     // Another worker pays by bitcoin, but the receiver cannot be reached.
-    let wish = json!({ "destination": unreachable_invoice(40_000_000) });
-    let quote = call(&business.directory, "/quotes", Some(&wish)).unwrap();
+    let params = json!({ "destination": unreachable_invoice(40_000_000) });
+    let quote = call(&business.directory, "/quotes", Some(&params)).unwrap();
     let link = quote["checkoutLink"].as_str().unwrap();
     ureq::post(link).send_empty().unwrap();
     let record = call(&business.directory, "/invoices?status=New", None).unwrap()[0].clone();

@@ -78,11 +78,11 @@ async fn lower_the_threshold(world: &World) {
     };
     world.run(propose).await;
     world.bitcoin.mine(CONFIRMATIONS);
-    let look = move || {
+    let has_new_addresses = move || {
         peers.status()[0].is_ok()
             && *peers.present_peg(&description)[0].as_ref().unwrap().operators() == group
     };
-    world.until("the new addresses", look).await;
+    world.until("the new addresses", has_new_addresses).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -37,7 +37,7 @@ use warpline_storage::Database;
 use warpline_testkit::harness::eventually;
 
 /// The time for anything that must happen.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const CONFIRMATIONS: u32 = 6;
 const RESERVE: Amount = Amount::from_sat(1_000_000);
 
@@ -248,7 +248,7 @@ impl World {
         let lags = |error: &OperatorError| error.to_string().contains("unknown here or too old");
         let propose = move || loop {
             match operator.propose_sweep(&peers) {
-                Err(error) if lags(&error) && start.elapsed() < PATIENCE => {}
+                Err(error) if lags(&error) && start.elapsed() < TIMEOUT => {}
                 result => return result,
             }
         };
@@ -352,7 +352,7 @@ impl World {
             let condition = Arc::clone(&condition);
             self.run(move || condition())
         };
-        eventually!(what, poll().await, timeout_s = PATIENCE.as_secs(), interval_ms = 50);
+        eventually!(what, poll().await, timeout_s = TIMEOUT.as_secs(), interval_ms = 50);
     }
 
     /// Stops all nodes, which fails if one has failed. Checks that the treasury covers what the chain owes.

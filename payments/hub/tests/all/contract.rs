@@ -7,7 +7,7 @@ use warpline_coin::{ChainNode, ChainNodeError};
 use warpline_contracts::SWAP_ADDRESS;
 use warpline_primitives::Key;
 
-use crate::world::{CHAIN, CUSTOMER, HUB, PATIENCE, key, run, start_chain};
+use crate::world::{CHAIN, CUSTOMER, HUB, TIMEOUT, key, run, start_chain};
 
 sol! {
     #[derive(Debug)]
@@ -40,7 +40,7 @@ const TIP: u64 = 1_000_000;
 fn call(node: &ChainNode, key: &Key, value: u64, call: Vec<u8>) -> Result<(), [u8; 4]> {
     match node.send(key, SWAP_ADDRESS, U256::from(value), call.into()) {
         Ok(sent) => {
-            let receipt = node.wait(sent, PATIENCE).unwrap().unwrap();
+            let receipt = node.wait(sent, TIMEOUT).unwrap().unwrap();
             // A block can be too late for a call that was possible before.
             if receipt.has_succeeded() { Ok(()) } else { Err([0; 4]) }
         }

@@ -16,7 +16,7 @@ async fn a_hub_keeps_its_interface() {
         Terms { hash, payer: account, claimant: account, amount: wei, tip: wei, deadline: wei };
     let (salt, share, text, max) = (hash, amount, String::new(), amount);
     let info = Info { chain_id: 1, account, fee_ppm: 0, base_fee: amount, first_fee: amount, max };
-    let wish =
+    let params =
         Wish { hash, account, amount, share, salt, text, text_hash: Some(hash), valid_for_s: 1 };
     let promise = Promise { terms: terms.clone(), salt, amount, share };
 
@@ -24,7 +24,7 @@ async fn a_hub_keeps_its_interface() {
     let mut unused = interface.add_routes("route", &World::new().await.routes);
     for (route, request, answer) in [
         ("GET /v1", json!(null), json!(info)),
-        ("POST /v1/receive", json!(wish), json!(Bolt11 { bolt11: String::new() })),
+        ("POST /v1/receive", json!(params), json!(Bolt11 { bolt11: String::new() })),
         ("GET /v1/receive/{}", json!(null), json!([promise])),
         ("POST /v1/send", json!(Order { bolt11: String::new(), terms }), json!(null)),
     ] {

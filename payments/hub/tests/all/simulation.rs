@@ -107,7 +107,7 @@ impl Incoming {
         Self { chain: Chain::new(), height: 1_000, hub, shop: None, is_taken, is_timed_out }
     }
 
-    /// The hub looks at the chain. If `has_crashed`, it has written its decision, and done nothing.
+    /// The hub polls the chain. If `has_crashed`, it has written its decision, and done nothing.
     fn hub(&mut self, has_crashed: bool) {
         let facts = |hub: &Receive, chain: &Chain| Facts {
             time: chain.time,

@@ -126,8 +126,8 @@ async fn the_hub_pays_over_a_route_with_long_delays() {
     // The receiver asks for as many blocks as eight hops of LND would.
     let (customer, preimage, amount) = (world.network.customer(), [8; 32], Msat::from_sat(10_000));
     let description = warpline_till::Description::Text("tea".to_owned());
-    let wish = LightningWish { amount, description, valid_for_s: 3_600, is_public: false };
-    let invoice = customer.hold(sha256::Hash::hash(&preimage), wish, 8 * 80).unwrap().to_string();
+    let params = LightningWish { amount, description, valid_for_s: 3_600, is_public: false };
+    let invoice = customer.hold(sha256::Hash::hash(&preimage), params, 8 * 80).unwrap().to_string();
     let take = async {
         loop {
             // This fails after the payment is taken.

@@ -39,7 +39,7 @@ use warpline_till::{
 };
 
 /// The time for anything that must happen.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const CHAIN: u64 = 7_001;
 /// The time between two blocks of the chain, as `docs/bitcoin.md` suggests it.
 const BLOCK: Duration = Duration::from_secs(1);
@@ -181,7 +181,7 @@ pub(crate) async fn run<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'sta
 }
 
 pub(crate) async fn until(what: &str, is_true: impl Fn() -> bool) {
-    eventually!(what, is_true(), timeout_s = PATIENCE.as_secs());
+    eventually!(what, is_true(), timeout_s = TIMEOUT.as_secs());
 }
 
 /// Starts a chain on which the hub and the customer have a bitcoin.

@@ -169,9 +169,9 @@ fn signatures_are_checked_one_by_one() {
     assert_eq!(unsigned.add(signer, unsigned.sign(&key(2))), Err(wrong));
     let missing = SignatureError::Count { signer, expected: 3, found: 0 };
     assert_eq!(unsigned.add(signer, vec![]), Err(missing));
-    let stranger = public(OWNER);
-    let refusal = unsigned.add(stranger, unsigned.sign(&key(OWNER)));
-    assert_eq!(refusal, Err(SignatureError::NotASigner(stranger)));
+    let outsider = public(OWNER);
+    let refusal = unsigned.add(outsider, unsigned.sign(&key(OWNER)));
+    assert_eq!(refusal, Err(SignatureError::NotASigner(outsider)));
     for _ in 0..2 {
         unsigned.add(signer, unsigned.sign(&key(1))).unwrap();
         let missing = SignatureError::Missing { expected: 2, found: 1 };

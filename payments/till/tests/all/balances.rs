@@ -52,8 +52,8 @@ impl Order {
                 (self.arrived, self.has_used_lightning) = (self.arrived + sat, true);
             }
             6..10 => {
-                let wish = json!({ "refundVariant": "Custom", "customAmount": sat, "customCurrency": "sat" });
-                if let (200, refund) = world.refund(id, wish).await {
+                let params = json!({ "refundVariant": "Custom", "customAmount": sat, "customCurrency": "sat" });
+                if let (200, refund) = world.refund(id, params).await {
                     assert!(sat <= self.kept(), "{sat} of {self:?}");
                     self.refunds.push((refund["id"].as_str().unwrap().to_owned(), sat));
                 }
@@ -199,7 +199,7 @@ async fn history(seed: u64) {
 async fn each_satoshi_is_a_sale_a_refund_or_a_concern() {
     let seeds = std::env::var("WARPLINE_SHOP_SEEDS").unwrap_or_else(|_| "0..3".to_owned());
     let (first, end) = seeds.split_once("..").unwrap();
-    // A history mostly waits for the shop's next look.
+    // A history mostly waits for the shop's next poll.
     for seeds in Vec::from_iter(first.parse().unwrap()..end.parse().unwrap()).chunks(20) {
         for (seed, history) in
             Vec::from_iter(seeds.iter().map(|&seed| (seed, tokio::spawn(history(seed)))))

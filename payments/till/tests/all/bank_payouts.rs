@@ -57,14 +57,14 @@ impl World {
         for expected in ["88.50 PHP", "Payout, for Padala Bank", "moves no money between banks"] {
             assert!(page.contains(expected), "{expected}: {page}");
         }
-        let wish = json!({
+        let params = json!({
             "destination": {
                 "currency": "PHP", "name": "Aña Santos", "account": "12345678", "bic": "BNORPHMM"
             },
             "amount": 100,
             "currency": "EUR",
         });
-        let quote = self.call("POST", "/stores/till/quotes", wish).await.1;
+        let quote = self.call("POST", "/stores/till/quotes", params).await.1;
         let key: QuoteId = quote["id"].as_str().unwrap().parse().unwrap();
         let record = self.shop.take_quote(key).await.unwrap();
         self.pay_part(&record, 200_000_000).await;

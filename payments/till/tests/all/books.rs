@@ -54,8 +54,8 @@ async fn business() -> World {
     let payment = LightningPayment { payment_hash, amount, fee: Msat::new(1_234_567) };
     world.shop.receive(payment).await.unwrap();
     world.advance(2 * 24 * 3_600);
-    let wish = json!({ "refundVariant": "Custom", "customAmount": 20, "customCurrency": "EUR" });
-    let refund = key(&world.refund(invoice, wish).await.1);
+    let params = json!({ "refundVariant": "Custom", "customAmount": 20, "customCurrency": "EUR" });
+    let refund = key(&world.refund(invoice, params).await.1);
     world.post(&format!("/refund/{refund}"), "to=lncustomer").await;
     world.until_page(refund, "The money was sent.").await;
     let payment = json!({ "destination": "lnfriend", "amount": "0.00002", "approved": true });

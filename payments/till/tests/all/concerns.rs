@@ -145,7 +145,7 @@ async fn the_owner_hears_of_each_fault_of_a_source_of_blocks_and_of_its_end() {
         let watch = async |servers| tokio::spawn(sources(via, servers).await.watch(shop.clone()));
         let (mut watcher, mailbox) = (watch(Some(good)).await, Mailbox::default());
         world
-            .until("the first look", || {
+            .until("the first poll", || {
                 shop.height() == world.bitcoin.height() && shop.health().problems.is_empty()
             })
             .await;

@@ -168,8 +168,8 @@ impl Client {
     async fn remittances(&mut self) {
         let to =
             json!({ "currency": "PHP", "name": "Ana", "account": "12345678", "bic": "BNORPHMM" });
-        let wish = json!({ "destination": to, "amount": 100, "currency": "EUR" });
-        let quote = id(&self.call("POST ~/quotes", &[], wish).await);
+        let params = json!({ "destination": to, "amount": 100, "currency": "EUR" });
+        let quote = id(&self.call("POST ~/quotes", &[], params).await);
         let invoice = self.call("POST ~/quotes/{}/invoice", &[&quote], Value::Null).await;
         let record = self.world.record(id(&invoice).parse().unwrap());
         self.world.pay_part(&record, 200_000_000).await;

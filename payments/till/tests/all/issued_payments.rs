@@ -22,7 +22,7 @@ use crate::{
     world::{START, World},
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The keys of the node's first accounts. The first one is the issuer.
 const ISSUER: B256 = b256!("0xac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80");
 const PAYER: B256 = b256!("0x59c6995e998f97a5a0044966f0945389dc9e86dae88c7a8412f4603b6b78690d");
@@ -59,7 +59,7 @@ impl Chain {
     fn send(&self, from: B256, call: &impl SolCall) {
         let (key, input) = (Key::new(from), call.abi_encode().into());
         let sent = self.node.send(&key, self.money.token, U256::ZERO, input).unwrap();
-        assert!(self.node.wait(sent, PATIENCE).unwrap().unwrap().has_succeeded());
+        assert!(self.node.wait(sent, TIMEOUT).unwrap().unwrap().has_succeeded());
     }
 
     /// Pays a part of what a link asks for, as a wallet does after scanning the code.

@@ -21,9 +21,9 @@ pub(crate) struct FakeNode {
 }
 
 impl Lightning for FakeNode {
-    fn request(&self, wish: LightningWish) -> Requested {
-        let amount = wish.amount;
-        assert!(match wish.description {
+    fn request(&self, params: LightningWish) -> Requested {
+        let amount = params.amount;
+        assert!(match params.description {
             Description::Text(text) => text.starts_with("Tea & Biscuits"),
             Description::Hash(_) => true,
         });

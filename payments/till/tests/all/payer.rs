@@ -242,13 +242,13 @@ async fn states(world: &World) -> Vec<(&'static str, String)> {
     world.post(&format!("/i/{chosen}"), "amount=5").await;
     let invalid = world.sell(json!({})).await;
     world.shop.decide(invalid, Decision::Invalid, "test".to_owned()).await.unwrap();
-    let wish = json!({ "name": "Refund of order 17", "amount": "5", "currency": "EUR" });
+    let params = json!({ "name": "Refund of order 17", "amount": "5", "currency": "EUR" });
     let pull =
-        async || key(&world.call("POST", "/stores/till/pull-payments", wish.clone()).await.1);
+        async || key(&world.call("POST", "/stores/till/pull-payments", params.clone()).await.1);
     let (pull, held) = (pull().await, pull().await);
     world.post(&format!("/refund/{held}"), "to=ana@example.org").await;
-    let wish = json!({ "destination": "lnana", "amount": "100", "currency": "EUR" });
-    let quote = world.call("POST", "/stores/till/quotes", wish).await.1;
+    let params = json!({ "destination": "lnana", "amount": "100", "currency": "EUR" });
+    let quote = world.call("POST", "/stores/till/quotes", params).await.1;
     let (sent, record) = world.remittance("lnbo").await;
     world.settle(record.id).await;
     vec![
@@ -319,7 +319,7 @@ async fn the_texts_of_an_order_stay_text() {
     check("Paid", 2);
     browser.click("Receipt");
     check("Print", 3);
-    let wish = json!({ "name": HOSTILE, "description": text });
-    browser.open(&format!("{}/refund/{}", world.pages, key(&world.refund(id, wish).await.1)));
+    let params = json!({ "name": HOSTILE, "description": text });
+    browser.open(&format!("{}/refund/{}", world.pages, key(&world.refund(id, params).await.1)));
     check("Send me the money", 3);
 }

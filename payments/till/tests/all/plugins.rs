@@ -101,8 +101,8 @@ async fn the_key_of_a_web_shop_sends_no_money_and_makes_no_keys() {
     }
 
     let manager = world.key_with(&["sell", "view", "manage"]).await;
-    let wish = json!({ "label": "mine", "permissions": [WOOCOMMERCE[4]] });
-    let (status, error) = world.call_with(&manager, &[], "POST", "/api-keys", wish).await;
+    let params = json!({ "label": "mine", "permissions": [WOOCOMMERCE[4]] });
+    let (status, error) = world.call_with(&manager, &[], "POST", "/api-keys", params).await;
     let missing = "btcpay.store.cancreatenonapprovedpullpayments";
     assert_eq!((status, &error["missingPermission"]), (403, &json!(missing)));
 

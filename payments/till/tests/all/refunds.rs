@@ -187,8 +187,8 @@ async fn coins_without_a_confirmation_are_not_returned() {
     world.bitcoin.mine(1);
     let is_final = || world.record(id).invoice.final_payments(world.shop.height()).next().is_some();
     world.until("a confirmation", is_final).await;
-    let wish = json!({ "refundVariant": "CurrentRate" });
-    assert_eq!(world.refund(id, wish).await.1["amount"], "0.002");
+    let params = json!({ "refundVariant": "CurrentRate" });
+    assert_eq!(world.refund(id, params).await.1["amount"], "0.002");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -314,8 +314,8 @@ async fn wallets_pay_and_withdraw_on_their_own() {
 struct Narrow(RangeInclusive<Msat>);
 
 impl Lightning for Narrow {
-    fn request(&self, wish: LightningWish) -> Requested {
-        FakeNode::default().request(wish)
+    fn request(&self, params: LightningWish) -> Requested {
+        FakeNode::default().request(params)
     }
 
     fn offer(&self) -> Option<String> {

@@ -12,8 +12,8 @@ use crate::world::World;
 impl World {
     /// Asks for a quote on the page, and returns its key.
     async fn quote(&self, amount: &str, to: &str) -> QuoteId {
-        let wish = json!({ "destination": to, "amount": amount, "currency": "EUR" });
-        let (status, quote) = self.call("POST", "/stores/till/quotes", wish).await;
+        let params = json!({ "destination": to, "amount": amount, "currency": "EUR" });
+        let (status, quote) = self.call("POST", "/stores/till/quotes", params).await;
         assert_eq!(status, 200, "{quote}");
         quote["id"].as_str().unwrap().parse().unwrap()
     }
@@ -124,8 +124,8 @@ async fn a_customer_sees_what_arrives_and_then_it_arrives() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invoice_can_name_the_amount() {
     let world = World::with_lightning().await;
-    let wish = json!({ "destination": "lninvoice" });
-    let quote = world.call("POST", "/stores/till/quotes", wish).await.1;
+    let params = json!({ "destination": "lninvoice" });
+    let quote = world.call("POST", "/stores/till/quotes", params).await.1;
     assert_eq!(quote["arrives"], json!({ "amount": "1000", "currency": "sat" }), "{quote}");
     assert_eq!(quote["pays"], json!({ "amount": "0.51", "currency": "EUR" }), "{quote}");
     let path = format!("/stores/till/quotes/{}/invoice", quote["id"].as_str().unwrap());

@@ -13,7 +13,7 @@ use warpline_till::{Cashier, KeyInfo, Payout, Permission, RefundKey, Shop};
 use crate::world::{TPUB, World};
 
 /// Longer than any test.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 const PAYOUTS: &str = "/stores/till/payouts";
 const LISTED: &str = "lnlisted\nbcrt1qw508d6qejxtdg4y5r3zarvary0c5xw7kygt080\n";
 
@@ -84,7 +84,7 @@ impl World {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_held_refund_waits_for_a_person() {
-    let mut world = World::with_policy("echo hold looks like fraud", PATIENCE).await;
+    let mut world = World::with_policy("echo hold looks like fraud", TIMEOUT).await;
     let refund = world.take_refund("to=lncustomer").await;
     let id = world.held().await;
     world.restart(|_| {}).await;
@@ -122,7 +122,7 @@ async fn a_held_refund_waits_for_a_person() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_policy_learns_what_a_payment_is_for() {
-    let world = World::with_policy("cat > question; echo allow", PATIENCE).await;
+    let world = World::with_policy("cat > question; echo allow", TIMEOUT).await;
     let question = || -> Value {
         let question = fs::read_to_string(world.directory.path().join("question")).unwrap();
         serde_json::from_str(&question).unwrap()
@@ -152,7 +152,7 @@ async fn the_policy_learns_what_a_payment_is_for() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_payments_never_leave() {
-    let world = World::with_policy("echo refuse on the list", PATIENCE).await;
+    let world = World::with_policy("echo refuse on the list", TIMEOUT).await;
     let refund = world.take_refund("to=lncustomer").await;
     world.until_page(refund, "This refund is no longer valid.").await;
     let sent = world.send("lnfriend").await;
@@ -167,7 +167,7 @@ async fn refused_payments_never_leave() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_policy_learns_who_has_released_an_earlier_attempt() {
     let policy = "if grep -q '\"releasedBy\":\"Ana\"'; then echo allow; else echo hold; fi";
-    let world = World::with_policy(policy, PATIENCE).await;
+    let world = World::with_policy(policy, TIMEOUT).await;
     let refund = world.take_refund("to=lnfail").await;
     assert_eq!(world.release(&world.held().await).await, 200);
     world.until_page(refund, "There is no way to this node.").await;
@@ -194,7 +194,7 @@ async fn a_customer_cannot_name_destinations_without_end() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_policy_that_hangs_delays_only_its_own_payment() {
     let policy = "if grep -q lnslow; then sleep 1000; fi; echo allow";
-    let world = World::with_policy(policy, PATIENCE).await;
+    let world = World::with_policy(policy, TIMEOUT).await;
     let slow = world.send("lnslow").await;
     let other = world.send("lnfriend").await;
     world.until_state(other["id"].as_str().unwrap(), "Completed").await;
@@ -234,7 +234,7 @@ async fn an_answer_after_the_decision_of_a_person_changes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shop_killed_between_decision_and_payment_pays_once() {
-    let mut world = World::with_policy("echo asked >> asked; echo allow", PATIENCE).await;
+    let mut world = World::with_policy("echo asked >> asked; echo allow", TIMEOUT).await;
     let refund = world.open_refund(5_000).await;
     let node = world.node.clone().unwrap();
     node.hangs.store(true, Ordering::Relaxed);
@@ -253,7 +253,7 @@ async fn a_shop_killed_between_decision_and_payment_pays_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_people_release_a_payment_once() {
-    let world = World::with_policy("echo hold", PATIENCE).await;
+    let world = World::with_policy("echo hold", TIMEOUT).await;
     let sent = world.send("lnfriend").await;
     let id = sent["id"].as_str().unwrap();
     world.held().await;
@@ -268,7 +268,7 @@ async fn two_people_release_a_payment_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_policy_decides_before_a_merchant_pays_by_hand() {
-    let world = World::with_policy("grep -q bcrt1 && echo hold", PATIENCE).await;
+    let world = World::with_policy("grep -q bcrt1 && echo hold", TIMEOUT).await;
     let refund = world.take_refund("to=bcrt1qw508d6qejxtdg4y5r3zarvary0c5xw7kygt080").await;
     let id = world.held().await;
     assert_eq!(world.release(&id).await, 200);
@@ -281,7 +281,7 @@ async fn the_policy_decides_before_a_merchant_pays_by_hand() {
 /// `till withdraw` asks again after a restart, and when there is more money.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_withdrawal_needs_a_decision() {
-    let mut world = World::with_policy("echo hold", PATIENCE).await;
+    let mut world = World::with_policy("echo hold", TIMEOUT).await;
     world.paid_invoice(50_000).await;
     let plan = async |shop: &Shop, sat, index| {
         let to = shop.config().payout.as_ref().unwrap().address(index);
@@ -374,7 +374,7 @@ fn the_policy_in_the_documentation_reads_lists_as_people_save_them() {
 #[ignore = "needs Python"]
 async fn the_policy_in_the_documentation_decides() {
     let policy = program(1);
-    let world = World::with_policy("python3 policy.py", PATIENCE).await;
+    let world = World::with_policy("python3 policy.py", TIMEOUT).await;
     fs::write(world.directory.path().join("policy.py"), policy).unwrap();
     fs::write(world.directory.path().join("sanctions.txt"), LISTED).unwrap();
     for (to, state) in [

@@ -12,7 +12,7 @@ use crate::world::{TPUB, Via, World};
 
 /// 100 EUR at the rate of the tests.
 const SAT: u64 = 200_000;
-/// Within this many seconds, the shop looks at each invoice that is open or has just ended.
+/// Within this many seconds, the shop polls each invoice that is open or has just ended.
 const ROUND_S: u32 = 70;
 /// The time to pay, and the minute after it.
 const END_S: u32 = 960;
@@ -86,13 +86,13 @@ macro_rules! table {
         table!(@ esplora, &[Via::Esplora], $($any)* $($simulated)*);
         table!(@ electrum, &[Via::Electrum], $($any)* $($simulated)*);
     };
-    (@ $module:ident, $ways:expr, $($scenario:ident)*) => {
+    (@ $module:ident, $protocols:expr, $($scenario:ident)*) => {
         mod $module {
             use super::*;
             $(
                 #[tokio::test(flavor = "multi_thread")]
                 async fn $scenario() {
-                    scenarios::$scenario(World::watching($ways).await).await;
+                    scenarios::$scenario(World::watching($protocols).await).await;
                 }
             )*
         }
@@ -168,8 +168,8 @@ async fn a_node_reads_the_blocks_since_the_last_look_of_a_server() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_server_stands_in_for_the_first() {
-    for ways in [[Via::Esplora, Via::Electrum], [Via::Electrum, Via::Esplora]] {
-        let world = World::watching(&ways).await;
+    for protocols in [[Via::Esplora, Via::Electrum], [Via::Electrum, Via::Esplora]] {
+        let world = World::watching(&protocols).await;
         let id = world.sale().await;
         assert_eq!(world.servers[1].0.faults().requests(), 0);
         world.faults().refuse_each(1);

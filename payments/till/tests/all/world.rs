@@ -76,15 +76,15 @@ impl World {
         Self::open(Regtest::simulate().await.unwrap(), node, |_, _| {}).await.started().await
     }
 
-    /// A shop whose clock agrees with the network's. Each of `ways` gets servers of its own. Without any,
+    /// A shop whose clock agrees with the network's. Each of `protocols` gets servers of its own. Without any,
     /// the shop asks a node, which can be Bitcoin Core.
-    pub(crate) async fn watching(ways: &[Via]) -> Self {
-        let bitcoin = match ways {
+    pub(crate) async fn watching(protocols: &[Via]) -> Self {
+        let bitcoin = match protocols {
             [] => Regtest::start().await,
             _ => Regtest::simulate().await,
         };
         let mut world = Self::open(bitcoin.unwrap(), None, |_, _| {}).await;
-        for &via in ways {
+        for &via in protocols {
             world.servers.push((world.bitcoin.servers().await.unwrap(), via));
         }
         // The simulated blocks of the start are a second apart, so they reach into the future.

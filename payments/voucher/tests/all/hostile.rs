@@ -112,7 +112,7 @@ async fn of_two_requests_at_once_the_second_learns_the_total() {
     }
 }
 
-/// Strangers could use up the coins for fees, and then take back what they owe.
+/// Anonymous clients could use up the coins for fees, and then take back what they owe.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_coins_for_fees_are_kept_for_claims() {
     let node = Node::start();

@@ -106,14 +106,14 @@ impl Payer {
         self.message("refund", total, 0, &self.sign(total))
     }
 
-    fn message(&self, wish: &str, total: u64, price: u64, signature: &[u8]) -> HeaderMap {
+    fn message(&self, kind: &str, total: u64, price: u64, signature: &[u8]) -> HeaderMap {
         let ChannelConfig { payer, payerAuthorizer, receiver, receiverAuthorizer, token, .. } =
             &self.config;
         let message = json!({
             "x402Version": 2,
             "accepted": { "scheme": "batch-settlement", "amount": price.to_string() },
             "payload": {
-                "type": wish,
+                "type": kind,
                 "channelConfig": {
                     "payer": payer,
                     "payerAuthorizer": payerAuthorizer,

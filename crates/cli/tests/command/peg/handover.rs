@@ -61,9 +61,9 @@ fn write(world: &World) {
     world.start_version_2_of(&["a"], 1, "--chain-id 7001");
     let (node, account, next) = (world.node(), world.account(), world.key("b"));
     let start = |name, more: &str| world.operator(&world.program, name, &node, more);
-    let vote = |name: &str, at: &Server, wish: &str| {
+    let vote = |name: &str, at: &Server, operator_keys: &str| {
         let own = format!("--key {name}.key --operator {}", at.url);
-        world.peg(&format!("replace peg.toml {own} --threshold 1 --operators {wish}"));
+        world.peg(&format!("replace peg.toml {own} --threshold 1 --operators {operator_keys}"));
     };
     let deposit_address = |at: &Server| {
         world.peg(&format!("address peg.toml {account} --key user.key --operator {}", at.url))

@@ -11,7 +11,7 @@ use crate::node::Node;
 
 const KEY: &str = "0xac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80";
 const ACCOUNT: &str = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266";
-const MAKER: &str = "--mine auto --txpool.minimum-priority-fee 500000";
+const SEQUENCER: &str = "--mine auto --txpool.minimum-priority-fee 500000";
 const MINIMUM: &str = "0x7a120";
 
 /// A folder with a genesis file.
@@ -51,12 +51,12 @@ fn assert_suggests(node: &Node, tip: &str) {
 
 #[test]
 fn followers_learn_the_minimum_tip_of_the_block_maker() {
-    for (options, tip) in [(MAKER, MINIMUM), ("--mine auto", "0x0")] {
+    for (options, tip) in [(SEQUENCER, MINIMUM), ("--mine auto", "0x0")] {
         let folder = folder();
-        let maker = start(folder.path(), "maker", options);
-        let first = follow(folder.path(), "first", &maker);
+        let sequencer = start(folder.path(), "primary", options);
+        let first = follow(folder.path(), "first", &sequencer);
         let second = follow(folder.path(), "second", &first);
-        for node in [&maker, &first, &second] {
+        for node in [&sequencer, &first, &second] {
             assert_suggests(node, tip);
         }
     }
@@ -91,15 +91,15 @@ fn assert_wallets_pay(folder: &Path, node: &Node) {
 #[ignore = "needs cast, ethers and viem"]
 fn wallets_pay_through_the_block_maker() {
     let folder = folder();
-    assert_wallets_pay(folder.path(), &start(folder.path(), "maker", MAKER));
+    assert_wallets_pay(folder.path(), &start(folder.path(), "primary", SEQUENCER));
 }
 
 #[test]
 #[ignore = "needs cast, ethers and viem"]
 fn wallets_pay_through_a_follower() {
     let folder = folder();
-    let maker = start(folder.path(), "maker", MAKER);
-    assert_wallets_pay(folder.path(), &follow(folder.path(), "follower", &maker));
+    let sequencer = start(folder.path(), "primary", SEQUENCER);
+    assert_wallets_pay(folder.path(), &follow(folder.path(), "follower", &sequencer));
 }
 
 #[cfg(feature = "cluster")]
@@ -115,7 +115,7 @@ fn wallets_pay_through_a_member_of_a_cluster() {
         let address = format!("127.0.0.1:{}", warpline_testkit::free_port());
         let keys = folder.join(format!("{name}.pem"));
         let options =
-            format!("{MAKER} --cluster.listen {address} --cluster.keys {}", keys.display());
+            format!("{SEQUENCER} --cluster.listen {address} --cluster.keys {}", keys.display());
         (address, start(folder, name, &options))
     });
     for order in ["init", &format!("add {second}")] {

@@ -79,8 +79,8 @@ fn one_account_is_paid_by_many_and_spends_what_it_was_paid() {
 
 #[test]
 fn one_account_is_paid_by_many_and_others_look_at_it() {
-    let look = |index: usize| Tx::call(CAROL, CONTRACT).data(about(DAVE, &[index as u64]));
-    let txs = interleaved(payments(DAVE), 9, look);
+    let probe = |index: usize| Tx::call(CAROL, CONTRACT).data(about(DAVE, &[index as u64]));
+    let txs = interleaved(payments(DAVE), 9, probe);
     let outcome = crowd(Fork::London).contract(CONTRACT, ask(op::BALANCE)).txs(txs);
     let outcome = outcome.assert_all_equal();
     let paid = |count: u64| ether(1_000) + U256::from(count * (count + 1) / 2);

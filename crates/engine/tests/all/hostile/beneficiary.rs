@@ -92,12 +92,12 @@ fn it_is_delegated() {
 #[test]
 fn its_balance_depends_on_every_earlier_transaction() {
     // Stores the balance of the beneficiary in the slot in the first argument.
-    let look = Asm::new().op(op::COINBASE).op(op::BALANCE).arg(0).op(op::SSTORE);
+    let read_balance = Asm::new().op(op::COINBASE).op(op::BALANCE).arg(0).op(op::SSTORE);
     let txs = (0..24).map(|index| match index % 4 {
         3 => Tx::call(DAVE, CONTRACT).args(&[index]),
         n => Tx::pay([ALICE, BOB, CAROL][super::index(n)], NOBODY, 1),
     });
-    let outcome = case(Fork::London).contract(CONTRACT, look).txs(txs).assert_all_equal();
+    let outcome = case(Fork::London).contract(CONTRACT, read_balance).txs(txs).assert_all_equal();
     let per_transfer = 21_000 * 2;
     assert_eq!(outcome.slot(CONTRACT, 3), U256::from(3 * per_transfer));
     let gas = outcome.gas();
@@ -107,10 +107,10 @@ fn its_balance_depends_on_every_earlier_transaction() {
 
 #[test]
 fn its_balance_is_read_by_all() {
-    let look = Asm::new().op(op::COINBASE).op(op::BALANCE).arg(0).op(op::SSTORE);
+    let read_balance = Asm::new().op(op::COINBASE).op(op::BALANCE).arg(0).op(op::SSTORE);
     let outcome = Case::new(Fork::London)
         .fund_all((0..60).map(sender))
-        .contract(CONTRACT, look)
+        .contract(CONTRACT, read_balance)
         .txs((0..60).map(|index| Tx::call(sender(index), CONTRACT).args(&[index as u64])))
         .assert_all_equal();
     assert!(outcome.slot(CONTRACT, 59) > outcome.slot(CONTRACT, 58));
@@ -118,10 +118,10 @@ fn its_balance_is_read_by_all() {
 
 #[test]
 fn its_balance_is_read_in_a_frame_that_reverts() {
-    let look = Asm::new().op(op::COINBASE).op(op::BALANCE).op(op::POP).revert();
+    let read_balance = Asm::new().op(op::COINBASE).op(op::BALANCE).op(op::POP).revert();
     let outer = Asm::new().call(OTHER, 0).add_to_slot(0).push(1).add_to_slot(1);
     let outcome = case(Fork::Paris)
-        .contract(OTHER, look)
+        .contract(OTHER, read_balance)
         .contract(CONTRACT, outer)
         .txs([Tx::pay(ALICE, NOBODY, 1), Tx::call(BOB, CONTRACT), Tx::pay(CAROL, NOBODY, 1)])
         .tx(Tx::call(DAVE, CONTRACT))

@@ -57,13 +57,13 @@ fn a_contract_whose_code_another_one_had_before() {
 #[test]
 fn code_hash_of_what_is_absent_funded_deployed() {
     let address = ALICE.create(0);
-    let look = |slot| Tx::call(DAVE, CONTRACT).data(about(address, &[slot]));
+    let probe = |slot| Tx::call(DAVE, CONTRACT).data(about(address, &[slot]));
     let empty = U256::from_be_bytes(alloy_primitives::KECCAK256_EMPTY.0);
     for fork in [Fork::Petersburg, Fork::Istanbul, Fork::London, Fork::Osaka] {
         let outcome = case(fork)
             .contract(CONTRACT, ask(op::EXTCODEHASH))
-            .txs([look(0), Tx::pay(BOB, address, 1), look(1)])
-            .txs([Tx::create(ALICE, deployer(increment())), look(2)])
+            .txs([probe(0), Tx::pay(BOB, address, 1), probe(1)])
+            .txs([Tx::create(ALICE, deployer(increment())), probe(2)])
             .assert_all_equal();
         assert_eq!(outcome.slot(CONTRACT, 0), U256::ZERO);
         assert_eq!(outcome.slot(CONTRACT, 1), empty);
@@ -109,10 +109,12 @@ fn code_and_its_hash_belong_together() {
 #[test]
 fn creating_where_there_is_code_or_a_nonce_fails() {
     let init = deployer(increment());
-    let maker = Asm::new().create2(&init, 0, 0).store_top(1).sstore(2, 1);
+    let factory_code = Asm::new().create2(&init, 0, 0).store_top(1).sstore(2, 1);
     let child = create2_address(CONTRACT, 0, &init);
-    let with_maker = || case(Fork::London).contract(CONTRACT, maker.clone());
-    for block in [with_maker().contract(child, increment()), with_maker().account_nonce(child, 1)] {
+    let with_factory = || case(Fork::London).contract(CONTRACT, factory_code.clone());
+    for block in
+        [with_factory().contract(child, increment()), with_factory().account_nonce(child, 1)]
+    {
         let outcome = block
             .txs([Tx::call(ALICE, CONTRACT).gas(3_000_000), Tx::call(BOB, child)])
             .assert_all_equal();
@@ -124,9 +126,10 @@ fn creating_where_there_is_code_or_a_nonce_fails() {
 #[test]
 fn creating_where_an_earlier_transaction_created_fails() {
     let init = deployer(increment());
-    let maker = Asm::new().create2(&init, 0, 0).ops(&[op::ISZERO, op::ISZERO]).add_to_slot(1);
+    let factory_code =
+        Asm::new().create2(&init, 0, 0).ops(&[op::ISZERO, op::ISZERO]).add_to_slot(1);
     let outcome = case(Fork::London)
-        .contract(CONTRACT, maker)
+        .contract(CONTRACT, factory_code)
         .txs([ALICE, BOB, CAROL, DAVE].map(|from| Tx::call(from, CONTRACT)))
         .assert_all_equal();
     assert_eq!(outcome.slot(CONTRACT, 1), U256::ONE);
@@ -136,10 +139,10 @@ fn creating_where_an_earlier_transaction_created_fails() {
 #[test]
 fn creating_where_there_is_storage_only_fails() {
     let init = deployer(Asm::new().sload(0).store_top(1));
-    let maker = Asm::new().create2(&init, 0, 0).store_top(1);
+    let factory_code = Asm::new().create2(&init, 0, 0).store_top(1);
     let child = create2_address(CONTRACT, 0, &init);
     let outcome = case(Fork::Cancun)
-        .contract(CONTRACT, maker)
+        .contract(CONTRACT, factory_code)
         .balance(child, U256::ONE)
         .slot(child, 0, 5)
         .txs([Tx::call(ALICE, CONTRACT), Tx::call(BOB, child)])
@@ -152,11 +155,12 @@ fn creating_where_there_is_storage_only_fails() {
 #[test]
 fn creating_where_storage_was_deleted_with_the_empty_account_that_had_it_succeeds() {
     let init = deployer(Asm::new().sload(0).push(100).op(op::ADD).store_top(1));
-    let maker = Asm::new().create2(&init, 0, 0).ops(&[op::ISZERO, op::ISZERO]).add_to_slot(1);
+    let factory_code =
+        Asm::new().create2(&init, 0, 0).ops(&[op::ISZERO, op::ISZERO]).add_to_slot(1);
     let child = create2_address(CONTRACT, 0, &init);
     for fork in [Fork::Petersburg, Fork::London, Fork::Cancun, Fork::Prague] {
         let outcome = case(fork)
-            .contract(CONTRACT, maker.clone())
+            .contract(CONTRACT, factory_code.clone())
             .empty_account(child)
             .slot(child, 0, 5)
             .tx(Tx::pay(ALICE, child, 0))
@@ -196,11 +200,12 @@ fn a_contract_without_code() {
 #[test]
 fn contracts_that_create_contracts() {
     // Each call creates a child, whose address depends on the number of earlier ones.
-    let maker = Asm::new().create(&deployer(increment()), 0).op(op::DUP1).arg(0).op(op::SSTORE);
-    let maker = maker.op(op::EXTCODESIZE).add_to_slot(1_000);
+    let factory_code =
+        Asm::new().create(&deployer(increment()), 0).op(op::DUP1).arg(0).op(op::SSTORE);
+    let factory_code = factory_code.op(op::EXTCODESIZE).add_to_slot(1_000);
     let outcome = Case::new(Fork::London)
         .fund_all((0..25).map(sender))
-        .contract(CONTRACT, maker)
+        .contract(CONTRACT, factory_code)
         .txs((0..25).map(|index| Tx::call(sender(index), CONTRACT).args(&[index as u64])))
         .txs((0..25).map(|index| Tx::call(sender(index), CONTRACT.create(index as u64 + 1))))
         .assert_all_equal();
@@ -224,10 +229,10 @@ fn gas_of_a_new_account_depends_on_earlier_funding() {
 #[test]
 fn a_funded_precompile_has_a_code_hash() {
     let sha = Address::with_last_byte(2);
-    let look = |slot| Tx::call(DAVE, CONTRACT).data(about(sha, &[slot]));
+    let probe = |slot| Tx::call(DAVE, CONTRACT).data(about(sha, &[slot]));
     let outcome = case(Fork::London)
         .contract(CONTRACT, ask(op::EXTCODEHASH))
-        .txs([look(0), Tx::call(ALICE, sha).value(U256::ONE), look(1)])
+        .txs([probe(0), Tx::call(ALICE, sha).value(U256::ONE), probe(1)])
         .assert_all_equal();
     assert_eq!(outcome.slot(CONTRACT, 0), U256::ZERO);
     assert_ne!(outcome.slot(CONTRACT, 1), U256::ZERO);

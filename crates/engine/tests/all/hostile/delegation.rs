@@ -118,9 +118,9 @@ fn an_authority_that_sends_later_must_count_the_authorization() {
 #[test]
 fn a_creation_by_delegated_code_bumps_the_nonce() {
     let key = Key::new(1);
-    let maker = Asm::new().create(&deployer(increment()), 0).store_top(1);
+    let sequencer = Asm::new().create(&deployer(increment()), 0).store_top(1);
     let block = case(Fork::Prague)
-        .contract(CONTRACT, maker)
+        .contract(CONTRACT, sequencer)
         .delegated(key.address, CONTRACT)
         .account_nonce(key.address, 5)
         .fund(key.address)

@@ -290,11 +290,11 @@ fn from_cancun_on_created_and_destroyed_in_one_transaction_can_be_created_again(
 #[test]
 fn created_destroyed_and_funded_before_the_block() {
     let dies_at_birth = Asm::new().self_destruct(HEIR).build();
-    let maker = Asm::new().create2(&dies_at_birth, 3, 0).store_top(1);
+    let sequencer = Asm::new().create2(&dies_at_birth, 3, 0).store_top(1);
     let child = create2_address(CONTRACT, 0, &dies_at_birth);
     for fork in [Fork::Istanbul, Fork::Shanghai, Fork::Cancun] {
         let outcome = case(fork)
-            .contract(CONTRACT, maker.clone())
+            .contract(CONTRACT, sequencer.clone())
             .fund(CONTRACT)
             .balance(child, U256::from(20))
             .txs([revive(ALICE), Tx::pay(BOB, child, 4), revive(CAROL), Tx::pay(DAVE, child, 1)])

@@ -209,11 +209,11 @@ fn two_hot_slots_in_turn() {
 #[test]
 fn more_transactions_than_may_be_started_at_once() {
     // Independent payments, followed by transactions that all read the beneficiary.
-    let look = Asm::new().op(op::COINBASE).op(op::BALANCE).store_top(0);
+    let read_balance = Asm::new().op(op::COINBASE).op(op::BALANCE).store_top(0);
     let outcome = Case::new(Fork::London)
         .gas_limit(1_000_000_000)
         .fund_all((0..4_500).map(sender))
-        .contract(CONTRACT, look)
+        .contract(CONTRACT, read_balance)
         .txs((0..4_500).map(|index| match index % 500 {
             499 => Tx::call(sender(index), CONTRACT),
             _ => Tx::pay(sender(index), sender(index + 10_000), 1),

@@ -15,11 +15,11 @@ const AMSTERDAM: Fork = FORKS[5];
 
 #[test]
 fn a_block_has_the_chosen_slot_and_a_log_for_each_payment() {
-    let (mut maker, mut other) = (Driven::new(AMSTERDAM), Driven::new(AMSTERDAM));
+    let (mut proposer, mut other) = (Driven::new(AMSTERDAM), Driven::new(AMSTERDAM));
     // A payment to a new account also pays for its state (EIP-8037).
     let payment = signed(1, 0, |transaction| transaction.gas_limit = 300_000);
-    maker.result("eth_sendRawTransaction", &json!([payment]));
-    let built = maker.build(&json!(maker.head()), 28);
+    proposer.result("eth_sendRawTransaction", &json!([payment]));
+    let built = proposer.build(&json!(proposer.head()), 28);
     assert_eq!(built["executionPayload"]["slotNumber"], "0x7");
     follow(&mut other, &built);
     assert_eq!(other.result("eth_getBlockByNumber", &json!(["0x1", false]))["slotNumber"], "0x7");
@@ -103,13 +103,13 @@ fn a_false_access_list_leaves_nothing_in_the_trie() {
 }
 
 fn refuses_a_false_list_and_takes_the_true_one(payments: u8) {
-    let mut maker = Driven::new(AMSTERDAM);
-    let genesis = json!(maker.head());
+    let mut proposer = Driven::new(AMSTERDAM);
+    let genesis = json!(proposer.head());
     for nonce in 0..payments {
         let payment = signed(1, nonce.into(), |transaction| transaction.gas_limit = 300_000);
-        maker.result("eth_sendRawTransaction", &json!([payment]));
+        proposer.result("eth_sendRawTransaction", &json!([payment]));
     }
-    let built = maker.build(&genesis, 12);
+    let built = proposer.build(&genesis, 12);
     assert_eq!(
         built["executionPayload"]["transactions"].as_array().unwrap().len(),
         usize::from(payments)
@@ -122,7 +122,7 @@ fn refuses_a_false_list_and_takes_the_true_one(payments: u8) {
     sender.balance_changes.last_mut().unwrap().post_balance += U256::ONE;
     let expected = format!("step {payments}, balance of {}: the list says", sender.address);
     *member = json!(Bytes::from(alloy_rlp::encode(list)));
-    maker.rehash(&mut falsified);
+    proposer.rehash(&mut falsified);
 
     for is_side_branch in [false, true] {
         let mut node = Driven::new(AMSTERDAM);
@@ -141,20 +141,20 @@ fn refuses_a_false_list_and_takes_the_true_one(payments: u8) {
 
 #[test]
 fn the_builder_keeps_the_access_list_within_its_limit() {
-    let (mut maker, mut other) = (Driven::new(AMSTERDAM), Driven::new(AMSTERDAM));
+    let (mut proposer, mut other) = (Driven::new(AMSTERDAM), Driven::new(AMSTERDAM));
     for key in [1, 2] {
         // This creation reads new slots until its gas ends.
         let reader = signed(key, 0, |it| {
             (it.to, it.gas_limit) = (alloy_primitives::TxKind::Create, 15_000_000);
             it.input = format!("5b{}5f56", "5a5450".repeat(200)).parse().unwrap();
         });
-        maker.result("eth_sendRawTransaction", &json!([reader]));
+        proposer.result("eth_sendRawTransaction", &json!([reader]));
     }
     let withdrawal = |at| json!({"index": "0x1", "validatorIndex": "0x1", "amount": "0x1", "address": format!("0x{at:040x}")});
-    let mut attributes = maker.attributes(12);
+    let mut attributes = proposer.attributes(12);
     attributes["withdrawals"] = (4096..5296).map(withdrawal).collect();
-    let chosen = maker.choose(&json!(maker.head()), ZERO, attributes);
-    let built = maker.result("engine_getPayloadV6", &json!([chosen["payloadId"]]));
+    let chosen = proposer.choose(&json!(proposer.head()), ZERO, attributes);
+    let built = proposer.result("engine_getPayloadV6", &json!([chosen["payloadId"]]));
     assert_eq!(built["executionPayload"]["transactions"].as_array().unwrap().len(), 1);
     follow(&mut other, &built);
 }

@@ -143,12 +143,12 @@ fn a_node_is_syncing_while_it_lacks_blocks_of_its_consensus_client() {
 
 #[test]
 fn blocks_that_come_before_their_parent_are_kept() {
-    let (mut maker, mut node) = (Driven::new(FORKS[2]), Driven::new(FORKS[2]));
+    let (mut proposer, mut node) = (Driven::new(FORKS[2]), Driven::new(FORKS[2]));
     let mut blocks: Vec<Value> = Vec::new();
     for number in 0..4 {
-        send(&mut maker, 1, number);
-        let built = maker.build(&json!(maker.head()), 12 * (number + 1));
-        follow(&mut maker, &built);
+        send(&mut proposer, 1, number);
+        let built = proposer.build(&json!(proposer.head()), 12 * (number + 1));
+        follow(&mut proposer, &built);
         blocks.push(built);
     }
     let choose = |node: &mut Driven| {
@@ -160,7 +160,7 @@ fn blocks_that_come_before_their_parent_are_kept() {
     assert_eq!(choose(&mut node), "SYNCING");
     assert_eq!(node.new_payload(&blocks[0])["status"], "VALID");
     assert_eq!(choose(&mut node), "VALID");
-    assert_eq!(node.head(), maker.head());
+    assert_eq!(node.head(), proposer.head());
 }
 
 #[test]

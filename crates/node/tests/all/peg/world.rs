@@ -27,8 +27,8 @@ pub(crate) struct Bitcoin {
     pub(crate) height: Mutex<u8>,
     pub(crate) time: Mutex<Option<u64>>,
     pub(crate) anchor: Mutex<Option<BlockNumHash>>,
-    /// The key of the only block maker.
-    pub(crate) maker: Option<B256>,
+    /// The key of the only sequencer.
+    pub(crate) sequencer_key: Option<B256>,
     pub(crate) upgrade: Option<ContractUpgrade>,
     /// Whether the source allows any credits after the first, as with a wrong height in `[[replaced]]`.
     pub(crate) is_misled: bool,
@@ -73,7 +73,7 @@ impl CreditSource for Bitcoin {
 
 impl PegRules for Bitcoin {
     fn bind(&self, chain: &dyn PeggedChain) -> Result<String, PegError> {
-        let record = format!("{:?}", self.maker);
+        let record = format!("{:?}", self.sequencer_key);
         let is_same = chain.record().is_none_or(|stored| stored == record);
         Ok(is_same.then_some(record).ok_or("another peg")?)
     }
@@ -99,11 +99,11 @@ impl PegRules for Bitcoin {
     }
 
     fn needs_signature(&self, _: u64) -> bool {
-        self.maker.is_some()
+        self.sequencer_key.is_some()
     }
 
     fn sign(&self, _: u64, digest: B256) -> Result<B512, PegError> {
-        Ok(digest.concat_const(self.maker.unwrap()))
+        Ok(digest.concat_const(self.sequencer_key.unwrap()))
     }
 
     fn verify(&self, number: u64, digest: B256, signature: &B512) -> Result<(), PegError> {

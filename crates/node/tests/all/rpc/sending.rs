@@ -57,14 +57,14 @@ impl JsonRpc for Other {
 
 #[test]
 fn a_node_without_blocks_of_its_own_forwards_transactions() {
-    let maker = mining(Mining::Manual);
+    let sequencer = mining(Mining::Manual);
     let served = Served::new(&genesis(30_000_000));
-    let connection = BlockMaker(Arc::new(Other(maker.http)));
+    let connection = BlockMaker(Arc::new(Other(sequencer.http)));
     let node = Node::start_with(served, &config(), Some(connection));
     let mut http = node.http();
     let transaction = json!([signed(1, 0, |_| {})]).to_string();
     let hash = http.result("eth_sendRawTransaction", &transaction);
-    let waiting = maker.http().result("eth_getTransactionByHash", &json!([hash]).to_string());
+    let waiting = sequencer.http().result("eth_getTransactionByHash", &json!([hash]).to_string());
     assert_eq!(waiting["hash"], hash);
     let again = http.call("eth_sendRawTransaction", &transaction);
     assert_eq!(again["error"]["message"], "already known");

@@ -140,8 +140,10 @@ fn make_newer(path: &Path) {
 
 fn write_shop(world: &World) {
     let node = format!("--node {} --node-login user:password", world.bitcoin.address());
-    let ways = format!("--payout {TPUB} --lightning-listen 127.0.0.1:0");
-    world.till(&format!("init --network regtest --public-url http://shop.invalid {node} {ways}"));
+    let method_options = format!("--payout {TPUB} --lightning-listen 127.0.0.1:0");
+    world.till(&format!(
+        "init --network regtest --public-url http://shop.invalid {node} {method_options}"
+    ));
     world.write("contracts.json", &world.till("contracts"));
     let (payer, peer) = (Payer::start(&world.folder), Peer::start(world));
     let mut gate = world.gate(&payer);
@@ -165,9 +167,9 @@ fn write_shop(world: &World) {
     world.bitcoin.mine(1);
     world.wait_until(&by_bitcoin, "status", "Settled");
     let refund = |sat| {
-        let wish =
+        let params =
             json!({ "refundVariant": "Custom", "customAmount": sat, "customCurrency": "sat" });
-        world.post(&format!("{by_lightning}/refund"), &wish)
+        world.post(&format!("{by_lightning}/refund"), &params)
     };
     let paid = refund(PAID_REFUND_SAT);
     take_refund(world, &peer, &paid, PAID_REFUND_SAT);
@@ -232,7 +234,7 @@ fn assert_old_contents(world: &World) {
     assert!(world.till(&format!("audit check {seal}")).contains("entries are unchanged"));
 }
 
-/// Corrects the ways to pay in an answer of 420feae. That release gave a price in satoshis the rate 1,
+/// Corrects the payment methods in an answer of 420feae. That release gave a price in satoshis the rate 1,
 /// and its payments no destination.
 fn correct(answer: &mut Value) {
     for method in answer.as_array_mut().into_iter().flatten().filter(|it| it["rate"] == "1") {

@@ -140,9 +140,9 @@ impl History {
 
     /// An invoice without enough money refuses the refund. A customer leaves some refunds open.
     async fn refund(&mut self, id: InvoiceId) {
-        let wish =
+        let params =
             json!({ "refundVariant": "Custom", "customAmount": 3_333, "customCurrency": "sat" });
-        let (status, refund) = self.world.refund(id, wish).await;
+        let (status, refund) = self.world.refund(id, params).await;
         if status == 200 && self.random.random_bool(0.8) {
             let (key, to) = (key(&refund), self.random.random::<u64>());
             self.world.post(&format!("/refund/{key}"), &format!("to=ln{to}")).await;

@@ -196,7 +196,7 @@ async fn a_refund_is_made_once_and_for_the_typed_amount() {
     world.pay_by_lightning(id, 20_000).await;
     let (page, action) = (owner.get(&path(id)), format!("{}/refund", path(id)));
     let mut refund =
-        |wish, amount| owner.submit_to(&page, &action, &[("wish", wish), ("amount", amount)]);
+        |params, amount| owner.submit_to(&page, &action, &[("wish", params), ("amount", amount)]);
     assert_eq!(refund("paid", "2").shows("leave the amount empty").field("amount"), "2");
     for amount in ["", "10,01", "1.000", "-1"] {
         assert!(refund("other", amount).html.contains("role=\"alert\""), "{amount}");
@@ -243,8 +243,8 @@ async fn the_settings_decide_about_new_invoices_and_survive_a_restart() {
 async fn a_remittance_keeps_the_confirmations_for_its_amount() {
     let world = World::with_lightning().await;
     world.user("olga", Role::Owner).await.prefer(&[("confirmations", "6")]).shows("saved");
-    let wish = json!({ "destination": "lnfriend", "amount": "100", "currency": "EUR" });
-    let (status, quote) = world.call("POST", "/stores/till/quotes", wish).await;
+    let params = json!({ "destination": "lnfriend", "amount": "100", "currency": "EUR" });
+    let (status, quote) = world.call("POST", "/stores/till/quotes", params).await;
     assert_eq!(status, 200, "{quote}");
     let record =
         world.shop.take_quote(quote["id"].as_str().unwrap().parse().unwrap()).await.unwrap();
