@@ -41,7 +41,7 @@ pub enum RequestError {
     /// The node has answered with this error.
     #[error("the node cannot make a snapshot ({0}): stop the node, and run the command again")]
     Refused(String),
-    /// The node has answered with this error, which a stop does not remove.
+    /// The node has answered with this error. Stopping the node would not help.
     #[error("{0}")]
     NoState(String),
 }
@@ -86,12 +86,13 @@ pub fn request_state(
     }
 }
 
-/// The files of a database, and the connection during which its node keeps them.
-type Files = (Vec<warpline_storage::CheckpointFile>, Box<dyn Send>);
+/// The files of a checkpoint, and a guard. The node deletes none of them until the guard is
+/// dropped.
+type PinnedFiles = (Vec<warpline_storage::CheckpointFile>, Box<dyn Send>);
 
 /// As [`request`], for a list of files to copy.
 #[doc(hidden)]
-pub fn request_files(directory: &Path) -> Result<Files, RequestError> {
+pub fn request_files(directory: &Path) -> Result<PinnedFiles, RequestError> {
     #[cfg(unix)]
     return unix::request_files(directory);
     #[cfg(not(unix))]

@@ -18,7 +18,6 @@
 mod arrival;
 mod build;
 mod certified;
-mod claimed;
 mod descendants;
 mod durability;
 mod edit;
@@ -27,23 +26,24 @@ pub(crate) mod expected;
 mod finality;
 mod forced;
 pub(crate) mod fork;
+mod health_checks;
 mod history;
-mod kept;
 mod layers;
-mod left;
 mod loaded;
 pub(crate) mod log;
 pub(crate) mod metrics;
-mod moves;
 pub(crate) mod open;
+mod optimistic_root;
 mod parts;
+mod payload_store;
 mod peg;
 mod prefetch;
-mod promised;
 mod recent;
-mod review;
+mod reorged;
+mod reverts;
 mod rules;
 mod side;
+mod snapshot_tries;
 mod steps;
 mod view;
 pub(crate) mod witness;
@@ -77,14 +77,14 @@ pub use self::{
 use self::{
     descendants::Descendants,
     execute::Executed,
-    kept::KeptTries,
     peg::Peg,
     recent::RecentBlock,
     side::{Branch, SideBlock, SideBlocks},
+    snapshot_tries::SnapshotTries,
     writer::Writer,
 };
 pub(crate) use self::{
-    expected::{Expected, Keys},
+    expected::{ExpectedReads, Keys},
     layers::Layers,
     loaded::LoadedBlock,
     parts::BlockParts,
@@ -106,25 +106,25 @@ pub struct Chain {
     /// The trie after the head, with the nodes that it has read. `None` at the start and
     /// after a failure. The next block then reads it from the database.
     trie: Option<StateTrie>,
-    kept_tries: KeptTries,
-    /// Number of nodes that have changed since the trie was last examined.
+    snapshot_tries: SnapshotTries,
+    /// Number of trie nodes that have changed since `shrink_trie` last counted the cached ones.
     changed_nodes: usize,
     side_blocks: SideBlocks,
     descendants: Descendants,
     /// `None` without a consensus client.
-    promised: Option<promised::Promised>,
-    /// The edits since the head.
+    payload_store: Option<payload_store::PayloadStore>,
+    /// The account edits of a development node since the head. The next block contains them.
     edited: StateDiff,
     /// Verifies proof of work, if enabled.
     ethash: Option<Ethash>,
     /// Checks every change of a chain with a peg.
     peg: Option<Peg>,
     events: Option<EventSender>,
-    /// The receiver of new blocks with their parents.
+    /// Receives each new block with its pre-state.
     captures: Option<Sender<BlockOnParent>>,
     /// How the engine executes new blocks.
     pub(crate) strategy: Strategy,
-    /// Whether the chain is executing the blocks that a crash has left in its log.
+    /// Whether the chain is replaying its write-ahead log after a crash.
     replays_log: bool,
 }
 
@@ -307,13 +307,13 @@ impl Chain {
     }
 
     pub(crate) fn import_arrival(&mut self, arrival: Arrival) -> Result<Imported, ImportError> {
-        let imported = self.import_unmeasured(arrival);
+        let imported = self.import_inner(arrival);
         metrics::imported(&imported);
         imported
     }
 
-    fn import_unmeasured(&mut self, arrival: Arrival) -> Result<Imported, ImportError> {
-        // The writer may have brought blocks to the database.
+    fn import_inner(&mut self, arrival: Arrival) -> Result<Imported, ImportError> {
+        // The writer thread may have committed blocks since this view was taken.
         self.view = self.reader().view();
         let hash = arrival.block().hash;
         if self.view.number(hash)?.is_some() {
@@ -323,7 +323,8 @@ impl Chain {
         if !is_known && arrival.block().header.parent_hash == self.head().hash {
             return self.extend(arrival);
         }
-        // Side branches start in the database.
+        // A side branch executes on the stored state of its ancestor, so the database needs all
+        // blocks.
         self.commit()?;
         if !is_known {
             self.add_side_block(self.recovered(arrival)?, None)?;
@@ -349,13 +350,15 @@ impl Chain {
         Ok(())
     }
 
-    /// Waits until the database has all blocks of the chain. A crash can leave them to its log.
+    /// Waits until the database has committed all blocks, without an fsync. After a crash, the
+    /// write-ahead log restores them.
     fn commit(&mut self) -> Result<(), StorageError> {
         self.reader().committed(None)?;
         self.view = self.reader().view();
         Ok(())
     }
 
+    /// The values of the head that the fork choice compares.
     fn tip(&self) -> Tip {
         let StoredHeader { header, total_difficulty, .. } = self.view.head();
         let is_merged = if header.number == 0 {
@@ -412,12 +415,14 @@ impl Chain {
         block: Arc<RecentBlock>,
         trie: StateTrie,
     ) -> Result<Arc<EventBlock>, StorageError> {
-        // The reserve is there for the blocks of the log.
+        // Crash recovery may use the reserved disk space. Otherwise a node with a full disk could
+        // not start.
         if !self.replays_log {
             self.reader().check_space()?;
         }
         self.changed_nodes += block.changed_nodes();
-        // The log could not restore a block with edits, so the database gets it at once.
+        // Recovery executes logged blocks again, which cannot reproduce edits. So a block with
+        // edits skips the log, and is flushed at once.
         let has_edits = !mem::take(&mut self.edited).is_empty();
         self.view = self.writer.publish(Arc::clone(&block), !has_edits)?;
         if has_edits && self.writer.has_log() {
@@ -425,9 +430,9 @@ impl Chain {
         }
         self.trie = Some(trie);
         metrics::head(block.number());
-        self.note_blocks([(&*block.contents.block, &block.contents.receipts[..])])?;
+        self.update_peg_record([(&*block.contents.block, &block.contents.receipts[..])])?;
         self.announce(Vec::new(), vec![Arc::clone(&block.contents)]);
-        self.side_blocks.add(self.descendants.follow(block.header.hash));
+        self.side_blocks.add(self.descendants.rebase(block.header.hash));
         self.side_blocks.enforce_limits(&self.view, None)?;
         self.shrink_trie();
         Ok(Arc::clone(&block.contents))
@@ -458,27 +463,33 @@ impl Chain {
     /// Replaces the blocks after the ancestor of `branch` by the branch. All blocks must be
     /// written.
     fn reorganise(&mut self, branch: &Branch) -> Result<Imported, ImportError> {
+        assert!(self.view.recent().is_empty(), "a reorganisation would lose unwritten blocks");
         let (ancestor, head) = (branch.ancestor.header.number, self.head().header.number);
         // Bitcoin may have anchored a block while the branch was executed.
-        self.check_leave(ancestor)?;
+        self.check_revert_to(ancestor)?;
         branch.blocks.iter().try_for_each(|block| self.check_anchor(&block.incoming.block))?;
         let removed = self.blocks_after(ancestor)?;
-        self.keep_left(&removed)?;
+        // The removed blocks reach the disk before the revert, because Bitcoin may still anchor
+        // one.
+        self.save_reorged(&removed)?;
         let new_side_blocks = removed.iter().map(|removed| SideBlock::unexecuted(removed));
         let new_side_blocks = new_side_blocks.collect();
         let added: Vec<_> = branch.executed().collect();
+        // One transaction reverts and appends, so a crash leaves the old branch or the new one.
         let mut writer = self.database().writer()?;
         writer.revert_to(ancestor)?;
         let blocks = added.iter().map(|(block, executed)| executed.stored(&block.incoming.block));
         writer.append(&blocks.collect::<Vec<_>>())?;
         writer.commit(Durability::Durable)?;
         self.trie = None;
-        self.kept_tries.clear();
+        self.snapshot_tries.clear();
         self.view = self.writer.reload()?;
         metrics::head(self.head().header.number);
         self.side_blocks.replace(branch, new_side_blocks);
-        self.note_blocks(added.iter().map(|(it, done)| (&it.incoming.block, &done.receipts[..])))?;
-        self.side_blocks.add(self.descendants.follow(self.view.head().hash));
+        self.update_peg_record(
+            added.iter().map(|(it, done)| (&it.incoming.block, &done.receipts[..])),
+        )?;
+        self.side_blocks.add(self.descendants.rebase(self.view.head().hash));
         self.side_blocks.enforce_limits(&self.view, None)?;
         let event = |(block, executed): &(&SideBlock, &Executed)| {
             Arc::new(EventBlock {

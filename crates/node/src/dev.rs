@@ -1,8 +1,8 @@
 //! The development node: a replacement for anvil and Hardhat's node.
 //!
-//! This folder may import `rpc`, `sequencer` and `chain`, and only `service` imports it. The layers below own the
-//! seams: `rpc::Settings` and `rpc::Site`, `sequencer::Settings`, and `chain::fork::Origin`.
-//! Code that changes how a block is executed stays below, in `rollup` and `vm`.
+//! This folder may import `rpc`, `sequencer` and `chain`, and only `service` imports it. Those
+//! layers define the hooks that it implements, which the crate's documentation lists. Code that
+//! changes how a block is executed stays below, in `chain::edit`, `rollup` and `vm`.
 
 pub(crate) mod accounts;
 mod beacon;
@@ -19,14 +19,14 @@ mod terminal;
 pub(crate) mod tracker;
 
 use self::options::DevOptions;
-use crate::rpc::{RpcContext, Site};
+use crate::rpc::{RpcContext, ServerHooks};
 
 /// What the servers of this node offer besides JSON-RPC.
-pub(crate) fn site(context: &RpcContext) -> Site {
-    let site = Site { page: Some(page::respond), ..Site::default() };
-    let Some(options) = options_of(context) else { return site };
+pub(crate) fn server_hooks(context: &RpcContext) -> ServerHooks {
+    let hooks = ServerHooks { page: Some(page::respond), ..ServerHooks::default() };
+    let Some(options) = options_of(context) else { return hooks };
     let (dialect, server) = (options.dialect(), options.server.clone());
-    Site { dialect, server, routes: Some(beacon::route), ..site }
+    ServerHooks { dialect, server, routes: Some(beacon::route), ..hooks }
 }
 
 /// `None` unless this is a development node.

@@ -1,7 +1,7 @@
 //! Follows another node: fetches, executes and verifies each of its new blocks.
 //!
-//! The other node chooses the chain. After a reorganisation of the other node, this node finds the
-//! last common block and imports the new branch, unless that would remove a final block.
+//! The upstream node chooses the chain. After a reorganisation of the upstream node, this node
+//! finds the last common block and imports the new branch, unless that would remove a final block.
 
 pub(crate) mod certificates;
 mod finality;
@@ -28,35 +28,35 @@ use warpline_storage::StorageError;
 
 pub(crate) use self::upstreams::Upstreams;
 use self::{
-    finality::Position,
-    range::{BlockRange, Numbered},
+    finality::UpstreamStatus,
+    range::{BlockNumberJson, BlockRange},
 };
 use crate::{
     Arrival, Builder, Chain, ChainReader, ChainView, ImportError, Sequencer, Stopped,
-    chain::metrics, peg::Refusal, upstream::Upstream,
+    chain::metrics, peg::Refusal, upstream::LagMonitor,
 };
 
-/// The time between two requests for new blocks.
-const INTERVAL: Duration = Duration::from_millis(250);
-/// The same on a chain with countersigned blocks, where each payment waits for the operators' nodes.
-const SHORT_INTERVAL: Duration = Duration::from_millis(100);
-/// The time between a failure and the next attempt.
-const RETRY: Duration = Duration::from_secs(1);
-/// The time until a node that has refused a range gets that question again. It may have been upgraded.
-const RANGE_RETRY: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The poll interval on a sidechain with certificates, where finality waits for the operators'
+/// followers.
+const CERTIFIED_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// The time until `eth_getRawBlockRange` is tried again on a node that lacks it. The node may have
+/// been upgraded.
+const RANGE_PROBE_INTERVAL: Duration = Duration::from_secs(600);
 /// The maximum number of blocks that are fetched one by one before they are imported.
-const FETCHED_BLOCKS: u64 = 16;
+const MAX_SINGLE_FETCHES: u64 = 16;
 
 /// A connection to the node to follow.
 pub type Connection = Arc<dyn JsonRpc + Send + Sync>;
 
-/// The node that gets the transactions of this node's clients, because this node makes no blocks.
+/// The upstream sequencer, to which a follower forwards the transactions of its clients.
 #[derive(Clone)]
 pub struct BlockMaker(pub Connection);
 
 impl BlockMaker {
-    /// The nonce of the account's next transaction. `None` if the node does not answer. This node does not know
-    /// the transactions that wait there.
+    /// The account's pending nonce at the sequencer, whose mempool this node does not see. `None`
+    /// if the sequencer does not answer.
     pub(crate) fn next_nonce(&self, account: &Address) -> Option<u64> {
         let params = json!([account, "pending"]);
         let answers = self.0.send(&[RpcRequest { method: "eth_getTransactionCount", params }]);
@@ -71,10 +71,10 @@ impl fmt::Debug for BlockMaker {
     }
 }
 
-/// The most blocks that a reorganisation replaces. A chain keeps no longer side branches.
-const MAX_REPLACED: usize = 1024;
+/// The deepest reorganisation, in blocks. Side branches have the same limit.
+const MAX_REORG_DEPTH: usize = 1024;
 
-/// Why a block of the other node was not imported.
+/// Why a block of the upstream node was not imported.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FollowError {
     #[error(transparent)]
@@ -85,7 +85,7 @@ pub(crate) enum FollowError {
         "block {number}: {source}. If the operators have run `warpline peg upgrade`, start this node \
          with their peg.toml"
     )]
-    OtherState { number: u64, source: ImportError },
+    StateRootMismatch { number: u64, source: ImportError },
     #[error(transparent)]
     Peg(#[from] Refusal),
     #[error(transparent)]
@@ -93,7 +93,7 @@ pub(crate) enum FollowError {
     #[error("the other node has a different genesis block: it follows another chain")]
     OtherChain,
     #[error("block {0} is not part of the other node's chain")]
-    Lacks(B256),
+    NotCanonical(B256),
     #[error(
         "the finalized block {} ({}) is not part of the other node's chain. If that node has lost blocks, start it \
          with --peer and the URL of this one. If it has made other blocks, one of the two needs `warpline db rewind`",
@@ -103,10 +103,10 @@ pub(crate) enum FollowError {
     #[error("block {number} is {ahead_s} s ahead of this node's clock: correct the wrong clock")]
     Future { number: u64, ahead_s: u64 },
     #[error(
-        "the chains differ in more than {MAX_REPLACED} blocks: keep this --datadir, and start again \
+        "the chains differ in more than {MAX_REORG_DEPTH} blocks: keep this --datadir, and start again \
          with a new one"
     )]
-    TooDifferent,
+    ReorgTooDeep,
     #[error(transparent)]
     Stopped(#[from] Stopped),
     #[error(transparent)]
@@ -114,50 +114,52 @@ pub(crate) enum FollowError {
 }
 
 impl FollowError {
-    /// Whether this node has judged the other node's blocks. Their number is then no reason to doubt its own head.
-    pub(crate) fn is_refusal(&self) -> bool {
+    /// Whether this node has rejected the upstream blocks. A higher upstream head then does not
+    /// mean that this node is behind.
+    pub(crate) fn is_rejection(&self) -> bool {
         match self {
             Self::Import { source, .. } => match source.peg_refusal() {
                 Some(refusal) => !matches!(refusal, Refusal::ReadsBitcoin(_)),
                 None => matches!(source, ImportError::Rejected(_)),
             },
-            Self::OtherState { .. }
+            Self::StateRootMismatch { .. }
             | Self::Peg(_)
             | Self::LacksFinal(_)
             | Self::Future { .. }
-            | Self::TooDifferent => true,
+            | Self::ReorgTooDeep => true,
             Self::Fetch(_)
             | Self::Storage(_)
             | Self::OtherChain
-            | Self::Lacks(_)
+            | Self::NotCanonical(_)
             | Self::Stopped(_)
             | Self::Task(_) => false,
         }
     }
 
-    /// Whether this node cannot judge the block yet, for example because its bitcoin node is behind.
+    /// Whether this node cannot validate the block yet, for example because its bitcoin node is
+    /// behind.
     pub(crate) fn is_undecided(&self) -> bool {
         let Self::Import { source, .. } = self else { return false };
         source.peg_refusal().is_some_and(|refusal| !refusal.is_invalid())
     }
 }
 
-/// Another node, and the chain that takes its blocks.
+/// Fetches blocks from one upstream node or peer, and imports them.
 #[derive(Clone)]
-pub(crate) struct Followed {
+pub(crate) struct BlockFetcher {
     pub(crate) connection: Connection,
     pub(crate) remote: Arc<RemoteNode<Connection>>,
     /// Checks the credits of a chain without a peg; `None` if anything is allowed.
     credits: Option<Arc<dyn CreditSource>>,
     reader: ChainReader,
     sequencer: Sequencer,
-    /// When the node has last refused the method for ranges.
-    lacks_ranges: Arc<Mutex<Option<Instant>>>,
+    /// When the upstream node last failed to serve `eth_getRawBlockRange`.
+    range_failed_at: Arc<Mutex<Option<Instant>>>,
     /// The last block that an upstream node has called final.
     last_final: Arc<Mutex<Option<u64>>>,
 }
 
-impl Followed {
+impl BlockFetcher {
     pub(crate) fn new(
         connection: Connection,
         credits: Option<Arc<dyn CreditSource>>,
@@ -166,26 +168,27 @@ impl Followed {
     ) -> Self {
         let chain = sequencer.chain_config().clone();
         let remote = RemoteNode::new(Arc::clone(&connection), chain, StateFrom::default());
-        let (lacks_ranges, last_final) = Default::default();
+        let (range_failed_at, last_final) = Default::default();
         Self {
             connection,
             remote: Arc::new(remote),
             credits,
             reader,
             sequencer,
-            lacks_ranges,
+            range_failed_at,
             last_final,
         }
     }
 
-    /// The clock of the other node in seconds, if it tells.
+    /// The upstream node's Unix time in seconds, if it reports one.
     pub(crate) fn time(&self) -> Option<u64> {
         Some(BlockRange::fetch(&self.connection, 0, 0).ok()?.time.to())
     }
 
-    /// Asks for the blocks after the head, up to block `last`. `None` if the node must be asked for each one.
+    /// Fetches the blocks after the head, up to block `last`. `None` if the upstream node does not
+    /// serve ranges.
     fn range(&self, last: u64) -> Result<Option<BlockRange>, FetchError> {
-        if self.lacks_ranges.lock().is_some_and(|since| since.elapsed() < RANGE_RETRY) {
+        if self.range_failed_at.lock().is_some_and(|since| since.elapsed() < RANGE_PROBE_INTERVAL) {
             return Ok(None);
         }
         let head = self.reader.view().head().header.number;
@@ -195,47 +198,48 @@ impl Followed {
             last.saturating_sub(head).min(range::MAX_BLOCKS),
         ) {
             Ok(range) => return Ok(Some(range)),
-            // A proxy can refuse an unknown method with any status of HTTP.
+            // A proxy can reject an unknown method with any HTTP status. A standard method tells
+            // that from an outage.
             Err(FetchError::Transport(_)) => drop(self.remote.latest()?),
             Err(_) => {}
         }
-        // The first request may have failed by chance.
-        *self.lacks_ranges.lock() = self.time().is_none().then(Instant::now);
+        // The failure may be transient, so an empty range probes the method again.
+        *self.range_failed_at.lock() = self.time().is_none().then(Instant::now);
         Ok(None)
     }
 
-    /// Asks a node without ranges for its position.
-    fn position(&self) -> Result<Position, FetchError> {
+    /// Fetches the head and the finalized block with standard methods.
+    fn fetch_status(&self) -> Result<UpstreamStatus, FetchError> {
         let head = self.remote.latest()?;
         let block =
-            range::ask(&self.connection, "eth_getBlockByNumber", json!(["finalized", false]));
-        let block: Option<Numbered> = match block {
+            range::rpc_call(&self.connection, "eth_getBlockByNumber", json!(["finalized", false]));
+        let block: Option<BlockNumberJson> = match block {
             Err(error @ FetchError::Transport(_)) => return Err(error),
             block => block.ok().flatten(),
         };
-        Ok(Position { head, finalized: block.map(|block| block.number.to()) })
+        Ok(UpstreamStatus { head, finalized: block.map(|block| block.number.to()) })
     }
 
-    async fn next_blocks(&self, upstream: Upstream) -> Result<usize, FollowError> {
+    async fn next_blocks(&self, upstream: LagMonitor) -> Result<usize, FollowError> {
         let this = self.clone();
-        let ask = move || {
+        let poll = move || {
             let range = this.range(u64::MAX)?;
-            let of = |it: &BlockRange| {
-                Ok(Position { head: it.head.to(), finalized: it.finalized.map(|it| it.to()) })
+            let status_of = |it: &BlockRange| {
+                Ok(UpstreamStatus { head: it.head.to(), finalized: it.finalized.map(|it| it.to()) })
             };
-            let position = range.as_ref().map_or_else(|| this.position(), of)?;
-            upstream.announces(position.head);
-            Ok::<_, FetchError>((position, range))
+            let status = range.as_ref().map_or_else(|| this.fetch_status(), status_of)?;
+            upstream.record_upstream_head(status.head);
+            Ok::<_, FetchError>((status, range))
         };
-        let (position, range) = spawn_blocking(ask).await??;
-        let has_own_rule = self.is_for_development()
+        let (status, range) = spawn_blocking(poll).await??;
+        let has_own_finality = self.is_for_development()
             || self.sequencer.run(|it| it.chain().peg().is_some()).await?;
-        if has_own_rule {
-            return self.import_next(position.head, range).await;
+        if has_own_finality {
+            return self.import_next(status.head, range).await;
         }
-        self.expect(position);
-        let count = self.import_next(position.head, range).await?;
-        self.confirm(position, self.reader.view().head().header.number.min(position.head));
+        self.init_finality(status);
+        let count = self.import_next(status.head, range).await?;
+        self.advance_finality(status, self.reader.view().head().header.number.min(status.head));
         Ok(count)
     }
 
@@ -243,8 +247,8 @@ impl Followed {
         self.sequencer.chain_config().rules_at_genesis().is_for_development()
     }
 
-    /// Imports the next blocks of the other node, at most up to block `latest`. Returns their number.
-    /// The blocks before a refused one stay.
+    /// Imports the next blocks of the upstream node, at most up to block `latest`. Returns their
+    /// number. The blocks before a refused one stay.
     pub(crate) async fn import_towards(&self, latest: u64) -> Result<usize, FollowError> {
         let this = self.clone();
         self.import_next(latest, spawn_blocking(move || this.range(latest)).await??).await
@@ -256,8 +260,9 @@ impl Followed {
         range: Option<BlockRange>,
     ) -> Result<usize, FollowError> {
         let of_peg = |builder: &mut Builder| builder.chain().peg()?.record().final_block();
-        let (pegged, chosen) = (self.sequencer.run(of_peg).await?, self.final_block()?);
-        let final_block = [pegged, chosen].into_iter().flatten().max_by_key(|block| block.number);
+        let (peg_final, upstream_final) = (self.sequencer.run(of_peg).await?, self.final_block()?);
+        let final_block =
+            [peg_final, upstream_final].into_iter().flatten().max_by_key(|block| block.number);
         let (this, view) = (self.clone(), self.reader.view());
         let head = view.head().hash;
         let fetch = move || {
@@ -265,7 +270,7 @@ impl Followed {
             let mut add = |block: Result<_, _>| {
                 block.and_then(|it| this.check_time(it)).map(|it| blocks.push(it))
             };
-            let fetched = match range.filter(|range| continues(range, head)) {
+            let fetched = match range.filter(|range| extends_head(range, head)) {
                 Some(range) => (view.head().header.number + 1..)
                     .zip(&range.blocks)
                     .try_for_each(|(number, rlp)| add(Self::decode(rlp, number))),
@@ -285,11 +290,11 @@ impl Followed {
                 blocks.into_iter().try_for_each(|block| import(chain, credits.as_deref(), block))
             };
             self.sequencer
-                .run(|builder| builder.change_chain(|it| it.with_one_sync(import_all)))
+                .run(|builder| builder.change_chain(|it| it.with_group_commit(import_all)))
                 .await???;
         }
         fetched.map(|()| count).map_err(|error| match error {
-            FollowError::Peg(Refusal::Final(block)) if Some(block) == chosen => {
+            FollowError::Peg(Refusal::Final(block)) if Some(block) == upstream_final => {
                 FollowError::LacksFinal(block)
             }
             error => error,
@@ -301,7 +306,7 @@ impl Followed {
         match self
             .sequencer
             .clock()
-            .too_early(header.timestamp)
+            .excess_drift_s(header.timestamp)
             .filter(|_| !self.is_for_development())
         {
             Some(ahead_s) => Err(FollowError::Future { number: header.number, ahead_s }),
@@ -321,9 +326,9 @@ impl Followed {
     }
 }
 
-/// Repeats `round`, which returns the number of imported blocks, until `stopped` is true. The log gets the two messages
-/// when the rounds start to fail, and when they succeed again.
-async fn repeat<F: Future<Output = Result<usize, FollowError>>>(
+/// Repeats `round`, which returns the number of imported blocks, until `stopped` is true. Logs
+/// `failed` when the rounds start to fail, and `recovered` when they succeed again.
+async fn poll_until_stopped<F: Future<Output = Result<usize, FollowError>>>(
     round: impl Fn() -> F,
     interval: Duration,
     (failed, recovered): (&str, &str),
@@ -339,15 +344,15 @@ async fn repeat<F: Future<Output = Result<usize, FollowError>>>(
                 if count == 0 { interval } else { Duration::ZERO }
             }
             Err(FollowError::Stopped(_)) => return,
-            // The other node often sees a bitcoin block first. The health reports a longer wait.
-            Err(error) if error.is_undecided() => INTERVAL,
+            // The upstream node often sees a bitcoin block first. The health reports a longer wait.
+            Err(error) if error.is_undecided() => POLL_INTERVAL,
             Err(error) => {
                 // Each kind is reported once, because a failure may last for hours.
                 let kind = mem::discriminant(&error);
                 if reported.replace(kind) != Some(kind) {
                     tracing::error!(%error, "{failed}");
                 }
-                RETRY
+                RETRY_BACKOFF
             }
         };
         tokio::select! {
@@ -358,7 +363,7 @@ async fn repeat<F: Future<Output = Result<usize, FollowError>>>(
 }
 
 /// Whether `range` has only descendants of the block `head`, each the child of the one before.
-fn continues(range: &BlockRange, head: B256) -> bool {
+fn extends_head(range: &BlockRange, head: B256) -> bool {
     let child = |parent: B256, rlp: &Bytes| {
         let mut block = alloy_rlp::Header::decode_bytes(&mut &rlp[..], true).ok()?;
         let header = alloy_consensus::Header::decode_sealed(&mut block).ok()?;
@@ -391,13 +396,13 @@ fn import(
         ImportError::Rejected(Rejection::Verification(VerifyError::StateRoot { .. }))
             if chain.peg().is_some() =>
         {
-            FollowError::OtherState { number, source }
+            FollowError::StateRootMismatch { number, source }
         }
         source => FollowError::Import { number, source },
     })
 }
 
-/// Returns the headers of the other node that follow the last common block, oldest first.
+/// Returns the headers of the upstream node that follow the last common block, oldest first.
 fn new_heads(
     remote: &RemoteNode<Connection>,
     view: &ChainView,
@@ -424,8 +429,8 @@ fn new_heads(
         }
         number = number.checked_sub(1).ok_or(FollowError::OtherChain)?;
         heads.push(head);
-        if heads.len() > MAX_REPLACED {
-            return Err(FollowError::TooDifferent);
+        if heads.len() > MAX_REORG_DEPTH {
+            return Err(FollowError::ReorgTooDeep);
         }
     }
     if let Some(block) = final_block.filter(|block| block.number > latest) {
@@ -433,7 +438,7 @@ fn new_heads(
     }
     heads.reverse();
     let known = number + heads.len() as u64;
-    for number in known + 1..=latest.min(known + FETCHED_BLOCKS) {
+    for number in known + 1..=latest.min(known + MAX_SINGLE_FETCHES) {
         heads.push(remote.head(number)?);
     }
     Ok(heads)

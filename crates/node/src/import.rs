@@ -153,7 +153,8 @@ pub fn import_file_durably(
         Ok(decoder) => match import_all(chain, &blocks, durable_every, &mut progress) {
             // The decoder has ended: after the last block, or with a panic.
             Ok((done, Ended::EndOfFile)) => match decoder.join() {
-                // Unmerged files would slow down each read until the node writes again.
+                // Waits for compaction. Otherwise each read would be slower until the node writes
+                // again.
                 Ok(()) => chain
                     .finish()
                     .and_then(|()| chain.database().settle())
@@ -212,12 +213,12 @@ enum Ended {
 }
 
 /// Waits for the next block.
-fn wait<T>(blocks: &Receiver<T>, mut continues: impl FnMut() -> bool) -> Result<T, Ended> {
+fn wait<T>(blocks: &Receiver<T>, mut should_continue: impl FnMut() -> bool) -> Result<T, Ended> {
     loop {
         match blocks.recv_timeout(POLL_INTERVAL) {
             Ok(block) => return Ok(block),
             Err(RecvTimeoutError::Disconnected) => return Err(Ended::EndOfFile),
-            Err(RecvTimeoutError::Timeout) if continues() => {}
+            Err(RecvTimeoutError::Timeout) if should_continue() => {}
             Err(RecvTimeoutError::Timeout) => return Err(Ended::Stopped),
         }
     }
@@ -261,7 +262,7 @@ fn import_one(
 ) -> Result<(), ImportFileError> {
     let Decoded { number, raw, block } = decoded;
     let failed = |error| match error {
-        // This concerns the previous block.
+        // The writer has failed on an earlier block, so the error must not name this one.
         ImportError::Storage(error @ StorageError::Unwritten { .. }) => error.into(),
         error => ImportFileError::Block { number, offset: raw.offset, source: Box::new(error) },
     };

@@ -1,4 +1,5 @@
-//! What a node knows about its chain (ADR 0085). JSON-RPC, the mempool, expiry and the health checks all ask here.
+//! The sync status of a node: which blocks it has, and whether it may lack newer ones (ADR 0085).
+//! JSON-RPC, the mempool, history expiry and the health checks use it.
 
 use std::{fmt, ops::RangeInclusive};
 
@@ -6,19 +7,21 @@ use std::{fmt, ops::RangeInclusive};
 #[doc(hidden)]
 pub const RESTORED_FILE: &str = "restored";
 
-/// Whether blocks exist after the head.
+/// The sync stage, which says whether blocks exist after the head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// None do, except those that are on their way.
+    /// The node is synced. It lacks at most blocks that are in flight.
     Whole,
-    /// Other nodes or a file have some. A new or restored node assumes so.
+    /// Other nodes or a chain file have later blocks. A new or restored node assumes so.
     CatchingUp,
     /// This node has confirmed blocks up to this number, and has lost them.
     Healing(u64),
-    /// The node cannot tell, because it is out of touch with the source of its blocks, or refuses what that sends.
+    /// The node cannot tell, because it has lost contact with the source of its blocks, or rejects
+    /// them.
     Suspect,
 }
 
+/// The sync status of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Knowledge {
     pub(crate) stage: Stage,
@@ -26,8 +29,8 @@ pub(crate) struct Knowledge {
     pub(crate) blocks: RangeInclusive<u64>,
     /// Whether earlier blocks have expired, or were before the node's snapshot.
     pub(crate) has_gap: bool,
-    /// Whether a consensus client or an imported file chooses the head. That client needs to hear where the node is,
-    /// and takes a missing block as a reason to send it.
+    /// Whether a consensus client or an imported file chooses the head. The node then still answers
+    /// about blocks, because that client uses the answers to find out which blocks to send.
     pub(crate) is_directed: bool,
 }
 

@@ -3,6 +3,62 @@
 //!
 //! [`Chain`] checks each block against all rules and executes it in parallel. The database gets
 //! blocks later, many at a time. [`service`] runs a whole node.
+//!
+//! # Modules
+//!
+//! ```text
+//! clients ──▶ rpc ──▶ mempool ──▶ sequencer ──▶ chain ── batches ─────▶ database
+//!              ▲                                  │
+//!              └─────────── ChainView ◀───────────┴───── each block ──▶ write-ahead log
+//! ```
+//!
+//! Each of these layers imports only those after it:
+//!
+//! - `service` starts and connects the parts.
+//! - `dev` replaces anvil: its methods, state dumps, forks and a block explorer.
+//! - `rpc` has the JSON-RPC transport and the methods of all nodes.
+//! - `follow` imports the blocks of an upstream node.
+//! - `sequencer` is the thread that owns the chain, also in a node that only reads.
+//! - `chain` validates, builds and stores blocks, and prunes history.
+//!
+//! [`peg`] has the rules of a Bitcoin sidechain, [`snapshot`] starts a chain from a verified state,
+//! and [`backup`] copies the database of a running node.
+//!
+//! # Rules
+//!
+//! 1. Each change of a running node's chain is a task on the sequencer's thread.
+//! 2. A JSON-RPC call reads from one [`ChainView`], an immutable snapshot of the database and of
+//!    the newest blocks in memory.
+//! 3. A sequencer or follower appends each new head to the write-ahead log before readers see it. A
+//!    background thread commits blocks in batches, and a start replays the log (ADR 0031, ADR
+//!    0071).
+//! 4. One [`peg::Guard`] checks each change of a sidechain, wherever the block comes from (ADR
+//!    0051). The node has no Bitcoin client: it asks a
+//!    [`CreditSource`](warpline_chain::CreditSource).
+//! 5. Development settings that change execution are `DevRules`, and are stored with the genesis
+//!    block. [`DevOptions`] change only the node.
+//!
+//! # Hooks of the development node
+//!
+//! The layers below `dev` do not import it. They define hooks, which it implements:
+//!
+//! - `Dialect` (`dialect.rs`) selects the conventions of Geth, Hardhat or anvil.
+//! - `Extension` (`rpc/methods/extension.rs`) adds or replaces methods, and rewords errors.
+//! - `ServerHooks` (`rpc/transport/endpoint.rs`) serves pages and other HTTP routes.
+//! - `DevBehavior`, `Admission` and `Observer` (`sequencer/settings.rs`) change mining, check
+//!   transactions, and observe new blocks.
+//! - `UpstreamState` (`chain/fork.rs`) supplies the state before a fork's first block.
+//!
+//! # Adding a JSON-RPC method
+//!
+//! Write a function of a `Call` and its arguments in `rpc/methods`, or in `dev/methods` for
+//! development nodes only. List it in the file's `register` function: as `light` for a few reads,
+//! `heavy` for many reads or an execution, or `asynchronous` if it waits. Its prefix must be an
+//! existing [`config::Namespace`], because that enum is frozen.
+//!
+//! If the method takes a block or a transaction, also list it in two places. With `subject` in
+//! `dev/methods/forked.rs`, a fork asks its upstream node about earlier blocks. With `Subject::of`
+//! in `rpc/methods`, a syncing node withholds answers that could be wrong.
 
 pub mod backup;
 mod chain;

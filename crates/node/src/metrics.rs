@@ -27,7 +27,7 @@ use warpline_storage::Database;
 use crate::{Condition, Health, server_task};
 
 const CALLS: &str = "warpline_rpc_calls_total";
-const SECONDS: &str = "warpline_rpc_call_seconds";
+const CALL_SECONDS: &str = "warpline_rpc_call_seconds";
 const RUNNING: &str = "warpline_rpc_calls_running";
 const BATCHES: &str = "warpline_rpc_batches_total";
 const BATCH_SIZE: &str = "warpline_rpc_batch_calls";
@@ -47,14 +47,14 @@ const MAX_CONNECTIONS: usize = 256;
 /// server.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause after a connection could not be accepted, usually for lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The delay after a failed `accept`, usually for lack of file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Records a call and its error code, if it failed.
 pub(crate) fn called(method: &'static str, code: Option<i32>, time: Duration) {
     let outcome = code.map_or_else(|| "ok".to_owned(), |code| code.to_string());
     counter!(CALLS, "method" => method, "outcome" => outcome).increment(1);
-    histogram!(SECONDS, "method" => method).record(time.as_secs_f64());
+    histogram!(CALL_SECONDS, "method" => method).record(time.as_secs_f64());
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the size of a batch is limited")]
@@ -121,7 +121,7 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
     let builder = builder.set_buckets_for_metric(Matcher::Full(BATCH_SIZE.to_owned()), &sizes)?;
     let handle = builder.set_buckets(&BUCKETS)?.install_recorder()?;
     describe_counter!(CALLS, "calls, by method and outcome: ok, or the code of the error");
-    describe_histogram!(SECONDS, Unit::Seconds, "time from a call to its response, by method");
+    describe_histogram!(CALL_SECONDS, Unit::Seconds, "time from a call to its response, by method");
     describe_gauge!(RUNNING, "running calls");
     describe_counter!(BATCHES, "batches of calls");
     describe_histogram!(BATCH_SIZE, "calls in a batch");
@@ -140,8 +140,8 @@ pub struct MetricsServer {
 }
 
 impl MetricsServer {
-    /// Starts the server. It reports `ready` while `database` can be read and `health` has no
-    /// objection. Must be called within a tokio runtime.
+    /// Starts the server. `/ready` succeeds while `database` can be read and `health` is ready.
+    /// Must be called within a tokio runtime.
     ///
     /// # Errors
     /// Fails if the address cannot be used.
@@ -173,7 +173,7 @@ impl MetricsServer {
         let address = listener.local_addr()?;
         let (stopped, stop) = stop_channel();
         tracing::info!(%address, "serving metrics");
-        server_task::spawn(&stopped, accept(listener, Pages { recorder, ready }, stopped.clone()));
+        server_task::spawn(&stopped, accept(listener, Routes { recorder, ready }, stopped.clone()));
         Ok(Self { stop, address })
     }
 
@@ -191,28 +191,28 @@ impl MetricsServer {
     }
 }
 
-async fn accept(listener: TcpListener, pages: Pages, stopped: StopHandle) {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS.min(FileShares::current().private_port)));
+async fn accept(listener: TcpListener, routes: Routes, stopped: StopHandle) {
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS.min(FileShares::current().private_port)));
     let mut stop = pin!(stopped.clone().shutdown());
     loop {
         // Above the limit, connections wait in the queue of the operating system.
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             () = &mut stop => return,
         };
         let Ok((tcp, _)) = accepted else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
+            tokio::time::sleep(ACCEPT_BACKOFF).await;
             continue;
         };
-        let (pages, stopped) = (pages.clone(), stopped.clone());
+        let (routes, stopped) = (routes.clone(), stopped.clone());
         server_task::spawn(&stopped.clone(), async move {
             let respond = service_fn(move |request| {
-                std::future::ready(Ok::<_, Infallible>(pages.respond(&request)))
+                std::future::ready(Ok::<_, Infallible>(routes.respond(&request)))
             });
             let served = serve_with_graceful_shutdown(tcp, respond, stopped.shutdown());
             let _ = tokio::time::timeout(CONNECTION_TIMEOUT, served).await;
-            drop(place);
+            drop(permit);
         });
     }
 }
@@ -220,14 +220,14 @@ async fn accept(listener: TcpListener, pages: Pages, stopped: StopHandle) {
 /// Returns the number of the newest block, or why the process is not ready.
 type Ready = Arc<dyn Fn() -> Result<u64, String> + Send + Sync>;
 
-/// The pages of the server.
+/// The HTTP routes of the server.
 #[derive(Clone)]
-struct Pages {
+struct Routes {
     recorder: PrometheusHandle,
     ready: Ready,
 }
 
-impl Pages {
+impl Routes {
     fn respond(&self, request: &HttpRequest<Incoming>) -> HttpResponse {
         let (status, text) = match *request.method() {
             Method::GET | Method::HEAD => self.page(request.uri().path()),

@@ -1,8 +1,15 @@
-//! The peg as a rule of the chain.
+//! The consensus rules of a Bitcoin sidechain's two-way peg (ADR 0051).
 //!
 //! A chain has a peg if its genesis block has code at [`PEG_ADDRESS`](warpline_chain::PEG_ADDRESS).
-//! [`Chain`](crate::Chain) then asks a [`Guard`] before it takes, leaves or makes a block, whichever way
-//! the block comes. A block maker first [catches up](catch_up) with its peers.
+//! [`Chain`](crate::Chain) then asks a [`Guard`] before it imports, reverts or builds any block. A
+//! sequencer first [catches up](catch_up) with its peers.
+//!
+//! - A *credit* mints the coins of a peg-in. Blocks carry credits as EIP-4895 withdrawals.
+//! - A block *names* the bitcoin block up to which it has credited, in `parent_beacon_block_root`.
+//! - A *sweep* is a bitcoin transaction of the operators' multisig. Its *anchor* commits to a
+//!   block.
+//! - An *acceptance* is the operators' decision on the chain to pay peg-outs.
+//! - The *description* is the file `peg.toml`.
 //!
 //! This module uses no file, socket or clock, so a simulation can run it over a chain in memory.
 

@@ -1,7 +1,8 @@
 //! Lets a development node be an OP Stack rollup (ADR 0061).
 //!
-//! The chain, the pool and the database know only Ethereum's transactions and receipts. So a deposit travels in an
-//! envelope of Ethereum ([`warpline_op::envelope`]), and gets its real form at three borders:
+//! The chain, the mempool and the database know only Ethereum's transactions and receipts. So a
+//! deposit transaction is wrapped in an Ethereum envelope ([`warpline_op::envelope`]), and three
+//! modules unwrap it:
 //!
 //! ```text
 //! execution   blocks, traces and the page run on `OpStack`

@@ -22,13 +22,13 @@ pub use methods::{ArgumentError, EngineError, EngineFork, Inconsistency, RpcCont
 pub use transport::{RpcServerError, SecretError};
 pub(crate) use {
     methods::Settings,
-    transport::{Responding, Site},
+    transport::{ResponseFuture, ServerHooks},
 };
 
 use crate::{ChainReader, Concern, Health, config::RpcConfig, server_task};
 
-/// The time between two reviews of the node's health for the log.
-const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which the node checks its health, and logs the changes.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The running JSON-RPC servers. Dropping them stops them.
 #[derive(Debug)]
@@ -39,12 +39,12 @@ pub struct RpcServer {
 }
 
 impl RpcServer {
-    /// As [`start`](Self::start), with the settings of a layer above.
+    /// As [`start`](Self::start), with the settings and hooks that `dev` supplies.
     pub(crate) async fn start_with(
         config: &RpcConfig,
         context: RpcContext,
         settings: Settings,
-        site: Site,
+        hooks: ServerHooks,
     ) -> Result<Self, RpcServerError> {
         let reader = context.reader.clone();
         if config.authrpc.enabled {
@@ -55,16 +55,16 @@ impl RpcServer {
         let node = Arc::new(methods::Node::new(context, config.rpc.clone(), settings));
         let methods = methods::all(&node)?;
         let (stopped, stop) = stop_channel();
-        let send_all = methods::send_all(&node);
-        let addresses = transport::listen(config, &site, &methods, &send_all, &stopped).await?;
+        let send_batch = methods::send_batch(&node);
+        let addresses = transport::listen(config, &hooks, &methods, &send_batch, &stopped).await?;
         let authrpc = if config.authrpc.enabled {
             let mut methods = methods;
             methods.merge(methods::for_consensus(Arc::clone(&node))?)?;
-            Some(transport::listen_for_consensus(config, &methods, &send_all, &stopped).await?)
+            Some(transport::listen_for_consensus(config, &methods, &send_batch, &stopped).await?)
         } else {
             None
         };
-        server_task::spawn(&stopped, review_health(reader, stopped.clone().shutdown()));
+        server_task::spawn(&stopped, watch_health(reader, stopped.clone().shutdown()));
         methods::index_while_idle(Arc::clone(&node), stopped.clone());
         methods::maintain(node, stopped);
         Ok(Self { stop, addresses, authrpc })
@@ -85,7 +85,7 @@ impl RpcServer {
         self.authrpc
     }
 
-    /// Stops the servers as soon as the node is unfit.
+    /// Stops the servers as soon as the node's state may be wrong.
     pub(crate) fn stop_if_unfit(&self, health: Health) {
         let stop = self.stop.clone();
         tokio::spawn(async move {
@@ -107,10 +107,10 @@ impl RpcServer {
 }
 
 /// Logs the changes of the node's health until `stopped` is ready.
-async fn review_health(reader: ChainReader, stopped: impl Future<Output = ()>) {
+async fn watch_health(reader: ChainReader, stopped: impl Future<Output = ()>) {
     let mut stopped = std::pin::pin!(stopped);
-    while tokio::time::timeout(REVIEW_INTERVAL, &mut stopped).await.is_err() {
-        reader.review_database();
+    while tokio::time::timeout(HEALTH_INTERVAL, &mut stopped).await.is_err() {
+        reader.check_database_health();
         reader.health().review(reader.view().head().header.number);
     }
 }

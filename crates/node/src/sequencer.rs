@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Only this thread changes the chain, so no two changes can interfere. While it builds a block,
-//! new transactions gather in the pool. The next block takes them.
+//! new transactions gather in the mempool. The next block takes them.
 
 mod agreed;
 mod builder;
@@ -16,8 +16,8 @@ mod consensus;
 pub(crate) mod journal;
 mod schedule;
 mod settings;
+mod stuck;
 mod upcoming;
-mod waiting;
 
 use std::{
     io,
@@ -51,7 +51,7 @@ use crate::{
     },
 };
 
-pub(crate) use self::settings::{Admission, Conduct, Observer, Settings};
+pub(crate) use self::settings::{Admission, DevBehavior, Observer, Settings};
 pub use self::{
     agreed::Verdict,
     builder::{Builder, NextBlock},
@@ -59,12 +59,13 @@ pub use self::{
     consensus::{ChooseError, Chosen, ForkChoice},
 };
 
-/// Maximum number of announcements that wait for a slow receiver. Each has the hashes of one batch.
-const MAX_WAITING_ARRIVALS: usize = 1024;
-/// The same on a development node, where a test polls its filter after it has sent everything.
-const MAX_WAITING_DEV_ARRIVALS: usize = 1 << 15;
+/// The capacity of the broadcast channels for new transactions, in batches.
+const FEED_CAPACITY: usize = 1024;
+/// That capacity on a development node, where a test polls its filter after it has sent everything.
+const DEV_FEED_CAPACITY: usize = 1 << 15;
 
-/// The hash of a new transaction. A development node adds the transaction, because a revert leaves no trace of it.
+/// The hash of a new transaction. A development node adds the body, because `evm_revert` can remove
+/// it before a filter is polled.
 pub(crate) type NewTransaction =
     (B256, Option<Box<alloy_consensus::transaction::Recovered<warpline_primitives::Transaction>>>);
 
@@ -83,13 +84,13 @@ pub enum Mining {
 type Task = Box<dyn FnOnce(&mut Builder) + Send>;
 
 enum Message {
-    /// The pool has new transactions.
+    /// The mempool has new transactions.
     Transactions,
     Task(Task),
     Stop,
 }
 
-/// Gives clients access to the pool and the sequencer. Cheap to clone.
+/// Gives clients access to the mempool and the sequencer. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Sequencer {
     messages: Sender<Message>,
@@ -106,9 +107,9 @@ pub(crate) struct Shared {
     journal: Mutex<Option<journal::Journal>>,
     /// Announces the hashes of new transactions that the next block can contain.
     arrivals: broadcast::Sender<Arc<[B256]>>,
-    /// The same for filters and subscriptions, once there is one.
-    news: OnceLock<broadcast::Sender<Arc<[NewTransaction]>>>,
-    /// Receives all transactions that the pool accepts.
+    /// As `arrivals`, for filters and subscriptions. The first subscriber creates it.
+    transaction_feed: OnceLock<broadcast::Sender<Arc<[NewTransaction]>>>,
+    /// Receives all transactions that the mempool accepts.
     relay: OnceLock<mpsc::UnboundedSender<Arc<PooledTransaction>>>,
     /// The clients that wait for the outcome of a transaction, by its hash.
     waiting: Mutex<B256Map<Vec<oneshot::Sender<Outcome>>>>,
@@ -116,14 +117,14 @@ pub(crate) struct Shared {
     is_notified: AtomicBool,
     mines_at_once: AtomicBool,
     /// The block that the node needs to follow its consensus client.
-    missing: Mutex<Option<B256>>,
-    conduct: Conduct,
+    missing_block: Mutex<Option<B256>>,
+    behavior: DevBehavior,
     pub(crate) admission: Option<Arc<dyn Admission>>,
-    choices: Mutex<upcoming::Choices>,
+    next_params: Mutex<upcoming::NextBlockParams>,
     clock: Clock,
 }
 
-/// The outcome of a transaction that was in the pool.
+/// The outcome of a transaction that was in the mempool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// It is part of a block.
@@ -132,7 +133,7 @@ pub enum Outcome {
     Dropped(String),
 }
 
-/// A transaction that the pool has accepted.
+/// A transaction that the mempool has accepted.
 #[derive(Debug)]
 pub struct Accepted {
     /// The hash of the transaction.
@@ -144,10 +145,10 @@ pub struct Accepted {
     pub outcome: Option<oneshot::Receiver<Outcome>>,
 }
 
-/// Why a transaction was not added to the pool.
+/// Why a transaction was not added to the mempool.
 #[derive(Debug, thiserror::Error)]
 pub enum AddError {
-    /// The pool refuses the transaction.
+    /// The mempool refuses the transaction.
     #[error(transparent)]
     Refused(#[from] PoolError),
     /// The sender's account cannot be read.
@@ -180,20 +181,20 @@ impl Sequencer {
             decoder,
             pool: Mutex::new(Pool::new(config.pool.clone())),
             journal: Mutex::default(),
-            arrivals: broadcast::Sender::new(MAX_WAITING_ARRIVALS),
-            news: OnceLock::new(),
+            arrivals: broadcast::Sender::new(FEED_CAPACITY),
+            transaction_feed: OnceLock::new(),
             relay: OnceLock::new(),
             waiting: Mutex::default(),
             is_notified: AtomicBool::new(false),
             mines_at_once: AtomicBool::new(config.mining == Mining::Automatic),
-            missing: Mutex::default(),
-            conduct: config.conduct,
+            missing_block: Mutex::default(),
+            behavior: config.behavior,
             admission: config.admission,
-            choices: Mutex::default(),
+            next_params: Mutex::default(),
             clock: config.clock.clone(),
         });
         if shared.follows_geth() && !chain.config().rules_at_genesis().is_for_development() {
-            config.clock.guard();
+            config.clock.ignore_jumps();
         }
         let mut builder = Builder {
             awaits_peers: false,
@@ -210,11 +211,11 @@ impl Sequencer {
             timestamp_interval: None,
             next_block: NextBlock::default(),
             resets: 0,
-            last: Instant::now(),
+            last_attempt: Instant::now(),
             preview: None,
             observer: config.observer,
         };
-        builder.begin();
+        builder.init_pool();
         prepare(&mut builder)?;
         let thread = thread::Builder::new().name("sequencer".into());
         let (running, ended) = oneshot::channel();
@@ -242,7 +243,7 @@ impl Sequencer {
         &self.shared.clock
     }
 
-    /// Decodes signed transactions and adds them to the pool, in order. `wants_outcomes` says
+    /// Decodes signed transactions and adds them to the mempool, in order. `wants_outcomes` says
     /// whether the caller waits for [`Accepted::outcome`].
     pub fn add_encoded(
         &self,
@@ -266,7 +267,7 @@ impl Sequencer {
         Rules::new(&vm, &Header { number: head.number + 1, gas_limit, ..head })
     }
 
-    /// Adds transactions to the pool, in order; see [`add_encoded`](Self::add_encoded).
+    /// Adds transactions to the mempool, in order; see [`add_encoded`](Self::add_encoded).
     pub fn add(
         &self,
         transactions: Vec<Result<PooledTransaction, PoolError>>,
@@ -281,14 +282,14 @@ impl Sequencer {
         }
         let mut added = self.insert(transactions, wants_outcomes);
         for error in added.iter_mut().filter_map(|it| it.as_mut().err()) {
-            // A missing block may have paid the sender.
+            // The sender may have been funded in a block that this node lacks.
             if matches!(
                 error,
                 AddError::Refused(PoolError::Rule(warpline_calls::CallRule::Funds { .. }))
-            ) && let known = reader.knowledge()
-                && known.is_outdated()
+            ) && let status = reader.knowledge()
+                && status.is_outdated()
             {
-                *error = closed(&known.to_string());
+                *error = closed(&status.to_string());
             }
         }
         added
@@ -299,7 +300,7 @@ impl Sequencer {
         transactions: Vec<Result<PooledTransaction, PoolError>>,
         wants_outcomes: bool,
     ) -> Vec<Result<Accepted, AddError>> {
-        // Before the pool is locked, because the node of a forked chain may be slow.
+        // This runs before the mempool is locked, because a fork's upstream node may be slow.
         let transactions = match &self.shared.admission {
             Some(admission) => admission.check(self, transactions),
             None => transactions.into_iter().map(|it| Ok(it?)).collect(),
@@ -307,14 +308,16 @@ impl Sequencer {
         let senders = || transactions.iter().flatten().map(PooledTransaction::sender);
         let before = self.shared.reader.view();
         before.read_accounts(senders());
-        // A read can wait for the disk. A failed one is repeated below, for its error.
+        // Accounts are read outside the lock, because the disk may be slow. A failed read is
+        // repeated below, which reports its error.
         let unknown: AddressSet =
             self.with_pool(|pool| senders().filter(|it| !pool.is_known(it)).collect());
         let read = |sender| Some((sender, sender_account(&before.state(), sender).ok()?));
         let mut accounts: AddressMap<_> = unknown.into_iter().filter_map(read).collect();
-        // One lock for all. The sequencer takes it only between blocks.
+        // The whole batch is inserted under one lock. The sequencer takes it only between blocks.
         let mut pool = self.shared.pool.lock();
         let view = self.shared.reader.view();
+        // A new block may have changed the nonces and balances.
         if !Arc::ptr_eq(&before, &view) {
             accounts.clear();
         }
@@ -323,7 +326,7 @@ impl Sequencer {
         let database = self.shared.reader.database();
         let add = |transaction: Result<PooledTransaction, AddError>| {
             let transaction = Arc::new(transaction?);
-            // No block would take it before a restart.
+            // After a database fault, no block could include the transaction until a restart.
             database.fault().map_or(Ok(()), Err)?;
             let (hash, sender) = (*transaction.hash(), transaction.sender());
             let account = match accounts.get(&sender) {
@@ -350,29 +353,32 @@ impl Sequencer {
             Ok(Accepted { hash, waits_for, outcome })
         };
         let added: Vec<_> = transactions.into_iter().map(add).collect();
-        // The journal gets the transactions in the pool's order, but the pool does not wait for the write.
+        // The journal is locked before the mempool is released, so both have the same order. The
+        // write then blocks no user of the mempool.
         let mut journal = self.shared.journal.lock();
         drop(pool);
         if let Some(journal) = &mut *journal {
             journal.add(&new, self.shared.reader.health());
         }
         drop(journal);
-        self.shared.tell_dropped(dropped.into_iter().map(|(it, why)| (it, why.into())).collect());
+        self.shared.report_dropped(dropped.into_iter().map(|(it, why)| (it, why.into())).collect());
         if self.shared.arrivals.receiver_count() > 0 {
             let ready = added.iter().flatten().filter(|accepted| accepted.waits_for.is_none());
             // This fails only if the last receiver has just gone.
             let _ = self.shared.arrivals.send(ready.map(|accepted| accepted.hash).collect());
         }
-        if let Some(news) = self.shared.news.get().filter(|it| it.receiver_count() > 0) {
+        if let Some(transaction_feed) =
+            self.shared.transaction_feed.get().filter(|it| it.receiver_count() > 0)
+        {
             let ready = added
                 .iter()
                 .flatten()
                 .zip(&new)
                 .filter(|(accepted, _)| accepted.waits_for.is_none());
-            let whole = |it: &PooledTransaction| {
+            let body = |it: &PooledTransaction| {
                 self.shared.admission.is_some().then(|| Box::new(it.transaction().clone()))
             };
-            let _ = news.send(ready.map(|(_, it)| (*it.hash(), whole(it))).collect());
+            let _ = transaction_feed.send(ready.map(|(_, it)| (*it.hash(), body(it))).collect());
         }
         if !self.shared.is_notified.swap(true, Ordering::AcqRel) {
             // This fails only if the node stops.
@@ -417,24 +423,21 @@ impl Sequencer {
     }
 
     /// As [`arrivals`](Self::arrivals), for filters and subscriptions.
-    pub(crate) fn news(&self) -> broadcast::Receiver<Arc<[NewTransaction]>> {
-        let capacity = if self.shared.admission.is_some() {
-            MAX_WAITING_DEV_ARRIVALS
-        } else {
-            MAX_WAITING_ARRIVALS
-        };
-        self.shared.news.get_or_init(|| broadcast::Sender::new(capacity)).subscribe()
+    pub(crate) fn transaction_feed(&self) -> broadcast::Receiver<Arc<[NewTransaction]>> {
+        let capacity =
+            if self.shared.admission.is_some() { DEV_FEED_CAPACITY } else { FEED_CAPACITY };
+        self.shared.transaction_feed.get_or_init(|| broadcast::Sender::new(capacity)).subscribe()
     }
 
-    /// Returns a channel with all transactions that the pool accepts from now on; `None` if an earlier
-    /// call has returned one.
+    /// Returns a channel with all transactions that the mempool accepts from now on; `None` if an
+    /// earlier call has returned one.
     pub fn relay(&self) -> Option<mpsc::UnboundedReceiver<Arc<PooledTransaction>>> {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.shared.relay.set(sender).ok()?;
         Some(receiver)
     }
 
-    /// Removes transactions from the pool, and returns their number.
+    /// Removes transactions from the mempool, and returns their number.
     pub fn drop_transactions(&self, is_dropped: impl Fn(&PooledTransaction) -> bool) -> usize {
         let mut pool = self.shared.pool.lock();
         let mut dropped = pool.transactions();
@@ -445,7 +448,7 @@ impl Sequencer {
         drop(pool);
         self.shared.record_removal(dropped.iter().map(|it| *it.hash()));
         let reason = Outcome::Dropped("a client has removed it".to_owned());
-        self.shared.tell(dropped.iter().map(|dropped| (*dropped.hash(), reason.clone())));
+        self.shared.send_outcomes(dropped.iter().map(|dropped| (*dropped.hash(), reason.clone())));
         dropped.len()
     }
 
@@ -454,7 +457,7 @@ impl Sequencer {
         self.shared.pool.lock().close(reason);
     }
 
-    /// Calls `read` with the transaction pool. New transactions and blocks wait until it returns.
+    /// Calls `read` with the mempool. New transactions and blocks wait until it returns.
     pub fn with_pool<T>(&self, read: impl FnOnce(&Pool) -> T) -> T {
         read(&self.shared.pool.lock())
     }
@@ -469,7 +472,7 @@ impl Shared {
     }
 
     /// Sends the outcomes of transactions to the clients that wait for them.
-    fn tell(&self, outcomes: impl Iterator<Item = (B256, Outcome)>) {
+    fn send_outcomes(&self, outcomes: impl Iterator<Item = (B256, Outcome)>) {
         let mut waiting = self.waiting.lock();
         if waiting.is_empty() {
             return;
@@ -483,7 +486,7 @@ impl Shared {
     }
 }
 
-/// Reads the account of a sender for the pool.
+/// Reads the account of a sender for the mempool.
 fn sender_account(
     state: &ChainState,
     sender: Address,

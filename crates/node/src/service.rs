@@ -41,18 +41,18 @@ use crate::{
         journal::{self, Print},
     },
     event,
-    follow::{BlockMaker, Connection, Followed, Upstreams},
+    follow::{BlockFetcher, BlockMaker, Connection, Upstreams},
     import_file,
     peg::Refusal,
     rpc::{RpcContext, RpcServerError},
 };
 
-/// Events that wait for a slow receiver. They contain whole blocks. A receiver that misses events
+/// The capacity of the channel for chain events, which contain whole blocks. A receiver that lags
 /// reads the chain instead.
-const MAX_WAITING_EVENTS: usize = 64;
+const EVENT_CAPACITY: usize = 64;
 
 /// Time that connections and the import have to end.
-const GRACE: Duration = Duration::from_secs(5);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
 /// Interval between two progress messages of an import.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -102,7 +102,7 @@ impl fmt::Debug for ServiceConfig {
     }
 }
 
-/// Lets machines agree on new blocks while the node runs.
+/// Runs the consensus protocol of a cluster, such as Raft, beside the node.
 ///
 /// Gets the sequencer, which [awaits agreement](SequencerConfig::awaits_agreement). The future is dropped when
 /// the node stops. If it ends earlier, the node stops with its error.
@@ -186,8 +186,8 @@ pub async fn run(
     run_with_peers(chain, config, Vec::new(), started, shutdown).await
 }
 
-/// As [`run`]. A block maker [catches up](crate::peg::catch_up) with `peers` before it makes a block. A follower
-/// turns to them when its upstream node fails.
+/// As [`run`]. A sequencer [catches up](crate::peg::catch_up) with `peers` before it makes a block.
+/// A follower turns to them when its upstream node fails.
 ///
 /// # Errors
 /// As [`run`].
@@ -198,12 +198,12 @@ pub async fn run_with_peers(
     started: impl FnOnce(Listening),
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServiceError> {
-    let others = config.follow.iter().chain(&peers).cloned().collect();
+    let gossip_peers = config.follow.iter().chain(&peers).cloned().collect();
     let upstreams =
         config.follow.clone().map(|first| Upstreams::new(first, std::mem::take(&mut peers)));
     prepare(&mut chain, &config, !peers.is_empty())?;
     let checks_peg = chain.peg().is_some_and(|guard| guard.source().is_ok());
-    let events = event::channel(MAX_WAITING_EVENTS);
+    let events = event::channel(EVENT_CAPACITY);
     chain.announce_to(events.clone());
     let (reader, rules) = (chain.reader().clone(), chain.config().clone());
     let engine = engine_for_calls(&chain)?;
@@ -243,7 +243,8 @@ pub async fn run_with_peers(
     let health = reader.health().clone();
     let _backups = crate::backup::Server::start(reader.clone());
     if config.agreement.is_some() {
-        // No block is ever removed, but until the other machines answer, none is known to be the same there.
+        // A cluster never reverts a block. But a block is final only after other members have
+        // confirmed the same result.
         reader.set_finality(Finality::Blocks { safe: Some(u64::MAX), finalized: None });
     }
     let servers = Servers::start(context, &config, health.clone()).await?;
@@ -252,7 +253,7 @@ pub async fn run_with_peers(
     let agreement = agreement.map(|run| run(sequencer.clone(), reader.clone(), health.clone()));
 
     let (stop, stopped) = watch::channel(false);
-    let change = take_blocks(&config, upstreams, peers, &sequencer, &reader, stopped);
+    let sync = sync_blocks(&config, upstreams, peers, &sequencer, &reader, stopped);
     let mines = config.sequencer.as_ref().is_some_and(|it| it.mining != Mining::Manual);
     let agree = async {
         match agreement {
@@ -262,18 +263,19 @@ pub async fn run_with_peers(
     };
     let mut shutdown = pin!(shutdown);
     let mut agreed = Ok(());
-    // Without its thread, the node would go on with an old head.
+    // The node also stops if the sequencer's thread ends, because it would serve a stale head.
     tokio::select! {
         () = &mut shutdown => {}
         () = thread.ended() => {}
         () = state_file.save_regularly(&sequencer) => {}
-        _ = change => {}
-        _ = servers::tend(&sequencer) => {}
-        _ = peg::watch(&sequencer, &reader, others, mines), if checks_peg => {}
+        _ = sync => {}
+        _ = servers::maintain(&sequencer) => {}
+        _ = peg::watch(&sequencer, &reader, gossip_peers, mines), if checks_peg => {}
         ended = agree => agreed = ended,
     }
     if let Err(error) = &agreed {
-        // The cluster goes on without this machine, so its last calls must not take its head for the newest block.
+        // The cluster continues without this member, so the remaining calls must not treat its head
+        // as the latest block.
         reader.health().raise(Concern::Upstream, error);
         reader.health().set_behind(true);
     }
@@ -282,7 +284,7 @@ pub async fn run_with_peers(
     let _ = stop.send(true);
     servers.stop().await;
     let saved = state_file.save(&sequencer).await;
-    let chain = tokio::time::timeout(GRACE, spawn_blocking(|| thread.stop())).await;
+    let chain = tokio::time::timeout(SHUTDOWN_GRACE, spawn_blocking(|| thread.stop())).await;
     if chain.is_err() {
         // For example because a named pipe has no writer.
         warn!("an import does not end");
@@ -301,7 +303,7 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
         let failed = |source| ServiceError::Import { path: path.clone(), source };
         std::fs::metadata(path).map_err(failed)?;
     }
-    prepare_peg(chain, config, has_peers).map_err(|refusal| chain.failure(refusal))?;
+    prepare_peg(chain, config, has_peers).map_err(|refusal| chain.peg_error(refusal))?;
     info!(
         version = config.client_version,
         chain = chain.config().chain_id(),
@@ -330,7 +332,7 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
         chain.check_complete()?;
     }
     if has_consensus {
-        chain.keep_promises()?;
+        chain.open_payload_store()?;
     }
     chain.reader().health().starts(!config.imports.is_empty(), follows, is_in_cluster);
     let database = chain.database();
@@ -338,9 +340,10 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
         database.upgrade()?;
     }
     let is_restored = database.path().parent().is_some_and(|it| it.join(RESTORED_FILE).exists());
-    let is_old = is_restored || chain.head().header.number == 0 || chain.check_complete().is_err();
-    chain.reader().health().set_behind(has_other_nodes && is_old);
-    chain.reader().review_database();
+    let may_be_behind =
+        is_restored || chain.head().header.number == 0 || chain.check_complete().is_err();
+    chain.reader().health().set_behind(has_other_nodes && may_be_behind);
+    chain.reader().check_database_health();
     Ok(())
 }
 
@@ -350,7 +353,7 @@ fn prepare_peg(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Re
     {
         chain.bind_peg(Arc::clone(source))?;
     }
-    // A new block must not compete with those of the files either.
+    // The sequencer also waits for imports, because a new block would fork from those in the files.
     chain.set_awaits_peers(has_peers || !config.imports.is_empty());
     if has_peers {
         chain.reader().health().raise(Concern::Peers, "the node waits for the blocks of its peers");
@@ -370,7 +373,7 @@ fn prepare_peg(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Re
 }
 
 /// Imports the files, and then the blocks of other nodes, until the node stops.
-async fn take_blocks(
+async fn sync_blocks(
     config: &ServiceConfig,
     upstreams: Option<Arc<Upstreams>>,
     peers: Vec<Connection>,
@@ -384,28 +387,29 @@ async fn take_blocks(
         let has_peers = !peers.is_empty();
         let import = move |chain: &mut Chain| {
             // The health reports a failed sync.
-            let _ = chain.with_one_sync(|chain| import_files(chain, &paths, || !*stopped.borrow()));
+            let _ =
+                chain.with_group_commit(|chain| import_files(chain, &paths, || !*stopped.borrow()));
             chain.set_awaits_peers(has_peers);
         };
         sequencer.run(|builder| builder.change_chain(import)).await?;
     }
-    let followed = |connection| {
-        Followed::new(connection, config.credits.clone(), reader.clone(), sequencer.clone())
+    let new_fetcher = |connection| {
+        BlockFetcher::new(connection, config.credits.clone(), reader.clone(), sequencer.clone())
     };
     if let Some(upstreams) = upstreams {
         if config.rpc.authrpc.enabled {
-            followed(upstreams as Connection).fill_gaps(stopped).await;
+            new_fetcher(upstreams as Connection).fill_gaps(stopped).await;
         } else {
-            upstreams.follow(followed, stopped).await;
+            upstreams.follow(new_fetcher, stopped).await;
         }
     } else if !peers.is_empty() {
-        let maker = catch_up::Maker {
-            peers: peers.into_iter().map(followed).collect(),
+        let peer_sync = catch_up::PeerSync {
+            peers: peers.into_iter().map(new_fetcher).collect(),
             sequencer: sequencer.clone(),
             reader: reader.clone(),
             is_in_cluster: config.agreement.is_some(),
         };
-        return maker.keep_up().await;
+        return peer_sync.run().await;
     }
     pending().await
 }
@@ -418,15 +422,15 @@ fn engine_for_calls(chain: &Chain) -> Result<Engine, PoolError> {
     Engine::new(Ethereum::new(rules), config)
 }
 
-/// Imports files in order while `continues` returns true. If a file fails, the later ones are
+/// Imports files in order while `should_continue` returns true. If a file fails, the later ones are
 /// skipped, because they need its blocks. The node continues to serve.
-fn import_files(chain: &mut Chain, paths: &[PathBuf], continues: impl Fn() -> bool) {
+fn import_files(chain: &mut Chain, paths: &[PathBuf], should_continue: impl Fn() -> bool) {
     for (index, path) in paths.iter().enumerate() {
-        if !continues() {
+        if !should_continue() {
             return;
         }
         let file = path.display();
-        match import_path(chain, path, &continues) {
+        match import_path(chain, path, &should_continue) {
             Ok(done) => info!(
                 %file,
                 imported = done.imported,
@@ -454,7 +458,7 @@ fn is_stdin(path: &Path) -> bool {
 fn import_path(
     chain: &mut Chain,
     path: &Path,
-    continues: &impl Fn() -> bool,
+    should_continue: &impl Fn() -> bool,
 ) -> Result<ImportProgress, ImportFileError> {
     let file =
         if is_stdin(path) { ChainFile::from_reader(io::stdin()) } else { ChainFile::open(path)? };
@@ -465,6 +469,6 @@ fn import_path(
             let ImportProgress { number, imported, transactions, known, .. } = *progress;
             info!(number, imported, transactions, known, "importing");
         }
-        continues()
+        should_continue()
     })
 }

@@ -17,7 +17,7 @@ use warpline_chain::ChainConfig;
 use warpline_storage::{StoredHeader, View};
 
 #[cfg(unix)]
-pub(crate) use self::write::Prepared;
+pub(crate) use self::write::PreparedSnapshot;
 pub use self::{
     error::SnapshotFileError,
     file::read_unverified,
@@ -29,7 +29,7 @@ pub use self::{
 const EARLIER_BLOCKS: u64 = 256;
 
 /// The numbers of the blocks in the snapshot of `block`, in the order of the file.
-fn numbers(block: BlockNumHash) -> impl Iterator<Item = u64> {
+fn block_numbers(block: BlockNumHash) -> impl Iterator<Item = u64> {
     (block.number.saturating_sub(EARLIER_BLOCKS).max(1)..=block.number).rev()
 }
 

@@ -1,6 +1,6 @@
-//! Decides whether a follower is in step with its upstream node.
+//! Measures the replication lag of a follower, for its readiness check.
 //!
-//! A follower is ready while it has all blocks that the upstream node had [`MAX_DELAY`] ago. This one
+//! A follower is ready while it has all blocks that the upstream node had [`MAX_LAG`] ago. This one
 //! rule covers a slow, a stuck and a disconnected follower, at any block interval.
 
 use std::{fmt::Display, sync::Arc, time::Duration};
@@ -13,13 +13,13 @@ use warpline_replay::{JsonRpc, RpcRequest};
 use crate::{ChainReader, Concern, Health};
 
 /// How old the newest state of a ready follower can be.
-const MAX_DELAY: Duration = Duration::from_secs(10);
+const MAX_LAG: Duration = Duration::from_secs(10);
 /// The time between two `eth_syncing` requests to the upstream node.
-const ASK_INTERVAL: Duration = Duration::from_secs(2);
+const SYNCING_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Reports the progress of a follower to its [`Health`]. Clones share the state.
 #[derive(Clone)]
-pub(crate) struct Upstream {
+pub(crate) struct LagMonitor {
     reader: ChainReader,
     connection: Arc<dyn JsonRpc + Send + Sync>,
     lag: Arc<Mutex<Lag>>,
@@ -29,42 +29,42 @@ pub(crate) struct Upstream {
 struct Lag {
     health: Health,
     /// The oldest announced head that the follower has not reached.
-    goal: Option<Announced>,
-    newest: Option<Announced>,
-    /// The last answer to `eth_syncing`, and its time. A syncing node announces old heads.
+    target: Option<UpstreamHead>,
+    newest: Option<UpstreamHead>,
+    /// The last result of `eth_syncing`. A syncing node reports old heads.
     is_syncing: bool,
-    asked: Option<Instant>,
-    /// Whether the follower has refused the next block.
-    is_refused: bool,
+    polled_at: Option<Instant>,
+    /// Whether the follower has rejected the next block.
+    is_rejected: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Announced {
+struct UpstreamHead {
     head: u64,
     at: Instant,
 }
 
-impl Upstream {
+impl LagMonitor {
     pub(crate) fn new(reader: ChainReader, connection: Arc<dyn JsonRpc + Send + Sync>) -> Self {
         let lag = Lag { health: reader.health().clone(), ..Lag::default() };
         Self { reader, connection, lag: Arc::new(Mutex::new(lag)) }
     }
 
     /// Reports the head of the upstream node. May block for one request to that node.
-    pub(crate) fn announces(&self, latest: u64) {
+    pub(crate) fn record_upstream_head(&self, latest: u64) {
         let head = self.reader.view().head().header.number;
         let mut lag = self.lag.lock();
-        lag.announces(latest);
-        if latest > head && !lag.is_refused {
+        lag.record_upstream_head(latest);
+        if latest > head && !lag.is_rejected {
             lag.health.set_behind(true);
         }
         drop(lag);
-        self.ask_if_due();
+        self.poll_syncing_if_due();
     }
 
     /// Asks the upstream node whether it is syncing, unless its last answer is recent.
-    pub(crate) fn ask_if_due(&self) {
-        if self.lag.lock().asked.is_some_and(|at| at.elapsed() < ASK_INTERVAL) {
+    pub(crate) fn poll_syncing_if_due(&self) {
+        if self.lag.lock().polled_at.is_some_and(|at| at.elapsed() < SYNCING_POLL_INTERVAL) {
             return;
         }
         let request = RpcRequest { method: "eth_syncing", params: json!([]) };
@@ -72,7 +72,7 @@ impl Upstream {
         let answer = self.connection.send(&[request]).ok().and_then(|mut it| it.pop()?.ok());
         let mut lag = self.lag.lock();
         lag.is_syncing = answer.is_some_and(|it| it.get().starts_with('{'));
-        lag.asked = Some(Instant::now());
+        lag.polled_at = Some(Instant::now());
     }
 
     /// Whether the upstream node has last said that it may lack blocks.
@@ -83,48 +83,51 @@ impl Upstream {
     /// Reports that a round of imports has succeeded, possibly without a block.
     pub(crate) fn imported(&self) {
         let head = self.reader.view().head().header.number;
-        self.lag.lock().reaches(head);
+        self.lag.lock().record_local_head(head);
     }
 
     /// Reports that a round of imports has failed.
-    pub(crate) fn failed(&self, error: &impl Display, is_refusal: bool) {
+    pub(crate) fn failed(&self, error: &impl Display, is_rejection: bool) {
         let mut lag = self.lag.lock();
-        if is_refusal {
-            lag.is_refused = true;
+        if is_rejection {
+            lag.is_rejected = true;
             lag.health.set_behind(false);
         }
-        lag.explain(format_args!("cannot follow the upstream node: {error}"));
+        lag.report_lag(format_args!("cannot follow the upstream node: {error}"));
     }
 }
 
 impl Lag {
-    fn announces(&mut self, head: u64) {
-        self.newest = Some(Announced { head, at: Instant::now() });
+    fn record_upstream_head(&mut self, head: u64) {
+        self.newest = Some(UpstreamHead { head, at: Instant::now() });
         // A reorganisation can shorten the upstream chain.
-        self.goal = self.goal.filter(|goal| goal.head <= head).or(self.newest);
+        self.target = self.target.filter(|target| target.head <= head).or(self.newest);
         self.health.set_highest_block(head);
     }
 
-    fn reaches(&mut self, head: u64) {
-        self.is_refused = false;
+    fn record_local_head(&mut self, head: u64) {
+        self.is_rejected = false;
         if self.is_syncing {
-            return self.explain("the upstream node is syncing");
+            return self.report_lag("the upstream node is syncing");
         }
-        let mut announced = [self.newest, self.goal].into_iter().flatten();
+        let mut announced = [self.newest, self.target].into_iter().flatten();
         if let Some(reached) = announced.find(|it| it.head <= head) {
-            self.goal = None;
+            self.target = None;
             let reason = "the upstream node does not answer, or its next block takes too long";
-            self.health.postpone(Concern::Upstream, reached.at + MAX_DELAY, reason);
+            self.health.postpone(Concern::Upstream, reached.at + MAX_LAG, reason);
             // The upstream node has sent the blocks that a failed import has left out.
             self.health.clear(Concern::Import);
         }
         if let Some(newest) = self.newest.filter(|it| it.head > head) {
-            self.explain(format_args!("behind the upstream node: block {head} of {}", newest.head));
+            self.report_lag(format_args!(
+                "behind the upstream node: block {head} of {}",
+                newest.head
+            ));
         }
     }
 
-    fn explain(&self, reason: impl Display) {
-        self.health.raise_after(Concern::Upstream, MAX_DELAY, reason);
+    fn report_lag(&self, reason: impl Display) {
+        self.health.raise_after(Concern::Upstream, MAX_LAG, reason);
     }
 }
 
@@ -143,9 +146,9 @@ mod tests {
 
     /// Imports for a second, and returns whether the follower is ready.
     async fn round(lag: &mut Lag, upstream: u64, head: u64) -> bool {
-        lag.announces(upstream);
+        lag.record_upstream_head(upstream);
         advance(Duration::from_secs(1)).await;
-        lag.reaches(head);
+        lag.record_local_head(head);
         lag.health.condition() == Condition::Ready
     }
 
@@ -174,9 +177,9 @@ mod tests {
         let mut lag = follower();
         for _ in 0..30 {
             assert!(round(&mut lag, 7, 7).await);
-            lag.explain("one request has failed");
+            lag.report_lag("one request has failed");
         }
-        advance(MAX_DELAY).await;
+        advance(MAX_LAG).await;
         assert!(lag.health.sync_progress(7).is_some());
         lag.is_syncing = true;
         assert!(!round(&mut lag, 7, 7).await);

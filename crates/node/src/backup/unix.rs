@@ -26,43 +26,46 @@ use warpline_storage::{CheckpointFile, Database, SnapshotError, View};
 use super::RequestError;
 use crate::{
     ChainReader,
-    snapshot::{Prepared, SnapshotFileError},
+    snapshot::{PreparedSnapshot, SnapshotFileError},
 };
 
-/// The time between two searches for sockets.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which the node polls its data directory for sockets.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time in which a node must connect.
-const ANSWER: Duration = Duration::from_secs(30);
-/// The longest pause of a transfer. The database keeps old files while its snapshot is open.
-const STALL: Duration = Duration::from_secs(300);
-/// The most transfers at a time.
-const MAX_TRANSFERS: usize = 4;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The read and write timeout of a transfer. An open snapshot keeps the database from deleting
+/// files.
+const IO_TIMEOUT: Duration = Duration::from_secs(300);
+const MAX_CONCURRENT_TRANSFERS: usize = 4;
 const BUFFER_BYTES: usize = 1 << 16;
 const PREFIX: &str = "backup-";
 const SUFFIX: &str = ".sock";
-/// The byte of a request, and the first byte of an answer that has a snapshot. Any other answer is an
-/// error message.
-const SNAPSHOT: u8 = 1;
-/// The byte of a request for a snapshot file. After the answer, the command names the block, and gets a second answer.
-const STATE: u8 = 2;
-/// The byte of a request for the list of files. The node keeps them until the command closes the connection.
-const FILES: u8 = 3;
+/// Requests a stream of the whole database.
+const GET_DATABASE: u8 = 1;
+/// Requests a snapshot file. After the first [`OK`], the command sends the block number, and gets a
+/// second response.
+const GET_STATE: u8 = 2;
+/// Requests the list of files. The node keeps them until the command closes the connection.
+const GET_FILES: u8 = 3;
+/// The first byte of a successful response. Any other response is an error message.
+const OK: u8 = 1;
 
 /// The open directory of a database.
 struct Directory {
     path: PathBuf,
     handle: File,
     /// The user who owns the database.
-    owner: u32,
+    owner_uid: u32,
 }
 
 impl Directory {
     fn open(path: &Path) -> io::Result<Self> {
-        let owner = fs::metadata(path.join(Database::FILE_NAME))?.uid();
-        Ok(Self { path: path.to_owned(), handle: File::open(path)?, owner })
+        let owner_uid = fs::metadata(path.join(Database::FILE_NAME))?.uid();
+        Ok(Self { path: path.to_owned(), handle: File::open(path)?, owner_uid })
     }
 
-    /// The address of a socket has about 100 bytes. Linux has a short name for each open directory.
+    /// The path of the socket `name`. `sun_path` holds only about 100 bytes, so on Linux a longer
+    /// path goes through `/proc/self/fd`.
     fn address(&self, name: &str) -> PathBuf {
         let path = self.path.join(name);
         if cfg!(target_os = "linux") && SocketAddr::from_pathname(&path).is_err() {
@@ -72,7 +75,7 @@ impl Directory {
     }
 
     /// The names of the sockets that wait for the node. Removes those that a killed command has left.
-    fn requests(&self) -> io::Result<Vec<String>> {
+    fn waiting_sockets(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.path)?.flatten() {
             let name = entry.file_name().into_string().unwrap_or_default();
@@ -81,7 +84,7 @@ impl Directory {
                 && let Ok(metadata) = entry.metadata()
                 && metadata.file_type().is_socket()
             {
-                if metadata.modified()?.elapsed().is_ok_and(|age| age > STALL) {
+                if metadata.modified()?.elapsed().is_ok_and(|age| age > IO_TIMEOUT) {
                     let _ = fs::remove_file(entry.path());
                 } else {
                     names.push(name);
@@ -92,15 +95,15 @@ impl Directory {
     }
 
     /// Returns a blocking stream if the other end belongs to root, this user or the database's owner.
-    fn trust(&self, stream: UnixStream) -> io::Result<net::UnixStream> {
-        let own = UnixStream::pair()?.0.peer_cred()?.uid();
-        if ![0, own, self.owner].contains(&stream.peer_cred()?.uid()) {
+    fn authenticate(&self, stream: UnixStream) -> io::Result<net::UnixStream> {
+        let own_uid = UnixStream::pair()?.0.peer_cred()?.uid();
+        if ![0, own_uid, self.owner_uid].contains(&stream.peer_cred()?.uid()) {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
         let stream = stream.into_std()?;
         stream.set_nonblocking(false)?;
-        stream.set_read_timeout(Some(STALL))?;
-        stream.set_write_timeout(Some(STALL))?;
+        stream.set_read_timeout(Some(IO_TIMEOUT))?;
+        stream.set_write_timeout(Some(IO_TIMEOUT))?;
         Ok(stream)
     }
 }
@@ -108,14 +111,14 @@ impl Directory {
 pub(super) fn request(directory: &Path) -> Result<BufReader<net::UnixStream>, RequestError> {
     let stream = await_node(directory).map_err(RequestError::Socket)?;
     let stream = stream.ok_or(RequestError::NoAnswer)?;
-    ask(&stream, &[SNAPSHOT], RequestError::Refused)?;
+    send_request(&stream, &[GET_DATABASE], RequestError::Refused)?;
     Ok(BufReader::with_capacity(BUFFER_BYTES, stream))
 }
 
-pub(super) fn request_files(directory: &Path) -> Result<super::Files, RequestError> {
+pub(super) fn request_files(directory: &Path) -> Result<super::PinnedFiles, RequestError> {
     let stream = await_node(directory).map_err(RequestError::Socket)?;
     let (mut stream, mut list) = (stream.ok_or(RequestError::NoAnswer)?, Vec::new());
-    ask(&stream, &[FILES], RequestError::Refused)?;
+    send_request(&stream, &[GET_FILES], RequestError::Refused)?;
     stream.read_to_end(&mut list).map_err(RequestError::Socket)?;
     let files =
         alloy_rlp::decode_exact(list).map_err(|it| RequestError::Socket(io::Error::other(it)))?;
@@ -128,30 +131,30 @@ pub(super) fn request_state(
 ) -> Result<BufReader<net::UnixStream>, RequestError> {
     let stream = await_node(directory).map_err(RequestError::Socket)?;
     let stream = stream.ok_or(RequestError::NoAnswer)?;
-    ask(&stream, &[STATE], RequestError::Refused)?;
+    send_request(&stream, &[GET_STATE], RequestError::Refused)?;
     let block =
         [&[number.is_some().into()][..], &number.unwrap_or_default().to_be_bytes()].concat();
-    ask(&stream, &block, RequestError::NoState)?;
+    send_request(&stream, &block, RequestError::NoState)?;
     Ok(BufReader::with_capacity(BUFFER_BYTES, stream))
 }
 
-/// Sends a question, and reads the first byte of the answer, or else the message for `refused`.
-fn ask(
+/// Sends a request, and expects [`OK`]. `to_error` wraps the node's error message.
+fn send_request(
     mut stream: &net::UnixStream,
-    question: &[u8],
-    refused: fn(String) -> RequestError,
+    bytes: &[u8],
+    to_error: fn(String) -> RequestError,
 ) -> Result<(), RequestError> {
     let mut answer = vec![0];
-    let asked = stream.write_all(question).and_then(|()| stream.read_exact(&mut answer));
-    asked.map_err(RequestError::Socket)?;
-    if answer != [SNAPSHOT] {
+    let sent = stream.write_all(bytes).and_then(|()| stream.read_exact(&mut answer));
+    sent.map_err(RequestError::Socket)?;
+    if answer != [OK] {
         stream.take(BUFFER_BYTES as u64).read_to_end(&mut answer).map_err(RequestError::Socket)?;
-        return Err(refused(String::from_utf8_lossy(&answer).into_owned()));
+        return Err(to_error(String::from_utf8_lossy(&answer).into_owned()));
     }
     Ok(())
 }
 
-/// Waits for the node's connection. `None` after [`ANSWER`].
+/// Waits for the node's connection. `None` after [`CONNECT_TIMEOUT`].
 fn await_node(directory: &Path) -> io::Result<Option<net::UnixStream>> {
     let directory = Directory::open(directory)?;
     let address = directory.address(&format!("{PREFIX}{:08x}{SUFFIX}", rand::random::<u32>()));
@@ -159,10 +162,10 @@ fn await_node(directory: &Path) -> io::Result<Option<net::UnixStream>> {
         let listener = UnixListener::bind(&address)?;
         let accept = async {
             // Otherwise, a node without privileges could not connect to a socket of root.
-            lchown(&address, Some(directory.owner), None)?;
-            directory.trust(listener.accept().await?.0)
+            lchown(&address, Some(directory.owner_uid), None)?;
+            directory.authenticate(listener.accept().await?.0)
         };
-        let accepted = timeout(ANSWER, accept).await;
+        let accepted = timeout(CONNECT_TIMEOUT, accept).await;
         let _ = fs::remove_file(&address);
         accepted.ok().transpose()
     })
@@ -171,20 +174,20 @@ fn await_node(directory: &Path) -> io::Result<Option<net::UnixStream>> {
 pub(super) async fn serve(reader: ChainReader) {
     let mut transfers = JoinSet::new();
     loop {
-        sleep(INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
         while transfers.try_join_next().is_some() {}
         // A database in memory has no directory.
         let Some(path) = reader.database().path().parent().map(Path::to_owned) else { return };
         let search = move || {
             let directory = Directory::open(&path)?;
-            io::Result::Ok((directory.requests()?, directory))
+            io::Result::Ok((directory.waiting_sockets()?, directory))
         };
         // After any failure here, the command reports that the node does not answer.
         let Ok(Ok((names, directory))) = spawn_blocking(search).await else { continue };
         for name in names {
-            if transfers.len() < MAX_TRANSFERS
+            if transfers.len() < MAX_CONCURRENT_TRANSFERS
                 && let Ok(stream) = UnixStream::connect(directory.address(&name)).await
-                && let Ok(stream) = directory.trust(stream)
+                && let Ok(stream) = directory.authenticate(stream)
             {
                 transfers.spawn(transfer(reader.clone(), Connection(Arc::new(stream))));
             }
@@ -214,14 +217,14 @@ fn send(reader: &ChainReader, mut stream: &net::UnixStream) -> Result<(), Snapsh
     if stream.read_exact(&mut request).is_err() {
         return Ok(());
     }
-    if !matches!(request, [SNAPSHOT | STATE | FILES]) {
+    if !matches!(request, [GET_DATABASE | GET_STATE | GET_FILES]) {
         return write!(stream, "the node is older than the command").map_err(SnapshotError::Stream);
     }
     // A new view also has the values that were written without a block.
-    let written = reader.written(Some(Instant::now() + STALL / 2));
+    let written = reader.written(Some(Instant::now() + IO_TIMEOUT / 2));
     let view = written.and_then(|_| reader.database().view());
     let view = view.inspect_err(|error| _ = write!(stream, "{error}"))?;
-    if request == [FILES] {
+    if request == [GET_FILES] {
         let checkpoint = reader.database().checkpoint();
         let checkpoint = checkpoint.inspect_err(|error| _ = write!(stream, "{error}"))?;
         tracing::info!(head = view.head().header.number, "listed the files for a backup");
@@ -229,8 +232,8 @@ fn send(reader: &ChainReader, mut stream: &net::UnixStream) -> Result<(), Snapsh
         let files = checkpoint.as_ref().map(|it| it.files.clone()).unwrap_or_default();
         return send_files(files, stream).map_err(SnapshotError::Stream);
     }
-    stream.write_all(&[SNAPSHOT]).map_err(SnapshotError::Stream)?;
-    if request == [STATE] {
+    stream.write_all(&[OK]).map_err(SnapshotError::Stream)?;
+    if request == [GET_STATE] {
         return send_state(&view, stream).map_err(|it| SnapshotError::Stream(io::Error::other(it)));
     }
     view.send_snapshot(&mut BufWriter::with_capacity(BUFFER_BYTES, stream))?;
@@ -239,7 +242,7 @@ fn send(reader: &ChainReader, mut stream: &net::UnixStream) -> Result<(), Snapsh
 }
 
 fn send_files(files: Vec<CheckpointFile>, mut stream: &net::UnixStream) -> io::Result<()> {
-    stream.write_all(&[&[SNAPSHOT], &*alloy_rlp::encode(files)].concat())?;
+    stream.write_all(&[&[OK], &*alloy_rlp::encode(files)].concat())?;
     stream.shutdown(Shutdown::Write)?;
     // A large copy takes hours.
     stream.set_read_timeout(None)?;
@@ -249,10 +252,11 @@ fn send_files(files: Vec<CheckpointFile>, mut stream: &net::UnixStream) -> io::R
 fn send_state(view: &Arc<View>, mut stream: &net::UnixStream) -> Result<(), SnapshotFileError> {
     let mut block = [0; 9];
     stream.read_exact(&mut block)?;
-    let [is_named, number @ ..] = block;
-    let snapshot = Prepared::new(view, (is_named != 0).then(|| u64::from_be_bytes(number)));
+    let [has_number, number @ ..] = block;
+    let snapshot =
+        PreparedSnapshot::new(view, (has_number != 0).then(|| u64::from_be_bytes(number)));
     let snapshot = snapshot.inspect_err(|error| _ = write!(stream, "{error}"))?;
-    stream.write_all(&[SNAPSHOT])?;
+    stream.write_all(&[OK])?;
     let block = snapshot.write(&mut BufWriter::with_capacity(BUFFER_BYTES, stream))?;
     tracing::info!(block = block.number, "sent the snapshot of a block");
     Ok(())

@@ -1,4 +1,4 @@
-//! A block on its way into the chain, whose senders the execution may still have to recover.
+//! A block to import whose senders may not be recovered yet. Recovery then overlaps with execution.
 
 use warpline_chain::ChainSpec;
 use warpline_primitives::RecoveredBlock;
@@ -11,25 +11,29 @@ use super::IncomingBlock;
 #[derive(Clone, Debug)]
 pub struct Arrival {
     pub(crate) incoming: IncomingBlock,
-    /// Whether the zero address stands for an unknown sender. On a development chain, it can be a real one.
-    pub(crate) is_pending: bool,
+    /// Whether senders with the zero address still need recovery. A flag is necessary, because a
+    /// development chain can impersonate that address.
+    pub(crate) needs_recovery: bool,
 }
 
 impl From<IncomingBlock> for Arrival {
     fn from(incoming: IncomingBlock) -> Self {
-        Self { incoming, is_pending: false }
+        Self { incoming, needs_recovery: false }
     }
 }
 
 impl Arrival {
     pub(crate) fn decode(rlp: &[u8]) -> Result<Self, BlockDecodeError> {
-        Ok(Self::pending(pipeline::decode_signed(rlp)?, rlp.len()))
+        Ok(Self::unrecovered(pipeline::decode_signed(rlp)?, rlp.len()))
     }
 
-    /// `block` names the zero address as each sender.
-    pub(crate) fn pending(block: RecoveredBlock, encoded_len: usize) -> Self {
+    /// Wraps a block whose senders are all the zero address, as a placeholder.
+    pub(crate) fn unrecovered(block: RecoveredBlock, encoded_len: usize) -> Self {
         let block = pipeline::with_hashes(block);
-        Self { incoming: IncomingBlock { block, encoded_len: Some(encoded_len) }, is_pending: true }
+        Self {
+            incoming: IncomingBlock { block, encoded_len: Some(encoded_len) },
+            needs_recovery: true,
+        }
     }
 
     pub(crate) const fn block(&self) -> &RecoveredBlock {
@@ -41,7 +45,7 @@ impl Arrival {
         mut self,
         rules: &ChainSpec,
     ) -> Result<IncomingBlock, BlockDecodeError> {
-        if self.is_pending {
+        if self.needs_recovery {
             pipeline::recover_unknown(&mut self.incoming.block, rules)?;
         }
         Ok(self.incoming)

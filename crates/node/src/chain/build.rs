@@ -22,7 +22,7 @@ use warpline_storage::{StorageError, StoredHeader};
 use warpline_trie::StateTrie;
 
 use super::{
-    Chain, ChainView, Expected,
+    Chain, ChainView, ExpectedReads,
     execute::Executed,
     metrics::{self, Phase, timed},
     prefetch,
@@ -54,7 +54,7 @@ pub struct BlockAttributes {
 }
 
 /// Attributes, and the slot number if a consensus client has chosen one (EIP-7843).
-pub(crate) type InSlot = (BlockAttributes, Option<u64>);
+pub(crate) type AttributesWithSlot = (BlockAttributes, Option<u64>);
 
 /// A new block.
 #[derive(Debug)]
@@ -155,15 +155,16 @@ impl Chain {
     ) -> Result<Arc<ChainView>, BuildError> {
         let Sealed { block, executed, .. } =
             self.seal_unsigned((attributes, None), candidates, budget, Publish::Never)?;
-        // The database never gets this block, so the number of its commit is not needed.
+        // The database never gets this block, so its trie needs no commit number.
         let block = RecentBlock::new(block, executed, 0, &self.view);
         Ok(Arc::new(self.view.with_block(Arc::new(block))))
     }
 
-    /// Builds a block like [`build`](Self::build), and forgets it. Also returns the RLP of its access list.
-    pub(crate) fn try_out(
+    /// Builds a block like [`build`](Self::build) without keeping it. Also returns the RLP of its
+    /// access list.
+    pub(crate) fn dry_run(
         &mut self,
-        attributes: InSlot,
+        attributes: AttributesWithSlot,
         candidates: Vec<Recovered<Transaction>>,
     ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
         let Sealed { block, executed, requests, skipped, .. } =
@@ -173,27 +174,28 @@ impl Chain {
         Ok((NewBlock { block, receipts, requests, skipped }, access_list))
     }
 
-    /// Builds a block that other nodes may take.
+    /// Builds a block that other nodes accept. On a sidechain, it has the forced withdrawals and
+    /// the sequencer's signature.
     pub(super) fn seal_next(
         &mut self,
-        (mut attributes, slot): InSlot,
+        (mut attributes, slot): AttributesWithSlot,
         mut candidates: Vec<Recovered<Transaction>>,
         budget: Budget,
         publish: Publish,
     ) -> Result<Sealed, BuildError> {
-        self.admit(&mut attributes)?;
-        let added = self.add_requests(&attributes, &mut candidates)?;
+        self.prepare_attributes(&mut attributes)?;
+        let forced_count = self.prepend_forced(&attributes, &mut candidates)?;
         let mut sealed = self.seal_unsigned((attributes, slot), candidates, budget, publish)?;
-        // The caller knows only its own candidates.
-        sealed.skipped.retain(|it| it.index >= added);
-        sealed.skipped.iter_mut().for_each(|it| it.index -= added);
+        // The indices must refer to the caller's list, which lacks the forced withdrawals.
+        sealed.skipped.retain(|it| it.index >= forced_count);
+        sealed.skipped.iter_mut().for_each(|it| it.index -= forced_count);
         self.sign(&mut sealed.block)?;
         Ok(sealed)
     }
 
     fn seal_unsigned(
         &mut self,
-        attributes: InSlot,
+        attributes: AttributesWithSlot,
         candidates: Vec<Recovered<Transaction>>,
         mut budget: Budget,
         publish: Publish,
@@ -203,31 +205,31 @@ impl Chain {
         let mut draft = draft(&rules, &parent, attributes, candidates)?;
         budget.bytes = budget.bytes.min(max_bytes(&draft));
         let mut trie = self.take_trie()?;
-        let built = self.fill(&rules, &mut draft, budget, &mut trie);
+        let built = self.execute_within_list_limit(&rules, &mut draft, budget, &mut trie);
         let BuiltBlock { included, skipped, mut output, .. } = built?;
         if !self.edited.is_empty() {
             let mut state = self.edited.clone();
             state.append(output.state);
             output.state = state;
         }
-        self.change_contract(&draft, &self.view.state(), &mut output.state)?;
+        self.apply_peg_changes(&draft, &self.view.state(), &mut output.state)?;
         metrics::executed(included.len(), output.gas_used, &output.work);
-        let kept = match publish {
+        let parent_trie = match publish {
             Publish::Never => Some(trie.clone()),
             Publish::UnlessEmpty if included.is_empty() => Some(trie.clone()),
             Publish::UnlessEmpty | Publish::Always => None,
         };
-        let block = only(draft, &included);
+        let block = retain_included(draft, &included);
         let requests = output.requests.clone();
         let (block, executed) = seal(&rules, &parent, block, output, &mut trie)?;
-        let is_published = kept.is_none();
-        self.trie = kept;
+        let is_published = parent_trie.is_none();
+        self.trie = parent_trie;
         Ok(Sealed { block, executed, trie, is_published, requests, skipped })
     }
 
     /// Executes the candidates with less and less gas, until the access list has an allowed size (EIP-7928). The items of
     /// withdrawals and system calls cost no gas, so the gas limit does not ensure that.
-    fn fill(
+    fn execute_within_list_limit(
         &self,
         rules: &Arc<ChainSpec>,
         draft: &mut RecoveredBlock,
@@ -262,7 +264,7 @@ impl Chain {
         trie: &mut StateTrie,
     ) -> Result<BuiltBlock<Receipt>, BuildError> {
         let engine = self.engine.with_vm(crate::vm::ethereum(Arc::clone(rules)));
-        let state = self.view.state().expecting(|| Expected::block(draft, rules));
+        let state = self.view.state().expecting(|| ExpectedReads::block(draft, rules));
         prefetch::prefetch_during(trie, draft.transactions.len(), |on_writes| {
             let mut options = ExecuteOptions::from(self.strategy);
             options.on_writes = on_writes;
@@ -280,7 +282,7 @@ impl Chain {
 fn draft(
     rules: &ChainSpec,
     parent: &StoredHeader,
-    (attributes, slot): InSlot,
+    (attributes, slot): AttributesWithSlot,
     candidates: Vec<Recovered<Transaction>>,
 ) -> Result<RecoveredBlock, BuildError> {
     let number = parent.header.number + 1;
@@ -291,7 +293,8 @@ fn draft(
     let has_withdrawals = rules.is_shanghai_active_at_timestamp(timestamp);
     let withdrawals = has_withdrawals.then_some(attributes.withdrawals);
     let has_beacon_root = rules.is_cancun_active_at_timestamp(timestamp);
-    // A rollup has no blobs. Its first header can have another quantity in their place.
+    // A rollup has no blobs. The header from which it was forked can use the blob fields for
+    // another value.
     let excess_blob_gas = rules.next_excess_blob_gas(&parent.header, timestamp);
     let excess_blob_gas =
         excess_blob_gas.map(|gas| if rules.op_stack().is_some() { 0 } else { gas });
@@ -317,7 +320,8 @@ fn draft(
         ..Header::default()
     };
     match rules.validate_header(&header, &parent.header) {
-        // This check is the last one. The hash of a forked block need not follow from its stored header.
+        // The parent hash is checked last, so all other checks have passed. The hash of a fork's
+        // first block need not match its stored header.
         Err(HeaderError::ParentHash { .. }) => {}
         checked => checked?,
     }
@@ -340,7 +344,7 @@ fn max_bytes(draft: &RecoveredBlock) -> usize {
 }
 
 /// Removes all transactions from `draft` but those at the `included` indices, which are ascending.
-fn only(mut draft: RecoveredBlock, included: &[usize]) -> RecoveredBlock {
+fn retain_included(mut draft: RecoveredBlock, included: &[usize]) -> RecoveredBlock {
     let mut included = included.iter().copied().peekable();
     let mut index = 0;
     draft.transactions.retain(|_| {

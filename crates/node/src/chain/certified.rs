@@ -1,4 +1,5 @@
-//! Stores the certificates of a peg's operators, and shows readers the block that they make final (ADR 0073).
+//! Stores the quorum certificates of a sidechain's operators, and publishes the block that they
+//! finalize (ADR 0073).
 //!
 //! The peg's record has both too. But a write of the record waits for all earlier blocks, which would stall a busy
 //! chain at each decision. So the file `certificates` beside the database has the newest ones.
@@ -14,16 +15,17 @@ use warpline_storage::{Database, StorageError};
 use super::log;
 use crate::peg::Countersigned;
 
-/// What the readers of a chain with countersigned blocks know.
+/// The finality of a sidechain whose operators certify blocks, as readers see it.
 #[derive(Clone, Debug)]
 pub(crate) struct Certified {
-    /// The block `finalized`.
+    /// The block with the tag `finalized`.
     pub(crate) block: BlockNumHash,
-    /// `None` if the node runs without the peg's options, or with an older description.
+    /// Verifies certificates. `None` without `--peg.config`, or if `peg.toml` is outdated.
     pub(super) source: Option<Arc<dyn CreditSource>>,
-    pub(crate) has_older_rules: bool,
-    /// Tells the owner of the chain about new certificates.
-    pub(crate) arrival: Arc<Notify>,
+    /// Whether a peer has certificates that this node's `peg.toml` is too old to verify.
+    pub(crate) has_outdated_config: bool,
+    /// Wakes the task that stores new certificates.
+    pub(crate) new_certificate: Arc<Notify>,
 }
 
 impl Certified {
@@ -31,7 +33,7 @@ impl Certified {
         self.source.as_ref()?.peg_rules()
     }
 
-    /// The height of the last known decision; 0 before the first.
+    /// The consensus height of the last known certificate; 0 before the first.
     pub(crate) fn height(&self) -> u64 {
         self.rules().and_then(PegRules::decided).map_or(0, |(height, _)| height)
     }
@@ -42,7 +44,7 @@ impl Certified {
             self.rules().ok_or("this node runs without --peg.config, or with an older peg.toml")?;
         let added = rules.add_certificates(certificates);
         if rules.decided().is_some_and(|(_, block)| block.number > self.block.number) {
-            self.arrival.notify_one();
+            self.new_certificate.notify_one();
         }
         added
     }
@@ -59,12 +61,14 @@ pub(super) fn read(database: &Database) -> Result<Option<Countersigned>, Storage
     found.transpose().map_err(|error| StorageError::Io { path, source: error.into() })
 }
 
-/// Waits for the disk. A crash leaves the old file or the new one.
+/// Replaces the file atomically, with an fsync.
 pub(super) fn write(
     database: &Database,
     countersigned: &Countersigned,
 ) -> Result<(), StorageError> {
     let Some(path) = path(database) else { return Ok(()) };
-    replace(&path, |file| file.write_all(&log::record_of(&serde_json::to_string(countersigned)?)))
-        .map_err(|source| StorageError::Io { path, source })
+    replace(&path, |file| {
+        file.write_all(&log::encode_record(&serde_json::to_string(countersigned)?))
+    })
+    .map_err(|source| StorageError::Io { path, source })
 }

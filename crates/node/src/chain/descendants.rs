@@ -26,7 +26,7 @@ use super::{
     build::Sealed,
     execute::Executed,
     metrics,
-    promised::Promise,
+    payload_store::PayloadRecord,
     recent::RecentBlock,
     side::{MAX_BLOCKS, MAX_BYTES, SideBlock, no_room, without_source},
 };
@@ -38,7 +38,7 @@ pub(super) struct Descendants(B256Map<Descendant>);
 #[derive(Debug)]
 struct Descendant {
     block: Arc<RecentBlock>,
-    /// The trie after the block. It has no source.
+    /// The trie after the block, detached from the database.
     trie: StateTrie,
     /// Whether the node has built the block, and no client has sent it back yet.
     is_proposal: bool,
@@ -73,8 +73,9 @@ impl Descendants {
         branch
     }
 
-    /// Keeps only the descendants of the new head. Returns the others, without mere proposals.
-    pub(super) fn follow(&mut self, head: B256) -> Vec<SideBlock> {
+    /// Keeps only the descendants of the new head. Returns the others as side blocks, and drops
+    /// those that are only proposals.
+    pub(super) fn rebase(&mut self, head: B256) -> Vec<SideBlock> {
         if self.0.is_empty() {
             return Vec::new();
         }
@@ -131,41 +132,44 @@ impl Chain {
         arrival: Arrival,
         list: Option<BlockAccessList>,
     ) -> Result<Imported, ImportError> {
-        let mut promise = None;
-        let verified = self.verify_unmeasured(arrival, list, &mut promise);
+        let mut record = None;
+        let verified = self.verify_inner(arrival, list, &mut record);
         metrics::imported(&verified);
         let imported = verified?;
-        promise.map(|promise| self.keep(promise)).transpose()?;
+        // The block is durable before the answer VALID, because the client will not resend it (ADR
+        // 0056).
+        record.map(|record| self.persist_payload(record)).transpose()?;
         Ok(imported)
     }
 
-    /// Sets `promise` as soon as the senders are known.
-    fn verify_unmeasured(
+    /// Sets `record` if the block must be persisted, as soon as its senders are known.
+    fn verify_inner(
         &mut self,
         arrival: Arrival,
         list: Option<BlockAccessList>,
-        promise: &mut Option<Promise>,
+        record: &mut Option<PayloadRecord>,
     ) -> Result<Imported, ImportError> {
-        // The writer may have brought blocks to the database.
+        // The writer thread may have committed blocks since this view was taken.
         self.view = self.reader().view();
         let (hash, parent) = (arrival.block().hash, arrival.block().header.parent_hash);
         let is_known = self.descendants.accept(hash) || self.header_of(hash)?.is_some();
         if is_known || parent != self.head().hash && !self.descendants.0.contains_key(&parent) {
             let incoming = self.recovered(arrival)?;
-            *promise = self.promise_of(&incoming.block)?;
+            *record = self.payload_record(&incoming.block)?;
             if is_known {
                 return Ok(Imported::Known);
             }
-            // Side branches start in the database.
+            // A side branch executes on the stored state of its ancestor.
             self.commit()?;
             self.add_side_block(incoming, list)?;
             return Ok(Imported::SideBranch);
         }
-        let (view, trie) = self.chain_until(parent)?;
+        let (view, trie) = self.view_and_trie_at(parent)?;
         let (block, executed, trie) =
             self.execute_arrival((arrival, list), view.head(), &view.state(), trie)?;
         self.add_descendant(block, executed, trie, &view, false)?;
-        *promise = self.descendants.get(hash).map_or(Ok(None), |block| self.promise_of(block))?;
+        *record =
+            self.descendants.get(hash).map_or(Ok(None), |block| self.payload_record(block))?;
         Ok(Imported::SideBranch)
     }
 
@@ -273,7 +277,10 @@ impl Chain {
 
     /// Returns the chain as it would be with the head or a descendant as its last block, and the
     /// trie after that block.
-    fn chain_until(&mut self, hash: B256) -> Result<(Arc<ChainView>, StateTrie), StorageError> {
+    fn view_and_trie_at(
+        &mut self,
+        hash: B256,
+    ) -> Result<(Arc<ChainView>, StateTrie), StorageError> {
         let branch = self.descendants.branch(hash);
         let Some(last) = branch.last() else {
             // A second child of the head is rare, and reads its nodes from the database.

@@ -1,5 +1,5 @@
-//! Keeps new blocks through a crash: the database logs each one before readers see it, and the next start executes
-//! the log again. That also proves its state roots.
+//! Crash recovery. Each block enters the write-ahead log before readers see it. The next start
+//! replays the log, which also verifies its state roots.
 
 use warpline_primitives::RecoveredBlock;
 use warpline_replay::Rejection;
@@ -15,13 +15,14 @@ use crate::knowledge::Stage;
      them from another node with --peer URL, or give them up with `warpline db rewind {head}`",
     head + 1
 )]
-struct Lost {
+struct LostBlocks {
     head: u64,
     last: u64,
 }
 
 impl Chain {
-    /// Makes the chain sync each new block before a reader sees it. A database in memory has no log.
+    /// Makes the chain fsync each new block to the write-ahead log before a reader sees it. A
+    /// database in memory has no log.
     ///
     /// # Errors
     /// Fails if the earlier blocks cannot be written.
@@ -29,7 +30,8 @@ impl Chain {
         self.log(Logging::Synced)
     }
 
-    /// As [`log_blocks`](Self::log_blocks), without waiting for the disk. Another log must have the blocks.
+    /// As [`log_blocks`](Self::log_blocks), without fsync. This is for a cluster, whose Raft log
+    /// has the blocks.
     pub(crate) fn log_unsynced(&self) -> Result<(), StorageError> {
         self.log(Logging::Unsynced)
     }
@@ -42,9 +44,9 @@ impl Chain {
         Ok(())
     }
 
-    /// Lets `import` add blocks that exist elsewhere, and then waits for the disk once. Until then, none of them
-    /// is `finalized`.
-    pub(crate) fn with_one_sync<T>(
+    /// Runs `import` as a group commit, with one fsync at the end. Until then, none of its blocks
+    /// is `finalized`. The blocks must exist elsewhere, because a crash can lose them.
+    pub(crate) fn with_group_commit<T>(
         &mut self,
         import: impl FnOnce(&mut Self) -> T,
     ) -> Result<T, StorageError> {
@@ -61,12 +63,13 @@ impl Chain {
             return Ok(());
         };
         let path = self.database().path().parent().map(Into::into).unwrap_or_default();
-        let source = std::io::Error::new(std::io::ErrorKind::InvalidData, Lost { head, last });
+        let source =
+            std::io::Error::new(std::io::ErrorKind::InvalidData, LostBlocks { head, last });
         Err(StorageError::Io { path, source })
     }
 
-    /// Imports the lost blocks that the database from before a healing still has. A sequencer can stop before any
-    /// follower has fetched its last blocks.
+    /// Imports lost blocks from the damaged database that a repair has set aside. It may have the
+    /// only copy, because a sequencer can stop before any follower has fetched its last blocks.
     pub(crate) fn salvage(&mut self) -> Result<(), ImportError> {
         let Stage::Healing(last) = self.reader().knowledge().stage else { return Ok(()) };
         let folder = self
@@ -78,8 +81,9 @@ impl Chain {
         blocks.take_while(|it| it.number() <= last).try_for_each(|block| self.restore_block(block))
     }
 
-    /// Imports the blocks that only a log has since a crash.
-    pub(super) fn restore_log(&mut self) -> Result<(), ImportError> {
+    /// Replays the write-ahead log after a crash: first the files of older releases, then the
+    /// database's log.
+    pub(super) fn replay_log(&mut self) -> Result<(), ImportError> {
         let (database, head) = (self.database(), self.head().header.number);
         let Some(directory) = database.path().parent().filter(|it| has_log(it)) else {
             return Ok(());
@@ -87,7 +91,7 @@ impl Chain {
         self.set_restoring(true);
         let damaged = log::read(directory, |block| match self.restore_block(block) {
             Ok(()) => Ok(true),
-            // A power failure can bring back an old file.
+            // A power failure can undo the deletion of an old log file.
             Err(ImportError::Rejected(Rejection::UnknownParent { .. })) => Ok(false),
             Err(error) if error.peg_refusal().is_some() => Ok(false),
             Err(error) => Err(error),
@@ -99,6 +103,8 @@ impl Chain {
             match self.restore_block(block) {
                 Ok(()) => {}
                 Err(error @ ImportError::Storage(_)) => return Err(error),
+                // Clients may have receipts of this block, so the node must not continue without
+                // it.
                 Err(error) if is_confirmed => return Err(error),
                 // The crash has interrupted a commit, for example of a block with edits.
                 Err(error) => {
@@ -108,6 +114,7 @@ impl Chain {
             }
         }
         self.set_restoring(false);
+        // The blocks are committed before their log is removed, or a second crash would lose them.
         self.commit()?;
         database.end_log()?;
         for damage in &damaged {

@@ -65,7 +65,7 @@ impl Chain {
     /// Fails if the account cannot be read, or if the chain has a peg.
     pub fn edit(&mut self, address: Address, edit: Edit) -> Result<(), StorageError> {
         if self.peg.is_some() {
-            return Err(self.failure(Refusal::Development));
+            return Err(self.peg_error(Refusal::Development));
         }
         let view = self.reader().view();
         let state = view.state();
@@ -95,11 +95,12 @@ impl Chain {
 
     /// Returns a snapshot of the current chain.
     pub fn snapshot(&self) -> Snapshot {
-        self.trie.iter().for_each(|trie| self.kept_tries.keep(self.head().hash, trie));
+        self.trie.iter().for_each(|trie| self.snapshot_tries.keep(self.head().hash, trie));
         self.light_snapshot()
     }
 
-    /// Returns a snapshot to which a return is unlikely. It keeps no trie, so the next block copies no nodes.
+    /// Returns a snapshot that is unlikely to be restored. It shares no trie, so the next block
+    /// copies no trie nodes.
     pub(crate) fn light_snapshot(&self) -> Snapshot {
         let (view, edited) = (self.reader().view(), self.edited.clone());
         let head = view.head();
@@ -117,10 +118,10 @@ impl Chain {
         if self.view.hash(snapshot.number)? != Some(snapshot.hash) {
             return Ok(false);
         }
-        self.check_leave(snapshot.number).map_err(|refusal| self.failure(refusal))?;
+        self.check_revert_to(snapshot.number).map_err(|refusal| self.peg_error(refusal))?;
         let removed = self.blocks_after(snapshot.number)?;
         if !removed.is_empty() {
-            self.keep_left(&removed)?;
+            self.save_reorged(&removed)?;
             self.remove_after(snapshot)?;
             (self.side_blocks, self.descendants) = (SideBlocks::default(), Descendants::default());
             metrics::head(snapshot.number);
@@ -129,7 +130,7 @@ impl Chain {
         self.edited = snapshot.edited.clone();
         self.publish_rules();
         if !removed.is_empty() {
-            self.reader().note_revert(snapshot.number);
+            self.reader().record_revert(snapshot.number);
             self.announce(removed, Vec::new());
         }
         Ok(true)
@@ -137,8 +138,8 @@ impl Chain {
 
     /// Removes the blocks after the head of the snapshot: in memory, if the database has none of them.
     fn remove_after(&mut self, snapshot: &Snapshot) -> Result<(), StorageError> {
-        if self.writer.forget_after(snapshot.number) {
-            self.trie = self.kept_tries.return_to(snapshot.hash);
+        if self.writer.discard_unwritten_after(snapshot.number) {
+            self.trie = self.snapshot_tries.return_to(snapshot.hash);
             return Ok(());
         }
         self.commit()?;
@@ -147,7 +148,7 @@ impl Chain {
         writer.commit(Durability::Durable)?;
         self.writer.reload()?;
         self.trie = None;
-        self.kept_tries.clear();
+        self.snapshot_tries.clear();
         Ok(())
     }
 

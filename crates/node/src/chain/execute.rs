@@ -64,7 +64,7 @@ impl Chain {
         Ok(arrival.recovered(self.config.rules_at_genesis())?)
     }
 
-    /// As [`execute_listed`](Self::execute_listed). Also returns the block with all its senders.
+    /// As [`execute_with_access_list`](Self::execute_with_access_list). Also returns the block with all its senders.
     pub(super) fn execute_arrival(
         &self,
         (arrival, list): (Arrival, Option<BlockAccessList>),
@@ -73,10 +73,11 @@ impl Chain {
         trie: StateTrie,
     ) -> Result<(RecoveredBlock, Executed, StateTrie), ImportError> {
         let rules = self.config.rules_at_genesis();
-        // A rollup executes a converted block, which names its senders.
-        if !arrival.is_pending || rules.op_stack().is_some() {
+        // A rollup converts the block before it executes it, and the conversion needs the senders.
+        if !arrival.needs_recovery || rules.op_stack().is_some() {
             let incoming = self.recovered(arrival)?;
-            let (executed, trie) = self.execute_listed((&incoming, list), parent, state, trie)?;
+            let (executed, trie) =
+                self.execute_with_access_list((&incoming, list), parent, state, trie)?;
             return Ok((incoming.block, executed, trie));
         }
         let mut incoming = arrival.incoming;
@@ -87,9 +88,9 @@ impl Chain {
         Ok((incoming.block, executed, trie))
     }
 
-    /// Checks and executes a block on `state`, whose trie is `trie`. Returns the trie after the block, too. If the
-    /// block has brought its access list, the engine uses and verifies it.
-    pub(super) fn execute_listed(
+    /// Checks and executes a block on `state`, whose trie is `trie`. Also returns the trie after
+    /// the block. The engine uses and verifies the block access list (EIP-7928), if there is one.
+    pub(super) fn execute_with_access_list(
         &self,
         (incoming, list): (&IncomingBlock, Option<BlockAccessList>),
         parent: &StoredHeader,

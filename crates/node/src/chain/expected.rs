@@ -1,4 +1,5 @@
-//! Describes the calls that will read a state, so that a fork can fetch their values at once.
+//! Prefetch hints for a development fork: the calls that will read a state. With them, the fork
+//! fetches their values from the upstream node in one round trip.
 
 use std::{collections::BTreeSet, sync::OnceLock};
 
@@ -14,15 +15,16 @@ use warpline_replay::system_contracts;
 
 /// The calls that will read the state. The first missing value triggers one request for all their values.
 #[derive(Debug, Default)]
-pub(crate) struct Expected {
+pub(crate) struct ExpectedReads {
     pub(crate) calls: Vec<TransactionRequest>,
-    /// Changes that only these calls see.
+    /// The state overrides of these calls.
     pub(crate) overrides: StateOverride,
     /// Keys that new blocks need besides their calls.
     pub(crate) keys: Keys,
     /// The slots that a new block overwrites before its first transaction.
     pub(crate) overwritten: BTreeSet<(Address, U256)>,
-    pub(crate) is_prepared: OnceLock<()>,
+    /// Lets only the first missing value start the prefetch.
+    pub(crate) prefetched: OnceLock<()>,
 }
 
 /// Accounts and slots to read.
@@ -32,8 +34,8 @@ pub(crate) struct Keys {
     pub(crate) slots: BTreeSet<(Address, U256)>,
 }
 
-impl Expected {
-    /// A call with changes that only it sees.
+impl ExpectedReads {
+    /// One call with its state overrides.
     pub(crate) fn call(call: &TransactionRequest, overrides: Option<&StateOverride>) -> Self {
         let (calls, overrides) = (vec![call.clone()], overrides.cloned().unwrap_or_default());
         Self { calls, overrides, ..Self::default() }
@@ -45,7 +47,8 @@ impl Expected {
             draft.transactions.iter().filter(|it| !crate::rollup::is_deposit(it)).cloned();
         let calls = transactions.map(TransactionRequest::from_recovered_transaction).collect();
         let Keys { accounts, slots } = system_keys(&draft.header, rules);
-        // No deposit from L1 starts the block of a development rollup, so the old prices apply.
+        // A development rollup has no L1 attributes deposit, so blocks read the slots of `L1Block`
+        // and do not overwrite them.
         let (slots, overwritten) =
             slots.into_iter().partition(|(contract, _)| *contract == OpSchedule::L1_BLOCK);
         let keys = Keys { accounts, slots };

@@ -1,4 +1,5 @@
-//! Applies the [`Guard`](crate::peg::Guard)'s rule for published requests to the blocks that a chain takes and builds.
+//! Enforces forced withdrawals (ADR 0065) in the blocks that a chain imports and builds. These are
+//! transactions that users publish on Bitcoin, and that the sequencer must include by a deadline.
 
 use alloy_consensus::{Header, Transaction as _, transaction::Recovered};
 use alloy_primitives::B256;
@@ -27,39 +28,45 @@ impl Chain {
         guard.check_deadlines(self, &parent, up_to).inspect_err(metrics::refused)
     }
 
-    /// Checks that the head does not keep a published request waiting.
+    /// Checks that no forced withdrawal is overdue at the head.
     pub(crate) fn check_overdue(&self) -> Result<(), Refusal> {
-        self.peg().map_or(Ok(()), |guard| self.at_head(|head| guard.check_overdue(self, head)))
+        self.peg().map_or(Ok(()), |guard| {
+            self.with_head_as_parent(|head| guard.check_overdue(self, head))
+        })
     }
 
-    /// What the next block must do, if its credits would reach up to the bitcoin block `up_to`.
-    pub(crate) fn duty(&self, up_to: B256) -> Result<Duty, StorageError> {
+    /// The inclusion list of the next block, if it credits peg-ins up to the bitcoin block `up_to`.
+    pub(crate) fn inclusion_list(&self, up_to: B256) -> Result<Duty, StorageError> {
         self.peg().map_or_else(
             || Ok(Duty::default()),
-            |guard| self.at_head(|head| guard.duty(self, head, up_to)),
+            |guard| self.with_head_as_parent(|head| guard.duty(self, head, up_to)),
         )
     }
 
-    /// Puts the published requests before the other candidates of a new block, and returns their number.
-    pub(super) fn add_requests(
+    /// Puts the forced withdrawals before the other candidates of a new block, and returns their
+    /// number.
+    pub(super) fn prepend_forced(
         &self,
         attributes: &BlockAttributes,
         candidates: &mut Vec<Recovered<Transaction>>,
     ) -> Result<usize, Refusal> {
         let Some(guard) = self.peg() else { return Ok(0) };
         let (credits, _) = guard.next_credits(self, &self.head().header, self.head().hash)?;
-        let Duty { mut requests, stays_at, .. } = self.duty(credits.up_to)?;
+        let Duty { mut requests, stays_at, .. } = self.inclusion_list(credits.up_to)?;
         requests.retain(|it| it.gas_limit() <= attributes.gas_limit);
         let count = requests.len();
-        let replaced = if stays_at.is_some() && count > 0 { candidates.len() } else { 0 };
-        candidates.splice(..replaced, requests);
+        if stays_at.is_some() && count > 0 {
+            // At a deadline, other transactions could fund further forced withdrawals without end.
+            candidates.clear();
+        }
+        candidates.splice(..0, requests);
         Ok(count)
     }
 
-    pub(super) fn at_head<T>(&self, look: impl FnOnce(&Parent<'_>) -> T) -> T {
+    pub(super) fn with_head_as_parent<T>(&self, read: impl FnOnce(&Parent<'_>) -> T) -> T {
         let (head, state) = (self.head(), self.view.state());
         let base_fee = rollup::next_base_fee(&self.rules_after(head), &head.header);
         let accounts = |address| state.account(address);
-        look(&Parent::new((&head.header, head.hash), base_fee.unwrap_or_default(), &accounts))
+        read(&Parent::new((&head.header, head.hash), base_fee.unwrap_or_default(), &accounts))
     }
 }

@@ -1,8 +1,8 @@
-//! Lets a chain continue another one.
+//! Lets a development chain fork an upstream chain, as `anvil --fork-url` does.
 //!
-//! The database has only the changes since the first block. For the database, an account that a later
-//! block has deleted looks like one of the other chain. So all changes stay in memory, and all other values
-//! come from the other node.
+//! The database has only the changes since the fork. It cannot tell a deleted account from one that
+//! only the upstream chain has. So all changes stay in memory, and all other values come from the
+//! upstream node.
 
 use std::{any::Any, error::Error, fmt, sync::Arc};
 
@@ -13,26 +13,35 @@ use warpline_primitives::{Account, StateDiff};
 use warpline_replay::FetchError;
 use warpline_trie::{StateTrie, TrieError};
 
-use super::{Chain, Expected, layers::Layers};
+use super::{Chain, ExpectedReads, layers::Layers};
 
-/// The state of the other chain after one block. The reads are those of a `StateSource`.
-pub(crate) trait Origin: Any + fmt::Debug + Send + Sync {
+/// The state of the upstream chain after one block. The reads are those of a `StateSource`.
+pub(crate) trait UpstreamState: Any + fmt::Debug + Send + Sync {
     /// The number of the block.
     fn number(&self) -> u64;
-    /// Sends a request of a client to the other node.
+    /// Sends a request of a client to the upstream node.
     fn forward(&self, method: &'static str, params: Value) -> Result<Value, ForkError>;
     /// Reads the unknown accounts among `addresses` in one request, if it succeeds.
     fn read_accounts(&self, addresses: &mut dyn Iterator<Item = Address>);
-    fn account(&self, address: Address, hint: Hint<'_>) -> Result<Option<Account>, ForkError>;
-    fn storage(&self, address: Address, slot: U256, hint: Hint<'_>) -> Result<U256, ForkError>;
+    fn account(
+        &self,
+        address: Address,
+        hint: PrefetchHint<'_>,
+    ) -> Result<Option<Account>, ForkError>;
+    fn storage(
+        &self,
+        address: Address,
+        slot: U256,
+        hint: PrefetchHint<'_>,
+    ) -> Result<U256, ForkError>;
     fn code(&self, code_hash: B256) -> Result<Bytes, ForkError>;
     fn block_hash(&self, number: u64) -> Result<B256, ForkError>;
 }
 
-/// What the reader is about to do, and the changes since the fork.
-pub(crate) type Hint<'s> = Option<(&'s Expected, &'s Layers)>;
+/// A prefetch hint: the expected reads, and the local changes since the fork.
+pub(crate) type PrefetchHint<'s> = Option<(&'s ExpectedReads, &'s Layers)>;
 
-/// Why the other node's state cannot be read.
+/// Why the upstream node's state cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ForkError {
     /// The node does not answer, or refuses a request.
@@ -61,8 +70,8 @@ pub enum ForkError {
     OtherChain(u64),
 }
 
-/// Makes a chain that continues that of another node. Its arguments are the node's URL, and the last block of the
-/// other chain, by default the newest.
+/// Makes a chain that continues that of another node. Its arguments are the node's URL, and the
+/// last block of the upstream chain, by default the newest.
 #[derive(Clone)]
 pub struct Forker(pub Arc<ForkChain>);
 
@@ -75,11 +84,11 @@ impl fmt::Debug for Forker {
     }
 }
 
-/// The chain that another one continues.
+/// The upstream state of a forked chain, and the local changes on top of it.
 #[derive(Debug)]
 pub(crate) struct Fork {
-    state: Arc<dyn Origin>,
-    /// The trie of the changes in that block. Its header has the state root of the other chain.
+    state: Arc<dyn UpstreamState>,
+    /// The trie of the local changes in the first block, whose header has the upstream state root.
     /// `None` if a loaded state has replaced these changes.
     trie: Option<StateTrie>,
     /// All changes up to each block that the database has.
@@ -89,7 +98,7 @@ pub(crate) struct Fork {
 impl Fork {
     /// A fork after the block `hash`. `changes` are those of the first block of the new chain.
     pub(super) fn new(
-        state: Arc<dyn Origin>,
+        state: Arc<dyn UpstreamState>,
         hash: B256,
         changes: &StateDiff,
     ) -> Result<Self, TrieError> {
@@ -114,11 +123,11 @@ impl Fork {
         (number == self.state.number()).then(|| self.trie.clone()).flatten()
     }
 
-    pub(crate) fn state(&self) -> &dyn Origin {
+    pub(crate) fn state(&self) -> &dyn UpstreamState {
         &*self.state
     }
 
-    pub(super) fn remember(&self, hash: B256, changes: &Layers) {
+    pub(super) fn record_changes(&self, hash: B256, changes: &Layers) {
         self.changes.write().insert(hash, changes.clone());
     }
 

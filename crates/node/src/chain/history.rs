@@ -1,4 +1,4 @@
-//! How much history a chain keeps.
+//! History expiry: which blocks and states a chain prunes.
 
 use std::{
     ops::RangeInclusive,
@@ -14,12 +14,15 @@ use super::{Chain, ChainView};
 const MIN_STATES: u64 = 64;
 /// The blocks of a minimal node. Wallets find their receipts in these.
 const MINIMAL_BLOCKS: u64 = 1024;
-/// A longer pause between two blocks may be a jump of the clock, which only a rewind undoes.
+const _: () = assert!(MIN_STATES <= MINIMAL_BLOCKS);
+/// The blocks that a cluster member keeps, because the Raft log can deliver them again.
+const CLUSTER_BLOCKS: u64 = 8192;
+/// A longer gap between two timestamps may be a clock jump, which only `warpline db rewind` undoes.
 const MIN_JUMP_S: u64 = 600;
-/// The state before such a jump stays for as long as the jump, but at most this long.
+/// The state before a clock jump is kept for the length of the jump, but at most this long.
 const MAX_HOLD_S: u64 = 24 * 3600;
-/// A window ignores a pause if it is longer than this fraction of the window.
-const JUMPS_PER_WINDOW: u64 = 64;
+/// A gap may be a clock jump if it exceeds the retention window divided by this number.
+const JUMP_DIVISOR: u64 = 64;
 
 /// The blocks, receipts and states that a chain keeps. Each mode keeps block 0, the last 64 states, the 256 blocks
 /// before its first state, and everything from the last final block on.
@@ -45,11 +48,12 @@ pub(super) struct Expiry {
     /// See [`ChainOptions::keep_states`](super::ChainOptions::keep_states).
     pub(super) keep_states: Option<u64>,
     /// The last block that a peg has made final. `None` without a peg.
-    pegged: Option<u64>,
+    peg_finalized: Option<u64>,
     /// The blocks before the head that stay in each mode.
     min_blocks: u64,
-    /// Whether the state before a recent jump of the timestamps stays. The clients of a development node jump on purpose.
-    keeps_way_back: bool,
+    /// Whether to keep the state before a recent clock jump, for a rewind. The clients of a
+    /// development node move the clock on purpose.
+    keeps_state_before_jump: bool,
 }
 
 impl Expiry {
@@ -60,32 +64,34 @@ impl Expiry {
         view: &ChainView,
     ) -> Result<bool, StorageError> {
         let head = view.head().header.number;
-        let (states, blocks) = match self.history {
+        let (first_state, blocks) = match self.history {
             History::Archive if self.keep_states.is_none() => return Ok(false),
             History::Archive => (0, 0),
             History::Blocks(count) => (head.saturating_sub(count), head),
             History::Time(time) => {
                 let first = timeline(view, view.complete_from()).first_of_window(time.as_secs())?;
-                // The state of block 0 goes with that of block 1.
+                // The genesis state expires only together with that of block 1.
                 (if first > 1 { first } else { 0 }, head)
             }
             History::Minimal => (head, head.saturating_sub(MINIMAL_BLOCKS)),
         };
+        // A reorganisation can go back to the last final block, and needs its state.
         let last_final =
-            view.finality().finalized(head).unwrap_or(0).min(self.pegged.unwrap_or(head));
-        let states = states.min(last_final).min(head.saturating_sub(MIN_STATES));
-        let blocks = blocks.min(states).min(head.saturating_sub(self.min_blocks));
-        let states = states.max(self.keep_states.map_or(0, |keep| head.saturating_sub(keep)));
-        let held = if self.keeps_way_back {
+            view.finality().finalized(head).unwrap_or(0).min(self.peg_finalized.unwrap_or(head));
+        let first_state = first_state.min(last_final).min(head.saturating_sub(MIN_STATES));
+        let blocks = blocks.min(first_state).min(head.saturating_sub(self.min_blocks));
+        let first_state =
+            first_state.max(self.keep_states.map_or(0, |keep| head.saturating_sub(keep)));
+        let before_jump = if self.keeps_state_before_jump {
             timeline(view, view.earliest_state()).last_before_jump()?
         } else {
             head
         };
-        writer.expire(states.min(held), blocks)
+        writer.expire(first_state.min(before_jump), blocks)
     }
 }
 
-/// The timestamps of consecutive blocks, in seconds. They do not fall.
+/// The timestamps of consecutive blocks, in seconds. They never decrease.
 struct Timeline<F> {
     blocks: RangeInclusive<u64>,
     time_of: F,
@@ -93,7 +99,7 @@ struct Timeline<F> {
 
 /// A long time between a block and its child.
 #[derive(Clone, Copy)]
-struct Pause {
+struct Gap {
     parent: u64,
     seconds: u64,
     /// The timestamp of the child.
@@ -112,39 +118,40 @@ impl<F: Fn(u64) -> Result<u64, StorageError>> Timeline<F> {
         Ok(first)
     }
 
-    /// The pauses above `min` seconds that have ended in the last `seconds`. The search halves only ranges of blocks
-    /// that span more than `min`, so it reads few headers.
-    fn pauses(&self, seconds: u64, min: u64) -> Result<Vec<Pause>, StorageError> {
+    /// The gaps above `min` seconds that have ended in the last `seconds`. The search bisects only
+    /// ranges that span more than `min`, so it reads few headers.
+    fn gaps(&self, seconds: u64, min: u64) -> Result<Vec<Gap>, StorageError> {
         let point = |number| (self.time_of)(number).map(|time| (number, time));
         let first = self.first_within(seconds)?.saturating_sub(1).max(*self.blocks.start());
-        let (mut ranges, mut pauses) =
+        let (mut ranges, mut gaps) =
             (vec![(point(first)?, point(*self.blocks.end())?)], Vec::new());
         while let Some((low @ (parent, start), high @ (last, end))) = ranges.pop() {
             match end.saturating_sub(start) {
                 seconds if seconds <= min => {}
-                seconds if parent + 1 == last => pauses.push(Pause { parent, seconds, end }),
+                seconds if parent + 1 == last => gaps.push(Gap { parent, seconds, end }),
                 _ => {
                     let middle = point(parent.midpoint(last))?;
                     ranges.extend([(low, middle), (middle, high)]);
                 }
             }
         }
-        Ok(pauses)
+        Ok(gaps)
     }
 
-    /// The first block of a window, in which the longest pause does not count.
+    /// The first block of a retention window. The longest gap does not count, or one clock jump
+    /// would expire all history.
     fn first_of_window(&self, seconds: u64) -> Result<u64, StorageError> {
-        let pauses = self.pauses(seconds, seconds / JUMPS_PER_WINDOW)?;
+        let gaps = self.gaps(seconds, seconds / JUMP_DIVISOR)?;
         self.first_within(
-            seconds.saturating_add(pauses.iter().map(|it| it.seconds).max().unwrap_or(0)),
+            seconds.saturating_add(gaps.iter().map(|it| it.seconds).max().unwrap_or(0)),
         )
     }
 
     /// The block before the earliest recent jump, or else the last block.
     fn last_before_jump(&self) -> Result<u64, StorageError> {
-        let (last, pauses) = (*self.blocks.end(), self.pauses(MAX_HOLD_S, MIN_JUMP_S)?);
+        let (last, gaps) = (*self.blocks.end(), self.gaps(MAX_HOLD_S, MIN_JUMP_S)?);
         let now = (self.time_of)(last)?;
-        let recent = pauses.iter().filter(|it| now.saturating_sub(it.end) < it.seconds);
+        let recent = gaps.iter().filter(|it| now.saturating_sub(it.end) < it.seconds);
         Ok(recent.map(|it| it.parent).min().unwrap_or(last))
     }
 }
@@ -159,36 +166,37 @@ fn timeline(view: &ChainView, first: u64) -> Timeline<impl Fn(u64) -> Result<u64
 impl Chain {
     /// Lets the chain remove older history while it writes new blocks. Nothing brings that history back.
     pub fn set_history(&mut self, history: History) {
-        self.writer.change_expiry(|it| (it.history, it.keeps_way_back) = (history, true));
-        self.peg().inspect(|guard| self.keep_from(guard.record().kept_block()));
+        self.writer.change_expiry(|it| (it.history, it.keeps_state_before_jump) = (history, true));
+        self.peg().inspect(|guard| self.keep_from(guard.record().prune_limit()));
     }
 
     /// Keeps everything from the last final block of a peg on.
     pub(super) fn keep_from(&self, last_final: Option<BlockNumHash>) {
-        self.writer.change_expiry(|it| it.pegged = Some(last_final.unwrap_or_default().number));
+        self.writer
+            .change_expiry(|it| it.peg_finalized = Some(last_final.unwrap_or_default().number));
     }
 
     /// Keeps the blocks that the Raft log of a cluster can repeat.
     #[doc(hidden)]
     pub fn keep_for_cluster(&self) {
-        self.writer.change_expiry(|expiry| expiry.min_blocks = 8192);
+        self.writer.change_expiry(|expiry| expiry.min_blocks = CLUSTER_BLOCKS);
     }
 
     /// Removes all older history now. `progress` gets the first block with a state.
     #[doc(hidden)]
     pub fn expire(&mut self, mut progress: impl FnMut(u64)) -> Result<(), StorageError> {
         self.commit()?;
-        let (mut expiry, mut is_due) = (self.writer.change_expiry(|expiry| *expiry), true);
-        // On a full disk, the space matters more than a pause that this clock does not show as a jump.
+        let (mut expiry, mut has_more) = (self.writer.change_expiry(|expiry| *expiry), true);
+        // If the disk is nearly full, a gap holds back pruning only if the head is in the future.
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        expiry.keeps_way_back = self.head().header.timestamp > now
+        expiry.keeps_state_before_jump = self.head().header.timestamp > now
             || self.reader().space().is_none_or(|it| it.free > 2 * it.reserve);
-        while is_due {
+        while has_more {
             let mut writer = self.database().writer()?;
-            is_due = expiry.apply(&mut writer, &self.view)?;
+            has_more = expiry.apply(&mut writer, &self.view)?;
             // Only a durable commit deletes files.
             let has_room = self.reader().check_space().is_ok();
-            writer.commit(if is_due && has_room {
+            writer.commit(if has_more && has_room {
                 Durability::Deferred
             } else {
                 Durability::Durable

@@ -1,8 +1,8 @@
-//! The state changes of the newest blocks, for fast reads.
+//! In-memory overlays with the state changes of the newest blocks, like Geth's diff layers.
 //!
-//! Each block adds a layer. When [`MERGED`] layers of equal size have come together, they become
-//! one. So a read looks at few layers, however many blocks are in memory. Layers never change, and
-//! views of older blocks keep theirs.
+//! Each block adds a layer, and [`MERGE_FACTOR`] layers of equal size are merged into one. So a read
+//! visits few layers, however many blocks are in memory. Layers are immutable, and older views keep
+//! theirs.
 
 mod diff;
 
@@ -18,7 +18,7 @@ use warpline_primitives::{Account, AccountDiff, StateDiff};
 use warpline_trie::{EMPTY_ROOT_HASH, TrieUpdates};
 
 /// The number of layers that are merged at a time.
-const MERGED: usize = 4;
+const MERGE_FACTOR: usize = 4;
 
 /// The changes of consecutive blocks, newest last.
 #[derive(Clone, Debug, Default)]
@@ -70,12 +70,12 @@ impl Layers {
     }
 
     /// These layers and those of `later` blocks.
-    pub(super) fn and(mut self, later: &Self) -> Self {
+    pub(super) fn followed_by(mut self, later: &Self) -> Self {
         self.0.extend(later.0.iter().map(Arc::clone));
         self
     }
 
-    /// The changed contracts and slots, in the form in which other nodes take them.
+    /// The changed codes and slots, as state overrides for `eth_call`.
     pub(crate) fn overrides(&self) -> StateOverride {
         let mut overrides = StateOverride::default();
         for layer in &self.0 {
@@ -88,7 +88,7 @@ impl Layers {
         let mut layers: Vec<_> =
             self.0.iter().filter(|layer| layer.last > stored).map(Arc::clone).collect();
         layers.push(Arc::new(layer));
-        while let Some(start) = layers.len().checked_sub(MERGED)
+        while let Some(start) = layers.len().checked_sub(MERGE_FACTOR)
             && layers[start..].iter().all(|layer| layer.blocks == layers[start].blocks)
         {
             let mut merged = Layer::clone(&layers[start]);

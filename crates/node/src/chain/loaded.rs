@@ -1,4 +1,4 @@
-//! Copies of a development chain that have blocks and states from a file.
+//! Copies a development chain, and adds blocks and states from a state dump.
 //!
 //! The database sorts its state by hashes, so only a copy of its tables can carry the state over. The chain itself
 //! stays as it is.
@@ -22,7 +22,7 @@ pub(crate) struct LoadedBlock {
 
 /// How a copy gets its new blocks.
 #[derive(Clone, Copy)]
-enum Joint {
+enum Splice {
     /// They follow this block, and all states up to it stay.
     After(u64),
     /// They replace the blocks from this one on, and no earlier state stays.
@@ -41,8 +41,8 @@ impl Chain {
         let (view, head) = (Arc::clone(&self.view), self.head().header.number);
         let block = loaded(&view, number)?.ok_or(StorageError::Ahead { number, head })?;
         let has_parent = number > view.earliest_state().max(view.first_block());
-        let joint = if has_parent { Joint::After(number - 1) } else { Joint::Replacing(number) };
-        self.copy(joint, &[&block], &[state])
+        let splice = if has_parent { Splice::After(number - 1) } else { Splice::Replacing(number) };
+        self.copy(splice, &[&block], &[state])
     }
 
     /// Returns a copy that has only the consecutive `blocks`. `states` are the changes of the last ones, the first of
@@ -53,7 +53,7 @@ impl Chain {
         mut states: Vec<StateDiff>,
     ) -> Result<Self, StorageError> {
         self.finish()?;
-        // A fork keeps its own block, if the others follow it.
+        // A fork keeps the upstream block at which it starts, if `blocks` continue from there.
         let first = self.view.fork().map(|fork| fork.state().number());
         let follows = |first: &u64| blocks.first().is_some_and(|it| it.block.number() == first + 1);
         let first = first.filter(follows).map(|it| loaded(&self.view, it)).transpose()?.flatten();
@@ -66,18 +66,18 @@ impl Chain {
             states = [oldest].into_iter().chain(later).collect();
         }
         let blocks: Vec<_> = first.iter().chain(blocks).collect();
-        self.copy(Joint::Replacing(0), &blocks, &states)
+        self.copy(Splice::Replacing(0), &blocks, &states)
     }
 
     fn copy(
         &self,
-        joint: Joint,
+        splice: Splice,
         blocks: &[&LoadedBlock],
         states: &[StateDiff],
     ) -> Result<Self, StorageError> {
         let view = &self.view;
         let base =
-            if let Joint::After(number) = joint { number } else { self.head().header.number };
+            if let Splice::After(number) = splice { number } else { self.head().header.number };
         let base_hash = view.hash(base)?.unwrap_or_default();
         let mut trie = view.state_at(base)?.trie();
         let commit = |state| trie.apply(state).map(|()| trie.commit());
@@ -89,19 +89,23 @@ impl Chain {
         let (no_state, no_updates) = (StateDiff::default(), TrieUpdates::default());
         let changes = (0..stateless).map(|_| (&no_state, &no_updates));
         let changes = changes.chain(states.iter().zip(&updates));
-        let own: Vec<_> = blocks.iter().map(|it| own_values(view, it)).collect::<Result<_, _>>()?;
+        let known: Vec<_> = blocks
+            .iter()
+            .map(|it| difficulty_and_access_list(view, it))
+            .collect::<Result<_, _>>()?;
         let executed =
-            blocks.iter().zip(&own).zip(changes).map(|((loaded, own), (state, trie))| {
-                let (LoadedBlock { block, receipts }, access_list) = (*loaded, own.1.as_ref());
-                ExecutedBlock { block, total_difficulty: own.0, receipts, state, trie, access_list }
+            blocks.iter().zip(&known).zip(changes).map(|((loaded, known), (state, trie))| {
+                let LoadedBlock { block, receipts } = *loaded;
+                let (total_difficulty, access_list) = (known.0, known.1.as_ref());
+                ExecutedBlock { block, total_difficulty, receipts, state, trie, access_list }
             });
         let executed: Vec<_> = executed.collect();
-        match joint {
-            Joint::After(number) => {
+        match splice {
+            Splice::After(number) => {
                 writer.revert_to(number)?;
                 writer.append_loaded(&executed)?;
             }
-            Joint::Replacing(from) => {
+            Splice::Replacing(from) => {
                 writer.replace_blocks(from, &executed[..=stateless])?;
                 writer.append_loaded(&executed[stateless + 1..])?;
             }
@@ -109,20 +113,20 @@ impl Chain {
         writer.commit(Durability::Durable)?;
 
         let fork = view.fork().map(|fork| {
-            let copy = fork.for_copy(matches!(joint, Joint::After(_)));
+            let copy = fork.for_copy(matches!(splice, Splice::After(_)));
             let mut layers = fork.changes_until(base_hash);
             for ExecutedBlock { block, state, trie, .. } in &executed[stateless..] {
-                // A layer of block 0 would count as stored.
+                // Layers of block 0 would be dropped as already stored.
                 layers = layers.with(block.number().max(1), (state, trie), 0);
-                copy.remember(block.hash, &layers);
+                copy.record_changes(block.hash, &layers);
             }
             Arc::new(copy)
         });
         let engine = self.engine.clone();
         let mut copy = Self::start(database, self.config.clone(), engine, self.options, fork)?;
         (copy.events, copy.strategy) = (self.events.clone(), self.strategy);
-        if let Joint::After(number) = joint {
-            copy.writer.take_edits(view, number);
+        if let Splice::After(number) = splice {
+            copy.writer.copy_edits(view, number);
         }
         Ok(copy)
     }
@@ -134,8 +138,8 @@ impl Chain {
     }
 
     /// Lets `reader` and its clones read this chain.
-    pub(crate) fn take_over(&mut self, reader: &ChainReader) {
-        self.writer.take_readers(reader);
+    pub(crate) fn attach_reader(&mut self, reader: &ChainReader) {
+        self.writer.redirect_readers(reader);
         self.view = self.reader().view();
     }
 }
@@ -147,12 +151,12 @@ fn loaded(view: &ChainView, number: u64) -> Result<Option<LoadedBlock>, StorageE
 }
 
 /// The total difficulty and the access list of a block, if `view` has it. A file has neither.
-fn own_values(
+fn difficulty_and_access_list(
     view: &ChainView,
     loaded: &LoadedBlock,
 ) -> Result<(U256, Option<BlockAccessList>), StorageError> {
-    let own = view.header(loaded.block.number())?.filter(|own| own.hash == loaded.block.hash);
-    let Some(own) = own else { return Ok((view.head().total_difficulty, None)) };
-    let list = view.access_list(own.header.number)?;
-    Ok((own.total_difficulty, list.and_then(|list| alloy_rlp::decode_exact(list).ok())))
+    let known = view.header(loaded.block.number())?.filter(|known| known.hash == loaded.block.hash);
+    let Some(known) = known else { return Ok((view.head().total_difficulty, None)) };
+    let list = view.access_list(known.header.number)?;
+    Ok((known.total_difficulty, list.and_then(|list| alloy_rlp::decode_exact(list).ok())))
 }

@@ -1,5 +1,6 @@
-//! Files with records: those for a consensus client, the mempool, and the log `blocks-N.log` that a killed older
-//! release leaves behind. The [database](Database::log) has the log of this release.
+//! Files of checksummed, versioned records: the payloads of a consensus client, certificates, the
+//! mempool journal, and the write-ahead log `blocks-N.log` of older releases. This release has its
+//! write-ahead log in the [database](Database::log).
 //!
 //! ```text
 //! record   a frame with the payload
@@ -25,7 +26,7 @@ use warpline_storage::{Database, StorageError};
 /// The version of a record's content.
 const VERSION: u32 = 1;
 
-/// A record of the log that is damaged, or whose block does not fit. The records before it are valid.
+/// A log record that is damaged, or whose block the chain rejects. The records before it are valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: cannot restore the block at byte {offset}", .path.display())]
 pub(super) struct DamagedLog {
@@ -63,11 +64,11 @@ struct PayloadRef<'b> {
 
 pub(super) fn encode(block: &RecoveredBlock) -> Vec<u8> {
     let senders = block.transactions.iter().map(|transaction| transaction.signer()).collect();
-    record_of(&PayloadRef { block: plain_block(block), senders })
+    encode_record(&PayloadRef { block: plain_block(block), senders })
 }
 
-/// The record of a `content`, which is an RLP list.
-pub(crate) fn record_of(content: &impl Encodable) -> Vec<u8> {
+/// Frames `content` as a record.
+pub(crate) fn encode_record(content: &impl Encodable) -> Vec<u8> {
     let mut payload = alloy_rlp::encode(content);
     VERSION.encode(&mut payload);
     frame::plain(&payload)
@@ -190,17 +191,17 @@ pub(super) fn remove(directory: &Path, damaged: &[DamagedLog]) -> Result<(), Sto
     Ok(())
 }
 
-/// Passes the blocks of the log to `add`, in order. `add` returns `false` if a block does not fit.
+/// Passes the blocks of the log to `add`, in order. `add` returns `false` if it rejects a block.
 ///
-/// Leaves out the rest of a file after a damaged record, or after a block that does not fit, and returns
-/// the places. A power failure can leave an incomplete record at the end of the newest file, and bring
-/// back deleted files.
+/// Skips the rest of a file after a damaged record or a rejected block, and returns these offsets.
+/// A power failure can leave a torn record at the end of the newest file, and undo deletions.
 ///
 /// Fails before the first block if any record has a newer or unknown format.
 pub(super) fn read<E: From<StorageError>>(
     directory: &Path,
     add: impl FnMut(RecoveredBlock) -> Result<bool, E>,
 ) -> Result<Vec<DamagedLog>, E> {
+    // The first pass only checks the formats.
     visit::<E>(directory, |_| Ok(true))?;
     visit(directory, add)
 }

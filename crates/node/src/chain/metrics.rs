@@ -84,7 +84,7 @@ pub(crate) fn describe() {
     describe_counter!(PEG_REFUSED, "attempts to add a block or branch against the peg's rules");
 }
 
-/// Records what changes without a new block. `now` is in seconds since 1970.
+/// Records the gauges that change without a new block. `now` is Unix time in seconds.
 pub(crate) fn node(reader: &ChainReader, now: u64) {
     gauge!(HEAD_AGE).set(now as f64 - reader.view().head().header.timestamp as f64);
     gauge!(IS_DAMAGED).set(u8::from(reader.database().fault().is_some_and(|it| it.is_damage())));
@@ -112,7 +112,7 @@ pub(crate) fn pool(pool: &Pool) {
 
 pub(crate) fn peg(guard: &Guard, has_anchor: bool) {
     let record = guard.record();
-    gauge!(PEG_ANCHOR).set(guard.last_swept().unwrap_or_default().number as f64);
+    gauge!(PEG_ANCHOR).set(guard.last_bitcoin_anchor().unwrap_or_default().number as f64);
     gauge!(PEG_FINAL).set(record.final_block().unwrap_or_default().number as f64);
     gauge!(PEG_HAS_ANCHOR).set(u8::from(has_anchor));
     gauge!(PEG_CONNECTED).set(u8::from(guard.check_connection().is_ok()));

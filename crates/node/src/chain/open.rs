@@ -15,7 +15,7 @@ use warpline_trie::StateTrie;
 use super::{
     Chain, ChainOptions, ImportError,
     descendants::Descendants,
-    fork::{Fork, Origin},
+    fork::{Fork, UpstreamState},
     side::SideBlocks,
     writer::Writer,
 };
@@ -146,7 +146,8 @@ impl ChainSource {
         let old_config = view.chain_config()?;
         let old = stored_genesis(&old_config)?;
         let has_only_lists = has_only_access_lists(old.chain().rules_at_genesis(), u64::MAX);
-        // The file from which the database was made keeps the meaning that it had then.
+        // The genesis file that created the database is parsed as it was then, so an upgrade
+        // changes no rule.
         let (new, new_config) = match self.read(GenesisForm::Stored) {
             Ok(read) if has_only_lists || read.1 == old_config => read,
             _ => self.read(GenesisForm::File)?,
@@ -234,14 +235,15 @@ impl Chain {
         let chain = genesis.chain().clone();
         let engine = Engine::new(Ethereum::new(Arc::clone(chain.rules_at_genesis())), engine)?;
         let mut chain = Self::with_engine(database, chain, engine, options)?;
-        chain.restore_log().map_err(Box::new)?;
+        chain.replay_log().map_err(Box::new)?;
         Ok(chain)
     }
 
-    /// Creates a chain in memory that continues `origin` after its block `genesis`, which has this `hash` there.
-    pub(crate) fn continuing(
+    /// Creates a fork in memory. It starts at the block `genesis`, which has this `hash` on the
+    /// upstream chain.
+    pub(crate) fn fork_from(
         genesis: &GenesisBlock,
-        (origin, hash): (Arc<dyn Origin>, B256),
+        (origin, hash): (Arc<dyn UpstreamState>, B256),
         engine: EngineConfig,
         options: ChainOptions,
     ) -> Result<Self, OpenError> {
@@ -285,11 +287,11 @@ impl Chain {
             engine,
             options,
             trie: None,
-            kept_tries: Default::default(),
+            snapshot_tries: Default::default(),
             changed_nodes: 0,
             side_blocks: SideBlocks::default(),
             descendants: Descendants::default(),
-            promised: None,
+            payload_store: None,
             edited: StateDiff::default(),
             ethash: options.verify_pow.then(Ethash::default),
             peg: None,

@@ -1,4 +1,4 @@
-//! Puts the [`Guard`] of a peg between a chain and all its changes, and stores the guard's record.
+//! Checks each change of a sidechain with the peg's [`Guard`], and persists the guard's [`Record`].
 
 use std::{io, sync::Arc};
 
@@ -21,8 +21,8 @@ use super::{
 };
 use crate::peg::{Blocks, Guard, Link, Record, Refusal, has_acceptance};
 
-/// The record is stored at least once in this many blocks. A start reads the blocks since then.
-const STORE_EVERY: u64 = 4096;
+/// The record is persisted at least once in this many blocks. A start scans the blocks since then.
+const STORE_INTERVAL_BLOCKS: u64 = 4096;
 
 /// The peg of a chain.
 #[derive(Debug)]
@@ -32,8 +32,8 @@ pub(super) struct Peg {
     stored: Option<Record>,
     /// Whether blocks come from the node's own log. It has checked them against Bitcoin before.
     is_restoring: bool,
-    /// Whether another node has shown that the operators countersign, although the description does not say so.
-    has_older_rules: bool,
+    /// Whether a peer has certificates that this node's `peg.toml` is too old to verify.
+    has_outdated_config: bool,
 }
 
 impl Chain {
@@ -42,7 +42,7 @@ impl Chain {
         self.peg.as_ref().map(|peg| &peg.guard)
     }
 
-    /// Gives a chain with a peg the means to check blocks. Until then, it takes and makes none.
+    /// Connects a sidechain to its view of Bitcoin. Until then, it imports and builds no blocks.
     ///
     /// The first call for a database reads all its blocks. Release 420feae refuses the database afterwards.
     ///
@@ -58,14 +58,14 @@ impl Chain {
             return Ok(());
         }
         let genesis = self.view.hash(0)?.unwrap_or_default();
-        guard.bind(source, &Described { chain: self, genesis })?;
+        guard.bind(source, &ChainToBind { chain: self, genesis })?;
         if let Some(head) = self.view.block(self.head_number())?.filter(|it| it.number() > 0)
             && guard.needs_signature(head.number())
             && split_signature(withdrawals_of(&head)).1.is_none()
         {
             return Err(Refusal::UnsignedHead);
         }
-        note_missed_blocks(&mut guard, &self.view)?;
+        record_missed_blocks(&mut guard, &self.view)?;
         if let Some(block) = guard.record().repeated_at() {
             tracing::error!(
                 block,
@@ -74,31 +74,31 @@ impl Chain {
             );
         }
         let stored = Some(self.write_record(guard.record().clone())?);
-        self.peg = Some(Peg { guard, stored, is_restoring: false, has_older_rules: false });
-        Ok(self.show_certified()?)
+        self.peg = Some(Peg { guard, stored, is_restoring: false, has_outdated_config: false });
+        Ok(self.publish_finality()?)
     }
 
-    /// Finds out whether the chain has a peg.
+    /// Loads the guard, if the chain has a peg.
     pub(super) fn load_peg(&mut self) -> Result<(), StorageError> {
         let stored = self.view.stored().peg_record()?.map(|bytes| serde_json::from_slice(&bytes));
         let stored: Option<Record> = stored.transpose().map_err(|error| {
-            self.failure(format!("the peg's record is damaged ({error}): restore a backup"))
+            self.peg_error(format!("the peg's record is damaged ({error}): restore a backup"))
         })?;
         if stored.is_none() && (!self.has_peg_contract()? || self.is_for_tests()?) {
             return Ok(());
         }
         let mut guard = Guard::new(stored.clone().unwrap_or_default());
         if stored.is_some() {
-            guard.resume_decisions(certified::read(&self.database())?);
-            note_missed_blocks(&mut guard, &self.view)?;
+            guard.restore_certificates(certified::read(&self.database())?);
+            record_missed_blocks(&mut guard, &self.view)?;
             guard.note_anchor(&*self.view)?;
         }
-        self.peg = Some(Peg { guard, stored, is_restoring: false, has_older_rules: false });
-        self.show_certified()
+        self.peg = Some(Peg { guard, stored, is_restoring: false, has_outdated_config: false });
+        self.publish_finality()
     }
 
-    /// Whether the chain needs no guard until it is bound: it has the rules for development, or it lives
-    /// in memory and starts with play money.
+    /// Whether the chain needs no guard until it is bound: it has development rules, or it is in
+    /// memory and has unbacked coins in its genesis block.
     fn is_for_tests(&self) -> Result<bool, StorageError> {
         let is_in_memory = self.database().path().parent().is_none();
         Ok(self.config.rules_at_genesis().is_for_development()
@@ -132,7 +132,8 @@ impl Chain {
         Ok(state.account(PEG_ADDRESS)?.is_some_and(|account| account.has_code()))
     }
 
-    pub(crate) fn failure(&self, error: impl Into<PegError>) -> StorageError {
+    /// Wraps an error of the peg, for which [`StorageError`] has no variant.
+    pub(crate) fn peg_error(&self, error: impl Into<PegError>) -> StorageError {
         StorageError::Io {
             path: self.database().path().to_owned(),
             source: io::Error::other(error),
@@ -162,7 +163,8 @@ impl Chain {
             (true, Some(_)) => {
                 guard.check_indexes(self, header.parent_hash, split_signature(withdrawals).0)
             }
-            // The log of release 420feae belongs to its database. `bind_peg` examines both.
+            // Release 420feae stores no record. `bind_peg` later scans its logged blocks with all
+            // others.
             (true, None) => Ok(()),
         }
         .inspect_err(metrics::refused)
@@ -174,14 +176,14 @@ impl Chain {
         checked.unwrap_or(Ok(())).inspect_err(metrics::refused)
     }
 
-    /// Checks that the chain may give up its blocks after block `ancestor`.
-    pub(super) fn check_leave(&self, ancestor: u64) -> Result<(), Refusal> {
+    /// Checks that the chain may revert to block `ancestor`.
+    pub(super) fn check_revert_to(&self, ancestor: u64) -> Result<(), Refusal> {
         let checked = self.peg().map(|guard| guard.check_leave(self, ancestor));
         checked.unwrap_or(Ok(())).inspect_err(metrics::refused)
     }
 
     /// Checks that the node may make and sign a child of the head.
-    pub(crate) fn check_make(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_can_build(&self) -> Result<(), Refusal> {
         let Some(guard) = self.peg() else { return Ok(()) };
         guard.check_make(self)?;
         guard.check_key(self.head().header.number + 1)
@@ -190,20 +192,23 @@ impl Chain {
     /// Checks that the node may make a child of the head with the credits in `attributes`.
     pub(crate) fn check_attributes(&self, attributes: &BlockAttributes) -> Result<(), Refusal> {
         let Some(guard) = self.peg() else { return Ok(()) };
-        self.check_make()?;
+        self.check_can_build()?;
         let withdrawals = attributes.withdrawals.clone();
         let credits = Credits { withdrawals, up_to: attributes.parent_beacon_block_root };
         guard.check_credits(self, &self.head().header, self.head().hash, &credits)?;
-        self.at_head(|head| guard.check_deadlines(self, head, credits.up_to))
+        self.with_head_as_parent(|head| guard.check_deadlines(self, head, credits.up_to))
     }
 
-    /// Whether a child of the head needs the signature of a block maker.
+    /// Whether a child of the head needs the signature of a sequencer.
     pub(crate) fn signs_next(&self) -> bool {
         self.peg().is_some_and(|guard| guard.needs_signature(self.head().header.number + 1))
     }
 
-    /// Checks the attributes of a new block, and makes room for its signature.
-    pub(super) fn admit(&self, attributes: &mut BlockAttributes) -> Result<(), Refusal> {
+    /// Checks the attributes of a new block, and adds a placeholder for its signature.
+    pub(super) fn prepare_attributes(
+        &self,
+        attributes: &mut BlockAttributes,
+    ) -> Result<(), Refusal> {
         self.check_attributes(attributes)?;
         if self.signs_next() {
             attributes.withdrawals.extend(BlockSignature::PLACEHOLDER.withdrawals());
@@ -220,9 +225,9 @@ impl Chain {
         Ok(())
     }
 
-    /// Adds to the `changes` of a block what no transaction causes: the peg's hard fork, and new operators.
-    /// `state` is that of the parent.
-    pub(super) fn change_contract(
+    /// Adds the irregular state changes of the peg's contract to `changes`: its hard fork, and new
+    /// operators. `state` is that of the parent.
+    pub(super) fn apply_peg_changes(
         &self,
         block: &RecoveredBlock,
         state: &impl StateSource<Error = StorageError>,
@@ -259,32 +264,33 @@ impl Chain {
         Ok(())
     }
 
-    /// Tells the guard about blocks that have become part of the chain. Returns when a new final block
-    /// is on the disk.
-    pub(super) fn note_blocks<'b>(
+    /// Tells the guard about new canonical blocks. A new final block is durable before this
+    /// returns, so that a restart cannot revert it.
+    pub(super) fn update_peg_record<'b>(
         &mut self,
         blocks: impl IntoIterator<Item = (&'b RecoveredBlock, &'b [Receipt])>,
     ) -> Result<(), StorageError> {
         let Some(Peg { guard, stored: Some(stored), .. }) = &mut self.peg else { return Ok(()) };
         let mut is_due = false;
         for (block, receipts) in blocks {
-            note(guard, &self.view, block, receipts)?;
-            is_due |= block.number().is_multiple_of(STORE_EVERY);
+            record_block(guard, &self.view, block, receipts)?;
+            is_due |= block.number().is_multiple_of(STORE_INTERVAL_BLOCKS);
         }
         guard.note_anchor(&*self.view)?;
-        if is_due || guard.record().kept_block() != stored.kept_block() {
+        if is_due || guard.record().prune_limit() != stored.prune_limit() {
             let record = guard.record().clone();
             let stored = self.write_record(record)?;
             if let Some(peg) = &mut self.peg {
                 peg.stored = Some(stored);
             }
-            self.show_certified()?;
+            self.publish_finality()?;
         }
-        self.store_certified()
+        self.store_certificates()
     }
 
-    /// Stores new decisions of the operators, and then shows them to readers.
-    fn store_certified(&mut self) -> Result<(), StorageError> {
+    /// Persists new certificates before readers see their block as final. Otherwise a crash could
+    /// take back `finalized`.
+    fn store_certificates(&mut self) -> Result<(), StorageError> {
         let database = self.database();
         let Some(Peg { guard, stored: Some(stored), is_restoring, .. }) = &mut self.peg else {
             return Ok(());
@@ -296,79 +302,90 @@ impl Chain {
         if (new.height, new.block) == (old.height, old.block) {
             return Ok(());
         }
-        // The file may name a block that is still to come from the log.
+        // During a replay, the file may be ahead of the chain, and must not be overwritten.
         if !*is_restoring {
             certified::write(&database, new)?;
         }
         old.clone_from(new);
-        self.show_certified()
+        self.publish_finality()
     }
 
-    fn show_certified(&self) -> Result<(), StorageError> {
-        let Some(guard) =
-            self.peg().filter(|it| it.record().countersigned.is_some() || self.has_older_rules())
+    fn publish_finality(&self) -> Result<(), StorageError> {
+        let Some(guard) = self
+            .peg()
+            .filter(|it| it.record().countersigned.is_some() || self.has_outdated_config())
         else {
             return Ok(());
         };
-        // By the older rules, an acceptance would make a block final.
-        let anchor = || guard.last_swept().filter(|it| self.contains(*it).unwrap_or(false));
-        let block =
-            match if self.has_older_rules() { anchor() } else { guard.record().final_block() } {
-                Some(block) => block,
-                None => BlockNumHash::new(0, self.view.hash(0)?.unwrap_or_default()),
-            };
-        let arrival =
-            self.reader().view().certified().map(|it| Arc::clone(&it.arrival)).unwrap_or_default();
+        // An outdated `peg.toml` would finalize each block that accepts a peg-out. Only an anchor
+        // on Bitcoin is final under both rules.
+        let anchor =
+            || guard.last_bitcoin_anchor().filter(|it| self.contains(*it).unwrap_or(false));
+        let block = match if self.has_outdated_config() {
+            anchor()
+        } else {
+            guard.record().final_block()
+        } {
+            Some(block) => block,
+            None => BlockNumHash::new(0, self.view.hash(0)?.unwrap_or_default()),
+        };
+        let new_certificate = self
+            .reader()
+            .view()
+            .certified()
+            .map(|it| Arc::clone(&it.new_certificate))
+            .unwrap_or_default();
         self.reader().set_certified(Certified {
             block,
-            source: guard.source().ok().filter(|_| !self.has_older_rules()).cloned(),
-            has_older_rules: self.has_older_rules(),
-            arrival,
+            source: guard.source().ok().filter(|_| !self.has_outdated_config()).cloned(),
+            has_outdated_config: self.has_outdated_config(),
+            new_certificate,
         });
         Ok(())
     }
 
-    /// From now on, readers see only anchored blocks as final, because the node cannot verify the certificates of its peg.
-    pub(crate) fn note_newer_rules(&mut self) -> Result<(), StorageError> {
-        self.peg.iter_mut().for_each(|it| it.has_older_rules = true);
-        self.show_certified()
+    /// Makes readers see only anchored blocks as final, because the node cannot verify its peg's
+    /// certificates.
+    pub(crate) fn mark_config_outdated(&mut self) -> Result<(), StorageError> {
+        self.peg.iter_mut().for_each(|it| it.has_outdated_config = true);
+        self.publish_finality()
     }
 
-    pub(crate) fn has_older_rules(&self) -> bool {
-        self.peg.as_ref().is_some_and(|it| it.has_older_rules)
+    pub(crate) fn has_outdated_config(&self) -> bool {
+        self.peg.as_ref().is_some_and(|it| it.has_outdated_config)
     }
 
     /// Makes the last anchor final, also while no blocks arrive.
     pub(crate) fn note_anchor(&mut self) -> Result<(), StorageError> {
-        self.note_blocks([])
+        self.update_peg_record([])
     }
 
     fn write_record(&mut self, record: Record) -> Result<Record, StorageError> {
         // After a crash, the record must not name a block that the database lacks.
         self.commit()?;
         let mut writer = self.database().writer()?;
-        writer.put_peg_record(&serde_json::to_vec(&record).map_err(|it| self.failure(it))?)?;
+        writer.put_peg_record(&serde_json::to_vec(&record).map_err(|it| self.peg_error(it))?)?;
         writer.commit(Durability::Durable)?;
         self.view = self.writer.reload()?;
-        self.keep_from(record.kept_block());
+        self.keep_from(record.prune_limit());
         Ok(record)
     }
 }
 
-/// Notes the blocks that the database has and the record does not cover.
-fn note_missed_blocks(guard: &mut Guard, view: &ChainView) -> Result<(), StorageError> {
+/// Tells the guard about the stored blocks after the last one that its record covers.
+fn record_missed_blocks(guard: &mut Guard, view: &ChainView) -> Result<(), StorageError> {
     let record = guard.record();
-    // A reorganisation can remove the noted block, but not the final one.
-    let last = view.number(record.noted())?.or_else(|| Some(record.kept_block()?.number));
+    // A reorganisation can remove the record's last block, but not the final one.
+    let last = view.number(record.noted())?.or_else(|| Some(record.prune_limit()?.number));
     for number in last.map_or(0, |last| last + 1)..=view.head().header.number {
         if let Some(block) = view.block(number)? {
-            note(guard, view, &block, &view.receipts(number)?.unwrap_or_default())?;
+            record_block(guard, view, &block, &view.receipts(number)?.unwrap_or_default())?;
         }
     }
     Ok(())
 }
 
-fn note(
+fn record_block(
     guard: &mut Guard,
     view: &ChainView,
     block: &RecoveredBlock,
@@ -400,7 +417,8 @@ impl Blocks for ChainView {
         Ok(self.block(number)?.as_deref().map(link))
     }
 
-    /// Bitcoin can drop the sweep that anchors a snapshot. Each sweep continues the chain of the sweep before it.
+    /// A pruned block counts as contained. If Bitcoin drops the sweep that anchors a snapshot, the
+    /// last anchor is an older block, and each anchor descends from the previous one.
     fn contains(&self, block: BlockNumHash) -> Result<bool, StorageError> {
         Ok(self.stored().lacks(block.number) || self.hash(block.number)? == Some(block.hash))
     }
@@ -416,8 +434,8 @@ impl Blocks for Chain {
     }
 
     fn link(&self, hash: B256) -> Result<Option<Link>, StorageError> {
-        let outside = self.descendants.get(hash).or_else(|| self.side_blocks.get(hash));
-        outside.map_or_else(|| self.view.link(hash), |block| Ok(Some(link(block))))
+        let non_canonical = self.descendants.get(hash).or_else(|| self.side_blocks.get(hash));
+        non_canonical.map_or_else(|| self.view.link(hash), |block| Ok(Some(link(block))))
     }
 
     fn contains(&self, block: BlockNumHash) -> Result<bool, StorageError> {
@@ -425,13 +443,13 @@ impl Blocks for Chain {
     }
 }
 
-/// A chain, as the description of a peg sees it.
-struct Described<'c> {
+/// The values of a chain that the guard compares with `peg.toml`.
+struct ChainToBind<'c> {
     chain: &'c Chain,
     genesis: B256,
 }
 
-impl PeggedChain for Described<'_> {
+impl PeggedChain for ChainToBind<'_> {
     fn rules(&self) -> Option<&warpline_chain::ChainSpec> {
         Some(self.chain.config.rules_at_genesis())
     }

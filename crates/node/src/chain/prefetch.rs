@@ -15,10 +15,10 @@ use std::{
 use alloy_primitives::{Address, U256};
 use warpline_trie::StateTrie;
 
-/// A smaller block ends before the thread has started.
+/// A smaller block is executed before the prefetch thread has started.
 const MIN_TRANSACTIONS: usize = 64;
 
-/// Messages that wait for the thread. Others are dropped.
+/// The capacity of the channel to the prefetch thread. Further messages are dropped.
 const MAX_WAITING_MESSAGES: usize = 64;
 
 /// Changed accounts with their changed slots.

@@ -36,7 +36,7 @@ pub(super) struct RecentBlock {
     logs_before: Vec<usize>,
     /// Approximate size in memory.
     pub(super) bytes: usize,
-    /// The thread that makes the record for the block log.
+    /// The thread that encodes the record for the write-ahead log.
     record: Mutex<Option<JoinHandle<Result<LogRecord, StorageError>>>>,
 }
 
@@ -75,9 +75,10 @@ impl RecentBlock {
         }
     }
 
-    /// Starts to make the record for the block log, while the node waits for its disk and its consensus client.
+    /// Encodes the log record in the background, so that it is ready when the forkchoice update
+    /// arrives.
     pub(super) fn prepare_record(self: &Arc<Self>) {
-        // The new thread needs rayon's pool, so no thread of the pool may wait for it.
+        // The new thread uses rayon, so a rayon worker that waits for it could deadlock.
         if rayon::current_thread_index().is_some() {
             return;
         }
@@ -86,7 +87,7 @@ impl RecentBlock {
         *self.record.lock() = thread::Builder::new().name("record".into()).spawn(make).ok();
     }
 
-    /// The record for the block log.
+    /// The record for the write-ahead log.
     pub(super) fn record(&self) -> Result<LogRecord, StorageError> {
         match self.record.lock().take() {
             Some(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),

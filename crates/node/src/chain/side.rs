@@ -41,8 +41,8 @@ pub(super) struct SideBlocks {
 pub(super) struct SideBlock {
     pub(super) incoming: IncomingBlock,
     pub(super) total_difficulty: U256,
-    /// The result of the execution, and the hash of the ancestor at which the branch started then.
-    /// `None` for a block that a reorganisation removed from the chain, until it is needed again.
+    /// The result of the execution, and the hash of the branch's canonical ancestor at that time.
+    /// `None` for a block that a reorganisation removed, until it is executed again.
     pub(super) executed: Option<(Arc<Executed>, B256)>,
     /// Approximate size in memory.
     bytes: usize,
@@ -148,8 +148,8 @@ impl SideBlocks {
         let first = view.head().header.number.saturating_sub(MAX_DISTANCE);
         let is_too_old = |block: &Arc<SideBlock>| block.incoming.block.number() < first;
         let (mut count, mut bytes) = (self.blocks.len(), self.bytes());
-        let is_too_much = |count, bytes| count > MAX_BLOCKS || bytes > MAX_BYTES;
-        if !is_too_much(count, bytes) && !self.blocks.values().any(is_too_old) {
+        let exceeds_limits = |count, bytes| count > MAX_BLOCKS || bytes > MAX_BYTES;
+        if !exceeds_limits(count, bytes) && !self.blocks.values().any(is_too_old) {
             return Ok(());
         }
         let mut newest_branch = VecDeque::new();
@@ -164,7 +164,7 @@ impl SideBlocks {
             (block.number(), block.hash)
         });
         let mut others = VecDeque::from(others);
-        while is_too_much(count, bytes) {
+        while exceeds_limits(count, bytes) {
             let removed = others.pop_front().or_else(|| newest_branch.pop_back());
             let Some(removed) = removed else { break };
             count -= 1;
@@ -215,13 +215,13 @@ impl Chain {
         let unknown = || ImportError::Rejected(Rejection::UnknownParent { parent: hash });
         let Branch { ancestor, blocks } =
             self.side_blocks.branch(hash, self.view.stored())?.ok_or_else(unknown)?;
-        self.check_leave(ancestor.header.number)?;
+        self.check_revert_to(ancestor.header.number)?;
         let base = ancestor.hash;
         let mut branch = Branch { ancestor, blocks: Vec::new() };
         let mut bytes = 0;
         for block in blocks {
-            let is_valid = block.executed.as_ref().is_some_and(|(_, ancestor)| *ancestor == base);
-            let block = if is_valid {
+            let is_cached = block.executed.as_ref().is_some_and(|(_, ancestor)| *ancestor == base);
+            let block = if is_cached {
                 block
             } else {
                 let executed = self.execute_after(&branch, &block.incoming, None)?;
@@ -249,12 +249,22 @@ impl Chain {
     ) -> Result<Executed, ImportError> {
         let base = self.view.stored().state_at(branch.ancestor.header.number)?;
         let (executed, trie) = match branch.blocks.last() {
-            None => self.execute_listed((incoming, list), &branch.ancestor, &base, base.trie())?,
+            None => self.execute_with_access_list(
+                (incoming, list),
+                &branch.ancestor,
+                &base,
+                base.trie(),
+            )?,
             Some(last) => {
                 let trie = trie_after(self.side_blocks.cached_trie.take(), branch, &base);
                 let trie = trie.map_err(StorageError::Trie)?;
                 let state = BranchState::new(base, branch, trie.clone());
-                match self.execute_listed((incoming, list), &last.stored_header(), &state, trie) {
+                match self.execute_with_access_list(
+                    (incoming, list),
+                    &last.stored_header(),
+                    &state,
+                    trie,
+                ) {
                     Ok(executed) => executed,
                     Err(error) => {
                         // Cached again, for another child of the same parent.

@@ -15,8 +15,9 @@ use warpline_storage::StorageError;
 use warpline_trie::{StateTrie, TrieUpdates};
 
 use super::{
-    Chain, ImportError, IncomingBlock, claimed,
+    Chain, ImportError, IncomingBlock,
     metrics::{Phase, timed},
+    optimistic_root,
     prefetch::{OnWrites, prefetch_during},
 };
 use crate::rollup;
@@ -27,7 +28,7 @@ pub(super) struct NodeSteps<'a> {
     pub(super) chain: &'a Chain,
     pub(super) rules: &'a Arc<ChainSpec>,
     pub(super) incoming: &'a IncomingBlock,
-    /// The execution moves it into the output.
+    /// The block access list (EIP-7928). `execute` moves it into the output.
     pub(super) list: Mutex<Option<BlockAccessList>>,
     pub(super) state: &'a State<'a>,
 }
@@ -36,7 +37,7 @@ pub(super) struct Execution {
     pub(super) output: BlockOutput,
     /// Before Byzantium, the state root after each transaction.
     pub(super) roots: Option<Vec<B256>>,
-    /// The changes that the trie has taken from the access list.
+    /// The changes that were applied to the trie optimistically, from the access list.
     claimed: Option<StateDiff>,
 }
 
@@ -75,21 +76,22 @@ impl Steps for NodeSteps<'_> {
                 None => engine.execute_recovering(block, senders, state, options),
             })
         };
-        let (output, claimed) = match list.as_deref().filter(|it| claimed::is_worthwhile(block, it))
-        {
-            Some(list) => {
-                let (output, claimed) = claimed::apply_during(trie, list, state, || execute(None));
-                (output, Some(claimed))
-            }
-            None => (prefetch_during(trie, block.transactions.len(), execute), None),
-        };
+        let (output, claimed) =
+            match list.as_deref().filter(|it| optimistic_root::is_worthwhile(block, it)) {
+                Some(list) => {
+                    let (output, claimed) =
+                        optimistic_root::apply_during(trie, list, state, || execute(None));
+                    (output, Some(claimed))
+                }
+                None => (prefetch_during(trie, block.transactions.len(), execute), None),
+            };
         let mut output = output.map_err(|error| match error {
             ExecutionError::InvalidBlock(error) => Rejection::Execution(Box::new(error)).into(),
             ExecutionError::StateRead(error) => ImportError::Storage(error),
             error => ImportError::Failed(Box::new(error)),
         })?;
         output.access_list = output.access_list.or(list);
-        self.chain.change_contract(block, state, &mut output.state)?;
+        self.chain.apply_peg_changes(block, state, &mut output.state)?;
         let roots = roots.as_ref().map(TransactionRoots::roots).transpose();
         let roots = roots.map_err(|error| StorageError::Trie(error.clone()))?.map(Vec::from);
         Ok(Execution { output, roots, claimed: claimed.transpose()? })
@@ -111,7 +113,7 @@ impl Steps for NodeSteps<'_> {
     ) -> Result<Self::After, ImportError> {
         let correction = claimed
             .as_ref()
-            .map(|it| claimed::correction(it, &output.state, &self.state))
+            .map(|it| optimistic_root::correction(it, &output.state, &self.state))
             .transpose()?;
         let changes = correction.as_ref().unwrap_or(&output.state);
         let commit = || trie.applied(changes).map(|mut trie| (trie.commit(), trie));

@@ -15,10 +15,10 @@ use warpline_storage::{LogQuery, StateView, StorageError, StoredHeader, Transact
 use warpline_trie::StateTrie;
 
 use super::{
-    Expected,
+    ExpectedReads,
     certified::Certified,
     finality::Finality,
-    fork::{Fork, ForkError, Hint, Origin},
+    fork::{Fork, ForkError, PrefetchHint, UpstreamState},
     layers::Layers,
     parts::BlockParts,
     recent::RecentBlock,
@@ -34,12 +34,12 @@ pub struct ChainView {
     recent: Vec<Arc<RecentBlock>>,
     /// The [edits](super::edit) after each block, by the block's number.
     edits: Arc<BTreeMap<u64, Layers>>,
-    /// The other chain that this one continues.
+    /// `Some` if this is a development fork of an upstream chain.
     fork: Option<Arc<Fork>>,
     finality: Finality,
     /// Overrides `finality` if the operators of a peg make blocks final.
     certified: Option<Certified>,
-    /// The last block on the disk, while later ones wait for a common sync.
+    /// During a group commit, the last fsynced block.
     synced: Option<u64>,
 }
 
@@ -131,7 +131,7 @@ impl ChainView {
         self.first_block().max(self.stored.complete_from())
     }
 
-    /// The other chain that this one continues.
+    /// `Some` if this is a development fork of an upstream chain.
     pub(crate) const fn fork(&self) -> Option<&Arc<Fork>> {
         self.fork.as_ref()
     }
@@ -180,12 +180,12 @@ impl ChainView {
     }
 
     /// The same chain, on a newer view of the database.
-    pub(super) fn on(&self, stored: Arc<View>) -> Self {
+    pub(super) fn rebased_on(&self, stored: Arc<View>) -> Self {
         let head = stored.head().header.number;
         let (written, recent): (Vec<_>, Vec<_>) =
             self.recent.iter().map(Arc::clone).partition(|block| block.number() <= head);
         if let Some(fork) = &self.fork {
-            written.iter().for_each(|block| fork.remember(block.header.hash, &block.layers));
+            written.iter().for_each(|block| fork.record_changes(block.header.hash, &block.layers));
         }
         self.with(&stored, recent)
     }
@@ -393,7 +393,7 @@ impl ChainView {
 
     fn state_with(self: &Arc<Self>, number: u64, stored: StateView, layers: Layers) -> ChainState {
         let layers = match self.edits.get(&number) {
-            Some(edits) => layers.and(edits),
+            Some(edits) => layers.followed_by(edits),
             None => layers,
         };
         ChainState { number, stored, layers, view: Arc::clone(self), expected: None }
@@ -409,13 +409,13 @@ pub struct ChainState {
     /// The changes since `stored`.
     layers: Layers,
     view: Arc<ChainView>,
-    /// What the reader is about to do. Only a fork uses it.
-    expected: Option<Arc<Expected>>,
+    /// A prefetch hint. Only a fork uses it.
+    expected: Option<Arc<ExpectedReads>>,
 }
 
 impl ChainState {
-    /// Announces what will read this state. A fork then fetches everything for it at once.
-    pub(crate) fn expecting(self, expected: impl FnOnce() -> Expected) -> Self {
+    /// Adds a prefetch hint. A fork then fetches all expected values in one round trip.
+    pub(crate) fn expecting(self, expected: impl FnOnce() -> ExpectedReads) -> Self {
         let expected = self.view.fork.as_ref().map(|_| Arc::new(expected()));
         Self { expected, ..self }
     }
@@ -424,7 +424,7 @@ impl ChainState {
     fn read<T>(
         &self,
         stored: impl FnOnce(&StateView) -> Result<T, StorageError>,
-        forked: impl FnOnce(&dyn Origin, Hint<'_>) -> Result<T, ForkError>,
+        forked: impl FnOnce(&dyn UpstreamState, PrefetchHint<'_>) -> Result<T, ForkError>,
     ) -> Result<T, StorageError> {
         let Some(fork) = &self.view.fork else { return stored(&self.stored) };
         let hint = self.expected.as_deref().map(|expected| (expected, &self.layers));
@@ -441,13 +441,14 @@ impl ChainState {
         &self.view
     }
 
-    /// The trie of the state. The database must have the block. On a fork, the trie has only the changes since.
+    /// The trie of the state. The database must have the block. On a fork, the trie has only the
+    /// local changes.
     pub(crate) fn trie(&self) -> StateTrie {
         let first = self.view.fork.as_ref().and_then(|fork| fork.first_trie(self.number));
         first.unwrap_or_else(|| self.stored.trie())
     }
 
-    /// The trie with the edits and the blocks in memory. On a fork, it has only the changes since.
+    /// The trie with the edits and the blocks in memory. On a fork, it has only the local changes.
     pub(crate) fn edited_trie(&self) -> Result<StateTrie, StorageError> {
         let trie = if self.view.fork.is_some() { StateTrie::default() } else { self.stored.trie() };
         Ok(trie.applied(&self.layers.to_diff())?)

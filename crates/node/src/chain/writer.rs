@@ -33,8 +33,8 @@ use super::{
     history::Expiry,
     layers::Layers,
     metrics::{Phase, timed},
-    moves::{Moved, Moves},
     recent::RecentBlock,
+    reverts::{RevertLog, RevertSummary},
     rules::RuleHistory,
     view::ChainView,
 };
@@ -44,22 +44,25 @@ use crate::{
 };
 
 /// Without a log, the writer starts after this time without a new block.
-const PAUSE: Duration = Duration::from_secs(1);
+const IDLE_DELAY: Duration = Duration::from_secs(1);
 /// Maximum time that a new block waits for the writer to start.
-const MAX_WAIT: Duration = Duration::from_secs(10);
+const MAX_DELAY: Duration = Duration::from_secs(10);
 /// Number of unwritten blocks at which the writer starts early.
 const BATCH_BLOCKS: usize = 512;
-/// The share of the database's cache that unwritten blocks fill when the writer starts early.
-const BATCH_SHARE: usize = 8;
-/// Upper bounds on what a start after a crash executes again. The size of the memtable is a third one.
+/// The writer starts early when unwritten blocks reach the size of the database's cache divided by
+/// this number.
+const BATCH_CACHE_DIVISOR: usize = 8;
+/// Upper bounds on the log that crash recovery replays. The size of the memtable is a third one.
 const MAX_LOGGED_BLOCKS: u64 = 8192;
 const MAX_LOGGED_GAS: u64 = 4_000_000_000;
 /// The node is not ready while a write or a sync of the log takes longer.
-const MAX_WRITE_TIME: Duration = Duration::from_secs(30);
+const MAX_LOG_TIME: Duration = Duration::from_secs(30);
 /// Maximum number of unwritten batches. New blocks wait until the disk has caught up.
 const MAX_BATCHES: usize = 2;
 /// The node is not ready while the write of a batch takes longer.
 const MAX_BATCH_TIME: Duration = Duration::from_secs(120);
+/// The delay before a batch is retried after a lack of file descriptors.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Gives readers the newest view of a chain. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -69,19 +72,20 @@ pub struct ChainReader {
     health: Health,
 }
 
-/// Whether the database logs new blocks.
+/// The mode of the write-ahead log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Logging {
-    /// No, so each commit waits for the disk.
+    /// There is no log, so each commit needs an fsync.
     Off,
+    /// Blocks are logged without an fsync.
     Unsynced,
-    /// Readers see a block after the disk has confirmed it.
+    /// Each block is logged and fsynced before readers see it.
     Synced,
 }
 
 #[derive(Debug)]
 struct Shared {
-    moves: Mutex<Moves>,
+    reverts: Mutex<RevertLog>,
     database: Database,
     health: Health,
     rules: RuleHistory,
@@ -94,12 +98,13 @@ struct Shared {
 struct State {
     view: Arc<ChainView>,
     /// Approximate size of the unwritten blocks in memory.
-    bytes: usize,
+    unwritten_bytes: usize,
     batch_bytes: usize,
     logging: Logging,
     expiry: Expiry,
-    /// The blocks and their gas since the last durable commit.
-    logged: (u64, u64),
+    /// The blocks since the last durable commit, and their gas.
+    logged_blocks: u64,
+    logged_gas: u64,
     /// When the writer starts. `None` if it has nothing to write, or cannot write.
     due: Option<Instant>,
     /// When the writer starts at the latest, if `due` is set.
@@ -109,9 +114,9 @@ struct State {
     /// Whether the writer is in a transaction.
     is_writing: bool,
     /// Whether the chain was dropped.
-    ends: bool,
+    is_stopping: bool,
     /// Whether the writer has ended.
-    has_ended: bool,
+    has_stopped: bool,
 }
 
 impl ChainReader {
@@ -127,23 +132,24 @@ impl ChainReader {
         let view = Arc::new(ChainView::new(database.view()?, fork));
         let state = State {
             view,
-            bytes: 0,
-            batch_bytes: (database.cache_bytes() / BATCH_SHARE).max(1),
+            unwritten_bytes: 0,
+            batch_bytes: (database.cache_bytes() / BATCH_CACHE_DIVISOR).max(1),
             logging: Logging::Off,
             expiry: Expiry::default(),
-            logged: (0, 0),
+            logged_blocks: 0,
+            logged_gas: 0,
             due: None,
             deadline: Instant::now(),
             failure: None,
             is_writing: false,
-            ends: false,
-            has_ended: false,
+            is_stopping: false,
+            has_stopped: false,
         };
         let (state, changed) = (Mutex::new(state), Condvar::new());
         let health = Health::default();
         let rules = RuleHistory::default();
         let shared = Arc::new(Shared {
-            moves: Mutex::default(),
+            reverts: Mutex::default(),
             database,
             health: health.clone(),
             rules,
@@ -166,22 +172,22 @@ impl ChainReader {
     pub(crate) fn move_to(&self, other: &Self) {
         let (target, mut current) = (other.shared(), self.shared.write());
         let head = target.state.lock().view.head().header.number;
-        let moves = current.moves.lock().switched(head);
-        *target.moves.lock() = moves;
+        let reverts = current.reverts.lock().switched(head);
+        *target.reverts.lock() = reverts;
         *current = target;
     }
 
-    /// Notes that the chain has returned to block `number`.
-    pub(super) fn note_revert(&self, number: u64) {
-        self.shared.read().moves.lock().revert(number);
+    /// Records a revert to block `number`, for filters and subscriptions.
+    pub(super) fn record_revert(&self, number: u64) {
+        self.shared.read().reverts.lock().revert(number);
     }
 
-    /// The newest view, and the moves between the first `seen` ones and that view.
-    pub(crate) fn view_after(&self, seen: u64) -> (Arc<ChainView>, Moved) {
+    /// The newest view, and the reverts that lead to it, without the first `seen` ones.
+    pub(crate) fn view_and_reverts(&self, seen: u64) -> (Arc<ChainView>, RevertSummary) {
         let shared = self.shared();
-        let moves = shared.moves.lock();
+        let reverts = shared.reverts.lock();
         let view = Arc::clone(&shared.state.lock().view);
-        (view, moves.after(seen))
+        (view, reverts.after(seen))
     }
 
     /// The rules of block `number`, or `first` if no [`Chain`](super::Chain) owns the database.
@@ -235,7 +241,7 @@ impl ChainReader {
         let stored = shared.database.view()?;
         let mut state = shared.state.lock();
         debug_assert!(state.view.recent().is_empty(), "unwritten blocks would be lost");
-        state.view = Arc::new(state.view.on(stored));
+        state.view = Arc::new(state.view.rebased_on(stored));
         Ok(())
     }
 
@@ -253,11 +259,12 @@ impl ChainReader {
     pub(super) fn space(&self) -> Option<Space> {
         let shared = self.shared();
         let (Space { free, reserve }, unwritten) =
-            (shared.database.space()?, shared.state.lock().bytes);
+            (shared.database.space()?, shared.state.lock().unwritten_bytes);
         Some(Space { free, reserve: reserve + unwritten as u64 })
     }
 
-    /// As [`written`](Self::written), but a crash can leave the blocks to the log.
+    /// As [`written`](Self::written), without an fsync. After a crash, the write-ahead log restores
+    /// the blocks.
     pub(crate) fn committed(
         &self,
         deadline: Option<Instant>,
@@ -295,7 +302,7 @@ impl Writer {
         let writing = Arc::clone(&shared);
         let thread = thread::Builder::new()
             .name("write".into())
-            .spawn(move || writing.write_until_the_end());
+            .spawn(move || writing.write_until_stopped());
         let thread = thread.map_err(|source| {
             let path = reader.database().path().to_owned();
             StorageError::Io { path, source }
@@ -320,13 +327,14 @@ impl Writer {
         change(&mut self.shared.state.lock().expiry)
     }
 
-    /// Lets readers see the next blocks before the disk has them, until [`sync`](Self::sync).
+    /// Starts a group commit: readers see the next blocks before their fsync, until
+    /// [`sync`](Self::sync).
     pub(super) fn defer_sync(&self) {
         let view = &mut self.shared.state.lock().view;
         *view = Arc::new(view.with_synced(view.synced().or(Some(view.head().header.number))));
     }
 
-    /// Waits until the log has all blocks on the disk.
+    /// Ends a group commit with an fsync of the log.
     pub(super) fn sync(&self) -> Result<(), StorageError> {
         self.shared.sync_log()?;
         let view = &mut self.shared.state.lock().view;
@@ -352,17 +360,20 @@ impl Writer {
         }
         let (logging, is_deferred) = (state.logging, state.view.synced().is_some());
         drop(state);
+        // The log comes before the view. Otherwise a crash could lose a block whose receipts
+        // clients have seen (ADR 0031).
         if is_logged && logging != Logging::Off {
             let append = || shared.database.log_record(&block.record()?);
-            shared.health.watch_write(Concern::BlockLog, MAX_WRITE_TIME, append)?;
+            shared.health.watch_write(Concern::BlockLog, MAX_LOG_TIME, append)?;
             if logging == Logging::Synced && !is_deferred {
                 shared.sync_log()?;
             }
         }
-        // A machine of a cluster makes no more attempts after another one has taken the lead.
+        // Any new block ends a failure to build. A former Raft leader makes no attempt that could
+        // clear it.
         shared.health.clear(Concern::Mining);
         let mut state = shared.state.lock();
-        state.bytes += block.bytes;
+        state.unwritten_bytes += block.bytes;
         state.view = Arc::new(state.view.with_block(block));
         if state.schedule() {
             shared.changed.notify_all();
@@ -370,14 +381,14 @@ impl Writer {
         Ok(Arc::clone(&state.view))
     }
 
-    /// Takes the edits of `other` up to block `last`.
-    pub(super) fn take_edits(&self, other: &ChainView, last: u64) {
+    /// Copies the edits of `other` up to block `last`.
+    pub(super) fn copy_edits(&self, other: &ChainView, last: u64) {
         let mut state = self.shared.state.lock();
         state.view = Arc::new(state.view.with_edits_of(other, last));
     }
 
     /// Lets `reader`, and the writer's own reader, read this chain. The latter may have moved to another one.
-    pub(super) fn take_readers(&self, reader: &ChainReader) {
+    pub(super) fn redirect_readers(&self, reader: &ChainReader) {
         let own = Arc::new(RwLock::new(Arc::clone(&self.shared)));
         reader.move_to(&ChainReader { shared: own, health: self.reader.health.clone() });
         *self.reader.shared.write() = Arc::clone(&self.shared);
@@ -385,7 +396,7 @@ impl Writer {
 
     /// Removes the blocks after block `number`, if only the memory has them. Otherwise returns `false`, and changes
     /// nothing.
-    pub(super) fn forget_after(&self, number: u64) -> bool {
+    pub(super) fn discard_unwritten_after(&self, number: u64) -> bool {
         if self.has_log() {
             return false;
         }
@@ -394,7 +405,7 @@ impl Writer {
             return false;
         }
         state.view = Arc::new(state.view.until(number));
-        state.bytes = state.view.recent().iter().map(|block| block.bytes).sum();
+        state.unwritten_bytes = state.view.recent().iter().map(|block| block.bytes).sum();
         true
     }
 
@@ -420,7 +431,7 @@ impl Writer {
 impl Drop for Writer {
     fn drop(&mut self) {
         let Shared { state, changed, .. } = &*self.shared;
-        state.lock().ends = true;
+        state.lock().is_stopping = true;
         changed.notify_all();
         if let Some(Err(panic)) = self.thread.take().map(JoinHandle::join)
             && !thread::panicking()
@@ -448,11 +459,12 @@ impl State {
     fn schedule(&mut self) -> bool {
         let now = Instant::now();
         if self.due.is_none() {
-            self.deadline = now + MAX_WAIT;
+            self.deadline = now + MAX_DELAY;
         }
-        // Each commit stores the old nodes of a trie.
-        let pause = if self.logging == Logging::Off { PAUSE } else { MAX_WAIT };
-        let due = if self.has_batches(1) { now } else { self.deadline.min(now + pause) };
+        // With a log, the blocks are safe, so the writer waits for a larger batch. Each commit
+        // stores the old trie nodes.
+        let delay = if self.logging == Logging::Off { IDLE_DELAY } else { MAX_DELAY };
+        let due = if self.has_batches(1) { now } else { self.deadline.min(now + delay) };
         match self.due {
             // A caller waits for the writer.
             Some(before) if before <= now => false,
@@ -463,42 +475,45 @@ impl State {
         }
     }
 
-    /// Decides whether the commit of the blocks in memory waits for the disk.
+    /// Decides whether the next commit needs an fsync.
     fn next_durability(&mut self) -> Durability {
-        let (blocks, gas) = &mut self.logged;
         for block in self.view.recent() {
-            (*blocks, *gas) = (*blocks + 1, gas.saturating_add(block.header.header.gas_used));
+            self.logged_blocks += 1;
+            self.logged_gas = self.logged_gas.saturating_add(block.header.header.gas_used);
         }
-        if self.logging != Logging::Off && *blocks < MAX_LOGGED_BLOCKS && *gas < MAX_LOGGED_GAS {
+        let is_log_short =
+            self.logged_blocks < MAX_LOGGED_BLOCKS && self.logged_gas < MAX_LOGGED_GAS;
+        if self.logging != Logging::Off && is_log_short {
             return Durability::Deferred;
         }
-        self.logged = (0, 0);
+        (self.logged_blocks, self.logged_gas) = (0, 0);
         Durability::Durable
     }
 
     /// Whether the unwritten blocks fill `count` batches.
     fn has_batches(&self, count: usize) -> bool {
-        self.view.recent().len() >= count * BATCH_BLOCKS || self.bytes >= count * self.batch_bytes
+        self.view.recent().len() >= count * BATCH_BLOCKS
+            || self.unwritten_bytes >= count * self.batch_bytes
     }
 }
 
 /// Tells waiting callers that the writer has ended, even after a panic.
-struct Ending<'s>(&'s Shared);
+struct StopGuard<'s>(&'s Shared);
 
-impl Drop for Ending<'_> {
+impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
         if thread::panicking() {
             let reason = "the thread that writes blocks has panicked: run `warpline db check`";
             self.0.health.raise(Concern::Database, reason);
         }
-        self.0.state.lock().has_ended = true;
+        self.0.state.lock().has_stopped = true;
         self.0.changed.notify_all();
     }
 }
 
 impl Shared {
     fn sync_log(&self) -> Result<(), StorageError> {
-        self.health.watch_write(Concern::BlockLogSync, MAX_WRITE_TIME, || self.database.sync_log())
+        self.health.watch_write(Concern::BlockLogSync, MAX_LOG_TIME, || self.database.sync_log())
     }
 
     /// Lets the writer start, and waits until it has ended a batch.
@@ -508,7 +523,7 @@ impl Shared {
         deadline: Option<Instant>,
     ) -> Result<(), StorageError> {
         state.check()?;
-        if state.has_ended {
+        if state.has_stopped {
             let source = io::Error::other("the thread that writes blocks has ended");
             return Err(StorageError::Io { path: self.database.path().to_owned(), source });
         }
@@ -524,16 +539,16 @@ impl Shared {
         Ok(())
     }
 
-    fn write_until_the_end(&self) {
-        let _ending = Ending(self);
+    fn write_until_stopped(&self) {
+        let _guard = StopGuard(self);
         let mut state = self.state.lock();
         loop {
             match state.due {
-                Some(due) if !state.ends && due > Instant::now() => {
+                Some(due) if !state.is_stopping && due > Instant::now() => {
                     self.changed.wait_until(&mut state, due);
                 }
                 Some(_) => self.write_batch(&mut state),
-                None if state.ends => break,
+                None if state.is_stopping => break,
                 None => self.changed.wait(&mut state),
             }
         }
@@ -545,7 +560,7 @@ impl Shared {
     /// Writes the blocks that are in memory. The chain may publish more meanwhile.
     fn write_batch(&self, state: &mut MutexGuard<'_, State>) {
         state.due = None;
-        // A caller can wait for a batch that has just ended.
+        // A caller may have requested a batch while the last one was being written.
         if state.view.recent().is_empty() {
             // The blocks for which a caller waits may have been removed.
             self.changed.notify_all();
@@ -555,7 +570,8 @@ impl Shared {
         let (view, expiry, durability) =
             (Arc::clone(&state.view), state.expiry, state.next_durability());
         let written = MutexGuard::unlocked(state, || {
-            // The node from which this one has not heard may need its blocks.
+            // A node that has lost contact prunes nothing, because its peer may need the blocks to
+            // recover.
             let expiry = if view.knowledge(&self.health).stage == Stage::Suspect {
                 Expiry::default()
             } else {
@@ -568,17 +584,20 @@ impl Shared {
         state.is_writing = false;
         match written {
             Ok(stored) => {
-                state.view = Arc::new(state.view.on(stored));
-                state.bytes = state.view.recent().iter().map(|block| block.bytes).sum();
+                state.view = Arc::new(state.view.rebased_on(stored));
+                state.unwritten_bytes = state.view.recent().iter().map(|block| block.bytes).sum();
                 if !state.view.recent().is_empty() && state.due.is_none() {
                     state.schedule();
                 }
             }
-            // A read has failed before the commit, so the database is unchanged.
+            // A read has run out of file descriptors before the commit. The database is unchanged,
+            // so a retry is safe.
             Err(failure)
-                if is_out_of_files(&failure) && self.database.fault().is_none() && !state.ends =>
+                if is_out_of_files(&failure)
+                    && self.database.fault().is_none()
+                    && !state.is_stopping =>
             {
-                MutexGuard::unlocked(state, || thread::sleep(PAUSE));
+                MutexGuard::unlocked(state, || thread::sleep(RETRY_BACKOFF));
                 state.due = Some(Instant::now());
             }
             Err(failure) => {

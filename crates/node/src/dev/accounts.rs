@@ -18,18 +18,19 @@ pub struct DevAccounts {
     options: DevOptions,
     pub(super) terminal: Terminal,
     /// Further accounts and slots of the first block that a dump contains.
-    pub(super) first_keys: Vec<(Address, Option<U256>)>,
+    pub(super) genesis_keys: Vec<(Address, Option<U256>)>,
     impersonated: Mutex<Impersonated>,
     pub(super) blobs: Blobs,
-    /// Takes each new block, if a profile is wanted.
+    /// Records each new block for `warpline profile`, if that is running.
     pub(super) recording: Mutex<Option<Recording>>,
-    /// A part of the instance's id for a chain in memory, because two nodes can have the same first block.
-    pub(super) first_instance: u64,
-    /// Held between the choice of a nonce and the arrival in the pool. Otherwise two transactions
-    /// could get the same nonce.
-    pub(super) nonces: tokio::sync::Mutex<()>,
-    /// Held during a reorganisation, so that only one at a time changes when the node makes blocks.
-    pub(super) reorganising: tokio::sync::Mutex<()>,
+    /// A random part of `instanceId` for a chain in memory, because two nodes can have the same
+    /// genesis block.
+    pub(super) instance_salt: u64,
+    /// Held between the choice of a nonce and the arrival in the mempool. Otherwise two
+    /// transactions could get the same nonce.
+    pub(super) nonce_lock: tokio::sync::Mutex<()>,
+    /// Held during `anvil_reorg`, which pauses mining and then restores its mode.
+    pub(super) reorg_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -45,13 +46,13 @@ impl DevAccounts {
             keys,
             options: DevOptions::default(),
             terminal: Terminal::default(),
-            first_keys: Vec::new(),
+            genesis_keys: Vec::new(),
             impersonated: Mutex::default(),
             blobs: Blobs::default(),
             recording: Mutex::default(),
-            first_instance: rand::random(),
-            nonces: tokio::sync::Mutex::default(),
-            reorganising: tokio::sync::Mutex::default(),
+            instance_salt: rand::random(),
+            nonce_lock: tokio::sync::Mutex::default(),
+            reorg_lock: tokio::sync::Mutex::default(),
         }
     }
 
@@ -61,15 +62,16 @@ impl DevAccounts {
         Self { options, ..self }
     }
 
-    /// Names code that the chain gets without a transaction. The journal then shows its calls of `console.log`.
+    /// Registers code that the chain gets without a transaction. The node then prints its calls of
+    /// `console.log`.
     pub fn announce_code(&self, code: &[u8]) {
         self.terminal.inspect(code);
     }
 
     /// Names an account of the first block and its slots, so that dumps contain them.
     pub fn add_to_dumps(&mut self, address: Address, slots: impl IntoIterator<Item = U256>) {
-        self.first_keys.push((address, None));
-        self.first_keys.extend(slots.into_iter().map(|slot| (address, Some(slot))));
+        self.genesis_keys.push((address, None));
+        self.genesis_keys.extend(slots.into_iter().map(|slot| (address, Some(slot))));
     }
 
     /// Starts a new recording of the node's blocks, and returns the last one.
@@ -105,7 +107,11 @@ impl DevAccounts {
     /// Sets whether an account can send without a key.
     pub fn impersonate(&self, address: Address, is_allowed: bool) {
         let accounts = &mut self.impersonated.lock().accounts;
-        let _ = if is_allowed { accounts.insert(address) } else { accounts.remove(&address) };
+        if is_allowed {
+            accounts.insert(address);
+        } else {
+            accounts.remove(&address);
+        }
     }
 
     /// Sets whether all accounts can send without a key.

@@ -12,7 +12,7 @@ use jsonrpsee::server::{HttpBody, HttpRequest, HttpResponse, Methods};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
-use crate::rpc::Responding;
+use crate::rpc::ResponseFuture;
 
 const PREFIX: &str = "/eth/v1/beacon/";
 const JSON: &str = "application/json";
@@ -36,9 +36,10 @@ struct Transaction {
 pub(super) fn route<'r>(
     request: &'r HttpRequest<Vec<u8>>,
     methods: &'r Methods,
-) -> Option<Responding<'r>> {
-    let is_asked = request.method() == Method::GET && request.uri().path().starts_with(PREFIX);
-    is_asked.then(|| Box::pin(respond(request, methods)) as _)
+) -> Option<ResponseFuture<'r>> {
+    let is_beacon_route =
+        request.method() == Method::GET && request.uri().path().starts_with(PREFIX);
+    is_beacon_route.then(|| Box::pin(respond(request, methods)) as _)
 }
 
 async fn respond<B: Sync>(request: &HttpRequest<B>, methods: &Methods) -> HttpResponse {
@@ -60,7 +61,7 @@ async fn respond<B: Sync>(request: &HttpRequest<B>, methods: &Methods) -> HttpRe
 }
 
 async fn genesis(methods: &Methods) -> Result<HttpResponse, Failure> {
-    let time: u64 = ask(methods, "anvil_getGenesisTime", Vec::new()).await?;
+    let time: u64 = call_method(methods, "anvil_getGenesisTime", Vec::new()).await?;
     let data = json!({
         "genesis_time": time.to_string(),
         "genesis_validators_root": B256::ZERO,
@@ -80,13 +81,13 @@ async fn blobs<B: Sync>(
         BlockId::Hash(hash) => ("eth_getBlockByHash", json!(hash.block_hash)),
         BlockId::Number(number) => ("eth_getBlockByNumber", json!(number)),
     };
-    let block: Option<Block> = ask(methods, method, vec![id, json!(true)]).await?;
+    let block: Option<Block> = call_method(methods, method, vec![id, json!(true)]).await?;
     let block = block.ok_or_else(|| (StatusCode::NOT_FOUND, "Block not found".to_owned()))?;
     let mut blobs = Vec::new();
     for hash in block.transactions.into_iter().flat_map(|it| it.blob_versioned_hashes) {
         if wanted.is_empty() || wanted.contains(&hash) {
             let blob: Option<Bytes> =
-                ask(methods, "anvil_getBlobByHash", vec![json!(hash)]).await?;
+                call_method(methods, "anvil_getBlobByHash", vec![json!(hash)]).await?;
             blobs.push(blob.ok_or_else(|| {
                 (
                     StatusCode::NOT_FOUND,
@@ -125,7 +126,7 @@ fn quality(accepted: &str, kind: &str) -> f32 {
     accepted.split(',').find_map(weight).unwrap_or(0.0)
 }
 
-async fn ask<T: DeserializeOwned + Clone>(
+async fn call_method<T: DeserializeOwned + Clone>(
     methods: &Methods,
     method: &str,
     params: Vec<Value>,

@@ -1,8 +1,8 @@
 //! The blobs of a development node's transactions. Blocks contain only their hashes.
 //!
-//! The store knows nothing about blocks. Readers ask the chain whether it has the transaction, so the store needs no
-//! part in snapshots. A chain on disk also has each blob in `blobs/VERSIONED_HASH/TRANSACTION_HASH`, followed by its
-//! Keccak-256 hash.
+//! The store knows nothing about blocks. Readers check that the chain has the transaction, so a
+//! revert need not change the store. A chain on disk also has each blob in
+//! `blobs/VERSIONED_HASH/TRANSACTION_HASH`, followed by its Keccak-256 hash.
 
 use std::{
     collections::VecDeque,
@@ -42,13 +42,16 @@ pub(super) struct Sidecar {
 impl Sidecar {
     pub(super) fn of(pooled: &PooledTransaction) -> Option<Self> {
         let sidecar = pooled.sidecar()?;
-        let (old, new) = (sidecar.as_eip4844(), sidecar.as_eip7594());
+        let (eip4844, eip7594) = (sidecar.as_eip4844(), sidecar.as_eip7594());
         Some(Self {
             blob_versioned_hashes: pooled.transaction().blob_versioned_hashes()?.to_vec(),
             blobs: sidecar.blobs().iter().map(|it| Bytes::copy_from_slice(it.as_slice())).collect(),
-            commitments: old.map(|it| &it.commitments).or(new.map(|it| &it.commitments))?.clone(),
-            proofs: old.map(|it| it.proofs.clone()),
-            cell_proofs: new.map(|it| it.cell_proofs.clone()),
+            commitments: eip4844
+                .map(|it| &it.commitments)
+                .or(eip7594.map(|it| &it.commitments))?
+                .clone(),
+            proofs: eip4844.map(|it| it.proofs.clone()),
+            cell_proofs: eip7594.map(|it| it.cell_proofs.clone()),
         })
     }
 
@@ -66,6 +69,7 @@ impl Sidecar {
                 disk::replace(&path, |file| {
                     file.write_all(&[blob, keccak256(blob).as_slice()].concat())
                 })?;
+                // `blobs` and the data directory may have new entries too.
                 folder.ancestors().skip(1).take(2).try_for_each(disk::sync_folder)
             };
             write().map_err(|source| StorageError::Io { path, source })?;
@@ -76,19 +80,19 @@ impl Sidecar {
 
 /// Sidecars by the hashes of their transactions, the oldest first. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Blobs(Arc<Mutex<VecDeque<Carried>>>);
+pub(super) struct Blobs(Arc<Mutex<VecDeque<TxSidecar>>>);
 
-pub(super) type Carried = (B256, Arc<Sidecar>);
+pub(super) type TxSidecar = (B256, Arc<Sidecar>);
 
 impl Blobs {
-    pub(super) fn keep(&self, new: Carried) {
-        let mut kept = self.0.lock();
+    pub(super) fn keep(&self, new: TxSidecar) {
+        let mut sidecars = self.0.lock();
         // Tests send the same transaction again after each return to a snapshot.
-        kept.retain(|(hash, _)| *hash != new.0);
-        kept.push_back(new);
-        let mut count: usize = kept.iter().map(|(_, it)| it.blobs.len()).sum();
+        sidecars.retain(|(hash, _)| *hash != new.0);
+        sidecars.push_back(new);
+        let mut count: usize = sidecars.iter().map(|(_, it)| it.blobs.len()).sum();
         while count > MAX_BLOBS
-            && let Some((_, oldest)) = kept.pop_front()
+            && let Some((_, oldest)) = sidecars.pop_front()
         {
             count -= oldest.blobs.len();
         }
@@ -105,12 +109,12 @@ impl Blobs {
         reader: &ChainReader,
         hash: B256,
     ) -> Result<Option<Bytes>, StorageError> {
-        let carrier = |(transaction, it): &Carried| {
+        let find_blob = |(transaction, it): &TxSidecar| {
             it.by_hash().find(|(it, _)| **it == hash).map(|(_, blob)| (*transaction, blob.clone()))
         };
-        let carriers: Vec<_> = self.0.lock().iter().filter_map(carrier).collect();
+        let candidates: Vec<_> = self.0.lock().iter().filter_map(find_blob).collect();
         let view = reader.view();
-        for (transaction, blob) in carriers {
+        for (transaction, blob) in candidates {
             if view.transaction(transaction)?.is_some() {
                 return Ok(Some(blob));
             }
@@ -135,9 +139,9 @@ fn folder(reader: &ChainReader, hash: B256) -> Option<PathBuf> {
 
 fn read(path: &Path) -> io::Result<Bytes> {
     let bytes = FileLimit::new("a blob", 1).read(path)?;
-    let whole =
+    let intact =
         bytes.split_at_checked(BYTES_PER_BLOB).filter(|(blob, sum)| keccak256(blob) == **sum);
-    whole
+    intact
         .map(|(blob, _)| Bytes::copy_from_slice(blob))
         .ok_or_else(|| io::Error::other("the blob is damaged; restore it from a backup"))
 }

@@ -1,5 +1,6 @@
-//! Checks the costs of a rollup's transactions that the pool does not know: the fees for L1 and the operator, and the
-//! value of a deposit. A block would drop a signed transaction that cannot pay them, long after its sender got a hash.
+//! Admission checks of a development node. On a rollup, they cover the costs that the mempool does
+//! not know: the L1 data fee, the operator fee, and the value of a deposit. Otherwise a block would
+//! drop the transaction long after its sender got a hash.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ use crate::{
 };
 
 impl Admission for DevAccounts {
-    /// Refuses the transactions whose senders cannot pay. In a fork, this can wait for the other node.
+    /// Refuses the transactions whose senders cannot pay. In a fork, this can wait for the upstream
+    /// node.
     fn check(
         &self,
         sequencer: &Sequencer,
@@ -31,7 +33,7 @@ impl Admission for DevAccounts {
         let check = |pooled: Result<PooledTransaction, PoolError>| {
             let pooled = pooled?;
             rollup.as_ref().map_or(Ok(()), |(fork, state)| check(*fork, state, &pooled))?;
-            // The disk has the blobs before a block can name them.
+            // The blobs are durable before a block can include their transaction.
             Sidecar::of(&pooled)
                 .map_or(Ok(()), |it| it.save(&sequencer.shared.reader, *pooled.hash()))?;
             Ok(pooled)

@@ -3,7 +3,7 @@
 //! ```text
 //! file ─▶ StateDump ─▶ Builder::load ─▶ a copy of the chain, with the blocks of the file ─▶ Capture ─▶ file
 //!             │                                                                              ▲
-//!             └────────────── Kept: the text of the file's blocks and unknown members ───────┘
+//!             └────────────── LoadedFile: the JSON of its blocks and unknown members ────────┘
 //! ```
 //!
 //! The node does not execute loaded blocks, and writes them back as they came. ADR 0060 has the reasons.
@@ -13,9 +13,9 @@ mod blocks;
 mod capture;
 mod contents;
 mod file;
-mod kept;
+mod legacy;
 mod load;
-mod older;
+mod loaded_files;
 mod states;
 mod touched;
 mod traces;
@@ -36,20 +36,20 @@ pub(crate) use self::file::StateFile;
 use self::{
     blocks::History,
     contents::{Contents, MAX_MIB, VERSION},
-    kept::Kept,
+    loaded_files::LoadedFile,
     states::EarlierStates,
 };
 pub(super) use self::{
-    capture::Extent,
-    load::{Loads, Mark},
-    touched::Touched,
+    capture::DumpScope,
+    load::{LoadHistory, LoadMarker},
+    touched::TouchedKeys,
 };
 use crate::DumpError;
 
 /// Accounts with their storage, and the blocks that have led to them. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct StateDump {
-    kept: Arc<Kept>,
+    file: Arc<LoadedFile>,
     history: Arc<History>,
     states: Arc<EarlierStates>,
 }
@@ -79,11 +79,11 @@ impl StateDump {
     }
 
     fn of(mut contents: Contents) -> serde_json::Result<Self> {
-        older::upgrade(&mut contents);
-        let (history, places) = History::read(&contents)?;
-        let kept = Kept::new(contents, places)?;
-        let states = EarlierStates::read(&kept, &history);
-        Ok(Self { kept: Arc::new(kept), history: Arc::new(history), states: Arc::new(states) })
+        legacy::upgrade(&mut contents);
+        let (history, item_blocks) = History::read(&contents)?;
+        let file = LoadedFile::new(contents, item_blocks)?;
+        let states = EarlierStates::read(&file, &history);
+        Ok(Self { file: Arc::new(file), history: Arc::new(history), states: Arc::new(states) })
     }
 
     fn version(json: &[u8]) -> serde_json::Result<u32> {
@@ -126,7 +126,7 @@ impl StateDump {
 
     /// The dump as anvil reads it.
     pub fn to_json(&self) -> String {
-        // Only keys that are no strings could fail.
+        // Serialization fails only for map keys that are not strings, and a dump has none.
         serde_json::to_string(self).unwrap_or_default()
     }
 
@@ -143,7 +143,7 @@ impl StateDump {
 
 impl Serialize for StateDump {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.kept.contents.serialize(serializer)
+        self.file.contents.serialize(serializer)
     }
 }
 

@@ -1,10 +1,10 @@
-//! The state of another chain, from which a development chain continues.
+//! The upstream state of a development fork, which is fetched on demand over JSON-RPC.
 //!
-//! Each answer of the other node costs a round trip. So a missing value triggers requests for many values, in
-//! this order:
+//! Each answer of the upstream node costs a round trip. So a missing value triggers requests for
+//! many values, in this order:
 //!
 //! 1. the keys that the last fork of another block has read (`fork/cache.rs`),
-//! 2. the keys that the call will read, as the other node predicts (`fork/expected.rs`),
+//! 2. the keys that the call will read, as the upstream node predicts (`fork/expected.rs`),
 //! 3. the missing value alone.
 //!
 //! Later reads find the values in memory. All values belong to one block, so they never change, and the
@@ -38,16 +38,16 @@ use warpline_storage::GenesisBlock;
 
 pub use self::cache::ForkCache;
 use self::{
-    cache::Start,
-    requests::ask_start,
-    values::{Record, Values},
+    cache::ForkBlock,
+    requests::fetch_fork_block,
+    values::{Record, StateCache},
 };
 pub use crate::chain::fork::{ForkError, Forker};
 use crate::{
     Chain, ChainOptions, OpenError,
     chain::{
         Keys,
-        fork::{Fork, Hint, Origin},
+        fork::{Fork, PrefetchHint, UpstreamState},
     },
     follow::Connection,
 };
@@ -57,7 +57,7 @@ use crate::{
 pub struct ForkOptions {
     /// The URL of the node. Later forks use it by default.
     pub url: String,
-    /// The last block of the other chain. By default the newest.
+    /// The last block of the upstream chain. By default the newest.
     pub block: Option<u64>,
     /// Accounts whose nonces the fork needs.
     pub accounts: Vec<Address>,
@@ -103,7 +103,7 @@ pub trait ForkHost: Send + Sync {
 /// The block from which a chain continues.
 #[derive(Clone, Debug)]
 pub struct ForkPoint {
-    /// The id of the other chain.
+    /// The id of the upstream chain.
     pub chain_id: u64,
     /// The header of the block.
     pub header: Header,
@@ -122,16 +122,16 @@ pub struct RemoteState {
     l1_number: Option<u64>,
     is_development: bool,
     verify: bool,
-    values: Mutex<Values>,
-    /// The keys that an earlier fork has read.
+    values: Mutex<StateCache>,
+    /// The keys that an earlier fork has read. The first cache miss prefetches them.
     last_keys: Keys,
-    has_last_keys: Once,
+    last_keys_prefetched: Once,
     /// How many traces the node has refused since it last sent one.
     refused_traces: AtomicU32,
     /// Whether the node accepts state overrides in `eth_createAccessList`.
-    takes_changes: AtomicBool,
+    supports_overrides: AtomicBool,
     /// Whether the node accepts the hash of a block in place of its number (EIP-1898).
-    takes_hashes: AtomicBool,
+    supports_block_hash: AtomicBool,
 }
 
 impl RemoteState {
@@ -158,7 +158,7 @@ impl RemoteState {
     ) -> Result<(ForkPoint, Self), ForkError> {
         let ForkOptions { url, block, accounts, cache, verify } = options;
         let load = |number| cache.as_ref().and_then(|cache| cache.load(number, verify));
-        let is_complete = |start: &Start| {
+        let is_complete = |start: &ForkBlock| {
             (start.is_final || chain_id.is_some())
                 && (verify || accounts.iter().all(|it| start.nonces.contains_key(it)))
         };
@@ -169,7 +169,7 @@ impl RemoteState {
             None => {
                 let accounts = if verify { &[][..] } else { &accounts };
                 let start;
-                (start, is_development) = ask_start(&connection, block, accounts, chain_id)?;
+                (start, is_development) = fetch_fork_block(&connection, block, accounts, chain_id)?;
                 let number = start.header.number;
                 if verify && start.other_hash.is_some() {
                     return Err(ForkError::OtherHeader(number.to_string()));
@@ -183,7 +183,7 @@ impl RemoteState {
                         last_keys = cache.last_keys(number);
                         cache.create(&start, verify)
                     }
-                    (None, _) => Values::default(),
+                    (None, _) => StateCache::default(),
                 };
                 (start, values)
             }
@@ -199,10 +199,10 @@ impl RemoteState {
             verify,
             values: Mutex::new(values),
             last_keys,
-            has_last_keys: Once::new(),
+            last_keys_prefetched: Once::new(),
             refused_traces: AtomicU32::new(0),
-            takes_changes: AtomicBool::new(true),
-            takes_hashes: AtomicBool::new(true),
+            supports_overrides: AtomicBool::new(true),
+            supports_block_hash: AtomicBool::new(true),
         };
         if verify {
             let mut keys = state.last_keys.clone();
@@ -214,7 +214,7 @@ impl RemoteState {
             }
         }
         state.values.lock().save(&[Record::of_start(start.clone())]);
-        let Start { header, nonces, .. } = start;
+        let ForkBlock { header, nonces, .. } = start;
         Ok((ForkPoint { chain_id: state.chain_id, header, nonces }, state))
     }
 
@@ -228,7 +228,7 @@ impl RemoteState {
         self.host.as_ref()
     }
 
-    /// The URL of the other node.
+    /// The URL of the upstream node.
     pub(crate) fn url(&self) -> String {
         self.node.read().0.clone()
     }
@@ -251,7 +251,7 @@ impl RemoteState {
         self.l1_number
     }
 
-    /// Whether the other node calls itself a development node, such as anvil.
+    /// Whether the upstream node calls itself a development node, such as anvil.
     pub const fn is_development(&self) -> bool {
         self.is_development
     }
@@ -275,7 +275,7 @@ impl RemoteState {
         self.header.number
     }
 
-    /// The id of the other chain.
+    /// The id of the upstream chain.
     pub(crate) const fn chain_id(&self) -> u64 {
         self.chain_id
     }
@@ -285,7 +285,8 @@ impl RemoteState {
         self.hash
     }
 
-    /// Sends a request of a client to the other node. Tags such as `latest` become the fork's block.
+    /// Sends a request of a client to the upstream node. Tags such as `latest` become the fork's
+    /// block.
     ///
     /// # Errors
     /// Fails if the node does not answer, or refuses the request.
@@ -299,38 +300,38 @@ impl RemoteState {
     }
 
     /// Reads the keys of the last fork, once. Failures do not matter, because missing values are read later.
-    fn read_last_keys(&self) {
-        self.has_last_keys.call_once(|| {
+    fn prefetch_last_keys(&self) {
+        self.last_keys_prefetched.call_once(|| {
             if let Err(error) = self.read(&self.last_keys) {
                 tracing::debug!(%error, "the keys of the last fork are not read");
             }
         });
     }
 
-    /// Returns a known value. If it is unknown, first asks for everything that the call will read, and then
-    /// for the value alone.
-    fn find<T>(
+    /// Returns a cached value. After a miss, it prefetches the expected reads, and then fetches the
+    /// value alone.
+    fn get_or_fetch<T>(
         &self,
-        known: impl Fn(&mut Values) -> Option<T>,
+        cached: impl Fn(&mut StateCache) -> Option<T>,
         missing: Keys,
-        hint: Hint<'_>,
+        hint: PrefetchHint<'_>,
     ) -> Result<T, ForkError> {
-        let known = || known(&mut self.values.lock());
-        if let Some(found) = known() {
+        let cached = || cached(&mut self.values.lock());
+        if let Some(found) = cached() {
             return Ok(found);
         }
-        self.read_last_keys();
-        if let Some(found) = known() {
+        self.prefetch_last_keys();
+        if let Some(found) = cached() {
             return Ok(found);
         }
         if let Some((expected, changes)) = hint {
-            expected.prepare(self, changes);
-            if let Some(found) = known() {
+            expected.prefetch(self, changes);
+            if let Some(found) = cached() {
                 return Ok(found);
             }
         }
         self.read(&missing)?;
-        known().ok_or(ForkError::Incomplete)
+        cached().ok_or(ForkError::Incomplete)
     }
 }
 
@@ -340,7 +341,7 @@ impl fmt::Debug for RemoteState {
     }
 }
 
-impl Origin for RemoteState {
+impl UpstreamState for RemoteState {
     fn number(&self) -> u64 {
         self.number()
     }
@@ -356,17 +357,26 @@ impl Origin for RemoteState {
         }
     }
 
-    fn account(&self, address: Address, hint: Hint<'_>) -> Result<Option<Account>, ForkError> {
+    fn account(
+        &self,
+        address: Address,
+        hint: PrefetchHint<'_>,
+    ) -> Result<Option<Account>, ForkError> {
         let missing = Keys { accounts: [address].into(), ..Keys::default() };
-        self.find(|values| values.account(address), missing, hint)
+        self.get_or_fetch(|values| values.account(address), missing, hint)
     }
 
-    fn storage(&self, address: Address, slot: U256, hint: Hint<'_>) -> Result<U256, ForkError> {
+    fn storage(
+        &self,
+        address: Address,
+        slot: U256,
+        hint: PrefetchHint<'_>,
+    ) -> Result<U256, ForkError> {
         if hint.is_some_and(|(it, _)| it.is_overwritten(address, slot)) {
             return Ok(U256::ZERO);
         }
         let missing = Keys { slots: [(address, slot)].into(), ..Keys::default() };
-        self.find(|values| values.slot(address, slot), missing, hint)
+        self.get_or_fetch(|values| values.slot(address, slot), missing, hint)
     }
 
     /// The code arrives with its account.
@@ -375,8 +385,8 @@ impl Origin for RemoteState {
     }
 
     fn block_hash(&self, number: u64) -> Result<B256, ForkError> {
-        let known = self.values.lock().hash(number);
-        known.map_or_else(|| self.read_block_hash(number), Ok)
+        let cached = self.values.lock().hash(number);
+        cached.map_or_else(|| self.read_block_hash(number), Ok)
     }
 }
 
@@ -392,7 +402,7 @@ impl Chain {
         options: ChainOptions,
     ) -> Result<Self, OpenError> {
         let hash = state.hash;
-        Self::continuing(genesis, (Arc::new(state), hash), engine, options)
+        Self::fork_from(genesis, (Arc::new(state), hash), engine, options)
     }
 }
 

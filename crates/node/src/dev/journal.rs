@@ -21,10 +21,10 @@ use tokio::{
 use warpline_calls::InspectOptions;
 use warpline_primitives::RecoveredBlock;
 
-use super::terminal::{Entry, Names, Shown, Terminal, failure};
+use super::terminal::{Entry, Names, PrintOptions, Terminal, failure};
 use crate::{
     DevAccounts, Sequencer,
-    chain::Expected,
+    chain::ExpectedReads,
     event::{ChainEvent, EventBlock},
     rpc::RpcContext,
 };
@@ -38,22 +38,22 @@ const MAX_TRANSACTIONS: usize = 10;
 const MAX_TRACED_TRANSACTIONS: usize = 200;
 
 /// Blocks that follow within this time are printed together, because waking a thread costs as much as a small block.
-const PAUSE: Duration = Duration::from_millis(50);
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Prints all new blocks with transactions and the texts of methods, until the node stops.
+/// Prints each new block with transactions, and the output of `eth_call`, until the node stops.
 pub(crate) fn print_blocks(
     mut events: Receiver<Arc<ChainEvent>>,
     context: RpcContext,
     print: Print,
 ) -> impl Future<Output = ()> {
-    let journal = Arc::new(Journal { context, print, own_terminal: Terminal::default() });
+    let printer = Arc::new(BlockPrinter { context, print, fallback_terminal: Terminal::default() });
     // Contracts that were deployed before the start may use `console.log`, too.
-    if journal.context.reader.view().head().header.number > 0 {
-        journal.terminal().expect_console();
+    if printer.context.reader.view().head().header.number > 0 {
+        printer.terminal().expect_console();
     }
-    let mut entries = journal.terminal().connect();
+    let mut entries = printer.terminal().connect();
     async move {
-        let (mut held, mut due) = (Vec::new(), Instant::now());
+        let (mut batch, mut due) = (Vec::new(), Instant::now());
         loop {
             let (mut missed, mut entry) = (0, None);
             tokio::select! {
@@ -62,10 +62,10 @@ pub(crate) fn print_blocks(
                 event = events.recv() => match event {
                     Ok(event) => {
                         let blocks = event.added.iter().filter(|it| !it.block.transactions.is_empty());
-                        let before = held.len();
-                        held.extend(blocks.map(Arc::clone));
-                        let is_urgent = journal.inspect(&held[before..]);
-                        if held.is_empty() || !is_urgent && Instant::now() < due {
+                        let before = batch.len();
+                        batch.extend(blocks.map(Arc::clone));
+                        let is_urgent = printer.inspect(&batch[before..]);
+                        if batch.is_empty() || !is_urgent && Instant::now() < due {
                             continue;
                         }
                     }
@@ -73,33 +73,33 @@ pub(crate) fn print_blocks(
                     Err(RecvError::Closed) => return,
                 },
                 Some(received) = entries.recv() => entry = Some(received),
-                () = sleep_until(due), if !held.is_empty() => {}
+                () = sleep_until(due), if !batch.is_empty() => {}
             }
-            let (journal, blocks) = (Arc::clone(&journal), mem::take(&mut held));
-            if let Err(error) = spawn_blocking(move || journal.print(&blocks, missed, entry)).await
+            let (printer, blocks) = (Arc::clone(&printer), mem::take(&mut batch));
+            if let Err(error) = spawn_blocking(move || printer.print(&blocks, missed, entry)).await
             {
                 tracing::error!(%error, "no more blocks are printed");
                 return;
             }
-            due = Instant::now() + PAUSE;
+            due = Instant::now() + BATCH_INTERVAL;
         }
     }
 }
 
-struct Journal {
+struct BlockPrinter {
     context: RpcContext,
     print: Print,
-    /// For a node that is not for development.
-    own_terminal: Terminal,
+    /// Used if the node is not a development node.
+    fallback_terminal: Terminal,
 }
 
-impl Journal {
+impl BlockPrinter {
     fn dev(&self) -> Option<&DevAccounts> {
         self.context.sequencer.as_ref().and_then(Sequencer::dev)
     }
 
     fn terminal(&self) -> &Terminal {
-        self.dev().map_or(&self.own_terminal, |dev| &dev.terminal)
+        self.dev().map_or(&self.fallback_terminal, |dev| &dev.terminal)
     }
 
     /// Looks for uses of `console.log`. Returns whether a block must be executed again. That needs the state before it,
@@ -107,13 +107,13 @@ impl Journal {
     fn inspect(&self, blocks: &[Arc<EventBlock>]) -> bool {
         let transactions = blocks.iter().flat_map(|it| &it.block.transactions);
         transactions.for_each(|it| self.terminal().inspect(it.input()));
-        let Shown { console, tree } = self.shown();
+        let PrintOptions { console, tree } = self.print_options();
         console || tree || blocks.iter().flat_map(|it| &*it.receipts).any(|it| !it.status())
     }
 
-    fn shown(&self) -> Shown {
+    fn print_options(&self) -> PrintOptions {
         let options = self.dev().map(DevAccounts::options);
-        Shown {
+        PrintOptions {
             console: self.terminal().uses_console() && options.is_none_or(|it| it.prints_console),
             tree: options.is_some_and(|it| it.prints_traces),
         }
@@ -143,12 +143,12 @@ impl Journal {
     }
 
     fn describe(&self, EventBlock { block, receipts, .. }: &EventBlock) -> String {
-        let shown = self.shown();
+        let print_options = self.print_options();
         let count = block.transactions.len();
         let noun = if count == 1 { "transaction" } else { "transactions" };
         let mut text =
             format!("block {}: {count} {noun}, {} gas", block.header.number, block.header.gas_used);
-        if count > if shown.tree { MAX_TRACED_TRANSACTIONS } else { MAX_TRANSACTIONS } {
+        if count > if print_options.tree { MAX_TRACED_TRANSACTIONS } else { MAX_TRANSACTIONS } {
             return text;
         }
         let mut gas_before = 0;
@@ -163,8 +163,8 @@ impl Journal {
                 None => format!("creates {}", sender.create(transaction.nonce())),
             };
             let _ = write!(text, "\n  {hash}: {sender} {target}, {gas} gas");
-            if shown.console || shown.tree || !receipt.status() {
-                self.add_calls(block, index, shown, &mut text);
+            if print_options.console || print_options.tree || !receipt.status() {
+                self.add_calls(block, index, print_options, &mut text);
             }
         }
         text
@@ -175,7 +175,7 @@ impl Journal {
         &self,
         block: &RecoveredBlock,
         index: usize,
-        shown: Shown,
+        print_options: PrintOptions,
         text: &mut String,
     ) -> Option<()> {
         let view = self.context.reader.view();
@@ -183,17 +183,17 @@ impl Journal {
         let rules = self.context.rules_of_block(block.header.number);
         let rules = rules.rules_after(parent.header.number, parent.total_difficulty);
         let state = view.state_at(parent.header.number).ok()?;
-        let state = state.expecting(|| Expected::block(block, &rules));
+        let state = state.expecting(|| ExpectedReads::block(block, &rules));
         let engine = self.context.engine.with_vm(crate::vm::ethereum(rules));
-        let (tracer, limits) = (shown.tracer(), InspectOptions::default());
+        let (tracer, limits) = (print_options.tracer(), InspectOptions::default());
         let trace =
             crate::rollup::trace_transaction(&engine, block, &state, index, &tracer, limits);
         let trace = trace.ok()?;
-        let frame = Shown::frame(&trace)?;
+        let frame = PrintOptions::frame(&trace)?;
         // The newest state also has the contracts that this block has created.
         let (abis, newest) = (&self.context.abis, view.state());
-        shown.describe(frame, &Names::new(abis, &newest), "    ", text);
-        if frame.error.is_some() && !shown.tree {
+        print_options.describe(frame, &Names::new(abis, &newest), "    ", text);
+        if frame.error.is_some() && !print_options.tree {
             let _ = write!(text, "\n    {}", failure(frame, abis));
         }
         Some(())

@@ -34,15 +34,15 @@ use alloy_primitives::U256;
 use crate::{
     DevAccounts,
     rpc::methods::{
-        Answer, Argument, ArgumentError, Arguments, Call, CallContext, Costly, Extension, Fault,
-        Json, Node, Registry, Request, RpcContext, RpcError, Settings, Weight, calls,
+        Answer, Argument, ArgumentError, Arguments, BoundedJson, Call, CallContext, Extension,
+        Fault, Json, Node, Registry, Request, RpcContext, RpcError, Settings, Weight, calls,
     },
 };
 
 /// anvil's gas price before London.
 const DEFAULT_GAS_PRICE_WEI: u128 = 1_875_000_000;
 
-/// What the methods of all nodes must know about this one.
+/// The settings of the common RPC methods for this node.
 pub(crate) fn settings(context: &RpcContext) -> Settings {
     let Some(options) = super::options_of(context) else {
         // A program can also serve a fork without development accounts.

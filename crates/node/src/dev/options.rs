@@ -1,8 +1,8 @@
-//! The choices of a development node that are no rules of its chain.
+//! The options of a development node that do not change the rules of its chain.
 
 use std::time::Duration;
 
-use crate::{config::DevServer, dialect::Dialect, sequencer::Conduct};
+use crate::{config::DevServer, dialect::Dialect, sequencer::DevBehavior};
 
 /// How a development node behaves. The names follow the options of anvil.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct DevOptions {
     /// Number of blocks between the head and the safe block, and between that and the final one. With `None`, the
     /// head is final.
     pub slots_in_an_epoch: Option<u64>,
-    /// Whether the pool refuses a transaction whose sender cannot pay for it.
+    /// Whether the mempool refuses a transaction whose sender cannot pay for it.
     pub checks_balances: bool,
     /// Interval at which the node writes its state file.
     pub state_interval: Duration,
@@ -43,10 +43,10 @@ impl DevOptions {
     }
 
     /// The part that concerns the sequencer.
-    pub(crate) const fn conduct(&self) -> Conduct {
+    pub(crate) const fn behavior(&self) -> DevBehavior {
         let Self { mixes_mining, max_transactions, slots_in_an_epoch, .. } = *self;
         let (dialect, ignores_balances) = (self.dialect(), !self.checks_balances);
-        Conduct { dialect, mixes_mining, max_transactions, slots_in_an_epoch, ignores_balances }
+        DevBehavior { dialect, mixes_mining, max_transactions, slots_in_an_epoch, ignores_balances }
     }
 }
 

@@ -1,4 +1,5 @@
-//! The web page of a node. It asks the node through JSON-RPC, as any client does.
+//! Serves the block explorer of a development node. The page reads the chain through JSON-RPC, as
+//! any client does.
 //!
 //! Everything that the chain contains reaches the page as text, never as HTML. If that ever fails, the policy
 //! below still blocks all scripts except the node's own.

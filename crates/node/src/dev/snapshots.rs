@@ -5,9 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use alloy_primitives::B256;
 use warpline_storage::StorageError;
 
-use super::dump::{Loads, Mark};
+use super::dump::{LoadHistory, LoadMarker};
 use crate::{
-    Builder, Chain, NextBlock, chain::Snapshot, pool::PooledTransaction, sequencer::clock::Shown,
+    Builder, Chain, NextBlock, chain::Snapshot, pool::PooledTransaction,
+    sequencer::clock::ClockSnapshot,
 };
 
 /// Maximum number of snapshots. A further one replaces the oldest.
@@ -16,8 +17,8 @@ const MAX_SNAPSHOTS: usize = 4096;
 /// The snapshots of a chain, by their numbers.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
-    taken: u64,
-    points: BTreeMap<u64, Point>,
+    count: u64,
+    by_id: BTreeMap<u64, NodeSnapshot>,
     /// The blocks after which clients have edited accounts, by number. A rollback keeps the edits of its target.
     edited: BTreeMap<u64, Snapshot>,
 }
@@ -33,35 +34,35 @@ impl Snapshots {
 }
 
 #[derive(Debug)]
-struct Point {
+struct NodeSnapshot {
     chain: Snapshot,
-    mark: Mark,
-    clock: Shown,
+    load_marker: LoadMarker,
+    clock: ClockSnapshot,
     next_block: NextBlock,
     gas_limit: Option<u64>,
     pool: Vec<Arc<PooledTransaction>>,
 }
 
 impl Builder {
-    /// Remembers the chain, the clock, the pool and the values of the next block. Returns the number
-    /// of the snapshot, which is never used again.
+    /// Remembers the chain, the clock, the mempool and the values of the next block. Returns the
+    /// number of the snapshot, which is never used again.
     pub fn take_snapshot(&mut self) -> u64 {
-        let point = Point {
+        let saved = NodeSnapshot {
             chain: self.chain.snapshot(),
-            mark: self.mark(),
-            clock: self.clock.shown(),
+            load_marker: self.load_marker(),
+            clock: self.clock.snapshot(),
             next_block: self.next_block,
             gas_limit: self.gas_limit,
             pool: self.shared.pool.lock().in_order_of_arrival(),
         };
         // anvil counts from 0, and Hardhat from 1.
         let first = u64::from(!self.shared.follows_anvil());
-        let Snapshots { taken, points, .. } = &mut self.tracker_mut().snapshots;
-        let number = *taken + first;
-        *taken += 1;
-        points.insert(number, point);
-        if points.len() > MAX_SNAPSHOTS {
-            points.pop_first();
+        let Snapshots { count, by_id, .. } = &mut self.tracker_mut().snapshots;
+        let number = *count + first;
+        *count += 1;
+        by_id.insert(number, saved);
+        if by_id.len() > MAX_SNAPSHOTS {
+            by_id.pop_first();
         }
         number
     }
@@ -72,16 +73,16 @@ impl Builder {
     /// # Errors
     /// Fails if the database fails. The chain is then as before.
     pub fn return_to_snapshot(&mut self, number: u64) -> Result<bool, StorageError> {
-        let Some(point) = self.tracker_mut().snapshots.points.remove(&number) else {
+        let Some(saved) = self.tracker_mut().snapshots.by_id.remove(&number) else {
             return Ok(false);
         };
-        self.tracker_mut().snapshots.points.split_off(&number);
-        if !self.restore(&point.chain, &point.mark)? {
+        self.tracker_mut().snapshots.by_id.split_off(&number);
+        if !self.restore(&saved.chain, &saved.load_marker)? {
             return Ok(false);
         }
-        self.clock.restore(point.clock);
-        (self.next_block, self.gas_limit) = (point.next_block, point.gas_limit);
-        self.replace_pool(point.pool)?;
+        self.clock.restore(saved.clock);
+        (self.next_block, self.gas_limit) = (saved.next_block, saved.gas_limit);
+        self.replace_pool(saved.pool)?;
         Ok(true)
     }
 
@@ -112,11 +113,11 @@ impl Builder {
         self.chain.restore(&edited.unwrap_or_else(|| Snapshot::without_edits(&target)))?;
         self.clock.restart_at(target.header.timestamp, false);
         self.gas_limit = None;
-        self.follow_head(None, Vec::new())?;
+        self.update_pool(None, Vec::new())?;
         Ok(true)
     }
 
-    /// Removes all blocks after the first one, all snapshots and all transactions of the pool.
+    /// Removes all blocks after the first one, all snapshots and all transactions of the mempool.
     ///
     /// # Errors
     /// Fails if the database fails.
@@ -127,7 +128,7 @@ impl Builder {
             self.chain.restore(&Snapshot::without_edits(&first))?;
         }
         self.resets += 1;
-        self.tracker_mut().snapshots.points.clear();
+        self.tracker_mut().snapshots.by_id.clear();
         self.tracker_mut().snapshots.edited.clear();
         let first = self.shared.follows_anvil().then(|| self.head().header.timestamp);
         self.clock.reset(first.or(self.tracker().initial_time));
@@ -147,7 +148,7 @@ impl Builder {
         self.shared.reader.move_to(chain.reader());
         self.tracker_mut().initial_time = Some(chain.head().header.timestamp);
         self.chain = chain;
-        self.tracker_mut().loads = Loads::default();
+        self.tracker_mut().loads = LoadHistory::default();
         self.reset()
     }
 
@@ -158,7 +159,7 @@ impl Builder {
 
     /// The snapshots by number, each with the number and the hash of its head.
     pub fn snapshots(&self) -> impl Iterator<Item = (u64, (u64, B256))> {
-        let points = self.tracker().snapshots.points.iter();
-        points.map(|(number, point)| (*number, (point.chain.number, point.chain.hash)))
+        let by_id = self.tracker().snapshots.by_id.iter();
+        by_id.map(|(number, saved)| (*number, (saved.chain.number, saved.chain.hash)))
     }
 }

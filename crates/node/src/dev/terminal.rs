@@ -1,7 +1,7 @@
 //! What a development node prints about calls, and whether it prints at all.
 //!
-//! Only the [journal](super::journal) prints. Methods hand their texts to it, so a full output pipe delays
-//! no client.
+//! Only the [printer task](super::journal) writes output. Methods queue their texts for it, so a
+//! full pipe delays no client.
 
 pub(crate) mod console;
 mod tree;
@@ -20,22 +20,22 @@ use warpline_calls::TracerOutput;
 
 pub(crate) use tree::{Names, failure};
 
-/// Texts that wait for the journal. Further ones are only counted.
-const MAX_WAITING: usize = 256;
-/// The longest wait for the journal before a switch.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The capacity of the printer's queue. Further texts are dropped and counted.
+const QUEUE_CAPACITY: usize = 256;
+/// How long [`Terminal::switch`] waits for the queued output.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The connection between the methods and the journal. All orderings are relaxed, because the values guard no other
-/// data.
+/// The channel from the methods to the printer. All orderings are relaxed, because the values guard
+/// no other data.
 #[derive(Debug, Default)]
 pub(crate) struct Terminal {
-    journal: OnceLock<mpsc::Sender<Entry>>,
+    printer: OnceLock<mpsc::Sender<Entry>>,
     is_muted: AtomicBool,
     dropped: AtomicUsize,
     uses_console: AtomicBool,
 }
 
-/// A request to the journal.
+/// A request to the printer.
 #[derive(Debug)]
 pub(crate) enum Entry {
     Text(String),
@@ -45,46 +45,47 @@ pub(crate) enum Entry {
 
 /// What to print about an execution.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shown {
+pub(crate) struct PrintOptions {
     pub(crate) console: bool,
     pub(crate) tree: bool,
 }
 
 impl Terminal {
-    /// Returns the journal's end of the connection.
+    /// Returns the printer's end of the channel.
     pub(crate) fn connect(&self) -> mpsc::Receiver<Entry> {
-        let (sender, receiver) = mpsc::channel(MAX_WAITING);
-        self.journal.get_or_init(|| sender);
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        self.printer.get_or_init(|| sender);
         receiver
     }
 
     pub(crate) fn is_on(&self) -> bool {
-        self.journal.get().is_some() && !self.is_muted.load(Ordering::Relaxed)
+        self.printer.get().is_some() && !self.is_muted.load(Ordering::Relaxed)
     }
 
     /// Switches the output on or off. Blocks that exist already keep the earlier setting.
     pub(crate) async fn switch(&self, is_on: bool) {
-        if let Some(journal) = self.journal.get() {
+        if let Some(printer) = self.printer.get() {
             let (done, printed) = oneshot::channel();
             let flush =
-                async { journal.send(Entry::Flush(done)).await.is_ok() && printed.await.is_ok() };
-            let _ = tokio::time::timeout(PATIENCE, flush).await;
+                async { printer.send(Entry::Flush(done)).await.is_ok() && printed.await.is_ok() };
+            let _ = tokio::time::timeout(FLUSH_TIMEOUT, flush).await;
         }
         self.is_muted.store(!is_on, Ordering::Relaxed);
     }
 
     pub(crate) fn print(&self, text: String) {
-        if self.journal.get().is_some_and(|it| it.try_send(Entry::Text(text)).is_err()) {
+        if self.printer.get().is_some_and(|it| it.try_send(Entry::Text(text)).is_err()) {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Returns the number of texts that found no room since the last call.
+    /// Returns the number of dropped texts since the last call.
     pub(crate) fn take_dropped(&self) -> usize {
         self.dropped.swap(0, Ordering::Relaxed)
     }
 
-    /// Whether contracts may call `console.log`. If not, the journal executes only failed transactions again.
+    /// Whether contracts may call `console.log`. If not, the printer traces only failed
+    /// transactions.
     pub(crate) fn uses_console(&self) -> bool {
         self.uses_console.load(Ordering::Relaxed)
     }
@@ -101,7 +102,7 @@ impl Terminal {
     }
 }
 
-impl Shown {
+impl PrintOptions {
     /// The tracer whose output [`frame`](Self::frame) takes.
     pub(crate) fn tracer(self) -> GethDebugTracingOptions {
         let config = CallConfig { with_log: Some(self.tree), ..CallConfig::default() };
@@ -125,7 +126,7 @@ impl Shown {
     ) {
         let mut add = |line: &str| text.extend(["\n", indent, line]);
         if self.console {
-            console::calls(frame, &mut |said| add(&format!("console.log: {said}")));
+            console::calls(frame, &mut |message| add(&format!("console.log: {message}")));
         }
         if self.tree {
             tree::lines(frame, names).iter().for_each(|line| add(line));

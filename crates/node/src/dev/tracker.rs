@@ -1,4 +1,5 @@
-//! What snapshots and state files must know about the chain's past. The sequencer keeps it, and reports each change.
+//! Tracks the changes of the chain that snapshots and state dumps need. The sequencer owns the
+//! tracker, and calls it as its observer.
 
 use std::{any::Any, path::PathBuf, sync::Arc};
 
@@ -8,7 +9,7 @@ use warpline_storage::StorageError;
 
 use super::{
     accounts::DevAccounts,
-    dump::{Loads, Touched},
+    dump::{LoadHistory, TouchedKeys},
     snapshots::Snapshots,
 };
 use crate::{Builder, Chain, Clock, Edit, Snapshot, sequencer::Observer, vm};
@@ -21,8 +22,8 @@ pub(crate) struct Tracker {
     /// The time at the start, if it was not that of the machine.
     pub(super) initial_time: Option<u64>,
     /// Accounts and slots that the chain has changed. `None` if an earlier process made some of its blocks.
-    pub(super) touched: Option<Touched>,
-    pub(super) loads: Loads,
+    pub(super) touched: Option<TouchedKeys>,
+    pub(super) loads: LoadHistory,
     pub(super) dump_to: Option<PathBuf>,
 }
 
@@ -33,7 +34,7 @@ impl Tracker {
         clock: &Clock,
         dump_to: Option<PathBuf>,
     ) -> Self {
-        let touched = dev.as_ref().and_then(|dev| Touched::at_start(dev, chain));
+        let touched = dev.as_ref().and_then(|dev| TouchedKeys::at_start(dev, chain));
         let initial_time = clock.is_shifted().then(|| clock.now());
         let (snapshots, loads) = Default::default();
         Self { dev, snapshots, initial_time, touched, loads, dump_to }
@@ -41,7 +42,7 @@ impl Tracker {
 }
 
 impl Observer for Tracker {
-    fn editing(&mut self, chain: &Chain, address: Address, edit: &Edit) {
+    fn before_edit(&mut self, chain: &Chain, address: Address, edit: &Edit) {
         if let Some(touched) = &mut self.touched {
             let slot = if let Edit::Slot(slot, _) = edit { Some(*slot) } else { None };
             touched.insert(chain.head().header.number, address, slot);
@@ -51,11 +52,11 @@ impl Observer for Tracker {
         }
     }
 
-    fn building(&self, chain: &Chain) -> Option<Snapshot> {
+    fn before_build(&self, chain: &Chain) -> Option<Snapshot> {
         self.dev.is_some().then(|| chain.light_snapshot())
     }
 
-    fn built(&mut self, chain: &Chain, before: Snapshot) {
+    fn after_build(&mut self, chain: &Chain, before: Snapshot) {
         if let Some(dev) = &self.dev
             && let Some(recording) = &mut *dev.recording.lock()
             && let Err(error) = record_head(recording, chain)
@@ -68,7 +69,7 @@ impl Observer for Tracker {
         }
     }
 
-    fn stopping(&self, builder: &Builder) {
+    fn before_stop(&self, builder: &Builder) {
         builder.write_dump();
     }
 }

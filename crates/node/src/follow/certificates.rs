@@ -1,4 +1,5 @@
-//! Exchanges the certificates of a peg's operators with another node, in both directions.
+//! Gossips the quorum certificates of a sidechain's operators with another node, in both
+//! directions.
 //!
 //! So a sequencer learns of decisions from its followers, and never has to reach an operator.
 
@@ -9,76 +10,79 @@ use tokio::{task::spawn_blocking, time::sleep};
 use warpline_chain::PegError;
 use warpline_replay::JsonRpc;
 
-use super::{Connection, INTERVAL, RETRY, range::ask};
+use super::{Connection, POLL_INTERVAL, RETRY_BACKOFF, range::rpc_call};
 use crate::ChainReader;
 
-pub(crate) const GET: &str = "eth_getCertificates";
-pub(crate) const SEND: &str = "eth_sendCertificates";
+pub(crate) const GET_METHOD: &str = "eth_getCertificates";
+pub(crate) const SEND_METHOD: &str = "eth_sendCertificates";
 
-/// The number of exchanges from one comparison of all certificates to the next.
-const COMPARISON_ROUNDS: u64 = 12;
+/// Each exchange with a multiple of this number compares all certificates, and not only new ones.
+const FULL_SYNC_ROUNDS: u64 = 12;
 
-/// The answer of [`GET`].
+/// The answer of [`GET_METHOD`].
 #[derive(Debug, Deserialize, Serialize)]
-pub(crate) struct Known {
-    /// The height of the node's last decision.
+pub(crate) struct CertificateList {
+    /// The consensus height of the node's last certificate.
     pub(crate) height: u64,
     pub(crate) certificates: Value,
 }
 
-/// Gives each of the two nodes what it lacks. Does nothing on a chain without countersignatures.
+/// Pulls the certificates that this node lacks, and pushes those that `peer` lacks. Does nothing on
+/// a chain without certificates.
 pub(crate) fn exchange(
     reader: &ChainReader,
-    other: &Connection,
+    peer: &Connection,
     compares_all: bool,
 ) -> Result<(), PegError> {
-    let Some(own) = reader.view().certified().cloned() else { return Ok(()) };
-    let Some(rules) = own.rules() else { return Ok(()) };
+    let Some(local) = reader.view().certified().cloned() else { return Ok(()) };
+    let Some(rules) = local.rules() else { return Ok(()) };
     let after = |height| if compares_all { 0 } else { height };
-    let known: Option<Known> = ask(other, GET, json!([U64::from(after(own.height()))]))?;
-    let known = known.ok_or("that node runs without version 3 of peg.toml")?;
-    own.add(&known.certificates)?;
-    if own.height() > after(known.height) {
-        ask::<()>(other, SEND, json!([rules.certificates(after(known.height))]))?;
+    let remote: Option<CertificateList> =
+        rpc_call(peer, GET_METHOD, json!([U64::from(after(local.height()))]))?;
+    let remote = remote.ok_or("that node runs without version 3 of peg.toml")?;
+    local.add(&remote.certificates)?;
+    if local.height() > after(remote.height) {
+        rpc_call::<()>(peer, SEND_METHOD, json!([rules.certificates(after(remote.height))]))?;
     }
     Ok(())
 }
 
 /// Repeats the [`exchange`] until the task is cancelled.
-pub(crate) async fn share(reader: &ChainReader, other: Connection) {
+pub(crate) async fn gossip(reader: &ChainReader, peer: Connection) {
     let mut has_failed = false;
     for round in 0_u64.. {
-        let (reader, other) = (reader.clone(), Connection::clone(&other));
-        // Heights alone do not show that two sides disagree about a handover.
-        let compares_all = has_failed || round.is_multiple_of(COMPARISON_ROUNDS);
-        let result = spawn_blocking(move || exchange(&reader, &other, compares_all)).await;
+        let (reader, peer) = (reader.clone(), Connection::clone(&peer));
+        // Equal heights can hide that two nodes disagree about a change of operators (ADR 0084).
+        let compares_all = has_failed || round.is_multiple_of(FULL_SYNC_ROUNDS);
+        let result = spawn_blocking(move || exchange(&reader, &peer, compares_all)).await;
         let error = result.unwrap_or_else(|error| Err(error.into())).err();
         if let Some(error) = error.as_ref().filter(|_| !has_failed) {
             tracing::warn!(%error, "cannot exchange certificates with another node");
         }
         has_failed = error.is_some();
-        sleep(if has_failed { RETRY } else { INTERVAL }).await;
+        sleep(if has_failed { RETRY_BACKOFF } else { POLL_INTERVAL }).await;
     }
 }
 
 /// Waits until the other node says that operators make the blocks of this chain final.
-pub(crate) async fn until_countersigned(reader: &ChainReader, other: Connection) {
+pub(crate) async fn until_countersigned(reader: &ChainReader, peer: Connection) {
     loop {
-        let (view, other) = (reader.view(), Connection::clone(&other));
-        let check = move || is_countersigned(&other, view.hash(0)?.unwrap_or_default());
+        let (view, peer) = (reader.view(), Connection::clone(&peer));
+        let check = move || is_countersigned(&peer, view.hash(0)?.unwrap_or_default());
         if let Ok(Ok(true)) = spawn_blocking(check).await {
             return;
         }
-        sleep(RETRY).await;
+        sleep(RETRY_BACKOFF).await;
     }
 }
 
-/// An older description cannot verify a certificate. The genesis block at least rules out the URL of another peg.
-fn is_countersigned(other: &impl JsonRpc, genesis: B256) -> Result<bool, PegError> {
-    if ask::<Option<Known>>(other, GET, json!([U64::MAX]))?.is_none() {
+/// Whether `peer` has certificates. An outdated `peg.toml` cannot verify them, but the genesis hash
+/// rules out a node of another chain.
+fn is_countersigned(peer: &impl JsonRpc, genesis: B256) -> Result<bool, PegError> {
+    if rpc_call::<Option<CertificateList>>(peer, GET_METHOD, json!([U64::MAX]))?.is_none() {
         return Ok(false);
     }
-    let block: Value = ask(other, "eth_getBlockByNumber", json!(["0x0", false]))?;
+    let block: Value = rpc_call(peer, "eth_getBlockByNumber", json!(["0x0", false]))?;
     Ok(block["hash"] == json!(genesis))
 }
 
@@ -93,7 +97,7 @@ mod tests {
     impl JsonRpc for Node {
         fn send(&self, requests: &[RpcRequest]) -> Result<Vec<RpcAnswer>, TransportError> {
             let block = json!({ "hash": B256::ZERO });
-            let answer = if requests[0].method == GET { &self.0 } else { &block };
+            let answer = if requests[0].method == GET_METHOD { &self.0 } else { &block };
             Ok(vec![Ok(serde_json::value::to_raw_value(answer).unwrap())])
         }
     }

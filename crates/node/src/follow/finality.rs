@@ -1,53 +1,55 @@
-//! Which blocks a follower calls final, and therefore never leaves: those that an upstream node has called so.
+//! The finality of a follower. It never reverts a block that an upstream node has reported as
+//! finalized.
 //!
 //! A chain with a peg has its own rule, and a development node may remove any block.
 
 use alloy_eips::BlockNumHash;
 use warpline_storage::StorageError;
 
-use super::Followed;
+use super::BlockFetcher;
 use crate::Finality;
 
-/// What an upstream node says about its chain.
+/// The block numbers that an upstream node reports.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Position {
+pub(super) struct UpstreamStatus {
     pub(super) head: u64,
     pub(super) finalized: Option<u64>,
 }
 
-impl Position {
-    /// Whether each block of the node is final at once, as that of a sole sequencer.
-    fn is_all_final(self) -> bool {
+impl UpstreamStatus {
+    /// Whether the node has instant finality, as a sole sequencer has.
+    fn has_instant_finality(self) -> bool {
         self.finalized >= Some(self.head)
     }
 }
 
-impl Followed {
-    /// Notes a position before its blocks are imported. A restart forgets the final block. But if the blocks of the
-    /// upstream node are final at once, so were all that this node has.
-    pub(super) fn expect(&self, position: Position) {
+impl BlockFetcher {
+    /// Sets the finality before an import, because it is not persisted. If the upstream node has
+    /// instant finality, all local blocks are final.
+    pub(super) fn init_finality(&self, status: UpstreamStatus) {
         let (mut last, view) = (self.last_final.lock(), self.reader.view());
         if view.finality() != Finality::Head {
             return;
         }
-        if position.is_all_final() {
+        if status.has_instant_finality() {
             *last = Some(view.head().header.number);
         } else {
             self.reader.set_finality(Finality::Blocks { safe: Some(u64::MAX), finalized: *last });
         }
     }
 
-    /// Notes that the node at `position` has the chain of this node up to block `shared`.
-    pub(super) fn confirm(&self, position: Position, shared: u64) {
+    /// Adopts the upstream node's finalized block, at most up to `common`, the last block that both
+    /// chains have.
+    pub(super) fn advance_finality(&self, status: UpstreamStatus, common: u64) {
         let mut last = self.last_final.lock();
-        *last = position.finalized.map(|number| number.min(shared)).max(*last);
+        *last = status.finalized.map(|number| number.min(common)).max(*last);
         if self.reader.finality() != Finality::Head {
             self.reader.set_finality(Finality::Blocks { safe: Some(u64::MAX), finalized: *last });
         }
     }
 
     /// Lets no import remove a block up to `number`.
-    pub(crate) fn keep_up_to(&self, number: u64) {
+    pub(crate) fn finalize_up_to(&self, number: u64) {
         *self.last_final.lock() = Some(number);
     }
 

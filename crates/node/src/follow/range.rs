@@ -9,7 +9,7 @@ pub(crate) const METHOD: &str = "eth_getRawBlockRange";
 /// Upper bound on the blocks of one answer.
 pub(crate) const MAX_BLOCKS: u64 = 1024;
 
-/// Consecutive blocks, and the position of the node that has sent them.
+/// Consecutive blocks, and the status of the node that has sent them.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct BlockRange {
@@ -25,11 +25,11 @@ pub(crate) struct BlockRange {
 impl BlockRange {
     /// Asks for at most `count` blocks from `first` on.
     pub(super) fn fetch(node: &impl JsonRpc, first: u64, count: u64) -> Result<Self, FetchError> {
-        ask(node, METHOD, json!([U64::from(first), U64::from(count)]))
+        rpc_call(node, METHOD, json!([U64::from(first), U64::from(count)]))
     }
 }
 
-pub(crate) fn ask<T: serde::de::DeserializeOwned>(
+pub(crate) fn rpc_call<T: serde::de::DeserializeOwned>(
     node: &impl JsonRpc,
     method: &'static str,
     params: serde_json::Value,
@@ -40,8 +40,8 @@ pub(crate) fn ask<T: serde::de::DeserializeOwned>(
     serde_json::from_str(answer.get()).map_err(|reason| FetchError::Answer { method, reason })
 }
 
-/// The part of a block that places it.
+/// The only member of a block's JSON that the follower needs.
 #[derive(Deserialize)]
-pub(super) struct Numbered {
+pub(super) struct BlockNumberJson {
     pub(super) number: U64,
 }

@@ -1,7 +1,8 @@
-//! The upstream nodes of a follower. One of them supplies the blocks and gets the transactions.
+//! Failover between the upstream nodes of a follower. The active one supplies blocks and gets
+//! transactions.
 //!
-//! The follower asks the others for their heads. One takes over if the current node fails, hangs or is syncing, or if it has
-//! blocks that do not arrive from there.
+//! The follower polls the heads of the standby nodes. One takes over if the active node fails,
+//! hangs or is syncing, or does not deliver blocks that the standby has.
 
 use std::{iter, sync::Arc, time::Duration};
 
@@ -14,42 +15,59 @@ use tokio::{
 };
 use warpline_replay::{JsonRpc, RpcAnswer, RpcRequest, TransportError};
 
-use super::{Connection, FollowError, Followed, INTERVAL, SHORT_INTERVAL, repeat};
-use crate::upstream::Upstream;
+use super::{
+    BlockFetcher, CERTIFIED_POLL_INTERVAL, Connection, FollowError, POLL_INTERVAL,
+    poll_until_stopped,
+};
+use crate::upstream::LagMonitor;
 
-/// The time that the current node has for a round, and that between two questions to each other node.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long the active node may make no progress. It is also the poll interval of standby nodes.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Upstreams {
     connections: Vec<Connection>,
-    /// The index of the current node, and the end of its last successful round while it was not syncing.
-    current: Mutex<(usize, Instant)>,
+    active: Mutex<Active>,
+}
+
+/// The upstream node that supplies the blocks.
+struct Active {
+    index: usize,
+    /// When it took over, or last served a round while it was not syncing.
+    healthy_at: Instant,
 }
 
 impl Upstreams {
     pub(crate) fn new(first: Connection, others: Vec<Connection>) -> Arc<Self> {
         let connections = iter::once(first).chain(others).collect();
-        Arc::new(Self { connections, current: Mutex::new((0, Instant::now())) })
+        Arc::new(Self {
+            connections,
+            active: Mutex::new(Active { index: 0, healthy_at: Instant::now() }),
+        })
     }
 
     /// Follows the nodes until `stopped` is true. After a failure, it tries again.
     pub(crate) async fn follow(
         &self,
-        followed: impl Fn(Connection) -> Followed,
+        new_fetcher: impl Fn(Connection) -> BlockFetcher,
         stopped: watch::Receiver<bool>,
     ) {
         let last_final = Arc::default();
         let follow = |(index, connection): (usize, &Connection)| {
-            let node = Followed {
+            let node = BlockFetcher {
                 last_final: Arc::clone(&last_final),
-                ..followed(Arc::clone(connection))
+                ..new_fetcher(Arc::clone(connection))
             };
             let (lag, stopped) =
-                (Upstream::new(node.reader.clone(), Arc::clone(connection)), stopped.clone());
+                (LagMonitor::new(node.reader.clone(), Arc::clone(connection)), stopped.clone());
             async move {
                 let messages = ("cannot follow the other node", "following the other node again");
-                let interval = node.reader.view().certified().map_or(INTERVAL, |_| SHORT_INTERVAL);
-                repeat(|| self.round(index, &node, &lag), interval, messages, stopped).await;
+                let interval = node
+                    .reader
+                    .view()
+                    .certified()
+                    .map_or(POLL_INTERVAL, |_| CERTIFIED_POLL_INTERVAL);
+                poll_until_stopped(|| self.round(index, &node, &lag), interval, messages, stopped)
+                    .await;
             }
         };
         join_all(self.connections.iter().enumerate().map(follow)).await;
@@ -58,61 +76,65 @@ impl Upstreams {
     async fn round(
         &self,
         index: usize,
-        node: &Followed,
-        lag: &Upstream,
+        node: &BlockFetcher,
+        lag: &LagMonitor,
     ) -> Result<usize, FollowError> {
-        while self.current.lock().0 != index {
-            self.stand_by(index, node, lag).await?;
+        while self.active.lock().index != index {
+            self.poll_standby(index, node, lag).await?;
         }
         let imported = node.next_blocks(lag.clone()).await;
-        let current = &mut *self.current.lock();
+        let active = &mut *self.active.lock();
         match &imported {
-            _ if current.0 != index => {}
+            _ if active.index != index => {}
             Ok(_) => {
                 if !lag.is_syncing() {
-                    current.1 = Instant::now();
+                    active.healthy_at = Instant::now();
                 }
                 lag.imported();
             }
-            Err(error) => lag.failed(error, error.is_refusal()),
+            Err(error) => lag.failed(error, error.is_rejection()),
         }
         imported
     }
 
-    async fn stand_by(
+    async fn poll_standby(
         &self,
         index: usize,
-        node: &Followed,
-        lag: &Upstream,
+        node: &BlockFetcher,
+        lag: &LagMonitor,
     ) -> Result<(), FollowError> {
         let (remote, head) = (Arc::clone(&node.remote), || node.reader.view().head().header.number);
-        let asked = lag.clone();
-        let ask = move || remote.latest().inspect(|_| asked.ask_if_due());
-        let (latest, before) = (spawn_blocking(ask).await??, head());
-        sleep(PATIENCE).await;
-        let current = &mut *self.current.lock();
+        let monitor = lag.clone();
+        let poll = move || remote.latest().inspect(|_| monitor.poll_syncing_if_due());
+        let (latest, before) = (spawn_blocking(poll).await??, head());
+        sleep(FAILOVER_TIMEOUT).await;
+        let active = &mut *self.active.lock();
         if head() == before
             && (latest > before
-                || latest == before && !lag.is_syncing() && current.1.elapsed() > PATIENCE)
+                || latest == before
+                    && !lag.is_syncing()
+                    && active.healthy_at.elapsed() > FAILOVER_TIMEOUT)
         {
-            // A URL can contain a key. The first connection is the last `--follow`.
+            // The log has the position among the `--follow` flags, because a URL can contain an API
+            // key. Connection 0 is the last flag.
             tracing::warn!(
                 position = if index == 0 { self.connections.len() } else { index },
                 head = latest,
                 "turning to another upstream node"
             );
-            *current = (index, Instant::now());
+            *active = Active { index, healthy_at: Instant::now() };
         }
         Ok(())
     }
 }
 
 impl JsonRpc for Upstreams {
-    /// Asks the current node, and after a failed connection the others. A transaction can safely arrive twice.
+    /// Sends to the active node, and after a transport error to the others. Sending a transaction
+    /// is idempotent.
     fn send(&self, requests: &[RpcRequest]) -> Result<Vec<RpcAnswer>, TransportError> {
-        let current = self.current.lock().0;
-        self.connections[current].send(requests).or_else(|error| {
-            let mut others = self.connections.iter().enumerate().filter(|it| it.0 != current);
+        let active = self.active.lock().index;
+        self.connections[active].send(requests).or_else(|error| {
+            let mut others = self.connections.iter().enumerate().filter(|it| it.0 != active);
             others.find_map(|(_, other)| other.send(requests).ok()).ok_or(error)
         })
     }

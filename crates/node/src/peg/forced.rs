@@ -1,7 +1,8 @@
-//! The rule for requests that users have published on Bitcoin (ADR 0065).
+//! The rule for forced withdrawals: transactions that users publish on Bitcoin (ADR 0065).
 //!
-//! A block must not name a bitcoin block at or after the deadline of a request that could run on its parent's
-//! state. So a block maker includes the request first, or it credits no deposit again.
+//! Each block refers to the bitcoin block up to which it has credited peg-ins. That reference must
+//! not reach the deadline of a request that is executable on the parent's state. So a sequencer
+//! includes the request first, or it can never credit a peg-in again.
 
 use alloy_consensus::{Header, Transaction as _, transaction::Recovered};
 use alloy_primitives::{Address, B256};
@@ -11,7 +12,7 @@ use warpline_storage::StorageError;
 
 use super::{guard::Guard, record::Blocks, refusal::Refusal};
 
-/// The place of a new block.
+/// The parent of a new block, with its state.
 pub struct Parent<'a> {
     header: &'a Header,
     hash: B256,
@@ -30,19 +31,21 @@ impl<'a> Parent<'a> {
         Self { header, hash, base_fee, accounts }
     }
 
-    fn can_run(&self, request: &Forced) -> Result<bool, StorageError> {
+    fn can_execute(&self, request: &Forced) -> Result<bool, StorageError> {
         let sender = (self.accounts)(request.transaction.signer())?.unwrap_or_default();
         Ok(request.is_executable(sender.nonce, sender.balance, self.base_fee))
     }
 
-    fn first_runnable<'r>(
+    fn first_executable<'r>(
         &self,
         requests: &'r [Forced],
     ) -> Result<Option<&'r Forced>, StorageError> {
-        let found = requests
-            .iter()
-            .find_map(|it| self.can_run(it).map(|can| can.then_some(it)).transpose());
-        found.transpose()
+        for request in requests {
+            if self.can_execute(request)? {
+                return Ok(Some(request));
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -52,7 +55,7 @@ impl std::fmt::Debug for Parent<'_> {
     }
 }
 
-/// What the published requests demand of a new block.
+/// The inclusion list of a new block: the forced withdrawals that it must contain.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Duty {
@@ -61,7 +64,8 @@ pub struct Duty {
     /// If a request is at its deadline: the parent's bitcoin block, which the block must name again. It then has
     /// no other transactions, because these could fund the sender of another request, again and again.
     pub stays_at: Option<B256>,
-    /// Whether a deadline has come, also that of junk. A block that passes it ends all work for that request.
+    /// Whether any request has reached its deadline, executable or not. After a block passes the
+    /// deadline, nodes stop checking that request.
     pub has_deadline: bool,
 }
 
@@ -79,9 +83,10 @@ impl Guard {
     ) -> Result<(), Refusal> {
         let is_anchored = self.last_anchor().is_some_and(|it| it.number > parent.header.number);
         let Some(rules) = self.rules().filter(|_| !is_anchored) else { return Ok(()) };
-        let due = rules.due_requests(&self.for_source(chain, parent.header, parent.hash)?, up_to);
+        let due =
+            rules.due_requests(&self.with_bitcoin_block(chain, parent.header, parent.hash)?, up_to);
         parent
-            .first_runnable(&due)?
+            .first_executable(&due)?
             .map_or(Ok(()), |it| Err(Refusal::Ignores(*it.transaction.tx_hash())))
     }
 
@@ -91,12 +96,13 @@ impl Guard {
     /// [`Refusal::Overdue`].
     pub fn check_overdue(&self, chain: &impl Blocks, head: &Parent<'_>) -> Result<(), Refusal> {
         let Some(rules) = self.rules() else { return Ok(()) };
-        let overdue = rules.overdue_requests(&self.for_source(chain, head.header, head.hash)?);
-        head.first_runnable(&overdue)?
+        let overdue =
+            rules.overdue_requests(&self.with_bitcoin_block(chain, head.header, head.hash)?);
+        head.first_executable(&overdue)?
             .map_or(Ok(()), |it| Err(Refusal::Overdue(*it.transaction.tx_hash())))
     }
 
-    /// What the next block must do, if its credits would reach up to the bitcoin block `up_to`.
+    /// The inclusion list of the next block, if it credits peg-ins up to the bitcoin block `up_to`.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -107,19 +113,21 @@ impl Guard {
         up_to: B256,
     ) -> Result<Duty, StorageError> {
         let Some(rules) = self.rules() else { return Ok(Duty::default()) };
-        let named = self.for_source(chain, parent.header, parent.hash)?;
-        let due = rules.due_requests(&named, up_to);
-        let (is_urgent, has_deadline) = (parent.first_runnable(&due)?.is_some(), !due.is_empty());
-        let mut found = if is_urgent { due } else { rules.open_requests(&named) };
+        let resolved = self.with_bitcoin_block(chain, parent.header, parent.hash)?;
+        let due = rules.due_requests(&resolved, up_to);
+        let (is_urgent, has_deadline) = (parent.first_executable(&due)?.is_some(), !due.is_empty());
+        let mut candidates = if is_urgent { due } else { rules.open_requests(&resolved) };
         // Later nonces of a sender follow in the same block.
-        found.sort_by_key(|it| (it.transaction.signer(), it.transaction.nonce()));
+        candidates.sort_by_key(|it| (it.transaction.signer(), it.transaction.nonce()));
         let mut requests = Vec::new();
-        for own in found.chunk_by(|a, b| a.transaction.signer() == b.transaction.signer()) {
-            if parent.first_runnable(own)?.is_some() {
-                requests.extend(own.iter().map(|it| it.transaction.clone()));
+        for of_sender in
+            candidates.chunk_by(|a, b| a.transaction.signer() == b.transaction.signer())
+        {
+            if parent.first_executable(of_sender)?.is_some() {
+                requests.extend(of_sender.iter().map(|it| it.transaction.clone()));
             }
         }
-        let stays_at = named.parent_beacon_block_root.filter(|_| is_urgent);
+        let stays_at = resolved.parent_beacon_block_root.filter(|_| is_urgent);
         Ok(Duty { requests, stays_at, has_deadline })
     }
 }

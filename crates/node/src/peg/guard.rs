@@ -1,13 +1,14 @@
-//! Decides whether a node may take, leave or make a block.
+//! Decides whether a node may import, revert or build a block of a sidechain. The [parent
+//! module](super) defines credits, anchors and acceptances.
 //!
 //! 1. The credits of a block are those that Bitcoin shows, and their indexes continue those of its branch.
-//! 2. A block has the signature of a block maker if, and only if, the description names makers for it.
+//! 2. A block has the signature of a sequencer if, and only if, the description names sequencers for it.
 //! 3. No block contradicts an anchor.
 //! 4. The chain keeps each block that was anchored or contains an acceptance.
 //! 5. A new block descends from the last anchor.
 //!
-//! If the operators countersign blocks, their last certificate counts as an anchor, and an acceptance makes no block final.
-//! The module `forced` adds the deadlines of published requests.
+//! If the operators countersign blocks, their last certificate counts as an anchor, and an
+//! acceptance makes no block final. The module `forced` adds the deadlines of forced withdrawals.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,8 +26,8 @@ use super::{
     refusal::Refusal,
 };
 
-/// The most decided blocks that a lagging node remembers.
-const MAX_AWAITED: usize = 256;
+/// Upper bound on the entries of `Guard::certified_ahead`.
+const MAX_CERTIFIED_AHEAD: usize = 256;
 
 /// Whether the logs show that the operators have accepted a withdrawal.
 pub fn has_acceptance<'l>(logs: impl IntoIterator<Item = &'l Log>) -> bool {
@@ -40,10 +41,11 @@ pub struct Guard {
     source: Option<Arc<dyn CreditSource>>,
     record: Record,
     awaits_peers: bool,
-    /// Decided blocks after the head. A node that is always one decision behind would otherwise have no final block.
-    awaited: BTreeMap<u64, B256>,
-    /// The last decided block that this guard has seen.
-    last_decided: Option<B256>,
+    /// Certified blocks that the chain has not reached. Without them, a node that is always one
+    /// certificate behind would have no final block.
+    certified_ahead: BTreeMap<u64, B256>,
+    /// The last certified block that this guard has seen.
+    last_seen_certified: Option<B256>,
 }
 
 impl Guard {
@@ -53,8 +55,8 @@ impl Guard {
             source: None,
             record,
             awaits_peers: false,
-            awaited: BTreeMap::new(),
-            last_decided: None,
+            certified_ahead: BTreeMap::new(),
+            last_seen_certified: None,
         }
     }
 
@@ -103,29 +105,33 @@ impl Guard {
         self.source.as_ref()?.peg_rules()
     }
 
-    /// The newest block that a known sweep anchors, or that the operators have decided.
+    /// The newest block that is anchored on Bitcoin or certified by the operators.
     pub fn last_anchor(&self) -> Option<BlockNumHash> {
-        self.decided().into_iter().chain(self.last_swept()).max_by_key(|it| it.number)
+        self.last_certified()
+            .into_iter()
+            .chain(self.last_bitcoin_anchor())
+            .max_by_key(|it| it.number)
     }
 
     /// The block that the newest known sweep anchors.
-    pub(crate) fn last_swept(&self) -> Option<BlockNumHash> {
+    pub(crate) fn last_bitcoin_anchor(&self) -> Option<BlockNumHash> {
         self.rules()?.last_anchor()
     }
 
-    fn decided(&self) -> Option<BlockNumHash> {
+    fn last_certified(&self) -> Option<BlockNumHash> {
         Some(self.rules()?.decided()?.1)
     }
 
-    fn swept_at(&self, number: u64) -> Option<BlockNumHash> {
+    fn bitcoin_anchor_at(&self, number: u64) -> Option<BlockNumHash> {
         Some(BlockNumHash::new(number, self.rules()?.anchor_at(number)?))
     }
 
     fn anchor_at(&self, number: u64) -> Option<BlockNumHash> {
-        self.swept_at(number).or_else(|| self.decided().filter(|it| it.number == number))
+        self.bitcoin_anchor_at(number)
+            .or_else(|| self.last_certified().filter(|it| it.number == number))
     }
 
-    /// Whether a block maker must sign the block with this number.
+    /// Whether a sequencer must sign the block with this number.
     pub fn needs_signature(&self, number: u64) -> bool {
         self.rules().is_some_and(|rules| rules.needs_signature(number))
     }
@@ -135,7 +141,7 @@ impl Guard {
         self.awaits_peers = awaits_peers;
     }
 
-    /// Checks that the node can judge blocks.
+    /// Checks that the node can validate blocks.
     ///
     /// # Errors
     /// Fails without a source, and until the source has read all bitcoin blocks once.
@@ -154,7 +160,7 @@ impl Guard {
         self.rules().map_or(Ok(()), PegRules::check_connection).map_err(Refusal::Disconnected)
     }
 
-    /// Checks a block from elsewhere. Its `parent` is a valid block on any branch.
+    /// Checks a block before its import. Its `parent` is a valid block on any branch.
     ///
     /// # Errors
     /// Fails if the block [is invalid](Refusal::is_invalid), or if the node cannot tell yet.
@@ -168,7 +174,8 @@ impl Guard {
     ) -> Result<(), Refusal> {
         self.check_source()?;
         let (credits, signature) = split_signature(withdrawals);
-        // The signature comes first, so that no stranger's block can make the node wait.
+        // The signature is checked first. Otherwise any peer could stall the node with a reference
+        // to an unknown bitcoin block.
         match (self.rules().filter(|rules| rules.needs_signature(header.number)), signature) {
             (Some(rules), Some(BlockSignature(signature))) => rules
                 .verify(header.number, BlockSignature::digest(header, credits), &signature)
@@ -185,9 +192,10 @@ impl Guard {
         }
         let credits = Credits { withdrawals: credits.to_vec(), up_to };
         match self.check_credits(chain, parent, header.parent_hash, &credits) {
-            // A quorum must have the final blocks before it can certify that their bitcoin blocks are stale.
+            // A certified block may refer to a bitcoin block that has become stale. A quorum must
+            // import it before it can certify that reorganisation.
             Err(Refusal::Credits(CreditError::Unknown { .. }))
-                if self.decided().is_some_and(|it| it.number >= header.number)
+                if self.last_certified().is_some_and(|it| it.number >= header.number)
                     && (credits.withdrawals.is_empty()
                         || self.are_confirmed(&credits.withdrawals)?) =>
             {
@@ -216,7 +224,7 @@ impl Guard {
         if let Some(anchor) = self.anchor_at(header.number).filter(|anchor| anchor.hash != hash) {
             return Err(Refusal::OtherAnchor(anchor));
         }
-        for anchor in self.last_swept().into_iter().chain(self.decided()) {
+        for anchor in self.last_bitcoin_anchor().into_iter().chain(self.last_certified()) {
             if anchor.number < header.number
                 && !chain.contains(anchor)?
                 && chain.contains(header.parent_num_hash())?
@@ -236,14 +244,15 @@ impl Guard {
         credits: &Credits,
     ) -> Result<(), Refusal> {
         self.check_indexes(chain, parent_hash, &credits.withdrawals)?;
-        let parent = self.for_source(chain, parent, parent_hash)?;
+        let parent = self.with_bitcoin_block(chain, parent, parent_hash)?;
         self.source()?.check(&parent, credits)?;
-        self.check_complete(chain, &parent, parent_hash, credits)
+        self.check_none_skipped(chain, &parent, parent_hash, credits)
     }
 
-    /// Checks that a block without credits passes over none. It has no index that would show the gap after
-    /// a wrong height in `[[replaced]]`. So the source checks the whole branch as if it were one block.
-    fn check_complete(
+    /// Checks that a block without credits skips no peg-in, as a wrong height in `[[replaced]]` of
+    /// `peg.toml` would cause. Such a block has no index that shows the gap. So the source checks
+    /// all credits of the branch as one block after genesis.
+    fn check_none_skipped(
         &self,
         chain: &impl Blocks,
         parent: &Header,
@@ -256,18 +265,19 @@ impl Guard {
         }
         let genesis = Header { parent_beacon_block_root: Some(B256::ZERO), ..Header::default() };
         let next_index = self.record.credited(chain, parent_hash)?.next_index;
-        if self.record.has_guessed(next_index) {
+        if self.record.is_index_provisional(next_index) {
             return Ok(());
         }
-        let mut given = Credits { up_to: credits.up_to, ..self.source()?.next(&genesis) };
-        given.withdrawals.retain(|credit| credit.index < next_index);
-        self.source()?.check(&genesis, &given).map_err(|error| match error {
+        let mut of_branch = Credits { up_to: credits.up_to, ..self.source()?.next(&genesis) };
+        of_branch.withdrawals.retain(|credit| credit.index < next_index);
+        self.source()?.check(&genesis, &of_branch).map_err(|error| match error {
             CreditError::Wrong { .. } => Refusal::SkippedCredit(next_index),
             CreditError::Unknown { .. } => error.into(),
         })
     }
 
-    /// Checks that `credits` continue those of the branch without a gap or a repeat. It needs no source.
+    /// Checks that the indexes of `credits` continue those of the branch. A repeat would mint
+    /// unbacked coins, and a gap would lose a peg-in (ADR 0051). This check needs no bitcoin node.
     pub(crate) fn check_indexes(
         &self,
         chain: &impl Blocks,
@@ -278,7 +288,7 @@ impl Guard {
             return Ok(());
         }
         let mut expected = self.record.credited(chain, parent_hash)?.next_index;
-        if self.record.has_guessed(expected) {
+        if self.record.is_index_provisional(expected) {
             expected = credits[0].index;
         }
         for credit in credits {
@@ -292,7 +302,7 @@ impl Guard {
 
     /// Returns `header` with the last bitcoin block that its branch names. A source reads the hash zero as
     /// "nothing is credited yet", and would credit all deposits again.
-    pub(super) fn for_source(
+    pub(super) fn with_bitcoin_block(
         &self,
         chain: &impl Blocks,
         header: &Header,
@@ -305,7 +315,7 @@ impl Guard {
         Ok(header)
     }
 
-    /// Checks that the chain may give up its blocks after block `ancestor`.
+    /// Checks that the chain may revert to block `ancestor`.
     ///
     /// # Errors
     /// [`Refusal::Final`] if one of them is final. Also fails if the node cannot tell yet.
@@ -353,7 +363,7 @@ impl Guard {
     /// # Errors
     /// [`Refusal::NoKey`].
     pub fn check_key(&self, number: u64) -> Result<(), Refusal> {
-        // No block has this digest.
+        // The trial signature is harmless, because no block has this digest.
         self.signature(number, || B256::ZERO).map(drop)
     }
 
@@ -368,12 +378,13 @@ impl Guard {
         parent: &Header,
         parent_hash: B256,
     ) -> Result<(Credits, Option<Refusal>), Refusal> {
-        let parent = self.for_source(chain, parent, parent_hash)?;
+        let parent = self.with_bitcoin_block(chain, parent, parent_hash)?;
         let credits = self.source()?.next(&parent);
         let up_to = parent.parent_beacon_block_root.unwrap_or_default();
         let checked = self.check_indexes(chain, parent_hash, &credits.withdrawals);
         Ok(
-            match checked.and_then(|()| self.check_complete(chain, &parent, parent_hash, &credits))
+            match checked
+                .and_then(|()| self.check_none_skipped(chain, &parent, parent_hash, &credits))
             {
                 Ok(()) => (credits, None),
                 Err(refusal) => (Credits { withdrawals: Vec::new(), up_to }, Some(refusal)),
@@ -422,7 +433,7 @@ impl Guard {
         has_acceptance: bool,
     ) -> Result<(), StorageError> {
         if (has_acceptance && self.record.countersigned.is_none())
-            || self.swept_at(block.number) == Some(block)
+            || self.bitcoin_anchor_at(block.number) == Some(block)
         {
             self.finalize(block);
         }
@@ -430,7 +441,7 @@ impl Guard {
         let Credited { up_to, mut next_index } = record.credited(chain, link.parent)?;
         record.repeated_at.take_if(|number| *number >= block.number);
         if let Some((first, last)) = link.indexes {
-            if record.has_guessed(next_index) {
+            if record.is_index_provisional(next_index) {
                 next_index = first;
             } else if first < next_index {
                 record.repeated_at.get_or_insert(block.number);
@@ -448,31 +459,32 @@ impl Guard {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn note_anchor(&mut self, chain: &impl Blocks) -> Result<(), StorageError> {
-        if let Some(anchor) = self.last_swept()
+        if let Some(anchor) = self.last_bitcoin_anchor()
             && chain.contains(anchor)?
         {
             self.finalize(anchor);
         }
-        self.note_decisions(chain)
+        self.apply_certificates(chain)
     }
 
-    fn note_decisions(&mut self, chain: &impl Blocks) -> Result<(), StorageError> {
+    fn apply_certificates(&mut self, chain: &impl Blocks) -> Result<(), StorageError> {
         let Some(known) = &mut self.record.countersigned else { return Ok(()) };
         if let Some(rules) = self.source.as_ref().and_then(|it| it.peg_rules())
             && let Some((height, block)) = rules.decided()
         {
-            // The height can fall or stay when the certificates of two sides join again (ADR 0084).
-            let is_other = self.last_decided.replace(block.hash) != Some(block.hash);
-            if is_other || height != known.height {
+            // A certificate that changes the operators can supersede others without a greater
+            // height (ADR 0084).
+            let has_changed = self.last_seen_certified.replace(block.hash) != Some(block.hash);
+            if has_changed || height != known.height {
                 (known.height, known.certificates) = (height, Some(rules.certificates(0)));
             }
-            if self.awaited.len() == MAX_AWAITED {
-                self.awaited.pop_last();
+            if self.certified_ahead.len() == MAX_CERTIFIED_AHEAD {
+                self.certified_ahead.pop_last();
             }
-            self.awaited.insert(block.number, block.hash);
+            self.certified_ahead.insert(block.number, block.hash);
         }
         while let Some(reached) =
-            self.awaited.first_entry().filter(|it| *it.key() <= chain.head_number())
+            self.certified_ahead.first_entry().filter(|it| *it.key() <= chain.head_number())
         {
             let block = reached.remove_entry();
             if Some(block) > known.block && chain.contains(block.into())? {
@@ -482,17 +494,19 @@ impl Guard {
         Ok(())
     }
 
-    /// Continues with decisions that may be newer than the record. Each block counts once the chain shows it.
-    pub(crate) fn resume_decisions(&mut self, newer: Option<Countersigned>) {
+    /// Merges the file of certificates, which may be newer than the record. A certified block
+    /// becomes final only when the chain contains it.
+    pub(crate) fn restore_certificates(&mut self, newer: Option<Countersigned>) {
         let Some(known) = &mut self.record.countersigned else { return };
         let newer = newer.filter(|it| it.height >= known.height || it.block > known.block);
-        self.awaited.extend(known.block.take());
+        self.certified_ahead.extend(known.block.take());
         if let Some(newer) = newer {
-            self.awaited.extend(newer.block);
+            self.certified_ahead.extend(newer.block);
             *known = Countersigned { block: None, ..newer };
         }
     }
 
+    /// The final block never moves back, because the operators may have paid its peg-outs.
     fn finalize(&mut self, block: BlockNumHash) {
         self.record.final_block = self.record.final_block.max(Some((block.number, block.hash)));
     }

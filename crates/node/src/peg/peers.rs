@@ -1,4 +1,4 @@
-//! Decides from which peer a block maker catches up, and when it has caught up.
+//! Decides from which peer a sequencer catches up, and when it has caught up.
 
 use alloy_primitives::U256;
 
@@ -7,7 +7,8 @@ use super::refusal::Refusal;
 /// The storage slot of the peg's contract with the number of accepted withdrawals.
 pub const QUEUE_SLOT: U256 = warpline_chain::peg_contract::QUEUE;
 
-/// The rank of a chain. The fields count in their order, so no length outweighs a final block.
+/// The rank of a chain in the fork choice. The fields compare in order, so a longer chain never
+/// beats one with a later final block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Standing {
     /// Whether the chain contains the last anchor; true if there is none.
@@ -18,7 +19,7 @@ pub struct Standing {
     pub head: u64,
 }
 
-/// What a block maker knows about a peer in one round of questions.
+/// The result of polling a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peer {
     /// The peer claims to have such a chain.
@@ -28,8 +29,9 @@ pub enum Peer {
 }
 
 impl Peer {
-    /// If operators countersign blocks, a peer can keep a branch that is not final, and whose bitcoin blocks are stale.
-    /// That peer has answered, and has nothing to add to the chain `own`. The maker still needs the last final block.
+    /// Counts a peer as equal to `own` if its blocks were rejected for their credits. With
+    /// certificates, an honest peer can keep a branch that is not final and refers to stale bitcoin
+    /// blocks. The sequencer still needs the last final block.
     #[doc(hidden)]
     #[must_use]
     pub const fn after_refusal(self, refusal: Option<&Refusal>, own: Standing) -> Self {
@@ -40,7 +42,7 @@ impl Peer {
     }
 }
 
-/// The next step of a block maker that catches up.
+/// The next step of a sequencer that catches up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CatchUp {
     /// Import the chain of the peer with this index, [judge the peer](after_import), and decide again.
@@ -51,8 +53,8 @@ pub enum CatchUp {
     Done,
 }
 
-/// Decides on the next step. The maker needs all peers. After the grace period, it needs enough of them
-/// to form a majority with itself.
+/// Decides on the next step. The sequencer needs all peers. After the grace period, it needs enough
+/// of them to form a majority with itself.
 pub fn catch_up(own: Standing, peers: &[Peer], is_grace_over: bool) -> CatchUp {
     let claims = peers.iter().enumerate().filter_map(|(index, peer)| match peer {
         Peer::Has(standing) => Some((*standing, index)),
@@ -60,18 +62,20 @@ pub fn catch_up(own: Standing, peers: &[Peer], is_grace_over: bool) -> CatchUp {
     });
     let needed = if is_grace_over { peers.len().div_ceil(2) } else { peers.len() };
     match claims.clone().max() {
-        // A branch without the anchor may have lost, and an acceptance in it would hold the node there.
+        // A branch without the anchor may be abandoned. If it has accepted a peg-out, the node
+        // could never revert it.
         Some((best, index)) if best > own && best.has_anchor => CatchUp::Import(index),
         _ if own.has_anchor && claims.count() >= needed => CatchUp::Done,
         _ => CatchUp::Wait,
     }
 }
 
-/// Judges a peer after the import of its chain has moved the maker from `before` to `reached`. `None` means
-/// that the maker asks all peers again. If `reached` is below `before`, the maker returns to its old head.
+/// Judges a peer after the import of its chain has moved the sequencer from `before` to `reached`.
+/// `None` means that the sequencer asks all peers again. If `reached` is below `before`, the
+/// sequencer returns to its old head.
 ///
-/// `awaits_bitcoin` says that the node cannot judge the next block, and that its own bitcoin node may be
-/// the cause: that node is away, or the grace period still runs.
+/// `awaits_bitcoin` says that the node cannot validate the next block, and that its own bitcoin
+/// node may be the cause: that node is unreachable, or the grace period still runs.
 pub fn after_import(
     before: Standing,
     reached: Standing,
@@ -103,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_maker_takes_the_best_chain_and_waits_for_enough_peers() {
+    fn a_sequencer_takes_the_best_chain_and_waits_for_enough_peers() {
         let chain = |accepted, head| Standing { has_anchor: true, accepted, head };
         let unanchored = |head| Standing { has_anchor: false, accepted: 9, head };
         let own = chain(1, 50);

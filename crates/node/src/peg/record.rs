@@ -1,4 +1,5 @@
-//! What the guard reads from a chain, and what it keeps across restarts.
+//! The persistent state of the peg's guard, and its interface to the chain. The [parent
+//! module](super) defines credits, anchors and acceptances.
 
 use alloy_consensus::Header;
 use alloy_eips::{BlockNumHash, eip4895::Withdrawal};
@@ -37,7 +38,7 @@ pub trait Blocks {
 #[derive(Clone, Copy, Debug)]
 pub struct Link {
     pub(super) parent: B256,
-    /// The bitcoin block that the block names; `None` for the hash zero.
+    /// The bitcoin block up to which the block has credited peg-ins; `None` for the hash zero.
     pub(super) up_to: Option<B256>,
     /// The indexes of the first and the last credit.
     pub(super) indexes: Option<(u64, u64)>,
@@ -61,10 +62,11 @@ impl Link {
 pub struct Record {
     /// The result of [`PegRules::bind`](warpline_chain::PegRules::bind).
     pub(super) description: Option<String>,
-    /// Recovery from the block log runs without the description, and needs the hard fork.
+    /// The hard fork of the peg's contract. It is stored because crash recovery runs without
+    /// `peg.toml`.
     pub(super) upgrade: Option<StoredUpgrade>,
     pub(super) final_block: Option<(u64, B256)>,
-    /// The last block that the guard has noted, and the credits up to it.
+    /// The last block that the record covers. `credited` belongs to this block.
     pub(super) noted: B256,
     pub(super) credited: Credited,
     pub(super) repeated_at: Option<u64>,
@@ -75,10 +77,10 @@ pub struct Record {
     pub(crate) countersigned: Option<Countersigned>,
 }
 
-/// The operators' decisions.
+/// The operators' quorum certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Countersigned {
-    /// The newest decided block that the chain has.
+    /// The newest certified block that the chain has.
     pub(crate) block: Option<(u64, B256)>,
     /// The height of the last certificate. The chain may lack its block.
     pub(crate) height: u64,
@@ -128,7 +130,7 @@ impl Record {
     }
 
     /// The final block, ignoring certificates. The node keeps history from this block on, because a snapshot needs the last anchor.
-    pub(crate) fn kept_block(&self) -> Option<BlockNumHash> {
+    pub(crate) fn prune_limit(&self) -> Option<BlockNumHash> {
         self.final_block.map(BlockNumHash::from)
     }
 
@@ -149,9 +151,9 @@ impl Record {
         Some(ContractUpgrade { block, code, storage })
     }
 
-    /// Whether `next_index` is only what Bitcoin has shown at the start from a snapshot. Certificates of deep
-    /// reorganisations change the numbering, and arrive later.
-    pub(super) fn has_guessed(&self, next_index: u64) -> bool {
+    /// Whether `next_index` was derived from Bitcoin at a start from a snapshot, and no block has
+    /// confirmed it. A later certificate of a deep bitcoin reorganisation can change the numbering.
+    pub(super) fn is_index_provisional(&self, next_index: u64) -> bool {
         self.countersigned.is_some()
             && self.base.is_some_and(|it| it.credited.next_index == next_index)
     }
@@ -161,8 +163,8 @@ impl Record {
         self.noted
     }
 
-    /// The credits of the branch that ends with `hash`. Reads back to the noted block, or to the last
-    /// block with credits.
+    /// The credits of the branch that ends with `hash`. Walks back to the record's last block, or
+    /// to the last block with credits.
     pub(super) fn credited(
         &self,
         chain: &impl Blocks,

@@ -1,4 +1,4 @@
-//! The reasons for which the peg stops a node.
+//! The errors of the peg's rules. The [parent module](super) defines credits and anchors.
 
 use alloy_eips::BlockNumHash;
 use alloy_primitives::B256;
@@ -7,27 +7,27 @@ use warpline_storage::StorageError;
 
 const START_EMPTY: &str =
     "stop the node, move its --datadir aside and keep it, and start with an empty one";
-const REPLACE_MAKER: &str =
+const REPLACE_SEQUENCER: &str =
     "upgrade or repair the sequencer, or appoint another one with `warpline peg makers`";
 const COMPARE: &str = "compare peg.toml with that of the other operators";
 
-/// Why a node does not take, leave or make a block of a chain with a peg.
+/// Why a node does not import, revert or build a block of a sidechain.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The node has no means to check credits.
+    /// The node has no view of Bitcoin with which to check credits.
     #[error(
         "this chain has a peg, so each new block must be checked against Bitcoin: add --peg.config \
          and --peg.bitcoin"
     )]
     NoSource,
-    /// The node has a description, but the chain has no peg.
+    /// The node has a `peg.toml`, but the chain has no peg.
     #[error(
         "this chain has no peg: remove the --peg options, or start a new --datadir with the file \
          from `warpline peg genesis`"
     )]
     NoPeg,
-    /// The description does not belong to the chain.
+    /// `peg.toml` does not belong to the chain.
     #[error("{0}")]
     Description(PegError),
     /// The node may not know the last anchor yet.
@@ -50,16 +50,16 @@ pub enum Refusal {
         /// The index in the block.
         found: u64,
     },
-    /// The block passes over the credit with this index.
+    /// The block skips the credit with this index.
     #[error("credit {0} would be left out: correct `[[replaced]]` with `warpline peg replaced`")]
     SkippedCredit(u64),
-    /// The block lacks the signature of a block maker.
+    /// The block lacks the signature of a sequencer.
     #[error("no sequencer has signed the block{}: {COMPARE}", cause(.0.as_ref()))]
     Unsigned(Option<PegError>),
-    /// A program without a guard has added blocks that needed a signature.
+    /// An older release has added unsigned blocks that needed a signature.
     #[error("the database has blocks that no sequencer has signed: {COMPARE}, or {START_EMPTY}")]
     UnsignedHead,
-    /// The description names no block maker for a signed block.
+    /// `peg.toml` names no sequencer for a signed block.
     #[error("the block is signed, but the description names no sequencer for it: {COMPARE}")]
     UnexpectedSignature,
     /// The node cannot sign the next block.
@@ -83,28 +83,29 @@ pub enum Refusal {
         .0.number, .0.hash
     )]
     LacksAnchor(BlockNumHash),
-    /// The chain contradicts this anchor, and a final block keeps the node from leaving it.
+    /// The chain contradicts this anchor, and a final block prevents the reorganisation.
     #[error(
         "a certificate or Bitcoin anchors block {} with hash {}, but this node has a final block of another branch: \
          {START_EMPTY}",
         .0.number, .0.hash
     )]
     LostBranch(BlockNumHash),
-    /// The node has left this anchor, and fails to import it again.
+    /// The node has reverted this anchored block, and fails to import it again.
     #[error("cannot return to block {}, which a certificate or Bitcoin anchors ({cause}): {START_EMPTY}", .0.number, cause = .1)]
     CannotReturn(BlockNumHash, PegError),
-    /// The block passes the deadline of a published request, which has this hash as a transaction.
+    /// The block passes the deadline of the forced withdrawal with this transaction hash.
     #[error(
-        "the block ignores the withdrawal {0}, which a user has published on Bitcoin: {REPLACE_MAKER}"
+        "the block ignores the withdrawal {0}, which a user has published on Bitcoin: {REPLACE_SEQUENCER}"
     )]
     Ignores(B256),
-    /// The chain stays before the deadline of a published request, which has this hash as a transaction.
+    /// The chain avoids the deadline of the forced withdrawal with this transaction hash, by
+    /// referring to no new bitcoin block.
     #[error(
         "the chain ignores the withdrawal {0}, which a user has published on Bitcoin. Unless this node is \
-         only behind, {REPLACE_MAKER}"
+         only behind, {REPLACE_SEQUENCER}"
     )]
     Overdue(B256),
-    /// The block maker has not caught up with its peers.
+    /// The sequencer has not caught up with its peers.
     #[error("the node makes no block until it has caught up (--peg.peer, --import)")]
     AwaitsPeers,
     /// A tool for development would change the state or sign a block.
@@ -113,7 +114,7 @@ pub enum Refusal {
          `warpline dev --fork-url`"
     )]
     Development,
-    /// Another node has certificates, which this node's description does not know.
+    /// A peer has certificates that this node's `peg.toml` is too old to verify.
     #[error(
         "the node of --follow or --peg.peer has version 3 of peg.toml, and this one an older file, so it cannot tell which blocks are final: restart with the operators' current file"
     )]

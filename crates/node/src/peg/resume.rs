@@ -71,21 +71,27 @@ impl Guard {
         match self.source()?.peg_rules().and_then(|rules| rules.anchor_at(number)) {
             Some(hash) if hash == found => Ok(()),
             Some(hash) => Err(Unproven::OtherBlock { anchor: (number, hash).into(), found }),
-            None => Err(Unproven::NoAnchor { number, last: self.last_swept().map(|it| it.number) }),
+            None => Err(Unproven::NoAnchor {
+                number,
+                last: self.last_bitcoin_anchor().map(|it| it.number),
+            }),
         }
     }
 
-    /// The record of a chain that starts at the anchored `block`, whose branch names the bitcoin block `up_to`.
+    /// The record of a chain that starts at the anchored `block`, and has credited peg-ins up to
+    /// the bitcoin block `up_to`.
     pub(crate) fn record_at(&self, block: BlockNumHash, up_to: B256) -> Result<Record, Unproven> {
         let source = self.source()?;
-        let naming = |up_to| Header { parent_beacon_block_root: Some(up_to), ..Header::default() };
-        let mut withdrawals = source.next(&naming(B256::ZERO)).withdrawals;
-        if let Some(due) = source.next(&naming(up_to)).withdrawals.first() {
-            withdrawals.retain(|credit| credit.index < due.index);
+        let header_at =
+            |up_to| Header { parent_beacon_block_root: Some(up_to), ..Header::default() };
+        let mut withdrawals = source.next(&header_at(B256::ZERO)).withdrawals;
+        if let Some(first_uncredited) = source.next(&header_at(up_to)).withdrawals.first() {
+            withdrawals.retain(|credit| credit.index < first_uncredited.index);
         }
         let next_index = withdrawals.last().map_or(0, |credit| credit.index.saturating_add(1));
-        // A source also has no further credits after a bitcoin block that it does not know.
-        source.check(&naming(B256::ZERO), &Credits { withdrawals, up_to })?;
+        // `next` also returns no credits for an unknown bitcoin block. This check rules that out,
+        // or the chain would skip peg-ins.
+        source.check(&header_at(B256::ZERO), &Credits { withdrawals, up_to })?;
         let credited = Credited { up_to, next_index };
         Ok(Record {
             final_block: Some((block.number, block.hash)),

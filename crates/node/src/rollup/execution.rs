@@ -118,9 +118,11 @@ pub(crate) fn trace_call_within<S: StateSource>(
     options: CallOptions<'_>,
 ) -> Result<HeldTrace, TraceError<S::Error>> {
     let Some((rollup, block)) = converted(engine, block).map_err(ExecutionError::from)? else {
-        let place = (block, index);
-        return warpline_calls::trace_call_within(engine, place, state, request, tracing, options);
+        let position = (block, index);
+        return warpline_calls::trace_call_within(
+            engine, position, state, request, tracing, options,
+        );
     };
-    let place = (rollup.vm(), &block, index);
-    warpline_calls::trace_call_within_of(engine, place, state, request, tracing, options)
+    let position = (rollup.vm(), &block, index);
+    warpline_calls::trace_call_within_of(engine, position, state, request, tracing, options)
 }

@@ -11,7 +11,7 @@ use warpline_primitives::Transaction;
 
 use super::{DEPOSIT_TYPE, deposit_of, encoding::deposit_receipt, envelope_of, is_deposit};
 
-/// A deposit without its place in the chain, as a state file has it.
+/// A deposit transaction without its block and index, as a state dump has it.
 #[derive(Debug, Serialize)]
 pub(crate) struct DepositJson {
     r#type: U8,

@@ -7,8 +7,8 @@
 
 mod addresses;
 pub(crate) mod args;
+mod batcher;
 pub(crate) mod blocks;
-pub(crate) mod brief;
 mod building;
 pub(crate) mod calls;
 mod certificates;
@@ -24,7 +24,7 @@ mod fault;
 pub(crate) mod fees;
 mod filters;
 mod history;
-mod intake;
+pub(crate) mod inline;
 mod logs;
 pub(crate) mod node;
 pub(crate) mod otterscan;
@@ -34,6 +34,7 @@ mod pool;
 mod position;
 mod proofs;
 pub(crate) mod request;
+mod search_limits;
 pub(crate) mod sending;
 mod simulation;
 pub(crate) mod state;
@@ -42,7 +43,6 @@ mod subscriptions;
 pub(crate) mod traces;
 pub(crate) mod transactions;
 mod witness;
-mod work;
 
 use std::{io, pin::Pin, sync::Arc};
 
@@ -55,7 +55,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 pub use args::ArgumentError;
-pub(crate) use args::{Argument, Arguments, Costly, Json, Overrides, Quantity};
+pub(crate) use args::{Argument, Arguments, BoundedJson, Json, Overrides, Quantity};
 use blocks::NumberOrTag;
 pub use context::RpcContext;
 pub(crate) use context::{Call, Node};
@@ -66,7 +66,7 @@ pub(crate) use extension::{Answer, Extension, Settings};
 pub(crate) use fault::Fault;
 pub(crate) use pool::{Deadline, Weight};
 pub(crate) use request::Request;
-pub(super) use {addresses::index_while_idle, filters::maintain, sending::send_all};
+pub(super) use {addresses::index_while_idle, filters::maintain, sending::send_batch};
 
 use crate::Finality;
 
@@ -112,13 +112,13 @@ pub(super) fn for_consensus(node: Arc<Node>) -> Result<Methods, RegisterMethodEr
 }
 
 /// A method that may block, without the types of its arguments and its result.
-type Blocking = dyn Fn(&Call, Option<&str>) -> Answer + Send + Sync;
-/// Starts a call of any method.
+type BlockingHandler = dyn Fn(&Call, Option<&str>) -> Answer + Send + Sync;
+/// The type-erased handler of a method, which starts one call.
 type Start = dyn Fn(Arc<Node>, Params<'static>) -> Pin<Box<dyn Future<Output = Answer> + Send>>
     + Send
     + Sync;
-/// [`Arguments::respelled`] of a method.
-type Respelled = fn(Option<&str>) -> Option<String>;
+/// [`Arguments::normalized`] of a method.
+type Normalizer = fn(Option<&str>) -> Option<String>;
 
 /// Collects methods, and remembers the first failure to add one.
 #[derive(Debug)]
@@ -164,25 +164,25 @@ impl Registry {
             let answer = run(call, A::parse(params)?).map_err(E::into)?;
             Ok(to_json(&answer, call.node.limits.response_bytes() as usize)?)
         };
-        self.on_pool(name, weight, A::respelled, Arc::new(answer))
+        self.add_blocking(name, weight, A::normalized, Arc::new(answer))
     }
 
     /// Not generic, so that all methods share one copy of the server's and the runtime's code.
-    fn on_pool(
+    fn add_blocking(
         &mut self,
         name: &'static str,
         weight: Weight,
-        respelled: Respelled,
-        answer: Arc<Blocking>,
+        normalized: Normalizer,
+        answer: Arc<BlockingHandler>,
     ) -> &mut Self {
-        self.start_with(
+        self.add_handler(
             name,
             Arc::new(move |node, params| {
                 let answer = Arc::clone(&answer);
                 Box::pin(async move {
                     let deadline = Deadline::after(node.limits.call_time());
                     let call = Call { node: Arc::clone(&node), deadline };
-                    let is_brief = brief::is_brief(name, params.as_str());
+                    let is_cheap = inline::is_cheap(name, params.as_str());
                     let is_follower = node.context.block_maker.is_some();
                     let weight = weight.of_call(name, params.as_str(), is_follower);
                     let work = move || {
@@ -191,9 +191,9 @@ impl Registry {
                             Some(extension) => extension.run(&call, name, params, &run),
                             None => run(params),
                         };
-                        Ok(call.node.leniently(params.as_str(), respelled, run))
+                        Ok(call.node.with_lenient_params(params.as_str(), normalized, run))
                     };
-                    node.run((weight, is_brief), deadline, work).await?
+                    node.run((weight, is_cheap), deadline, work).await?
                 })
             }),
         )
@@ -211,13 +211,15 @@ impl Registry {
         E: Into<Fault>,
         F: Future<Output = Result<R, E>> + Send + 'static,
     {
-        self.start_with(
+        self.add_handler(
             name,
             Arc::new(move |node, params| {
                 Box::pin(async move {
                     let max_bytes = node.limits.response_bytes() as usize;
                     let arguments =
-                        node.leniently(params.as_str(), A::respelled, |it| Ok(A::parse(it)?))?;
+                        node.with_lenient_params(params.as_str(), A::normalized, |it| {
+                            Ok(A::parse(it)?)
+                        })?;
                     let answer = run(node, arguments).await.map_err(E::into)?;
                     Ok(to_json(&answer, max_bytes)?)
                 })
@@ -225,7 +227,7 @@ impl Registry {
         )
     }
 
-    fn start_with(&mut self, name: &'static str, start: Arc<Start>) -> &mut Self {
+    fn add_handler(&mut self, name: &'static str, start: Arc<Start>) -> &mut Self {
         let subject = doubt::Subject::of(name);
         self.add(|module| {
             let added = module.register_async_method(name, move |params, node, _| {

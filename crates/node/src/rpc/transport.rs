@@ -15,13 +15,13 @@
 //! - `token`: consensus clients authenticate each request.
 //! - `body`: jsonrpsee sets no time limit for a body, and never answers a call whose id is negative
 //!   or fractional.
-//! - `screen` and `messages`: jsonrpsee parses any number of values, and counts the calls of a batch
+//! - `precheck` and `messages`: jsonrpsee parses any number of values, and counts the calls of a batch
 //!   only afterwards.
 //! - `calls`: jsonrpsee sets no time limit for a batch, and answers a subscription in a batch
 //!   twice.
 //! - `flow_control` and `stream`: jsonrpsee starts every call that a WebSocket sends, and keeps all
 //!   responses in memory until the client reads them.
-//! - `ipc`: a Unix socket, if the [`Site`] has one.
+//! - `ipc`: a Unix socket, if the [`ServerHooks`] has one.
 
 mod access;
 mod body;
@@ -32,17 +32,17 @@ mod flow_control;
 mod ipc;
 mod listener;
 mod messages;
-mod refusal;
-mod screen;
+mod precheck;
+mod rejection;
 mod stream;
 mod token;
 mod unsent;
 
-pub(crate) use endpoint::{Responding, Site};
+pub(crate) use endpoint::{ResponseFuture, ServerHooks};
 pub use listener::RpcServerError;
 pub use token::SecretError;
 pub(super) use {
-    calls::{SendAll, SendParams},
+    calls::{SendBatch, SendParams},
     flow_control::FlowControl,
     listener::{Addresses, listen, listen_for_consensus},
 };

@@ -1,4 +1,5 @@
-//! Blocks on which several machines agree before any of them adds them to its chain.
+//! The sequencer's part in a Raft cluster: it proposes blocks, and applies those that the cluster
+//! has committed.
 
 use std::{fs, io, path::PathBuf, sync::Arc, thread, time::Instant};
 
@@ -9,13 +10,13 @@ use warpline_engine::Strategy;
 use warpline_primitives::RecoveredBlock;
 use warpline_replay::{BlockDecodeError, CaptureError, Rejection};
 
-use super::{Builder, Mining, Sequencer, Stopped, builder::RETRY};
+use super::{Builder, Mining, Sequencer, Stopped, builder::RETRY_BACKOFF};
 use crate::{
     Arrival, BlockOnParent, BuildError, ImportError, IncomingBlock, Publish,
     chain::witness::WitnessError, peg::Refusal,
 };
 
-/// What became of a block on which the machines have agreed.
+/// The result of applying a block that the cluster has committed.
 #[derive(Debug)]
 pub enum Verdict {
     /// The chain contains the block.
@@ -27,8 +28,8 @@ pub enum Verdict {
 }
 
 impl Sequencer {
-    /// Waits for the next block that the node would make, and returns it. The chain does not change:
-    /// give the block to [`Builder::apply`] once the machines have agreed.
+    /// Waits for the next block that the node would make, and returns it. The chain does not
+    /// change: give the block to [`Builder::apply`] once the cluster members have agreed.
     ///
     /// Needs a sequencer that [waits for agreement](crate::SequencerConfig::awaits_agreement). If the
     /// future is dropped, the node makes no block.
@@ -47,7 +48,7 @@ impl Sequencer {
     #[doc(hidden)]
     pub fn is_from_the_future(&self, mut rlp: &[u8]) -> bool {
         let header = alloy_rlp::Header::decode(&mut rlp).and_then(|_| Header::decode(&mut rlp));
-        header.is_ok_and(|header| self.clock().too_early(header.timestamp).is_some())
+        header.is_ok_and(|header| self.clock().excess_drift_s(header.timestamp).is_some())
     }
 
     /// Decodes a block after the merge, and [recovers](Self::recover) the senders of its transactions.
@@ -58,7 +59,7 @@ impl Sequencer {
         Ok(self.arrival_of(rlp)?.recovered(self.chain_config().rules_at_genesis())?.block)
     }
 
-    /// Decodes a block. Its execution recovers the senders that the pool does not know.
+    /// Decodes a block. Its execution recovers the senders that the mempool does not know.
     #[doc(hidden)]
     pub fn arrival_of(&self, rlp: &[u8]) -> Result<Arrival, BlockDecodeError> {
         Arrival::decode(rlp).map(|it| self.with_pooled_senders(it))
@@ -73,12 +74,12 @@ impl Builder {
 
     /// Builds the next block, and sends it to the caller that waits for it.
     pub(super) fn propose_or_report(&mut self) {
-        self.last = Instant::now();
+        self.last_attempt = Instant::now();
         match self.build_proposal() {
             Ok(true) => {}
-            // The pool would offer the same transactions again at once.
-            Ok(false) => thread::sleep(RETRY),
-            Err(error) => self.report(&error),
+            // The mempool would offer the same transactions again at once.
+            Ok(false) => thread::sleep(RETRY_BACKOFF),
+            Err(error) => self.report_and_back_off(&error),
         }
     }
 
@@ -87,7 +88,7 @@ impl Builder {
         let candidates = self.candidates();
         let new = self.build(self.attributes(), &candidates, Publish::Never)?;
         self.drop_invalid(&new, &candidates);
-        let is_wanted = self.mining != Mining::Automatic || self.has_credits();
+        let is_wanted = self.mining != Mining::Automatic || self.peg_needs_block();
         if new.block.transactions.is_empty() && !is_wanted {
             return Ok(false);
         }
@@ -98,7 +99,7 @@ impl Builder {
         Ok(true)
     }
 
-    /// Adds a block on which the machines have agreed, if it is a valid child of the head.
+    /// Adds a block on which the cluster members have agreed, if it is a valid child of the head.
     ///
     /// If the block seems invalid, the node executes it again without parallelism, and that result counts.
     /// If the two results differ, the parallel execution was wrong. The node then writes a capture of the
@@ -131,15 +132,15 @@ impl Builder {
         };
         match imported {
             Ok(_) => {}
-            // The other machines may know more about Bitcoin, or have a newer description. If this one
-            // skipped the block, its chain would differ from theirs.
+            // Other members may know more bitcoin blocks, or have a newer `peg.toml`. If this one
+            // skipped the block, its chain would diverge.
             Err(error) if has_wrong_credits == Some(false) => return Err(error),
             Err(ImportError::Rejected(rejection)) if has_wrong_credits.is_some() => {
                 return Ok(void(rejection));
             }
             Err(ImportError::Rejected(rejection)) => match self.chain.recovered(arrival) {
                 Ok(incoming) => {
-                    if !self.repeat(incoming, &rejection)? {
+                    if !self.retry_sequentially(incoming, &rejection)? {
                         return Ok(Verdict::Void(rejection));
                     }
                 }
@@ -148,12 +149,12 @@ impl Builder {
             Err(error) => return Err(error),
         }
         let new = self.chain.head_block();
-        self.follow_head(new.as_deref(), Vec::new())?;
+        self.update_pool(new.as_deref(), Vec::new())?;
         Ok(Verdict::Applied)
     }
 
     /// Executes a rejected block sequentially. Returns whether it is valid then, and part of the chain.
-    fn repeat(
+    fn retry_sequentially(
         &mut self,
         incoming: IncomingBlock,
         rejection: &Rejection,

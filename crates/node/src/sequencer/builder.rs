@@ -17,25 +17,27 @@ use warpline_engine::{Budget, Skipped};
 use warpline_primitives::RecoveredBlock;
 use warpline_storage::{StorageError, StoredHeader};
 
-use super::{Clock, Message, Mining, Observer, Outcome, Shared, sender_account, waiting::Watch};
+use super::{
+    Clock, Message, Mining, Observer, Outcome, Shared, sender_account, stuck::StuckReporter,
+};
 use crate::{
     BlockAttributes, BuildError, Chain, ChainState, ChainView, Concern, Edit, NewBlock, Publish,
     pool::{HeadFees, PooledTransaction},
     rollup,
 };
 
-/// Pause after an attempt that made no block. Without it, automatic mining would try again at once
+/// The delay after an attempt that made no block. Without it, automatic mining would retry at once
 /// and fill the log with errors.
-pub(super) const RETRY: Duration = Duration::from_millis(250);
-/// A block from a crowded pool ends after this time.
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+/// The time limit for building a block if the mempool is congested.
 const MAX_BUILD_TIME: Duration = Duration::from_secs(5);
 /// A node is not ready after it has failed to make a block for this time.
 const FAILURE_GRACE: Duration = Duration::from_secs(3);
 /// After this many blocks, the sequencer removes expired transactions, and clients that no longer
 /// wait.
-const CLEAN_UP_EVERY: u64 = 64;
-/// How long the answer about the pending block stays the same, except on development nodes.
-const PREVIEW_TIME: Duration = Duration::from_secs(1);
+const CLEANUP_INTERVAL_BLOCKS: u64 = 64;
+/// How long the pending block is cached, except on development nodes.
+const PREVIEW_TTL: Duration = Duration::from_secs(1);
 /// The gas limit may change by less than the parent's limit divided by this number.
 const GAS_LIMIT_BOUND_DIVISOR: u64 = 1024;
 /// The highest gas limit of a block on public chains.
@@ -51,11 +53,11 @@ pub struct Builder {
     pub beneficiary: Address,
     pub(super) extra_data: Bytes,
     pub(crate) gas_limit: Option<u64>,
-    /// The source of credits in new blocks.
+    /// The source of peg-in credits in new blocks.
     pub(super) credits: Option<Arc<dyn CreditSource>>,
     /// See [`SequencerConfig`](crate::SequencerConfig::awaits_agreement).
     pub(super) awaits_agreement: bool,
-    /// Gets the next block, if the machines are ready for it.
+    /// Receives the next block, if this node leads a cluster and waits for a proposal.
     pub(super) proposal: Option<oneshot::Sender<Arc<RecoveredBlock>>>,
     /// The time of new blocks.
     pub clock: Clock,
@@ -68,8 +70,8 @@ pub struct Builder {
     /// Whether the node must first get the blocks of its peers.
     pub(super) awaits_peers: bool,
     /// When the thread last tried to make a block without a request.
-    pub(super) last: Instant,
-    /// The last [pending](super::Sequencer::pending) chain with its time, until the chain changes.
+    pub(super) last_attempt: Instant,
+    /// The cached [pending](super::Sequencer::pending) block, and when it was built.
     pub(crate) preview: Option<(Instant, Arc<ChainView>)>,
     pub(crate) observer: Box<dyn Observer>,
 }
@@ -88,19 +90,22 @@ impl Builder {
         &self.chain
     }
 
-    /// Lets `change` import blocks, and then tells the pool about the new head.
+    /// Lets `change` import blocks, and then tells the mempool about the new head.
     pub fn change_chain<T>(&mut self, change: impl FnOnce(&mut Chain) -> T) -> T {
         self.preview = None;
-        self.tend_chain(change)
+        self.change_chain_keeping_preview(change)
     }
 
     /// As [`change_chain`](Self::change_chain), but keeps the pending block if the head stays.
-    pub(crate) fn tend_chain<T>(&mut self, change: impl FnOnce(&mut Chain) -> T) -> T {
+    pub(crate) fn change_chain_keeping_preview<T>(
+        &mut self,
+        change: impl FnOnce(&mut Chain) -> T,
+    ) -> T {
         let head = self.chain.head().hash;
         let result = change(&mut self.chain);
         self.preview.take_if(|_| self.chain.head().hash != head);
         if self.chain.head().hash != head
-            && let Err(error) = self.follow_head(None, Vec::new())
+            && let Err(error) = self.update_pool(None, Vec::new())
         {
             tracing::error!(%error, "the transaction pool does not know the new head");
         }
@@ -120,7 +125,7 @@ impl Builder {
     /// As [`set_mining`](Self::set_mining). With `at_once`, new transactions lead to a block in any case.
     pub(crate) fn set_mixed_mining(&mut self, mining: Mining, at_once: bool) {
         // The first interval begins now.
-        self.last = Instant::now();
+        self.last_attempt = Instant::now();
         self.mining = mining;
         self.shared.mines_at_once.store(at_once, Ordering::Relaxed);
         self.set_pool_policy();
@@ -131,48 +136,50 @@ impl Builder {
         self.shared.mines_at_once.load(Ordering::Relaxed)
     }
 
-    /// Prepares the pool, before it gets a transaction.
-    pub(super) fn begin(&mut self) {
-        let mixes = self.shared.conduct.mixes_mining;
+    /// Prepares the mempool, before it gets a transaction.
+    pub(super) fn init_pool(&mut self) {
+        let mixes = self.shared.behavior.mixes_mining;
         let is_mixed = mixes && matches!(self.mining, Mining::Interval(_));
         self.set_mixed_mining(self.mining, is_mixed || self.mining == Mining::Automatic);
         self.update_fees();
     }
 
     pub(super) fn run(mut self, messages: &Receiver<Message>) -> Chain {
-        let mut watch = Watch::default();
+        let mut stuck = StuckReporter::default();
         loop {
             let time = self.time_to_next_block();
-            // Before any message, because new ones may arrive faster than this thread reads them.
+            // A due block comes before any message. Otherwise a stream of messages could starve
+            // mining.
             if time.is_some_and(|time| time.is_zero()) {
                 self.mine_or_report();
-                watch.notice(&self.shared);
+                stuck.schedule(&self.shared);
             }
-            let message = match time.into_iter().chain(watch.tend(&self.shared)).min() {
+            let message = match time.into_iter().chain(stuck.report_if_due(&self.shared)).min() {
                 None => messages.recv().map_err(|_| RecvTimeoutError::Disconnected),
                 Some(time) => messages.recv_timeout(time),
             };
             match message {
                 Ok(Message::Transactions) => {
-                    // Before the pool is read, so that later transactions are not missed.
+                    // The flag is cleared before the mempool is read, so that no wake-up is lost.
                     self.shared.is_notified.store(false, Ordering::Release);
                 }
                 Ok(Message::Task(task)) => task(&mut self),
                 Ok(Message::Stop) | Err(RecvTimeoutError::Disconnected) => {
-                    self.observer.stopping(&self);
+                    self.observer.before_stop(&self);
                     return self.chain;
                 }
                 Err(RecvTimeoutError::Timeout) => continue,
             }
-            watch.notice(&self.shared);
+            stuck.schedule(&self.shared);
         }
     }
 
-    /// Tells the node's health why no block was made, and pauses. The disk may have room again later.
-    pub(super) fn report(&self, error: &BuildError) {
+    /// Reports a failed build to the node's health, and backs off. The disk may have room again
+    /// later.
+    pub(super) fn report_and_back_off(&self, error: &BuildError) {
         let reason = format_args!("no block was made: {error}");
         self.chain.reader().health().raise_after(Concern::Mining, FAILURE_GRACE, reason);
-        thread::sleep(RETRY);
+        thread::sleep(RETRY_BACKOFF);
     }
 
     fn mine_or_report(&mut self) {
@@ -180,21 +187,23 @@ impl Builder {
             return self.propose_or_report();
         }
         let is_due = match self.mining {
-            Mining::Automatic => self.has_credits(),
-            Mining::Interval(interval) => !self.mines_at_once() || self.last.elapsed() >= interval,
+            Mining::Automatic => self.peg_needs_block(),
+            Mining::Interval(interval) => {
+                !self.mines_at_once() || self.last_attempt.elapsed() >= interval
+            }
             Mining::Manual => true,
         };
         let mined = if is_due {
-            self.last = Instant::now();
+            self.last_attempt = Instant::now();
             self.mine(Publish::Always)
         } else {
-            self.mine_waiting()
+            self.mine_pending()
         };
         match mined {
-            // The pool would offer the same transactions again at once.
-            Ok(new) if new.has_only_temporary_skips() => thread::sleep(RETRY),
+            // The mempool would offer the same transactions again at once.
+            Ok(new) if new.has_only_temporary_skips() => thread::sleep(RETRY_BACKOFF),
             Ok(_) => {}
-            Err(error) => self.report(&error),
+            Err(error) => self.report_and_back_off(&error),
         }
     }
 
@@ -244,7 +253,7 @@ impl Builder {
     /// # Errors
     /// Fails if the account cannot be read.
     pub fn edit(&mut self, address: Address, edit: Edit) -> Result<(), StorageError> {
-        self.observer.editing(&self.chain, address, &edit);
+        self.observer.before_edit(&self.chain, address, &edit);
         self.chain.edit(address, edit)?;
         let account = sender_account(&self.state(), address)?;
         self.shared.pool.lock().update(&self.head_fees(), [(address, account)]);
@@ -256,19 +265,20 @@ impl Builder {
     pub fn candidates(&self) -> Vec<Arc<PooledTransaction>> {
         let (pool, head) = (self.shared.pool.lock(), &self.head().header);
         let gas = self.next_gas_limit().saturating_mul(2);
-        // Any number of candidates can have gas limits that no longer fit. So only a full block, which its senders
-        // have paid for, saves the next one from looking at the whole pool.
+        // Any number of candidates may be skipped for their gas limits, at no cost to their
+        // senders. So the list is cut only after a full block, which senders have paid for.
         let was_full = head.gas_used >= head.gas_limit - head.gas_limit / 8;
         pool.candidates_to_use(if was_full || !self.shared.follows_geth() { gas } else { u64::MAX })
     }
 
     /// Limits the time for `candidates` if far more of them wait than can fit.
     fn budget(&self, candidates: &[Arc<PooledTransaction>]) -> Budget {
-        let declared = candidates.iter().map(|it| u128::from(it.bid().gas_limit)).sum::<u128>();
-        let is_crowded =
-            self.shared.follows_geth() && declared > 3 * u128::from(self.next_gas_limit());
+        let total_gas_limit =
+            candidates.iter().map(|it| u128::from(it.bid().gas_limit)).sum::<u128>();
+        let is_congested =
+            self.shared.follows_geth() && total_gas_limit > 3 * u128::from(self.next_gas_limit());
         let mut budget = Budget::default();
-        budget.deadline = is_crowded.then(|| Instant::now() + MAX_BUILD_TIME);
+        budget.deadline = is_congested.then(|| Instant::now() + MAX_BUILD_TIME);
         budget
     }
 
@@ -283,28 +293,35 @@ impl Builder {
         next.unwrap_or_default()
     }
 
-    /// The credits of the next block. They wait for a published request that is at its deadline.
+    /// The credits of the next block. There are none while a forced withdrawal is at its deadline
+    /// (ADR 0065).
     fn next_credits(&self) -> Credits {
         let offered = self.offered_credits();
-        match self.chain.duty(offered.up_to).map(|duty| duty.stays_at) {
+        match self.chain.inclusion_list(offered.up_to).map(|list| list.stays_at) {
             Ok(Some(up_to)) => Credits { withdrawals: Vec::new(), up_to },
             _ => offered,
         }
     }
 
-    /// Whether the peg gives a reason for a block: credits, a published request, or the operators' votes.
-    pub(super) fn has_credits(&self) -> bool {
+    /// Whether the peg needs a block even with an empty mempool: for peg-ins, a forced withdrawal,
+    /// or the operators' votes.
+    pub(super) fn peg_needs_block(&self) -> bool {
         let Credits { withdrawals, up_to } = self.offered_credits();
-        // Operators that countersign tell a stopped chain from an idle one by the bitcoin block that it names.
+        // Each new bitcoin block gets a heartbeat block, so that operators can tell an idle chain
+        // from a halted one.
         let is_heartbeat = self.chain.peg().is_some_and(|it| it.record().countersigned.is_some())
             && self.head().header.parent_beacon_block_root != Some(up_to);
         is_heartbeat
             || self.is_head_stale()
             || !withdrawals.is_empty()
-            || self.chain.duty(up_to).is_ok_and(|it| it.has_deadline || !it.requests.is_empty())
+            || self
+                .chain
+                .inclusion_list(up_to)
+                .is_ok_and(|it| it.has_deadline || !it.requests.is_empty())
     }
 
-    /// Operators vote for no block that is five minutes old. After their absence, only a fresh child makes the head final.
+    /// Whether the head is not final, and needs a fresh child. Operators vote for no block that is
+    /// older than five minutes (ADR 0084).
     fn is_head_stale(&self) -> bool {
         const REFRESH_S: u64 = 120;
         let (head, record) = (&self.head().header, self.chain.peg().map(crate::peg::Guard::record));
@@ -316,10 +333,10 @@ impl Builder {
     /// The time of the next block in seconds.
     pub(crate) fn next_time(&self) -> u64 {
         let parent = self.head().header.timestamp;
-        self.clock.time_after(parent, self.timestamp_interval, self.shared.pace())
+        self.clock.time_after(parent, self.timestamp_interval, self.shared.timestamp_rule())
     }
 
-    /// The values of the next block from the pool.
+    /// The values of the next block from the mempool.
     pub(super) fn attributes(&self) -> BlockAttributes {
         let (parent, next) = (self.head(), self.next_block);
         let Credits { withdrawals, up_to } = self.next_credits();
@@ -341,7 +358,7 @@ impl Builder {
         // Many requests must not delay the next block. Only the clients of a development node expect
         // to see every transaction at once.
         if let Some((time, view)) = &self.preview
-            && time.elapsed() < PREVIEW_TIME
+            && time.elapsed() < PREVIEW_TTL
         {
             return Ok(Arc::clone(view));
         }
@@ -352,18 +369,18 @@ impl Builder {
         Ok(view)
     }
 
-    /// Makes a block from the pool.
+    /// Makes a block from the mempool.
     ///
     /// # Errors
-    /// The chain and the pool do not change if the block cannot be built.
+    /// The chain and the mempool do not change if the block cannot be built.
     pub fn mine(&mut self, publish: Publish) -> Result<NewBlock, BuildError> {
         self.mine_from(&self.candidates(), publish)
     }
 
     /// Makes a block because there are transactions.
-    pub(crate) fn mine_waiting(&mut self) -> Result<NewBlock, BuildError> {
+    pub(crate) fn mine_pending(&mut self) -> Result<NewBlock, BuildError> {
         let mut candidates = self.candidates();
-        let max = self.shared.conduct.max_transactions;
+        let max = self.shared.behavior.max_transactions;
         candidates.truncate(max.unwrap_or(usize::MAX).max(1));
         // anvil also publishes a block that has dropped all its candidates.
         let is_wanted = self.shared.follows_anvil() && !candidates.is_empty();
@@ -377,15 +394,15 @@ impl Builder {
     ) -> Result<NewBlock, BuildError> {
         let new = self.build(self.attributes(), candidates, publish)?;
         if self.head().hash == new.block.hash {
-            self.clock.follow(new.block.header.timestamp);
+            self.clock.on_new_block(new.block.header.timestamp);
         }
         Ok(new)
     }
 
-    /// Makes a block with these transactions of the pool in this order, and no others.
+    /// Makes a block with these transactions of the mempool in this order, and no others.
     ///
     /// # Errors
-    /// The chain and the pool do not change if the block cannot be built.
+    /// The chain and the mempool do not change if the block cannot be built.
     pub fn mine_only(&mut self, hashes: &[B256]) -> Result<NewBlock, BuildError> {
         let pool = self.shared.pool.lock();
         let candidates: Vec<_> = hashes.iter().filter_map(|hash| pool.get(hash).cloned()).collect();
@@ -393,11 +410,11 @@ impl Builder {
         self.mine_from(&candidates, Publish::Always)
     }
 
-    /// Builds a child of the head from `candidates`, in this order. Updates the pool if the block
-    /// may be published.
+    /// Builds a child of the head from `candidates`, in this order. Updates the mempool if the
+    /// block may be published.
     ///
     /// # Errors
-    /// The chain and the pool do not change if the block cannot be built.
+    /// The chain and the mempool do not change if the block cannot be built.
     pub fn build(
         &mut self,
         attributes: BlockAttributes,
@@ -405,7 +422,7 @@ impl Builder {
         publish: Publish,
     ) -> Result<NewBlock, BuildError> {
         let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
-        let before = self.observer.building(&self.chain);
+        let before = self.observer.before_build(&self.chain);
         let new = self.chain.build(attributes, transactions, self.budget(candidates), publish)?;
         if publish == Publish::Never {
             return Ok(new);
@@ -415,31 +432,31 @@ impl Builder {
         let block = Some(&*new.block).filter(|block| self.head().hash == block.hash);
         if block.is_some() {
             self.next_block = NextBlock::default();
-            before.into_iter().for_each(|before| self.observer.built(&self.chain, before));
+            before.into_iter().for_each(|before| self.observer.after_build(&self.chain, before));
         }
-        self.follow_head(block, dropped)?;
+        self.update_pool(block, dropped)?;
         Ok(new)
     }
 
-    /// Removes the transactions from the pool that made no part of a new block and never can.
+    /// Removes the skipped candidates that can never be included from the mempool.
     pub(super) fn drop_invalid(&self, new: &NewBlock, candidates: &[Arc<PooledTransaction>]) {
         let dropped = invalid(new, candidates);
         let mut pool = self.shared.pool.lock();
         dropped.iter().for_each(|(hash, _)| _ = pool.remove(hash));
         drop(pool);
-        self.shared.tell_dropped(dropped);
+        self.shared.report_dropped(dropped);
     }
 
-    /// Updates the pool after a change of the chain, and sends outcomes to waiting clients.
+    /// Updates the mempool after a change of the chain, and sends outcomes to waiting clients.
     ///
     /// `new` is the new head if only this block was added. With `None`, any accounts may have
-    /// changed. The `dropped` transactions leave the pool, each with a reason.
-    pub(crate) fn follow_head(
+    /// changed. The `dropped` transactions leave the mempool, each with a reason.
+    pub(crate) fn update_pool(
         &self,
         new: Option<&RecoveredBlock>,
         mut dropped: Vec<(B256, String)>,
     ) -> Result<(), StorageError> {
-        self.announce();
+        self.publish_next_params();
         let state = self.chain.reader().view().state();
         let mut pool = self.shared.pool.lock();
         let senders: Vec<_> = match new.and(self.chain.head_changes()) {
@@ -459,11 +476,11 @@ impl Builder {
             }
             pool.remove(&hash);
         }
-        // A deposit has no nonce that the block could use up.
+        // A rollup deposit has no nonce, so `update` would not remove it.
         let mined = new.into_iter().flat_map(|block| &block.transactions);
         mined.filter(|it| rollup::is_deposit(it)).for_each(|it| _ = pool.remove(it.tx_hash()));
         pool.update(&self.head_fees(), accounts?);
-        if self.head().header.number.is_multiple_of(CLEAN_UP_EVERY) {
+        if self.head().header.number.is_multiple_of(CLEANUP_INTERVAL_BLOCKS) {
             for hash in pool.expired(Instant::now()) {
                 pool.remove(&hash);
                 dropped.push((hash, "it has waited too long for a nonce or for funds".to_owned()));
@@ -471,9 +488,9 @@ impl Builder {
         }
         drop(pool);
         let included = new.into_iter().flat_map(|block| &block.transactions);
-        self.shared.tell(included.map(|tx| (*tx.tx_hash(), Outcome::Included)));
-        self.shared.tell_dropped(dropped);
-        if self.head().header.number.is_multiple_of(CLEAN_UP_EVERY) {
+        self.shared.send_outcomes(included.map(|tx| (*tx.tx_hash(), Outcome::Included)));
+        self.shared.report_dropped(dropped);
+        if self.head().header.number.is_multiple_of(CLEANUP_INTERVAL_BLOCKS) {
             let mut waiting = self.shared.waiting.lock();
             waiting.retain(|_, clients| clients.iter().any(|client| !client.is_closed()));
         }
@@ -499,7 +516,7 @@ impl Builder {
     pub(super) fn update_fees(&mut self) {
         let fees = self.head_fees();
         self.shared.pool.lock().update(&fees, []);
-        self.announce();
+        self.publish_next_params();
     }
 }
 

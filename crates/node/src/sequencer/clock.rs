@@ -7,43 +7,44 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// A block may be this far ahead of the clock of a node that takes it, in seconds. Geth allowed as much before the
-/// merge.
+/// The allowed clock drift: an imported block may be this many seconds in the future. Geth allowed
+/// as much before the merge.
 pub(crate) const MAX_AHEAD_S: u64 = 15;
 /// The largest step of the wall clock that new blocks follow.
 const MAX_STEP: Duration = Duration::from_secs(5);
 
 /// The time of new blocks, in seconds since 1970. Development tools move it. Clones share the time.
 #[derive(Clone, Debug, Default)]
-pub struct Clock(Arc<Mutex<Times>>);
+pub struct Clock(Arc<Mutex<ClockState>>);
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Times {
+struct ClockState {
     /// The difference to the clock of the machine, in seconds.
-    offset: i64,
+    offset_s: i64,
     /// The time of the next block, if a client has set it.
     next: Option<u64>,
     /// The time that a client has set since the last block. It takes the place of the head's timestamp, which
     /// may be later.
     floor: Option<u64>,
     /// `None` on a development node, which follows each jump.
-    guard: Option<Guard>,
+    jump_filter: Option<JumpFilter>,
 }
 
-/// Compares the wall clock with the monotonic one. A chain cannot go back, so one block after a jump would stop it.
+/// Detects forward jumps of the wall clock with the monotonic clock. Timestamps cannot decrease, so
+/// one block from the future would halt the chain.
 #[derive(Clone, Copy, Debug)]
-struct Guard {
-    /// The latest time that the wall clock has plausibly shown, and when.
+struct JumpFilter {
+    /// The last plausible wall time, and the monotonic time of that reading.
     wall: Duration,
     at: Instant,
 }
 
-impl Guard {
+impl JumpFilter {
     /// The time for new blocks, if the two clocks show these times.
     fn time(&mut self, wall: Duration, at: Instant) -> Duration {
         let elapsed = at.saturating_duration_since(self.at);
         let expected = self.wall.saturating_add(elapsed);
-        // Both clocks can drift apart by 0.1 %.
+        // The two clocks may drift apart by 0.1 %.
         if wall.saturating_sub(expected) > MAX_STEP + elapsed / 1000 {
             return expected;
         }
@@ -52,40 +53,43 @@ impl Guard {
     }
 }
 
-/// What happens if the clock is not ahead of the head.
+/// How to choose a timestamp if the clock is not ahead of the head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pace {
+pub(super) enum TimestampRule {
     /// The next block has the time of the head.
-    Steady,
+    AllowEqual,
     /// The next block is a second later than the head.
-    Rising,
-    /// As `Rising`, unless a client has chosen the time. Contracts under test may divide by the time between
+    Increasing,
+    /// As `Increasing`, unless a client has chosen the time. Contracts under test may divide by the time between
     /// two blocks.
-    RisingUnlessChosen,
-    /// As `Steady`, but as `Rising` if the clock is behind the head.
+    IncreasingUnlessSet,
+    /// As `AllowEqual`, but as `Increasing` if the clock is behind the head.
     Anvil,
 }
 
 /// The state of a clock in a snapshot.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shown {
+pub(crate) struct ClockSnapshot {
     time: u64,
     next: Option<u64>,
     floor: Option<u64>,
 }
 
-impl Times {
-    fn machine_time(&mut self) -> u64 {
+impl ClockState {
+    fn system_time(&mut self) -> u64 {
         let wall = wall_time();
-        self.guard.as_mut().map_or(wall, |guard| guard.time(wall, Instant::now())).as_secs()
+        self.jump_filter
+            .as_mut()
+            .map_or(wall, |jump_filter| jump_filter.time(wall, Instant::now()))
+            .as_secs()
     }
 
     fn now(&mut self) -> u64 {
-        self.machine_time().saturating_add_signed(self.offset)
+        self.system_time().saturating_add_signed(self.offset_s)
     }
 
     fn set(&mut self, time: u64) {
-        self.offset = time.checked_signed_diff(self.machine_time()).unwrap_or(i64::MAX);
+        self.offset_s = time.checked_signed_diff(self.system_time()).unwrap_or(i64::MAX);
     }
 }
 
@@ -103,34 +107,34 @@ impl Clock {
     }
 
     /// Makes this clock ignore forward jumps of the machine's clock.
-    pub(super) fn guard(&self) {
-        self.0.lock().guard = Some(Guard { wall: wall_time(), at: Instant::now() });
+    pub(super) fn ignore_jumps(&self) {
+        self.0.lock().jump_filter = Some(JumpFilter { wall: wall_time(), at: Instant::now() });
     }
 
-    pub(super) fn is_guarded(&self) -> bool {
-        self.0.lock().guard.is_some()
+    pub(super) fn ignores_jumps(&self) -> bool {
+        self.0.lock().jump_filter.is_some()
     }
 
     /// The seconds by which the clock of the machine has jumped ahead.
     pub(super) fn ignored_jump(&self) -> Option<u64> {
-        let jump = wall_time().as_secs().saturating_sub(self.0.lock().machine_time());
+        let jump = wall_time().as_secs().saturating_sub(self.0.lock().system_time());
         (jump > 0).then_some(jump)
     }
 
     /// Accepts a jump up to the `timestamp` of a block that another node has made.
-    pub(super) fn believe(&self, timestamp: u64) {
-        let times = &mut *self.0.lock();
-        let wall = Duration::from_secs(timestamp.saturating_sub_signed(times.offset));
-        if let Some(guard) =
-            times.guard.as_mut().filter(|it| wall > it.wall.saturating_add(it.at.elapsed()))
+    pub(super) fn accept_jump_to(&self, timestamp: u64) {
+        let state = &mut *self.0.lock();
+        let wall = Duration::from_secs(timestamp.saturating_sub_signed(state.offset_s));
+        if let Some(jump_filter) =
+            state.jump_filter.as_mut().filter(|it| wall > it.wall.saturating_add(it.at.elapsed()))
         {
-            *guard = Guard { wall, at: Instant::now() };
+            *jump_filter = JumpFilter { wall, at: Instant::now() };
         }
     }
 
     /// By how many seconds a block of another node is ahead of the clock of the machine, if that is too much.
-    pub(crate) fn too_early(&self, timestamp: u64) -> Option<u64> {
-        let now = wall_time().as_secs().saturating_add_signed(self.0.lock().offset);
+    pub(crate) fn excess_drift_s(&self, timestamp: u64) -> Option<u64> {
+        let now = wall_time().as_secs().saturating_add_signed(self.0.lock().offset_s);
         timestamp.checked_sub(now).filter(|ahead| *ahead > MAX_AHEAD_S)
     }
 
@@ -141,17 +145,17 @@ impl Clock {
 
     /// Moves the clock forward. Returns the difference to the clock of the machine, in seconds.
     pub fn advance(&self, seconds: u64) -> i64 {
-        let times = &mut self.0.lock();
-        times.offset = times.offset.saturating_add_unsigned(seconds);
-        times.offset
+        let state = &mut self.0.lock();
+        state.offset_s = state.offset_s.saturating_add_unsigned(seconds);
+        state.offset_s
     }
 
     /// Sets the time, and forgets a time that a client has chosen for the next block. With `is_floor`, the next
     /// block may be earlier than the head.
     pub(crate) fn restart_at(&self, time: u64, is_floor: bool) {
-        let times = &mut self.0.lock();
-        times.set(time);
-        (times.next, times.floor) = (None, is_floor.then_some(time));
+        let state = &mut self.0.lock();
+        state.set(time);
+        (state.next, state.floor) = (None, is_floor.then_some(time));
     }
 
     /// The earliest time that a client can choose for the child of a block with the timestamp `parent`.
@@ -161,24 +165,29 @@ impl Clock {
 
     /// The timestamp for the child of a block with the timestamp `parent`. An `interval` in seconds takes the
     /// place of the clock.
-    pub(super) fn time_after(&self, parent: u64, interval: Option<u64>, pace: Pace) -> u64 {
-        let mut times = self.0.lock();
-        let last = times.floor.unwrap_or(parent);
+    pub(super) fn time_after(
+        &self,
+        parent: u64,
+        interval: Option<u64>,
+        timestamp_rule: TimestampRule,
+    ) -> u64 {
+        let mut state = self.0.lock();
+        let last = state.floor.unwrap_or(parent);
         let after_interval = interval.map(|interval| last.saturating_add(interval));
-        let wanted = times.next.or(after_interval).unwrap_or_else(|| times.now());
-        let rises = match pace {
-            Pace::Steady => false,
-            Pace::Rising => true,
-            Pace::RisingUnlessChosen => times.next.or(times.floor).is_none(),
-            Pace::Anvil => wanted < last,
+        let wanted = state.next.or(after_interval).unwrap_or_else(|| state.now());
+        let rises = match timestamp_rule {
+            TimestampRule::AllowEqual => false,
+            TimestampRule::Increasing => true,
+            TimestampRule::IncreasingUnlessSet => state.next.or(state.floor).is_none(),
+            TimestampRule::Anvil => wanted < last,
         };
         wanted.max(last.saturating_add(rises.into()))
     }
 
     /// The time of the next block, if it is made now.
     pub fn next(&self) -> u64 {
-        let mut times = self.0.lock();
-        times.next.unwrap_or_else(|| times.now())
+        let mut state = self.0.lock();
+        state.next.unwrap_or_else(|| state.now())
     }
 
     /// Sets the time of the next block. The clock continues from there.
@@ -186,38 +195,38 @@ impl Clock {
         self.0.lock().next = Some(time);
     }
 
-    pub(crate) fn shown(&self) -> Shown {
-        let mut times = self.0.lock();
-        Shown { time: times.now(), next: times.next, floor: times.floor }
+    pub(crate) fn snapshot(&self) -> ClockSnapshot {
+        let mut state = self.0.lock();
+        ClockSnapshot { time: state.now(), next: state.next, floor: state.floor }
     }
 
     /// Lets the clock continue from a snapshot.
-    pub(crate) fn restore(&self, Shown { time, next, floor }: Shown) {
-        let times = &mut self.0.lock();
-        times.set(time);
-        (times.next, times.floor) = (next, floor);
+    pub(crate) fn restore(&self, ClockSnapshot { time, next, floor }: ClockSnapshot) {
+        let state = &mut self.0.lock();
+        state.set(time);
+        (state.next, state.floor) = (next, floor);
     }
 
     /// Whether the clock differs from that of the machine.
     pub(crate) fn is_shifted(&self) -> bool {
-        self.0.lock().offset != 0
+        self.0.lock().offset_s != 0
     }
 
-    /// Shows `time`, or else that of the machine.
+    /// Sets the clock to `time`, or else to the system time.
     pub(crate) fn reset(&self, time: Option<u64>) {
-        let mut times = Times::default();
+        let mut state = ClockState::default();
         if let Some(time) = time {
-            times.set(time);
+            state.set(time);
         }
-        *self.0.lock() = times;
+        *self.0.lock() = state;
     }
 
     /// Continues from the time of a new block, if a client has chosen it.
-    pub(super) fn follow(&self, time: u64) {
-        let times = &mut self.0.lock();
-        times.floor = None;
-        if times.next.take().is_some() {
-            times.set(time);
+    pub(super) fn on_new_block(&self, time: u64) {
+        let state = &mut self.0.lock();
+        state.floor = None;
+        if state.next.take().is_some() {
+            state.set(time);
         }
     }
 }
@@ -233,7 +242,7 @@ mod tests {
     #[test]
     fn only_a_jump_into_the_future_is_ignored() {
         let (start, seconds) = (Instant::now(), Duration::from_secs);
-        let mut guard = Guard { wall: seconds(1000), at: start };
+        let mut jump_filter = JumpFilter { wall: seconds(1000), at: start };
         // The monotonic clock, the wall clock, and the time of a block.
         for (elapsed, wall, expected) in [
             (1, 1001, 1001),
@@ -246,7 +255,7 @@ mod tests {
             (100_012, 101_066, 101_066),
         ] {
             assert_eq!(
-                guard.time(seconds(wall), start + seconds(elapsed)),
+                jump_filter.time(seconds(wall), start + seconds(elapsed)),
                 seconds(expected),
                 "{elapsed}"
             );

@@ -1,4 +1,4 @@
-//! Follows a consensus client, which decides on the chain.
+//! Applies the payloads and forkchoice updates of a consensus client.
 
 use std::sync::Arc;
 
@@ -60,8 +60,8 @@ impl From<StorageError> for ChooseError {
 
 impl Sequencer {
     /// Notes the block that the node needs to follow its consensus client.
-    pub(crate) fn set_missing(&self, hash: B256) {
-        let before = self.shared.missing.lock().replace(hash);
+    pub(crate) fn set_missing_block(&self, hash: B256) {
+        let before = self.shared.missing_block.lock().replace(hash);
         self.shared.reader.health().lacks_block(hash);
         if before != Some(hash) {
             tracing::warn!(
@@ -71,12 +71,13 @@ impl Sequencer {
         }
     }
 
-    /// The block of the last call of [`set_missing`](Self::set_missing), until a choice ends the gap.
-    pub(crate) fn missing(&self) -> Option<B256> {
-        *self.shared.missing.lock()
+    /// The block that the consensus client needs and the node lacks, if any.
+    pub(crate) fn missing_block(&self) -> Option<B256> {
+        *self.shared.missing_block.lock()
     }
 
-    /// Recovers the senders of a block's transactions, in parallel. Those in the pool need no work.
+    /// Recovers the senders of a block's transactions, in parallel. Those in the mempool need no
+    /// work.
     ///
     /// # Errors
     /// The index of the first transaction with an invalid signature.
@@ -97,7 +98,7 @@ impl Sequencer {
         })
     }
 
-    /// Names the pending senders that the pool knows.
+    /// Fills in the senders that the mempool has already recovered.
     pub(crate) fn with_pooled_senders(&self, mut arrival: Arrival) -> Arrival {
         let block = &mut arrival.incoming.block;
         let known = self.pooled_senders(block.transactions.iter().map(Recovered::inner));
@@ -108,8 +109,8 @@ impl Sequencer {
         arrival
     }
 
-    /// Follows the choice of a consensus client. Transactions of removed blocks return to the pool,
-    /// except for those with blobs.
+    /// Follows the choice of a consensus client. Transactions of removed blocks return to the
+    /// mempool, except for those with blobs.
     ///
     /// # Errors
     /// Fails if the choice contradicts itself, or if the chain cannot be changed.
@@ -120,7 +121,7 @@ impl Sequencer {
             let add = move || {
                 let rules = sequencer.rules();
                 let pooled = removed.into_iter().map(|tx| PooledTransaction::recovered(tx, &rules));
-                // The others became invalid meanwhile.
+                // Transactions that are invalid on the new branch are dropped.
                 sequencer.add(pooled.collect(), false);
             };
             // This fails only after a panic, which the runtime reports.
@@ -184,46 +185,46 @@ impl Builder {
         let Some(change) = self.chain.set_head(choice.head)? else {
             return Ok((Chosen::Unknown, Vec::new()));
         };
-        // The pool must follow the new head also if this fails.
+        // The error is returned later, because the mempool must follow the new head in any case.
         let finalized = self.chain.finalize(choice.safe, choice.finalized);
         self.preview = None;
         let mut removed = Vec::new();
         match change {
             Imported::Known | Imported::SideBranch => {}
-            Imported::Extended => self.follow_blocks_after(before.head().header.number)?,
+            Imported::Extended => self.update_pool_since(before.head().header.number)?,
             Imported::Reorganised { ancestor, .. } => {
                 removed = self.removed_since(&before, ancestor)?;
-                self.follow_head(None, Vec::new())?;
+                self.update_pool(None, Vec::new())?;
             }
         }
         finalized?;
-        self.review_gap(before.number(choice.head)?.is_none())?;
+        self.clear_missing_block(before.number(choice.head)?.is_none())?;
         Ok((Chosen::Done, removed))
     }
 
     /// Forgets the missing block if the node has it by now, or if the client has moved on to a new head without it. A
     /// client that waits for the block repeats its old head.
-    fn review_gap(&self, is_new_head: bool) -> Result<(), StorageError> {
-        let Some(hash) = *self.shared.missing.lock() else { return Ok(()) };
+    fn clear_missing_block(&self, is_new_head: bool) -> Result<(), StorageError> {
+        let Some(hash) = *self.shared.missing_block.lock() else { return Ok(()) };
         if is_new_head || self.chain.header_of(hash)?.is_some() {
-            self.shared.missing.lock().take_if(|missing| *missing == hash);
+            self.shared.missing_block.lock().take_if(|missing| *missing == hash);
         }
         Ok(())
     }
 
-    /// Tells the pool about new blocks.
-    fn follow_blocks_after(&self, number: u64) -> Result<(), StorageError> {
+    /// Tells the mempool about new blocks.
+    fn update_pool_since(&self, number: u64) -> Result<(), StorageError> {
         let view = self.chain.reader().view();
         let head = view.head().header.number;
         if head == number + 1 {
-            return self.follow_head(view.block(head)?.as_deref(), Vec::new());
+            return self.update_pool(view.block(head)?.as_deref(), Vec::new());
         }
         for number in number + 1..=head {
             let block = view.block(number)?;
             let included = block.iter().flat_map(|block| &block.transactions);
-            self.shared.tell(included.map(|tx| (*tx.tx_hash(), Outcome::Included)));
+            self.shared.send_outcomes(included.map(|tx| (*tx.tx_hash(), Outcome::Included)));
         }
-        self.follow_head(None, Vec::new())
+        self.update_pool(None, Vec::new())
     }
 
     /// The transactions that an older chain has after block `ancestor`, and the current one lacks.
@@ -248,7 +249,7 @@ impl Builder {
     }
 
     /// Builds a child of the head from `candidates`, without changing the chain. Returns the block
-    /// and the RLP of its access list (EIP-7928). Transactions that are invalid leave the pool.
+    /// and the RLP of its access list (EIP-7928). Transactions that are invalid leave the mempool.
     ///
     /// # Errors
     /// Fails if the block cannot be built.
@@ -276,14 +277,14 @@ impl Builder {
         Ok(proposed)
     }
 
-    /// Builds a child of the head, and changes neither the chain nor the pool.
-    pub(crate) fn try_out(
+    /// Builds a child of the head, and changes neither the chain nor the mempool.
+    pub(crate) fn dry_run(
         &mut self,
         attributes: BlockAttributes,
         slot: Option<u64>,
         candidates: &[Arc<PooledTransaction>],
     ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
         let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
-        self.chain.try_out((attributes, slot), transactions)
+        self.chain.dry_run((attributes, slot), transactions)
     }
 }

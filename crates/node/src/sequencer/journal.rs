@@ -1,8 +1,10 @@
-//! Keeps the mempool through a restart, in the file `mempool` of the data directory.
+//! The mempool journal, which keeps transactions through a restart in the file `mempool` of the
+//! data directory.
 //!
-//! A record has accepted transactions, and is written before their sender gets the answer. Another kind names those
-//! that the pool has dropped, because their senders may pay in another way. No record is synced, so a power failure
-//! can lose the newest ones. At the start, the pool checks all of them again.
+//! Accepted transactions are appended before their sender gets the response. Dropped ones get a
+//! tombstone: their senders may have paid again, so a restart must not revive them. Appends are not
+//! fsynced, so a power failure can lose the newest records. At the start, the mempool validates all
+//! transactions again.
 
 use std::{
     fs::{self, File},
@@ -19,21 +21,25 @@ use super::{Sequencer, Shared};
 use crate::{AddError, Concern, Health, chain::log, pool::PooledTransaction};
 
 const FILE_NAME: &str = "mempool";
-/// The file starts again after it has grown by this much, and by its size at the last start.
-const GROWTH_BYTES: usize = 2 << 20;
+/// The file is compacted after it has grown by this much plus its size after the last compaction.
+const COMPACTION_SLACK_BYTES: usize = 2 << 20;
 
 #[derive(Debug)]
 pub(super) struct Journal {
     path: PathBuf,
-    /// `None` after a failure, until the whole pool is written again.
+    /// `None` after a failure, until the whole mempool is written again.
     file: Option<File>,
-    room_bytes: usize,
-    /// The records that have come since a new file was begun.
+    bytes_until_compaction: usize,
+    /// During a compaction, the records that were appended since its start.
     backlog: Option<Vec<u8>>,
 }
 
 fn records(transactions: &[Arc<PooledTransaction>]) -> Vec<u8> {
-    transactions.iter().map(|it| log::record_of(&vec![it.encode()])).collect::<Vec<_>>().concat()
+    transactions
+        .iter()
+        .map(|it| log::encode_record(&vec![it.encode()]))
+        .collect::<Vec<_>>()
+        .concat()
 }
 
 /// An RLP list has accepted transactions, and an RLP string the hashes of removed ones.
@@ -51,8 +57,8 @@ impl Decodable for Record {
     }
 }
 
-fn removal(hashes: impl Iterator<Item = B256>) -> Vec<u8> {
-    log::record_of(&Bytes::from_iter(hashes.flatten()))
+fn tombstone(hashes: impl Iterator<Item = B256>) -> Vec<u8> {
+    log::encode_record(&Bytes::from_iter(hashes.flatten()))
 }
 
 /// Keeps the next start of the node in `directory` from restoring these transactions. The journal does not record
@@ -62,13 +68,13 @@ pub fn forget_transactions(directory: &Path, hashes: impl Iterator<Item = B256>)
     match File::options().append(true).open(directory.join(FILE_NAME)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         file => {
-            file.and_then(|mut it| it.write_all(&removal(hashes)).and_then(|()| it.sync_data()))
+            file.and_then(|mut it| it.write_all(&tombstone(hashes)).and_then(|()| it.sync_data()))
         }
     }
 }
 
 impl Shared {
-    /// Records that these transactions have left the pool without a block.
+    /// Records that these transactions have left the mempool without a block.
     pub(super) fn record_removal(&self, hashes: impl ExactSizeIterator<Item = B256>) {
         if hashes.len() == 0 {
             return;
@@ -76,7 +82,7 @@ impl Shared {
         let pool = self.pool.lock();
         if let Some(journal) = &mut *self.journal.lock() {
             // A client may have sent one of them again since.
-            let record = removal(hashes.filter(|hash| pool.get(hash).is_none()));
+            let record = tombstone(hashes.filter(|hash| pool.get(hash).is_none()));
             drop(pool);
             journal.append(&record, self.reader.health());
         }
@@ -84,13 +90,13 @@ impl Shared {
 }
 
 impl Journal {
-    /// Saves transactions that the pool has accepted.
+    /// Saves transactions that the mempool has accepted.
     pub(super) fn add(&mut self, new: &[Arc<PooledTransaction>], health: &Health) {
         self.append(&records(new), health);
     }
 
     fn append(&mut self, records: &[u8], health: &Health) {
-        self.room_bytes = self.room_bytes.saturating_sub(records.len());
+        self.bytes_until_compaction = self.bytes_until_compaction.saturating_sub(records.len());
         self.backlog.iter_mut().for_each(|backlog| backlog.extend(records));
         if let Some(Err(error)) = self.file.as_mut().map(|file| file.write_all(records)) {
             self.file = None;
@@ -102,21 +108,26 @@ impl Journal {
         health.raise(Concern::Mempool, format_args!("{}: {error}", self.path.display()));
     }
 
-    /// Returns the path for a new file, if one is due.
-    fn begin_file(&mut self, is_forced: bool) -> Option<PathBuf> {
-        let is_due = is_forced || self.file.is_none() || self.room_bytes == 0;
+    /// Starts a compaction if one is due, and returns the path of its temporary file.
+    fn begin_compaction(&mut self, is_forced: bool) -> Option<PathBuf> {
+        let is_due = is_forced || self.file.is_none() || self.bytes_until_compaction == 0;
         (is_due && self.backlog.is_none()).then(|| {
             self.backlog = Some(Vec::new());
             self.path.with_extension("new")
         })
     }
 
-    /// Puts a new file in the place of the old one.
-    fn end_file(&mut self, path: &Path, file: io::Result<File>, bytes: usize) -> io::Result<()> {
+    /// Appends the backlog to the compacted file, and renames that over the journal.
+    fn finish_compaction(
+        &mut self,
+        path: &Path,
+        file: io::Result<File>,
+        bytes: usize,
+    ) -> io::Result<()> {
         let (backlog, mut file) = (self.backlog.take(), file?);
         file.write_all(&backlog.unwrap_or_default())?;
         fs::rename(path, &self.path)?;
-        (self.file, self.room_bytes) = (Some(file), GROWTH_BYTES + bytes);
+        (self.file, self.bytes_until_compaction) = (Some(file), COMPACTION_SLACK_BYTES + bytes);
         Ok(())
     }
 }
@@ -134,7 +145,8 @@ impl Sequencer {
             }
         }
         let reader = &self.shared.reader;
-        // In an old state, a sender may lack its funds.
+        // Validation against an outdated state would drop transactions whose senders were funded
+        // later.
         if !saved.is_empty() && reader.health().is_behind() && !self.is_caught_up() {
             reader.health().raise(
                 Concern::SavedMempool,
@@ -155,11 +167,11 @@ impl Sequencer {
         {
             return Err(error);
         }
-        let is_left_out = |it: &&Result<_, _>| {
+        let exceeds_limits = |it: &&Result<_, _>| {
             use crate::{AddError::Refused, pool::PoolError::*};
             matches!(it, Err(Refused(Full | SenderFull { .. } | Underpriced { .. })))
         };
-        match (added.iter().flatten().count(), added.iter().filter(is_left_out).count()) {
+        match (added.iter().flatten().count(), added.iter().filter(exceeds_limits).count()) {
             (0, 0) => {}
             (transactions, 0) => tracing::info!(transactions, "restored the mempool"),
             (transactions, dropped) => {
@@ -170,7 +182,7 @@ impl Sequencer {
             }
         }
         *self.shared.journal.lock() =
-            Some(Journal { path, file: None, room_bytes: 0, backlog: None });
+            Some(Journal { path, file: None, bytes_until_compaction: 0, backlog: None });
         self.save_pool(true);
         reader.health().clear(Concern::SavedMempool);
         Ok(())
@@ -192,10 +204,12 @@ impl Sequencer {
         }
     }
 
-    /// Writes the whole pool to a new file, if the old one has grown or failed. No sender waits for that.
+    /// Compacts the journal if it has grown or failed. The write holds no lock, so no sender waits
+    /// for it.
     pub(crate) fn save_pool(&self, is_forced: bool) {
         let (pool, journal) = (self.shared.pool.lock(), &self.shared.journal);
-        let Some(path) = journal.lock().as_mut().and_then(|it| it.begin_file(is_forced)) else {
+        let Some(path) = journal.lock().as_mut().and_then(|it| it.begin_compaction(is_forced))
+        else {
             return;
         };
         let transactions = pool.transactions();
@@ -203,11 +217,11 @@ impl Sequencer {
         let (records, health) = (records(&transactions), self.shared.reader.health());
         let file = File::create(&path).and_then(|mut file| {
             file.write_all(&records)?;
-            // Otherwise, a power failure could leave an empty file in the place of all transactions.
+            // Without an fsync before the rename, a power failure could leave an empty journal.
             file.sync_data().map(|()| file)
         });
         if let Some(journal) = &mut *journal.lock() {
-            match journal.end_file(&path, file, records.len()) {
+            match journal.finish_compaction(&path, file, records.len()) {
                 Ok(()) => health.clear(Concern::Mempool),
                 Err(error) => journal.report(&error, health),
             }
@@ -223,14 +237,15 @@ mod tests {
     fn a_new_file_gets_the_backlog_and_a_failed_one_is_tried_again() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(FILE_NAME);
-        let mut journal = Journal { path: path.clone(), file: None, room_bytes: 0, backlog: None };
-        let new = journal.begin_file(false).unwrap();
-        assert_eq!(journal.begin_file(true), None);
-        journal.end_file(&new, Err(io::ErrorKind::StorageFull.into()), 0).unwrap_err();
-        assert_eq!(journal.begin_file(false).as_ref(), Some(&new));
+        let mut journal =
+            Journal { path: path.clone(), file: None, bytes_until_compaction: 0, backlog: None };
+        let new = journal.begin_compaction(false).unwrap();
+        assert_eq!(journal.begin_compaction(true), None);
+        journal.finish_compaction(&new, Err(io::ErrorKind::StorageFull.into()), 0).unwrap_err();
+        assert_eq!(journal.begin_compaction(false).as_ref(), Some(&new));
         journal.backlog = Some(b"meanwhile".to_vec());
-        journal.end_file(&new, File::create(&new), 0).unwrap();
+        journal.finish_compaction(&new, File::create(&new), 0).unwrap();
         assert_eq!(fs::read(path).unwrap(), b"meanwhile");
-        assert_eq!(journal.begin_file(false), None);
+        assert_eq!(journal.begin_compaction(false), None);
     }
 }

@@ -1,17 +1,17 @@
-//! When the sequencer makes its next block, and what keeps it from that.
+//! Decides when the sequencer builds its next block, and checks its clock.
 
 use std::time::Duration;
 
-use super::{Builder, Mining, builder::RETRY};
+use super::{Builder, Mining, builder::RETRY_BACKOFF};
 use crate::Concern;
 
 /// Interval at which the sequencer checks whether the clock allows another block.
-const CLOCK_CHECK: Duration = Duration::from_millis(20);
-/// Interval at which the sequencer looks for new credits if only transactions lead to blocks.
-const CREDIT_CHECK: Duration = Duration::from_secs(1);
-/// The longest wait of a working block maker for its clock, in seconds.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval at which automatic mining polls for new peg-ins.
+const CREDIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A sequencer is not ready if its clock is further behind the head, in seconds.
 const MAX_CLOCK_LAG_S: u64 = 10;
-/// Bitcoin Core, too, takes a newest block of this age for a sign that something is wrong.
+/// The clock counts as wrong if the newest bitcoin block and the head both seem older than this.
 const MAX_BITCOIN_AGE_S: u64 = 24 * 3600;
 /// A node stays ready if its clock jumps back within this time.
 const JUMP_GRACE: Duration = Duration::from_secs(60);
@@ -20,7 +20,7 @@ impl Builder {
     /// Whether the node must not make blocks now, for example because of its peg. Its health names the reason.
     pub fn is_held_back(&self) -> bool {
         self.awaits_peers
-            || self.chain.check_make().is_err()
+            || self.chain.check_can_build().is_err()
             || self.hours_ahead_of_bitcoin().is_some()
     }
 
@@ -30,7 +30,8 @@ impl Builder {
         self.change_chain(|chain| chain.set_awaits_peers(awaits_peers));
     }
 
-    /// How far the clock is ahead, if neither Bitcoin nor the chain is near it.
+    /// The hours by which the clock is ahead of both Bitcoin and the head, if that exceeds
+    /// [`MAX_BITCOIN_AGE_S`].
     fn hours_ahead_of_bitcoin(&self) -> Option<u64> {
         let bitcoin = self.chain.peg()?.source().ok()?.peg_rules()?.bitcoin_time()?;
         let ahead = self.clock.now().saturating_sub(bitcoin.max(self.head().header.timestamp));
@@ -38,12 +39,12 @@ impl Builder {
     }
 
     /// Tells the node's health about a wrong clock.
-    fn review_clock(&self, makes_blocks: bool) {
+    fn check_clock_health(&self, makes_blocks: bool) {
         let health = self.chain.reader().health();
         let lag = self.head().header.timestamp.saturating_sub(self.clock.now());
         if !makes_blocks {
             health.clear(Concern::Clock);
-        } else if lag > MAX_CLOCK_LAG_S && self.clock.is_guarded() {
+        } else if lag > MAX_CLOCK_LAG_S && self.clock.ignores_jumps() {
             let advice = "correct it, or remove blocks from the future with `warpline db rewind`";
             health.raise(
                 Concern::Clock,
@@ -66,32 +67,37 @@ impl Builder {
 
     /// How long the thread may wait for messages. `None` if only a message can lead to a block.
     pub(super) fn time_to_next_block(&self) -> Option<Duration> {
-        self.clock.believe(self.head().header.timestamp);
+        self.clock.accept_jump_to(self.head().header.timestamp);
         let time = match self.mining {
             _ if self.awaits_agreement && !self.is_asked_for_block() => None,
-            Mining::Automatic if self.shared.pool.lock().has_candidates() || self.has_credits() => {
+            Mining::Automatic
+                if self.shared.pool.lock().has_candidates() || self.peg_needs_block() =>
+            {
                 Some(Duration::ZERO)
             }
             Mining::Automatic => {
                 self.chain.reader().health().clear(Concern::Mining);
-                (self.credits.is_some() || self.chain.peg().is_some()).then_some(CREDIT_CHECK)
+                (self.credits.is_some() || self.chain.peg().is_some())
+                    .then_some(CREDIT_POLL_INTERVAL)
             }
             Mining::Interval(_)
                 if self.mines_at_once() && self.shared.pool.lock().has_candidates() =>
             {
                 Some(Duration::ZERO)
             }
-            Mining::Interval(interval) => Some(interval.saturating_sub(self.last.elapsed())),
+            Mining::Interval(interval) => {
+                Some(interval.saturating_sub(self.last_attempt.elapsed()))
+            }
             Mining::Manual => None,
         };
-        self.review_clock(time.is_some());
+        self.check_clock_health(time.is_some());
         // Without equal timestamps, several blocks a second would be ahead of the clock.
         let (head, now) = (self.head().header.timestamp, self.clock.now());
         let must_wait = match self.chain.config().rules_at_genesis().allows_equal_timestamps() {
-            true => self.clock.is_guarded() && self.clock.too_early(head).is_some(),
+            true => self.clock.ignores_jumps() && self.clock.excess_drift_s(head).is_some(),
             false => head >= now,
         };
-        let time = if must_wait { time?.max(CLOCK_CHECK) } else { time? };
-        Some(if time.is_zero() && self.is_held_back() { RETRY } else { time })
+        let time = if must_wait { time?.max(CLOCK_POLL_INTERVAL) } else { time? };
+        Some(if time.is_zero() && self.is_held_back() { RETRY_BACKOFF } else { time })
     }
 }

@@ -1,4 +1,4 @@
-//! How a layer above adapts the sequencer: with plain values, and with two hooks.
+//! The sequencer's settings, and the two hooks that the development node implements.
 
 use std::{any::Any, fmt::Debug, sync::Arc};
 
@@ -23,14 +23,14 @@ pub(crate) struct Settings {
     pub(crate) clock: Clock,
     pub(crate) credits: Option<Arc<dyn CreditSource>>,
     pub(crate) awaits_agreement: bool,
-    pub(crate) conduct: Conduct,
+    pub(crate) behavior: DevBehavior,
     pub(crate) admission: Option<Arc<dyn Admission>>,
     pub(crate) observer: Box<dyn Observer>,
 }
 
-/// How the sequencer departs from a node of a public chain. By default it does not.
+/// The options of a development node. The default is a production node.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Conduct {
+pub(crate) struct DevBehavior {
     pub(crate) dialect: Dialect,
     /// Whether new transactions lead to a block also between two intervals.
     pub(crate) mixes_mining: bool,
@@ -38,29 +38,29 @@ pub(crate) struct Conduct {
     pub(crate) max_transactions: Option<usize>,
     /// Number of blocks between the head and the safe block, and between that and the final one.
     pub(crate) slots_in_an_epoch: Option<u64>,
-    /// Whether the pool takes a transaction whose sender cannot pay for it.
+    /// Whether the mempool takes a transaction whose sender cannot pay for it.
     pub(crate) ignores_balances: bool,
 }
 
-/// Sees transactions on their way into the pool, on the threads of the clients.
+/// Admission control for the mempool. It runs on the threads of the RPC calls.
 pub(crate) trait Admission: Any + Debug + Send + Sync {
-    /// Refuses some of the transactions. The pool is not locked.
+    /// Refuses some of the transactions. The mempool is not locked.
     fn check(
         &self,
         sequencer: &Sequencer,
         transactions: Vec<Result<PooledTransaction, PoolError>>,
     ) -> Vec<Result<PooledTransaction, AddError>>;
-    /// The pool has accepted a transaction, and is still locked.
+    /// The mempool has accepted a transaction, and is still locked.
     fn accepted(&self, transaction: &Arc<PooledTransaction>);
 }
 
 /// Follows the changes of the chain, on the sequencer's thread. Tasks find it in the [`Builder`].
 pub(crate) trait Observer: Any + Debug + Send + Sync {
     /// The builder is about to edit an account.
-    fn editing(&mut self, chain: &Chain, address: Address, edit: &Edit);
-    /// The builder is about to build a block. If it becomes the head, [`built`](Self::built) gets the snapshot back.
-    fn building(&self, chain: &Chain) -> Option<Snapshot>;
-    fn built(&mut self, chain: &Chain, before: Snapshot);
+    fn before_edit(&mut self, chain: &Chain, address: Address, edit: &Edit);
+    /// The builder is about to build a block. If it becomes the head, [`after_build`](Self::after_build) gets the snapshot back.
+    fn before_build(&self, chain: &Chain) -> Option<Snapshot>;
+    fn after_build(&mut self, chain: &Chain, before: Snapshot);
     /// The thread is about to end.
-    fn stopping(&self, builder: &Builder);
+    fn before_stop(&self, builder: &Builder);
 }

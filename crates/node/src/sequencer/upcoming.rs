@@ -1,7 +1,7 @@
-//! The values of the next block, and the pool that goes with them.
+//! The environment of a development node's next block, and its mempool policy.
 //!
-//! An estimate runs in the next block. It must not wait for the sequencer's thread, so the builder
-//! [announces](Builder::announce) its choices after each change.
+//! `eth_estimateGas` runs in the next block, and must not wait for the sequencer's thread. So the
+//! builder [publishes](Builder::publish_next_params) its parameters after each change.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use alloy_consensus::Header;
 use alloy_primitives::{Address, B256, keccak256};
 use warpline_storage::{StorageError, StoredHeader};
 
-use super::{Builder, Outcome, Sequencer, Shared, clock::Pace, sender_account};
+use super::{Builder, Outcome, Sequencer, Shared, clock::TimestampRule, sender_account};
 use crate::{
     Finality,
     dialect::Dialect,
@@ -18,16 +18,16 @@ use crate::{
 
 /// The values of the next block of a development node, if the node makes it now.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Upcoming {
+pub(crate) struct NextBlockEnv {
     pub(crate) timestamp: u64,
     pub(crate) beneficiary: Address,
     pub(crate) prev_randao: B256,
     pub(crate) fees: HeadFees,
 }
 
-/// What the builder has announced for the next block.
+/// The parameters that the builder has published for the next block.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Choices {
+pub(super) struct NextBlockParams {
     beneficiary: Address,
     prev_randao: Option<B256>,
     /// The seconds between two timestamps.
@@ -36,32 +36,37 @@ pub(super) struct Choices {
 
 impl Shared {
     pub(crate) fn follows_anvil(&self) -> bool {
-        self.conduct.dialect == Dialect::Anvil
+        self.behavior.dialect == Dialect::Anvil
     }
 
     pub(super) fn follows_geth(&self) -> bool {
-        self.conduct.dialect == Dialect::Geth
+        self.behavior.dialect == Dialect::Geth
     }
 
-    pub(super) fn pace(&self) -> Pace {
+    pub(super) fn timestamp_rule(&self) -> TimestampRule {
         if !self.chain.rules_at_genesis().allows_equal_timestamps() {
-            Pace::Rising
+            TimestampRule::Increasing
         } else if self.follows_anvil() {
-            Pace::Anvil
+            TimestampRule::Anvil
         } else if !self.follows_geth() {
-            Pace::RisingUnlessChosen
+            TimestampRule::IncreasingUnlessSet
         } else {
-            Pace::Steady
+            TimestampRule::AllowEqual
         }
     }
 }
 
 impl Sequencer {
-    /// The values for the child of `head`. Not for the dialect of Geth, in which the builder announces nothing.
-    pub(crate) fn upcoming(&self, head: &StoredHeader) -> Upcoming {
-        let Choices { beneficiary, prev_randao, interval } = *self.shared.choices.lock();
-        Upcoming {
-            timestamp: self.clock().time_after(head.header.timestamp, interval, self.shared.pace()),
+    /// The environment of the child of `head`. Only a development node publishes its parameters.
+    pub(crate) fn next_block_env(&self, head: &StoredHeader) -> NextBlockEnv {
+        let NextBlockParams { beneficiary, prev_randao, interval } =
+            *self.shared.next_params.lock();
+        NextBlockEnv {
+            timestamp: self.clock().time_after(
+                head.header.timestamp,
+                interval,
+                self.shared.timestamp_rule(),
+            ),
             beneficiary,
             prev_randao: prev_randao.unwrap_or_else(|| keccak256(head.hash)),
             fees: self.with_pool(|pool| *pool.head_fees()),
@@ -71,14 +76,14 @@ impl Sequencer {
 
 impl Builder {
     /// Tells the readers of a development node about the next block, and which blocks are final.
-    pub(crate) fn announce(&self) {
+    pub(crate) fn publish_next_params(&self) {
         if self.shared.follows_geth() {
             return;
         }
         let (beneficiary, interval) = (self.beneficiary, self.timestamp_interval);
         let prev_randao = self.next_block.prev_randao;
-        *self.shared.choices.lock() = Choices { beneficiary, prev_randao, interval };
-        if let Some(slots) = self.shared.conduct.slots_in_an_epoch {
+        *self.shared.next_params.lock() = NextBlockParams { beneficiary, prev_randao, interval };
+        if let Some(slots) = self.shared.behavior.slots_in_an_epoch {
             let first = self.chain.reader().view().first_block();
             let behind = |blocks| Some(self.head().header.number.saturating_sub(blocks).max(first));
             let (safe, finalized) = (behind(slots), behind(slots.saturating_mul(2)));
@@ -86,14 +91,14 @@ impl Builder {
         }
     }
 
-    /// Tells the pool of a development node what it refuses. Hardhat lets an underpriced transaction wait if
-    /// the client makes the blocks.
+    /// Sets the admission policy of a development node's mempool. Without automine, Hardhat queues
+    /// an underpriced transaction.
     pub(super) fn set_pool_policy(&self) {
         if self.shared.follows_geth() {
             return;
         }
         let (follows_anvil, checks_costs) =
-            (self.shared.follows_anvil(), !self.shared.conduct.ignores_balances);
+            (self.shared.follows_anvil(), !self.shared.behavior.ignores_balances);
         let checks_fees = checks_costs && (follows_anvil || self.mines_at_once());
         self.shared.pool.lock().set_policy(Policy { follows_anvil, checks_costs, checks_fees });
     }
@@ -114,12 +119,13 @@ impl Builder {
         self.next_block.base_fee.or(kept)
     }
 
-    /// Makes `transactions` the content of the pool, after the chain has returned to an earlier state.
+    /// Makes `transactions` the content of the mempool, after the chain has returned to an earlier
+    /// state.
     pub(crate) fn replace_pool(
         &mut self,
         transactions: Vec<Arc<PooledTransaction>>,
     ) -> Result<(), StorageError> {
-        self.announce();
+        self.publish_next_params();
         let state = self.chain.reader().view().state();
         let mut pool = self.shared.pool.lock();
         let before = pool.transactions();
@@ -127,14 +133,14 @@ impl Builder {
         pool.update(&self.head_fees(), []);
         for transaction in transactions {
             let account = sender_account(&state, transaction.sender())?;
-            // The pool had room for these transactions before.
+            // The mempool had room for these transactions before.
             let _ = pool.put_back(transaction, account);
         }
         let is_removed = |it: &&Arc<PooledTransaction>| pool.get(it.hash()).is_none();
         let removed: Vec<_> = before.iter().filter(is_removed).map(|it| *it.hash()).collect();
         drop(pool);
         let reason = || Outcome::Dropped("the chain has returned to an earlier state".to_owned());
-        self.shared.tell(removed.into_iter().map(|hash| (hash, reason())));
+        self.shared.send_outcomes(removed.into_iter().map(|hash| (hash, reason())));
         Ok(())
     }
 }

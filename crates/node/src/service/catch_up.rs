@@ -1,5 +1,5 @@
-//! Lets a block maker catch up with its peers: before its first block, and whenever it lacks the last
-//! anchor. [`catch_up`] decides, and this module asks and imports.
+//! Syncs a sequencer from its peers: before its first block, and whenever it lacks the last
+//! anchored block. [`catch_up`] decides, and this module polls and imports.
 
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
@@ -15,51 +15,54 @@ use warpline_primitives::StateSource as _;
 use warpline_replay::RpcRequest;
 use warpline_storage::StorageError;
 
-use super::peg::{INTERVAL, wait_for_bitcoin};
+use super::peg::{POLL_INTERVAL, wait_for_bitcoin};
 use crate::{
     Builder, Chain, ChainReader, Concern, Sequencer, Stopped,
-    follow::{FollowError, Followed},
+    follow::{BlockFetcher, FollowError},
     peg::{Blocks as _, CatchUp, Peer, QUEUE_SLOT, Refusal, Standing, after_import, catch_up},
     sequencer::clock::MAX_AHEAD_S,
 };
 
-/// How long a maker waits for all its peers.
-const GRACE: Duration = Duration::from_secs(10);
+/// How long the sequencer waits for all peers. After that, a majority suffices.
+const PEER_GRACE: Duration = Duration::from_secs(10);
 /// The time between two comparisons with the peers' branches.
-const COMPARE_EVERY: Duration = Duration::from_secs(2);
-/// The consecutive differences before a warning. A follower needs a moment to change its branch.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
+/// The consecutive mismatches before a warning. A follower needs a moment to reorganise.
 const WARN_AFTER: u64 = 3;
 /// The comparisons between two warnings about one peer.
 const WARN_EVERY: u64 = 30;
+const _: () = assert!(WARN_AFTER < WARN_EVERY);
 
-/// A block maker and its peers.
-pub(super) struct Maker {
-    pub(super) peers: Vec<Followed>,
+/// A sequencer and its peers.
+pub(super) struct PeerSync {
+    pub(super) peers: Vec<BlockFetcher>,
     pub(super) sequencer: Sequencer,
     pub(super) reader: ChainReader,
-    /// Only the cluster's log may change the chain of a member. So a member waits, and imports nothing.
+    /// Only the Raft log may change the chain of a cluster member. So a member waits, and imports
+    /// nothing.
     pub(super) is_in_cluster: bool,
 }
 
-/// Why a peer holds the maker up, with the peer's index.
-type Notes = Vec<(usize, String)>;
+/// The index of each peer that delays the sync, with the reason.
+type PeerProblems = Vec<(usize, String)>;
 
-impl Maker {
+impl PeerSync {
     /// Runs until the node stops. The chain must await its peers at the start.
-    pub(super) async fn keep_up(&self) -> Result<Infallible, Stopped> {
+    pub(super) async fn run(&self) -> Result<Infallible, Stopped> {
         wait_for_bitcoin(&self.sequencer).await?;
         tokio::select! {
-            stopped = self.keep_anchor() => stopped,
+            stopped = self.sync_whenever_behind() => stopped,
             never = self.watch_branches() => match never {},
         }
     }
 
-    /// Warns of peers that stay on another branch. It only warns, so that no peer can stop the maker.
+    /// Warns of peers that stay on another branch. It only warns, so that no peer can stop the
+    /// sequencer.
     async fn watch_branches(&self) -> Infallible {
-        let mut counts = vec![0; self.peers.len()];
+        let mut mismatches = vec![0; self.peers.len()];
         loop {
-            sleep(COMPARE_EVERY).await;
-            for (index, count) in counts.iter_mut().enumerate() {
+            sleep(COMPARE_INTERVAL).await;
+            for (index, count) in mismatches.iter_mut().enumerate() {
                 let (peer, reader) = (self.peers[index].clone(), self.reader.clone());
                 let compared = spawn_blocking(move || differing_block(&peer, &reader)).await;
                 let Ok(Ok(block)) = compared else { continue };
@@ -76,7 +79,7 @@ impl Maker {
         }
     }
 
-    async fn keep_anchor(&self) -> Result<Infallible, Stopped> {
+    async fn sync_whenever_behind(&self) -> Result<Infallible, Stopped> {
         let lacks_anchor = |builder: &mut Builder| {
             let checked = builder.chain().peg().map(|guard| guard.check_chain(builder.chain()));
             matches!(checked, Some(Err(Refusal::LacksAnchor(_))))
@@ -88,7 +91,7 @@ impl Maker {
             self.reader.health().clear(Concern::Peers);
             set_awaits(false).await?;
             while !self.sequencer.run(lacks_anchor).await? {
-                sleep(INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
             set_awaits(true).await?;
         }
@@ -97,10 +100,10 @@ impl Maker {
     async fn catch_up(&self) -> Result<(), Stopped> {
         let (started, mut logged) = (Instant::now(), BTreeSet::new());
         loop {
-            let mut notes = Notes::new();
-            let round = self.round(started, &mut notes).await;
-            let describe = |(index, note): (usize, _)| format!("peer {}: {note}", index + 1);
-            let mut reasons: BTreeSet<_> = notes.into_iter().map(describe).collect();
+            let mut problems = PeerProblems::new();
+            let round = self.round(started, &mut problems).await;
+            let describe = |(index, problem): (usize, _)| format!("peer {}: {problem}", index + 1);
+            let mut reasons: BTreeSet<_> = problems.into_iter().map(describe).collect();
             reasons.extend(round.as_ref().err().map(ToString::to_string));
             for reason in reasons.difference(&logged) {
                 tracing::warn!(reason, "cannot catch up from the peers");
@@ -112,31 +115,38 @@ impl Maker {
             match round {
                 Ok(true) => return Ok(()),
                 Err(FollowError::Stopped(stopped)) => return Err(stopped),
-                Ok(false) | Err(_) => sleep(INTERVAL).await,
+                Ok(false) | Err(_) => sleep(POLL_INTERVAL).await,
             }
         }
     }
 
-    /// Asks all peers, and imports the best valid chain. Returns whether the maker has caught up.
-    async fn round(&self, started: Instant, notes: &mut Notes) -> Result<bool, FollowError> {
+    /// Asks all peers, and imports the best valid chain. Returns whether the sequencer has caught
+    /// up.
+    async fn round(
+        &self,
+        started: Instant,
+        problems: &mut PeerProblems,
+    ) -> Result<bool, FollowError> {
         let anchor = self.sequencer.run(|builder| builder.chain().peg()?.last_anchor()).await?;
-        let mut peers = self.ask_all(anchor, notes).await?;
-        // Without a peg, each block of each node is final. So only an operator can choose between two branches.
-        let is_all_final =
+        let mut peers = self.poll_peers(anchor, problems).await?;
+        // Without a peg, each block is final at once. So only a person can choose between two
+        // branches.
+        let has_instant_finality =
             !self.is_in_cluster && self.sequencer.run(|it| it.chain().peg().is_none()).await?;
-        let binding = if is_all_final { peers.clone() } else { Vec::new() };
+        let final_peers = if has_instant_finality { peers.clone() } else { Vec::new() };
         loop {
-            if !self.shares_branch(&binding, notes).await? {
+            if !self.shares_branch(&final_peers, problems).await? {
                 return Ok(false);
             }
-            let (own, head) = (self.standing(anchor)?, self.reader.view().head().hash);
-            let index = match catch_up(own, &peers, started.elapsed() >= GRACE) {
+            let (own, head) = (self.local_rank(anchor)?, self.reader.view().head().hash);
+            let index = match catch_up(own, &peers, started.elapsed() >= PEER_GRACE) {
                 CatchUp::Import(index) => index,
                 CatchUp::Wait => return Ok(false),
                 CatchUp::Done if self.is_in_cluster => return Ok(true),
-                // The notes say why the import has failed.
+                // A peer has final blocks that could not be imported, and a new block would fork
+                // from them. `problems` has the reason.
                 CatchUp::Done
-                    if binding
+                    if final_peers
                         .iter()
                         .any(|it| matches!(it, Peer::Has(it) if it.head > own.head)) =>
                 {
@@ -149,13 +159,15 @@ impl Maker {
                         source,
                     })?;
                     self.sequencer.run(|it| it.chain().check_complete()).await??;
-                    return self.has_right_clock(&peers, notes).await;
+                    return self.has_right_clock(&peers, problems).await;
                 }
             };
             let Peer::Has(claim) = peers[index] else { return Ok(false) };
             if self.is_in_cluster {
-                notes.push((index, "it has blocks that this machine of the cluster lacks".into()));
-                if started.elapsed() < GRACE || self.must_wait_for(index, claim.head, notes).await?
+                problems
+                    .push((index, "it has blocks that this machine of the cluster lacks".into()));
+                if started.elapsed() < PEER_GRACE
+                    || self.must_wait_for(index, claim.head, problems).await?
                 {
                     return Ok(false);
                 }
@@ -163,22 +175,27 @@ impl Maker {
                 continue;
             }
             self.reader.health().set_highest_block(claim.head);
-            if is_all_final {
-                self.peers[index].keep_up_to(own.head);
+            if has_instant_finality {
+                self.peers[index].finalize_up_to(own.head);
             }
             self.reader.health().set_behind(true);
             let imported = import(&self.peers[index], claim.head).await;
-            self.reader.health().set_behind(!imported.as_ref().is_err_and(FollowError::is_refusal));
-            let reached = self.standing(anchor)?;
+            self.reader
+                .health()
+                .set_behind(!imported.as_ref().is_err_and(FollowError::is_rejection));
+            let reached = self.local_rank(anchor)?;
             if reached < own {
-                let back = self.sequencer.run(move |it| it.change_chain(|it| it.set_head(head)));
-                back.await?.map_err(|source| FollowError::Import { number: own.head, source })?;
+                let reverted =
+                    self.sequencer.run(move |it| it.change_chain(|it| it.set_head(head)));
+                reverted
+                    .await?
+                    .map_err(|source| FollowError::Import { number: own.head, source })?;
             }
-            let is_away = |it: &mut Builder| {
+            let is_bitcoin_down = |it: &mut Builder| {
                 it.chain().peg().is_some_and(|it| it.check_connection().is_err())
             };
             let awaits_bitcoin = imported.as_ref().is_err_and(FollowError::is_undecided)
-                && (started.elapsed() < GRACE || self.sequencer.run(is_away).await?);
+                && (started.elapsed() < PEER_GRACE || self.sequencer.run(is_bitcoin_down).await?);
             let refusal = match &imported {
                 Err(FollowError::Import { source, .. })
                     if self.reader.view().certified().is_some() =>
@@ -188,8 +205,8 @@ impl Maker {
                 _ => None,
             };
             match &imported {
-                Err(error) => notes.push((index, error.to_string())),
-                Ok(()) if reached < claim => notes.push((index, "its claim is wrong".into())),
+                Err(error) => problems.push((index, error.to_string())),
+                Ok(()) if reached < claim => problems.push((index, "its claim is wrong".into())),
                 Ok(()) => {}
             }
             match after_import(own, reached, claim, awaits_bitcoin) {
@@ -200,13 +217,17 @@ impl Maker {
     }
 
     /// False if one of the peers that have answered shows other blocks than this node.
-    async fn shares_branch(&self, peers: &[Peer], notes: &mut Notes) -> Result<bool, FollowError> {
+    async fn shares_branch(
+        &self,
+        peers: &[Peer],
+        problems: &mut PeerProblems,
+    ) -> Result<bool, FollowError> {
         for index in (0..peers.len()).filter(|index| peers[*index] != Peer::Failed) {
             let (peer, reader) = (self.peers[index].clone(), self.reader.clone());
             if let Some(last) = spawn_blocking(move || last_before_fork(&peer, &reader)).await? {
                 let advice =
                     format!("run `warpline db rewind {last}` on the node whose blocks you give up");
-                notes.push((
+                problems.push((
                     index,
                     format!("it has other finalized blocks after block {last}: {advice}"),
                 ));
@@ -216,36 +237,38 @@ impl Maker {
         Ok(true)
     }
 
-    /// False if most of the peers that tell their time would refuse a new block as one from the future.
+    /// False if most of the peers that report their time would reject a new block as too far in the
+    /// future.
     async fn has_right_clock(
         &self,
         peers: &[Peer],
-        notes: &mut Notes,
+        problems: &mut PeerProblems,
     ) -> Result<bool, FollowError> {
-        let mut balance = 0;
+        let (mut accepting, mut rejecting) = (0, 0);
         for index in (0..peers.len()).filter(|index| peers[*index] != Peer::Failed) {
             let (peer, now) = (self.peers[index].clone(), self.sequencer.clock().now());
             match spawn_blocking(move || peer.time()).await?.map(|time| now.saturating_sub(time)) {
                 Some(ahead) if ahead > MAX_AHEAD_S => {
-                    notes.push((
+                    problems.push((
                         index,
                         "its clock is behind that of this node: correct the wrong one".into(),
                     ));
-                    balance -= 1;
+                    rejecting += 1;
                 }
-                known => balance += i32::from(known.is_some()),
+                Some(_) => accepting += 1,
+                None => {}
             }
         }
-        Ok(balance >= 0)
+        Ok(accepting >= rejecting)
     }
 
-    /// Whether a member of a cluster believes a peer that claims a better chain up to block `head`. The peer
-    /// must show a signed block that the member lacks, unless the chain has no signatures.
+    /// Whether a cluster member must wait for a peer that claims a better chain up to block `head`.
+    /// The peer must show a signed block that the member lacks, unless the chain has no signatures.
     async fn must_wait_for(
         &self,
         index: usize,
         head: u64,
-        notes: &mut Notes,
+        problems: &mut PeerProblems,
     ) -> Result<bool, FollowError> {
         let source = self.sequencer.run(|it| it.chain().peg()?.source().ok().cloned()).await?;
         let (peer, view) = (self.peers[index].clone(), self.reader.view());
@@ -272,31 +295,31 @@ impl Maker {
         };
         let checked = spawn_blocking(check).await?;
         let must_wait = checked.is_ok();
-        notes.push((
+        problems.push((
             index,
             checked.map_or_else(|it| format!("its claim has no proof: {it}"), Into::into),
         ));
         Ok(must_wait)
     }
 
-    async fn ask_all(
+    async fn poll_peers(
         &self,
         anchor: Option<BlockNumHash>,
-        notes: &mut Notes,
+        problems: &mut PeerProblems,
     ) -> Result<Vec<Peer>, FollowError> {
         let genesis = self.reader.view().hash(0)?.unwrap_or_default();
-        let start = |peer| spawn_blocking(move || ask(&peer, genesis, anchor));
-        let questions: Vec<_> = self.peers.iter().cloned().map(start).collect();
+        let start = |peer| spawn_blocking(move || poll_peer(&peer, genesis, anchor));
+        let polls: Vec<_> = self.peers.iter().cloned().map(start).collect();
         let mut peers = Vec::new();
-        for question in questions {
-            let answer = question.await?;
-            notes.extend(answer.as_ref().err().map(|error| (peers.len(), error.to_string())));
+        for poll in polls {
+            let answer = poll.await?;
+            problems.extend(answer.as_ref().err().map(|error| (peers.len(), error.to_string())));
             peers.push(answer.map_or(Peer::Failed, Peer::Has));
         }
         Ok(peers)
     }
 
-    fn standing(&self, anchor: Option<BlockNumHash>) -> Result<Standing, StorageError> {
+    fn local_rank(&self, anchor: Option<BlockNumHash>) -> Result<Standing, StorageError> {
         let view = self.reader.view();
         Ok(Standing {
             has_anchor: anchor.map_or(Ok(true), |anchor| view.contains(anchor))?,
@@ -306,20 +329,20 @@ impl Maker {
     }
 }
 
-async fn import(peer: &Followed, head: u64) -> Result<(), FollowError> {
+async fn import(peer: &BlockFetcher, head: u64) -> Result<(), FollowError> {
     while peer.import_towards(head).await? > 0 {}
     Ok(())
 }
 
 /// The highest number that both chains have, if their blocks differ there.
-fn differing_block(peer: &Followed, reader: &ChainReader) -> Result<Option<u64>, PegError> {
+fn differing_block(peer: &BlockFetcher, reader: &ChainReader) -> Result<Option<u64>, PegError> {
     let number = peer.remote.latest()?.min(reader.view().head_number());
     let hash = peer.remote.head(number)?.hash;
     Ok(reader.view().hash(number)?.is_some_and(|own| own != hash).then_some(number))
 }
 
 /// The last common block, if the two chains have forked. An expired or unreadable block counts as common.
-fn last_before_fork(peer: &Followed, reader: &ChainReader) -> Option<u64> {
+fn last_before_fork(peer: &BlockFetcher, reader: &ChainReader) -> Option<u64> {
     let (mut common, mut other) = (0, differing_block(peer, reader).ok()??);
     while common + 1 < other {
         let middle = u64::midpoint(common, other);
@@ -332,7 +355,11 @@ fn last_before_fork(peer: &Followed, reader: &ChainReader) -> Option<u64> {
 }
 
 /// Asks a peer for the rank of its chain.
-fn ask(peer: &Followed, genesis: B256, anchor: Option<BlockNumHash>) -> Result<Standing, PegError> {
+fn poll_peer(
+    peer: &BlockFetcher,
+    genesis: B256,
+    anchor: Option<BlockNumHash>,
+) -> Result<Standing, PegError> {
     if peer.remote.head(0)?.hash != genesis {
         return Err(FollowError::OtherChain.into());
     }

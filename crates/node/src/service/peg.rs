@@ -16,33 +16,33 @@ use crate::{
     chain::metrics,
     follow::{
         Connection,
-        certificates::{share, until_countersigned},
+        certificates::{gossip, until_countersigned},
     },
     peg::Refusal,
 };
 
-/// The time between two looks at the peg.
-pub(super) const INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A node stays ready if its bitcoin node returns within this time.
-const RECONNECT: Duration = Duration::from_secs(10);
+const RECONNECT_GRACE: Duration = Duration::from_secs(10);
 
-/// Watches the peg until the node stops, and shares its certificates with `others`. `mines` says whether the node must
-/// be able to make blocks.
+/// Watches the peg until the node stops, and gossips certificates with `peers`. `mines` says
+/// whether the node must be able to build blocks.
 pub(super) async fn watch(
     sequencer: &Sequencer,
     reader: &ChainReader,
-    others: Vec<Connection>,
+    peers: Vec<Connection>,
     mines: bool,
 ) -> Result<Infallible, Stopped> {
-    let share = async {
+    let gossip = async {
         if reader.view().certified().is_some() {
-            join_all(others.into_iter().map(|other| share(reader, other))).await;
-        } else if !others.is_empty() {
-            select_all(
-                others.into_iter().map(|other| Box::pin(until_countersigned(reader, other))),
-            )
-            .await;
-            if let Err(error) = sequencer.run(|it| it.tend_chain(Chain::note_newer_rules)).await? {
+            join_all(peers.into_iter().map(|peer| gossip(reader, peer))).await;
+        } else if !peers.is_empty() {
+            select_all(peers.into_iter().map(|peer| Box::pin(until_countersigned(reader, peer))))
+                .await;
+            if let Err(error) = sequencer
+                .run(|it| it.change_chain_keeping_preview(Chain::mark_config_outdated))
+                .await?
+            {
                 tracing::error!(%error, "cannot lower the final block");
             }
         }
@@ -50,7 +50,7 @@ pub(super) async fn watch(
     };
     tokio::select! {
         stopped = report(sequencer, reader, mines) => stopped,
-        never = share => never,
+        never = gossip => never,
     }
 }
 
@@ -60,56 +60,62 @@ async fn report(
     mines: bool,
 ) -> Result<Infallible, Stopped> {
     let (health, certified) = (reader.health(), reader.view().certified().cloned());
-    let mut kinds: BTreeMap<Concern, Discriminant<Refusal>> = BTreeMap::new();
+    let mut logged_kinds: BTreeMap<Concern, Discriminant<Refusal>> = BTreeMap::new();
     loop {
-        let look = move |chain: &mut Chain| {
-            let position = check_position(chain);
-            [(Concern::CatchUp, position), (Concern::Peg, check_means(chain, mines))]
+        let poll = move |chain: &mut Chain| {
+            let branch = check_anchored_branch(chain);
+            [(Concern::CatchUp, branch), (Concern::Peg, check_liveness(chain, mines))]
         };
-        for (concern, checked) in sequencer.run(move |it| it.tend_chain(look)).await? {
+        for (concern, checked) in
+            sequencer.run(move |it| it.change_chain_keeping_preview(poll)).await?
+        {
             let Err(reason) = checked else {
-                kinds.remove(&concern);
+                logged_kinds.remove(&concern);
                 health.clear(concern);
                 continue;
             };
             // A certificate often arrives just before its block.
             if certified.is_some() && matches!(reason, Refusal::LacksAnchor(_)) {
-                health.raise_after(concern, RECONNECT, reason);
+                health.raise_after(concern, RECONNECT_GRACE, reason);
                 continue;
             }
             // The health logs only the first reason of a concern.
             let kind = discriminant(&reason);
-            if kinds.insert(concern, kind).is_none_or(|before| before != kind) {
+            if logged_kinds.insert(concern, kind).is_none_or(|before| before != kind) {
                 tracing::warn!(%reason, "not ready");
             }
             if let Refusal::LacksAnchor(anchor) = &reason {
                 health.note_block(anchor.number);
             }
             match reason {
-                Refusal::Disconnected(_) => health.raise_after(concern, RECONNECT, reason),
+                Refusal::Disconnected(_) => health.raise_after(concern, RECONNECT_GRACE, reason),
                 _ => health.raise(concern, reason),
             }
         }
         match &certified {
-            Some(certified) => drop(timeout(INTERVAL, certified.arrival.notified()).await),
-            None => sleep(INTERVAL).await,
+            Some(certified) => {
+                drop(timeout(POLL_INTERVAL, certified.new_certificate.notified()).await)
+            }
+            None => sleep(POLL_INTERVAL).await,
         }
     }
 }
 
 /// Waits until the node has read all bitcoin blocks once.
 pub(super) async fn wait_for_bitcoin(sequencer: &Sequencer) -> Result<(), Stopped> {
-    let reads = |it: &mut Builder| it.chain().peg().is_some_and(|it| it.check_source().is_err());
-    while sequencer.run(reads).await? {
-        sleep(INTERVAL).await;
+    let is_scanning =
+        |it: &mut Builder| it.chain().peg().is_some_and(|it| it.check_source().is_err());
+    while sequencer.run(is_scanning).await? {
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-/// Checks that the chain is on the anchored branch, and returns to this branch if the node has left it.
-fn check_position(chain: &mut Chain) -> Result<(), Refusal> {
+/// Checks that the chain contains the last anchor, and restores that branch if a reorganisation has
+/// removed it.
+fn check_anchored_branch(chain: &mut Chain) -> Result<(), Refusal> {
     if let Some(Err(Refusal::LacksAnchor(anchor))) = chain.peg().map(|it| it.check_chain(chain))
-        && let Err(error) = chain.return_to(anchor.hash)
+        && let Err(error) = chain.restore_reorged(anchor.hash)
     {
         return Err(match error.peg_refusal() {
             Some(Refusal::Final(_)) => Refusal::LostBranch(anchor),
@@ -120,11 +126,12 @@ fn check_position(chain: &mut Chain) -> Result<(), Refusal> {
     chain.peg().map_or(Ok(()), |guard| guard.check_make(chain))
 }
 
-/// Checks that the node can sign its blocks, and that deposits and published requests arrive. Also records the metrics.
-fn check_means(chain: &Chain, mines: bool) -> Result<(), Refusal> {
+/// Checks that the node can sign its blocks, and that deposits and forced withdrawals arrive. Also
+/// records the metrics.
+fn check_liveness(chain: &Chain, mines: bool) -> Result<(), Refusal> {
     let (Some(guard), head) = (chain.peg(), chain.head()) else { return Ok(()) };
     metrics::peg(guard, guard.check_chain(chain).is_ok());
-    if chain.has_older_rules() {
+    if chain.has_outdated_config() {
         return Err(Refusal::OlderRules);
     }
     if mines {

@@ -5,7 +5,7 @@ use std::{convert::Infallible, time::Duration};
 use tokio::task::{JoinHandle, spawn_blocking};
 use warpline_storage::Database;
 
-use super::{GRACE, Listening, ServiceConfig, ServiceError};
+use super::{Listening, SHUTDOWN_GRACE, ServiceConfig, ServiceError};
 use crate::{
     Health, RESTORED_FILE, Sequencer,
     chain::metrics as chain_metrics,
@@ -15,8 +15,7 @@ use crate::{
 
 /// Interval between two measurements of the database.
 const TABLES_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval between two looks at the head and the mempool.
-const TEND_INTERVAL: Duration = Duration::from_secs(1);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The running servers of a node.
 pub(super) struct Servers {
@@ -58,12 +57,12 @@ impl Servers {
     }
 
     pub(super) async fn stop(self) {
-        self.rpc.stop(GRACE).await;
+        self.rpc.stop(SHUTDOWN_GRACE).await;
         if let Some(table_metrics) = self.table_metrics {
             table_metrics.abort();
         }
         if let Some(metrics) = self.metrics {
-            metrics.stop(GRACE).await;
+            metrics.stop(SHUTDOWN_GRACE).await;
         }
     }
 }
@@ -81,11 +80,12 @@ async fn measure_tables(database: Database) {
     }
 }
 
-/// Measures the head and the mempool, renews the file of the mempool, and ends a restore.
-pub(super) async fn tend(sequencer: &Sequencer) -> Infallible {
+/// Updates the gauges, and compacts the mempool journal. After the node has caught up, it also
+/// restores the saved mempool and removes the marker of a restored backup.
+pub(super) async fn maintain(sequencer: &Sequencer) -> Infallible {
     loop {
         let sequencer = sequencer.clone();
-        let tend = move || {
+        let maintain = move || {
             chain_metrics::node(&sequencer.shared.reader, sequencer.clock().now());
             sequencer.with_pool(chain_metrics::pool);
             sequencer.save_pool(false);
@@ -99,7 +99,7 @@ pub(super) async fn tend(sequencer: &Sequencer) -> Infallible {
             }
         };
         // The runtime reports a panic.
-        let _ = spawn_blocking(tend).await;
-        tokio::time::sleep(TEND_INTERVAL).await;
+        let _ = spawn_blocking(maintain).await;
+        tokio::time::sleep(MAINTENANCE_INTERVAL).await;
     }
 }

@@ -1,4 +1,5 @@
-//! Starts the parts of a node, and hands them what `dev` adds to them.
+//! Starts the sequencer and the RPC servers with the hooks of `dev`, which they cannot import
+//! themselves.
 
 use std::{io, path::PathBuf, sync::Arc};
 
@@ -25,7 +26,7 @@ pub struct SequencerConfig {
     pub extra_data: Bytes,
     /// The gas limit that new blocks approach; `None` for that of the head.
     pub gas_limit: Option<u64>,
-    /// The limits of the transaction pool.
+    /// The limits of the mempool.
     pub pool: PoolLimits,
     /// The time of new blocks.
     pub clock: Clock,
@@ -43,7 +44,7 @@ pub struct SequencerConfig {
 }
 
 impl Default for SequencerConfig {
-    /// Makes blocks only on request, with the pool of an operator.
+    /// Builds blocks only on request, with the mempool limits of a production node.
     fn default() -> Self {
         Self {
             mining: Mining::Manual,
@@ -86,7 +87,7 @@ impl Sequencer {
             clock: config.clock,
             credits: config.credits,
             awaits_agreement: config.awaits_agreement,
-            conduct: config.dev.as_ref().map(|dev| dev.options().conduct()).unwrap_or_default(),
+            behavior: config.dev.as_ref().map(|dev| dev.options().behavior()).unwrap_or_default(),
             admission: config.dev.map(|dev| dev as _),
             observer: Box::new(tracker),
         };
@@ -107,7 +108,7 @@ impl RpcServer {
     /// [`RpcServerError::DifferentMethods`] if both servers share an address but offer different
     /// methods, and [`RpcServerError::Secret`] if the secret of the Engine API is unusable.
     pub async fn start(config: &RpcConfig, context: RpcContext) -> Result<Self, RpcServerError> {
-        let (settings, site) = (dev::methods::settings(&context), dev::site(&context));
-        Self::start_with(config, context, settings, site).await
+        let (settings, hooks) = (dev::methods::settings(&context), dev::server_hooks(&context));
+        Self::start_with(config, context, settings, hooks).await
     }
 }

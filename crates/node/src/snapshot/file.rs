@@ -17,7 +17,7 @@ use alloy_rlp::{Decodable, RlpDecodable, RlpEncodable};
 use warpline_primitives::{Account, Transaction};
 use warpline_storage::{StateEntry, StoredAccount};
 
-use super::{SnapshotFileError, numbers};
+use super::{SnapshotFileError, block_numbers};
 
 const MAGIC: &[u8; 17] = b"warpline snapshot";
 pub(super) const VERSION: u32 = 1;
@@ -36,16 +36,17 @@ pub(super) mod kind {
     pub(in crate::snapshot) const END: u8 = b'E';
 }
 
-/// What a snapshot claims to be.
+/// The first record: the chain and the block of the snapshot. It is untrusted until the load has
+/// verified it.
 #[derive(Clone, Copy, Debug, RlpDecodable, RlpEncodable)]
-pub(super) struct Start {
+pub(super) struct Manifest {
     pub(super) chain_id: u64,
     pub(super) genesis: B256,
     pub(super) number: u64,
     pub(super) hash: B256,
 }
 
-impl Start {
+impl Manifest {
     pub(super) const fn block(&self) -> BlockNumHash {
         BlockNumHash::new(self.number, self.hash)
     }
@@ -69,7 +70,10 @@ struct SlotRecord {
 pub(super) struct Writer<'w>(&'w mut dyn Write);
 
 impl<'w> Writer<'w> {
-    pub(super) fn start(out: &'w mut dyn Write, start: Start) -> Result<Self, SnapshotFileError> {
+    pub(super) fn start(
+        out: &'w mut dyn Write,
+        start: Manifest,
+    ) -> Result<Self, SnapshotFileError> {
         out.write_all(MAGIC)?;
         out.write_all(&VERSION.to_be_bytes())?;
         let mut writer = Self(out);
@@ -114,7 +118,7 @@ pub(super) struct Reader<'r> {
 }
 
 impl<'r> Reader<'r> {
-    pub(super) fn start(input: &'r mut dyn Read) -> Result<(Self, Start), SnapshotFileError> {
+    pub(super) fn start(input: &'r mut dyn Read) -> Result<(Self, Manifest), SnapshotFileError> {
         let mut reader = Self { input, offset: 0, rlp: Vec::new() };
         match reader.array() {
             Ok(magic) if magic == *MAGIC => {}
@@ -196,7 +200,7 @@ pub fn read_unverified(
     mut visit: impl FnMut(StateEntry),
 ) -> Result<Vec<Header>, SnapshotFileError> {
     let ((mut file, start), mut headers) = (Reader::start(input)?, Vec::new());
-    for _ in numbers(start.block()) {
+    for _ in block_numbers(start.block()) {
         file.expect(kind::BLOCK)?;
         let Block::<Transaction> { header, .. } = file.decode()?;
         file.expect(kind::RECEIPTS)?;

@@ -13,9 +13,9 @@ use warpline_replay::decode_block_in_parallel;
 use warpline_storage::{Resumption, StoredHeader};
 
 use super::{
-    SnapshotFileError,
+    SnapshotFileError, block_numbers,
     file::{Reader, kind},
-    genesis, numbers,
+    genesis,
 };
 use crate::{Chain, ChainOptions, peg::Unproven};
 
@@ -71,7 +71,7 @@ pub fn load(
     target.finish(iter::from_fn(|| file.entry().transpose()), record.as_deref())?;
 
     if let Some(guard) = guard {
-        // This compares the description with the contract's storage in the new state.
+        // Binding compares `peg.toml` with the storage of the peg's contract in the new state.
         let engine = EngineConfig::with_threads(1);
         let mut chain = Chain::in_database(database, engine, ChainOptions::default())?;
         let bound = guard.source().and_then(|source| chain.bind_peg(Arc::clone(source)));
@@ -80,8 +80,8 @@ pub fn load(
     Ok(block)
 }
 
-/// Verifies and writes `head` and the blocks before it. Returns the last bitcoin block that their branch names,
-/// which is zero if it names none; `None` if only earlier blocks could tell.
+/// Verifies and writes `head` and the blocks before it. Returns the bitcoin block up to which they
+/// have credited peg-ins: zero if the chain has none, and `None` if only earlier blocks could tell.
 fn load_blocks(
     file: &mut Reader<'_>,
     head: BlockNumHash,
@@ -90,7 +90,7 @@ fn load_blocks(
 ) -> Result<Option<B256>, SnapshotFileError> {
     let rules = config.rules_after(0, genesis.total_difficulty);
     let (mut parent, mut up_to) = (head, None);
-    for number in numbers(head) {
+    for number in block_numbers(head) {
         let wrong = |part| SnapshotFileError::Block { number, part };
         let block = read_block(file, parent, &rules)?;
         file.expect(kind::RECEIPTS)?;

@@ -9,20 +9,20 @@ use alloy_eips::BlockNumHash;
 use warpline_storage::{StateView, StorageError, View};
 
 use super::{
-    SnapshotFileError,
-    file::{Reader, Start, Writer, kind},
-    genesis, numbers,
+    SnapshotFileError, block_numbers,
+    file::{Manifest, Reader, Writer, kind},
+    genesis,
 };
 use crate::{OpenError, chain::open::stored_genesis, encode_block};
 
-/// A snapshot that a database can give.
+/// A snapshot whose state the database has, ready to be written.
 #[derive(Debug)]
-pub(crate) struct Prepared {
-    start: Start,
+pub(crate) struct PreparedSnapshot {
+    start: Manifest,
     state: StateView,
 }
 
-impl Prepared {
+impl PreparedSnapshot {
     pub(crate) fn new(view: &Arc<View>, number: Option<u64>) -> Result<Self, SnapshotFileError> {
         let config = stored_genesis(&view.chain_config()?).map_err(OpenError::from)?;
         let genesis = genesis(view, config.chain())?.hash;
@@ -32,14 +32,14 @@ impl Prepared {
         }
         let (state, hash) = (view.state_at(number)?, view.hash(number)?.unwrap_or_default());
         Ok(Self {
-            start: Start { chain_id: config.chain().chain_id(), genesis, number, hash },
+            start: Manifest { chain_id: config.chain().chain_id(), genesis, number, hash },
             state,
         })
     }
 
     pub(crate) fn write(&self, out: &mut dyn Write) -> Result<BlockNumHash, SnapshotFileError> {
         let (view, mut file) = (self.state.view(), Writer::start(out, self.start)?);
-        for number in numbers(self.start.block()) {
+        for number in block_numbers(self.start.block()) {
             let missing = |table| StorageError::Missing { table, key: number.to_be_bytes().into() };
             let block = view.block(number)?.ok_or_else(|| missing("headers"))?;
             file.record(kind::BLOCK, &encode_block(&block))?;
@@ -65,7 +65,7 @@ pub fn write(
     number: Option<u64>,
     out: &mut dyn Write,
 ) -> Result<BlockNumHash, SnapshotFileError> {
-    Prepared::new(view, number)?.write(out)
+    PreparedSnapshot::new(view, number)?.write(out)
 }
 
 /// Copies a snapshot, such as that of [`request_state`](crate::backup::request_state), and returns its block. It

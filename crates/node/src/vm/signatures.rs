@@ -1,4 +1,5 @@
-//! Signatures whose signer a client of a development node has chosen.
+//! Impersonated signatures (`anvil_impersonateSignature`): `ecrecover` returns the signer that a
+//! client has chosen.
 //!
 //! A precompile is a plain function without access to its node. So all development chains of a
 //! process share one table. Other chains never read it.

@@ -56,8 +56,7 @@ pub(super) fn trie_after(
     Ok(trie)
 }
 
-/// Drops the trie's view of the database. While a view is open, the database cannot reuse old
-/// pages.
+/// Drops the trie's view of the database, which would keep old files from being deleted.
 pub(in crate::chain) fn without_source(mut trie: StateTrie) -> StateTrie {
     trie.set_source(Arc::new(NoSource));
     trie

@@ -16,7 +16,8 @@ pub(super) struct DumpedAccount {
     pub(super) nonce: u64,
     pub(super) balance: U256,
     pub(super) code: Bytes,
-    /// Cleared slots are listed with zero. Otherwise a fork would show the value of the other chain again.
+    /// Cleared slots are listed with zero. Otherwise a fork would show the value of the upstream
+    /// chain again.
     #[serde(serialize_with = "as_words")]
     pub(super) storage: BTreeMap<U256, U256>,
     #[serde(flatten)]
@@ -43,13 +44,13 @@ impl DumpedAccount {
     }
 }
 
-/// The changes that give any state the values in `accounts`.
-pub(super) fn assigned(accounts: &Accounts) -> StateDiff {
-    between(&Accounts::new(), accounts)
+/// The diff that sets all values in `accounts`, on top of any state.
+pub(super) fn diff_from_empty(accounts: &Accounts) -> StateDiff {
+    diff_between(&Accounts::new(), accounts)
 }
 
 /// The changes from one state to another. Accounts and slots that only `before` lists become empty.
-pub(super) fn between(before: &Accounts, after: &Accounts) -> StateDiff {
+pub(super) fn diff_between(before: &Accounts, after: &Accounts) -> StateDiff {
     let mut changes = StateDiff::default();
     for address in before.keys().filter(|address| !after.contains_key(*address)) {
         changes.insert_account(*address, AccountDiff::default());

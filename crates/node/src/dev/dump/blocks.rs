@@ -16,10 +16,10 @@ use serde::{Deserialize, de::Error as _};
 use serde_json::{Value, value::RawValue};
 use warpline_primitives::{Receipt, RecoveredBlock, Transaction};
 
-use super::contents::{Contents, Environment, Text};
+use super::contents::{Contents, Environment, RawJson};
 use crate::{
     chain::LoadedBlock,
-    dev::blobs::{Carried, Sidecar},
+    dev::blobs::{Sidecar, TxSidecar},
     rollup,
 };
 
@@ -35,12 +35,12 @@ pub(super) struct History {
     pub(super) blocks: Vec<LoadedBlock>,
     /// Number of blocks whose transactions have no receipts or an unknown type. They appear as empty blocks.
     pub(super) emptied: usize,
-    pub(super) blobs: Vec<Carried>,
+    pub(super) blobs: Vec<TxSidecar>,
 }
 
 /// The hashes of the blocks to which the items of a file belong, in the order of the file.
 #[derive(Debug, Default)]
-pub(super) struct Places {
+pub(super) struct ItemBlocks {
     pub(super) blocks: Vec<B256>,
     pub(super) transactions: Vec<B256>,
 }
@@ -75,14 +75,14 @@ struct Info {
 }
 
 impl History {
-    pub(super) fn read(contents: &Contents) -> serde_json::Result<(Self, Places)> {
+    pub(super) fn read(contents: &Contents) -> serde_json::Result<(Self, ItemBlocks)> {
         let blocks: Vec<FileBlock<'_>> = items("blocks", &contents.blocks)?;
         let mined: Vec<Mined<'_>> = items("transactions", &contents.transactions)?;
         let transactions: Vec<_> = mined.iter().map(|mined| mined.block_hash).collect();
         let parents = blocks.iter().map(|block| block.header.parent_hash);
-        let named: B256Set = parents.chain(transactions.iter().copied()).collect();
+        let referenced: B256Set = parents.chain(transactions.iter().copied()).collect();
         let hash = |block: &FileBlock<'_>| {
-            let old = old_hash(&block.header).filter(|old| named.contains(old));
+            let old = legacy_hash(&block.header).filter(|old| referenced.contains(old));
             old.unwrap_or_else(|| block.header.hash_slow())
         };
         let hashes: Vec<_> = blocks.iter().map(hash).collect();
@@ -107,10 +107,10 @@ impl History {
             history.blobs.extend(with_blobs.filter_map(|(it, text)| {
                 Some((*it.tx_hash(), Sidecar::deserialize(fields(text)?).ok()?.into()))
             }));
-            let header = without_gaps(block.header.clone());
+            let header = with_missing_fields_filled(block.header.clone());
             let withdrawals =
                 header.withdrawals_root.map(|_| block.withdrawals.clone().unwrap_or_default());
-            let ommers = block.ommers.iter().cloned().map(without_gaps).collect();
+            let ommers = block.ommers.iter().cloned().map(with_missing_fields_filled).collect();
             let block = RecoveredBlock { header, hash, transactions, ommers, withdrawals };
             history.blocks.push(LoadedBlock { block, receipts });
         }
@@ -120,16 +120,16 @@ impl History {
             let problem = format_args!("the number or the time of the head is above {MAX_HEAD}");
             return Err(serde_json::Error::custom(problem));
         }
-        Ok((history, Places { blocks: hashes, transactions }))
+        Ok((history, ItemBlocks { blocks: hashes, transactions }))
     }
 }
 
 /// Reads the items of the list `name`. An error names the item.
 pub(super) fn items<'t, T: Deserialize<'t>>(
     name: &str,
-    texts: &'t [Text],
+    texts: &'t [RawJson],
 ) -> serde_json::Result<Vec<T>> {
-    let read = |(index, text): (usize, &'t Text)| {
+    let read = |(index, text): (usize, &'t RawJson)| {
         serde_json::from_str(text.get())
             .map_err(|error| serde_json::Error::custom(format_args!("in {name}[{index}]: {error}")))
     };
@@ -150,7 +150,7 @@ fn chain(
     }
     let mut chain: Vec<usize> = Vec::new();
     for candidates in (0..=height).rev().map_while(|number| by_number.get(&number)) {
-        let fit = |index: &usize| {
+        let score = |index: &usize| {
             let header = &blocks[*index].header;
             match chain.last() {
                 Some(child) => (blocks[*child].header.parent_hash == hashes[*index], false),
@@ -160,7 +160,7 @@ fn chain(
                 ),
             }
         };
-        let best = candidates.iter().copied().max_by_key(fit);
+        let best = candidates.iter().copied().max_by_key(score);
         chain.extend(best);
     }
     chain.reverse();
@@ -183,7 +183,7 @@ fn executed(
     block.transactions.iter().zip(mined.values()).map(read).collect()
 }
 
-/// Reads a transaction, with or without the object that names an impersonated sender.
+/// The JSON of a transaction. anvil may wrap it in an object with the impersonated sender.
 fn fields(text: &RawValue) -> Option<Value> {
     let mut value: Value = serde_json::from_str(text.get()).ok()?;
     Some(value.get_mut("transaction").map(Value::take).unwrap_or(value))
@@ -195,7 +195,7 @@ fn transaction(text: &RawValue, info: &Info) -> Option<Recovered<Transaction>> {
         return Some(rollup::envelope_of(serde_json::from_value(value).ok()?, info.nonce));
     }
     let transaction: Transaction = serde_json::from_value(value).ok()?;
-    // The JSON may claim any hash.
+    // Decoding again computes the hash, because the JSON may claim any.
     let transaction = Transaction::decode_2718_exact(&transaction.encoded_2718()).ok()?;
     Some(warpline_storage::with_sender(transaction, info.from))
 }
@@ -208,7 +208,7 @@ fn receipt(text: &RawValue, transaction: &Transaction) -> Option<Receipt> {
 
 /// The hash that older versions of anvil give a header with blob gas and without a withdrawals root. They encode the
 /// missing root as an empty string.
-fn old_hash(header: &Header) -> Option<B256> {
+fn legacy_hash(header: &Header) -> Option<B256> {
     let (used, excess) = (header.blob_gas_used?, header.excess_blob_gas?);
     if header.withdrawals_root.is_some() {
         return None;
@@ -231,7 +231,7 @@ fn old_hash(header: &Header) -> Option<B256> {
 }
 
 /// Fills each missing field before the last present one. The database stores RLP, which cannot skip a field.
-fn without_gaps(mut header: Header) -> Header {
+fn with_missing_fields_filled(mut header: Header) -> Header {
     fn fill<T>(field: &mut Option<T>, value: T, is_needed: &mut bool) {
         if *is_needed {
             field.get_or_insert(value);

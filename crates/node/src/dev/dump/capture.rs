@@ -21,13 +21,13 @@ use warpline_storage::is_impersonated;
 
 use super::{
     accounts::Accounts,
-    contents::{Environment, MAX_MIB, Text, VERSION},
-    kept::Files,
-    states::Written,
-    touched::Touched,
+    contents::{Environment, MAX_MIB, RawJson, VERSION},
+    loaded_files::LoadedFiles,
+    states::SnapshotJson,
+    touched::TouchedKeys,
     traces,
 };
-use crate::{ChainReader, ChainView, chain::Expected, dev::blobs::Blobs, rollup::DepositJson};
+use crate::{ChainReader, ChainView, chain::ExpectedReads, dev::blobs::Blobs, rollup::DepositJson};
 
 /// Number of earlier blocks whose hashes a contract can read.
 const BLOCK_HASHES: u64 = 256;
@@ -38,8 +38,8 @@ pub(in crate::dev) struct Capture {
     pub(super) view: Arc<ChainView>,
     pub(super) reader: ChainReader,
     pub(super) rules: ChainConfig,
-    pub(super) touched: Touched,
-    pub(super) files: Files,
+    pub(super) touched: TouchedKeys,
+    pub(super) files: LoadedFiles,
     pub(super) blobs: Blobs,
     pub(super) beneficiary: Address,
     pub(super) gas_limit: u64,
@@ -47,7 +47,7 @@ pub(in crate::dev) struct Capture {
 
 /// Which states a dump contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::dev) enum Extent {
+pub(in crate::dev) enum DumpScope {
     /// Only that after the head.
     Head,
     /// Also those of earlier blocks.
@@ -55,17 +55,17 @@ pub(in crate::dev) enum Extent {
 }
 
 /// The mined transactions of the node's own blocks, by block hash. The next dump need not trace them again.
-pub(super) type Traced = B256Map<Vec<Text>>;
+pub(super) type TraceCache = B256Map<Vec<RawJson>>;
 
 /// Writes the members of an object, and counts the bytes.
-struct Output<W: Write> {
+struct JsonWriter<W: Write> {
     out: BufWriter<W>,
     bytes: u64,
     /// Whether the open list has an item.
     has_item: bool,
 }
 
-impl<W: Write> Write for Output<W> {
+impl<W: Write> Write for JsonWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.out.write(bytes).inspect(|written| self.bytes += *written as u64)
     }
@@ -75,7 +75,7 @@ impl<W: Write> Write for Output<W> {
     }
 }
 
-impl<W: Write> Output<W> {
+impl<W: Write> JsonWriter<W> {
     fn member(&mut self, name: &str, value: &impl Serialize) -> io::Result<()> {
         write!(self, ",{}:", json!(name))?;
         Ok(serde_json::to_writer(self, value)?)
@@ -107,23 +107,23 @@ impl Capture {
         &self,
         out: impl Write,
         engine: &Engine,
-        (extent, max_bytes): (Extent, u64),
-        traced: &mut Traced,
+        (dump_scope, max_bytes): (DumpScope, u64),
+        traced: &mut TraceCache,
     ) -> io::Result<()> {
-        let out = &mut Output { out: BufWriter::new(out), bytes: 0, has_item: false };
+        let out = &mut JsonWriter { out: BufWriter::new(out), bytes: 0, has_item: false };
         write!(out, "{{\"warpline_version\":{VERSION}")?;
         out.member("block", &self.environment())?;
         out.member("accounts", &self.accounts()?)?;
         out.member("best_block_number", &self.view.head().header.number)?;
         out.list("blocks", |out| self.write_blocks(out, max_bytes / 2))?;
         out.list("transactions", |out| self.write_transactions(out, engine, traced))?;
-        match extent {
-            Extent::Head => out.member("historical_states", &())?,
-            Extent::EarlierStates => {
+        match dump_scope {
+            DumpScope::Head => out.member("historical_states", &())?,
+            DumpScope::EarlierStates => {
                 out.list("historical_states", |out| self.write_states(out, max_bytes / 4 * 3))?;
             }
         }
-        let unknown = self.files.all.iter().flat_map(|kept| &kept.contents.unknown);
+        let unknown = self.files.all.iter().flat_map(|file| &file.contents.unknown);
         let unknown: BTreeMap<_, _> = unknown.collect();
         unknown.into_iter().try_for_each(|(name, text)| out.member(name, text))?;
         out.write_all(b"}")?;
@@ -132,18 +132,23 @@ impl Capture {
 
     /// Whether a loaded file has the states of earlier blocks.
     pub(super) fn has_loaded_states(&self) -> bool {
-        self.files.all.iter().any(|kept| kept.contents.historical_states.is_some())
+        self.files.all.iter().any(|file| file.contents.historical_states.is_some())
     }
 
     /// A hash that changes with the dump.
     pub(super) fn fingerprint(&self) -> io::Result<B256> {
-        let (head, aside) = (self.view.head().hash, &*self.files.aside);
-        Ok(keccak256(serde_json::to_vec(&(head, aside, self.environment(), self.accounts()?))?))
+        let (head, side_blocks) = (self.view.head().hash, &*self.files.side_blocks);
+        Ok(keccak256(serde_json::to_vec(&(
+            head,
+            side_blocks,
+            self.environment(),
+            self.accounts()?,
+        ))?))
     }
 
     fn environment(&self) -> Environment {
         let head = &self.view.head().header;
-        let loaded = self.files.find(|kept| kept.contents.block.as_ref());
+        let loaded = self.files.find(|file| file.contents.block.as_ref());
         let mut other = loaded.map(|loaded| loaded.other.clone()).unwrap_or_default();
         let excess = head.excess_blob_gas.unwrap_or_default();
         let params = self.rules.rules_for(head).blob_params_at(head.timestamp);
@@ -166,7 +171,7 @@ impl Capture {
 
     fn accounts(&self) -> io::Result<Accounts> {
         let mut accounts = self.touched.read(&self.view.state()).map_err(io::Error::other)?;
-        for (address, loaded) in self.files.all.iter().flat_map(|kept| &kept.contents.accounts) {
+        for (address, loaded) in self.files.all.iter().flat_map(|file| &file.contents.accounts) {
             if let Some(account) = accounts.get_mut(address) {
                 account.unknown.extend(loaded.unknown.clone());
             }
@@ -174,28 +179,29 @@ impl Capture {
         Ok(accounts)
     }
 
-    /// The numbers of the blocks in the dump. The block of a fork belongs to the other chain.
+    /// The numbers of the blocks in the dump. The block of a fork belongs to the upstream chain.
     fn numbers(&self) -> Range<u64> {
         let after_fork = self.view.fork().map_or(0, |fork| fork.state().number() + 1);
         self.view.first_block().max(after_fork)..self.view.head().header.number + 1
     }
 
     fn hash(&self, number: u64) -> io::Result<B256> {
-        found(self.view.hash(number))
+        required(self.view.hash(number))
     }
 
-    /// Writes the chain last, because anvil takes the last block with each number. Blobs end at `max_bytes`.
-    fn write_blocks(&self, out: &mut Output<impl Write>, max_bytes: u64) -> io::Result<()> {
-        for hash in self.files.aside.iter() {
-            self.files.find(|kept| kept.block(hash)).iter().try_for_each(|it| out.item(it))?;
+    /// Writes the canonical blocks last, because anvil takes the last block with each number. Omits
+    /// blobs after the dump has reached `max_bytes`.
+    fn write_blocks(&self, out: &mut JsonWriter<impl Write>, max_bytes: u64) -> io::Result<()> {
+        for hash in self.files.side_blocks.iter() {
+            self.files.find(|file| file.block(hash)).iter().try_for_each(|it| out.item(it))?;
         }
         for number in self.numbers() {
             let hash = self.hash(number)?;
-            if let Some(text) = self.files.find(|kept| kept.block(&hash)) {
+            if let Some(text) = self.files.find(|file| file.block(&hash)) {
                 out.item(&text)?;
                 continue;
             }
-            let block = found(self.view.block(number))?;
+            let block = required(self.view.block(number))?;
             let has_room = out.bytes < max_bytes;
             if !has_room && block.header.blob_gas_used > Some(0) {
                 tracing::warn!(
@@ -228,12 +234,17 @@ impl Capture {
 
     fn write_transactions(
         &self,
-        out: &mut Output<impl Write>,
+        out: &mut JsonWriter<impl Write>,
         engine: &Engine,
-        traced: &mut Traced,
+        traced: &mut TraceCache,
     ) -> io::Result<()> {
-        let loaded = |hash: &B256| self.files.find(|kept| kept.transactions(hash));
-        self.files.aside.iter().filter_map(loaded).flatten().try_for_each(|it| out.item(&it))?;
+        let loaded = |hash: &B256| self.files.find(|file| file.transactions(hash));
+        self.files
+            .side_blocks
+            .iter()
+            .filter_map(loaded)
+            .flatten()
+            .try_for_each(|it| out.item(&it))?;
         let mut before = std::mem::take(traced);
         for number in self.numbers() {
             let hash = self.hash(number)?;
@@ -243,7 +254,7 @@ impl Capture {
             }
             let texts = match before.remove(&hash) {
                 Some(texts) => texts,
-                None => self.mined(&*found(self.view.block(number))?, engine)?,
+                None => self.mined(&*required(self.view.block(number))?, engine)?,
             };
             texts.iter().try_for_each(|text| out.item(text))?;
             if !texts.is_empty() {
@@ -253,7 +264,7 @@ impl Capture {
         Ok(())
     }
 
-    fn mined(&self, block: &RecoveredBlock, engine: &Engine) -> io::Result<Vec<Text>> {
+    fn mined(&self, block: &RecoveredBlock, engine: &Engine) -> io::Result<Vec<RawJson>> {
         if block.transactions.is_empty() {
             return Ok(Vec::new());
         }
@@ -261,21 +272,21 @@ impl Capture {
         let rules = self.reader.rules_of_block_or(number, &self.rules).rules_for(&block.header);
         let calls = self.view.state_at(number.saturating_sub(1)).map_err(io::Error::other);
         let calls = calls.and_then(|state| {
-            let state = state.expecting(|| Expected::block(block, &rules));
+            let state = state.expecting(|| ExpectedReads::block(block, &rules));
             let engine = engine.with_vm(crate::vm::ethereum(rules));
             traces::calls(&engine, block, &state).map_err(io::Error::other)
         });
-        // The accounts and the receipts matter more than the calls.
+        // A dump without traces is better than none.
         let calls = calls.unwrap_or_else(|error| {
             tracing::warn!(block = number, %error, "the dump has no traces of this block");
             Vec::new()
         });
-        Ok(traces::mined(block, &found(self.view.receipts(number))?, &calls)?)
+        Ok(traces::mined(block, &required(self.view.receipts(number))?, &calls)?)
     }
 
     /// Writes the loaded states, and then the node's own from the newest on, until the dump has `max_bytes`.
-    fn write_states(&self, out: &mut Output<impl Write>, max_bytes: u64) -> io::Result<()> {
-        let loaded = |hash: &B256| self.files.find(|kept| kept.state(hash));
+    fn write_states(&self, out: &mut JsonWriter<impl Write>, max_bytes: u64) -> io::Result<()> {
+        let loaded = |hash: &B256| self.files.find(|file| file.state(hash));
         self.files.hashes().filter_map(|hash| loaded(&hash)).try_for_each(|it| out.item(&it))?;
         let first = self.view.first_block();
         for number in (first.max(self.view.earliest_state())..self.view.head().header.number).rev()
@@ -295,7 +306,7 @@ impl Capture {
             let numbers = number.saturating_sub(BLOCK_HASHES).max(first)..=number;
             let hashes = numbers.map(|number| Ok((U64::from(number), self.hash(number)?)));
             let hashes = hashes.collect::<io::Result<_>>()?;
-            out.item(&(hash, Written::new(&accounts.map_err(io::Error::other)?, hashes)))?;
+            out.item(&(hash, SnapshotJson::new(&accounts.map_err(io::Error::other)?, hashes)))?;
         }
         Ok(())
     }
@@ -304,16 +315,16 @@ impl Capture {
     pub(in crate::dev) fn compressed(
         &self,
         engine: &Engine,
-        extent: Extent,
+        dump_scope: DumpScope,
     ) -> io::Result<Vec<u8>> {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-        let limit = (extent, MAX_MIB << 20);
-        self.write(&mut encoder, engine, limit, &mut Traced::default())?;
+        let limit = (dump_scope, MAX_MIB << 20);
+        self.write(&mut encoder, engine, limit, &mut TraceCache::default())?;
         encoder.finish()
     }
 }
 
-/// A part of a block that the chain must have.
-fn found<T>(read: Result<Option<T>, warpline_storage::StorageError>) -> io::Result<T> {
+/// Turns a missing part of a block into an error.
+fn required<T>(read: Result<Option<T>, warpline_storage::StorageError>) -> io::Result<T> {
     read.map_err(io::Error::other)?.ok_or_else(|| io::Error::other("the database lacks a block"))
 }

@@ -21,8 +21,8 @@ pub(super) const VERSION: u32 = 1;
 /// Maximum size of an unpacked dump in MiB, because a short file can unpack to any length.
 pub(super) const MAX_MIB: u64 = 256;
 
-/// JSON that stays as it came.
-pub(super) type Text = Box<RawValue>;
+/// JSON that is written back unchanged.
+pub(super) type RawJson = Box<RawValue>;
 
 /// A state file. Only the accounts are required.
 #[derive(Debug, Default)]
@@ -31,12 +31,12 @@ pub(super) struct Contents {
     pub(super) block: Option<Environment>,
     pub(super) best_block_number: Option<u64>,
     /// In any order, with side branches.
-    pub(super) blocks: Vec<Text>,
+    pub(super) blocks: Vec<RawJson>,
     /// The sender, the receipt and the trace of each transaction.
-    pub(super) transactions: Vec<Text>,
+    pub(super) transactions: Vec<RawJson>,
     /// Pairs of a block hash and the whole state after that block.
-    pub(super) historical_states: Option<Vec<Text>>,
-    pub(super) unknown: BTreeMap<String, Text>,
+    pub(super) historical_states: Option<Vec<RawJson>>,
+    pub(super) unknown: BTreeMap<String, RawJson>,
 }
 
 /// The block environment of the head.
@@ -79,13 +79,13 @@ impl Serialize for Contents {
 /// serde's `flatten` cannot keep the text of unknown members.
 impl<'de> Deserialize<'de> for Contents {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Members)
+        deserializer.deserialize_map(ContentsVisitor)
     }
 }
 
-struct Members;
+struct ContentsVisitor;
 
-impl<'de> Visitor<'de> for Members {
+impl<'de> Visitor<'de> for ContentsVisitor {
     type Value = Contents;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -93,26 +93,30 @@ impl<'de> Visitor<'de> for Members {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Contents, A::Error> {
-        let mut all = Contents::default();
+        let mut contents = Contents::default();
         let mut names = BTreeSet::new();
         while let Some(name) = map.next_key::<String>()? {
             if !names.insert(name.clone()) {
                 return Err(A::Error::custom(format_args!("duplicate field `{name}`")));
             }
-            let list = |map: &mut A| map.next_value::<Option<Vec<Text>>>();
+            let list = |map: &mut A| map.next_value::<Option<Vec<RawJson>>>();
             match name.as_str() {
-                "accounts" => all.accounts = map.next_value()?,
-                "block" => all.block = map.next_value()?,
+                "accounts" => contents.accounts = map.next_value()?,
+                "block" => contents.block = map.next_value()?,
                 "best_block_number" => {
-                    all.best_block_number = map.next_value::<Option<U64>>()?.map(|it| it.to());
+                    contents.best_block_number = map.next_value::<Option<U64>>()?.map(|it| it.to());
                 }
-                "blocks" => all.blocks = list(&mut map)?.unwrap_or_default(),
-                "transactions" => all.transactions = list(&mut map)?.unwrap_or_default(),
-                "historical_states" => all.historical_states = list(&mut map)?,
+                "blocks" => contents.blocks = list(&mut map)?.unwrap_or_default(),
+                "transactions" => contents.transactions = list(&mut map)?.unwrap_or_default(),
+                "historical_states" => contents.historical_states = list(&mut map)?,
                 "warpline_version" => _ = map.next_value::<IgnoredAny>()?,
-                _ => _ = all.unknown.insert(name, map.next_value()?),
+                _ => _ = contents.unknown.insert(name, map.next_value()?),
             }
         }
-        if names.contains("accounts") { Ok(all) } else { Err(A::Error::missing_field("accounts")) }
+        if names.contains("accounts") {
+            Ok(contents)
+        } else {
+            Err(A::Error::missing_field("accounts"))
+        }
     }
 }

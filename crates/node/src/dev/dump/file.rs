@@ -1,7 +1,7 @@
 //! Writes the state file of a running node, at an interval and at the end.
 //!
-//! A reader sees the old file or the new one, also after a crash: the node writes a temporary file beside it, waits
-//! for the disk, and renames it.
+//! The replacement is atomic, also in a crash: the node writes a temporary file, fsyncs it, and
+//! renames it. Only a file that cannot be renamed over is written in place.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -18,8 +18,8 @@ use warpline_limits::FileLimit;
 use warpline_storage::StorageError;
 
 use super::{
-    capture::{Capture, Extent, Traced},
-    touched::Touched,
+    capture::{Capture, DumpScope, TraceCache},
+    touched::TouchedKeys,
 };
 use crate::{Builder, Chain, DevAccounts, DevOptions, Sequencer};
 
@@ -39,7 +39,7 @@ struct Target {
     path: PathBuf,
     engine: Engine,
     has_earlier_states: bool,
-    traced: Traced,
+    traced: TraceCache,
     /// The fingerprint of the last dump that was written at an interval.
     written: Option<B256>,
 }
@@ -58,9 +58,9 @@ impl StateFile {
     ) -> Result<Self, StorageError> {
         let options = dev.map(|dev| dev.options().clone()).unwrap_or_default();
         let Some(path) = dump_to.take() else { return Ok(Self { target: None, options }) };
-        let is_new = dev.is_some_and(|dev| Touched::at_start(dev, chain).is_some());
-        let checked = if is_new { check(&path) } else { Err(not_new()) };
-        checked.map_err(|error| unsaved(&path, "the state cannot be saved there", &error))?;
+        let is_new = dev.is_some_and(|dev| TouchedKeys::at_start(dev, chain).is_some());
+        let checked = if is_new { check(&path) } else { Err(preexisting_chain_error()) };
+        checked.map_err(|error| save_error(&path, "the state cannot be saved there", &error))?;
         let target = Target::new(path, engine, &options);
         Ok(Self { target: Some(Arc::new(Mutex::new(target))), options })
     }
@@ -95,17 +95,17 @@ impl StateFile {
         let path = target.path.clone();
         let written = async {
             let capture = sequencer.run(|builder| builder.capture()).await;
-            let capture = capture.map_err(io::Error::other)?.ok_or_else(not_new)?;
+            let capture = capture.map_err(io::Error::other)?.ok_or_else(preexisting_chain_error)?;
             spawn_blocking(move || write(&mut target, &capture)).await?
         };
-        written.await.map_err(|error| unsaved(&path, "the state is not saved", &error))
+        written.await.map_err(|error| save_error(&path, "the state is not saved", &error))
     }
 }
 
 impl Target {
     fn new(path: PathBuf, engine: &Engine, options: &DevOptions) -> Self {
         let (engine, has_earlier_states) = (engine.clone(), options.dumps_earlier_states);
-        Self { path, engine, has_earlier_states, traced: Traced::default(), written: None }
+        Self { path, engine, has_earlier_states, traced: TraceCache::default(), written: None }
     }
 
     fn write_if_changed(&mut self, capture: &Capture) -> io::Result<()> {
@@ -118,10 +118,11 @@ impl Target {
     }
 
     fn write(&mut self, capture: &Capture) -> io::Result<()> {
-        // The file may be the one that has brought the earlier states.
+        // The dump may overwrite the file from which the earlier states were loaded, and must not
+        // lose them.
         let has_states = self.has_earlier_states || capture.has_loaded_states();
-        let extent = if has_states { Extent::EarlierStates } else { Extent::Head };
-        let limit = (extent, FileLimit::STATE_DUMP.bytes());
+        let dump_scope = if has_states { DumpScope::EarlierStates } else { DumpScope::Head };
+        let limit = (dump_scope, FileLimit::STATE_DUMP.bytes());
         replace(&self.path, |file| capture.write(file, &self.engine, limit, &mut self.traced))
     }
 }
@@ -133,19 +134,21 @@ impl Builder {
         let options = self.tracker().dev.as_ref().map(|dev| dev.options().clone());
         let mut target =
             Target::new(path.clone(), self.chain.engine(), &options.unwrap_or_default());
-        if let Err(error) = self.capture().ok_or_else(not_new).and_then(|it| target.write(&it)) {
+        if let Err(error) =
+            self.capture().ok_or_else(preexisting_chain_error).and_then(|it| target.write(&it))
+        {
             tracing::error!(%error, path = %path.display(), "the state is not saved");
         }
     }
 }
 
-fn not_new() -> io::Error {
+fn preexisting_chain_error() -> io::Error {
     io::Error::other(
         "an earlier process made a part of the chain in --datadir: remove --dump-state",
     )
 }
 
-fn unsaved(path: &Path, what: &str, error: &io::Error) -> StorageError {
+fn save_error(path: &Path, what: &str, error: &io::Error) -> StorageError {
     let source = io::Error::new(error.kind(), format!("{what}: {error}"));
     StorageError::Io { path: path.to_owned(), source }
 }
@@ -161,7 +164,9 @@ fn check(path: &Path) -> io::Result<()> {
         return Ok(());
     }
     match OpenOptions::new().write(true).open(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => temporary(&linked(path)?).map(drop),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            temporary(&resolve_links(path)?).map(drop)
+        }
         opened => opened.map(drop),
     }
 }
@@ -171,7 +176,7 @@ fn replace(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> io::Resu
     if is_stream(path) {
         return write(&OpenOptions::new().write(true).open(path)?);
     }
-    let path = &linked(path)?;
+    let path = &resolve_links(path)?;
     let old = fs::metadata(path).ok();
     let new = match temporary(path) {
         Ok(new) => new,
@@ -186,7 +191,7 @@ fn replace(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> io::Resu
         #[cfg(unix)]
         {
             use std::os::unix::fs::{MetadataExt as _, fchown};
-            // Only root may give a file away.
+            // Only root may change the owner, so a failure is normal.
             let _ = fchown(new.as_file(), Some(old.uid()), Some(old.gid()));
         }
         new.as_file().set_permissions(old.permissions())?;
@@ -218,7 +223,7 @@ fn overwrite(path: &Path, mut dump: &File) -> io::Result<()> {
 }
 
 /// Follows symbolic links, also to a file that does not exist yet.
-fn linked(path: &Path) -> io::Result<PathBuf> {
+fn resolve_links(path: &Path) -> io::Result<PathBuf> {
     let mut path = path.to_owned();
     for _ in 0..MAX_LINKS {
         let Ok(target) = fs::read_link(&path) else { return Ok(path) };

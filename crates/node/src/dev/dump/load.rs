@@ -11,11 +11,11 @@ use warpline_storage::StorageError;
 
 use super::{
     StateDump,
-    accounts::{Accounts, add_missing, assigned, between},
-    capture::{Capture, Extent, Traced},
+    accounts::{Accounts, add_missing, diff_between, diff_from_empty},
+    capture::{Capture, DumpScope, TraceCache},
     contents::Environment,
-    kept::Files,
-    touched::Touched,
+    loaded_files::LoadedFiles,
+    touched::TouchedKeys,
 };
 use crate::{
     Builder, Chain, ChainView, Edit, NextBlock, Snapshot, chain::LoadedBlock, dev::tracker::Tracker,
@@ -23,26 +23,27 @@ use crate::{
 
 /// The dumps that the chain has loaded, and the chains before them.
 #[derive(Debug, Default)]
-pub(in crate::dev) struct Loads {
-    /// Identifies the current chain. Each of its snapshots has a clone.
+pub(in crate::dev) struct LoadHistory {
+    /// Identifies the current chain by pointer. Each of its snapshots has a clone, so the reference
+    /// count shows whether any is left.
     identity: Arc<()>,
-    files: Files,
+    files: LoadedFiles,
     /// Oldest first.
-    earlier: Vec<Earlier>,
+    replaced: Vec<ReplacedChain>,
 }
 
 /// A chain that a load has replaced.
 #[derive(Debug)]
-struct Earlier {
+struct ReplacedChain {
     identity: Arc<()>,
-    files: Files,
-    touched: Option<Touched>,
+    files: LoadedFiles,
+    touched: Option<TouchedKeys>,
     chain: Chain,
 }
 
 /// The part of a snapshot that concerns dumps.
 #[derive(Debug)]
-pub(in crate::dev) struct Mark {
+pub(in crate::dev) struct LoadMarker {
     identity: Arc<()>,
     touched: usize,
 }
@@ -55,8 +56,12 @@ impl Builder {
     pub fn dump(&self) -> Result<Option<StateDump>, StorageError> {
         let Some(capture) = self.capture() else { return Ok(None) };
         let (mut json, engine) = (Vec::new(), self.chain.engine());
-        let written =
-            capture.write(&mut json, engine, (Extent::Head, u64::MAX), &mut Traced::default());
+        let written = capture.write(
+            &mut json,
+            engine,
+            (DumpScope::Head, u64::MAX),
+            &mut TraceCache::default(),
+        );
         let dump = written.and_then(|()| StateDump::parse(&json).map_err(io::Error::other));
         dump.map(Some).map_err(|source| StorageError::Io { path: PathBuf::new(), source })
     }
@@ -81,7 +86,7 @@ impl Builder {
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn load(&mut self, dump: StateDump) -> Result<(), StorageError> {
-        let contents = &dump.kept.contents;
+        let contents = &dump.file.contents;
         self.chain.reader().view().read_accounts(contents.accounts.keys().copied());
         if let Some(dev) = &self.tracker().dev {
             contents.accounts.values().for_each(|account| dev.announce_code(&account.code));
@@ -93,19 +98,20 @@ impl Builder {
             None => self.load_accounts(&dump)?,
         }
         let (view, files) = (self.chain.reader().view(), &mut self.tracker_mut().loads.files);
-        files.all.retain(|older| !dump.kept.replaces(older));
-        files.all.push(Arc::clone(&dump.kept));
-        let mut aside = Vec::new();
+        files.all.retain(|older| !dump.file.replaces(older));
+        files.all.push(Arc::clone(&dump.file));
+        let mut side_blocks = Vec::new();
         for hash in files.hashes() {
             let number = view.number(hash)?;
-            aside.extend(number.is_none_or(|number| is_remote(&view, number)).then_some(hash));
+            side_blocks
+                .extend(number.is_none_or(|number| is_remote(&view, number)).then_some(hash));
         }
-        files.aside = aside.into();
+        files.side_blocks = side_blocks.into();
         Ok(())
     }
 
     fn load_accounts(&mut self, dump: &StateDump) -> Result<(), StorageError> {
-        for (&address, account) in &dump.kept.contents.accounts {
+        for (&address, account) in &dump.file.contents.accounts {
             let nonce = self.state().account(address)?.unwrap_or_default().nonce;
             self.edit(address, Edit::Balance(account.balance))?;
             self.edit(address, Edit::Nonce(account.nonce.max(nonce)))?;
@@ -117,22 +123,23 @@ impl Builder {
         Ok(())
     }
 
-    fn load_chain(&mut self, dump: &StateDump, touched: Touched) -> Result<(), StorageError> {
-        let (view, is_free) = (self.chain.reader().view(), self.chosen_base_fee() == Some(0));
-        let accounts = merged(&view, &touched, &dump.kept.contents.accounts)?;
-        let chain = match own_head(&view, dump)? {
-            Some(number) => self.chain.copy_until(number, assigned(&accounts))?,
+    fn load_chain(&mut self, dump: &StateDump, touched: TouchedKeys) -> Result<(), StorageError> {
+        let (view, has_zero_base_fee) =
+            (self.chain.reader().view(), self.chosen_base_fee() == Some(0));
+        let accounts = merged(&view, &touched, &dump.file.contents.accounts)?;
+        let chain = match retained_head(&view, dump)? {
+            Some(number) => self.chain.copy_until(number, diff_from_empty(&accounts))?,
             None => {
-                let invented = [invented_head(&view.head().header, dump)];
+                let synthetic = [synthetic_head(&view.head().header, dump)];
                 let blocks = Some(&dump.history.blocks[..]).filter(|blocks| !blocks.is_empty());
-                let blocks = blocks.unwrap_or(&invented);
+                let blocks = blocks.unwrap_or(&synthetic);
                 let remote = blocks.partition_point(|it| is_remote(&view, it.block.number()));
                 let states = changes(dump, &accounts, view.fork().is_some());
                 self.chain.copy_with(&blocks[remote..], states)?
             }
         };
         // Earlier states of the new chain can have any of these keys.
-        let mut keys = Touched::default();
+        let mut keys = TouchedKeys::default();
         let oldest = dump.states.ends.iter().flat_map(|(oldest, _)| oldest);
         for (address, account) in accounts.iter().chain(oldest) {
             keys.insert(0, *address, None);
@@ -140,25 +147,34 @@ impl Builder {
         }
         dump.states.changes.iter().for_each(|changes| keys.add(0, changes));
 
-        let Loads { identity, files, earlier } = &mut self.tracker_mut().loads;
+        let LoadHistory { identity, files, replaced } = &mut self.tracker_mut().loads;
         let (identity, files) = (mem::take(identity), files.clone());
-        // A reset needs the first chain.
-        let mut is_first = true;
-        earlier.retain(|it| mem::take(&mut is_first) || Arc::strong_count(&it.identity) > 1);
+        // A reset needs the first chain. The others stay only while a snapshot refers to them.
+        let is_first = replaced.is_empty();
+        if !is_first {
+            let later = replaced.split_off(1);
+            replaced.extend(later.into_iter().filter(|it| Arc::strong_count(&it.identity) > 1));
+        }
         let chain = self.switch_to(chain);
         let touched = self.tracker_mut().touched.replace(keys);
         if is_first || Arc::strong_count(&identity) > 1 {
-            self.tracker_mut().loads.earlier.push(Earlier { identity, files, touched, chain });
+            self.tracker_mut().loads.replaced.push(ReplacedChain {
+                identity,
+                files,
+                touched,
+                chain,
+            });
         }
         if self.head().hash != view.head().hash {
             // A base fee of zero stays zero.
-            self.next_block = NextBlock { base_fee: is_free.then_some(0), ..NextBlock::default() };
+            self.next_block =
+                NextBlock { base_fee: has_zero_base_fee.then_some(0), ..NextBlock::default() };
         }
-        self.follow_environment(dump.kept.contents.block.as_ref());
-        self.follow_head(None, Vec::new())
+        self.apply_environment(dump.file.contents.block.as_ref());
+        self.update_pool(None, Vec::new())
     }
 
-    fn follow_environment(&mut self, environment: Option<&Environment>) {
+    fn apply_environment(&mut self, environment: Option<&Environment>) {
         let time = self.head().header.timestamp;
         if time > self.clock.now() {
             self.clock.restart_at(time, false);
@@ -172,41 +188,43 @@ impl Builder {
 
     /// Lets the builder and all readers continue with `chain`. Returns the chain before.
     fn switch_to(&mut self, mut chain: Chain) -> Chain {
-        chain.take_over(&self.shared.reader);
+        chain.attach_reader(&self.shared.reader);
         self.preview = None;
         mem::replace(&mut self.chain, chain)
     }
 
     /// Returns to the chain at `index` of the earlier ones, and forgets all later chains.
     fn return_to_chain(&mut self, index: usize) {
-        let Some(earlier) = self.tracker_mut().loads.earlier.drain(index..).next() else { return };
+        let Some(replaced) = self.tracker_mut().loads.replaced.drain(index..).next() else {
+            return;
+        };
         let Tracker { loads, touched, .. } = self.tracker_mut();
         (loads.identity, loads.files, *touched) =
-            (earlier.identity, earlier.files, earlier.touched);
-        self.switch_to(earlier.chain);
+            (replaced.identity, replaced.files, replaced.touched);
+        self.switch_to(replaced.chain);
     }
 
-    pub(in crate::dev) fn mark(&self) -> Mark {
-        let touched = self.tracker().touched.as_ref().map_or(0, Touched::len);
-        Mark { identity: Arc::clone(&self.tracker().loads.identity), touched }
+    pub(in crate::dev) fn load_marker(&self) -> LoadMarker {
+        let touched = self.tracker().touched.as_ref().map_or(0, TouchedKeys::len);
+        LoadMarker { identity: Arc::clone(&self.tracker().loads.identity), touched }
     }
 
     /// As [`Chain::restore`], also across loads.
     pub(in crate::dev) fn restore(
         &mut self,
         snapshot: &Snapshot,
-        mark: &Mark,
+        load_marker: &LoadMarker,
     ) -> Result<bool, StorageError> {
-        let is_marked = |it: &Earlier| Arc::ptr_eq(&it.identity, &mark.identity);
-        if let Some(index) = self.tracker().loads.earlier.iter().position(is_marked) {
-            if !self.tracker().loads.earlier[index].chain.has(snapshot.hash)? {
+        let is_marked = |it: &ReplacedChain| Arc::ptr_eq(&it.identity, &load_marker.identity);
+        if let Some(index) = self.tracker().loads.replaced.iter().position(is_marked) {
+            if !self.tracker().loads.replaced[index].chain.has(snapshot.hash)? {
                 return Ok(false);
             }
             self.return_to_chain(index);
         }
         let is_restored = self.chain.restore(snapshot)?;
         if let Some(touched) = self.tracker_mut().touched.as_mut().filter(|_| is_restored) {
-            touched.truncate(mark.touched);
+            touched.truncate(load_marker.touched);
         }
         Ok(is_restored)
     }
@@ -214,12 +232,12 @@ impl Builder {
     /// Returns to the chain before all loads, which the caller then resets to its first block.
     pub(in crate::dev) fn unload(&mut self) {
         self.return_to_chain(0);
-        self.tracker_mut().loads = Loads::default();
-        self.tracker_mut().touched = self.tracker().dev.as_deref().map(Touched::of);
+        self.tracker_mut().loads = LoadHistory::default();
+        self.tracker_mut().touched = self.tracker().dev.as_deref().map(TouchedKeys::of);
     }
 }
 
-/// Whether block `number` belongs to the chain that a fork continues.
+/// Whether block `number` belongs to a fork's upstream chain.
 fn is_remote(view: &ChainView, number: u64) -> bool {
     view.fork().is_some_and(|fork| number <= fork.state().number())
 }
@@ -227,7 +245,7 @@ fn is_remote(view: &ChainView, number: u64) -> bool {
 /// The accounts that the chain has changed, with `loaded` on top of them.
 fn merged(
     view: &Arc<ChainView>,
-    touched: &Touched,
+    touched: &TouchedKeys,
     loaded: &Accounts,
 ) -> Result<Accounts, StorageError> {
     let state = view.state();
@@ -245,7 +263,7 @@ fn merged(
 }
 
 /// The block of the chain that stays the head after the load; `None` if the dump brings another one.
-fn own_head(view: &ChainView, dump: &StateDump) -> Result<Option<u64>, StorageError> {
+fn retained_head(view: &ChainView, dump: &StateDump) -> Result<Option<u64>, StorageError> {
     let head = view.head().header.number;
     let Some(height) = dump.history.height else { return Ok(Some(head)) };
     if is_remote(view, height) {
@@ -258,23 +276,24 @@ fn own_head(view: &ChainView, dump: &StateDump) -> Result<Option<u64>, StorageEr
     Ok(view.number(loaded.block.hash)?.filter(|number| *number > view.earliest_state()))
 }
 
-/// A head for an old dump, which has a height but no blocks. It has the same fields as `model`.
-fn invented_head(model: &Header, dump: &StateDump) -> LoadedBlock {
-    let environment = dump.kept.contents.block.clone().unwrap_or_default();
+/// A head for an old dump, which has a height but no blocks. It has the same optional fields as
+/// `template`.
+fn synthetic_head(template: &Header, dump: &StateDump) -> LoadedBlock {
+    let environment = dump.file.contents.block.clone().unwrap_or_default();
     let base_fee = environment.basefee.map(|fee| fee.saturating_to());
     let header = Header {
         number: dump.history.height.unwrap_or_default(),
-        timestamp: environment.timestamp.map_or(model.timestamp, |time| time.to()),
-        gas_limit: model.gas_limit,
+        timestamp: environment.timestamp.map_or(template.timestamp, |time| time.to()),
+        gas_limit: template.gas_limit,
         mix_hash: environment.prevrandao.unwrap_or_default(),
-        base_fee_per_gas: model.base_fee_per_gas.map(|fee| base_fee.unwrap_or(fee)),
-        withdrawals_root: model.withdrawals_root.map(|_| EMPTY_ROOT_HASH),
-        blob_gas_used: model.blob_gas_used.map(|_| 0),
-        excess_blob_gas: model.excess_blob_gas.map(|_| 0),
-        parent_beacon_block_root: model.parent_beacon_block_root,
-        requests_hash: model.requests_hash,
-        block_access_list_hash: model.block_access_list_hash,
-        slot_number: model.slot_number,
+        base_fee_per_gas: template.base_fee_per_gas.map(|fee| base_fee.unwrap_or(fee)),
+        withdrawals_root: template.withdrawals_root.map(|_| EMPTY_ROOT_HASH),
+        blob_gas_used: template.blob_gas_used.map(|_| 0),
+        excess_blob_gas: template.excess_blob_gas.map(|_| 0),
+        parent_beacon_block_root: template.parent_beacon_block_root,
+        requests_hash: template.requests_hash,
+        block_access_list_hash: template.block_access_list_hash,
+        slot_number: template.slot_number,
         ..Header::default()
     };
     let (hash, withdrawals) = (header.hash_slow(), header.withdrawals_root.map(|_| <_>::default()));
@@ -285,12 +304,16 @@ fn invented_head(model: &Header, dump: &StateDump) -> LoadedBlock {
 
 /// The changes that lead from the current state through the earlier states of `dump` to `accounts`.
 fn changes(dump: &StateDump, accounts: &Accounts, is_forked: bool) -> Vec<StateDiff> {
-    let Some((oldest, newest)) = &dump.states.ends else { return vec![assigned(accounts)] };
+    let Some((oldest, newest)) = &dump.states.ends else { return vec![diff_from_empty(accounts)] };
     let mut oldest = oldest.clone();
-    // In a fork, a state lists only what differs from the other chain.
+    // In a fork, a state lists only what differs from the upstream chain.
     if !is_forked {
-        add_missing(&mut oldest, &dump.kept.contents.accounts);
+        add_missing(&mut oldest, &dump.file.contents.accounts);
     }
     let between_ends = dump.states.changes.iter().cloned();
-    [assigned(&oldest)].into_iter().chain(between_ends).chain([between(newest, accounts)]).collect()
+    [diff_from_empty(&oldest)]
+        .into_iter()
+        .chain(between_ends)
+        .chain([diff_between(newest, accounts)])
+        .collect()
 }

@@ -10,9 +10,9 @@ use serde_json::{Value, json, value::RawValue};
 use warpline_primitives::StateDiff;
 
 use super::{
-    accounts::{Accounts, DumpedAccount, between},
+    accounts::{Accounts, DumpedAccount, diff_between},
     blocks::History,
-    kept::Kept,
+    loaded_files::LoadedFile,
 };
 
 /// The states of the consecutive blocks before the head of a file.
@@ -48,17 +48,17 @@ enum Code {
 
 impl EarlierStates {
     /// Reads the states from the parent of the head backwards, until one is missing or has an unknown form.
-    pub(super) fn read(kept: &Kept, history: &History) -> Self {
+    pub(super) fn read(file: &LoadedFile, history: &History) -> Self {
         let mut states = Self::default();
         for (index, child) in history.blocks.iter().enumerate().rev() {
             // The parent of the first block is not in the file. It can be the block of a fork.
             let (hash, parent) = (child.block.header.parent_hash, history.blocks[..index].last());
-            let text = kept.state(&hash).filter(|_| parent.is_none_or(|it| it.block.hash == hash));
+            let text = file.state(&hash).filter(|_| parent.is_none_or(|it| it.block.hash == hash));
             let Some(state) = text.and_then(accounts) else { break };
             match &mut states.ends {
                 None => states.ends = Some((state.clone(), state)),
                 Some((oldest, _)) => {
-                    states.changes.push(between(&state, oldest));
+                    states.changes.push(diff_between(&state, oldest));
                     *oldest = state;
                 }
             }
@@ -92,13 +92,13 @@ fn accounts(text: &RawValue) -> Option<Accounts> {
 
 /// A state as anvil reads it.
 #[derive(Serialize)]
-pub(super) struct Written<'a> {
+pub(super) struct SnapshotJson<'a> {
     accounts: BTreeMap<Address, Value>,
     storage: BTreeMap<Address, &'a BTreeMap<U256, U256>>,
     block_hashes: BTreeMap<U64, B256>,
 }
 
-impl<'a> Written<'a> {
+impl<'a> SnapshotJson<'a> {
     pub(super) fn new(accounts: &'a Accounts, block_hashes: BTreeMap<U64, B256>) -> Self {
         let info = |DumpedAccount { nonce, balance, code, .. }: &DumpedAccount| {
             let (code_hash, code) = (keccak256(code), analysed(code));

@@ -1,6 +1,7 @@
 //! The accounts and slots that a chain has changed.
 //!
-//! The database sorts its state by hashes, from which no address follows. So the builder remembers the keys.
+//! The database has only hashed keys, without their preimages. So the builder records the keys that
+//! a dump needs.
 
 use alloy_primitives::{Address, Bytes, U256, map::IndexMap};
 use warpline_primitives::{StateDiff, StateSource as _};
@@ -11,20 +12,20 @@ use crate::{Chain, ChainState, DevAccounts};
 
 /// Accounts and slots in the order of their first changes, each with the first block whose state may have it.
 #[derive(Clone, Debug, Default)]
-pub(in crate::dev) struct Touched(IndexMap<(Address, Option<U256>), u64>);
+pub(in crate::dev) struct TouchedKeys(IndexMap<(Address, Option<U256>), u64>);
 
-impl Touched {
+impl TouchedKeys {
     /// The accounts that a new chain has.
     pub(in crate::dev) fn of(dev: &DevAccounts) -> Self {
         let accounts = dev.addresses().into_iter().map(|address| (address, None));
-        Self(accounts.chain(dev.first_keys.iter().copied()).map(|key| (key, 0)).collect())
+        Self(accounts.chain(dev.genesis_keys.iter().copied()).map(|key| (key, 0)).collect())
     }
 
     /// The keys of a chain at the start of the node. `None` if an earlier process has made blocks of it.
     pub(in crate::dev) fn at_start(dev: &DevAccounts, chain: &Chain) -> Option<Self> {
         let (mut touched, head) = (Self::of(dev), chain.head().header.number);
         if head > chain.reader().view().first_block() {
-            // A fork can begin with a part of a block of the other chain.
+            // A fork can begin with a part of a block of the upstream chain.
             touched.add(head, &chain.changes_of_fork()?);
         }
         Some(touched)

@@ -14,7 +14,7 @@ use warpline_engine::{Engine, ExecutionError};
 use warpline_primitives::{Receipt, RecoveredBlock};
 use warpline_storage::StorageError;
 
-use super::contents::Text;
+use super::contents::RawJson;
 use crate::{
     ChainState,
     rollup::{self, ReceiptJson},
@@ -38,7 +38,7 @@ pub(super) fn mined(
     block: &RecoveredBlock,
     receipts: &[Receipt],
     calls: &[Vec<CallTraceNode>],
-) -> serde_json::Result<Vec<Text>> {
+) -> serde_json::Result<Vec<RawJson>> {
     let mut gas_before = 0;
     let transactions = block.transactions.iter().zip(receipts).enumerate();
     let mined = transactions.map(|(index, (transaction, receipt))| {

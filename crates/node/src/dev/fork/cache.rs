@@ -1,7 +1,7 @@
 //! Files with the values that earlier forks have read, one for each block.
 //!
-//! The ending of a file's name is its version: `jsonl` is version 1. Another format needs another
-//! ending, because several releases may share the folder.
+//! The file extension is the format's version: `jsonl` is version 1. Another format needs another
+//! extension, because several releases may share the folder.
 
 use std::{
     fs::{self, File},
@@ -17,16 +17,16 @@ use serde::{Deserialize, Serialize};
 use super::{
     Keys,
     header::RemoteHeader,
-    values::{Record, Values},
+    values::{Record, StateCache},
 };
 
 /// Upper bound on the size of all files. The oldest ones are deleted first.
 const MAX_BYTES: u64 = 1 << 30;
 
-/// No chain replaces blocks of this age.
+/// A block of this age counts as final.
 const FINAL_AGE: Duration = Duration::from_secs(3600);
 
-/// Keys that a fork reads because an earlier one has read them, at most.
+/// Upper bound on the keys that a fork prefetches because an earlier fork has read them.
 const MAX_LAST_KEYS: usize = 2_000;
 
 /// A folder for the values of other chains.
@@ -45,14 +45,14 @@ impl ForkCache {
     }
 
     fn path(&self, number: u64, is_proven: bool) -> PathBuf {
-        let ending = if is_proven { "proven.jsonl" } else { "jsonl" };
-        self.folder.join(format!("{}-{number}.{ending}", self.name))
+        let extension = if is_proven { "proven.jsonl" } else { "jsonl" };
+        self.folder.join(format!("{}-{number}.{extension}", self.name))
     }
 
     /// Returns the values of block `number`, if there are any. Further values are saved in the same file.
-    pub(super) fn load(&self, number: u64, is_proven: bool) -> Option<(Start, Values)> {
+    pub(super) fn load(&self, number: u64, is_proven: bool) -> Option<(ForkBlock, StateCache)> {
         let path = self.path(number, is_proven);
-        let (mut start, mut values) = (None, Values::default());
+        let (mut start, mut values) = (None, StateCache::default());
         for record in records(&path) {
             match record {
                 Record::Start(it) | Record::HashedStart(it) => start = Some(*it),
@@ -60,17 +60,17 @@ impl ForkCache {
             }
         }
         let start = start.filter(|start| start.header.number == number)?;
-        values.forget_without_code();
+        values.evict_accounts_without_code();
         let file = File::options().append(true).open(path).ok();
-        // A killed process may have left a line without an end.
+        // A killed process may have left a torn line.
         let file = file.and_then(|mut file| file.write_all(b"\n").ok().map(|()| file));
         values.save_in(file);
         Some((start, values))
     }
 
     /// Creates the file of a block.
-    pub(super) fn create(&self, start: &Start, is_proven: bool) -> Values {
-        let mut values = Values::default();
+    pub(super) fn create(&self, start: &ForkBlock, is_proven: bool) -> StateCache {
+        let mut values = StateCache::default();
         let path = self.path(start.header.number, is_proven);
         let file = fs::create_dir_all(&self.folder)
             .and_then(|()| remove_old(&self.folder))
@@ -143,9 +143,9 @@ fn remove_old(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// What a fork must know about the other chain when it starts.
+/// The upstream block at which a fork starts.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(super) struct Start {
+pub(super) struct ForkBlock {
     pub(super) chain_id: u64,
     pub(super) header: Header,
     /// The hash of the block, if it does not follow from `header`.
@@ -158,7 +158,7 @@ pub(super) struct Start {
     pub(super) is_final: bool,
 }
 
-impl Start {
+impl ForkBlock {
     pub(super) fn new(chain_id: u64, block: &RemoteHeader, nonces: AddressMap<u64>) -> Self {
         let header = block.header();
         let other_hash = block.hash().filter(|hash| *hash != header.hash_slow());

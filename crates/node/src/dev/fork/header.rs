@@ -8,7 +8,7 @@ use alloy_primitives::{B256, U64, U256};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 
-/// A block of the other chain, as `eth_getBlockByNumber` returns it.
+/// A block of the upstream chain, as `eth_getBlockByNumber` returns it.
 #[derive(Debug, Deserialize)]
 pub(super) struct RemoteHeader {
     number: U64,

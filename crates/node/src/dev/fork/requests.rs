@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use warpline_replay::{FetchError, RpcAnswer, RpcRequest, ask, decode};
 use warpline_trie::StateTrie;
 
-use super::{ForkError, Keys, RemoteState, cache::Start, header::RemoteHeader};
+use super::{ForkError, Keys, RemoteState, cache::ForkBlock, header::RemoteHeader};
 use crate::follow::Connection;
 
 /// Number of requests per thread. Most nodes accept 100 in a batch.
@@ -20,9 +20,9 @@ const MAX_THREADS: usize = 8;
 const SLOTS_PER_PROOF: usize = 256;
 
 /// The codes with which providers refuse too many requests.
-const RATE_LIMITS: [i64; 4] = [429, -32005, -32007, -32016];
+const RATE_LIMIT_CODES: [i64; 4] = [429, -32005, -32007, -32016];
 
-/// How the versions of development nodes begin.
+/// The prefixes of `web3_clientVersion` that identify development nodes.
 const DEVELOPMENT_NODES: [&str; 4] = ["anvil", "hardhat", "ganache", "ethereumjs"];
 
 /// The answers to many requests, in their order.
@@ -33,7 +33,7 @@ pub(super) struct Answers {
 }
 
 /// Sends requests, in several batches at the same time if there are many.
-pub(super) fn ask_all(
+pub(super) fn send_batches(
     connection: &Connection,
     requests: &[RpcRequest],
 ) -> Result<Answers, FetchError> {
@@ -64,14 +64,15 @@ impl Answers {
     }
 }
 
-/// Asks for the block from which a chain continues, and for the nonces of `accounts`. Also returns whether the
-/// other node is a development node. `known_id` replaces a chain id that the node does not tell.
-pub(super) fn ask_start(
+/// Asks for the block from which a chain continues, and for the nonces of `accounts`. Also returns
+/// whether the upstream node is a development node. `known_id` replaces a chain id that the node
+/// does not tell.
+pub(super) fn fetch_fork_block(
     connection: &Connection,
     block: Option<u64>,
     accounts: &[Address],
     known_id: Option<u64>,
-) -> Result<(Start, bool), ForkError> {
+) -> Result<(ForkBlock, bool), ForkError> {
     let tag = block.map_or(BlockNumberOrTag::Latest, BlockNumberOrTag::Number);
     let mut requests = vec![
         RpcRequest { method: "eth_chainId", params: json!([]) },
@@ -82,7 +83,7 @@ pub(super) fn ask_start(
         method: "eth_getTransactionCount",
         params: json!([address, tag]),
     }));
-    let mut answers = ask_all(connection, &requests)?;
+    let mut answers = send_batches(connection, &requests)?;
     let chain_id = answers.next::<U64>("eth_chainId").map(|id| id.to());
     let chain_id = chain_id.or_else(|error| known_id.ok_or(error))?;
     let header = match answers.next::<Option<RemoteHeader>>("eth_getBlockByNumber")? {
@@ -90,7 +91,7 @@ pub(super) fn ask_start(
         // Some nodes call a block the latest one before it has a hash.
         Some(header) if block.is_none() => {
             let parent = header.number().saturating_sub(1);
-            return ask_start(connection, Some(parent), accounts, known_id);
+            return fetch_fork_block(connection, Some(parent), accounts, known_id);
         }
         _ => {
             let name = block.map_or_else(|| "latest".to_owned(), |it| it.to_string());
@@ -104,7 +105,7 @@ pub(super) fn ask_start(
         let nonce: U64 = answers.next("eth_getTransactionCount")?;
         nonces.insert(*address, nonce.to());
     }
-    Ok((Start::new(chain_id, &header, nonces), is_development))
+    Ok((ForkBlock::new(chain_id, &header, nonces), is_development))
 }
 
 /// An answer to `eth_getProof`.
@@ -120,7 +121,8 @@ struct SlotProof {
     proof: Vec<Bytes>,
 }
 
-/// Names the setting without which reth proves only the state of its newest block.
+/// Adds advice to reth's error about its proof window, which by default covers only the newest
+/// block.
 fn with_proof_window(mut error: FetchError) -> FetchError {
     if let FetchError::Refused { fault, .. } = &mut error
         && fault.message.contains("proof window")
@@ -134,7 +136,7 @@ fn with_proof_window(mut error: FetchError) -> FetchError {
 impl RemoteState {
     /// The block in the form that state methods take. A hash (EIP-1898) names it even after a reorganisation.
     pub(super) fn block(&self) -> Value {
-        match self.takes_hashes.load(Ordering::Relaxed) {
+        match self.supports_block_hash.load(Ordering::Relaxed) {
             true => json!({ "blockHash": self.hash }),
             false => json!(U64::from(self.number())),
         }
@@ -146,13 +148,17 @@ impl RemoteState {
         if keys.accounts.is_empty() && keys.slots.is_empty() {
             return Ok(());
         }
-        let read = || self.learn(keys, &mut ask_all(&self.connection(), &self.requests(keys))?);
-        let by_hash = self.takes_hashes.load(Ordering::Relaxed);
+        let read = || {
+            self.cache_answers(keys, &mut send_batches(&self.connection(), &self.requests(keys))?)
+        };
+        let by_hash = self.supports_block_hash.load(Ordering::Relaxed);
         match read() {
             Err(ForkError::Fetch(FetchError::Refused { fault, .. }))
-                if by_hash && !RATE_LIMITS.contains(&fault.code) && self.needs_numbers() =>
+                if by_hash
+                    && !RATE_LIMIT_CODES.contains(&fault.code)
+                    && self.rejects_block_hash() =>
             {
-                self.takes_hashes.store(false, Ordering::Relaxed);
+                self.supports_block_hash.store(false, Ordering::Relaxed);
                 read()
             }
             result => result,
@@ -160,7 +166,7 @@ impl RemoteState {
     }
 
     /// Whether the node refuses the hash of the block in state methods, although the block is part of its chain.
-    fn needs_numbers(&self) -> bool {
+    fn rejects_block_hash(&self) -> bool {
         let (connection, number) = (self.connection(), U64::from(self.number()));
         let by_hash = json!([Address::ZERO, { "blockHash": self.hash }]);
         let balance = ask::<Value>(&connection, "eth_getBalance", by_hash);
@@ -189,9 +195,13 @@ impl RemoteState {
     }
 
     /// Remembers the answers to [`requests`](Self::requests).
-    pub(super) fn learn(&self, keys: &Keys, answers: &mut Answers) -> Result<(), ForkError> {
+    pub(super) fn cache_answers(
+        &self,
+        keys: &Keys,
+        answers: &mut Answers,
+    ) -> Result<(), ForkError> {
         if self.verify {
-            return self.learn_proofs(keys, answers);
+            return self.cache_proven(keys, answers);
         }
         let mut values = self.values.lock();
         for address in &keys.accounts {
@@ -232,7 +242,7 @@ impl RemoteState {
     }
 
     /// Reads all values from the proofs, which the state root authenticates.
-    fn learn_proofs(&self, keys: &Keys, answers: &mut Answers) -> Result<(), ForkError> {
+    fn cache_proven(&self, keys: &Keys, answers: &mut Answers) -> Result<(), ForkError> {
         let mut codes = Vec::<(Address, Bytes)>::new();
         for address in &keys.accounts {
             codes.push((*address, answers.next("eth_getCode")?));
@@ -269,7 +279,7 @@ impl RemoteState {
                 params: json!([U64::from(number), false]),
             })
             .collect();
-        let mut answers = ask_all(&self.connection(), &requests)?;
+        let mut answers = send_batches(&self.connection(), &requests)?;
         let (mut hashes, mut parents) = (Vec::new(), Vec::new());
         for number in number..last {
             let block: Option<RemoteHeader> = answers.next("eth_getBlockByNumber")?;

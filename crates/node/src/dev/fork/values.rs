@@ -1,4 +1,4 @@
-//! The values of another node's state that are known here, and their copy on disk.
+//! Caches the state that a fork has fetched from its upstream node, in memory and on disk.
 //!
 //! The file of a block has a line for each value that an execution has read. It omits the other values that the
 //! node has sent. So the next fork of a newer block knows which keys to read.
@@ -13,20 +13,20 @@ use alloy_primitives::{
 use serde::{Deserialize, Serialize};
 use warpline_primitives::Account;
 
-use super::{Keys, cache::Start};
+use super::{Keys, cache::ForkBlock};
 
 /// Values of the state after one block.
 #[derive(Debug, Default)]
-pub(super) struct Values {
-    accounts: AddressMap<Value<Option<Account>>>,
-    slots: HashMap<(Address, U256), Value<U256>>,
-    codes: B256Map<Value<Bytes>>,
+pub(super) struct StateCache {
+    accounts: AddressMap<Cached<Option<Account>>>,
+    slots: HashMap<(Address, U256), Cached<U256>>,
+    codes: B256Map<Cached<Bytes>>,
     hashes: BTreeMap<u64, B256>,
     file: Option<File>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Value<T> {
+struct Cached<T> {
     value: T,
     /// Whether the file has the value.
     is_saved: bool,
@@ -35,9 +35,10 @@ struct Value<T> {
 /// A line of the file.
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) enum Record {
-    Start(Box<Start>),
-    /// A start with a hash of its own. Releases that would compute the hash cannot read this line.
-    HashedStart(Box<Start>),
+    Start(Box<ForkBlock>),
+    /// As `Start`, for a block whose hash does not follow from its header. Older releases would
+    /// compute a wrong hash, so they must not parse this line.
+    HashedStart(Box<ForkBlock>),
     Account(Address, Option<(U256, u64, B256)>),
     Code(Bytes),
     Slot(Address, U256, U256),
@@ -45,13 +46,13 @@ pub(super) enum Record {
 }
 
 impl Record {
-    pub(super) fn of_start(start: Start) -> Self {
+    pub(super) fn of_start(start: ForkBlock) -> Self {
         let record = if start.other_hash.is_some() { Self::HashedStart } else { Self::Start };
         record(Box::new(start))
     }
 }
 
-impl Values {
+impl StateCache {
     /// Saves every later read in `file`.
     pub(super) fn save_in(&mut self, file: Option<File>) {
         self.file = file;
@@ -67,13 +68,13 @@ impl Values {
                     nonce,
                     code_hash,
                 });
-                self.accounts.insert(address, Value { value: account, is_saved: true });
+                self.accounts.insert(address, Cached { value: account, is_saved: true });
             }
             Record::Code(code) => {
-                self.codes.insert(keccak256(&code), Value { value: code, is_saved: true });
+                self.codes.insert(keccak256(&code), Cached { value: code, is_saved: true });
             }
             Record::Slot(address, slot, value) => {
-                self.slots.insert((address, slot), Value { value, is_saved: true });
+                self.slots.insert((address, slot), Cached { value, is_saved: true });
             }
             Record::Hash(number, hash) => {
                 self.hashes.insert(number, hash);
@@ -82,7 +83,7 @@ impl Values {
     }
 
     /// Removes accounts whose code was on a damaged line.
-    pub(super) fn forget_without_code(&mut self) {
+    pub(super) fn evict_accounts_without_code(&mut self) {
         let codes = &self.codes;
         self.accounts.retain(|_, account| {
             account.value.is_none_or(|it| !it.has_code() || codes.contains_key(&it.code_hash))
@@ -97,15 +98,15 @@ impl Values {
         let code_hash = keccak256(&code);
         let account = Account { balance, nonce, code_hash };
         if !code.is_empty() {
-            self.codes.entry(code_hash).or_insert(Value { value: code, is_saved: false });
+            self.codes.entry(code_hash).or_insert(Cached { value: code, is_saved: false });
         }
         // Empty accounts do not exist (EIP-161).
         let value = (!account.is_empty()).then_some(account);
-        self.accounts.entry(address).or_insert(Value { value, is_saved: false });
+        self.accounts.entry(address).or_insert(Cached { value, is_saved: false });
     }
 
     pub(super) fn insert_slot(&mut self, address: Address, slot: U256, value: U256) {
-        self.slots.entry((address, slot)).or_insert(Value { value, is_saved: false });
+        self.slots.entry((address, slot)).or_insert(Cached { value, is_saved: false });
     }
 
     pub(super) fn insert_hash(&mut self, number: u64, hash: B256) {

@@ -42,8 +42,8 @@ fn account(
     Ok(TrieAccount { nonce, balance, storage_root, code_hash: account.code_hash })
 }
 
-/// Returns the code with this hash. Unknown code is empty, as in anvil. A fork asks the other node
-/// for code that it has not read yet.
+/// Returns the code with this hash. Unknown code is empty, as in anvil. A fork asks the upstream
+/// node for code that it has not read yet.
 fn code_by_hash(
     call: &Call,
     (hash, block): (B256, Option<BlockId>),
@@ -65,10 +65,10 @@ fn code_by_hash(
 /// A key of geth's database that does not name code.
 #[derive(Debug, thiserror::Error)]
 #[error("debug_dbGet reads only code: the key must be 0x63, followed by the 32 bytes of its hash")]
-struct NoKeyOfCode;
+struct NotACodeKey;
 
 /// Reads code by its key in geth's database. Provers of OP chains fetch code in this way.
 fn database_value(call: &Call, (key,): (Bytes,)) -> Result<Option<Bytes>, Fault> {
     let hash = key.strip_prefix(&[CODE_PREFIX]).and_then(|hash| B256::try_from(hash).ok());
-    Ok(code_by_hash(call, (hash.ok_or_else(|| Fault::invalid(NoKeyOfCode))?, None))?)
+    Ok(code_by_hash(call, (hash.ok_or_else(|| Fault::invalid(NotACodeKey))?, None))?)
 }

@@ -13,16 +13,16 @@ use serde_json::Value;
 
 use super::{
     Argument, ArgumentError, Call, Fault, Json, Node, Number, Registry, RpcError, Weight, at_most,
-    time::{MAX_TIME, set_next},
+    time::{MAX_TIMESTAMP_S, set_next},
 };
 use crate::{BuildError, Builder, Mining, Publish, rpc::methods::fees};
 
 /// The largest number of blocks in one call.
 const MAX_BLOCKS: u64 = 1_000_000;
 /// Time after which the sequencer's thread runs other tasks before it mines more blocks.
-const TURN: Duration = Duration::from_millis(50);
+const TIME_SLICE: Duration = Duration::from_millis(50);
 /// The longest interval between two blocks: a year.
-const MAX_INTERVAL: u64 = 365 * 24 * 3600;
+const MAX_INTERVAL_S: u64 = 365 * 24 * 3600;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -46,20 +46,20 @@ pub(super) fn register(methods: &mut Registry) {
         .asynchronous("anvil_setLoggingEnabled", set_logging);
 }
 
-/// Runs a `task` that chooses a value of the next block.
-pub(super) async fn choose<T: Send + 'static>(
+/// Runs a `task` that sets a parameter of the next block, and publishes the change.
+pub(super) async fn set_next_param<T: Send + 'static>(
     node: &Node,
     task: impl FnOnce(&mut Builder) -> T + Send + 'static,
 ) -> Result<T, RpcError> {
     node.with_builder(|builder| {
         let result = task(builder);
-        builder.announce();
+        builder.publish_next_params();
         result
     })
     .await
 }
 
-/// How the time passes between the blocks of an order.
+/// How the time passes between the blocks of a request.
 #[derive(Clone, Copy, Debug)]
 enum Spacing {
     /// The clock decides.
@@ -72,37 +72,37 @@ enum Spacing {
 
 /// The blocks that a client wants to be mined.
 #[derive(Clone, Copy, Debug)]
-struct Order {
+struct MineRequest {
     blocks: u64,
     /// The time of the first block.
     timestamp: Option<U256>,
     spacing: Spacing,
 }
 
-/// Mines in several turns, so that a long order does not block other clients. Returns the hashes of the
-/// blocks. There is no time limit: the order ends when its client disconnects.
-async fn mine_all(node: &Node, order: Order) -> Result<Vec<B256>, RpcError> {
+/// Mines in time slices, so that a long request does not block other clients. Returns the hashes of
+/// the blocks. There is no timeout: mining ends early only if the client disconnects.
+async fn mine_all(node: &Node, request: MineRequest) -> Result<Vec<B256>, RpcError> {
     let mut hashes = Vec::new();
     loop {
-        hashes = node.with_builder(move |builder| mine_turn(builder, order, hashes)).await??;
-        if hashes.len() as u64 == order.blocks {
+        hashes = node.with_builder(move |builder| mine_slice(builder, request, hashes)).await??;
+        if hashes.len() as u64 == request.blocks {
             return Ok(hashes);
         }
     }
 }
 
-/// Continues an order that has made the blocks with these hashes.
-fn mine_turn(
+/// Mines for one time slice. `hashes` has the blocks of the earlier slices.
+fn mine_slice(
     builder: &mut Builder,
-    order: Order,
+    request: MineRequest,
     mut hashes: Vec<B256>,
 ) -> Result<Vec<B256>, RpcError> {
     let start = Instant::now();
-    if let Some(time) = order.timestamp.filter(|_| hashes.is_empty()) {
+    if let Some(time) = request.timestamp.filter(|_| hashes.is_empty()) {
         set_next(builder, time)?;
     }
-    while (hashes.len() as u64) < order.blocks && start.elapsed() < TURN {
-        match order.spacing {
+    while (hashes.len() as u64) < request.blocks && start.elapsed() < TIME_SLICE {
+        match request.spacing {
             Spacing::BeforeEach(seconds) => _ = builder.increase_time(seconds),
             Spacing::Between(seconds) if !hashes.is_empty() => {
                 builder.clock.set_next(builder.head().header.timestamp.saturating_add(seconds));
@@ -128,7 +128,7 @@ impl Argument for Options {
     }
 }
 
-impl Order {
+impl MineRequest {
     fn of_options(options: Option<Options>) -> Result<Self, RpcError> {
         let (timestamp, blocks) = match options {
             None => (None, None),
@@ -139,9 +139,12 @@ impl Order {
         Ok(Self { blocks, timestamp, spacing: Spacing::Clock })
     }
 
-    fn spaced((blocks, interval): Series, spacing: fn(u64) -> Spacing) -> Result<Self, RpcError> {
+    fn spaced(
+        (blocks, interval): CountAndInterval,
+        spacing: fn(u64) -> Spacing,
+    ) -> Result<Self, RpcError> {
         let blocks = blocks.map_or(Ok(1), |blocks| at_most(MAX_BLOCKS, blocks))?;
-        let interval = interval.map(|interval| at_most(MAX_TIME, interval)).transpose()?;
+        let interval = interval.map(|interval| at_most(MAX_TIMESTAMP_S, interval)).transpose()?;
         Ok(Self { blocks, timestamp: None, spacing: interval.map_or(Spacing::Clock, spacing) })
     }
 }
@@ -151,7 +154,7 @@ async fn evm_mine(
     node: Arc<Node>,
     (options,): (Option<Options>,),
 ) -> Result<&'static str, RpcError> {
-    mine_all(&node, Order::of_options(options)?).await?;
+    mine_all(&node, MineRequest::of_options(options)?).await?;
     Ok("0x0")
 }
 
@@ -160,21 +163,21 @@ async fn mine_detailed(
     node: Arc<Node>,
     (options,): (Option<Options>,),
 ) -> Result<Vec<Value>, RpcError> {
-    let hashes = mine_all(&node, Order::of_options(options)?).await?;
+    let hashes = mine_all(&node, MineRequest::of_options(options)?).await?;
     node.on_pool(Weight::Heavy, move |call| detailed::blocks(call, &hashes)).await
 }
 
 /// A number of blocks, and an interval in seconds.
-type Series = (Option<Number>, Option<Number>);
+type CountAndInterval = (Option<Number>, Option<Number>);
 
-async fn mine(node: Arc<Node>, series: Series) -> Result<(), RpcError> {
-    mine_all(&node, Order::spaced(series, Spacing::BeforeEach)?).await.map(drop)
+async fn mine(node: Arc<Node>, params: CountAndInterval) -> Result<(), RpcError> {
+    mine_all(&node, MineRequest::spaced(params, Spacing::BeforeEach)?).await.map(drop)
 }
 
-/// anvil takes this name for `anvil_mine`.
-async fn hardhat_mine(node: Arc<Node>, series: Series) -> Result<(), RpcError> {
+/// In anvil, this is an alias of `anvil_mine`.
+async fn hardhat_mine(node: Arc<Node>, params: CountAndInterval) -> Result<(), RpcError> {
     let spacing = if node.follows_anvil() { Spacing::BeforeEach } else { Spacing::Between };
-    mine_all(&node, Order::spaced(series, spacing)?).await.map(drop)
+    mine_all(&node, MineRequest::spaced(params, spacing)?).await.map(drop)
 }
 
 /// Switches automatic mining on or off. Switching it on first mines a block of waiting
@@ -184,7 +187,7 @@ async fn set_automine(node: Arc<Node>, (is_on,): (bool,)) -> Result<(), RpcError
         match (is_on, builder.mining()) {
             (true, _) => {
                 builder.set_mining(Mining::Automatic);
-                builder.mine_waiting()?;
+                builder.mine_pending()?;
             }
             (false, Mining::Automatic) => builder.set_mining(Mining::Manual),
             (false, _) => {}
@@ -200,7 +203,7 @@ async fn automine(node: Arc<Node>, (): ()) -> Result<bool, RpcError> {
 
 /// Makes a block every few seconds; with 0, only on request.
 async fn set_interval(node: Arc<Node>, (seconds,): (Number,)) -> Result<(), RpcError> {
-    let mining = match at_most(MAX_INTERVAL, seconds)? {
+    let mining = match at_most(MAX_INTERVAL_S, seconds)? {
         0 => Mining::Manual,
         seconds => Mining::Interval(Duration::from_secs(seconds)),
     };
@@ -217,7 +220,7 @@ async fn interval(node: Arc<Node>, (): ()) -> Result<Option<u64>, RpcError> {
 }
 
 async fn set_coinbase(node: Arc<Node>, (address,): (Address,)) -> Result<(), RpcError> {
-    choose(&node, move |builder| builder.beneficiary = address).await
+    set_next_param(&node, move |builder| builder.beneficiary = address).await
 }
 
 async fn coinbase(node: Arc<Node>, (): ()) -> Result<Address, RpcError> {
@@ -259,7 +262,7 @@ async fn set_gas_limit(node: Arc<Node>, (limit,): (Number,)) -> Result<bool, Rpc
 
 /// Sets the random value of the next block.
 async fn set_prev_randao(node: Arc<Node>, (value,): (B256,)) -> Result<(), RpcError> {
-    choose(&node, move |builder| builder.next_block.prev_randao = Some(value)).await
+    set_next_param(&node, move |builder| builder.next_block.prev_randao = Some(value)).await
 }
 
 /// Switches the descriptions of blocks and calls on or off.
@@ -268,13 +271,13 @@ async fn set_logging(node: Arc<Node>, (is_on,): (bool,)) -> Result<(), RpcError>
     Ok(())
 }
 
-/// Removes all transactions from the pool.
+/// Removes all transactions from the mempool.
 fn drop_all(call: &Call, (): ()) -> Result<(), RpcError> {
     call.node.sequencer()?.drop_transactions(|_| true);
     Ok(())
 }
 
-/// Removes the transactions of a sender from the pool.
+/// Removes the transactions of a sender from the mempool.
 fn drop_from(call: &Call, (sender,): (Address,)) -> Result<(), RpcError> {
     call.node
         .sequencer()?
@@ -282,10 +285,11 @@ fn drop_from(call: &Call, (sender,): (Address,)) -> Result<(), RpcError> {
     Ok(())
 }
 
-/// Removes a transaction from the pool, and returns its hash if the pool had it.
+/// Removes a transaction from the mempool, and returns its hash if the mempool had it.
 async fn drop_transaction(node: Arc<Node>, (hash,): (B256,)) -> Result<Option<B256>, RpcError> {
     let sequencer = node.sequencer()?.clone();
-    // After a task, the sequencer reports the transactions that now wait for this nonce.
+    // This runs as a sequencer task, so that the sequencer then warns about transactions behind the
+    // nonce gap.
     let dropped = node.with_builder(move |_| {
         let mut hashes: B256Set =
             sequencer.with_pool(|pool| pool.leaving_with(&hash)).into_iter().collect();

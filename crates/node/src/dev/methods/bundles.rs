@@ -13,8 +13,8 @@ use warpline_calls::{
     series::{self, Done, Step},
 };
 
-use super::{Call, CallContext, Costly, Fault, Json, Registry, Request, RpcError, calls};
-use crate::rpc::methods::{parity::parts, to_json};
+use super::{BoundedJson, Call, CallContext, Fault, Json, Registry, Request, RpcError, calls};
+use crate::rpc::methods::{parity::replay_tracer, to_json};
 
 /// The seconds from the state of a bundle to its block, as in anvil.
 const SLOT_SECONDS: u64 = 12;
@@ -41,18 +41,25 @@ fn execute(
         .map_err(|error| RpcError::of_trace(error, deadline))
 }
 
-type Many =
-    (Costly<Vec<Bundle<Request>>>, Option<Json<StateContext>>, Option<Costly<StateOverride>>);
+type CallManyParams = (
+    BoundedJson<Vec<Bundle<Request>>>,
+    Option<Json<StateContext>>,
+    Option<BoundedJson<StateOverride>>,
+);
 
-/// Each bundle has the block of the one before it, one number and one second later.
-fn call_many(call: &Call, (Costly(bundles), place, state): Many) -> Result<Vec<Vec<Value>>, Fault> {
-    let place = place.map(|Json(place)| place).unwrap_or_default();
-    if place.transaction_index.is_some_and(|it| it.index().is_some()) {
+/// Each bundle inherits the block overrides of the previous one, with the number and the timestamp
+/// increased by one.
+fn call_many(
+    call: &Call,
+    (BoundedJson(bundles), state_context, state): CallManyParams,
+) -> Result<Vec<Vec<Value>>, Fault> {
+    let state_context = state_context.map(|Json(state_context)| state_context).unwrap_or_default();
+    if state_context.transaction_index.is_some_and(|it| it.index().is_some()) {
         return Err(Fault::invalid("transactionIndex must be -1: the calls run after the block"));
     } else if bundles.is_empty() {
         return Err(Fault::invalid("bundles are empty."));
     }
-    let context = CallContext::after(call, place.block_number)?;
+    let context = CallContext::after(call, state_context.block_number)?;
     let sizes: Vec<_> = bundles.iter().map(|it| it.transactions.len()).collect();
     let (mut steps, mut block) = (Vec::new(), BlockOverrides::default());
     for bundle in bundles {
@@ -63,7 +70,7 @@ fn call_many(call: &Call, (Costly(bundles), place, state): Many) -> Result<Vec<V
                 block: block.clone(),
                 tracing: None,
             });
-            // The calls share the hashes from here on.
+            // Overridden block hashes stay in effect for later calls, so they need no copy.
             block.block_hash = None;
         }
         block.number = Some(
@@ -98,7 +105,7 @@ fn merged(new: BlockOverrides, old: BlockOverrides) -> BlockOverrides {
 
 fn trace_many(
     call: &Call,
-    (Costly(calls), block): (Costly<Vec<(Request, Value)>>, Option<BlockId>),
+    (BoundedJson(calls), block): (BoundedJson<Vec<(Request, Value)>>, Option<BlockId>),
 ) -> Result<Box<RawValue>, RpcError> {
     let block = block.or(Some(BlockId::pending()));
     let context = CallContext::in_view(call, &call.view_of(block), block)?;
@@ -106,7 +113,7 @@ fn trace_many(
     for (request, types) in calls {
         steps.push(Step {
             request: request.without_mint(&call.node)?,
-            tracing: Some(parts(call, types)),
+            tracing: Some(replay_tracer(call, types)),
             ..Step::default()
         });
     }
@@ -118,7 +125,7 @@ fn trace_many(
 /// The argument of `eth_callBundle`, as Flashbots defines it.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Signed {
+struct BundleParams {
     txs: Vec<Bytes>,
     block_number: U64,
     state_block_number: Option<BlockId>,
@@ -129,7 +136,7 @@ struct Signed {
     base_fee: Option<U64>,
 }
 
-fn call_bundle(call: &Call, (Json(bundle),): (Json<Signed>,)) -> Result<Value, Fault> {
+fn call_bundle(call: &Call, (Json(bundle),): (Json<BundleParams>,)) -> Result<Value, Fault> {
     if bundle.txs.is_empty() {
         return Err(Fault::invalid("bundle missing txs"));
     }
@@ -167,7 +174,7 @@ fn call_bundle(call: &Call, (Json(bundle),): (Json<Signed>,)) -> Result<Value, F
         signed.push((tx, tip));
     }
     let (mut hash, mut results) = (Keccak256::new(), Vec::new());
-    let (mut all_gas, mut all_fees, mut all_rewards) = (0, U256::ZERO, U256::ZERO);
+    let (mut total_gas, mut total_fees, mut total_rewards) = (0, U256::ZERO, U256::ZERO);
     for ((tx, tip), Done { called, nonce, reward, .. }) in
         signed.into_iter().zip(execute(call, (&context, CallStyle::Geth), &steps, None)?)
     {
@@ -188,13 +195,13 @@ fn call_bundle(call: &Call, (Json(bundle),): (Json<Signed>,)) -> Result<Value, F
             "gasPrice": tip.to_string(), end: output});
         results.push(with_payments(result, fees, reward));
         hash.update(tx.tx_hash());
-        (all_gas, all_fees, all_rewards) =
-            (all_gas + called.gas_used, all_fees + fees, all_rewards + reward);
+        (total_gas, total_fees, total_rewards) =
+            (total_gas + called.gas_used, total_fees + fees, total_rewards + reward);
     }
-    let price = all_rewards.checked_div(U256::from(all_gas)).unwrap_or_default();
+    let price = total_rewards.checked_div(U256::from(total_gas)).unwrap_or_default();
     let answer = json!({"bundleHash": hash.finalize(), "bundleGasPrice": price.to_string(), "results": results,
-        "stateBlockNumber": context.header.number, "totalGasUsed": all_gas});
-    Ok(with_payments(answer, all_fees, all_rewards))
+        "stateBlockNumber": context.header.number, "totalGasUsed": total_gas});
+    Ok(with_payments(answer, total_fees, total_rewards))
 }
 
 fn with_payments(mut answer: Value, fees: U256, reward: U256) -> Value {

@@ -7,7 +7,7 @@ use alloy_rpc_types_eth::erc4337::{AccountStorage, TransactionConditional};
 use warpline_primitives::StateSource as _;
 use warpline_storage::StorageError;
 
-use super::{Call, Costly, Fault, Node, Registry, RpcError, Weight};
+use super::{BoundedJson, Call, Fault, Node, Registry, RpcError, Weight};
 use crate::rpc::methods::sending;
 
 /// ERC-7796's error code for a condition that does not hold.
@@ -19,7 +19,7 @@ pub(super) fn register(methods: &mut Registry) {
 
 async fn send(
     node: Arc<Node>,
-    (raw, Costly(conditions)): (Bytes, Costly<TransactionConditional>),
+    (raw, BoundedJson(conditions)): (Bytes, BoundedJson<TransactionConditional>),
 ) -> Result<B256, Fault> {
     if conditions != TransactionConditional::default() && !node.sequencer()?.mines_at_once() {
         return Err(Fault::invalid(
@@ -34,8 +34,10 @@ async fn send(
 
 fn violation(call: &Call, conditions: &TransactionConditional) -> Result<Option<String>, RpcError> {
     let view = call.view();
-    let (number, time) =
-        (view.head().header.number + 1, call.node.sequencer()?.upcoming(view.head()).timestamp);
+    let (number, time) = (
+        view.head().header.number + 1,
+        call.node.sequencer()?.next_block_env(view.head()).timestamp,
+    );
     if !conditions.matches_block_number(number) || !conditions.matches_timestamp(time) {
         return Ok(Some(format!(
             "the next block has the number {number} and the timestamp {time}"

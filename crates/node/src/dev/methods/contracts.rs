@@ -16,9 +16,9 @@ use crate::{ChainState, rpc::methods::Parent};
 const MAX_BLOCKS: usize = 256;
 /// The search ends when the blocks with calls have this much gas.
 const MAX_GAS: u64 = 100_000_000;
-/// The calls of fewer users may share a key by chance.
+/// With fewer users, calls may share a storage key by chance.
 const MIN_USERS: usize = 4;
-/// Longer code is a proxy only by ERC-1967.
+/// Longer code counts as a proxy only if it follows ERC-1967.
 const MAX_PROXY_BYTES: usize = 1_024;
 
 pub(super) fn register(methods: &mut Registry) {
@@ -54,7 +54,7 @@ struct Observed {
 }
 
 impl Observed {
-    /// An execution outranks a prediction.
+    /// Corrects the prediction of the static analysis with the observed conflicts (ADR 0075).
     const fn correct(self, predicted: Relation) -> Relation {
         match predicted {
             _ if self.users >= MIN_USERS && self.waiting * 2 > self.users => Relation::Always,
@@ -65,24 +65,25 @@ impl Observed {
     }
 }
 
-/// Executes the latest transactions to accounts that run `codes` again. Each user may have its own, as with a wallet.
+/// Executes the latest transactions to all accounts with these `codes` again. Each user may have an
+/// own instance, as with a smart wallet.
 fn observe(
     call: &Call,
     address: Address,
     codes: &[Bytes],
 ) -> Result<BTreeMap<[u8; 4], Observed>, RpcError> {
     let (view, mut blocks, mut gas) = (call.view(), Vec::new(), 0_u64);
-    let (state, mut twins) = (view.state(), BTreeMap::new());
+    let (state, mut has_same_code) = (view.state(), BTreeMap::new());
     for number in (view.first_block() + 1..=view.head().header.number).rev().take(MAX_BLOCKS) {
         let Some(block) = view.block(number)?.filter(|_| gas < MAX_GAS) else { break };
         let mut is_wanted = false;
         for to in
             block.transactions.iter().filter(|it| it.input().len() >= 4).filter_map(|it| it.to())
         {
-            if let btree_map::Entry::Vacant(entry) = twins.entry(to) {
+            if let btree_map::Entry::Vacant(entry) = has_same_code.entry(to) {
                 entry.insert(implementation(&state, to)? == codes);
             }
-            is_wanted |= twins[&to];
+            is_wanted |= has_same_code[&to];
         }
         if is_wanted {
             gas = gas.saturating_add(block.header.gas_used);
@@ -101,19 +102,20 @@ fn observe(
         (recording.execute().unwrap_or_default(), BTreeMap::<_, Vec<_>>::new());
     for it in executed
         .iter()
-        .filter(|it| it.is_success && !it.is_creation && twins.get(&it.to) == Some(&true))
+        .filter(|it| it.is_success && !it.is_creation && has_same_code.get(&it.to) == Some(&true))
     {
         it.selector().into_iter().for_each(|selector| calls.entry(selector).or_default().push(it));
     }
     Ok(calls
         .into_iter()
-        .filter_map(|(selector, calls)| Some((selector, judge(address, calls)?)))
+        .filter_map(|(selector, calls)| Some((selector, measure_conflicts(address, calls)?)))
         .collect())
 }
 
-/// `None` without two users.
-fn judge(address: Address, mut calls: Vec<&Executed>) -> Option<Observed> {
+/// Measures the conflicts among the first call of each user. `None` with fewer than two users.
+fn measure_conflicts(address: Address, mut calls: Vec<&Executed>) -> Option<Observed> {
     let mut users = BTreeMap::new();
+    // Other instances count only if each has a single user.
     if calls.iter().any(|it| *users.entry(it.to).or_insert(it.sender) != it.sender) {
         calls.retain(|it| it.to == address);
     }
@@ -127,7 +129,7 @@ fn judge(address: Address, mut calls: Vec<&Executed>) -> Option<Observed> {
     (users.len() > 1).then_some(Observed { users: users.len(), waiting })
 }
 
-/// As [`codes_of`], also for a short proxy with a slot of its own, as Safe has.
+/// As [`codes_of`], but also resolves a short proxy with a non-standard slot, such as Safe's.
 fn implementation(state: &ChainState, address: Address) -> Result<Vec<Bytes>, RpcError> {
     let mut codes = codes_of(state, address)?;
     if let [code] = &codes[..]
@@ -164,19 +166,21 @@ fn explain_code(
     observed: &BTreeMap<[u8; 4], Observed>,
 ) -> ContractExplanation {
     let (contract, (names, layout)) = (Contract::analyze(code), call.context().abis.names(code));
-    let words = names.with_layout(layout);
+    let describer = names.with_layout(layout);
     let explain = |function: &Function| {
         let touches = contract.touches(function);
-        let changing = touches.iter().map(|touch| words.action(function, touch));
+        let changing = touches.iter().map(|touch| describer.action(function, touch));
         let constants = contract.constants(function);
-        let constant = constants.iter().map(|slot| format!("reads {}", words.slot(function, slot)));
-        let is_open = function.incomplete.is_some() || function.delegates();
-        let unknown = is_open.then(|| "may access other slots".to_owned());
+        let constant =
+            constants.iter().map(|slot| format!("reads {}", describer.slot(function, slot)));
+        let is_incomplete = function.incomplete.is_some() || function.delegates();
+        let unknown = is_incomplete.then(|| "may access other slots".to_owned());
         let guards = contract.guards(function);
-        let guards =
-            guards.iter().map(|slot| format!("locks and unlocks {}", words.slot(function, slot)));
-        let calls =
-            (function.calls_other_code() && !is_open).then(|| "calls other contracts".to_owned());
+        let guards = guards
+            .iter()
+            .map(|slot| format!("locks and unlocks {}", describer.slot(function, slot)));
+        let calls = (function.calls_other_code() && !is_incomplete)
+            .then(|| "calls other contracts".to_owned());
         let creates =
             function.creates.then(|| "creates contracts, which raises its nonce".to_owned());
         let mut accesses: Vec<_> = changing

@@ -11,19 +11,19 @@ use warpline_op::TxDeposit;
 
 use super::{
     Call, Fault, Node, Request, Weight, calls,
-    filling::{Failing, sender},
+    filling::{OnFailure, sender},
 };
 use crate::{
     rollup,
-    rpc::methods::{request::Source, sending, transactions::RpcTransaction},
+    rpc::methods::{request::DepositParams, sending, transactions::RpcTransaction},
 };
 
 /// Completes a deposit. Its gas limit is estimated if the request has none.
 pub(super) fn fill(
     call: &Call,
     mut request: TransactionRequest,
-    source: Source,
-    failing: Failing,
+    source: DepositParams,
+    on_failure: OnFailure,
 ) -> Result<TxDeposit, Fault> {
     let from = sender(&call.node, &mut request)?;
     let input = request.input.clone().try_into_unique_input().map_err(Fault::invalid)?;
@@ -36,22 +36,22 @@ pub(super) fn fill(
         Some(gas) => gas,
         None => {
             let arguments = (Request::deposit(request, source), None, None, None);
-            match (calls::estimate_gas(call, arguments), failing) {
+            match (calls::estimate_gas(call, arguments), on_failure) {
                 (Ok(gas), _) => gas.to(),
-                (Err(_), Failing::Accept) => {
+                (Err(_), OnFailure::Accept) => {
                     call.node.sequencer()?.with_pool(|pool| pool.head_fees().gas_limit)
                 }
-                (Err(error), Failing::Refuse) => return Err(error),
+                (Err(error), OnFailure::Refuse) => return Err(error),
             }
         }
     };
-    let Source { hash: source_hash, mint, is_system: is_system_transaction } = source;
+    let DepositParams { hash: source_hash, mint, is_system: is_system_transaction } = source;
     let input = input.unwrap_or_default();
     Ok(TxDeposit { source_hash, from, to, mint, value, gas_limit, is_system_transaction, input })
 }
 
 /// A deposit that no block contains, for a response.
-pub(super) fn shown(deposit: TxDeposit) -> Value {
+pub(super) fn pending_json(deposit: TxDeposit) -> Value {
     let transaction = rollup::envelope_of(deposit, 0);
     json!(RpcTransaction::from_transaction(transaction, TransactionInfo::default()))
 }
@@ -60,9 +60,9 @@ pub(super) fn shown(deposit: TxDeposit) -> Value {
 pub(super) async fn send(
     node: Arc<Node>,
     request: TransactionRequest,
-    source: Source,
+    source: DepositParams,
 ) -> Result<B256, Fault> {
-    let fill = move |call: &Call| Ok(fill(call, request, source, Failing::Accept));
+    let fill = move |call: &Call| Ok(fill(call, request, source, OnFailure::Accept));
     let deposit = node.on_pool(Weight::Heavy, fill).await??;
     Ok(sending::send(node, (deposit.encoded_2718().into(),)).await?)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use alloy_primitives::Bytes;
 
 use super::{Fault, Node, Registry, RpcError, Weight};
-use crate::{StateDump, dev::dump::Extent};
+use crate::{StateDump, dev::dump::DumpScope};
 
 pub(super) fn register(methods: &mut Registry) {
     methods.asynchronous("anvil_dumpState", dump).asynchronous("anvil_loadState", load);
@@ -13,11 +13,12 @@ pub(super) fn register(methods: &mut Registry) {
 
 /// Returns the chain as compressed JSON. With `true`, it has the states of earlier blocks too.
 async fn dump(node: Arc<Node>, (has_states,): (Option<bool>,)) -> Result<Bytes, Fault> {
-    let extent = if has_states == Some(true) { Extent::EarlierStates } else { Extent::Head };
+    let dump_scope =
+        if has_states == Some(true) { DumpScope::EarlierStates } else { DumpScope::Head };
     let capture = node.with_builder(|builder| builder.capture()).await?;
     let (capture, engine) = (capture.ok_or(RpcError::NoDump)?, node.context.engine.clone());
     let dump =
-        node.on_pool(Weight::Heavy, move |_| Ok(capture.compressed(&engine, extent))).await?;
+        node.on_pool(Weight::Heavy, move |_| Ok(capture.compressed(&engine, dump_scope))).await?;
     dump.map(Bytes::from).map_err(Fault::internal)
 }
 

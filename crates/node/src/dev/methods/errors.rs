@@ -1,4 +1,5 @@
-//! anvil's codes and texts for errors. Test suites compare them, so the node uses them under the name `anvil`.
+//! anvil's codes and texts for errors. Test suites compare them, so the node uses them in anvil's
+//! dialect.
 //!
 //! An error that anvil does not have keeps its own code and text.
 
@@ -23,9 +24,9 @@ const OTHER_CHAIN: &str = "invalid chain id for signer";
 
 /// Returns the failure in the words of a development node, or as anvil reports it if the node follows anvil.
 pub(super) fn reworded(node: &Node, fault: Fault) -> Fault {
-    let keeps_all = node.dev().is_ok_and(|dev| dev.options().earlier_states.is_none());
+    let keeps_all_states = node.dev().is_ok_and(|dev| dev.options().earlier_states.is_none());
     match &fault {
-        Fault::Rpc(error @ RpcError::Pruned { .. }) if keeps_all => Fault::new(
+        Fault::Rpc(error @ RpcError::Pruned { .. }) if keeps_all_states => Fault::new(
             error.code(),
             format_args!(
                 "{error}: a state file has earlier states only if it is saved with --preserve-historical-states"
@@ -38,7 +39,7 @@ pub(super) fn reworded(node: &Node, fault: Fault) -> Fault {
 
 fn of_error(node: &Node, error: &RpcError) -> Option<Fault> {
     Some(match error {
-        RpcError::Refused(error) => of_refusal(error)?,
+        RpcError::Refused(error) => of_pool_error(error)?,
         RpcError::Call(error) => match &**error {
             CallError::Refused(refusal) => of_call(refusal)?,
             _ => return None,
@@ -63,8 +64,8 @@ fn of_error(node: &Node, error: &RpcError) -> Option<Fault> {
     })
 }
 
-/// The error for a transaction that the pool refuses.
-fn of_refusal(error: &PoolError) -> Option<Fault> {
+/// The error for a transaction that the mempool refuses.
+fn of_pool_error(error: &PoolError) -> Option<Fault> {
     let too_high = |why| (SERVER_ERROR, format!("intrinsic gas too high -- {why}"));
     let (code, message) = match error {
         PoolError::AlreadyKnown => (REJECTED, "transaction already imported".into()),
@@ -73,7 +74,9 @@ fn of_refusal(error: &PoolError) -> Option<Fault> {
         }
         PoolError::Malformed(_) => (INVALID, "Failed to decode transaction".into()),
         PoolError::Chain(TransactionError::ChainId { .. }) => (REJECTED, OTHER_CHAIN.into()),
-        PoolError::Chain(TransactionError::Type { fork, .. }) => (INVALID, too_new(*fork)?),
+        PoolError::Chain(TransactionError::Type { fork, .. }) => {
+            (INVALID, unsupported_type_message(*fork)?)
+        }
         PoolError::Rule(CallRule::IntrinsicGas { .. } | CallRule::FloorDataGas { .. }) => {
             (SERVER_ERROR, "intrinsic gas too low".into())
         }
@@ -90,7 +93,7 @@ fn of_refusal(error: &PoolError) -> Option<Fault> {
 }
 
 /// The message for a type of transaction that only `fork` introduces.
-fn too_new(fork: EthereumHardfork) -> Option<String> {
+fn unsupported_type_message(fork: EthereumHardfork) -> Option<String> {
     let (what, pronoun) = match fork {
         EthereumHardfork::Berlin => ("Access list received but is", "it"),
         EthereumHardfork::London => (

@@ -23,7 +23,7 @@ use warpline_savings::{
 use super::{Call, CallContext, Json, Registry, RpcError, calls};
 use crate::{
     ChainState,
-    chain::Expected,
+    chain::ExpectedReads,
     rpc::methods::{Parent, execution::block_with_parent, transactions::find_for_trace},
 };
 
@@ -34,12 +34,12 @@ const ROUNDS: usize = 3;
 /// Gas limit for a call of `name()`.
 const GAS_FOR_NAME: u64 = 100_000;
 /// Maximum length of a contract's name, in characters.
-const MAX_NAME: usize = 40;
+const MAX_NAME_CHARS: usize = 40;
 /// The slot of a proxy with the address of its implementation (ERC-1967).
-const IMPLEMENTATION: B256 =
+const IMPLEMENTATION_SLOT: B256 =
     b256!("360894a13ba1a3210667c828492db98dca3e2076cc3735a920a3ca505d382bbc");
 /// The code of a minimal proxy before the address of its implementation (ERC-1167).
-const CLONE: [u8; 10] = hex!("363d3d373d3d3d363d73");
+const MINIMAL_PROXY_PREFIX: [u8; 10] = hex!("363d3d373d3d3d363d73");
 
 pub(super) fn register(methods: &mut Registry) {
     methods.heavy("warpline_explainBlock", explain).heavy("warpline_describe", describe);
@@ -57,11 +57,11 @@ struct Explanation {
     parallel_ms: f64,
     executions: Vec<Execution>,
     /// What each transaction waits for, if it depends on an earlier one.
-    waits: Vec<Wait>,
+    waits: Vec<Dependency>,
     /// The number of cores that the speed-ups assume.
     cores: usize,
     speedup: f64,
-    conflicts: Vec<Reason>,
+    conflicts: Vec<ConflictReport>,
     bottlenecks: Vec<Bottleneck>,
 }
 
@@ -77,19 +77,20 @@ struct Execution {
     is_wasted: bool,
 }
 
+/// A dependency: `transaction` reads the state at `place`, which transaction `on` writes.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Wait {
+struct Dependency {
     transaction: usize,
     on: usize,
     place: String,
     function: Option<String>,
 }
 
-/// A part of the state over which transactions conflict.
+/// A slot, balance or nonce over which transactions conflict.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Reason {
+struct ConflictReport {
     place: String,
     address: Address,
     /// The functions that read the place.
@@ -106,26 +107,26 @@ fn ms(time: Duration) -> f64 {
 /// Executes a block again, and explains what limits its speed.
 fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
     let (block, Parent { state, engine }) = block_with_parent(call, id)?;
-    let state = state.expecting(|| Expected::block(&block, engine.vm().spec()));
+    let state = state.expecting(|| ExpectedReads::block(&block, engine.vm().spec()));
     let failed = |error| RpcError::of_call(CallError::Execution(error), call.deadline);
     // Also reads the state, so that the next executions find it in memory.
     let (_, traces) = crate::rollup::trace(&engine, &block, &state).map_err(failed)?;
-    let (mut one_by_one, mut at_once) = (Vec::new(), Vec::new());
+    let (mut sequential_runs, mut parallel_runs) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         call.deadline.check()?;
         let start = Instant::now();
         crate::rollup::execute(&engine, &block, &state, Strategy::Sequential).map_err(failed)?;
-        one_by_one.push(start.elapsed());
+        sequential_runs.push(start.elapsed());
         let log = ActivityLog::default();
         let options = ExecuteOptions::from(Strategy::Parallel(engine.threads())).logged_to(&log);
         let start = Instant::now();
         crate::rollup::execute(&engine, &block, &state, options).map_err(failed)?;
-        at_once.push((start.elapsed(), log.into_activities()));
+        parallel_runs.push((start.elapsed(), log.into_activities()));
     }
-    one_by_one.sort();
-    at_once.sort_by_key(|(took, _)| *took);
-    let sequential = one_by_one[ROUNDS / 2];
-    let (parallel, activities) = at_once.swap_remove(ROUNDS / 2);
+    sequential_runs.sort();
+    parallel_runs.sort_by_key(|(took, _)| *took);
+    let sequential = sequential_runs[ROUNDS / 2];
+    let (parallel, activities) = parallel_runs.swap_remove(ROUNDS / 2);
     let first = activities.iter().map(|it| it.start).min().unwrap_or_default();
     let executions = activities.iter().map(|it| Execution {
         worker: it.worker,
@@ -139,9 +140,9 @@ fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
     let dependencies = Dependencies::new(&traces, beneficiary, BalanceRule::CreditsCommute);
     let main = MainCauses::new(&traces, beneficiary);
     let keys = keys_of(call, &engine, &block, &state)?;
-    let mut names = Known::new(call, state.clone(), Observed::merged_keys(&keys));
+    let mut names = NameResolver::new(call, state.clone(), Observed::merged_keys(&keys));
     let sets = hot_sets(&Timeline::new(&gas_times(&traces), &dependencies));
-    let conflicts = reasons(&main, sets.first(), &dependencies, &mut names)?;
+    let conflicts = reports(&main, sets.first(), &dependencies, &mut names)?;
     let bottlenecks = names.bottlenecks(&sets, main.total, &keys)?;
     let mut waits = Vec::new();
     for transaction in 0..dependencies.len() {
@@ -149,7 +150,7 @@ fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
             let function = need.at.function;
             let place = names.place(need.place)?;
             let function = function.map(|it| names.function(it)).transpose()?;
-            waits.push(Wait { transaction, on: need.on, place, function });
+            waits.push(Dependency { transaction, on: need.on, place, function });
         }
     }
     Ok(Explanation {
@@ -179,14 +180,15 @@ fn keys_of(
         .map_err(|error| RpcError::of_call(CallError::Execution(error), call.deadline))
 }
 
-/// The places of a block's first hot set, and the others whose removal alone would make it faster.
-fn reasons(
+/// The conflicts to show: those of the block's worst bottleneck (`hot`), and others whose removal
+/// alone would make the block faster.
+fn reports(
     main: &MainCauses,
     hot: Option<&HotSet>,
     dependencies: &Dependencies,
-    names: &mut Known<'_>,
-) -> Result<Vec<Reason>, RpcError> {
-    let mut reasons = Vec::new();
+    names: &mut NameResolver<'_>,
+) -> Result<Vec<ConflictReport>, RpcError> {
+    let mut reports = Vec::new();
     let is_hot = |it: &Conflict| {
         hot.is_some_and(|set| set.places.iter().any(|(place, _)| it.cause == Cause::Place(*place)))
     };
@@ -194,8 +196,8 @@ fn reasons(
     ranked.sort_by_key(|it| !is_hot(it));
     for conflict @ &Conflict { cause, transactions, makespan, .. } in ranked {
         let Cause::Place(place) = cause else { continue };
-        if reasons.len() == MAX_CONFLICTS
-            || (!reasons.is_empty() && !is_hot(conflict) && main.gain(conflict).is_zero())
+        if reports.len() == MAX_CONFLICTS
+            || (!reports.is_empty() && !is_hot(conflict) && main.gain(conflict).is_zero())
         {
             break;
         }
@@ -203,7 +205,7 @@ fn reasons(
         let readers: BTreeSet<_> = readers.filter_map(|(_, need)| need.at.function).collect();
         let functions =
             readers.into_iter().map(|it| names.function(it)).collect::<Result<_, _>>()?;
-        reasons.push(Reason {
+        reports.push(ConflictReport {
             place: names.place(place)?,
             address: place.account(),
             functions,
@@ -211,7 +213,7 @@ fn reasons(
             speedup_without: Bottleneck::speedup(main.total, makespan),
         });
     }
-    Ok(reasons)
+    Ok(reports)
 }
 
 /// The variables that a transaction has changed.
@@ -236,7 +238,7 @@ fn explain_transaction(call: &Call, (hash,): (B256,)) -> Result<Changes, RpcErro
     let (block, index) =
         find_for_trace(call, &view, hash)?.ok_or(RpcError::UnknownTransaction(hash))?;
     let Parent { state, engine } = Parent::of(call, &view, &block.header)?;
-    let state = state.expecting(|| Expected::block(&block, engine.vm().spec()));
+    let state = state.expecting(|| ExpectedReads::block(&block, engine.vm().spec()));
     let keys = keys_of(call, &engine, &block, &state)?;
     let keys = keys.into_iter().nth(index).map(|it| it.keys).unwrap_or_default();
     let mut storage = Vec::new();
@@ -250,37 +252,37 @@ fn explain_transaction(call: &Call, (hash,): (B256,)) -> Result<Changes, RpcErro
 }
 
 /// Finds the names of contracts and slots.
-struct Known<'c> {
+struct NameResolver<'c> {
     call: &'c Call,
     names: Names,
     state: ChainState,
     keys: SlotKeys,
-    asked: BTreeSet<Address>,
+    resolved: BTreeSet<Address>,
 }
 
-impl<'c> Known<'c> {
+impl<'c> NameResolver<'c> {
     fn new(call: &'c Call, state: ChainState, keys: SlotKeys) -> Self {
         let abis = &call.context().abis;
         let mut names = Names::default();
         abis.functions().for_each(|signature| names.name_function(&signature));
-        Self { call, names, state, keys, asked: BTreeSet::new() }
+        Self { call, names, state, keys, resolved: BTreeSet::new() }
     }
 
-    fn learn(&mut self, address: Address) -> Result<(), RpcError> {
-        if !self.asked.insert(address) {
+    fn resolve_contract(&mut self, address: Address) -> Result<(), RpcError> {
+        if !self.resolved.insert(address) {
             return Ok(());
         }
         // The state before the block lacks the contracts that the block creates.
         let codes = self.keys.codes_of(address);
-        let own = self.call.context().abis.account(codes).map(str::to_owned);
-        if let Some(name) = own.or(name_of(self.call, &self.state, address)?) {
+        let artefact_name = self.call.context().abis.account(codes).map(str::to_owned);
+        if let Some(name) = artefact_name.or(name_of(self.call, &self.state, address)?) {
             self.names.name_contract(address, name);
         }
         Ok(())
     }
 
     fn place(&mut self, place: Place) -> Result<String, RpcError> {
-        self.learn(place.account())?;
+        self.resolve_contract(place.account())?;
         if let Place::Slot(address, slot) = place {
             let (codes, preimages) = (self.keys.codes_of(address), &self.keys.preimages);
             let layout = self.call.context().abis.layout(codes, slot, preimages);
@@ -304,7 +306,7 @@ impl<'c> Known<'c> {
     }
 
     fn function(&mut self, function: Function) -> Result<String, RpcError> {
-        self.learn(function.contract)?;
+        self.resolve_contract(function.contract)?;
         Ok(self.names.function(function))
     }
 }
@@ -328,12 +330,12 @@ fn name_of(call: &Call, state: &ChainState, address: Address) -> Result<Option<S
     let request = TransactionRequest::default().to(address).input(selector.to_vec().into());
     let options = calls::options(call, call.deadline, None, None);
     let options = CallOptions { gas_cap: GAS_FOR_NAME, ..options };
-    let state = context.state.expecting(|| Expected::call(&request, None));
+    let state = context.state.expecting(|| ExpectedReads::call(&request, None));
     let called = warpline_calls::call(&context.engine, &context.header, &state, &request, options);
     let Ok(Called { end: CallEnd::Success { output, .. }, .. }) = called else { return Ok(None) };
     let name = DynSolType::String.abi_decode(&output).ok();
     let name = name.as_ref().and_then(DynSolValue::as_str).unwrap_or_default();
-    let name: String = name.chars().filter(|it| !it.is_control()).take(MAX_NAME).collect();
+    let name: String = name.chars().filter(|it| !it.is_control()).take(MAX_NAME_CHARS).collect();
     Ok((!name.trim().is_empty()).then_some(name))
 }
 
@@ -344,14 +346,15 @@ pub(super) fn codes_of(state: &ChainState, address: Address) -> Result<Vec<Bytes
         Ok(account.map(|account| state.code(account.code_hash)).transpose()?)
     };
     let Some(code) = code_of(address)? else { return Ok(Vec::new()) };
-    let implementation = match code.strip_prefix(&CLONE).and_then(<[u8]>::first_chunk::<20>) {
-        Some(target) => code_of(Address::from(*target))?,
-        None if code.windows(32).any(|bytes| bytes == IMPLEMENTATION.as_slice()) => {
-            let word = state.storage(address, U256::from_be_bytes(IMPLEMENTATION.0))?;
-            code_of(Address::from_word(word.into()))?
-        }
-        None => None,
-    };
+    let implementation =
+        match code.strip_prefix(&MINIMAL_PROXY_PREFIX).and_then(<[u8]>::first_chunk::<20>) {
+            Some(target) => code_of(Address::from(*target))?,
+            None if code.windows(32).any(|bytes| bytes == IMPLEMENTATION_SLOT.as_slice()) => {
+                let word = state.storage(address, U256::from_be_bytes(IMPLEMENTATION_SLOT.0))?;
+                code_of(Address::from_word(word.into()))?
+            }
+            None => None,
+        };
     Ok([code].into_iter().chain(implementation).collect())
 }
 

@@ -17,7 +17,7 @@ use crate::rpc::methods::{
 
 /// What to do with a transaction that would fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failing {
+pub(super) enum OnFailure {
     /// Give it the gas limit of the block, so that it fails on the chain, where tools can trace it.
     Accept,
     /// Return the reason of the failure.
@@ -28,12 +28,12 @@ pub(super) enum Failing {
 pub(super) fn fill(
     call: &Call,
     mut request: TransactionRequest,
-    failing: Failing,
+    on_failure: OnFailure,
 ) -> Result<TransactionRequest, Fault> {
     request.normalize_input();
     request.to.get_or_insert(TxKind::Create);
     let rules = call.context().rules();
-    // Earlier transactions have no chain id (EIP-155).
+    // Transactions before Spurious Dragon have no chain id (EIP-155).
     if rules.rules_at_genesis().is_spurious_dragon_active_at_block(call.view().head().header.number)
     {
         request.chain_id.get_or_insert(rules.chain_id());
@@ -44,20 +44,20 @@ pub(super) fn fill(
     if request.gas.is_none() {
         let estimated = as_sent.unwrap_or_else(|| request.clone()).into();
         // To send or to sign, anvil estimates in the latest block.
-        let is_latest = call.node.follows_anvil() && failing == Failing::Accept;
+        let is_latest = call.node.follows_anvil() && on_failure == OnFailure::Accept;
         let block = is_latest.then(BlockId::latest);
         let estimate = calls::estimate_gas(call, (estimated, block, None, None));
-        request.gas = Some(match (estimate, failing) {
+        request.gas = Some(match (estimate, on_failure) {
             (Ok(gas), _) => gas.to(),
-            (Err(_), Failing::Accept) => affordable_gas(call, &request)?,
-            (Err(error), Failing::Refuse) => return Err(error),
+            (Err(_), OnFailure::Accept) => affordable_gas(call, &request)?,
+            (Err(error), OnFailure::Refuse) => return Err(error),
         });
     }
     Ok(request)
 }
 
-/// Returns the gas limit of the next block, or less if the sender cannot pay so much. Under the name `anvil`, the
-/// pool then refuses the transaction.
+/// Returns the gas limit of the next block, or less if the sender cannot pay so much. In anvil's
+/// dialect, the mempool then refuses the transaction.
 fn affordable_gas(call: &Call, request: &TransactionRequest) -> Result<u64, RpcError> {
     let limit = call.node.sequencer()?.with_pool(|pool| pool.head_fees().gas_limit);
     if call.node.follows_anvil() {
@@ -71,28 +71,28 @@ fn affordable_gas(call: &Call, request: &TransactionRequest) -> Result<u64, RpcE
     Ok(affordable.saturating_to::<u64>().min(limit))
 }
 
-/// Adds fees that the next blocks accept even if the base fee rises. anvil's fees leave less room.
+/// Adds fee caps with headroom for a rising base fee. anvil leaves less headroom.
 fn fill_fees(call: &Call, request: &mut TransactionRequest) -> Result<(), RpcError> {
     let view = call.view();
     let head = &view.head().header;
     let follows_anvil = call.node.follows_anvil();
-    let room = if follows_anvil { 1 } else { 2 };
+    let headroom = if follows_anvil { 1 } else { 2 };
     if request.has_eip4844_fields() && request.max_fee_per_blob_gas.is_none() {
         request.max_fee_per_blob_gas =
-            next_blob_fee(call, head).map(|fee| fee.saturating_mul(room));
+            next_blob_fee(call, head).map(|fee| fee.saturating_mul(headroom));
     }
     if request.gas_price.is_some() {
         return Ok(());
     }
-    let base_fee = room * base_fee_to_pay(call, head);
+    let base_fee = headroom * base_fee_to_pay(call, head);
     let has_base_fee = has_base_fee(&call.node, head);
     let (price, tip) = match follows_anvil || !has_base_fee {
         true => (suggested_price(call, &view)?, DEV_TIP_WEI),
         false => suggested_tip(call, &view).map(|tip| (base_fee + tip, tip))?,
     };
     // Types 0 and 1 have a single price.
-    let is_early = !has_base_fee && !request.has_eip1559_fields();
-    if request.transaction_type.map_or(is_early, |kind| kind < 2) {
+    let defaults_to_legacy = !has_base_fee && !request.has_eip1559_fields();
+    if request.transaction_type.map_or(defaults_to_legacy, |kind| kind < 2) {
         request.gas_price = Some(price);
         return Ok(());
     }
@@ -127,7 +127,7 @@ pub(super) fn fill_nonce(
 
 /// Converts a complete request.
 pub(super) fn build(request: TransactionRequest) -> Result<TypedTransaction, RpcError> {
-    // The pool takes the hashes without their blobs, but only from an impersonated sender.
+    // The mempool takes the hashes without their blobs, but only from an impersonated sender.
     if request.sidecar.is_none()
         && request.blob_versioned_hashes.is_some()
         && let Ok(transaction) = request.clone().build_4844_without_sidecar()

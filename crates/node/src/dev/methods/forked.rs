@@ -1,10 +1,11 @@
-//! Requests about blocks that a forked chain does not have. The other node answers them.
+//! Requests about blocks that a forked chain does not have. The upstream node answers them.
 //!
-//! The database has the state after the fork's block, but not the block: its stored header has the values with
-//! which calls run. So the other node also answers requests about the content of this block.
+//! The database has the state after the fork's block, but not the block: its stored header has the
+//! values with which calls run. So the upstream node also answers requests about the content of
+//! this block.
 
-mod earlier;
 mod ranges;
+mod upstream;
 
 use alloy_eips::BlockNumberOrTag;
 use alloy_primitives::{B256, U64};
@@ -15,7 +16,7 @@ use super::{Answer, Call, Fault, RpcError};
 use crate::{
     ChainView,
     dev::fork::RemoteState,
-    rpc::methods::{args::check_costly, blocks, to_json},
+    rpc::methods::{args::check_json_bounds, blocks, to_json},
 };
 
 /// What a method is about.
@@ -25,7 +26,7 @@ enum Subject {
     Content,
     /// The state after the block in the argument with this index.
     State(usize),
-    /// As `State`, but the answer needs the tries, which only the other node has.
+    /// As `State`, but the answer needs the tries, which only the upstream node has.
     Tries(usize),
 }
 
@@ -92,7 +93,7 @@ fn subject(method: &str) -> Option<Subject> {
     })
 }
 
-/// Runs a method. If it is about a block before the fork, the other node answers.
+/// Runs a method. If it is about a block before the fork, the upstream node answers.
 pub(super) fn run(
     call: &Call,
     method: &'static str,
@@ -106,7 +107,7 @@ pub(super) fn run(
         return run(params);
     }
     let text = params.unwrap_or("[]");
-    check_costly(text).map_err(|problem| RpcError::Argument { index: 0, problem })?;
+    check_json_bounds(text).map_err(|problem| RpcError::Argument { index: 0, problem })?;
     let Ok(arguments @ Value::Array(_)) = serde_json::from_str(text) else { return run(params) };
     let request = Request { call, view: &view, state, method, arguments };
     match subject(method) {
@@ -115,7 +116,7 @@ pub(super) fn run(
     }
 }
 
-/// A request to a node whose chain continues another one.
+/// A request to a forked node.
 struct Request<'r> {
     call: &'r Call,
     view: &'r ChainView,
@@ -137,7 +138,7 @@ impl Request<'_> {
             Some(hash) => self.view.number(hash)?,
             None => self.number(block),
         };
-        // After a load, only the other node may have the state of the fork's block.
+        // After a load, only the upstream node may have the state of the fork's block.
         let is_state = matches!(subject, Subject::State(_)) && self.view.earliest_state() <= fork;
         match (number, hash) {
             (Some(number), _) if number > fork || number == fork && is_state => {
@@ -148,7 +149,7 @@ impl Request<'_> {
                     *block = json!(U64::from(number));
                 }
                 if number == fork && self.method == "eth_getBlockByNumber" {
-                    // The other chain may have replaced this block.
+                    // The upstream chain may have replaced this block.
                     self.method = "eth_getBlockByHash";
                     self.set(0, json!(self.state.hash()));
                 } else if self.arguments[index].is_null() {
@@ -168,7 +169,8 @@ impl Request<'_> {
                 answer => answer,
             },
             (None, Some(hash)) => {
-                let block = earlier::ask(self.state, "eth_getBlockByHash", json!([hash, false]))?;
+                let block =
+                    upstream::forward(self.state, "eth_getBlockByHash", json!([hash, false]))?;
                 if block.is_null() { run() } else { self.forward() }
             }
             (None, None) => run(),
@@ -185,7 +187,8 @@ impl Request<'_> {
         };
         let epoch = self.call.node.dev().ok().and_then(|dev| dev.options().slots_in_an_epoch);
         match tag {
-            // The view's own final blocks do not reach back to the other chain.
+            // The view's safe and finalized blocks stop at the fork, but these tags can mean
+            // upstream blocks.
             BlockNumberOrTag::Safe | BlockNumberOrTag::Finalized if epoch.is_some() => {
                 let epochs = if tag.is_safe() { 1 } else { 2 };
                 epoch.map(|blocks| head.saturating_sub(blocks.saturating_mul(epochs)))
@@ -210,7 +213,7 @@ impl Request<'_> {
             // anvil returns the whole block.
             self.method = "eth_getBlockByNumber";
         }
-        let answer = earlier::answer(self.state, self.method, self.arguments.clone())?;
+        let answer = upstream::answer(self.state, self.method, self.arguments.clone())?;
         self.answer(&answer)
     }
 
@@ -218,7 +221,8 @@ impl Request<'_> {
         Ok(to_json(answer, self.call.limits().response_bytes() as usize)?)
     }
 
-    /// Adds the member in which clients of Arbitrum find the value of `block.number` to an own block.
+    /// Adds `l1BlockNumber` to a local block. Clients of Arbitrum read the value of `block.number`
+    /// from it.
     fn with_l1_number(&self, answer: Box<RawValue>) -> Answer {
         if !matches!(self.method, "eth_getBlockByNumber" | "eth_getBlockByHash") {
             return Ok(answer);

@@ -13,9 +13,9 @@ pub(super) fn register(methods: &mut Registry) {
     methods.asynchronous("anvil_reset", reset).asynchronous("anvil_setRpcUrl", set_url);
 }
 
-/// The argument of `anvil_reset`. anvil also takes the members of `forking` without it.
+/// The argument of `anvil_reset`. anvil also accepts the members of `forking` at the top level.
 #[derive(Debug, Deserialize)]
-struct Target {
+struct ResetParams {
     forking: Option<Forking>,
     #[serde(flatten)]
     bare: Forking,
@@ -28,10 +28,11 @@ struct Forking {
     block_number: Option<U256>,
 }
 
-/// Returns to the first block, or continues another chain. As anvil, the node leaves its fork without an argument.
-async fn reset(node: Arc<Node>, (target,): (Option<Json<Target>>,)) -> Result<(), Fault> {
+/// Reverts to the first block, or forks another chain. In anvil's dialect, a call without an
+/// argument ends the fork.
+async fn reset(node: Arc<Node>, (target,): (Option<Json<ResetParams>>,)) -> Result<(), Fault> {
     let follows_anvil = node.dev()?.options().follows_anvil;
-    let forking = target.and_then(|Json(Target { forking, bare })| {
+    let forking = target.and_then(|Json(ResetParams { forking, bare })| {
         forking.or((follows_anvil || bare != Forking::default()).then_some(bare))
     });
     let view = node.context.reader.view();
@@ -44,7 +45,8 @@ async fn reset(node: Arc<Node>, (target,): (Option<Json<Target>>,)) -> Result<()
         }
         (None, _) => return Ok(node.with_builder(|builder| builder.reset()).await??),
     };
-    // Clients remember the id, also one that they have set. Only the first fork of anvil brings its own.
+    // The chain id stays, because clients cache it. In anvil's dialect, only a node that was no
+    // fork adopts the upstream id.
     let chain_id = node.context.rules().chain_id();
     if (state.is_some() || !follows_anvil) && chain.config().chain_id() != chain_id {
         chain.set_chain_id(chain_id);
@@ -66,17 +68,18 @@ async fn fork(
     let fork = move |_: &Call| {
         let chain = (forker.0)(&url, block).map_err(RpcError::NotForked)?;
         let view = chain.reader().view();
-        let metadata = view.fork().and_then(|it| it.remote().forward(METADATA, json!([])).ok());
-        refuse_own(metadata, &instance)?;
+        let metadata =
+            view.fork().and_then(|it| it.remote().forward(METADATA_METHOD, json!([])).ok());
+        reject_self_fork(metadata, &instance)?;
         Ok(chain)
     };
     Ok(node.on_pool(Weight::Heavy, fork).await?)
 }
 
-const METADATA: &str = "hardhat_metadata";
+const METADATA_METHOD: &str = "hardhat_metadata";
 
-/// Fails if the other node is this one. Each read of the state would then wait for itself.
-fn refuse_own(metadata: Option<Value>, instance: &Value) -> Result<(), RpcError> {
+/// Fails if the upstream node is this one. Each read of the state would then wait for itself.
+fn reject_self_fork(metadata: Option<Value>, instance: &Value) -> Result<(), RpcError> {
     match metadata {
         Some(metadata) if metadata["instanceId"] == *instance => {
             Err(RpcError::NotForked("the URL is that of this node".into()))
@@ -85,19 +88,22 @@ fn refuse_own(metadata: Option<Value>, instance: &Value) -> Result<(), RpcError>
     }
 }
 
-/// Reads the other chain from another node. The blocks and the state stay.
+/// Reads the upstream chain from another node. The blocks and the state stay.
 async fn set_url(node: Arc<Node>, (url,): (String,)) -> Result<(), Fault> {
     let fork = node.context.reader.view().fork().cloned();
     let host = fork.as_ref().and_then(|fork| fork.remote().host().cloned());
     let Some((fork, host)) = fork.zip(host) else {
-        // anvil has no use for the URL either, and tools rely on its success.
+        // anvil also succeeds without a fork, and tools rely on that.
         tracing::warn!("anvil_setRpcUrl has no effect without a fork: start one with anvil_reset");
         return Ok(());
     };
     let instance = json!(instance_id(&node).await?);
     let connect = move |_: &Call| {
         let connection = host.connect(&url).map_err(RpcError::NotForked)?;
-        refuse_own(warpline_replay::ask(&connection, METADATA, json!([])).ok(), &instance)?;
+        reject_self_fork(
+            warpline_replay::ask(&connection, METADATA_METHOD, json!([])).ok(),
+            &instance,
+        )?;
         fork.remote().move_to(url, connection);
         Ok(())
     };

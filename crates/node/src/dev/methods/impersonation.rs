@@ -41,11 +41,11 @@ impl Argument for RawSignature {
     }
 }
 
-/// A signature and its signer. anvil wants both in a list of their own. The node also takes them
-/// as two arguments.
-struct Signed(RawSignature, Address);
+/// A signature and its signer. anvil expects them in a nested list. The node also accepts two
+/// arguments.
+struct SignatureParams(RawSignature, Address);
 
-impl Arguments for Signed {
+impl Arguments for SignatureParams {
     fn parse(params: Option<&str>) -> Result<Self, RpcError> {
         let inner = params.and_then(|params| serde_json::from_str::<[&RawValue; 1]>(params).ok());
         let inner = inner.map(|[list]| list.get()).filter(|list| list.starts_with('['));
@@ -53,8 +53,11 @@ impl Arguments for Signed {
     }
 }
 
-/// Lets `ecrecover` and authorizations (EIP-7702) take a signature for that of `signer`.
-async fn signature(node: Arc<Node>, Signed(signature, signer): Signed) -> Result<(), Fault> {
+/// Makes `ecrecover` and authorizations (EIP-7702) recover `signer` from this signature.
+async fn signature(
+    node: Arc<Node>,
+    SignatureParams(signature, signer): SignatureParams,
+) -> Result<(), Fault> {
     if node.context.rules().rules_at_genesis().op_stack().is_some() {
         return Err(Fault::invalid("a node with --optimism cannot impersonate signatures"));
     }

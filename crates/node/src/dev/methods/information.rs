@@ -39,7 +39,7 @@ struct Environment {
     gas_price: U256,
 }
 
-/// The chain that this one continues.
+/// The upstream node of a fork.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ForkConfig {
@@ -105,7 +105,7 @@ struct Metadata {
     forked_network: Option<Option<ForkedNetwork>>,
 }
 
-/// The block that the chain continues.
+/// The upstream block at which the fork starts.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ForkedNetwork {
@@ -119,8 +119,8 @@ pub(super) async fn instance_id(node: &Node) -> Result<B256, RpcError> {
     let resets = node.with_builder(|builder| builder.resets()).await?;
     let view = node.context.reader.view();
     let genesis = blocks::header(&view, view.first_block())?.hash;
-    let first = if node.context.forker.is_some() { node.dev()?.first_instance } else { 0 };
-    let number = U256::from(first) + U256::from(resets);
+    let salt = if node.context.forker.is_some() { node.dev()?.instance_salt } else { 0 };
+    let number = U256::from(salt) + U256::from(resets);
     Ok(keccak256([genesis.0, number.to_be_bytes()].concat()))
 }
 

@@ -15,17 +15,17 @@ pub(super) fn register(methods: &mut Registry) {
         .light("eth_protocolVersion", protocol_version)
         .light("eth_hashrate", hashrate);
     for name in ["eth_getWork", "eth_submitWork", "eth_submitHashrate"] {
-        methods.light(name, |_, Unread| Err::<(), _>(Fault::from(Refusal::ProofOfWork)));
+        methods.light(name, |_, IgnoredParams| Err::<(), _>(Fault::from(Unsupported::ProofOfWork)));
     }
     for name in ["anvil_setFeeToken", "anvil_setValidatorFeeToken", "anvil_setFeeAmmLiquidity"] {
-        methods.light(name, |_, Unread| Err::<(), _>(Fault::from(Refusal::Tempo)));
+        methods.light(name, |_, IgnoredParams| Err::<(), _>(Fault::from(Unsupported::Tempo)));
     }
 }
 
 /// Why the node refuses a method, whatever its arguments are. On Ethereum chains, anvil answers
 /// the first two with "Not implemented".
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+enum Unsupported {
     #[error("Not implemented: blocks need no proof of work; evm_mine makes one")]
     ProofOfWork,
     #[error("Not implemented: the method belongs to Tempo chains, which this node does not run")]
@@ -37,19 +37,19 @@ enum Refusal {
     StoredChainId,
 }
 
-impl From<Refusal> for Fault {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::StoredChainId => Self::invalid(refusal),
-            _ => Self::internal(refusal),
+impl From<Unsupported> for Fault {
+    fn from(reason: Unsupported) -> Self {
+        match reason {
+            Unsupported::StoredChainId => Self::invalid(reason),
+            _ => Self::internal(reason),
         }
     }
 }
 
 /// The arguments of a method that the node refuses.
-struct Unread;
+struct IgnoredParams;
 
-impl Arguments for Unread {
+impl Arguments for IgnoredParams {
     fn parse(_: Option<&str>) -> Result<Self, RpcError> {
         Ok(Self)
     }
@@ -62,7 +62,7 @@ async fn set_chain_id(node: Arc<Node>, (chain_id,): (Number,)) -> Result<(), Fau
     // Only a chain in memory has a forker. A database has one id, with which the next start could
     // not execute the later blocks.
     if node.context.forker.is_none() && chain_id != node.context.rules().chain_id() {
-        return Err(Refusal::StoredChainId.into());
+        return Err(Unsupported::StoredChainId.into());
     }
     let set = move |builder: &mut crate::Builder| {
         builder.change_chain(|chain| chain.set_chain_id(chain_id));

@@ -20,11 +20,15 @@ const NOT_FOUND: i32 = -32001;
 pub(super) fn register(methods: &mut Registry) {
     methods
         .remove("ots_getBlockDetails")
-        .light("ots_getBlockDetails", |call, id| known(block_details::<Block>(call, id)?))
+        .light("ots_getBlockDetails", |call, id| or_not_found(block_details::<Block>(call, id)?))
         .remove("ots_getBlockDetailsByHash")
-        .light("ots_getBlockDetailsByHash", |call, id| known(block_details::<B256>(call, id)?))
+        .light("ots_getBlockDetailsByHash", |call, id| {
+            or_not_found(block_details::<B256>(call, id)?)
+        })
         .remove("ots_getBlockTransactions")
-        .light("ots_getBlockTransactions", |call, page| known(block_transactions(call, page)?))
+        .light("ots_getBlockTransactions", |call, page| {
+            or_not_found(block_transactions(call, page)?)
+        })
         .remove("ots_getInternalOperations")
         .heavy("ots_getInternalOperations", internal_operations)
         .remove("ots_traceTransaction")
@@ -34,7 +38,7 @@ pub(super) fn register(methods: &mut Registry) {
 }
 
 /// Turns the answer `null` about an unknown block into anvil's error.
-fn known<T>(found: Option<T>) -> Result<T, Fault> {
+fn or_not_found<T>(found: Option<T>) -> Result<T, Fault> {
     found.ok_or_else(|| Fault::new(NOT_FOUND, "Resource not found"))
 }
 
@@ -46,15 +50,15 @@ fn header(call: &Call, (Block(id),): (Block,)) -> Result<Value, RpcError> {
     Ok(json!(block.map(|block| blocks::rpc_block(&block, false))))
 }
 
-/// The calls of a transaction, without creations and removals of contracts.
+/// The calls of a transaction, without creations and self-destructs.
 fn trace(call: &Call, (hash,): (B256,)) -> Result<Vec<Value>, RpcError> {
     let frames = frames_of_transaction(call, hash)?.unwrap_or_default();
     let entries = frames.iter().filter_map(|it| TraceEntry::from_transaction_trace(&it.trace));
     Ok(entries.map(|entry| json!(entry)).collect())
 }
 
-/// The payments, creations and removals of contracts, with the outer frame and with failed ones. A removal
-/// takes the place of the frame that makes it.
+/// The value transfers, creations and self-destructs, with the outer frame and with failed ones. A
+/// self-destruct replaces the frame that executes it.
 fn internal_operations(call: &Call, (hash,): (B256,)) -> Result<Vec<InternalOperation>, Fault> {
     let unknown = || Fault::internal("Required data unavailable");
     let frames = frames_of_transaction(call, hash)?.ok_or_else(unknown)?;

@@ -14,12 +14,12 @@ use warpline_primitives::{Account, Key, StateSource as _};
 
 use super::{
     Call, Fault, Node, Registry, Request, RpcError, Weight, deposits,
-    filling::{Failing, build, fill, fill_nonce, sender},
+    filling::{OnFailure, build, fill, fill_nonce, sender},
 };
 use crate::{
     pool::PooledTransaction,
     rpc::methods::{
-        brief::SMALL_INPUT,
+        inline::SMALL_INPUT_BYTES,
         sending::{wait_for_receipt, wait_for_receipts},
         state,
     },
@@ -88,11 +88,11 @@ async fn send_and_wait(node: Arc<Node>, request: (Request,)) -> Result<impl Seri
 /// Like `eth_sendTransaction`, from any address.
 async fn send_unsigned(node: Arc<Node>, (request,): (Request,)) -> Result<B256, Fault> {
     let may_sign = !node.follows_anvil();
-    send_as_anybody(node, request, may_sign).await
+    send_impersonated(node, request, may_sign).await
 }
 
 /// Sends from any address. With `may_sign`, the node uses the key of a sender that is not impersonated.
-pub(super) async fn send_as_anybody(
+pub(super) async fn send_impersonated(
     node: Arc<Node>,
     request: Request,
     may_sign: bool,
@@ -113,13 +113,13 @@ async fn send_from(
 ) -> Result<B256, Fault> {
     let (dev, sequencer) = (node.dev()?, node.sequencer()?);
     let call = Call::new(&node);
-    let is_small =
-        request.sidecar.is_none() && request.input.input().is_none_or(|it| it.len() <= SMALL_INPUT);
+    let is_small = request.sidecar.is_none()
+        && request.input.input().is_none_or(|it| it.len() <= SMALL_INPUT_BYTES);
     let (filling, has_gas) = (call.clone(), request.gas.is_some());
-    let fill = move || Ok(fill(&filling, request, Failing::Accept));
+    let fill = move || Ok(fill(&filling, request, OnFailure::Accept));
     let mut request = node.run((Weight::Heavy, is_small && has_gas), call.deadline, fill).await??;
 
-    let order = dev.nonces.lock().await;
+    let nonce_guard = dev.nonce_lock.lock().await;
     let wants_outcome = sequencer.mines_at_once();
     let adding = (call.clone(), sequencer.clone());
     let add = move || {
@@ -128,7 +128,8 @@ async fn send_from(
         let dev = call.node.dev()?;
         let key = dev.key(&sender).filter(|_| may_sign && !dev.is_impersonated(&sender));
         let Signed { envelope, has_key } = signed(key, build(request)?);
-        // The node knows who has signed. Only the decoder demands the blobs of a transaction.
+        // The sender is known, so recovery is skipped. A signed blob transaction still goes through
+        // the decoder, which requires its sidecar.
         let mut added = if has_key && envelope.is_eip4844() {
             sequencer.add_encoded(&[envelope.encoded_2718().into()], wants_outcome)
         } else {
@@ -138,7 +139,7 @@ async fn send_from(
         Ok(added.pop().ok_or(RpcError::Panicked)??)
     };
     let mut accepted = node.run((Weight::Light, is_small), call.deadline, add).await?;
-    drop(order);
+    drop(nonce_guard);
     wait_for_receipts([&mut accepted]).await;
     Ok(accepted.hash)
 }
@@ -147,15 +148,15 @@ async fn send_from(
 fn sign(call: &Call, (request,): (Request,)) -> Result<Bytes, Fault> {
     let (mut request, source) = request.split(&call.node)?;
     if let Some(source) = source {
-        return Ok(deposits::fill(call, request, source, Failing::Refuse)?.encoded_2718().into());
+        return Ok(deposits::fill(call, request, source, OnFailure::Refuse)?.encoded_2718().into());
     }
     let sender = sender(&call.node, &mut request)?;
     if call.node.dev()?.key(&sender).is_none() {
         return Err(RpcError::NoKey(sender).into());
     }
     check_chain(&call.node, &request)?;
-    let failing = if call.node.follows_anvil() { Failing::Accept } else { Failing::Refuse };
-    let mut request = fill(call, request, failing)?;
+    let on_failure = if call.node.follows_anvil() { OnFailure::Accept } else { OnFailure::Refuse };
+    let mut request = fill(call, request, on_failure)?;
     fill_nonce(call, &mut request, sender)?;
     Ok(signed(call.node.dev()?.key(&sender), build(request)?).envelope.encoded_2718().into())
 }
@@ -171,11 +172,14 @@ struct Filled {
 fn fill_transaction(call: &Call, (request,): (Request,)) -> Result<Filled, Fault> {
     let (mut request, source) = request.split(&call.node)?;
     if let Some(source) = source {
-        let deposit = deposits::fill(call, request, source, Failing::Refuse)?;
-        return Ok(Filled { raw: deposit.encoded_2718().into(), tx: deposits::shown(deposit) });
+        let deposit = deposits::fill(call, request, source, OnFailure::Refuse)?;
+        return Ok(Filled {
+            raw: deposit.encoded_2718().into(),
+            tx: deposits::pending_json(deposit),
+        });
     }
     let sender = sender(&call.node, &mut request)?;
-    let mut request = fill(call, request, Failing::Refuse)?;
+    let mut request = fill(call, request, OnFailure::Refuse)?;
     fill_nonce(call, &mut request, sender)?;
     let unsigned = Signature::new(U256::ZERO, U256::ZERO, false);
     let envelope = TxEnvelope::from(build(request)?.into_signed(unsigned));

@@ -3,7 +3,7 @@
 use alloy_dyn_abi::TypedData;
 use alloy_primitives::{Address, B256, Bytes, eip191_hash_message};
 
-use super::{Argument, ArgumentError, Call, Costly, Registry, RpcError};
+use super::{Argument, ArgumentError, BoundedJson, Call, Registry, RpcError};
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -39,7 +39,7 @@ impl Argument for TypedData {
         if inner.as_ref().is_ok_and(|inner| inner.trim_start().starts_with('"')) {
             return Err(ArgumentError::Json(serde::de::Error::custom("expected an object")));
         }
-        Costly::parse(inner.as_deref().unwrap_or(json)).map(|Costly(data)| data)
+        BoundedJson::parse(inner.as_deref().unwrap_or(json)).map(|BoundedJson(data)| data)
     }
 }
 

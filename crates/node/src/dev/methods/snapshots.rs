@@ -6,7 +6,7 @@ use alloy_primitives::{Bytes, U256};
 use serde::Deserialize;
 
 use super::{
-    Costly, Fault, Json, Node, Number, Registry, Request, RpcError, sending::send_as_anybody,
+    BoundedJson, Fault, Json, Node, Number, Registry, Request, RpcError, sending::send_impersonated,
 };
 use crate::{AddError, Builder, Mining, rpc::methods::sending::send};
 
@@ -53,19 +53,19 @@ enum NewTransaction {
 }
 
 /// Transactions, each with the index of its new block.
-type Placed = Vec<(NewTransaction, U256)>;
+type BranchTransactions = Vec<(NewTransaction, U256)>;
 
 /// Replaces the newest blocks by as many new ones.
 async fn reorganise(
     node: Arc<Node>,
-    (depth, transactions): (Number, Option<Costly<Placed>>),
+    (depth, transactions): (Number, Option<BoundedJson<BranchTransactions>>),
 ) -> Result<(), Fault> {
-    let transactions = transactions.map_or_else(Vec::new, |Costly(transactions)| transactions);
+    let transactions = transactions.map_or_else(Vec::new, |BoundedJson(transactions)| transactions);
     if let Some((_, found)) = transactions.iter().find(|(_, index)| *index >= depth.0) {
         let max = depth.0.saturating_to::<u64>().saturating_sub(1);
         return Err(RpcError::TooLarge { found: *found, max }.into());
     }
-    // Before any block is removed.
+    // All transactions are decoded before any block is removed.
     for (transaction, _) in &transactions {
         match transaction {
             NewTransaction::Raw(raw) => {
@@ -75,9 +75,9 @@ async fn reorganise(
             NewTransaction::Request(request) => _ = request.clone().split(&node)?,
         }
     }
-    // A task of its own ends also if the client disconnects.
+    // A spawned task runs to its end even if the client disconnects, so mining is always resumed.
     let reorganise = async move {
-        let _only = node.dev()?.reorganising.lock().await;
+        let _guard = node.dev()?.reorg_lock.lock().await;
         // Automatic mining would put each transaction into a block of its own.
         let pause = |builder: &mut Builder| {
             let mining = (builder.mining(), builder.mines_at_once());
@@ -95,14 +95,18 @@ async fn reorganise(
     tokio::spawn(reorganise).await.map_err(|_| RpcError::Panicked)?
 }
 
-async fn make_branch(node: &Arc<Node>, length: u64, transactions: Placed) -> Result<(), Fault> {
+async fn make_branch(
+    node: &Arc<Node>,
+    length: u64,
+    transactions: BranchTransactions,
+) -> Result<(), Fault> {
     for index in 0..length {
         let mut hashes = Vec::new();
         for (transaction, _) in transactions.iter().filter(|(_, at)| *at == U256::from(index)) {
             let node = Arc::clone(node);
             hashes.push(match transaction.clone() {
                 NewTransaction::Raw(raw) => send(node, (raw,)).await?,
-                NewTransaction::Request(request) => send_as_anybody(node, *request, true).await?,
+                NewTransaction::Request(request) => send_impersonated(node, *request, true).await?,
             });
         }
         node.with_builder(move |builder| builder.mine_only(&hashes)).await??;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use alloy_primitives::U256;
 
-use super::{Fault, Json, Node, Number, Registry, RpcError, at_most, blocks::choose};
+use super::{Fault, Json, Node, Number, Registry, RpcError, at_most, blocks::set_next_param};
 use crate::Builder;
 
 /// The latest time that clients can set, in seconds. Languages without 64-bit integers still
 /// represent it exactly.
-pub(super) const MAX_TIME: u64 = 1 << 53;
+pub(super) const MAX_TIMESTAMP_S: u64 = 1 << 53;
 /// `evm_setTime` reads this number and all larger ones as milliseconds.
-const FIRST_MILLISECONDS: u64 = 1_000_000_000_000;
+const MIN_TIMESTAMP_MS: u64 = 1_000_000_000_000;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -24,7 +24,7 @@ pub(super) fn register(methods: &mut Registry) {
 
 /// Moves the clock forward. Returns its difference to the machine's clock in seconds.
 async fn increase(node: Arc<Node>, (seconds,): (Number,)) -> Result<i64, RpcError> {
-    let seconds = at_most(MAX_TIME, seconds)?;
+    let seconds = at_most(MAX_TIMESTAMP_S, seconds)?;
     node.with_builder(move |builder| builder.increase_time(seconds)).await
 }
 
@@ -34,7 +34,7 @@ pub(super) fn set_next(builder: &mut Builder, time: U256) -> Result<(), RpcError
     if time < U256::from(head) {
         return Err(RpcError::EarlierTime { time, head });
     }
-    builder.clock.set_next(at_most(MAX_TIME, Json(time))?);
+    builder.clock.set_next(at_most(MAX_TIMESTAMP_S, Json(time))?);
     Ok(())
 }
 
@@ -44,19 +44,19 @@ async fn set_next_block(node: Arc<Node>, (Json(time),): (Number,)) -> Result<(),
 
 /// Sets the number of seconds between the timestamps of later blocks.
 async fn set_interval(node: Arc<Node>, (seconds,): (Number,)) -> Result<(), RpcError> {
-    let seconds = at_most(MAX_TIME, seconds)?;
-    choose(&node, move |builder| builder.timestamp_interval = Some(seconds)).await
+    let seconds = at_most(MAX_TIMESTAMP_S, seconds)?;
+    set_next_param(&node, move |builder| builder.timestamp_interval = Some(seconds)).await
 }
 
 /// Lets the clock determine timestamps again. Returns whether there was an interval.
 async fn remove_interval(node: Arc<Node>, (): ()) -> Result<bool, RpcError> {
-    choose(&node, |builder| builder.timestamp_interval.take().is_some()).await
+    set_next_param(&node, |builder| builder.timestamp_interval.take().is_some()).await
 }
 
 /// Sets the clock, also to a time before the head. Returns by how many seconds it has moved forward.
 async fn set(node: Arc<Node>, (time,): (Number,)) -> Result<u64, Fault> {
-    let time = match at_most(MAX_TIME, time)? {
-        milliseconds @ FIRST_MILLISECONDS.. => milliseconds / 1000,
+    let time = match at_most(MAX_TIMESTAMP_S, time)? {
+        milliseconds @ MIN_TIMESTAMP_MS.. => milliseconds / 1000,
         seconds => seconds,
     };
     node.with_builder(move |builder| builder.set_time(time)).await?.map_err(Fault::invalid)
@@ -76,7 +76,8 @@ struct CannotGoBack {
 impl Builder {
     /// Moves the time of the next block forward. Returns the difference to the machine's clock in seconds.
     pub(super) fn increase_time(&self, seconds: u64) -> i64 {
-        // Rising timestamps run ahead of the clock. They would use up a part of the increase.
+        // Strictly increasing timestamps can run ahead of the clock, and would absorb a part of the
+        // increase.
         let last = self.earliest_time();
         if !self.shared.follows_anvil() && self.clock.now() < last {
             self.clock.set(last);

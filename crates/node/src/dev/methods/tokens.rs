@@ -14,7 +14,7 @@ use alloy_rpc_types_eth::{
 use warpline_calls::{CallEnd, CallOptions};
 
 use super::{Call, CallContext, Fault, Json, Node, Number, Registry, RpcError, Weight, calls};
-use crate::{Edit, chain::Expected};
+use crate::{Edit, chain::ExpectedReads};
 
 /// `balanceOf(address)`.
 const BALANCE_OF: Selector = fixed_bytes!("70a08231");
@@ -83,13 +83,14 @@ fn find_slot(
     let context = CallContext::after(call, None)?;
     let reader = Reader { call, context: &context };
     let (current, mut slots) = reader.slots(getter)?;
-    // Then any slot would pass the test below, unless the getter depends on it.
+    // If the amount is right already, an unrelated slot would pass the test below.
     if current == Some(amount) {
         return Ok(Ok(None));
     }
     // A slot that the getter reads for all accounts, such as an exchange rate, comes last: a rate
     // of zero would empty every balance.
     if slots.len() > 1 {
+        // The bitwise complement gives unrelated accounts.
         let accounts = getter.accounts.iter().map(|account| !*account).collect();
         let (_, shared) = reader.slots(&Getter { accounts, ..getter.clone() })?;
         slots.sort_by_key(|slot| shared.contains(slot));
@@ -112,7 +113,7 @@ impl Reader<'_> {
     /// Returns the amount, and the slots of the token that the getter reads.
     fn slots(&self, getter: &Getter) -> Result<(Option<U256>, Vec<B256>), RpcError> {
         let (CallContext { engine, header, state, .. }, request) = (self.context, getter.request());
-        let state = state.clone().expecting(|| Expected::call(&request, None));
+        let state = state.clone().expecting(|| ExpectedReads::call(&request, None));
         let listed = warpline_calls::create_access_list(
             engine,
             header,

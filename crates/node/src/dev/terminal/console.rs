@@ -18,7 +18,7 @@ use warpline_primitives::{Account, StateSource};
 
 pub(super) const CONSOLE: Address = address!("000000000000000000636F6e736F6c652e6c6f67");
 /// The address without its leading zeros. Compilers leave them out.
-const NAME: &[u8] = b"console.log";
+const CONSOLE_BYTES: &[u8] = b"console.log";
 /// Most functions take up to this many arguments of [`TYPES`].
 const MAX_ARGUMENTS: u32 = 4;
 const TYPES: [&str; 4] = ["string", "uint256", "bool", "address"];
@@ -26,14 +26,14 @@ const TYPES: [&str; 4] = ["string", "uint256", "bool", "address"];
 /// The types of the arguments, by the selector of the function.
 static FUNCTIONS: LazyLock<HashMap<Selector, Vec<DynSolType>>> = LazyLock::new(functions);
 
-/// A state that notes whether an execution reads the account of the console. Each call of the function does.
-pub(crate) struct Watched<'s, S> {
+/// A state that detects calls of `console.log`, because each one reads the console's account.
+pub(crate) struct ConsoleDetector<'s, S> {
     state: &'s S,
     /// Relaxed, because the reader has waited for the execution.
     was_called: AtomicBool,
 }
 
-impl<'s, S> Watched<'s, S> {
+impl<'s, S> ConsoleDetector<'s, S> {
     pub(crate) const fn new(state: &'s S) -> Self {
         Self { state, was_called: AtomicBool::new(false) }
     }
@@ -43,7 +43,7 @@ impl<'s, S> Watched<'s, S> {
     }
 }
 
-impl<S: StateSource> StateSource for Watched<'_, S> {
+impl<S: StateSource> StateSource for ConsoleDetector<'_, S> {
     type Error = S::Error;
 
     fn account(&self, address: Address) -> Result<Option<Account>, S::Error> {
@@ -73,6 +73,7 @@ impl<S: StateSource> StateSource for Watched<'_, S> {
 fn functions() -> HashMap<Selector, Vec<DynSolType>> {
     let mut lists = vec![Vec::new()];
     for length in 1..=MAX_ARGUMENTS {
+        // Each number in base `TYPES.len()` stands for one list of argument types.
         for number in 0..TYPES.len().pow(length) {
             let digit = |place| TYPES[number / TYPES.len().pow(place) % TYPES.len()].to_owned();
             lists.push((0..length).map(digit).collect());
@@ -94,7 +95,7 @@ fn functions() -> HashMap<Selector, Vec<DynSolType>> {
 
 /// Whether a contract in `input` may call the function.
 pub(super) fn is_used_in(input: &[u8]) -> bool {
-    input.windows(NAME.len()).any(|bytes| bytes == NAME)
+    input.windows(CONSOLE_BYTES.len()).any(|bytes| bytes == CONSOLE_BYTES)
 }
 
 /// Passes the text of all calls to `print`, in order.
@@ -119,7 +120,7 @@ fn text(input: &[u8]) -> Option<String> {
 /// Joins values with spaces. If the first value has placeholders such as `%s` and `%d`, the next
 /// ones replace them.
 fn format(values: &[DynSolValue]) -> String {
-    let mut values = values.iter().map(shown);
+    let mut values = values.iter().map(format_value);
     let first = values.next().unwrap_or_default();
     let mut text = String::new();
     let mut rest = first.as_str();
@@ -142,7 +143,7 @@ fn format(values: &[DynSolValue]) -> String {
     text
 }
 
-fn shown(value: &DynSolValue) -> String {
+fn format_value(value: &DynSolValue) -> String {
     match value {
         DynSolValue::String(text) => text.clone(),
         DynSolValue::Uint(number, _) => number.to_string(),

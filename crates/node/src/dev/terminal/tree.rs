@@ -53,7 +53,7 @@ impl<'a> Names<'a> {
             _ if frame.input.is_empty() => target,
             _ => match self.abis.call(&frame.input) {
                 Some(function) => format!("{target}.{function}"),
-                None => format!("{target} with {}", cut(&frame.input)),
+                None => format!("{target} with {}", truncated_hex(&frame.input)),
             },
         };
         let mut line = format!("[{}] {action}", frame.gas_used);
@@ -69,7 +69,7 @@ impl<'a> Names<'a> {
     fn event(&self, log: &CallLogFrame) -> String {
         let topics = log.topics.as_deref().unwrap_or_default();
         let data = log.data.clone().unwrap_or_default();
-        let unknown = || format!("{topics:?} with {}", cut(&data));
+        let unknown = || format!("{topics:?} with {}", truncated_hex(&data));
         format!("emit {}", self.abis.event(topics, &data).unwrap_or_else(unknown))
     }
 
@@ -82,7 +82,7 @@ impl<'a> Names<'a> {
         } else if output.is_empty() {
             "done".to_owned()
         } else {
-            self.abis.output(&frame.input, &output).unwrap_or_else(|| cut(&output))
+            self.abis.output(&frame.input, &output).unwrap_or_else(|| truncated_hex(&output))
         }
     }
 }
@@ -90,7 +90,8 @@ impl<'a> Names<'a> {
 /// Says why a call failed.
 pub(crate) fn failure(frame: &CallFrame, abis: &Abis) -> String {
     let output = frame.output.clone().unwrap_or_default();
-    // The tracer takes any output that is valid UTF-8 for a reason, and explains the codes of `Panic`.
+    // A custom error comes first, because the tracer reports any UTF-8 output as a reason. For
+    // `Panic`, the tracer's text explains the code.
     let custom = abis.error(&output).filter(|error| !error.starts_with("Panic("));
     match (custom.as_ref().or(frame.revert_reason.as_ref()), &frame.error) {
         (Some(reason), _) => format!("reverted: {reason}"),
@@ -102,14 +103,14 @@ pub(crate) fn failure(frame: &CallFrame, abis: &Abis) -> String {
 
 pub(super) fn lines(frame: &CallFrame, names: &Names<'_>) -> Vec<String> {
     let mut lines = vec![names.call(frame)];
-    if add_within(frame, names, "", &mut lines).is_none() {
+    if add_children(frame, names, "", &mut lines).is_none() {
         lines.push("… and more".to_owned());
     }
     lines
 }
 
 /// Adds the events, the calls and the end of `frame`. Returns `None` if there are too many.
-fn add_within(
+fn add_children(
     frame: &CallFrame,
     names: &Names<'_>,
     indent: &str,
@@ -126,14 +127,14 @@ fn add_within(
         }
         if call.to != Some(CONSOLE) {
             add(lines, format!("├─ {}", names.call(call)))?;
-            add_within(call, names, &format!("{indent}│  "), lines)?;
+            add_children(call, names, &format!("{indent}│  "), lines)?;
         }
     }
     logs.try_for_each(|log| add(lines, format!("├─ {}", names.event(log))))?;
     add(lines, format!("└─ ← {}", names.end(frame)))
 }
 
-fn cut(bytes: &[u8]) -> String {
+fn truncated_hex(bytes: &[u8]) -> String {
     match bytes.split_at_checked(MAX_BYTES).filter(|(_, rest)| !rest.is_empty()) {
         Some((start, rest)) => {
             format!("{}… ({} more bytes)", hex::encode_prefixed(start), rest.len())

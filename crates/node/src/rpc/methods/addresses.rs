@@ -1,7 +1,8 @@
 //! Searches for the transactions of an address, with an index that grows on demand (ADR 0062).
 //!
-//! A search first adds the blocks on its way that the index lacks. It does so in steps, and the index keeps each
-//! step, also if the search runs out of time. The thread that makes or imports blocks never touches the index.
+//! A search first indexes the blocks of its range that the index lacks. It does so in steps, and
+//! the index keeps each step, even if the search times out. The sequencer's thread never touches
+//! the index.
 
 mod terms;
 
@@ -32,26 +33,26 @@ use terms::Collector;
 pub(super) use terms::sender_term;
 
 /// Blocks with transactions in the first step of a search. Each step takes twice as many as the one before.
-const FIRST_STEP: usize = 64;
-const MAX_STEP: usize = 8192;
+const FIRST_STEP_BLOCKS: usize = 64;
+const MAX_STEP_BLOCKS: usize = 8192;
 /// A step takes no further block after this much gas.
 const MAX_STEP_GAS: u64 = 1 << 29;
 /// A step uses one more thread for this many blocks, up to one for each core.
 const BLOCKS_PER_THREAD: usize = 256;
 
 /// An idle node extends its index if the chain has grown by this many blocks.
-const MAX_LAG: u64 = 4096;
+const MAX_LAG_BLOCKS: u64 = 4096;
 /// A development node also does so while blocks arrive, if the index lacks more than this many. The cost of the
 /// first search then does not grow with the chain.
-const MAX_BUSY_LAG: u64 = 1 << 13;
+const MAX_BUSY_LAG_BLOCKS: u64 = 1 << 13;
 /// A node is idle after this time without a new block.
 const IDLE_TIME: Duration = Duration::from_millis(500);
 /// Time limit for a step of an idle node.
-const IDLE_STEP_TIME: Duration = Duration::from_secs(600);
+const IDLE_STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The index of addresses of a node. The first search opens it.
+/// The address index of a node. The first search opens it.
 #[derive(Debug, Default)]
-pub(super) struct Addresses {
+pub(super) struct LazyAddressIndex {
     /// Locked for one step, so that two searches never add the same blocks.
     index: Mutex<Option<AddressIndex>>,
     /// Only a hint for [`index_while_idle`], so it needs no ordering.
@@ -74,7 +75,7 @@ impl Order {
 /// A block, and the indices of its matching transactions in ascending order.
 pub(super) type Hit = (u64, Vec<usize>);
 
-/// Finds the transactions that have one of some terms.
+/// Finds the transactions that have any of the given index keys (`terms`).
 #[derive(Debug)]
 pub(super) struct Search<'c> {
     call: &'c Call,
@@ -84,7 +85,7 @@ pub(super) struct Search<'c> {
     /// All blocks of the search.
     range: RangeInclusive<u64>,
     /// The blocks that the node has, and the search has not looked up yet.
-    left: RangeInclusive<u64>,
+    remaining: RangeInclusive<u64>,
     /// Results that the caller has not taken yet, oldest first.
     found: VecDeque<Hit>,
     step: usize,
@@ -101,9 +102,19 @@ impl<'c> Search<'c> {
         order: Order,
     ) -> Self {
         let (first, last) = range.clone().into_inner();
-        let left = first.max(view.complete_from())..=last.min(view.head().header.number);
+        let remaining = first.max(view.complete_from())..=last.min(view.head().header.number);
         let (found, max_threads) = (VecDeque::new(), call.context().engine.threads());
-        Self { call, view, terms, order, range, left, found, step: FIRST_STEP, max_threads }
+        Self {
+            call,
+            view,
+            terms,
+            order,
+            range,
+            remaining,
+            found,
+            step: FIRST_STEP_BLOCKS,
+            max_threads,
+        }
     }
 
     /// Returns the next block with matching transactions. Fails when it reaches blocks that the node lacks.
@@ -111,7 +122,7 @@ impl<'c> Search<'c> {
         if self.order == Order::OldestFirst {
             self.view.stored().require_blocks(self.range.clone())?;
         }
-        while self.found.is_empty() && !self.left.is_empty() {
+        while self.found.is_empty() && !self.remaining.is_empty() {
             self.advance()?;
         }
         if self.found.is_empty() {
@@ -124,27 +135,27 @@ impl<'c> Search<'c> {
     }
 
     /// The blocks that the search has not looked up yet.
-    pub(super) const fn left(&self) -> &RangeInclusive<u64> {
-        &self.left
+    pub(super) const fn remaining(&self) -> &RangeInclusive<u64> {
+        &self.remaining
     }
 
-    /// Looks up the next run of the index, or adds the next blocks to the index.
+    /// Looks up the next indexed range of blocks, or else indexes the next blocks.
     fn advance(&mut self) -> Result<(), RpcError> {
         let (call, view) = (self.call, self.view);
         call.deadline.check()?;
         call.node.addresses.is_used.store(true, Ordering::Relaxed);
         let index = call.node.addresses.index.try_lock_until(call.deadline.at());
         let mut index = index.ok_or(call.deadline.error())?;
-        // The start of a run can have expired.
+        // The first blocks of an indexed range may be pruned.
         let hashes =
             |number| if view.stored().lacks(number) { Ok(None) } else { view.hash(number) };
-        let Some(next) = self.order.next(&mut self.left.clone()) else { return Ok(()) };
+        let Some(next) = self.order.next(&mut self.remaining.clone()) else { return Ok(()) };
         let part = with_index(call, &mut index, |index| index.part_at(next, &hashes))?;
-        let (first, last) = self.left.clone().into_inner();
+        let (first, last) = self.remaining.clone().into_inner();
         let blocks = first.max(*part.blocks.start())..=last.min(*part.blocks.end());
         if !part.is_indexed {
             let (blocks, entries) = self.collect(blocks)?;
-            self.step = MAX_STEP.min(2 * self.step);
+            self.step = MAX_STEP_BLOCKS.min(2 * self.step);
             with_index(call, &mut index, |index| index.expire(view.complete_from()))?;
             return with_index(call, &mut index, |index| index.add(blocks, entries, &hashes));
         }
@@ -153,7 +164,7 @@ impl<'c> Search<'c> {
         places.retain(|place| blocks.contains(&place.block));
         let hits = places.chunk_by(|one, other| one.block == other.block);
         self.found.extend(hits.map(|it| (it[0].block, it.iter().map(|it| it.index).collect())));
-        self.left = match (self.order, blocks.start().checked_sub(1)) {
+        self.remaining = match (self.order, blocks.start().checked_sub(1)) {
             (Order::OldestFirst, _) => blocks.end() + 1..=last,
             (Order::NewestFirst, Some(before)) => first..=before,
             (Order::NewestFirst, None) => RangeInclusive::new(1, 0),
@@ -255,7 +266,7 @@ pub(super) fn with_transactions(
 }
 
 /// Starts a task that extends the index on one thread while no blocks arrive, until the servers stop. It does so
-/// on a development node, and on other nodes once a client has searched. See also [`MAX_BUSY_LAG`].
+/// on a development node, and on other nodes once a client has searched. See also [`MAX_BUSY_LAG_BLOCKS`].
 pub(in crate::rpc) fn index_while_idle(node: Arc<Node>, stopped: StopHandle) {
     let is_dev = !node.follows_geth();
     let is_wanted = is_dev || AddressIndex::exists(&node.context.reader.database());
@@ -269,13 +280,15 @@ pub(in crate::rpc) fn index_while_idle(node: Arc<Node>, stopped: StopHandle) {
             let is_wanted = is_wanted || node.addresses.is_used.load(Ordering::Relaxed);
             if !is_wanted
                 || node.context.reader.check_space().is_err()
-                || head.saturating_sub(next) < MAX_LAG
+                || head.saturating_sub(next) < MAX_LAG_BLOCKS
             {
                 continue;
             }
-            while next <= head && (head_of(&node) == head || is_dev && head - next > MAX_BUSY_LAG) {
+            while next <= head
+                && (head_of(&node) == head || is_dev && head - next > MAX_BUSY_LAG_BLOCKS)
+            {
                 let call =
-                    Call { node: Arc::clone(&node), deadline: Deadline::after(IDLE_STEP_TIME) };
+                    Call { node: Arc::clone(&node), deadline: Deadline::after(IDLE_STEP_TIMEOUT) };
                 match tokio::task::spawn_blocking(move || idle_step(&call, next..=head)).await {
                     Ok(Ok(reached)) => next = reached,
                     Ok(Err(error)) => {
@@ -299,7 +312,7 @@ pub(in crate::rpc) fn index_while_idle(node: Arc<Node>, stopped: StopHandle) {
 fn idle_step(call: &Call, range: RangeInclusive<u64>) -> Result<u64, RpcError> {
     let view = call.view();
     let mut search = Search::new(call, &view, Vec::new(), range.clone(), Order::OldestFirst);
-    (search.step, search.max_threads) = (MAX_STEP / 8, 1);
+    (search.step, search.max_threads) = (MAX_STEP_BLOCKS / 8, 1);
     search.advance()?;
-    Ok(if search.left.is_empty() { range.end() + 1 } else { *search.left.start() })
+    Ok(if search.remaining.is_empty() { range.end() + 1 } else { *search.remaining.start() })
 }

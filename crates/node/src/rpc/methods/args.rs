@@ -129,7 +129,7 @@ pub(crate) trait Argument: Sized {
     }
 
     /// Returns the strict form of a [spelling] that only development nodes accept.
-    fn respelled(_json: &str) -> Option<String> {
+    fn normalized(_json: &str) -> Option<String> {
         None
     }
 }
@@ -139,8 +139,8 @@ pub(crate) trait Arguments: Sized {
     /// Fails if an argument is missing or invalid, or if there are too many.
     fn parse(params: Option<&str>) -> Result<Self, RpcError>;
 
-    /// Returns the list with the [strict forms](Argument::respelled) of its arguments.
-    fn respelled(_params: Option<&str>) -> Option<String> {
+    /// Returns the list with the [strict forms](Argument::normalized) of its arguments.
+    fn normalized(_params: Option<&str>) -> Option<String> {
         None
     }
 }
@@ -154,8 +154,8 @@ impl<T: Argument> Argument for Option<T> {
         Some(None)
     }
 
-    fn respelled(json: &str) -> Option<String> {
-        T::respelled(json)
+    fn normalized(json: &str) -> Option<String> {
+        T::normalized(json)
     }
 }
 
@@ -169,20 +169,20 @@ impl<T: DeserializeOwned> Argument for Json<T> {
     }
 }
 
-/// Like [`Json`], for a type that contains a `serde_json::Value` or many large structs. Such an
-/// argument may have fewer values than other parts of a request.
+/// Like [`Json`], with a lower limit on the number of values. It is for types that take much more
+/// memory than their text, such as `serde_json::Value`.
 #[derive(Clone, Debug)]
-pub(crate) struct Costly<T>(pub(crate) T);
+pub(crate) struct BoundedJson<T>(pub(crate) T);
 
-impl<T: DeserializeOwned> Argument for Costly<T> {
+impl<T: DeserializeOwned> Argument for BoundedJson<T> {
     fn parse(json: &str) -> Result<Self, ArgumentError> {
-        check_costly(json)?;
+        check_json_bounds(json)?;
         Ok(Self(serde_json::from_str(json)?))
     }
 }
 
-/// Fails if `json` has too many values for a [`Costly`] argument.
-pub(crate) fn check_costly(json: &str) -> Result<(), ArgumentError> {
+/// Fails if `json` has too many values for a [`BoundedJson`] argument.
+pub(crate) fn check_json_bounds(json: &str) -> Result<(), ArgumentError> {
     Ok(JsonLimit::COSTLY.check(json.as_bytes()).map_err(serde_json::Error::custom)?)
 }
 
@@ -203,7 +203,7 @@ impl Argument for Quantity {
         Ok(serde_json::from_str(json)?)
     }
 
-    fn respelled(json: &str) -> Option<String> {
+    fn normalized(json: &str) -> Option<String> {
         spelling::number(json)
     }
 }
@@ -234,7 +234,7 @@ impl Argument for BlockId {
         }
     }
 
-    fn respelled(json: &str) -> Option<String> {
+    fn normalized(json: &str) -> Option<String> {
         spelling::number(json)
     }
 }
@@ -246,7 +246,7 @@ macro_rules! arguments_with_prefix {
                 Ok(serde_json::from_str::<Prefixed<Self>>(json)?.0)
             }
 
-            fn respelled(json: &str) -> Option<String> {
+            fn normalized(json: &str) -> Option<String> {
                 spelling::bytes(json)
             }
         }
@@ -391,9 +391,9 @@ macro_rules! arguments {
                 Ok(($(argument::<$type>(&values, $index)?,)+))
             }
 
-            fn respelled(params: Option<&str>) -> Option<String> {
+            fn normalized(params: Option<&str>) -> Option<String> {
                 let values = values(params, $max).ok()?;
-                Some(spelling::list(&values, &[$($type::respelled),+]))
+                Some(spelling::list(&values, &[$($type::normalized),+]))
             }
         }
     };

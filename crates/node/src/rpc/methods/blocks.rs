@@ -73,7 +73,7 @@ fn raw_range(
 /// `pending` is the head of [`Call::view_of`].
 pub(crate) fn find(view: &ChainView, id: BlockId) -> Result<Option<u64>, RpcError> {
     let head = view.head().header.number;
-    // The other node of a fork has the earlier blocks, unless a loaded chain begins after a gap.
+    // The upstream node of a fork has the earlier blocks, unless a loaded chain begins after a gap.
     let follows_fork = view.fork().is_some_and(|fork| fork.state().number() == view.first_block());
     let first = if follows_fork { 0 } else { view.first_block() };
     Ok(match id {
@@ -196,7 +196,7 @@ struct HeaderAndWithdrawals {
     withdrawals: Option<Withdrawals>,
 }
 
-/// What the operators of a peg verify of each block. The answer leaves out the transactions.
+/// The parts of a block that a sidechain's operators verify: all but the transactions.
 fn header_and_withdrawals(
     call: &Call,
     (id,): (BlockId,),
@@ -263,7 +263,7 @@ impl Argument for NumberOrTag {
         Ok(Self(serde_json::from_str(json)?))
     }
 
-    fn respelled(json: &str) -> Option<String> {
+    fn normalized(json: &str) -> Option<String> {
         spelling::number(json)
     }
 }

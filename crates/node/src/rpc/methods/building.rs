@@ -15,8 +15,8 @@ pub(super) fn register(methods: &mut Registry) {
     methods.asynchronous("testing_buildBlockV1", build);
 }
 
-/// Builds a child of the block `parent`, which must be the head. Without `transactions`, the pool
-/// provides them. An invalid transaction is an error.
+/// Builds a child of the block `parent`, which must be the head. Without `transactions`, the
+/// mempool provides them. An invalid transaction is an error.
 #[expect(clippy::type_complexity, reason = "the arguments of the method")]
 async fn build(
     node: Arc<Node>,
@@ -40,7 +40,8 @@ async fn build(
         if builder.head().hash != parent {
             return Err(RpcError::unknown_hash(parent));
         }
-        // Anybody could offer such a block to the followers.
+        // The block would have the sequencer's signature, so any caller could feed it to the
+        // followers.
         if builder.chain().signs_next() {
             return Err(crate::BuildError::from(crate::peg::Refusal::Development).into());
         }
@@ -49,7 +50,7 @@ async fn build(
         attributes.extra_data = extra_data.unwrap_or_default();
         let is_given = candidates.is_some();
         let candidates = candidates.unwrap_or_else(|| builder.candidates());
-        let (new, list) = builder.try_out(attributes, slot, &candidates)?;
+        let (new, list) = builder.dry_run(attributes, slot, &candidates)?;
         match new.skipped.first().filter(|_| is_given) {
             None => Ok((new, list, candidates)),
             Some(skipped) => Err(RpcError::NotIncluded(skipped.reason.to_string())),

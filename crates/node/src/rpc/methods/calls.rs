@@ -14,16 +14,16 @@ use warpline_chain::EthereumHardforks as _;
 use warpline_storage::StorageError;
 
 use super::{
-    Call, CallContext, Costly, Deadline, Fault, Json, Overrides, Registry, Request, RpcError,
+    BoundedJson, Call, CallContext, Deadline, Fault, Json, Overrides, Registry, Request, RpcError,
     fees::has_base_fee,
 };
-use crate::{chain::Expected, dialect::Dialect, pool::Pool};
+use crate::{chain::ExpectedReads, dialect::Dialect, pool::Pool};
 
-/// The most gas that a call may ask for under the name `anvil`, which itself has no limit. It pays for less than
-/// 1 GB of memory.
+/// The gas cap of a call in anvil's dialect. anvil itself has none. This much gas pays for less
+/// than 1 GB of EVM memory.
 const ANVIL_GAS_CAP: u64 = 1 << 40;
-/// The gas of a plain payment.
-const PAYMENT_GAS: u64 = 21_000;
+/// The gas of a plain transfer.
+const TRANSFER_GAS: u64 = 21_000;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -34,7 +34,7 @@ pub(super) fn register(methods: &mut Registry) {
 
 /// The call, the block after which it runs, state overrides and block overrides.
 pub(crate) type Arguments =
-    (Request, Option<BlockId>, Option<Costly<StateOverride>>, Option<Json<Overrides>>);
+    (Request, Option<BlockId>, Option<BoundedJson<StateOverride>>, Option<Json<Overrides>>);
 
 /// Returns the options of a call that must end at `deadline`.
 pub(crate) fn options<'c>(
@@ -50,7 +50,8 @@ pub(crate) fn options<'c>(
 
 /// The most gas of a call. On a development node, it is at least the gas limit of the next block.
 pub(super) fn gas_cap(call: &Call) -> u64 {
-    let of_block = call.node.lookahead().map(|it| it.with_pool(|pool| pool.head_fees().gas_limit));
+    let of_block =
+        call.node.dev_sequencer().map(|it| it.with_pool(|pool| pool.head_fees().gas_limit));
     call.limits().gascap.max(of_block.unwrap_or_default())
 }
 
@@ -64,9 +65,9 @@ pub(crate) fn style(call: &Call) -> CallStyle {
 
 /// The block in which a call runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum TargetBlock {
     /// The block that the arguments name.
-    Named,
+    Requested,
     /// The next block of a development node, without transactions. This saves building the pending block.
     Next,
 }
@@ -74,7 +75,7 @@ pub(crate) enum Place {
 /// Runs `execute` on the requested state, with the overrides and limits.
 pub(crate) fn execute<T>(
     call: &Call,
-    place: Place,
+    target: TargetBlock,
     (request, block, state_overrides, block_overrides): Arguments,
     execute: impl FnOnce(
         &CallContext,
@@ -85,23 +86,23 @@ pub(crate) fn execute<T>(
     let view = call.view_of(block);
     let mut context = CallContext::in_view(call, &view, block)?;
     let deadline = call.deadline.within(call.limits().evm_time());
-    let mut state_overrides = state_overrides.map(|Costly(overrides)| overrides);
+    let mut state_overrides = state_overrides.map(|BoundedJson(overrides)| overrides);
     let request = request.for_call(&call.node, &context.state, &mut state_overrides)?;
     let state_overrides = state_overrides.as_ref();
-    context.state = context.state.expecting(|| Expected::call(&request, state_overrides));
+    context.state = context.state.expecting(|| ExpectedReads::call(&request, state_overrides));
     let mut block_overrides =
         block_overrides.map(|Json(overrides)| overrides.for_call()).transpose()?;
     let head = view.head();
     let follows_anvil = call.node.follows_anvil();
-    let is_after_head =
-        place == Place::Next || (follows_anvil && context.header.number == head.header.number);
+    let is_after_head = target == TargetBlock::Next
+        || (follows_anvil && context.header.number == head.header.number);
     if is_after_head {
-        let next = call.node.sequencer()?.upcoming(head);
+        let next = call.node.sequencer()?.next_block_env(head);
         // anvil applies these two values also to calls in the latest block.
         let overrides = block_overrides.get_or_insert_default();
         overrides.gas_limit.get_or_insert(next.fees.gas_limit);
         overrides.coinbase.get_or_insert(next.beneficiary);
-        if place == Place::Next {
+        if target == TargetBlock::Next {
             context.state.number += 1;
             overrides.number.get_or_insert(U256::from(context.state.number));
             overrides.time.get_or_insert(next.timestamp);
@@ -119,8 +120,8 @@ pub(crate) fn execute<T>(
     execute(&context, &request, options).map_err(|error| RpcError::of_call(error, deadline))
 }
 
-/// Under the name `anvil`, refuses the fees of EIP-1559 before London, and an access list before Berlin. Geth
-/// ignores them.
+/// In anvil's dialect, refuses the fees of EIP-1559 before London, and an access list before
+/// Berlin. Geth ignores them.
 pub(crate) fn check_fields(call: &Call, request: &TransactionRequest) -> Result<(), CallRefusal> {
     let has_newer_fields = request.has_eip1559_fields() || request.access_list.is_some();
     if !has_newer_fields || !call.node.follows_anvil() {
@@ -154,27 +155,28 @@ pub(crate) fn output(call: &Call, end: CallEnd) -> Result<Bytes, Fault> {
 }
 
 fn call(call: &Call, arguments: Arguments) -> Result<Bytes, Fault> {
-    let called = execute(call, Place::Named, arguments, |context, request, options| {
+    let called = execute(call, TargetBlock::Requested, arguments, |context, request, options| {
         style(call).call(&context.engine, &context.header, &context.state, request, options)
     });
     output(call, called?.end)
 }
 
 pub(crate) fn estimate_gas(call: &Call, mut arguments: Arguments) -> Result<U64, Fault> {
-    let mut place = Place::Named;
-    // On a development node, the call may depend on a moved clock, and on transactions in the pool.
+    let mut target = TargetBlock::Requested;
+    // On a development node, the call may depend on a moved clock, and on transactions in the
+    // mempool.
     if !call.node.follows_geth() && arguments.1.is_none_or(|block| block.is_pending()) {
-        (place, arguments.1) = match call.node.sequencer()?.with_pool(Pool::has_candidates) {
-            true => (Place::Named, Some(BlockId::pending())),
-            false => (Place::Next, None),
+        (target, arguments.1) = match call.node.sequencer()?.with_pool(Pool::has_candidates) {
+            true => (TargetBlock::Requested, Some(BlockId::pending())),
+            false => (TargetBlock::Next, None),
         };
     }
-    let estimate = execute(call, place, arguments, |context, request, options| {
+    let estimate = execute(call, target, arguments, |context, request, options| {
         let CallContext { engine, header, state, .. } = context;
         let estimate = style(call).estimate_gas(engine, header, state, request, options);
-        // anvil does not look at the fees of a plain payment.
-        let is_payment = matches!(estimate, Ok(GasEstimate::Enough(PAYMENT_GAS)));
-        if !is_payment || request.access_list.is_some() {
+        // anvil ignores the fee fields of a plain transfer.
+        let is_transfer = matches!(estimate, Ok(GasEstimate::Enough(TRANSFER_GAS)));
+        if !is_transfer || request.access_list.is_some() {
             check_fields(call, request).map_err(CallError::Refused)?;
         }
         estimate
@@ -204,7 +206,7 @@ fn create_access_list(call: &Call, mut arguments: Arguments) -> Result<CreatedAc
         (request.gas_price, request.max_fee_per_gas) = (None, None);
         request.max_priority_fee_per_gas = None;
     }
-    let listed = execute(call, Place::Named, arguments, |context, request, options| {
+    let listed = execute(call, TargetBlock::Requested, arguments, |context, request, options| {
         let CallContext { engine, header, state, .. } = context;
         style(call).create_access_list(engine, header, state, request, options)
     });

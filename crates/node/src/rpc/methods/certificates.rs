@@ -5,28 +5,32 @@ use serde_json::{Value, json};
 use super::{Call, Fault, Json, Quantity, Registry, blocks::header};
 use crate::{
     ChainView,
-    follow::certificates::{GET, Known, SEND},
+    follow::certificates::{CertificateList, GET_METHOD, SEND_METHOD},
 };
 
 const NOT_COUNTERSIGNED: &str = "this node needs --peg.config with version 3 of peg.toml";
 
 pub(super) fn register(methods: &mut Registry) {
     methods
-        .light(GET, certificates)
-        .light(SEND, add)
+        .light(GET_METHOD, certificates)
+        .light(SEND_METHOD, add)
         .light("eth_getCandidate", |call, (last,): (Option<Quantity>,)| {
             candidate(&call.view(), last)
         });
 }
 
-/// The certificates that lead from the decision `after` to the last one. `None` without countersignatures.
-fn certificates(call: &Call, (after,): (Option<Quantity>,)) -> Result<Option<Known>, Fault> {
+/// The certificates after the consensus height `after`. `None` on a chain without certificates.
+fn certificates(
+    call: &Call,
+    (after,): (Option<Quantity>,),
+) -> Result<Option<CertificateList>, Fault> {
     let (view, after) = (call.view(), after.map_or(0, |Quantity(height)| height));
     Ok(view.certified().and_then(|it| {
-        // The empty list passes the news of the newer rules on to followers and wallets.
+        // An empty list, unlike `null`, tells followers and wallets that the chain uses
+        // certificates.
         let certificates =
-            if it.has_older_rules { json!([]) } else { it.rules()?.certificates(after) };
-        Some(Known { height: it.height(), certificates })
+            if it.has_outdated_config { json!([]) } else { it.rules()?.certificates(after) };
+        Some(CertificateList { height: it.height(), certificates })
     }))
 }
 
@@ -46,7 +50,9 @@ impl ChainView {
     }
 }
 
-/// The newest block on the disk up to number `last`, and the final block. Both are from one view, so they share a branch.
+/// The block for which an operator may vote, and the final block. The candidate is the newest
+/// durable block up to number `last`, so a crash cannot lose it. Both come from one view, so they
+/// are on one branch.
 fn candidate(view: &ChainView, last: Option<Quantity>) -> Result<Value, Fault> {
     let certified = view.certified().filter(|it| it.rules().is_some());
     let certified = certified.ok_or_else(|| Fault::invalid(NOT_COUNTERSIGNED))?;

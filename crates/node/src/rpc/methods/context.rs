@@ -10,12 +10,12 @@ use warpline_engine::Engine;
 
 use super::{
     Deadline, RpcError, Settings, Weight,
-    addresses::Addresses,
-    engine::Consensus,
-    expired::Taken,
+    addresses::LazyAddressIndex,
+    batcher::{Batcher, Submission},
+    engine::EngineApiState,
+    expired::RecentSubmissions,
     fees::TipCache,
     filters::Filters,
-    intake::{Intake, Single},
     pool::ThreadPool,
     position::RemovedBlocks,
     stored_filter::FilterBudget,
@@ -38,7 +38,7 @@ pub struct RpcContext {
     pub events: EventSender,
     /// Takes transactions and makes blocks. `None` if the node only reads.
     pub sequencer: Option<Sequencer>,
-    /// Gets the transactions of clients if there is no sequencer.
+    /// The upstream sequencer, to which a follower forwards transactions.
     pub block_maker: Option<BlockMaker>,
     /// The lowest tip that the node accepts, in wei.
     pub min_tip: u128,
@@ -72,27 +72,29 @@ pub(crate) struct Node {
     pub(crate) context: RpcContext,
     pub(crate) limits: RpcLimits,
     pub(crate) pool: ThreadPool,
-    pub(super) addresses: Addresses,
-    pub(super) taken: Taken,
-    /// For callers that do not wait for an outcome, and for those that do.
-    pub(super) intakes: [Arc<Intake<Single>>; 2],
+    pub(super) addresses: LazyAddressIndex,
+    pub(super) submissions: RecentSubmissions,
+    /// Batches the transactions of callers that do not wait for the block.
+    pub(super) batcher: Arc<Batcher<Submission>>,
+    /// Batches the transactions of callers that wait for the block.
+    pub(super) awaited_batcher: Arc<Batcher<Submission>>,
     pub(super) filters: Filters,
     pub(super) filter_budget: FilterBudget,
     pub(super) removed_blocks: RemovedBlocks,
     pub(super) tip: Mutex<TipCache>,
     pub(crate) trace_memory: TraceMemory,
-    pub(super) consensus: Consensus,
+    pub(super) consensus: EngineApiState,
     pub(crate) settings: Settings,
 }
 
-/// Upper bound on the threads of a node that can continue other chains. They start on demand.
-const THREADS_OF_FORK: usize = 64;
+/// Upper bound on the RPC threads of a node that can fork other chains. They start on demand.
+const FORK_THREADS: usize = 64;
 
 impl Node {
     pub(in crate::rpc) fn new(context: RpcContext, limits: RpcLimits, settings: Settings) -> Self {
         let threads = match limits.threads {
-            // Most of them wait for the other node. Calls that do not need it must go on.
-            0 if context.forker.is_some() => THREADS_OF_FORK,
+            // Most threads of a fork wait for the upstream node, and must not starve local calls.
+            0 if context.forker.is_some() => FORK_THREADS,
             0 => 2 * thread::available_parallelism().map_or(1, NonZeroUsize::get),
             threads => threads,
         };
@@ -100,14 +102,15 @@ impl Node {
         Self {
             pool: ThreadPool::new(threads, limits.max_waiting),
             filters: Filters::new(limits.max_filters),
-            addresses: Addresses::default(),
-            taken: Taken::default(),
-            intakes: [Intake::new(), Intake::new()],
+            addresses: LazyAddressIndex::default(),
+            submissions: RecentSubmissions::default(),
+            batcher: Batcher::new(),
+            awaited_batcher: Batcher::new(),
             filter_budget: FilterBudget::default(),
             removed_blocks: RemovedBlocks::default(),
             tip: Mutex::default(),
             trace_memory: TraceMemory::new(trace_memory),
-            consensus: Consensus::default(),
+            consensus: EngineApiState::default(),
             settings,
             limits,
             context,

@@ -12,7 +12,7 @@
 mod bodies;
 mod building;
 mod choice;
-mod early;
+mod orphans;
 mod payload;
 mod verification;
 
@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use warpline_chain::{ChainSpec, EthereumHardforks as _};
 
 pub(super) use self::building::{Envelope, block_attributes};
-use self::{building::Jobs, early::EarlyBlocks, verification::InvalidBlocks};
+use self::{building::PayloadJobs, orphans::OrphanBlocks, verification::InvalidBlocks};
 use super::{Call, Json, Registry, RpcError};
 use crate::chain::open::has_only_access_lists;
 
@@ -64,14 +64,15 @@ pub(super) fn register(methods: &mut Registry) {
     bodies::register(methods);
 }
 
-/// What the node remembers for its consensus client.
+/// The state of the Engine API between calls.
 #[derive(Debug, Default)]
-pub(super) struct Consensus {
+pub(super) struct EngineApiState {
     invalid: InvalidBlocks,
-    early: EarlyBlocks,
-    /// Held while early blocks are executed, because such a block is then neither early nor known.
-    catching_up: tokio::sync::Mutex<()>,
-    jobs: Jobs,
+    orphans: OrphanBlocks,
+    /// Held while orphans are executed, because such a block is then neither in `orphans` nor known
+    /// to the chain.
+    orphan_lock: tokio::sync::Mutex<()>,
+    jobs: PayloadJobs,
 }
 
 /// Errors of the Engine API.

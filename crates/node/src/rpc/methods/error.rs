@@ -96,10 +96,10 @@ pub enum RpcError {
     /// No block is `safe` or `finalized` yet.
     #[error("{0} block not found: the consensus has not named one yet")]
     NotFinal(BlockNumberOrTag),
-    /// The chain continues another one, whose node does not answer.
+    /// The upstream node of a fork does not answer.
     #[error(transparent)]
     Forked(#[from] ForkError),
-    /// The chain continues another one, so it has only a part of the tries.
+    /// A fork has only a part of the tries.
     #[error("a forked chain has no proofs and witnesses, because it does not have the whole state")]
     ForkHasNoTries,
     /// The transaction is not part of the chain.
@@ -146,10 +146,10 @@ pub enum RpcError {
     /// The node accepts no transactions.
     #[error("this node makes no blocks and accepts no transactions: start it with --mine")]
     NoPool,
-    /// The node that makes the blocks refuses a transaction.
+    /// The upstream sequencer rejects a forwarded transaction.
     #[error("{}", .0.message)]
     NotForwarded(RpcFault),
-    /// The node that makes the blocks does not answer.
+    /// The upstream sequencer does not answer.
     #[error("the node that makes the blocks does not answer: {0}")]
     BlockMaker(#[source] TransportError),
     /// The node has no key for the account.
@@ -181,7 +181,7 @@ pub enum RpcError {
     /// The dump of a state is unusable.
     #[error("the dump of the state: {0}")]
     Dump(#[from] DumpError),
-    /// The node cannot continue the other chain.
+    /// The node cannot fork the upstream chain.
     #[error("cannot continue the other chain: {0}")]
     NotForked(Box<dyn std::error::Error + Send + Sync>),
     /// A number in an argument is too large.
@@ -202,10 +202,10 @@ pub enum RpcError {
         /// The time limit.
         time: Duration,
     },
-    /// The pool refuses the transaction.
+    /// The mempool refuses the transaction.
     #[error("{0}")]
     Refused(#[source] PoolError),
-    /// The transaction is in the pool, but the next block cannot contain it.
+    /// The transaction is in the mempool, but the next block cannot contain it.
     #[error("the transaction is queued: {waits_for}")]
     Queued {
         /// The hash of the transaction.
@@ -213,7 +213,7 @@ pub enum RpcError {
         /// The reason.
         waits_for: WaitsFor,
     },
-    /// The transaction has left the pool without becoming part of a block.
+    /// The transaction has left the mempool without becoming part of a block.
     #[error("the transaction was dropped: {reason}")]
     Dropped {
         /// The hash of the transaction.
@@ -227,7 +227,7 @@ pub enum RpcError {
     /// A block cannot be built.
     #[error(transparent)]
     Build(Box<BuildError>),
-    /// The transaction is in the pool, but did not become part of a block in time.
+    /// The transaction is in the mempool, but did not become part of a block in time.
     #[error("the transaction was added to the pool, but was not processed within {time:?}")]
     NoReceipt {
         /// The hash of the transaction.
@@ -400,14 +400,14 @@ impl RpcError {
             | Self::ForkHasNoTries
             | Self::NoParent => SERVER_ERROR,
             // The client sent an invalid block, or made one invalid with its overrides.
-            Self::Call(error) if blames_block(error) => SERVER_ERROR,
+            Self::Call(error) if is_invalid_block(error) => SERVER_ERROR,
             Self::Call(error) => error.code(),
             Self::Trace(error) => match **error {
                 TraceError::TooLarge => LIMIT_EXCEEDED,
                 _ => ErrorCode::InvalidParams.code(),
             },
             Self::Simulation(error) => match &**error {
-                SimulateError::Call(error) if blames_block(error) => SERVER_ERROR,
+                SimulateError::Call(error) if is_invalid_block(error) => SERVER_ERROR,
                 error => error.code(),
             },
             Self::Build(error) => match **error {
@@ -448,7 +448,7 @@ impl RpcError {
             // In `eth_simulateV1`, some invalid calls have the code of internal errors.
             Self::Simulation(error) => match &**error {
                 SimulateError::Refused(_) => false,
-                SimulateError::Call(error) => blames_node(error),
+                SimulateError::Call(error) => is_node_failure(error),
                 SimulateError::Root(_) => true,
             },
             error => error.code() == ErrorCode::InternalError.code(),
@@ -457,13 +457,13 @@ impl RpcError {
 }
 
 /// Whether the call failed because its block is invalid.
-const fn blames_block(error: &CallError<StorageError>) -> bool {
+const fn is_invalid_block(error: &CallError<StorageError>) -> bool {
     matches!(error, CallError::Execution(ExecutionError::InvalidBlock(_)))
 }
 
 /// Whether the call failed although both the call and its block are valid.
-const fn blames_node(error: &CallError<StorageError>) -> bool {
-    matches!(error, CallError::Execution(_)) && !blames_block(error)
+const fn is_node_failure(error: &CallError<StorageError>) -> bool {
+    matches!(error, CallError::Execution(_)) && !is_invalid_block(error)
 }
 
 impl From<StorageError> for RpcError {

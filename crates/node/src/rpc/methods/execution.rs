@@ -11,7 +11,7 @@ use warpline_primitives::{Account, RecoveredBlock, StateSource};
 use warpline_storage::{StorageError, StoredHeader};
 
 use super::{Call, RpcContext, RpcError, blocks};
-use crate::{ChainState, ChainView, chain::Expected, vm};
+use crate::{ChainState, ChainView, chain::ExpectedReads, vm};
 
 /// Everything that a call after the transactions of a block needs.
 #[derive(Debug)]
@@ -116,7 +116,7 @@ pub(crate) struct StateInBlock {
 
 impl StateInBlock {
     /// Announces what will read this state: see [`ChainState::expecting`].
-    pub(crate) fn expecting(self, expected: impl FnOnce() -> Expected) -> Self {
+    pub(crate) fn expecting(self, expected: impl FnOnce() -> ExpectedReads) -> Self {
         Self { state: self.state.expecting(expected), ..self }
     }
 }

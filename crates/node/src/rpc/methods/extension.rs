@@ -1,4 +1,4 @@
-//! How a layer above adapts the methods: with plain values, and with an [`Extension`].
+//! The settings and the hook with which the development node adapts the methods.
 
 use std::fmt::Debug;
 
@@ -10,10 +10,10 @@ use crate::{Sequencer, dialect::Dialect};
 
 pub(crate) type Answer = Result<Box<RawValue>, Fault>;
 
-/// How the methods depart from those of a node of a public chain. By default they do not.
+/// The options of a development node. The default is a production node.
 #[derive(Debug, Default)]
 pub(crate) struct Settings {
-    /// Any other than Geth's needs a sequencer with the same dialect.
+    /// A dialect other than Geth's needs a sequencer with the same dialect.
     pub(crate) dialect: Dialect,
     /// The suggested gas price before London, in wei. Geth's dialect takes it from the last blocks instead.
     pub(crate) gas_price: Mutex<u128>,
@@ -49,8 +49,9 @@ impl Node {
         self.settings.dialect == Dialect::Anvil
     }
 
-    /// The sequencer, if answers take its pool and its next block into account where Geth looks only at the head.
-    pub(super) fn lookahead(&self) -> Option<&Sequencer> {
+    /// The sequencer of a development node, whose answers consider the mempool and the next block.
+    /// `None` in Geth's dialect.
+    pub(super) fn dev_sequencer(&self) -> Option<&Sequencer> {
         self.context.sequencer.as_ref().filter(|_| !self.follows_geth())
     }
 

@@ -9,7 +9,7 @@ use super::RpcError;
 /// Why a method failed. A method with causes that [`RpcError`] does not list returns this type.
 #[derive(Debug)]
 pub(crate) enum Fault {
-    /// A cause that programs can match.
+    /// A cause that the public [`RpcError`] lists.
     Rpc(RpcError),
     /// Another cause, for which the client is responsible.
     Other(ErrorObjectOwned),
@@ -21,7 +21,7 @@ impl Fault {
         Self::Other(ErrorObjectOwned::owned(code, cause.to_string(), None::<()>))
     }
 
-    /// The node cannot obey the arguments.
+    /// A failure with the code for invalid params.
     pub(crate) fn invalid(cause: impl Display) -> Self {
         Self::new(ErrorCode::InvalidParams.code(), cause)
     }

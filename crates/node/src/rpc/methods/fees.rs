@@ -1,6 +1,6 @@
 //! Gas prices, and the history of fees.
 
-mod maker;
+mod upstream;
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use alloy_rpc_types_eth::{FeeHistory, TxGasAndReward};
 use parking_lot::Mutex;
 use warpline_storage::StoredHeader;
 
-use self::maker::MakerMinimum;
+use self::upstream::UpstreamMinTip;
 use super::{
     Argument, ArgumentError, Call, Json, Node, NumberOrTag, Quantity, Registry, RpcError, blocks,
     transactions::receipts_of,
@@ -28,7 +28,7 @@ const SAMPLED_TIPS_PER_BLOCK: usize = 3;
 const SUGGESTED_PERCENTILE: usize = 60;
 /// Lower tips are ignored: they are typical of transactions that the block's builder added itself.
 const MIN_SAMPLED_TIP_WEI: u128 = 2;
-/// Suggestion of a development node without such transactions: 1 gwei, as on other ones.
+/// The default tip of a development node: 1 gwei.
 pub(crate) const DEV_TIP_WEI: u128 = 1_000_000_000;
 /// Maximum suggestion: 500 gwei.
 const MAX_SUGGESTED_TIP_WEI: u128 = 500_000_000_000;
@@ -42,23 +42,22 @@ pub(super) fn register(methods: &mut Registry) {
         .heavy("eth_feeHistory", fee_history);
 }
 
-/// What the node remembers about tips.
 #[derive(Debug, Default)]
 pub(super) struct TipCache {
     /// The last sampled tip, with the hash of the head at that time.
     sampled: Option<(B256, u128)>,
-    of_maker: Arc<Mutex<MakerMinimum>>,
+    upstream_minimum: Arc<Mutex<UpstreamMinTip>>,
 }
 
 /// The lowest tip in wei with which a transaction gets into a block through this node.
 fn minimum_tip(call: &Call) -> u128 {
     let context = call.context();
-    let (None, Some(maker)) = (&context.sequencer, &context.block_maker) else {
+    let (None, Some(upstream)) = (&context.sequencer, &context.block_maker) else {
         return context.min_tip;
     };
-    let of_maker = Arc::clone(&call.node.tip.lock().of_maker);
-    let of_maker = of_maker.lock().get(maker);
-    of_maker.min(MAX_SUGGESTED_TIP_WEI).max(context.min_tip)
+    let upstream_minimum = Arc::clone(&call.node.tip.lock().upstream_minimum);
+    let upstream_minimum = upstream_minimum.lock().get(upstream);
+    upstream_minimum.min(MAX_SUGGESTED_TIP_WEI).max(context.min_tip)
 }
 
 fn base_fee(call: &Call, (): ()) -> Result<Option<U256>, RpcError> {
@@ -70,7 +69,11 @@ fn base_fee(call: &Call, (): ()) -> Result<Option<U256>, RpcError> {
 /// Returns the base fee of the block after `head` in wei, or `None` before London.
 pub(super) fn next_base_fee(call: &Call, head: &Header) -> Option<u64> {
     let by_rule = crate::rollup::next_base_fee(&call.context().rules().rules_for(head), head)?;
-    Some(call.node.lookahead().map_or(by_rule, |it| it.with_pool(|pool| pool.head_fees().base_fee)))
+    Some(
+        call.node
+            .dev_sequencer()
+            .map_or(by_rule, |it| it.with_pool(|pool| pool.head_fees().base_fee)),
+    )
 }
 
 fn blob_base_fee(call: &Call, (): ()) -> Result<Option<U256>, RpcError> {
@@ -108,7 +111,7 @@ pub(crate) fn suggested_price(call: &Call, view: &ChainView) -> Result<u128, Rpc
 /// set a higher one than that of the head.
 pub(crate) fn base_fee_to_pay(call: &Call, head: &Header) -> u128 {
     let of_head = head.base_fee_per_gas.unwrap_or_default();
-    let next = call.node.lookahead().map(|it| it.with_pool(|pool| pool.head_fees().base_fee));
+    let next = call.node.dev_sequencer().map(|it| it.with_pool(|pool| pool.head_fees().base_fee));
     let next = next.unwrap_or_default();
     if call.node.follows_anvil() { next.into() } else { of_head.max(next).into() }
 }
@@ -123,8 +126,8 @@ pub(crate) fn suggested_tip(call: &Call, view: &ChainView) -> Result<u128, RpcEr
         return lowest_tip_of_head(call, view);
     }
     let StoredHeader { header: head, hash, .. } = view.head();
-    // While blocks have room, a higher tip than the lowest has no use. Wallets that pay one anyway must not raise
-    // the suggestion for all others.
+    // While blocks have room, the minimum tip suffices. Wallets that overpay must not raise the
+    // suggestion for all others.
     let min = minimum_tip(call);
     if min > 0 && head.gas_used <= head.gas_limit / 2 {
         return Ok(min);

@@ -30,7 +30,7 @@ use super::{
 use crate::{metrics, rpc::random_id::random_id, sequencer::NewTransaction, server_task};
 
 /// Time without a poll after which a filter expires.
-const LIFETIME: Duration = Duration::from_secs(5 * 60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// Maximum number of blocks whose hashes one poll reports.
 const MAX_BLOCKS_PER_POLL: u64 = 4096;
@@ -46,23 +46,24 @@ pub(super) fn register(methods: &mut Registry) {
         .light("eth_uninstallFilter", uninstall);
 }
 
-/// New transactions.
+/// The state of a filter for pending transactions.
 #[derive(Debug)]
-struct Arrivals {
+struct PendingFeed {
     receiver: broadcast::Receiver<Arc<[NewTransaction]>>,
-    /// Those that no poll has reported.
+    /// The transactions that no poll has reported.
     received: Vec<NewTransaction>,
-    are_whole: bool,
+    has_bodies: bool,
 }
 
 /// What a filter reports.
 #[derive(Clone, Debug)]
 enum Kind {
-    /// With the logs up to the first block of the chain, until a poll has reported them.
+    /// The filter, and its matches up to the chain's first block, such as a fork's upstream logs.
+    /// The first poll reports these.
     Logs(Arc<StoredFilter>, Arc<Mutex<Vec<rpc::Log>>>),
     Blocks,
     /// Receives new transactions. `None` if the node only reads.
-    PendingTransactions(Option<Arc<Mutex<Arrivals>>>),
+    PendingTransactions(Option<Arc<Mutex<PendingFeed>>>),
 }
 
 #[derive(Debug)]
@@ -75,7 +76,7 @@ struct Filter {
 
 impl Filter {
     fn is_alive(&self) -> bool {
-        self.last_poll.elapsed() < LIFETIME
+        self.last_poll.elapsed() < IDLE_TIMEOUT
     }
 }
 
@@ -133,7 +134,7 @@ pub(in crate::rpc) fn maintain(node: Arc<Node>, stopped: StopHandle) {
     let mut events = node.context.events.subscribe();
     server_task::spawn(&stopped.clone(), async move {
         let mut stop = std::pin::pin!(stopped.shutdown());
-        let mut ticks = tokio::time::interval(LIFETIME / 5);
+        let mut ticks = tokio::time::interval(IDLE_TIMEOUT / 5);
         loop {
             tokio::select! {
                 event = events.recv() => match event {
@@ -166,7 +167,8 @@ fn new_log_filter(call: &Call, (filter,): (LogFilter,)) -> Result<String, RpcErr
         Scope::Range(..) if from > to => return Err(RpcError::ReversedRange { from, to }),
         Scope::Block(_) | Scope::Range(..) => u64::MAX,
     };
-    // No position lies before the first block of the chain.
+    // A cursor cannot point before the chain's first block, so the logs up to that block are
+    // fetched here.
     let view = call.view();
     let range = first..=to.min(view.first_block());
     let mut earlier = Vec::new();
@@ -188,11 +190,15 @@ fn new_pending_filter(
     (full,): (Option<Json<Box<RawValue>>>,),
 ) -> Result<String, RpcError> {
     let sequencer = call.node.sequencer().ok();
-    let are_whole = full.is_some_and(|Json(full)| full.get() == "true");
-    let arrivals = sequencer.map(|it| {
-        Arc::new(Mutex::new(Arrivals { receiver: it.news(), received: Vec::new(), are_whole }))
+    let has_bodies = full.is_some_and(|Json(full)| full.get() == "true");
+    let feed = sequencer.map(|it| {
+        Arc::new(Mutex::new(PendingFeed {
+            receiver: it.transaction_feed(),
+            received: Vec::new(),
+            has_bodies,
+        }))
     });
-    add(call, Kind::PendingTransactions(arrivals))
+    add(call, Kind::PendingTransactions(feed))
 }
 
 fn uninstall(call: &Call, (id,): (String,)) -> Result<bool, RpcError> {
@@ -255,8 +261,8 @@ fn poll(call: &Call, (id,): (String,)) -> Result<Box<RawValue>, RpcError> {
                 *position = report.position;
                 if let Kind::Logs(_, earlier) = &kind {
                     *earlier.lock() = Vec::new();
-                } else if let Kind::PendingTransactions(Some(arrivals)) = &kind {
-                    let received = &mut arrivals.lock().received;
+                } else if let Kind::PendingTransactions(Some(feed)) = &kind {
+                    let received = &mut feed.lock().received;
                     received.drain(..received.len().min(limits.logs));
                 }
                 return Ok(json);
@@ -265,10 +271,10 @@ fn poll(call: &Call, (id,): (String,)) -> Result<Box<RawValue>, RpcError> {
     }
 }
 
-impl Arrivals {
+impl PendingFeed {
     /// The first `count` transactions that no poll has reported.
     fn first(&mut self, call: &Call, count: usize) -> Result<Changes, RpcError> {
-        // The list does not grow while polls fail.
+        // The buffer is refilled only when it is empty, so it does not grow while polls fail.
         if self.received.is_empty() {
             loop {
                 match self.receiver.try_recv() {
@@ -280,7 +286,7 @@ impl Arrivals {
             }
         }
         let first = self.received.iter().take(count);
-        Ok(match self.are_whole {
+        Ok(match self.has_bodies {
             true => Changes::Transactions(
                 first
                     .filter_map(|new| pending::announced(call, new).transpose())
@@ -298,9 +304,8 @@ fn report(
     limits: ReportLimits,
 ) -> Result<Report<Changes>, RpcError> {
     Ok(match kind {
-        Kind::PendingTransactions(arrivals) => {
-            let changes =
-                arrivals.as_ref().map(|it| it.lock().first(call, limits.logs)).transpose()?;
+        Kind::PendingTransactions(feed) => {
+            let changes = feed.as_ref().map(|it| it.lock().first(call, limits.logs)).transpose()?;
             Report { changes: changes.unwrap_or(Changes::Hashes(Vec::new())), position: *position }
         }
         Kind::Blocks => {
@@ -329,7 +334,7 @@ mod tests {
         let second = filters.add(Kind::Blocks, position).unwrap();
         let third = filters.add(Kind::Blocks, position);
         assert!(matches!(third, Err(RpcError::TooManyFilters { max: 2 })));
-        let Some(long_ago) = Instant::now().checked_sub(LIFETIME) else { return };
+        let Some(long_ago) = Instant::now().checked_sub(IDLE_TIMEOUT) else { return };
         filters.filters.lock().get_mut(&first).unwrap().last_poll = long_ago;
         assert!(matches!(filters.get(&first), Err(RpcError::UnknownFilter)));
         filters.add(Kind::Blocks, position).unwrap();

@@ -1,4 +1,4 @@
-//! The states that a development node with `--prune-history` no longer shows.
+//! Hides old states on a development node with `--prune-history`.
 //!
 //! The node still has them, because snapshots and traces need them.
 
@@ -12,7 +12,7 @@ impl Call {
     pub(super) fn check_history(&self, view: &ChainView, number: u64) -> Result<(), RpcError> {
         let Some(kept) = self.node.settings.earlier_states else { return Ok(()) };
         let earliest = view.head().header.number.saturating_sub(kept);
-        // In a fork, the other node has the state of the first block.
+        // In a fork, the upstream node has the state of the first block.
         if number >= earliest || (view.fork().is_some() && number <= view.first_block()) {
             Ok(())
         } else if self.node.follows_anvil() {

@@ -11,7 +11,7 @@ use warpline_storage::LogQuery;
 
 use super::{
     Argument, ArgumentError, Call, Fault, Inconsistency, Registry, RpcError, args::Prefixed,
-    blocks, transactions::RpcLogs, work,
+    blocks, search_limits, transactions::RpcLogs,
 };
 use crate::{
     ChainView,
@@ -22,7 +22,7 @@ use crate::{
 /// Maximum number of addresses, or of topics at one position, in a filter.
 const MAX_ALTERNATIVES: usize = 1000;
 
-/// Upper bound on the work of a search that leads to no log, in steps from one entry of the index to the next.
+/// The budget of a search for work that finds no log. One unit is one step through the log index.
 const MAX_WORK: u64 = 50_000_000;
 /// The work to read the receipts of a block, and the work for each of its receipts and logs.
 const BLOCK_WORK: u64 = 8;
@@ -145,13 +145,13 @@ impl LogFilter {
     ) -> Vec<rpc::Log> {
         let receipts = receipts.iter().map(Receipt::logs).take(block.transactions.len());
         let start = |index, before| Ok(RpcLogs::new(block, index, before).removed(is_removed));
-        let Ok(found) = self.among::<Infallible>(receipts, start);
+        let Ok(found) = self.matching_logs::<Infallible>(receipts, start);
         found
     }
 
     /// As [`logs_of`](Self::logs_of), from the logs of each receipt. `start` gets the index of a transaction with a
     /// matching log, and the number of logs before it.
-    fn among<'l, E>(
+    fn matching_logs<'l, E>(
         &self,
         receipts: impl Iterator<Item = &'l [alloy_primitives::Log]>,
         start: impl Fn(usize, usize) -> Result<RpcLogs, E>,
@@ -219,7 +219,7 @@ impl LogFilter {
             return Err(RpcError::RangeBeyondHead { head });
         }
         let max = call.limits().max_blocks_per_filter;
-        if max > 0 && to - from >= max && !self.is_rare(call, view, from..=to, max)? {
+        if max > 0 && to - from >= max && !self.is_selective(call, view, from..=to, max)? {
             return Err(RpcError::RangeTooLong { max });
         }
         Ok(from..=to)
@@ -227,7 +227,7 @@ impl LogFilter {
 
     /// Whether the filter has conditions, and the index lists at most `max` blocks of `range` for
     /// each. A search then reads no more entries and receipts than one in a range of `max` blocks.
-    fn is_rare(
+    fn is_selective(
         &self,
         call: &Call,
         view: &ChainView,
@@ -267,7 +267,7 @@ fn lookups(range: RangeInclusive<u64>) -> impl Iterator<Item = RangeInclusive<u6
 
 /// The result of a search.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct SearchResult {
     pub(super) logs: Vec<rpc::Log>,
     /// The last block that was searched, if the search has reached a limit.
     pub(super) stopped_after: Option<(u64, Limit)>,
@@ -289,13 +289,13 @@ pub(super) fn search(
     filter: &LogFilter,
     range: RangeInclusive<u64>,
     max: usize,
-) -> Result<Found, RpcError> {
-    let deadline = work::with_spare_time(call).deadline;
+) -> Result<SearchResult, RpcError> {
+    let deadline = search_limits::with_earlier_deadline(call).deadline;
     let first = view.first_block().max(*range.start());
     let last = view.head().header.number.min(*range.end());
     let written = view.stored().head().header.number;
     let mut index = view.stored().search_logs(&filter.query, first..=last)?;
-    let (mut found, mut number) = (Found::default(), first);
+    let (mut found, mut number) = (SearchResult::default(), first);
     let (mut blocks, mut block_work, mut next_check) = (0, 0, 0);
     while number <= last {
         let work = index.work() + block_work;
@@ -335,7 +335,7 @@ pub(super) fn max_logs(limits: &RpcLimits) -> usize {
     }
 }
 
-/// Returns the matching logs of a block. If it has none, also returns the work that was in vain.
+/// Returns the matching logs of a block. If it has none, also returns the wasted work.
 fn logs_of_block(
     view: &ChainView,
     filter: &LogFilter,
@@ -353,7 +353,7 @@ fn logs_of_block(
         return Err(RpcError::Inconsistent { number, problem });
     }
     let start = |index, before| RpcLogs::read(&block, index, before);
-    Ok((filter.among(receipts.iter().map(|logs| &**logs), start)?, 0))
+    Ok((filter.matching_logs(receipts.iter().map(|logs| &**logs), start)?, 0))
 }
 
 /// Returns all logs that match `filter`. After a limit, the error names a range that stays below it.
@@ -367,15 +367,17 @@ pub(super) fn all(call: &Call, filter: &LogFilter) -> Result<Vec<rpc::Log>, Faul
             Ok([before_fork(&view, filter, range)?, found.logs].into_iter().flatten().collect())
         }
         Some((last, Limit::Logs)) => Err(RpcError::TooManyLogs { max, from, last }.into()),
-        Some((last, Limit::Work)) => Err(work::too_much("the work limit", from, last)),
+        Some((last, Limit::Work)) => {
+            Err(search_limits::limit_exceeded("the work limit", from, last))
+        }
         // With half of the blocks, the next attempt also succeeds on a busier machine.
         Some((last, Limit::Time)) => {
-            Err(work::too_much("the time limit", from, from.midpoint(last)))
+            Err(search_limits::limit_exceeded("the time limit", from, from.midpoint(last)))
         }
     }
 }
 
-/// Asks the node of the chain that this one continues for its part of the logs in `range`.
+/// On a fork, fetches the upstream chain's part of the logs in `range`.
 pub(super) fn before_fork(
     view: &ChainView,
     filter: &LogFilter,

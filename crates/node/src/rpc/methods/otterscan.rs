@@ -112,7 +112,8 @@ pub(crate) fn block_transactions(
     let time = (!call.node.follows_geth()).then(|| block.header().header.timestamp);
     let (transactions, receipts) = with_receipts(call, &block, indices, time)?.into_iter().unzip();
     let mut full = blocks::rpc_block(&block.without_transactions()?, true);
-    // The database keeps a deposit in a longer form.
+    // The stored length is wrong on a rollup, because the database wraps each deposit in an
+    // envelope.
     full.header.size = match call.context().rules().rules_at_genesis().op_stack() {
         Some(_) => blocks::rpc_block(&*blocks::block(&view, number)?, false).header.size,
         None => Some(U256::from(block.encoded_len()?)),
@@ -141,14 +142,14 @@ fn frame(call: &Call, hash: B256) -> Result<Option<CallFrame>, RpcError> {
 
 /// Calls `visit` for each frame with its depth, in the order of the calls.
 fn visit_all(root: &CallFrame, mut visit: impl FnMut(&CallFrame, usize)) {
-    let mut open = vec![(root, 0)];
-    while let Some((frame, depth)) = open.pop() {
+    let mut stack = vec![(root, 0)];
+    while let Some((frame, depth)) = stack.pop() {
         visit(frame, depth);
-        open.extend(frame.calls.iter().rev().map(|call| (call, depth + 1)));
+        stack.extend(frame.calls.iter().rev().map(|call| (call, depth + 1)));
     }
 }
 
-/// Returns the payments, creations and removals of contracts within a transaction.
+/// Returns the value transfers, creations and self-destructs within a transaction.
 fn internal_operations(
     call: &Call,
     (hash,): (B256,),

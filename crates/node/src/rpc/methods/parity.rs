@@ -9,12 +9,12 @@ use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
 use super::{
-    Argument, ArgumentError, Call, Costly, Json, Parent, Registry, RpcError, blocks, to_json,
+    Argument, ArgumentError, BoundedJson, Call, Json, Parent, Registry, RpcError, blocks, to_json,
     traces::{CallTraceOptions, trace_call, trace_transaction, traces},
 };
-use frames::{flat, if_known};
+use frames::{flat_tracer, if_known};
 pub(super) use frames::{frames_of, rewards};
-pub(crate) use frames::{frames_of_transaction, parts};
+pub(crate) use frames::{frames_of_transaction, replay_tracer};
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -22,7 +22,7 @@ pub(super) fn register(methods: &mut Registry) {
         .heavy("trace_get", get)
         .heavy("trace_block", block)
         .heavy("trace_filter", filter::filter)
-        .heavy("trace_call", call_)
+        .heavy("trace_call", trace_one_call)
         .heavy("trace_replayTransaction", replay)
         .heavy("trace_replayBlockTransactions", replay_block);
 }
@@ -41,7 +41,7 @@ impl Argument for Block {
 
 fn transaction(call: &Call, (hash,): (B256,)) -> Result<Option<Box<RawValue>>, RpcError> {
     if call.node.follows_geth() {
-        return if_known(trace_transaction(call, (hash, Some(Costly(flat())))));
+        return if_known(trace_transaction(call, (hash, Some(BoundedJson(flat_tracer())))));
     }
     let max_bytes = call.limits().response_bytes() as usize;
     frames_of_transaction(call, hash)?.map(|frames| to_json(&frames, max_bytes)).transpose()
@@ -61,24 +61,29 @@ fn block(call: &Call, (Block(id),): (Block,)) -> Result<Option<Vec<Value>>, RpcE
     frames_of(call, &view, number).map(Some)
 }
 
-fn call_(
+fn trace_one_call(
     call: &Call,
-    (request, Costly(types), block): (super::request::Request, Costly<Value>, Option<BlockId>),
+    (request, BoundedJson(types), block): (
+        super::request::Request,
+        BoundedJson<Value>,
+        Option<BlockId>,
+    ),
 ) -> Result<Box<RawValue>, RpcError> {
-    let options = CallTraceOptions { options: parts(call, types), ..CallTraceOptions::default() };
-    trace_call(call, (request, block, Some(Costly(options))))
+    let options =
+        CallTraceOptions { options: replay_tracer(call, types), ..CallTraceOptions::default() };
+    trace_call(call, (request, block, Some(BoundedJson(options))))
 }
 
 fn replay(
     call: &Call,
-    (hash, Costly(types)): (B256, Costly<Value>),
+    (hash, BoundedJson(types)): (B256, BoundedJson<Value>),
 ) -> Result<Option<Box<RawValue>>, RpcError> {
-    if_known(trace_transaction(call, (hash, Some(Costly(parts(call, types))))))
+    if_known(trace_transaction(call, (hash, Some(BoundedJson(replay_tracer(call, types))))))
 }
 
 fn replay_block(
     call: &Call,
-    (Block(id), Costly(types)): (Block, Costly<Value>),
+    (Block(id), BoundedJson(types)): (Block, BoundedJson<Value>),
 ) -> Result<Option<Vec<Value>>, RpcError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -93,7 +98,7 @@ fn replay_block(
         return Ok(Some(Vec::new()));
     }
     let parent = Parent::of(call, &view, &block.header)?;
-    let traces = traces(call, &block, &parent, Some(Costly(parts(call, types))))?;
+    let traces = traces(call, &block, &parent, Some(BoundedJson(replay_tracer(call, types))))?;
     let named = traces.into_iter().map(|traced| {
         let traced = serde_json::from_str(traced.get()).map_err(RpcError::Serialize)?;
         let Traced { tx_hash, mut result } = traced;

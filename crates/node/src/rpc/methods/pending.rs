@@ -1,4 +1,4 @@
-//! The transactions of the pool: `txpool_*`, and what other methods report of them.
+//! The transactions of the mempool: `txpool_*`, and what other methods report of them.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -28,29 +28,33 @@ pub(super) fn register(methods: &mut Registry) {
         .heavy("eth_pendingTransactions", transactions);
 }
 
-/// Returns the transaction with this hash, if it is in the pool.
+/// Returns the transaction with this hash, if it is in the mempool.
 pub(super) fn transaction(call: &Call, hash: &B256) -> Option<RpcTransaction> {
     let sequencer = call.context().sequencer.as_ref()?;
-    shown(call, hash, sequencer.with_pool(|pool| pool.get(hash).cloned())?.transaction().clone())
+    with_gas_price(
+        call,
+        hash,
+        sequencer.with_pool(|pool| pool.get(hash).cloned())?.transaction().clone(),
+    )
 }
 
 /// Returns an announced transaction, even if a block has taken it since.
 pub(super) fn announced(
     call: &Call,
-    (hash, whole): &NewTransaction,
+    (hash, body): &NewTransaction,
 ) -> Result<Option<RpcTransaction>, RpcError> {
-    if let Some(found) = whole
+    if let Some(found) = body
         .as_ref()
-        .map_or_else(|| transaction(call, hash), |it| shown(call, hash, (**it).clone()))
+        .map_or_else(|| transaction(call, hash), |it| with_gas_price(call, hash, (**it).clone()))
     {
         return Ok(Some(found));
     }
     let view = call.view();
     let Some((block, index)) = find_by_hash(call, &view, *hash)? else { return Ok(None) };
-    Ok(block.transaction(index)?.and_then(|it| shown(call, hash, it)))
+    Ok(block.transaction(index)?.and_then(|it| with_gas_price(call, hash, it)))
 }
 
-fn shown(
+fn with_gas_price(
     call: &Call,
     hash: &B256,
     transaction: Recovered<warpline_primitives::Transaction>,
@@ -63,12 +67,13 @@ fn shown(
     Some(RpcTransaction::from_transaction(transaction, info))
 }
 
-/// Returns the encoding of the transaction with this hash, if it is in the pool of a development node.
+/// Returns the encoding of the transaction with this hash, if it is in the mempool of a development
+/// node.
 pub(super) fn raw_of_dev(call: &Call, hash: &B256) -> Option<Bytes> {
-    Some(call.node.lookahead()?.with_pool(|pool| pool.get(hash).cloned())?.encode())
+    Some(call.node.dev_sequencer()?.with_pool(|pool| pool.get(hash).cloned())?.encode())
 }
 
-/// Returns the transaction of `sender` with this nonce, if it is in the pool.
+/// Returns the transaction of `sender` with this nonce, if it is in the mempool.
 pub(super) fn with_nonce(call: &Call, sender: &Address, nonce: u64) -> Option<RpcTransaction> {
     let sequencer = call.context().sequencer.as_ref()?;
     let Contents { pending, queued } = sequencer.with_pool(|pool| pool.content_of(sender));
@@ -76,7 +81,7 @@ pub(super) fn with_nonce(call: &Call, sender: &Address, nonce: u64) -> Option<Rp
     found.map(|transaction| rpc_transaction(transaction))
 }
 
-/// Returns the nonce after the pending transactions of `sender`. `None` if the pool has none.
+/// Returns the nonce after the pending transactions of `sender`. `None` if the mempool has none.
 pub(super) fn next_nonce(call: &Call, sender: &Address) -> Option<u64> {
     call.context().sequencer.as_ref()?.with_pool(|pool| pool.next_nonce(sender))
 }
@@ -92,7 +97,7 @@ fn contents(call: &Call) -> Contents {
     sequencer.map(|sequencer| sequencer.with_pool(|pool| pool.contents())).unwrap_or_default()
 }
 
-/// The two parts of the pool.
+/// The two parts of the mempool.
 #[derive(Debug, Serialize)]
 struct Parts<T> {
     /// Transactions that the next blocks can contain.
@@ -119,7 +124,8 @@ fn by_nonce(transactions: &[Arc<PooledTransaction>]) -> ByNonce<RpcTransaction> 
 /// Transactions by sender and nonce.
 type BySender<T> = BTreeMap<String, ByNonce<T>>;
 
-/// Describes each transaction of the pool. anvil writes the senders in lower case, and Geth with a checksum.
+/// Describes each transaction of the mempool. anvil writes the senders in lower case, and Geth with
+/// a checksum.
 fn by_sender<T>(call: &Call, describe: fn(&PooledTransaction) -> T) -> Parts<BySender<T>> {
     let is_lower_case = call.node.follows_anvil();
     let group = |transactions: Vec<Arc<PooledTransaction>>| {
@@ -148,7 +154,7 @@ fn content_from(
     let found = sequencer.map(|sequencer| sequencer.with_pool(|pool| pool.content_of(&sender)));
     let Contents { mut pending, queued } = found.unwrap_or_default();
     if call.context().rules().rules_at_genesis().op_stack().is_some() {
-        // The pool does not keep a deposit under its sender.
+        // The mempool does not keep a deposit under its sender.
         pending = contents(call).pending;
         pending.retain(|pooled| pooled.transaction().signer() == sender);
     }

@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::RpcError;
 
 /// Maximum time until a deadline. [`Instant`] cannot represent very late times.
-const MAX_TIME: Duration = Duration::from_secs(365 * 24 * 3600);
+const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The time at which a call fails.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct Deadline {
 impl Deadline {
     /// Returns the deadline that is `time` from now.
     pub(crate) fn after(time: Duration) -> Self {
-        Self { at: Instant::now() + time.min(MAX_TIME), time }
+        Self { at: Instant::now() + time.min(MAX_TIMEOUT), time }
     }
 
     /// Returns the earlier of this deadline and the one that is `time` from now.
@@ -75,6 +75,8 @@ pub(crate) enum Weight {
 const UPSTREAM_THREADS: usize = 64;
 
 impl Weight {
+    const COUNT: usize = Self::Upstream as usize + 1;
+
     /// The weight of one call of a method that has this weight otherwise.
     pub(super) fn of_call(self, method: &str, params: Option<&str>, is_follower: bool) -> Self {
         let has = |word| params.is_some_and(|params| params.contains(word));
@@ -92,9 +94,10 @@ impl Weight {
 /// Limits the threads that run methods. tokio owns the threads.
 #[derive(Debug)]
 pub(crate) struct ThreadPool {
-    /// In the order of the weights.
-    threads: [Arc<Semaphore>; 7],
-    waiting: [Semaphore; 7],
+    /// The permits to run, indexed by [`Weight`].
+    threads: [Arc<Semaphore>; Weight::COUNT],
+    /// The permits to queue, indexed by [`Weight`].
+    waiting: [Semaphore; Weight::COUNT],
 }
 
 impl ThreadPool {
@@ -122,10 +125,10 @@ impl ThreadPool {
     ) -> Result<T, RpcError> {
         deadline.check()?;
         let waiting = self.waiting[weight as usize].try_acquire().map_err(|_| RpcError::Busy)?;
-        let thread = tokio::time::timeout_at(deadline.at().into(), self.thread(weight)).await;
-        let thread = thread.map_err(|_| deadline.error())??;
+        let permit = tokio::time::timeout_at(deadline.at().into(), self.acquire(weight)).await;
+        let permit = permit.map_err(|_| deadline.error())??;
         drop(waiting);
-        run_on(thread, deadline, work).await
+        run_on(permit, deadline, work).await
     }
 
     /// Runs `work` as soon as a thread is free, however long that takes. The time limit starts
@@ -139,24 +142,24 @@ impl ThreadPool {
         time: Duration,
         work: impl FnOnce(Deadline) -> Result<T, RpcError> + Send + 'static,
     ) -> Result<T, RpcError> {
-        let thread = self.thread(weight).await?;
+        let permit = self.acquire(weight).await?;
         let deadline = Deadline::after(time);
-        run_on(thread, deadline, move || work(deadline)).await
+        run_on(permit, deadline, move || work(deadline)).await
     }
 
-    /// Waits for the right to use a thread.
-    async fn thread(&self, weight: Weight) -> Result<OwnedSemaphorePermit, RpcError> {
+    /// Waits for a permit to run.
+    async fn acquire(&self, weight: Weight) -> Result<OwnedSemaphorePermit, RpcError> {
         Arc::clone(&self.threads[weight as usize]).acquire_owned().await.map_err(|_| RpcError::Busy)
     }
 }
 
 async fn run_on<T: Send + 'static>(
-    thread: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
     deadline: Deadline,
     work: impl FnOnce() -> Result<T, RpcError> + Send + 'static,
 ) -> Result<T, RpcError> {
     let work = tokio::task::spawn_blocking(move || {
-        let _thread = thread;
+        let _permit = permit;
         work()
     });
     match tokio::time::timeout_at(deadline.at().into(), work).await {

@@ -1,7 +1,7 @@
-//! The position of a client in the chain, and the changes after it.
+//! The cursor of a filter or subscription in the chain, and the changes after it.
 //!
-//! The node remembers only the last block that a filter or subscription has reported. To report the
-//! next changes, it finds the way from that block to the current head:
+//! The node remembers only the last block that it has reported. To report the next changes, it
+//! finds the path from that block to the current head:
 //!
 //! ```text
 //!            o---o---x---x      x  the last reported block, removed since
@@ -61,14 +61,15 @@ pub(super) struct Position {
     /// The value of [`RemovedBlocks::losses`] when `last` was part of the chain.
     losses: u64,
     /// How often the node had reverted, or switched to another chain, by then.
-    moves: u64,
-    /// Whether events have led here since. They have already reported some later moves.
+    reverts: u64,
+    /// Whether events have advanced the position since `reverts` was read. They have already
+    /// reported some later reverts.
     follows_events: bool,
 }
 
 impl Position {
     pub(super) const fn new(last: BlockRef, losses: u64) -> Self {
-        Self { last, losses, moves: 0, follows_events: false }
+        Self { last, losses, reverts: 0, follows_events: false }
     }
 
     /// Goes to the last block of an event.
@@ -83,12 +84,13 @@ impl Position {
 
     /// Returns the position before block `number`, or the nearest one that the chain has.
     pub(super) fn before(call: &Call, number: u64) -> Result<Self, RpcError> {
-        // Read before the view is opened: a later loss may concern the head of this view.
+        // This is read before the view is taken, because a later loss may concern the head of that
+        // view.
         let losses = call.node.removed_blocks.losses();
-        let (view, moved) = call.context().reader.view_after(0);
+        let (view, reverted) = call.context().reader.view_and_reverts(0);
         let number = number.saturating_sub(1).clamp(view.first_block(), view.head().header.number);
         let hash = view.hash(number)?.ok_or_else(|| blocks::missing(number))?;
-        Ok(Self { moves: moved.count, ..Self::new(BlockRef { number, hash }, losses) })
+        Ok(Self { reverts: reverted.count, ..Self::new(BlockRef { number, hash }, losses) })
     }
 
     /// Returns the last block after `event`, or `None` if the event does not start at this
@@ -161,29 +163,30 @@ impl RemovedBlocks {
     }
 }
 
-/// The way from a position back to the current chain.
-struct WayBack {
+/// The path from a position back to the canonical chain.
+struct ReorgPath {
     view: Arc<ChainView>,
     /// The removed blocks, newest first.
     removed: Vec<Arc<EventBlock>>,
-    /// The last block on the way that is still part of the chain.
+    /// The common ancestor of the position and the head.
     common: BlockRef,
     losses: u64,
-    moves: u64,
+    reverts: u64,
 }
 
-impl WayBack {
-    /// Finds the way back from `position`. `None` if a removed block is not known yet.
+impl ReorgPath {
+    /// Finds the path from `position`. `None` if a removed block is not known yet.
     fn find(call: &Call, position: &Position) -> Result<Option<Self>, RpcError> {
         let losses = call.node.removed_blocks.losses();
-        let (view, moved) = call.context().reader.view_after(position.moves);
-        let lowest = moved.lowest.filter(|_| moved.has_switched || !call.node.follows_geth());
-        let kept = lowest.filter(|_| !position.follows_events).unwrap_or(u64::MAX);
+        let (view, reverted) = call.context().reader.view_and_reverts(position.reverts);
+        let lowest = reverted.lowest.filter(|_| reverted.has_switched || !call.node.follows_geth());
+        let last_unreverted = lowest.filter(|_| !position.follows_events).unwrap_or(u64::MAX);
         let (mut common, mut removed) = (position.last, Vec::new());
-        while common.number > kept || view.hash(common.number)? != Some(common.hash) {
+        while common.number > last_unreverted || view.hash(common.number)? != Some(common.hash) {
             let found = call.node.removed_blocks.find(common.hash, position.losses);
-            // No way leads back after a reset, a load or a deep revert. The client gets the blocks that the node has made since.
-            if let Some(number) = lowest.filter(|_| moved.has_switched || found.is_err()) {
+            // There is no path after a reset, a load or a deep revert. The client gets the blocks
+            // that the node has built since.
+            if let Some(number) = lowest.filter(|_| reverted.has_switched || found.is_err()) {
                 let number = number.clamp(view.first_block(), view.head().header.number);
                 common = BlockRef {
                     number,
@@ -195,12 +198,12 @@ impl WayBack {
             common = BlockRef::parent_of(&block).ok_or(RpcError::UnknownFilter)?;
             removed.push(block);
         }
-        Ok(Some(Self { view, removed, common, losses, moves: moved.count }))
+        Ok(Some(Self { view, removed, common, losses, reverts: reverted.count }))
     }
 
-    /// The position after block `last` of this way's view.
+    /// The position after block `last` of `self.view`.
     const fn position(&self, last: BlockRef) -> Position {
-        Position { moves: self.moves, ..Position::new(last, self.losses) }
+        Position { reverts: self.reverts, ..Position::new(last, self.losses) }
     }
 
     /// The last block that a report with `limits` may cover.
@@ -245,12 +248,12 @@ pub(super) fn new_headers(
     position: &Position,
     limits: ReportLimits,
 ) -> Result<Report<Vec<StoredHeader>>, RpcError> {
-    let Some(way) = WayBack::find(call, position)? else { return Ok(Report::empty(position)) };
-    let numbers = way.common.number + 1..=way.last_block(limits);
-    let headers = numbers.map(|number| blocks::header(&way.view, number));
+    let Some(path) = ReorgPath::find(call, position)? else { return Ok(Report::empty(position)) };
+    let numbers = path.common.number + 1..=path.last_block(limits);
+    let headers = numbers.map(|number| blocks::header(&path.view, number));
     let changes = headers.collect::<Result<Vec<_>, _>>()?;
     let last = changes.last().map(|last| BlockRef { number: last.header.number, hash: last.hash });
-    let position = way.position(last.unwrap_or(way.common));
+    let position = path.position(last.unwrap_or(path.common));
     Ok(Report { changes, position })
 }
 
@@ -263,9 +266,9 @@ pub(super) fn new_logs(
     filter: &LogFilter,
     limits: ReportLimits,
 ) -> Result<Report<Vec<rpc::Log>>, RpcError> {
-    let Some(way) = WayBack::find(call, position)? else { return Ok(Report::empty(position)) };
+    let Some(path) = ReorgPath::find(call, position)? else { return Ok(Report::empty(position)) };
     let mut changes = Vec::new();
-    for block in &way.removed {
+    for block in &path.removed {
         if filter.covers(block.block.header.number) {
             changes.extend(filter.logs_of(&block.block, &block.receipts, true));
         }
@@ -275,15 +278,15 @@ pub(super) fn new_logs(
             return Ok(Report { changes, position: Position { last, ..*position } });
         }
     }
-    let last = way.last_block(limits);
+    let last = path.last_block(limits);
     let max_logs = limits.logs - changes.len();
     let bounds = filter.bounds();
-    let range = (way.common.number + 1).max(*bounds.start())..=last.min(*bounds.end());
-    let found = logs::search(call, &way.view, filter, range, max_logs)?;
+    let range = (path.common.number + 1).max(*bounds.start())..=last.min(*bounds.end());
+    let found = logs::search(call, &path.view, filter, range, max_logs)?;
     changes.extend(found.logs);
     let number = found.stopped_after.map_or(last, |(number, _)| number);
-    let hash = way.view.hash(number)?.ok_or_else(|| blocks::missing(number))?;
-    Ok(Report { changes, position: way.position(BlockRef { number, hash }) })
+    let hash = path.view.hash(number)?.ok_or_else(|| blocks::missing(number))?;
+    Ok(Report { changes, position: path.position(BlockRef { number, hash }) })
 }
 
 #[cfg(test)]

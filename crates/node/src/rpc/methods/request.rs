@@ -13,18 +13,18 @@ use crate::rollup::{self, DEPOSIT_TYPE, NO_DEPOSITS};
 /// The highest type of Ethereum's transactions (EIP-7702).
 const LAST_TYPE: u8 = 4;
 
-/// A request before the node has looked at its type.
+/// A transaction request that may be an OP Stack deposit.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) request: TransactionRequest,
-    /// Only a development node reports this error. Other nodes know no such members.
-    members: Result<Members, String>,
+    /// Only a development node reports a parse error. Other nodes ignore these fields.
+    deposit_fields: Result<DepositFields, String>,
 }
 
 /// The members that only a deposit has.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-struct Members {
+struct DepositFields {
     source_hash: Option<B256>,
     mint: Option<U128>,
     is_system_tx: Option<Flag>,
@@ -40,7 +40,7 @@ enum Flag {
 
 /// What a deposit has besides the fields of a call.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Source {
+pub(crate) struct DepositParams {
     pub(crate) hash: B256,
     /// The wei that the sender gets before the call.
     pub(crate) mint: u128,
@@ -50,8 +50,8 @@ pub(crate) struct Source {
 impl Argument for Request {
     fn parse(json: &str) -> Result<Self, ArgumentError> {
         let request = serde_json::from_str(json)?;
-        let members = serde_json::from_str(json).map_err(|error| error.to_string());
-        Ok(Self { request, members })
+        let deposit_fields = serde_json::from_str(json).map_err(|error| error.to_string());
+        Ok(Self { request, deposit_fields })
     }
 }
 
@@ -64,7 +64,7 @@ impl<'de> Deserialize<'de> for Request {
 
 impl From<TransactionRequest> for Request {
     fn from(request: TransactionRequest) -> Self {
-        Self { request, members: Ok(Members::default()) }
+        Self { request, deposit_fields: Ok(DepositFields::default()) }
     }
 }
 
@@ -76,37 +76,40 @@ impl Request {
     pub(crate) fn split(
         self,
         node: &Node,
-    ) -> Result<(TransactionRequest, Option<Source>), RpcError> {
-        let Self { request, members } = self;
+    ) -> Result<(TransactionRequest, Option<DepositParams>), RpcError> {
+        let Self { request, deposit_fields } = self;
         if node.follows_geth() {
             return Ok((request, None));
         }
-        let members = members.map_err(|error| refusal(format!("deposit: {error}")))?;
+        let deposit_fields =
+            deposit_fields.map_err(|error| invalid_request(format!("deposit: {error}")))?;
         if request.transaction_type != Some(DEPOSIT_TYPE) {
             check_type(&request)?;
-            if members == Members::default() {
+            if deposit_fields == DepositFields::default() {
                 return Ok((request, None));
             }
         }
         if rollup::fork_of(node.context.rules().rules_at_genesis()).is_none() {
-            return Err(refusal(NO_DEPOSITS));
+            return Err(invalid_request(NO_DEPOSITS));
         }
-        let hash = members.source_hash.ok_or_else(|| refusal("a deposit needs a sourceHash"))?;
+        let hash = deposit_fields
+            .source_hash
+            .ok_or_else(|| invalid_request("a deposit needs a sourceHash"))?;
         let has_lists = request.access_list.as_ref().is_some_and(|list| !list.is_empty())
             || request.authorization_list.is_some()
             || request.has_eip4844_blob_data();
         if has_lists {
-            return Err(refusal("a deposit has no access list, authorizations or blobs"));
+            return Err(invalid_request("a deposit has no access list, authorizations or blobs"));
         }
         let TransactionRequest { from, to, gas, value, input, chain_id, .. } = request;
         let request =
             TransactionRequest { from, to, gas, value, input, chain_id, ..Default::default() };
-        let mint = members.mint.unwrap_or_default().to();
-        let is_system = members.is_system_tx.is_some_and(|flag| match flag {
+        let mint = deposit_fields.mint.unwrap_or_default().to();
+        let is_system = deposit_fields.is_system_tx.is_some_and(|flag| match flag {
             Flag::Boolean(is_system) => is_system,
             Flag::Number(number) => !number.is_zero(),
         });
-        Ok((request, Some(Source { hash, mint, is_system })))
+        Ok((request, Some(DepositParams { hash, mint, is_system })))
     }
 
     /// The request for a call on `state`. The mint of a deposit becomes a part of `overrides`.
@@ -117,10 +120,10 @@ impl Request {
         overrides: &mut Option<StateOverride>,
     ) -> Result<TransactionRequest, RpcError> {
         let (mut request, source) = self.split(node)?;
-        keep_one_price(node, &mut request);
-        let Some(Source { mint, is_system, .. }) = source else { return Ok(request) };
+        drop_redundant_gas_price(node, &mut request);
+        let Some(DepositParams { mint, is_system, .. }) = source else { return Ok(request) };
         if is_system {
-            return Err(refusal("a system deposit always fails since Regolith"));
+            return Err(invalid_request("a system deposit always fails since Regolith"));
         }
         let sender = request.from.unwrap_or_default();
         let stored = state.account(sender)?.unwrap_or_default().balance;
@@ -132,28 +135,31 @@ impl Request {
     /// The request for a call within a block, where the node does not know the sender's balance.
     pub(crate) fn without_mint(self, node: &Node) -> Result<TransactionRequest, RpcError> {
         match self.split(node)? {
-            (mut request, None | Some(Source { mint: 0, is_system: false, .. })) => {
-                keep_one_price(node, &mut request);
+            (mut request, None | Some(DepositParams { mint: 0, is_system: false, .. })) => {
+                drop_redundant_gas_price(node, &mut request);
                 Ok(request)
             }
-            _ => Err(refusal(
+            _ => Err(invalid_request(
                 "a call with txIndex or in a bundle takes no mint: give the sender's balance in stateOverrides",
             )),
         }
     }
 
     /// The request with its `source`, as the client has sent it.
-    pub(crate) fn deposit(request: TransactionRequest, source: Source) -> Self {
+    pub(crate) fn deposit(request: TransactionRequest, source: DepositParams) -> Self {
         let (source_hash, mint) = (Some(source.hash), Some(U128::from(source.mint)));
-        let members =
-            Members { source_hash, mint, is_system_tx: Some(Flag::Boolean(source.is_system)) };
-        Self { request, members: Ok(members) }
+        let deposit_fields = DepositFields {
+            source_hash,
+            mint,
+            is_system_tx: Some(Flag::Boolean(source.is_system)),
+        };
+        Self { request, deposit_fields: Ok(deposit_fields) }
     }
 }
 
 /// The JSON of a transaction has `gasPrice` beside the fees of EIP-1559. A development node takes that as a call, so
 /// that it accepts the answer of `eth_fillTransaction`.
-pub(super) fn keep_one_price(node: &Node, request: &mut TransactionRequest) {
+pub(super) fn drop_redundant_gas_price(node: &Node, request: &mut TransactionRequest) {
     if !node.follows_geth() && request.max_fee_per_gas.is_some() {
         request.gas_price = None;
     }
@@ -162,13 +168,13 @@ pub(super) fn keep_one_price(node: &Node, request: &mut TransactionRequest) {
 /// Fails unless `request` has no type, or one of Ethereum's.
 pub(super) fn check_type(request: &TransactionRequest) -> Result<(), RpcError> {
     match request.transaction_type {
-        Some(found) if found > LAST_TYPE => Err(refusal(format!(
+        Some(found) if found > LAST_TYPE => Err(invalid_request(format!(
             "transaction type not supported: {found:#x}. Use a type from 0x0 to {LAST_TYPE:#x}, or none"
         ))),
         _ => Ok(()),
     }
 }
 
-fn refusal(reason: impl std::fmt::Display) -> RpcError {
+fn invalid_request(reason: impl std::fmt::Display) -> RpcError {
     RpcError::Argument { index: 0, problem: serde_json::Error::custom(reason).into() }
 }

@@ -1,4 +1,4 @@
-//! Sends transactions to the pool: `eth_sendRawTransaction` and `eth_sendRawTransactionSync`.
+//! Sends transactions to the mempool: `eth_sendRawTransaction` and `eth_sendRawTransactionSync`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,21 +10,21 @@ use warpline_replay::{RpcAnswer, RpcRequest};
 
 use super::{
     Arguments as _, Call, Deadline, Fault, Node, Quantity, Registry, RpcError, Weight,
-    brief::SMALL_INPUT,
-    intake::{Single, Turn},
+    batcher::{DrainPermit, Submission},
+    inline::SMALL_INPUT_BYTES,
     transactions,
 };
 use crate::{
     Accepted, AddError, Outcome, Sequencer,
     follow::{BlockMaker, Connection},
-    rpc::transport::{SendAll, SendParams},
+    rpc::transport::{SendBatch, SendParams},
 };
 
 /// How long `eth_sendRawTransaction` waits for the block, if the node makes blocks at once. After
-/// that, the transaction stays in the pool.
-const MAX_WAIT: Duration = Duration::from_secs(2);
+/// that, the transaction stays in the mempool.
+const AUTOMINE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time limit of `eth_sendRawTransactionSync` (EIP-7966), if the client sets none.
-const DEFAULT_SYNC_TIME: Duration = Duration::from_secs(2);
+const DEFAULT_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -32,7 +32,7 @@ pub(super) fn register(methods: &mut Registry) {
         .asynchronous("eth_sendRawTransactionSync", send_and_wait);
 }
 
-/// Adds signed transactions to the pool, in order.
+/// Adds signed transactions to the mempool, in order.
 async fn add(
     node: &Arc<Node>,
     sequencer: &Sequencer,
@@ -40,15 +40,17 @@ async fn add(
     wants_outcomes: bool,
 ) -> Result<Vec<Result<Accepted, AddError>>, RpcError> {
     let deadline = Deadline::after(node.limits.call_time());
-    // Blobs, and the other node of a fork, would delay all other callers.
+    // Large transactions and forks bypass the batcher, because blobs or a slow upstream node would
+    // delay all other callers.
     if !is_small(&raw) || node.context.reader.view().fork().is_some() {
-        return add_at_once(node, sequencer, raw, wants_outcomes, deadline).await;
+        return add_batch(node, sequencer, raw, wants_outcomes, deadline).await;
     }
-    let (caller, answer) = oneshot::channel();
-    let single = Single { raw: raw[0].clone(), caller };
-    if let Some(turn) = node.intakes[usize::from(wants_outcomes)].push(single)? {
-        // A task of its own goes on if this client leaves.
-        tokio::spawn(add_singles(turn, Arc::clone(node), sequencer.clone(), wants_outcomes));
+    let (reply, answer) = oneshot::channel();
+    let submission = Submission { raw: raw[0].clone(), reply };
+    let batcher = if wants_outcomes { &node.awaited_batcher } else { &node.batcher };
+    if let Some(permit) = batcher.push(submission)? {
+        // The queue gets its own task, so that a disconnect of this client cancels no other caller.
+        tokio::spawn(drain_queue(permit, Arc::clone(node), sequencer.clone(), wants_outcomes));
     }
     let answer = tokio::time::timeout_at(deadline.at().into(), answer)
         .await
@@ -57,28 +59,28 @@ async fn add(
 }
 
 fn is_small(raw: &[Bytes]) -> bool {
-    matches!(raw, [only] if only.len() <= SMALL_INPUT)
+    matches!(raw, [only] if only.len() <= SMALL_INPUT_BYTES)
 }
 
-async fn add_singles(
-    first: Turn<Single>,
+async fn drain_queue(
+    first: DrainPermit<Submission>,
     node: Arc<Node>,
     sequencer: Sequencer,
     wants_outcomes: bool,
 ) {
     let mut next = Some(first);
-    while let Some(turn) = next {
-        // The runtime first reads the requests that have already arrived.
+    while let Some(permit) = next {
+        // Yielding lets the requests that have already arrived join this batch.
         tokio::task::yield_now().await;
-        let (raw, callers): (_, Vec<_>) =
-            turn.take().into_iter().map(|it| (it.raw, it.caller)).unzip();
+        let (raw, replies): (_, Vec<_>) =
+            permit.take().into_iter().map(|it| (it.raw, it.reply)).unzip();
         let deadline = Deadline::after(node.limits.call_time());
         let mut added =
-            add_at_once(&node, &sequencer, raw, wants_outcomes, deadline).await.map(Vec::into_iter);
-        next = turn.renewed();
-        for caller in callers {
-            // This fails only if the client has left.
-            let _ = caller.send(match &mut added {
+            add_batch(&node, &sequencer, raw, wants_outcomes, deadline).await.map(Vec::into_iter);
+        next = permit.release_if_empty();
+        for reply in replies {
+            // This fails only if the client has disconnected.
+            let _ = reply.send(match &mut added {
                 Ok(added) => added.next().ok_or(RpcError::Panicked),
                 Err(RpcError::Busy) => Err(RpcError::Busy),
                 Err(_) => deadline.check().and(Err(RpcError::Panicked)),
@@ -87,7 +89,7 @@ async fn add_singles(
     }
 }
 
-async fn add_at_once(
+async fn add_batch(
     node: &Arc<Node>,
     sequencer: &Sequencer,
     raw: Vec<Bytes>,
@@ -97,12 +99,12 @@ async fn add_at_once(
     let (sequencer, is_small) = (sequencer.clone(), is_small(&raw));
     let work = move || Ok(sequencer.add_encoded(&raw, wants_outcomes));
     let added = node.run((Weight::Light, is_small), deadline, work).await?;
-    node.taken.note(&node.context.reader.view(), added.iter().flatten().map(|it| it.hash));
+    node.submissions.record(&node.context.reader.view(), added.iter().flatten().map(|it| it.hash));
     Ok(added)
 }
 
 /// Returns the function that answers one `eth_sendRawTransaction`, or consecutive ones of a batch.
-pub(in crate::rpc) fn send_all(node: &Arc<Node>) -> SendAll {
+pub(in crate::rpc) fn send_batch(node: &Arc<Node>) -> SendBatch {
     let node = Arc::clone(node);
     Arc::new(move |parameters| {
         let node = Arc::clone(&node);
@@ -110,7 +112,7 @@ pub(in crate::rpc) fn send_all(node: &Arc<Node>) -> SendAll {
             let strictly = |parameters: Option<&str>| Ok(<(Bytes,)>::parse(parameters)?);
             let parse = |parameters| match parameters {
                 SendParams::Json(it) => {
-                    node.leniently(it.as_deref(), <(Bytes,)>::respelled, strictly)
+                    node.with_lenient_params(it.as_deref(), <(Bytes,)>::normalized, strictly)
                 }
                 SendParams::Decoded(raw) => Ok((raw,)),
             };
@@ -150,7 +152,7 @@ async fn send_together(
     Ok(added.into_iter().map(|accepted| Ok(accepted?.hash)).collect())
 }
 
-/// Sends transactions to the node that makes the blocks.
+/// Forwards transactions to the upstream sequencer.
 async fn forward(
     node: &Arc<Node>,
     connection: Connection,
@@ -165,11 +167,11 @@ async fn forward(
         serde_json::from_str(hash.get()).map_err(|error| RpcError::BlockMaker(error.into()))
     };
     let hashes: Vec<Result<B256, _>> = answers.into_iter().map(hash).collect();
-    node.taken.note(&node.context.reader.view(), hashes.iter().flatten().copied());
+    node.submissions.record(&node.context.reader.view(), hashes.iter().flatten().copied());
     Ok(hashes)
 }
 
-/// Waits up to [`MAX_WAIT`] for the outcomes that the caller has requested.
+/// Waits up to [`AUTOMINE_TIMEOUT`] for the outcomes that the caller has requested.
 pub(crate) async fn wait_for_receipts(accepted: impl IntoIterator<Item = &mut Accepted>) {
     let outcomes: Vec<_> =
         accepted.into_iter().filter_map(|accepted| accepted.outcome.take()).collect();
@@ -179,7 +181,7 @@ pub(crate) async fn wait_for_receipts(accepted: impl IntoIterator<Item = &mut Ac
         }
     };
     // A timeout is no error: the client can ask for the receipts later.
-    let _ = tokio::time::timeout(MAX_WAIT, all).await;
+    let _ = tokio::time::timeout(AUTOMINE_TIMEOUT, all).await;
 }
 
 /// Returns the hash of the transaction. If the node makes blocks at once, the transaction usually
@@ -196,17 +198,18 @@ async fn send_and_wait(
     let time = milliseconds.map(|Quantity(time)| Duration::from_millis(time));
     let time = time.filter(|time| !time.is_zero() && *time <= node.limits.call_time());
     // anvil waits longer, and also for a transaction whose predecessor has not arrived yet.
-    let is_patient = node.follows_anvil();
-    let time = time.unwrap_or(if is_patient { node.limits.call_time() } else { DEFAULT_SYNC_TIME });
+    let follows_anvil = node.follows_anvil();
+    let time =
+        time.unwrap_or(if follows_anvil { node.limits.call_time() } else { DEFAULT_SYNC_TIMEOUT });
     let Some(sequencer) = &node.context.sequencer else {
         let hash = send(Arc::clone(&node), (raw,)).await?;
-        let arrival = tokio::time::timeout(time, arrival(&node, hash)).await;
-        arrival.map_err(|_| RpcError::NoReceipt { hash, time })??;
+        let imported = tokio::time::timeout(time, wait_for_import(&node, hash)).await;
+        imported.map_err(|_| RpcError::NoReceipt { hash, time })??;
         return wait_for_receipt(node, hash, None, time).await;
     };
     let added = add(&node, sequencer, vec![raw], true).await?.pop();
     let Accepted { hash, waits_for, outcome } = added.ok_or(RpcError::Panicked)??;
-    if let Some(waits_for) = waits_for.filter(|_| !is_patient) {
+    if let Some(waits_for) = waits_for.filter(|_| !follows_anvil) {
         return Err(RpcError::Queued { hash, waits_for });
     }
     let outcome = outcome.or_else(|| sequencer.outcome_of(hash));
@@ -214,7 +217,7 @@ async fn send_and_wait(
 }
 
 /// Waits until a follower has the block of a transaction.
-async fn arrival(node: &Arc<Node>, hash: B256) -> Result<(), RpcError> {
+async fn wait_for_import(node: &Arc<Node>, hash: B256) -> Result<(), RpcError> {
     loop {
         let mut events = node.context.events.subscribe();
         if node
@@ -224,12 +227,13 @@ async fn arrival(node: &Arc<Node>, hash: B256) -> Result<(), RpcError> {
         {
             return Ok(());
         }
-        // Missed events, too, are a reason to look again.
+        // A lagged receiver also leads to another check.
         let _ = events.recv().await;
     }
 }
 
-/// Waits up to `time` for the receipt of a transaction. Without an `outcome`, the transaction has left the pool.
+/// Waits up to `time` for the receipt of a transaction. Without an `outcome`, the transaction has
+/// left the mempool.
 pub(crate) async fn wait_for_receipt(
     node: Arc<Node>,
     hash: B256,

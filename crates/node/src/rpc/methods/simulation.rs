@@ -18,11 +18,11 @@ use warpline_primitives::StateDiff;
 use warpline_trie::StateTrie;
 
 use super::{
-    Call, CallContext, Costly, Deadline, Overrides, Registry, RpcError,
+    BoundedJson, Call, CallContext, Deadline, Overrides, Registry, RpcError,
     blocks::{self, RpcBlock},
     transactions::RpcLogs,
 };
-use crate::chain::Expected;
+use crate::chain::ExpectedReads;
 
 type RpcSimulatedBlock = rpc::simulate::SimulatedBlock<RpcBlock>;
 
@@ -72,7 +72,7 @@ pub(super) fn register(methods: &mut Registry) {
 
 fn simulate(
     call: &Call,
-    (Costly(simulation), block): (Costly<SimulationJson>, Option<BlockId>),
+    (BoundedJson(simulation), block): (BoundedJson<SimulationJson>, Option<BlockId>),
 ) -> Result<Vec<RpcSimulatedBlock>, RpcError> {
     let (mut payload, withdrawals) = simulation.into_parts();
     // Only the database has tries.
@@ -80,7 +80,7 @@ fn simulate(
     if !call.node.follows_geth() {
         for request in payload.block_state_calls.iter_mut().flat_map(|block| &mut block.calls) {
             super::request::check_type(request)?;
-            super::request::keep_one_price(&call.node, request);
+            super::request::drop_redundant_gas_price(&call.node, request);
         }
     }
     let mut context = CallContext::in_view(call, &view, block)?;
@@ -89,7 +89,7 @@ fn simulate(
     let trie = context.state.state.trie();
     let engine = context.engine_of_children(call.context());
     context.state = context.state.expecting(|| {
-        Expected::simulation(&payload.block_state_calls, &context.header, engine.vm().spec())
+        ExpectedReads::simulation(&payload.block_state_calls, &context.header, engine.vm().spec())
     });
     let deadline = call.deadline.within(call.limits().evm_time());
     let gas_cap = super::calls::gas_cap(call);

@@ -61,7 +61,7 @@ pub(crate) fn nonce(
     {
         return Ok(U64::from(nonce));
     }
-    // Without transactions in the pool, the next block changes no nonce.
+    // Without transactions in the mempool, the next block changes no nonce.
     let block = block.filter(|_| !is_pending);
     Ok(U64::from(account(call, address, block)?.nonce))
 }

@@ -28,7 +28,7 @@ use super::{
     pending,
     position::{self, BlockRef, Position, Report, ReportLimits},
     stored_filter::{FilterBudget, StoredFilter},
-    transactions::{receipts_of, shown_receipts},
+    transactions::{extended_receipts, receipts_of},
 };
 use crate::{
     Sequencer, event::ChainEvent, metrics, rpc::transport::FlowControl, sequencer::NewTransaction,
@@ -41,7 +41,7 @@ const LOG_LIMITS: ReportLimits = ReportLimits { blocks: u64::MAX, ..REPORT_LIMIT
 /// Upper bound on the transactions of a subscription to receipts, as in Geth.
 const MAX_RECEIPT_HASHES: usize = 200;
 /// The time between two checks whether a sync has started or ended.
-const SYNC_INTERVAL: Duration = Duration::from_millis(500);
+const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn register(methods: &mut Registry) {
     methods.add(|module| {
@@ -68,11 +68,11 @@ enum Topic {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Receipts {
     /// None or an empty list stands for all.
-    #[serde(default, deserialize_with = "few_hashes")]
+    #[serde(default, deserialize_with = "bounded_hashes")]
     transaction_hashes: B256Set,
 }
 
-fn few_hashes<'de, D: serde::Deserializer<'de>>(json: D) -> Result<B256Set, D::Error> {
+fn bounded_hashes<'de, D: serde::Deserializer<'de>>(json: D) -> Result<B256Set, D::Error> {
     let hashes = Option::<B256Set>::deserialize(json)?.unwrap_or_default();
     let error =
         || serde::de::Error::custom(format_args!("name at most {MAX_RECEIPT_HASHES} transactions"));
@@ -88,7 +88,7 @@ impl Receipts {
         receipts: &[Receipt],
     ) -> Result<Notifications, RpcError> {
         let wanted = &self.transaction_hashes;
-        let all = block.transactions.iter().zip(shown_receipts(call, block, receipts));
+        let all = block.transactions.iter().zip(extended_receipts(call, block, receipts));
         let found: Vec<_> = all
             .filter(|(it, _)| wanted.is_empty() || wanted.contains(it.tx_hash()))
             .map(|(_, it)| it)
@@ -103,7 +103,7 @@ enum Kind {
     Chain(Topic),
     /// Reports new transactions: either their hashes, or the whole transactions.
     PendingTransactions {
-        are_whole: bool,
+        has_bodies: bool,
     },
     /// Reports whether the node is syncing: at once, and after each change.
     Syncing,
@@ -116,8 +116,8 @@ impl Kind {
         match kind.as_str() {
             "newHeads" => Ok(Self::Chain(Topic::Heads)),
             "newPendingTransactions" => {
-                let are_whole = options.is_some_and(|Json(options)| options.get() == "true");
-                Ok(Self::PendingTransactions { are_whole })
+                let has_bodies = options.is_some_and(|Json(options)| options.get() == "true");
+                Ok(Self::PendingTransactions { has_bodies })
             }
             "syncing" => Ok(Self::Syncing),
             "transactionReceipts" => {
@@ -160,8 +160,8 @@ async fn subscribe(
     let flow_control = FlowControl::of(&extensions).unwrap_or_default();
     // The receiver exists before the client gets an answer, so the client misses no later event.
     let events = node.context.events.subscribe();
-    let arrivals = match kind {
-        Kind::PendingTransactions { .. } => node.sequencer().ok().map(Sequencer::news),
+    let feed = match kind {
+        Kind::PendingTransactions { .. } => node.sequencer().ok().map(Sequencer::transaction_feed),
         Kind::Chain(_) | Kind::Syncing => None,
     };
     let position = match read(&node, |call| Position::at_head(&call)).await {
@@ -172,13 +172,13 @@ async fn subscribe(
         }
     };
     let Ok(sink) = pending.accept().await else { return Ok(()) };
-    let _counted = metrics::Running::subscription();
+    let _gauge = metrics::Running::subscription();
     let client = Client { sink, flow_control };
     let ended = match kind {
         Kind::Chain(topic) => Subscription { client, node, position, topic }.run(events).await,
         Kind::Syncing => client.send_syncing(&node).await,
-        Kind::PendingTransactions { are_whole } => match arrivals {
-            Some(arrivals) => client.send_pending(&node, arrivals, are_whole).await,
+        Kind::PendingTransactions { has_bodies } => match feed {
+            Some(feed) => client.send_pending(&node, feed, has_bodies).await,
             None => client.closed().await,
         },
     };
@@ -297,16 +297,16 @@ impl Client {
     async fn send_pending(
         &self,
         node: &Arc<Node>,
-        mut arrivals: broadcast::Receiver<Arc<[NewTransaction]>>,
-        are_whole: bool,
+        mut feed: broadcast::Receiver<Arc<[NewTransaction]>>,
+        has_bodies: bool,
     ) -> Result<(), Ended> {
         loop {
             let hashes = tokio::select! {
-                hashes = arrivals.recv() => hashes,
+                hashes = feed.recv() => hashes,
                 closed = self.closed() => return closed,
             };
             match hashes {
-                Ok(hashes) if are_whole => {
+                Ok(hashes) if has_bodies => {
                     let find = move |call: Call| {
                         let found = hashes
                             .iter()
@@ -331,7 +331,7 @@ impl Client {
                 let started = status.map(|status| json!({ "syncing": true, "status": status }));
                 self.send(to_json([started.unwrap_or(json!(false))])?).await?;
             }
-            if let Ok(closed) = tokio::time::timeout(SYNC_INTERVAL, self.closed()).await {
+            if let Ok(closed) = tokio::time::timeout(SYNC_POLL_INTERVAL, self.closed()).await {
                 return closed;
             }
         }
@@ -427,7 +427,7 @@ impl Subscription {
     ///
     /// Only one subscription of a connection catches up at a time, and only while the client reads.
     async fn catch_up(&mut self) -> Result<(), Ended> {
-        let _turn = self.client.flow_control.start_catch_up().await;
+        let _permit = self.client.flow_control.start_catch_up().await;
         loop {
             tokio::select! {
                 () = self.client.flow_control.wait_for_room() => {}

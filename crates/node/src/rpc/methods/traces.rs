@@ -19,13 +19,13 @@ use warpline_primitives::RecoveredBlock;
 use warpline_storage::StorageError;
 
 use super::{
-    ArgumentError, Call, CallContext, Costly, Deadline, NumberOrTag, Overrides, Parent, Registry,
-    Request, RpcError, blocks, calls,
+    ArgumentError, BoundedJson, Call, CallContext, Deadline, NumberOrTag, Overrides, Parent,
+    Registry, Request, RpcError, blocks, calls,
     execution::{StateInBlock, block_with_parent},
     to_json,
     transactions::find_for_trace,
 };
-use crate::{chain::Expected, rollup};
+use crate::{chain::ExpectedReads, rollup};
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -37,7 +37,7 @@ pub(super) fn register(methods: &mut Registry) {
 }
 
 /// The argument with the options of a trace.
-type Options = Option<Costly<GethDebugTracingOptions>>;
+type Options = Option<BoundedJson<GethDebugTracingOptions>>;
 
 /// The options of `debug_traceCall`.
 #[derive(Debug, Default, Deserialize)]
@@ -55,7 +55,7 @@ pub(super) struct CallTraceOptions {
 }
 
 fn or_default(options: Options) -> GethDebugTracingOptions {
-    options.map_or_else(Default::default, |Costly(options)| options)
+    options.map_or_else(Default::default, |BoundedJson(options)| options)
 }
 
 /// Returns the deadline for the timeout in `options`, by default `default_timeout`. It is never
@@ -142,9 +142,9 @@ fn trace_error(
 
 pub(super) fn trace_call(
     call: &Call,
-    (request, block, options): (Request, Option<BlockId>, Option<Costly<CallTraceOptions>>),
+    (request, block, options): (Request, Option<BlockId>, Option<BoundedJson<CallTraceOptions>>),
 ) -> Result<Box<RawValue>, RpcError> {
-    let options = options.map_or_else(Default::default, |Costly(options)| options);
+    let options = options.map_or_else(Default::default, |BoundedJson(options)| options);
     let CallTraceOptions { options, mut state_overrides, block_overrides, tx_index } = options;
     let block_overrides = block_overrides.map(Overrides::for_call).transpose()?;
     let deadline = deadline(call, &options, 2, call.limits().evm_time())?;
@@ -156,7 +156,7 @@ pub(super) fn trace_call(
         None => {
             let CallContext { header, state, engine, .. } = CallContext::after(call, block)?;
             let request = request.for_call(&call.node, &state, &mut state_overrides)?;
-            let state = state.expecting(|| Expected::call(&request, state_overrides.as_ref()));
+            let state = state.expecting(|| ExpectedReads::call(&request, state_overrides.as_ref()));
             let call_options = call_options(state_overrides.as_ref());
             warpline_calls::trace_call(&engine, &header, &state, &request, &options, call_options)
         }
@@ -270,7 +270,7 @@ impl TracesResponse {
         });
         json.map_err(|error| {
             let error = match error {
-                // The client knows the size of the whole response only.
+                // The error names the limit of the whole response, and not the remaining bytes.
                 RpcError::ResponseTooBig { .. } => too_big(),
                 error => error,
             };

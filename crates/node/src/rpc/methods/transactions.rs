@@ -210,8 +210,7 @@ pub(super) fn by_sender_and_nonce(
         let middle = first.midpoint(last);
         if is_after(middle)? { last = middle } else { first = middle + 1 }
     }
-    // The loaded blocks of a development chain have no states to search in.
-    // Neither have the blocks of a snapshot.
+    // Blocks from a state dump or a snapshot have no states to bisect, so they are scanned.
     let is_loaded =
         first == view.earliest_state() && (!call.node.follows_geth() || view.stored().lacks(1));
     for number in (if is_loaded { view.complete_from().min(first) } else { first }..=first).rev() {
@@ -231,14 +230,14 @@ pub(super) fn by_sender_and_nonce(
 }
 
 /// A block, and the index of one of its transactions.
-type Place<'v> = (BlockParts<'v>, usize);
+type BlockAndIndex<'v> = (BlockParts<'v>, usize);
 
 /// Returns the block of the transaction with this hash, and the index of the transaction.
 pub(crate) fn find_by_hash<'v>(
     call: &Call,
     view: &'v ChainView,
     hash: B256,
-) -> Result<Option<Place<'v>>, RpcError> {
+) -> Result<Option<BlockAndIndex<'v>>, RpcError> {
     let Some(place) = super::expired::transaction(call, view, hash)? else { return Ok(None) };
     let block = blocks::parts(view, place.block)?;
     if block.transaction_count() <= place.index {
@@ -264,23 +263,24 @@ fn find_by_index(
     view: &ChainView,
     id: BlockId,
     index: Quantity,
-) -> Result<Option<Place<'_>>, RpcError> {
+) -> Result<Option<BlockAndIndex<'_>>, RpcError> {
     let Some(number) = find(view, id)? else { return Ok(None) };
     let block = blocks::parts(view, number)?;
     let index = usize::try_from(index.0).ok().filter(|index| *index < block.transaction_count());
     Ok(index.map(|index| (block, index)))
 }
 
-fn into_rpc((block, index): Place<'_>) -> Result<RpcTransaction, RpcError> {
+fn into_rpc((block, index): BlockAndIndex<'_>) -> Result<RpcTransaction, RpcError> {
     Ok(Mined::read(&block, index)?.into_rpc())
 }
 
-fn encoded((block, index): Place<'_>) -> Result<Bytes, RpcError> {
+fn encoded((block, index): BlockAndIndex<'_>) -> Result<Bytes, RpcError> {
     Ok(Encoded(&Mined::read(&block, index)?.transaction).encoded_2718().into())
 }
 
 fn by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<RpcTransaction>, RpcError> {
-    // The pool first: a transaction leaves it only after it has become part of the chain.
+    // The mempool is read first, because a transaction leaves it only after the chain has it. The
+    // other order could miss it in both.
     let pooled = pending::transaction(call, &hash);
     let mined = find_by_hash(call, &call.view(), hash)?.map(into_rpc).transpose()?;
     Ok(mined.or(pooled))
@@ -398,43 +398,51 @@ impl RpcLogs {
 /// A receipt with the members that anvil adds, if the node follows anvil.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct ShownReceipt {
+pub(super) struct ExtendedReceipt {
     #[serde(flatten)]
     receipt: RpcReceipt,
     #[serde(skip_serializing_if = "Option::is_none")]
     block_timestamp: Option<u64>,
 }
 
-fn shown(call: &Call, rules: &ChainSpec, header: &Header, mut receipt: RpcReceipt) -> ShownReceipt {
+fn extend_receipt(
+    call: &Call,
+    rules: &ChainSpec,
+    header: &Header,
+    mut receipt: RpcReceipt,
+) -> ExtendedReceipt {
     let block_timestamp = call.node.follows_anvil().then_some(header.timestamp);
     if block_timestamp.is_some() {
         receipt.blob_gas_price = rules.blob_base_fee(header);
     }
-    ShownReceipt { receipt, block_timestamp }
+    ExtendedReceipt { receipt, block_timestamp }
 }
 
 /// Returns the receipt of the transaction with this hash. `None` if it is not part of the chain.
-pub(super) fn receipt(call: &Call, (hash,): (B256,)) -> Result<Option<ShownReceipt>, RpcError> {
+pub(super) fn receipt(call: &Call, (hash,): (B256,)) -> Result<Option<ExtendedReceipt>, RpcError> {
     let view = call.view();
     let Some((block, index)) = find_by_hash(call, &view, hash)? else { return Ok(None) };
     let rules = call.context().rules().rules_for(&block.header().header);
     let receipt = Mined::read(&block, index)?.read_receipt(&rules, &block)?;
-    Ok(Some(shown(call, &rules, &block.header().header, receipt)))
+    Ok(Some(extend_receipt(call, &rules, &block.header().header, receipt)))
 }
 
-fn block_receipts(call: &Call, (id,): (BlockId,)) -> Result<Option<Vec<ShownReceipt>>, RpcError> {
+fn block_receipts(
+    call: &Call,
+    (id,): (BlockId,),
+) -> Result<Option<Vec<ExtendedReceipt>>, RpcError> {
     let view = call.view();
     let Some(number) = find(&view, id)? else { return Ok(None) };
     let block = blocks::block(&view, number)?;
-    Ok(Some(shown_receipts(call, &block, &receipts_of(&view, &block)?)))
+    Ok(Some(extended_receipts(call, &block, &receipts_of(&view, &block)?)))
 }
 
-pub(super) fn shown_receipts(
+pub(super) fn extended_receipts(
     call: &Call,
     block: &RecoveredBlock,
     receipts: &[Receipt],
-) -> Vec<ShownReceipt> {
+) -> Vec<ExtendedReceipt> {
     let rules = call.context().rules().rules_for(&block.header);
     let receipts = rpc_receipts(&rules, block, receipts).into_iter();
-    receipts.map(|receipt| shown(call, &rules, &block.header, receipt)).collect()
+    receipts.map(|receipt| extend_receipt(call, &rules, &block.header, receipt)).collect()
 }

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use jsonrpsee::server::{HttpRequest, ws};
 
-use super::refusal::Refusal;
+use super::rejection::HttpRejection;
 use crate::config::RpcConfig;
 
 /// Allows every host or origin.
@@ -34,12 +34,12 @@ impl Access {
         }
     }
 
-    pub(super) fn check<B>(&self, request: &HttpRequest<B>) -> Result<(), Refusal> {
+    pub(super) fn check<B>(&self, request: &HttpRequest<B>) -> Result<(), HttpRejection> {
         let header = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
         // Browsers always name a host, so a request without one is harmless.
         let host = header("host").or_else(|| request.uri().host());
         if host.is_some_and(|host| !self.allows_host(host)) {
-            return Err(Refusal::Host);
+            return Err(HttpRejection::Host);
         }
         let is_ws = ws::is_upgrade_request(request);
         let origins = if is_ws { &self.ws_origins } else { &self.http_origins };
@@ -51,7 +51,7 @@ impl Access {
         };
         match header("origin") {
             Some(origin) if !allows_origin(origins, origin) && !is_own(origin) => {
-                Err(Refusal::Origin)
+                Err(HttpRejection::Origin)
             }
             _ => Ok(()),
         }
@@ -131,12 +131,12 @@ mod tests {
         let check = |headers: &[_]| access().check(&request(headers));
         assert_eq!(check(&[]), Ok(()));
         assert_eq!(check(&[("origin", "https://good.example")]), Ok(()));
-        assert_eq!(check(&[("origin", "https://evil.example")]), Err(Refusal::Origin));
-        assert_eq!(check(&[("origin", "null")]), Err(Refusal::Origin));
+        assert_eq!(check(&[("origin", "https://evil.example")]), Err(HttpRejection::Origin));
+        assert_eq!(check(&[("origin", "null")]), Err(HttpRejection::Origin));
         let upgrade = [("connection", "upgrade"), ("upgrade", "websocket")];
         assert_eq!(check(&upgrade), Ok(()));
         let page = [upgrade[0], upgrade[1], ("origin", "https://good.example")];
-        assert_eq!(check(&page), Err(Refusal::Origin));
+        assert_eq!(check(&page), Err(HttpRejection::Origin));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use serde::{
 use serde_json::{Value, value::RawValue};
 use tower::BoxError;
 
-use super::refusal::Refusal;
+use super::rejection::HttpRejection;
 
 /// Time limit for the whole body to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,7 +27,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) async fn read(
     request: HttpRequest<Incoming>,
     limit: u32,
-) -> Result<HttpRequest<Vec<u8>>, Refusal> {
+) -> Result<HttpRequest<Vec<u8>>, HttpRejection> {
     let (parts, body) = request.into_parts();
     if parts.method != Method::POST {
         // jsonrpsee refuses other methods without reading the body.
@@ -37,12 +37,12 @@ pub(super) async fn read(
     Ok(HttpRequest::from_parts(parts, body))
 }
 
-async fn collect<B>(body: B, limit: u32, timeout: Duration) -> Result<Vec<u8>, Refusal>
+async fn collect<B>(body: B, limit: u32, timeout: Duration) -> Result<Vec<u8>, HttpRejection>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>>,
 {
     if body.size_hint().lower() > u64::from(limit) {
-        return Err(Refusal::BodyTooLarge { limit });
+        return Err(HttpRejection::BodyTooLarge { limit });
     }
     // One buffer, because a list of tiny chunks would take many times their size.
     let mut bytes = Vec::with_capacity(usize::try_from(body.size_hint().lower()).unwrap_or(0));
@@ -55,9 +55,11 @@ where
     };
     match tokio::time::timeout(timeout, read).await {
         Ok(Ok(body)) => Ok(body),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(Refusal::BodyTooLarge { limit }),
-        Ok(Err(_)) => Err(Refusal::BodyIncomplete),
-        Err(_) => Err(Refusal::BodyTimeout),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => {
+            Err(HttpRejection::BodyTooLarge { limit })
+        }
+        Ok(Err(_)) => Err(HttpRejection::BodyIncomplete),
+        Err(_) => Err(HttpRejection::BodyTimeout),
     }
 }
 
@@ -187,9 +189,9 @@ mod tests {
         assert_eq!(collected.map(|body| body.len()), Ok(10));
         assert_eq!(
             collect(body(11), 10, BODY_TIMEOUT).await,
-            Err(Refusal::BodyTooLarge { limit: 10 })
+            Err(HttpRejection::BodyTooLarge { limit: 10 })
         );
         let collected = collect(Missing, 10, Duration::from_millis(1)).await;
-        assert_eq!(collected, Err(Refusal::BodyTimeout));
+        assert_eq!(collected, Err(HttpRejection::BodyTimeout));
     }
 }

@@ -19,21 +19,22 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use tower::Layer;
 
-use super::{flow_control::FlowControl, screen::Refused};
+use super::{flow_control::FlowControl, precheck::LimitError};
 use crate::{config::RpcLimits, dialect::Dialect, metrics, rpc::codes::TIMED_OUT};
 
-/// Sends the transactions of a batch together. Takes the parameters of each call of [`SEND`], and
+/// Sends the transactions of a batch together. Takes the parameters of each call of [`SEND_METHOD`], and
 /// returns the hash or the error of each.
-pub(in crate::rpc) type SendAll =
+pub(in crate::rpc) type SendBatch =
     Arc<dyn Fn(Vec<SendParams>) -> BoxFuture<Vec<Result<B256, ErrorObjectOwned>>> + Send + Sync>;
 
-/// The parameters of a call of [`SEND`].
+/// The parameters of a call of [`SEND_METHOD`].
 pub(in crate::rpc) enum SendParams {
     Json(Option<String>),
     Decoded(Bytes),
 }
 
-/// The usual form of a call of [`SEND`]. It has too few values to exceed a limit on JSON.
+/// The usual form of a call of [`SEND_METHOD`], for a fast path. It has too few values to exceed a JSON
+/// limit.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PlainSend<'a> {
@@ -46,10 +47,10 @@ struct PlainSend<'a> {
 impl<'a> PlainSend<'a> {
     /// The id and the transaction, or `None` for any other body.
     fn parse(body: &'a [u8]) -> Option<(Id<'a>, Bytes)> {
-        /// An error of serde can quote a whole string.
+        /// Bounds the cost of a failed parse, because serde's error can quote a whole string.
         const MAX_BYTES: usize = 16 << 10;
         let body = Some(body).filter(|body| body.starts_with(b"{") && body.len() <= MAX_BYTES)?;
-        let Self { jsonrpc: "2.0", id, method: SEND, params: [raw] } =
+        let Self { jsonrpc: "2.0", id, method: SEND_METHOD, params: [raw] } =
             serde_json::from_slice(body).ok()?
         else {
             return None;
@@ -62,11 +63,11 @@ impl<'a> PlainSend<'a> {
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The method whose calls are answered together if they follow each other in a batch.
-const SEND: &str = "eth_sendRawTransaction";
+const SEND_METHOD: &str = "eth_sendRawTransaction";
 
 /// The metrics label of all unknown methods. Their real names would let clients create any number
 /// of time series.
-const UNKNOWN: &str = "unknown";
+const UNKNOWN_LABEL: &str = "unknown";
 
 /// Adds this middleware to jsonrpsee, which clones it several times for each request.
 #[derive(Clone)]
@@ -74,7 +75,7 @@ pub(super) struct CallLayer(pub(super) Arc<Calls>);
 
 pub(super) struct Calls {
     pub(super) methods: Methods,
-    pub(super) send_all: SendAll,
+    pub(super) send_batch: SendBatch,
     pub(super) limits: RpcLimits,
     pub(super) dialect: Dialect,
 }
@@ -102,15 +103,18 @@ impl<S> Layer<S> for CallLayer {
 impl Calls {
     /// Answers an HTTP body that is a [`PlainSend`], after one scan of it. Returns `None` for all other bodies.
     pub(super) async fn answer_send(&self, body: &[u8]) -> Option<MethodResponse> {
-        let (id, raw) = self.methods.method(SEND).and_then(|_| PlainSend::parse(body))?;
+        let (id, raw) = self.methods.method(SEND_METHOD).and_then(|_| PlainSend::parse(body))?;
         let send = async |request: Request<'_>| {
-            let result = (self.send_all)(vec![SendParams::Decoded(raw)]).await.pop();
-            self.sent(request.id(), result.unwrap_or_else(|| Err(ErrorCode::InternalError.into())))
+            let result = (self.send_batch)(vec![SendParams::Decoded(raw)]).await.pop();
+            self.hash_response(
+                request.id(),
+                result.unwrap_or_else(|| Err(ErrorCode::InternalError.into())),
+            )
         };
-        Some(self.answer(Request::borrowed(SEND, None, id), send).await)
+        Some(self.answer(Request::borrowed(SEND_METHOD, None, id), send).await)
     }
 
-    fn sent(&self, id: Id<'_>, result: Result<B256, ErrorObjectOwned>) -> MethodResponse {
+    fn hash_response(&self, id: Id<'_>, result: Result<B256, ErrorObjectOwned>) -> MethodResponse {
         let payload = result.map_or_else(ResponsePayload::error, ResponsePayload::success);
         MethodResponse::response(id, payload, self.limits.response_bytes() as usize)
     }
@@ -119,7 +123,7 @@ impl Calls {
     ///
     /// jsonrpsee would give the same answer, after it has built a service and has copied the body.
     pub(super) async fn answer_single(&self, body: &[u8]) -> Option<MethodResponse> {
-        // serde would also take a list for the members of a call.
+        // serde would also deserialize a struct from an array, which here is a batch.
         let body = Some(body).filter(|body| body.starts_with(b"{"))?;
         let request: Request<'_> = serde_json::from_slice(body).ok()?;
         let MethodCallback::Async(method) = self.methods.method(request.method_name())? else {
@@ -153,14 +157,14 @@ impl Calls {
             // parameters.
             request.params = request.params.take().filter(|params| params.get().trim() != "null");
             call(request).await
-        } else if let Some(error) = Refused::error_in(&request) {
+        } else if let Some(error) = LimitError::error_in(&request) {
             MethodResponse::error(request.id(), error)
         } else {
             MethodResponse::error(request.id(), unknown_method(request.method_name(), self.dialect))
         };
         drop(running);
         let (method, code, took) =
-            (known.unwrap_or(UNKNOWN), response.as_error_code(), started.elapsed());
+            (known.unwrap_or(UNKNOWN_LABEL), response.as_error_code(), started.elapsed());
         metrics::called(method, code, took);
         tracing::debug!(method, code, microseconds = took.as_micros(), "call");
         response
@@ -204,7 +208,7 @@ where
 
     /// Whether `request` sends a signed transaction.
     fn sends(&self, request: &Request<'_>) -> bool {
-        request.method_name() == SEND && self.layer.methods.method(SEND).is_some()
+        request.method_name() == SEND_METHOD && self.layer.methods.method(SEND_METHOD).is_some()
     }
 
     /// Sends several transactions together, so that they wait for the same block.
@@ -213,10 +217,10 @@ where
         let parameters = requests
             .iter()
             .map(|request| request.params.as_ref().map(|parameters| parameters.get().to_owned()));
-        let results = (self.layer.send_all)(parameters.map(SendParams::Json).collect()).await;
+        let results = (self.layer.send_batch)(parameters.map(SendParams::Json).collect()).await;
         let responses = requests.iter().zip(results).map(|(request, result)| {
-            let response = self.layer.sent(request.id(), result);
-            metrics::called(SEND, response.as_error_code(), started.elapsed());
+            let response = self.layer.hash_response(request.id(), result);
+            metrics::called(SEND_METHOD, response.as_error_code(), started.elapsed());
             response
         });
         responses.collect()

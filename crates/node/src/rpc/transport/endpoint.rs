@@ -28,10 +28,10 @@ use tower_http::cors::{AllowOrigin, Any, CorsLayer};
 use super::{
     access::{Access, allows_origin},
     body,
-    calls::{CallLayer, Calls, SendAll},
+    calls::{CallLayer, Calls, SendBatch},
     flow_control::FlowControl,
-    refusal::Refusal,
-    screen::Screen,
+    precheck::Precheck,
+    rejection::HttpRejection,
     token::Secret,
 };
 use crate::{
@@ -43,10 +43,10 @@ use crate::{
 /// Responses and notifications that a WebSocket keeps for a client that reads slowly.
 const MAX_UNREAD_MESSAGES: u32 = 64;
 
-/// What a layer above adds to the servers.
+/// The settings and routes that the development node adds to the servers.
 #[derive(Debug, Default)]
-pub(crate) struct Site {
-    /// Decides on the options that a message may advise.
+pub(crate) struct ServerHooks {
+    /// Selects the flags that error messages name.
     pub(crate) dialect: Dialect,
     pub(crate) server: DevServer,
     pub(crate) page: Option<Page>,
@@ -56,17 +56,17 @@ pub(crate) struct Site {
 /// Answers a request for a file of the web page, if the configuration has the page.
 type Page = fn(&HttpRequest<Incoming>) -> Option<HttpResponse>;
 /// Answers a request that is not JSON-RPC, with the help of the methods.
-type Routes = for<'r> fn(&'r HttpRequest<Vec<u8>>, &'r Methods) -> Option<Responding<'r>>;
-pub(crate) type Responding<'r> = Pin<Box<dyn Future<Output = HttpResponse> + Send + 'r>>;
+type Routes = for<'r> fn(&'r HttpRequest<Vec<u8>>, &'r Methods) -> Option<ResponseFuture<'r>>;
+pub(crate) type ResponseFuture<'r> = Pin<Box<dyn Future<Output = HttpResponse> + Send + 'r>>;
 
 /// Checks requests, and passes them to jsonrpsee.
 #[derive(Debug)]
 pub(super) struct Endpoint {
     access: Access,
     cors: Option<CorsLayer>,
-    http: Option<Offer>,
-    ws: Option<Offer>,
-    pub(super) screen: Screen,
+    http: Option<Api>,
+    ws: Option<Api>,
+    pub(super) precheck: Precheck,
     page: Option<Page>,
     routes: Option<Routes>,
     /// The secret of the consensus client; `None` if all clients may send requests.
@@ -75,7 +75,7 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(super) fn new(config: &RpcConfig, http: Option<Offer>, ws: Option<Offer>) -> Self {
+    pub(super) fn new(config: &RpcConfig, http: Option<Api>, ws: Option<Api>) -> Self {
         let origins = config.http.corsdomain.clone();
         let allows = AllowOrigin::predicate(move |origin, _| {
             origin.to_str().is_ok_and(|origin| allows_origin(&origins, origin))
@@ -85,7 +85,7 @@ impl Endpoint {
             cors: Some(cors_layer(allows)),
             http,
             ws,
-            screen: Screen::new(&config.rpc),
+            precheck: Precheck::new(&config.rpc),
             page: None,
             routes: None,
             secret: None,
@@ -93,21 +93,21 @@ impl Endpoint {
         }
     }
 
-    pub(super) fn of_site(self, config: &RpcConfig, site: &Site) -> Self {
-        let cors = match &site.server.cors {
+    pub(super) fn with_hooks(self, config: &RpcConfig, hooks: &ServerHooks) -> Self {
+        let cors = match &hooks.server.cors {
             Cors::Listed => self.cors,
-            // No origin has characters that a header cannot have.
+            // A value that is invalid in a header matches no origin, so it disables CORS.
             Cors::Fixed(origin) => {
                 HeaderValue::from_str(origin).ok().map(AllowOrigin::exact).map(cors_layer)
             }
             Cors::Off => None,
         };
-        let (page, routes) = (site.page.filter(|_| config.http.page), site.routes);
-        Self { cors, page, routes, dialect: site.dialect, ..self }
+        let (page, routes) = (hooks.page.filter(|_| config.http.page), hooks.routes);
+        Self { cors, page, routes, dialect: hooks.dialect, ..self }
     }
 
     /// Serves only clients that know the secret, whatever host they name.
-    pub(super) fn only_for(self, secret: Secret) -> Self {
+    pub(super) fn with_jwt_secret(self, secret: Secret) -> Self {
         Self { secret: Some(secret), ..self }
     }
 
@@ -123,18 +123,18 @@ impl Endpoint {
         flow_control: FlowControl,
     ) -> Result<HttpResponse, BoxError> {
         let access = match &self.secret {
-            Some(secret) => secret.check(&request).map_err(Refusal::Unauthorized),
+            Some(secret) => secret.check(&request).map_err(HttpRejection::Unauthorized),
             None => self.access.check(&request),
         };
         match access {
             Ok(()) => {}
-            Err(Refusal::Host) if self.dialect != Dialect::Geth => {
-                return Ok(Refusal::DevHost.response());
+            Err(HttpRejection::Host) if self.dialect != Dialect::Geth => {
+                return Ok(HttpRejection::DevHost.response());
             }
-            Err(Refusal::Origin) if self.dialect != Dialect::Geth => {
-                return Ok(Refusal::DevOrigin.response());
+            Err(HttpRejection::Origin) if self.dialect != Dialect::Geth => {
+                return Ok(HttpRejection::DevOrigin.response());
             }
-            Err(refusal) => return Ok(refusal.response()),
+            Err(rejection) => return Ok(rejection.response()),
         }
         if let Some(page) = self.page
             && !ws::is_upgrade_request(&request)
@@ -143,15 +143,15 @@ impl Endpoint {
             return Ok(response);
         }
         if ws::is_upgrade_request(&request) {
-            let Some(ws) = &self.ws else { return Ok(Refusal::WsNotServed.response()) };
+            let Some(ws) = &self.ws else { return Ok(HttpRejection::WsNotServed.response()) };
             request.extensions_mut().insert(flow_control);
             return ws.service().call(request).await;
         }
-        let Some(http) = &self.http else { return Ok(Refusal::HttpNotServed.response()) };
+        let Some(http) = &self.http else { return Ok(HttpRejection::HttpNotServed.response()) };
         let respond = service_fn(|request| async {
-            let request = match body::read(request, self.screen.max_bytes).await {
+            let request = match body::read(request, self.precheck.max_bytes).await {
                 Ok(request) => request,
-                Err(refusal) => return Ok(refusal.response()),
+                Err(rejection) => return Ok(rejection.response()),
             };
             if let Some(response) =
                 self.routes.and_then(|routes| routes(&request, &http.calls.0.methods))
@@ -162,14 +162,14 @@ impl Endpoint {
             if is_json && let Some(response) = http.calls.0.answer_send(request.body()).await {
                 return Ok(from_method_response(response));
             }
-            if let Some(refused) = self.screen.refuse(request.body()) {
+            if let Some(refused) = self.precheck.find_violation(request.body()) {
                 return Ok(refused.http_response());
             }
             if is_json && let Some(response) = http.calls.0.answer_single(request.body()).await {
                 return Ok(from_method_response(response));
             }
             if !body::has_supported_ids(request.body()) {
-                return Ok(Refusal::UnsupportedId.response());
+                return Ok(HttpRejection::UnsupportedId.response());
             }
             http.service().call(request.map(HttpBody::from)).await
         });
@@ -188,53 +188,54 @@ type Middleware = Stack<CallLayer, Identity>;
 
 /// The methods offered over HTTP or over WebSockets.
 #[derive(Clone, Debug)]
-pub(super) struct Offer {
+pub(super) struct Api {
     builder: TowerServiceBuilder<Middleware, Identity>,
     calls: CallLayer,
     stopped: StopHandle,
 }
 
-/// The parts from which a node makes its offers.
+/// Builds the [`Api`] of each transport.
 #[derive(Clone, Copy)]
-pub(super) struct Offers<'a> {
+pub(super) struct ApiBuilder<'a> {
     pub(super) config: &'a RpcConfig,
     pub(super) methods: &'a Methods,
-    pub(super) send_all: &'a SendAll,
+    pub(super) send_batch: &'a SendBatch,
     pub(super) stopped: &'a StopHandle,
     pub(super) dialect: Dialect,
 }
 
-impl Offers<'_> {
+impl ApiBuilder<'_> {
     /// The methods of the configured namespaces without subscriptions, for HTTP.
-    pub(super) fn http(self) -> Result<Offer, RegisterMethodError> {
+    pub(super) fn http(self) -> Result<Api, RegisterMethodError> {
         let offered = select(self.methods, &self.config.http.api, false)?;
-        Ok(self.offer(server_config(&self.config.rpc).http_only(), offered))
+        Ok(self.build_api(server_config(&self.config.rpc).http_only(), offered))
     }
 
     /// The methods of the configured namespaces, for WebSockets.
-    pub(super) fn ws(self) -> Result<Offer, RegisterMethodError> {
+    pub(super) fn ws(self) -> Result<Api, RegisterMethodError> {
         let offered = select(self.methods, &self.config.ws.api, true)?;
-        Ok(self.offer(server_config(&self.config.rpc).ws_only(), offered))
+        Ok(self.build_api(server_config(&self.config.rpc).ws_only(), offered))
     }
 
     /// As [`ws`](Self::ws), without pings. A Unix socket reports a lost client itself.
     #[cfg(unix)]
-    pub(super) fn ipc(self) -> Result<Offer, RegisterMethodError> {
+    pub(super) fn ipc(self) -> Result<Api, RegisterMethodError> {
         let offered = select(self.methods, &self.config.ws.api, true)?;
-        Ok(self.offer(server_config(&self.config.rpc).ws_only().disable_ws_ping(), offered))
+        Ok(self.build_api(server_config(&self.config.rpc).ws_only().disable_ws_ping(), offered))
     }
 
-    fn offer(self, server: ServerConfigBuilder, methods: Methods) -> Offer {
-        let (send_all, limits) = (Arc::clone(self.send_all), self.config.rpc.clone());
-        let calls = CallLayer(Arc::new(Calls { methods, send_all, limits, dialect: self.dialect }));
+    fn build_api(self, server: ServerConfigBuilder, methods: Methods) -> Api {
+        let (send_batch, limits) = (Arc::clone(self.send_batch), self.config.rpc.clone());
+        let calls =
+            CallLayer(Arc::new(Calls { methods, send_batch, limits, dialect: self.dialect }));
         let builder = ServerBuilder::with_config(server.build())
             .set_rpc_middleware(RpcServiceBuilder::new().layer(calls.clone()))
             .to_service_builder();
-        Offer { builder, calls, stopped: self.stopped.clone() }
+        Api { builder, calls, stopped: self.stopped.clone() }
     }
 }
 
-impl Offer {
+impl Api {
     /// Returns a service with a new connection id. A client can end only the subscriptions that
     /// have the id of its own WebSocket.
     fn service(&self) -> TowerService<Middleware, Identity> {

@@ -38,9 +38,9 @@ pub(in crate::rpc) struct FlowControl(Arc<State>);
 struct State {
     /// Calls and batches that are received but not answered.
     open_calls: AtomicUsize,
-    call_slots: Arc<Semaphore>,
-    batch_slot: Arc<Semaphore>,
-    catch_up_slot: Arc<Semaphore>,
+    call_permits: Arc<Semaphore>,
+    batch_permit: Arc<Semaphore>,
+    catch_up_permit: Arc<Semaphore>,
     unsent: Unsent,
     /// Notifies waiting calls when the client has read something.
     progress: Notify,
@@ -54,7 +54,7 @@ struct State {
 #[derive(Debug)]
 pub(super) struct OpenCall {
     state: Arc<State>,
-    _slot: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// Counts the bytes of a response as unsent while the response is being built.
@@ -74,9 +74,9 @@ impl FlowControl {
     pub(super) fn new(server: ServerUnsent) -> Self {
         Self(Arc::new(State {
             open_calls: AtomicUsize::new(0),
-            call_slots: Arc::new(Semaphore::new(MAX_RUNNING_CALLS)),
-            batch_slot: Arc::new(Semaphore::new(1)),
-            catch_up_slot: Arc::new(Semaphore::new(1)),
+            call_permits: Arc::new(Semaphore::new(MAX_RUNNING_CALLS)),
+            batch_permit: Arc::new(Semaphore::new(1)),
+            catch_up_permit: Arc::new(Semaphore::new(1)),
             unsent: Unsent::new(server),
             progress: Notify::new(),
             is_blocked: AtomicBool::new(false),
@@ -91,36 +91,36 @@ impl FlowControl {
 
     /// Waits until the connection may run another call.
     pub(super) async fn start_call(&self) -> OpenCall {
-        let call = self.open(&self.0.call_slots).await;
+        let call = self.open(&self.0.call_permits).await;
         self.wait_for_room().await;
         call
     }
 
     /// Waits until the connection may run another batch.
     pub(super) async fn start_batch(&self) -> OpenCall {
-        let batch = self.open(&self.0.batch_slot).await;
+        let batch = self.open(&self.0.batch_permit).await;
         self.wait_for_room().await;
         batch
     }
 
-    /// Waits until the connection may run another call of the current batch. This does not wait for
-    /// room: the batch itself fills it, and is not sent before its last call.
+    /// Waits until the connection may run another call of the current batch. Waiting for unsent
+    /// bytes would deadlock, because the batch's own response is not sent before its last call.
     pub(super) async fn start_call_in_batch(&self) -> OpenCall {
-        self.open(&self.0.call_slots).await
+        self.open(&self.0.call_permits).await
     }
 
-    async fn open(&self, slots: &Arc<Semaphore>) -> OpenCall {
+    async fn open(&self, permits: &Arc<Semaphore>) -> OpenCall {
         // Relaxed here and below: see `must_wait`.
         self.0.open_calls.fetch_add(1, Ordering::Relaxed);
-        let mut call = OpenCall { state: Arc::clone(&self.0), _slot: None };
-        call._slot = Arc::clone(slots).acquire_owned().await.ok();
+        let mut call = OpenCall { state: Arc::clone(&self.0), _permit: None };
+        call._permit = Arc::clone(permits).acquire_owned().await.ok();
         call
     }
 
     /// Waits until no other subscription of the connection catches up with the chain. The
     /// subscription must keep the permit while it catches up.
     pub(in crate::rpc) async fn start_catch_up(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.0.catch_up_slot).acquire_owned().await.ok()
+        Arc::clone(&self.0.catch_up_permit).acquire_owned().await.ok()
     }
 
     /// Waits until the client has read enough for another response.

@@ -19,11 +19,11 @@ use tokio::{
 use tokio_util::compat::TokioAsyncReadCompatExt as _;
 use tower::BoxError;
 
-use super::{flow_control::FlowControl, screen::Screen};
+use super::{flow_control::FlowControl, precheck::Precheck};
 
 const BUFFER_BYTES: usize = 64 << 10;
-/// After a client has closed its sending half, the node looks for unanswered calls at this interval.
-const LAST_CALLS_INTERVAL: Duration = Duration::from_millis(200);
+/// After a client's half-close, the node polls for unanswered calls at this interval.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A listening socket. Dropping it removes its file.
 pub(super) struct Listener {
@@ -61,20 +61,24 @@ impl Drop for Listener {
 }
 
 /// Returns a stream on which `client` appears to open a WebSocket.
-pub(super) fn translate(client: UnixStream, screen: Screen, calls: FlowControl) -> DuplexStream {
-    let (ours, servers) = tokio::io::duplex(BUFFER_BYTES);
+pub(super) fn translate(
+    client: UnixStream,
+    precheck: Precheck,
+    calls: FlowControl,
+) -> DuplexStream {
+    let (client_end, server_end) = tokio::io::duplex(BUFFER_BYTES);
     tokio::spawn(async move {
-        if let Err(error) = forward(client, ours, screen, calls).await {
+        if let Err(error) = forward(client, client_end, precheck, calls).await {
             tracing::debug!(%error, "IPC connection ended");
         }
     });
-    servers
+    server_end
 }
 
 async fn forward(
     mut client: UnixStream,
     server: DuplexStream,
-    screen: Screen,
+    precheck: Precheck,
     calls: FlowControl,
 ) -> Result<(), BoxError> {
     let mut handshake = Client::new(server.compat(), "127.0.0.1", "/");
@@ -87,7 +91,7 @@ async fn forward(
     builder.set_max_message_size(usize::MAX);
     let ((mut sender, mut receiver), (mut input, mut output)) = (builder.finish(), client.split());
     let requests = async {
-        let (mut values, mut buffer) = (Values::new(screen), vec![0; BUFFER_BYTES]);
+        let (mut values, mut buffer) = (JsonSplitter::new(precheck), vec![0; BUFFER_BYTES]);
         while let length @ 1.. = input.read(&mut buffer).await? {
             for mut value in values.split(&buffer[..length]) {
                 sender.send_binary_mut(&mut value).await?;
@@ -96,7 +100,7 @@ async fn forward(
         }
         // A client such as `nc` still waits for its answers.
         loop {
-            tokio::time::sleep(LAST_CALLS_INTERVAL).await;
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
             if calls.open_calls() == 0 {
                 return Ok::<_, BoxError>(sender.close().await?);
             }
@@ -119,9 +123,10 @@ async fn forward(
     }
 }
 
-/// Finds the ends of objects and lists. Other text ends with its line, and the server then refuses it.
-struct Values {
-    screen: Screen,
+/// Splits a byte stream into JSON objects and arrays. Other text ends with its line, and the server
+/// then rejects it.
+struct JsonSplitter {
+    precheck: Precheck,
     /// The current value. It stops growing one byte above the limit.
     value: Vec<u8>,
     depth: usize,
@@ -129,14 +134,14 @@ struct Values {
     is_escaped: bool,
 }
 
-impl Values {
-    const fn new(screen: Screen) -> Self {
-        Self { screen, value: Vec::new(), depth: 0, is_in_string: false, is_escaped: false }
+impl JsonSplitter {
+    const fn new(precheck: Precheck) -> Self {
+        Self { precheck, value: Vec::new(), depth: 0, is_in_string: false, is_escaped: false }
     }
 
     /// Takes the next bytes, and returns the values that end in them.
     fn split(&mut self, bytes: &[u8]) -> Vec<Vec<u8>> {
-        let (mut values, limit) = (Vec::new(), self.screen.max_bytes as usize);
+        let (mut values, limit) = (Vec::new(), self.precheck.max_bytes as usize);
         for &byte in bytes {
             if self.value.is_empty() && byte.is_ascii_whitespace() {
                 continue;
@@ -144,16 +149,20 @@ impl Values {
             if self.value.len() <= limit {
                 self.value.push(byte);
             }
-            if self.is_last(byte) {
-                let value = mem::replace(self, Self::new(self.screen)).value;
+            if self.ends_value(byte) {
+                let value = mem::replace(self, Self::new(self.precheck)).value;
                 let is_too_long = value.len() > limit;
-                values.push(if is_too_long { self.screen.too_long().replacement() } else { value });
+                values.push(if is_too_long {
+                    self.precheck.too_long().replacement()
+                } else {
+                    value
+                });
             }
         }
         values
     }
 
-    fn is_last(&mut self, byte: u8) -> bool {
+    fn ends_value(&mut self, byte: u8) -> bool {
         match byte {
             // No valid string has a line break.
             b'\n' => return self.depth == 0 || self.is_in_string,
@@ -179,7 +188,7 @@ mod tests {
 
     fn split(text: &str, piece: usize) -> Vec<String> {
         let limits = RpcLimits { max_request_size: 1, ..RpcLimits::default() };
-        let mut values = Values::new(Screen::new(&limits));
+        let mut values = JsonSplitter::new(Precheck::new(&limits));
         let found = text.as_bytes().chunks(piece).flat_map(|bytes| values.split(bytes));
         found.map(|value| String::from_utf8(value).unwrap()).collect()
     }

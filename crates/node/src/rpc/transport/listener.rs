@@ -18,11 +18,11 @@ use warpline_format::resources::FileShares;
 #[cfg(unix)]
 use super::ipc;
 use super::{
-    calls::SendAll,
-    endpoint::{Endpoint, Offers, Site},
+    calls::SendBatch,
+    endpoint::{ApiBuilder, Endpoint, ServerHooks},
     flow_control::FlowControl,
-    refusal::Refusal,
-    stream::{Place, Stream},
+    rejection::HttpRejection,
+    stream::{ConnectionPermits, Stream},
     token::{Secret, SecretError},
     unsent::ServerUnsent,
 };
@@ -36,14 +36,15 @@ use crate::{
 /// further ones without a response.
 const MAX_REFUSED_CONNECTIONS: usize = 64;
 
-/// Pause after a connection could not be accepted. The usual cause is a lack of file descriptors,
-/// and an immediate retry would only keep a core busy.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The delay after a failed `accept`. The usual cause is a lack of file descriptors, and an
+/// immediate retry would only keep a core busy.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Time without a complete request head after which an HTTP connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The file descriptors of all clients of this process. The database and the consensus client have their own.
+/// Permits for the file descriptors of all RPC clients of this process. The database and the
+/// consensus client have separate budgets.
 static CLIENT_FILES: LazyLock<Arc<Semaphore>> =
     LazyLock::new(|| Arc::new(Semaphore::new(FileShares::current().clients)));
 
@@ -82,16 +83,16 @@ pub(in crate::rpc) struct Addresses {
 /// Starts the servers that `config` enables. They run until `stopped`.
 pub(in crate::rpc) async fn listen(
     config: &RpcConfig,
-    site: &Site,
+    hooks: &ServerHooks,
     methods: &Methods,
-    send_all: &SendAll,
+    send_batch: &SendBatch,
     stopped: &StopHandle,
 ) -> Result<Addresses, RpcServerError> {
     let (http, ws) = (&config.http, &config.ws);
     let http_address = http.enabled.then(|| http.socket());
     let ws_address = ws.enabled.then(|| if ws.with_http { http.socket() } else { ws.socket() });
-    let offers = Offers { config, methods, send_all, stopped, dialect: site.dialect };
-    let endpoint = |http, ws| Arc::new(Endpoint::new(config, http, ws).of_site(config, site));
+    let apis = ApiBuilder { config, methods, send_batch, stopped, dialect: hooks.dialect };
+    let endpoint = |http, ws| Arc::new(Endpoint::new(config, http, ws).with_hooks(config, hooks));
 
     // With port 0 each server gets a port of its own, unless they must share one.
     let can_share = |at: &SocketAddr| at.port() != 0 || ws.with_http;
@@ -103,34 +104,40 @@ pub(in crate::rpc) async fn listen(
     }
     let mut bound = Addresses::default();
     if let Some(address) = http_address {
-        let endpoint = endpoint(Some(offers.http()?), shared.map(|_| offers.ws()).transpose()?);
+        let endpoint = endpoint(Some(apis.http()?), shared.map(|_| apis.ws()).transpose()?);
         let address =
-            bind(address, Arc::clone(&endpoint), Places::of_clients(config), stopped).await?;
-        listen_further(&site.server, address, &endpoint, offers).await?;
+            bind(address, Arc::clone(&endpoint), ConnectionLimits::of_clients(config), stopped)
+                .await?;
+        listen_on_extra_addresses(&hooks.server, address, &endpoint, apis).await?;
         bound = Addresses { http: Some(address), ws: shared.map(|_| address) };
     }
     if let Some(address) = ws_address.filter(|_| shared.is_none()) {
         bound.ws = Some(
-            bind(address, endpoint(None, Some(offers.ws()?)), Places::of_clients(config), stopped)
-                .await?,
+            bind(
+                address,
+                endpoint(None, Some(apis.ws()?)),
+                ConnectionLimits::of_clients(config),
+                stopped,
+            )
+            .await?,
         );
     }
     Ok(bound)
 }
 
 /// Listens at the other addresses of a node whose HTTP server has the address `first`.
-async fn listen_further(
+async fn listen_on_extra_addresses(
     server: &DevServer,
     first: SocketAddr,
     endpoint: &Arc<Endpoint>,
-    offers: Offers<'_>,
+    apis: ApiBuilder<'_>,
 ) -> Result<(), RpcServerError> {
-    let Offers { config, stopped, .. } = offers;
+    let ApiBuilder { config, stopped, .. } = apis;
     for ip in &server.more_addresses {
         bind(
             SocketAddr::new(*ip, first.port()),
             Arc::clone(endpoint),
-            Places::of_clients(config),
+            ConnectionLimits::of_clients(config),
             stopped,
         )
         .await?;
@@ -142,10 +149,10 @@ async fn listen_further(
     };
     #[cfg(unix)]
     {
-        let endpoint = Arc::new(Endpoint::new(config, None, Some(offers.ipc()?)));
+        let endpoint = Arc::new(Endpoint::new(config, None, Some(apis.ipc()?)));
         let socket = ipc::Listener::bind(path).map_err(failed)?;
-        let places = Places::of_clients(config);
-        server_task::spawn(stopped, accept_ipc(socket, places, endpoint, stopped.clone()));
+        let limits = ConnectionLimits::of_clients(config);
+        server_task::spawn(stopped, accept_ipc(socket, limits, endpoint, stopped.clone()));
         Ok(())
     }
     #[cfg(not(unix))]
@@ -159,26 +166,26 @@ async fn listen_further(
 pub(in crate::rpc) async fn listen_for_consensus(
     config: &RpcConfig,
     methods: &Methods,
-    send_all: &SendAll,
+    send_batch: &SendBatch,
     stopped: &StopHandle,
 ) -> Result<SocketAddr, RpcServerError> {
     /// A block of 8 MB, in hexadecimal, with an access list.
-    const MAX_REQUEST_SIZE: u32 = 64;
+    const MAX_REQUEST_MB: u32 = 64;
     let secret = Secret::open(&config.authrpc.jwtsecret)?;
     let mut config = config.clone();
     config.http.api = vec![Namespace::Engine, Namespace::Eth, Namespace::Net, Namespace::Web3];
     config.ws.api.clone_from(&config.http.api);
     config.http.page = false;
-    let max_request_size = config.rpc.max_request_size.max(MAX_REQUEST_SIZE);
+    let max_request_size = config.rpc.max_request_size.max(MAX_REQUEST_MB);
     config.rpc = RpcLimits { max_request_size, ..config.rpc };
-    let offers = Offers { config: &config, methods, send_all, stopped, dialect: Dialect::Geth };
+    let apis = ApiBuilder { config: &config, methods, send_batch, stopped, dialect: Dialect::Geth };
     let endpoint =
-        Endpoint::new(&config, Some(offers.http()?), Some(offers.ws()?)).only_for(secret);
+        Endpoint::new(&config, Some(apis.http()?), Some(apis.ws()?)).with_jwt_secret(secret);
     let files = Arc::new(Semaphore::new(FileShares::current().private_port));
     bind(
         config.authrpc.socket(),
         Arc::new(endpoint),
-        Places { files, ..Places::of_clients(&config) },
+        ConnectionLimits { files, ..ConnectionLimits::of_clients(&config) },
         stopped,
     )
     .await
@@ -187,7 +194,7 @@ pub(in crate::rpc) async fn listen_for_consensus(
 async fn bind(
     address: SocketAddr,
     endpoint: Arc<Endpoint>,
-    places: Places,
+    limits: ConnectionLimits,
     stopped: &StopHandle,
 ) -> Result<SocketAddr, RpcServerError> {
     let failed = |source| RpcServerError::Listen { address, source };
@@ -195,18 +202,19 @@ async fn bind(
     let address = listener.local_addr().map_err(failed)?;
     let (http, ws) = endpoint.protocols();
     tracing::info!(%address, http, ws, "listening");
-    server_task::spawn(stopped, accept(listener, places, endpoint, stopped.clone()));
+    server_task::spawn(stopped, accept(listener, limits, endpoint, stopped.clone()));
     Ok(address)
 }
 
-/// The connections that a server may have.
-struct Places {
+/// The permits of a server: for served connections, for those that only get an error, and for their
+/// file descriptors.
+struct ConnectionLimits {
     served: Arc<Semaphore>,
     refused: Arc<Semaphore>,
     files: Arc<Semaphore>,
 }
 
-impl Places {
+impl ConnectionLimits {
     fn of_clients(config: &RpcConfig) -> Self {
         Self {
             served: Arc::new(Semaphore::new(config.rpc.max_connections as usize)),
@@ -215,29 +223,29 @@ impl Places {
         }
     }
 
-    /// Takes a place for a new connection, and returns whether to serve or to refuse it. `None` if
-    /// all places are taken.
-    fn take(&self) -> Option<(Place, bool)> {
-        let take = |places: &Arc<Semaphore>| Arc::clone(places).try_acquire_owned().ok();
-        let served = take(&self.served).map(|place| (place, true));
-        let (place, is_served) =
-            served.or_else(|| take(&self.refused).map(|place| (place, false)))?;
-        Some(([place, take(&self.files)?], is_served))
+    /// Acquires the permits for a new connection, and returns whether to serve or to reject it.
+    /// `None` if no permit is left.
+    fn take(&self) -> Option<(ConnectionPermits, bool)> {
+        let take = |semaphore: &Arc<Semaphore>| Arc::clone(semaphore).try_acquire_owned().ok();
+        let served = take(&self.served).map(|permit| (permit, true));
+        let (permit, is_served) =
+            served.or_else(|| take(&self.refused).map(|permit| (permit, false)))?;
+        Some(([permit, take(&self.files)?], is_served))
     }
 }
 
-/// Returns the new connection, or `None` after [`ACCEPT_PAUSE`].
-async fn or_pause<T>(accepted: io::Result<T>) -> Option<T> {
+/// Returns the new connection, or `None` after [`ACCEPT_BACKOFF`].
+async fn or_back_off<T>(accepted: io::Result<T>) -> Option<T> {
     if let Err(error) = &accepted {
         tracing::warn!(%error, "cannot accept a connection");
-        tokio::time::sleep(ACCEPT_PAUSE).await;
+        tokio::time::sleep(ACCEPT_BACKOFF).await;
     }
     accepted.ok()
 }
 
 async fn accept(
     listener: TcpListener,
-    places: Places,
+    limits: ConnectionLimits,
     endpoint: Arc<Endpoint>,
     stopped: StopHandle,
 ) {
@@ -248,13 +256,13 @@ async fn accept(
             accepted = listener.accept() => accepted,
             () = &mut stop => return,
         };
-        let Some((tcp, _)) = or_pause(accepted).await else { continue };
-        let Some((place, is_served)) = places.take() else { continue };
-        // Otherwise a response waits until the client acknowledges the previous one. A failure
-        // makes responses slower, not wrong.
+        let Some((tcp, _)) = or_back_off(accepted).await else { continue };
+        let Some((permit, is_served)) = limits.take() else { continue };
+        // Nagle's algorithm would hold a response until the client acknowledges the previous one. A
+        // failure only makes responses slower.
         let _ = tcp.set_nodelay(true);
         let flow_control = FlowControl::new(unsent.clone());
-        let stream = Stream::new(tcp, flow_control.clone(), place);
+        let stream = Stream::new(tcp, flow_control.clone(), permit);
         let endpoint = is_served.then(|| Arc::clone(&endpoint));
         spawn_connection(stream, flow_control, endpoint, stopped.clone());
     }
@@ -264,7 +272,7 @@ async fn accept(
 #[cfg(unix)]
 async fn accept_ipc(
     socket: ipc::Listener,
-    places: Places,
+    limits: ConnectionLimits,
     endpoint: Arc<Endpoint>,
     stopped: StopHandle,
 ) {
@@ -275,11 +283,11 @@ async fn accept_ipc(
             accepted = socket.accept() => accepted,
             () = &mut stop => return,
         };
-        let Some(client) = or_pause(accepted).await else { continue };
-        let Some((place, true)) = places.take() else { continue };
+        let Some(client) = or_back_off(accepted).await else { continue };
+        let Some((permit, true)) = limits.take() else { continue };
         let flow_control = FlowControl::new(unsent.clone());
-        let socket = ipc::translate(client, endpoint.screen, flow_control.clone());
-        let stream = Stream::new(socket, flow_control.clone(), place);
+        let socket = ipc::translate(client, endpoint.precheck, flow_control.clone());
+        let stream = Stream::new(socket, flow_control.clone(), permit);
         let endpoint = Some(Arc::clone(&endpoint));
         spawn_connection(stream, flow_control, endpoint, stopped.clone());
     }
@@ -319,11 +327,11 @@ async fn serve(
                     let response = endpoint.respond(request, flow_control).await;
                     let response = response.map_err(io::Error::other)?;
                     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-                        upgrade.get_or_init(|| endpoint.screen);
+                        upgrade.get_or_init(|| endpoint.precheck);
                     }
                     Ok::<_, io::Error>(response)
                 }
-                None => Ok(Refusal::TooManyConnections.response()),
+                None => Ok(HttpRejection::TooManyConnections.response()),
             }
         }
     });
@@ -357,10 +365,14 @@ mod tests {
     async fn the_port_is_closed_before_the_server_has_stopped() {
         let (config, (stopped, server)) = (RpcConfig::default(), stop_channel());
         let endpoint = Arc::new(Endpoint::new(&config, None, None));
-        let address =
-            bind(([127, 0, 0, 1], 0).into(), endpoint, Places::of_clients(&config), &stopped)
-                .await
-                .unwrap();
+        let address = bind(
+            ([127, 0, 0, 1], 0).into(),
+            endpoint,
+            ConnectionLimits::of_clients(&config),
+            &stopped,
+        )
+        .await
+        .unwrap();
         drop(stopped);
         assert!(!server_task::tests::listens_after_stop(server, address).await);
     }

@@ -1,8 +1,8 @@
-//! Screens the messages of a WebSocket on their way to jsonrpsee.
+//! Checks the messages of a WebSocket against the limits before jsonrpsee sees them.
 //!
 //! jsonrpsee parses a whole batch, and an id of any size, before its middleware runs. So the stream
 //! joins the frames of each message (RFC 6455, section 5.2), and passes on either the message or its
-//! [replacement](super::screen::Refused::replacement). Control frames pass at once.
+//! [replacement](super::precheck::LimitError::replacement). Control frames pass at once.
 
 use std::{
     collections::VecDeque,
@@ -10,7 +10,7 @@ use std::{
     mem,
 };
 
-use super::screen::Screen;
+use super::precheck::Precheck;
 
 // Bits in the first byte of a frame.
 const FINAL: u8 = 0x80;
@@ -23,8 +23,8 @@ const MAX_CONTROL_BYTES: u64 = 125;
 
 /// Takes the bytes of a client, and yields frames within the limits.
 #[derive(Debug)]
-pub(super) struct Messages {
-    screen: Screen,
+pub(super) struct MessageAssembler {
+    precheck: Precheck,
     /// The received part of the next header.
     header: Vec<u8>,
     /// The frame whose payload is arriving.
@@ -42,6 +42,7 @@ pub(super) struct Messages {
 
 #[derive(Clone, Copy, Debug)]
 struct Frame {
+    /// The first byte of the header, with the FIN bit and the opcode.
     first: u8,
     /// The mask, rotated so that it starts at the next byte of the payload.
     mask: [u8; 4],
@@ -66,10 +67,10 @@ impl Frame {
     }
 }
 
-impl Messages {
-    pub(super) const fn new(screen: Screen) -> Self {
+impl MessageAssembler {
+    pub(super) const fn new(precheck: Precheck) -> Self {
         Self {
-            screen,
+            precheck,
             header: Vec::new(),
             frame: None,
             control: Vec::new(),
@@ -110,7 +111,7 @@ impl Messages {
         Ok(())
     }
 
-    /// Moves screened frames into `buffer`. Returns the number of bytes, or zero if none are ready.
+    /// Moves checked frames into `buffer`. Returns the number of bytes, or zero if none are ready.
     pub(super) fn pull(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut filled = 0;
         while let Some(part) = self.ready.front_mut() {
@@ -124,7 +125,7 @@ impl Messages {
     }
 
     fn is_too_long(&self) -> bool {
-        self.length > self.screen.max_bytes.into()
+        self.length > self.precheck.max_bytes.into()
     }
 
     fn start(&mut self, frame: Frame) -> io::Result<()> {
@@ -150,17 +151,17 @@ impl Messages {
     fn finish(&mut self, frame: Frame) {
         if frame.is_control() {
             let payload = mem::take(&mut self.control);
-            self.pass_on(frame.first, payload);
+            self.enqueue_frame(frame.first, payload);
         } else if let Some(opening) = self.opening.take_if(|_| frame.first & FINAL != 0) {
             let message = mem::take(&mut self.message);
-            let too_long = self.is_too_long().then(|| self.screen.too_long());
-            let refused = too_long.or_else(|| self.screen.refuse(&message));
+            let too_long = self.is_too_long().then(|| self.precheck.too_long());
+            let refused = too_long.or_else(|| self.precheck.find_violation(&message));
             self.length = 0;
-            self.pass_on(opening | FINAL, refused.map_or(message, |it| it.replacement()));
+            self.enqueue_frame(opening | FINAL, refused.map_or(message, |it| it.replacement()));
         }
     }
 
-    fn pass_on(&mut self, first: u8, mut payload: Vec<u8>) {
+    fn enqueue_frame(&mut self, first: u8, mut payload: Vec<u8>) {
         let mut header = Vec::with_capacity(14);
         let length = (payload.len() as u64).to_be_bytes();
         let (second, length) = match payload.len() {
@@ -168,8 +169,9 @@ impl Messages {
             126..0x1_0000 => (126, &length[6..]),
             _ => (127, &length[..]),
         };
-        // Bytes that a client sends together with its handshake reach jsonrpsee unscreened. They can
-        // open a long frame around the following ones. A secret mask makes that frame invalid JSON.
+        // Bytes that a client sends together with its handshake reach jsonrpsee unchecked. They can
+        // start a long frame that encloses the following ones. A random mask makes that frame
+        // invalid JSON.
         let mask: [u8; 4] = rand::random();
         header.extend([first, second | MASKED].iter().chain(length).chain(&mask));
         apply_mask(&mut payload, mask);
@@ -178,12 +180,12 @@ impl Messages {
 }
 
 fn apply_mask(bytes: &mut [u8], mask: [u8; 4]) {
-    let wide = u128::from(u32::from_ne_bytes(mask)) * (u128::MAX / u128::from(u32::MAX));
+    let wide_mask = u128::from_ne_bytes(std::array::from_fn(|index| mask[index % 4]));
     let (chunks, rest) = bytes.as_chunks_mut();
     for chunk in chunks {
-        *chunk = (u128::from_ne_bytes(*chunk) ^ wide).to_ne_bytes();
+        *chunk = (u128::from_ne_bytes(*chunk) ^ wide_mask).to_ne_bytes();
     }
-    for (byte, mask) in rest.iter_mut().zip(wide.to_ne_bytes()) {
+    for (byte, mask) in rest.iter_mut().zip(wide_mask.to_ne_bytes()) {
         *byte ^= mask;
     }
 }
@@ -197,9 +199,9 @@ mod tests {
     const PING: u8 = FINAL | 0x09;
 
     /// Sends frames in pieces of `piece` bytes. Returns the frames that pass.
-    fn screened(frames: &[(u8, &str)], piece: usize) -> io::Result<Vec<(u8, String)>> {
+    fn checked(frames: &[(u8, &str)], piece: usize) -> io::Result<Vec<(u8, String)>> {
         let limits = RpcLimits { max_request_size: 1, max_batch: 2, ..RpcLimits::default() };
-        let mut messages = Messages::new(Screen::new(&limits));
+        let mut messages = MessageAssembler::new(Precheck::new(&limits));
         let mut sent = Vec::new();
         for (first, payload) in frames {
             sent.extend([*first, MASKED | 127]);
@@ -228,7 +230,7 @@ mod tests {
             let frames = [(TEXT, "abc"), (PING, "ping"), (CONTINUATION, &text), (FINAL, "")];
             let expected = [(PING, "ping".to_owned()), (FINAL | TEXT, format!("abc{text}"))];
             for piece in [1, 7, 4096] {
-                assert_eq!(screened(&frames, piece).unwrap(), expected);
+                assert_eq!(checked(&frames, piece).unwrap(), expected);
             }
         }
     }
@@ -238,7 +240,7 @@ mod tests {
         let half = " ".repeat(600_000);
         let frames =
             [(TEXT, "[1,2"), (FINAL, ",3]"), (TEXT, &half), (FINAL, &half), (FINAL | TEXT, "[1]")];
-        let passed = screened(&frames, 4096).unwrap();
+        let passed = checked(&frames, 4096).unwrap();
         assert!(passed[0].1.contains("-32010") && passed[1].1.contains("-32007"), "{passed:?}");
         assert_eq!(passed[2].1, "[1]");
     }
@@ -247,7 +249,7 @@ mod tests {
     fn invalid_frames_end_the_connection() {
         let long = "a".repeat(126);
         for frames in [&[(FINAL, "a")][..], &[(TEXT, "a"), (TEXT, "b")], &[(PING, &long)]] {
-            assert_eq!(screened(frames, 9).unwrap_err().kind(), io::ErrorKind::InvalidData);
+            assert_eq!(checked(frames, 9).unwrap_err().kind(), io::ErrorKind::InvalidData);
         }
     }
 }

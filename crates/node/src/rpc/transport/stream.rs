@@ -15,7 +15,7 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-use super::{flow_control::FlowControl, messages::Messages, screen::Screen};
+use super::{flow_control::FlowControl, messages::MessageAssembler, precheck::Precheck};
 
 /// Time after which a client that reads nothing is disconnected.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,9 +29,9 @@ pub(super) trait Socket:
 impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin + 'static> Socket for S {}
 
 /// The permits of a connection: one of its server, and one for its file descriptor.
-pub(super) type Place = [OwnedSemaphorePermit; 2];
+pub(super) type ConnectionPermits = [OwnedSemaphorePermit; 2];
 
-/// A connection that occupies one of the server's places, also after it became a WebSocket.
+/// A connection. It holds its permits until it closes, also after an upgrade to WebSocket.
 #[derive(Debug)]
 pub(super) struct Stream {
     socket: Box<dyn Socket>,
@@ -39,13 +39,17 @@ pub(super) struct Stream {
     write_timeout: Duration,
     /// Runs while a write waits for the client to read.
     write_timer: Option<Pin<Box<Sleep>>>,
-    upgrade: Arc<OnceLock<Screen>>,
-    messages: Option<Messages>,
-    _place: Place,
+    upgrade: Arc<OnceLock<Precheck>>,
+    messages: Option<MessageAssembler>,
+    _permits: ConnectionPermits,
 }
 
 impl Stream {
-    pub(super) fn new(socket: impl Socket, flow_control: FlowControl, place: Place) -> Self {
+    pub(super) fn new(
+        socket: impl Socket,
+        flow_control: FlowControl,
+        permits: ConnectionPermits,
+    ) -> Self {
         let write_timeout = WRITE_TIMEOUT;
         Self {
             socket: Box::new(socket),
@@ -54,12 +58,12 @@ impl Stream {
             write_timer: None,
             upgrade: Arc::default(),
             messages: None,
-            _place: place,
+            _permits: permits,
         }
     }
 
     /// Returns the cell that takes the limits for messages when the connection becomes a WebSocket.
-    pub(super) fn upgrade(&self) -> Arc<OnceLock<Screen>> {
+    pub(super) fn upgrade(&self) -> Arc<OnceLock<Precheck>> {
         Arc::clone(&self.upgrade)
     }
 
@@ -95,11 +99,11 @@ impl AsyncRead for Stream {
         if self.flow_control.must_wait(context) {
             return Poll::Pending;
         }
-        let Some(&screen) = self.upgrade.get() else {
+        let Some(&precheck) = self.upgrade.get() else {
             return self.socket().poll_read(context, buffer);
         };
         let Self { socket, messages, .. } = self.get_mut();
-        let messages = messages.get_or_insert_with(|| Messages::new(screen));
+        let messages = messages.get_or_insert_with(|| MessageAssembler::new(precheck));
         loop {
             let pulled = messages.pull(buffer.initialize_unfilled())?;
             if pulled > 0 {
@@ -166,8 +170,8 @@ pub(super) mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (tcp, _) = listener.accept().await.unwrap();
-        let place = [(); 2].map(|()| Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap());
-        let stream = Stream::new(tcp, FlowControl::default(), place);
+        let permits = [(); 2].map(|()| Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap());
+        let stream = Stream::new(tcp, FlowControl::default(), permits);
         (Stream { write_timeout, ..stream }, client)
     }
 

@@ -21,7 +21,7 @@ use sha2::Sha256;
 use warpline_limits::FileLimit;
 
 /// Maximum difference between the time of a token and that of the node, in seconds.
-const MAX_AGE: u64 = 60;
+const MAX_DRIFT_S: u64 = 60;
 
 /// The secret that the node shares with its consensus client.
 #[derive(Clone)]
@@ -117,7 +117,7 @@ impl Secret {
         // The comparison takes the same time for all signatures.
         mac.verify_slice(&signature).map_err(|_| TokenError::Signature)?;
         let Claims { iat } = parse(claims)?;
-        if now.abs_diff(iat) <= MAX_AGE { Ok(()) } else { Err(TokenError::Time) }
+        if now.abs_diff(iat) <= MAX_DRIFT_S { Ok(()) } else { Err(TokenError::Time) }
     }
 }
 

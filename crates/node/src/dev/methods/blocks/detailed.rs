@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use crate::{
     dev::methods::errors::revert_reason,
     rpc::methods::{
-        Call, Costly, RpcError, blocks::find_block, execution::block_with_parent, traces::traces,
+        BoundedJson, Call, RpcError, blocks::find_block, execution::block_with_parent,
+        traces::traces,
     },
 };
 
@@ -28,7 +29,7 @@ fn block(call: &Call, hash: B256) -> Result<Value, RpcError> {
     let mut answer = json!(find_block(call, hash.into(), true)?);
     let (block, parent) = block_with_parent(call, hash.into())?;
     let tracer = GethDebugTracingOptions::call_tracer(CallConfig::default().only_top_call());
-    let traces = json!(traces(call, &block, &parent, Some(Costly(tracer)))?);
+    let traces = json!(traces(call, &block, &parent, Some(BoundedJson(tracer)))?);
     let transactions = answer["transactions"].as_array_mut().into_iter().flatten();
     for (transaction, trace) in transactions.zip(traces.as_array().into_iter().flatten()) {
         let frame = &trace["result"];

@@ -1,32 +1,32 @@
-//! Requests about a range of blocks, which may begin on the other chain and end on this one.
+//! Requests about a range of blocks, which may begin on the upstream chain and end on this one.
 
 use alloy_primitives::{B256, U64};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::{Answer, Request, RpcError, earlier};
+use super::{Answer, Request, RpcError, upstream};
 use crate::rpc::methods::Fault;
 
-/// Answers `eth_feeHistory`, `eth_getLogs` or `trace_filter`. `own` runs the method on this chain, with other
+/// Answers `eth_feeHistory`, `eth_getLogs` or `trace_filter`. `local` runs the method on this chain, with other
 /// arguments or with those of the client.
-pub(super) fn run(mut request: Request<'_>, own: impl FnOnce(Option<&str>) -> Answer) -> Answer {
+pub(super) fn run(mut request: Request<'_>, local: impl FnOnce(Option<&str>) -> Answer) -> Answer {
     let (fork, filter) = (request.state.number(), &request.arguments[0]);
     if request.method == "eth_feeHistory" {
-        return fee_history(request, || own(None));
+        return fee_history(request, || local(None));
     }
     if let Ok(hash) = B256::deserialize(&filter["blockHash"]) {
         if request.view.number(hash)?.is_some_and(|number| number > fork) {
-            return own(None);
+            return local(None);
         }
-        let block = earlier::ask(request.state, "eth_getBlockByHash", json!([hash, false]))?;
-        return if block.is_null() { own(None) } else { request.forward() };
+        let block = upstream::forward(request.state, "eth_getBlockByHash", json!([hash, false]))?;
+        return if block.is_null() { local(None) } else { request.forward() };
     }
     let is_trace = request.method == "trace_filter";
     let range = request.number(&filter["fromBlock"]).zip(request.number(&filter["toBlock"]));
     let range = range.filter(|(from, to)| from <= to && *from <= fork && filter.is_object());
     // Few providers have `trace_filter`, so only a client that names an earlier block depends on it.
     let Some((from, to)) = range.filter(|_| !is_trace || !filter["fromBlock"].is_null()) else {
-        return own(None);
+        return local(None);
     };
     let filter = &mut request.arguments[0];
     let (skipped, count) = if is_trace { take_page(filter)? } else { (0, usize::MAX) };
@@ -39,13 +39,13 @@ pub(super) fn run(mut request: Request<'_>, own: impl FnOnce(Option<&str>) -> An
         json!([filter])
     };
     let (earlier, later) = (part(from, Some(to.min(fork))), part(fork.saturating_add(1), None));
-    let mut found = match earlier::ask(request.state, request.method, earlier)? {
+    let mut found = match upstream::forward(request.state, request.method, earlier)? {
         Value::Array(found) => found,
         _ => Vec::new(),
     };
     if to.min(request.view.head().header.number) > fork {
-        let own = own(Some(&later.to_string()))?;
-        found.extend(serde_json::from_str::<Vec<Value>>(own.get()).map_err(RpcError::Serialize)?);
+        let local = local(Some(&later.to_string()))?;
+        found.extend(serde_json::from_str::<Vec<Value>>(local.get()).map_err(RpcError::Serialize)?);
     }
     request.answer(&found.into_iter().skip(skipped).take(count).collect::<Vec<_>>())
 }
@@ -64,11 +64,11 @@ fn take_page(filter: &mut Value) -> Result<(usize, usize), Fault> {
 }
 
 /// A history that ends on this chain begins with the fork's block.
-fn fee_history(mut request: Request<'_>, own: impl FnOnce() -> Answer) -> Answer {
+fn fee_history(mut request: Request<'_>, local: impl FnOnce() -> Answer) -> Answer {
     let fork = request.state.number();
     let newest = request.number(&request.arguments[1]).filter(|newest| *newest <= fork);
     let (Some(newest), Ok(count)) = (newest, U64::deserialize(&request.arguments[0])) else {
-        return own();
+        return local();
     };
     request.set(0, json!(count));
     request.set(1, json!(U64::from(newest)));
@@ -76,8 +76,8 @@ fn fee_history(mut request: Request<'_>, own: impl FnOnce() -> Answer) -> Answer
         request.set(2, json!([]));
     }
     match request.forward() {
-        // Wallets ask before each transaction, also if the other chain has no base fee.
-        Err(_) if newest == fork => own(),
+        // Wallets ask before each transaction, also if the upstream chain has no base fee.
+        Err(_) if newest == fork => local(),
         answer => answer,
     }
 }

@@ -1,4 +1,4 @@
-//! The entries of a block in the index of addresses.
+//! Computes the keys (terms) under which the address index lists the transactions of a block.
 //!
 //! The calls within a transaction are known only from its trace. A block needs none if the code of its recipients
 //! cannot make calls. If a block cannot be executed again, its transactions still have senders and recipients.
@@ -21,7 +21,8 @@ use crate::{
     metrics::{self, SearchWork},
 };
 
-/// The term of the transaction of `sender` with this nonce. 255 others share it.
+/// The index key for the transaction of `sender` with this nonce. 256 consecutive nonces share a
+/// key.
 pub(in super::super) const fn sender_term(sender: Address, nonce: u64) -> AddressTerm {
     AddressTerm::Sender(sender, nonce >> 8)
 }
@@ -157,19 +158,20 @@ fn terms_of(trace: &TracerOutput) -> Vec<AddressTerm> {
         return vec![AddressTerm::Untraced];
     };
     let mut terms = Vec::new();
-    let mut open: Vec<(&CallFrame, bool)> = vec![(root, true)];
-    while let Some((frame, is_kept)) = open.pop() {
-        let is_kept = is_kept && frame.error.is_none();
-        open.extend(frame.calls.iter().map(|call| (call, is_kept)));
+    let mut stack: Vec<(&CallFrame, bool)> = vec![(root, true)];
+    while let Some((frame, has_succeeded)) = stack.pop() {
+        let has_succeeded = has_succeeded && frame.error.is_none();
+        stack.extend(frame.calls.iter().map(|call| (call, has_succeeded)));
         let is_inner = !std::ptr::eq(frame, root);
         terms.extend(is_inner.then_some(AddressTerm::From(frame.from)));
         let Some(to) = frame.to else { continue };
-        if is_kept && frame.typ.starts_with("CREATE") {
+        if has_succeeded && frame.typ.starts_with("CREATE") {
             terms.push(AddressTerm::Created(to));
         }
         if is_inner {
-            let is_heir = frame.typ == "SELFDESTRUCT";
-            terms.push(if is_heir { AddressTerm::Heir(to) } else { AddressTerm::To(to) });
+            // `Heir` is the beneficiary of a SELFDESTRUCT.
+            let is_selfdestruct = frame.typ == "SELFDESTRUCT";
+            terms.push(if is_selfdestruct { AddressTerm::Heir(to) } else { AddressTerm::To(to) });
             terms.push(AddressTerm::Pair(frame.from, to));
         }
     }

@@ -7,7 +7,7 @@ use serde::de::Error as _;
 use serde_json::value::RawValue;
 
 use super::{
-    super::{Fault, Node, Respelled},
+    super::{Fault, Node, Normalizer},
     Argument, ArgumentError, RpcError, Slot,
 };
 use crate::dialect::Dialect;
@@ -15,15 +15,17 @@ use crate::dialect::Dialect;
 impl Node {
     /// Calls `run` with `params`. If they have a spelling that only a development node accepts, calls it again
     /// with their strict form.
-    pub(in crate::rpc::methods) fn leniently<T>(
+    pub(in crate::rpc::methods) fn with_lenient_params<T>(
         &self,
         params: Option<&str>,
-        respelled: Respelled,
+        normalized: Normalizer,
         run: impl Fn(Option<&str>) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
         let answer = run(params);
         let strict = match &answer {
-            Err(Fault::Rpc(RpcError::Argument { .. })) if !self.follows_geth() => respelled(params),
+            Err(Fault::Rpc(RpcError::Argument { .. })) if !self.follows_geth() => {
+                normalized(params)
+            }
             _ => None,
         };
         strict.map_or(answer, |strict| run(Some(&strict)))
@@ -42,14 +44,16 @@ pub(super) fn bytes(json: &str) -> Option<String> {
 }
 
 /// Applies each function to the value at its position.
-pub(super) fn list(values: &[&RawValue], respell: &[fn(&str) -> Option<String>]) -> String {
-    let values = values.iter().map(|value| value.get()).zip(respell);
-    let values: Vec<_> =
-        values.map(|(json, respell)| respell(json).unwrap_or_else(|| json.into())).collect();
+pub(super) fn list(values: &[&RawValue], normalizers: &[fn(&str) -> Option<String>]) -> String {
+    let values = values.iter().map(|value| value.get()).zip(normalizers);
+    let values: Vec<_> = values
+        .map(|(json, normalizers)| normalizers(json).unwrap_or_else(|| json.into()))
+        .collect();
     format!("[{}]", values.join(","))
 }
 
-/// A [`Slot`] that anvil may read as another one: it takes digits without `0x` for decimal.
+/// A [`Slot`] in both of its readings. anvil parses digits without `0x` as decimal, and Geth as
+/// hexadecimal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DevSlot {
     hexadecimal: Option<U256>,

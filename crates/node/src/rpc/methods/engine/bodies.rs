@@ -1,4 +1,4 @@
-//! Contents of blocks, and blobs from the transaction pool.
+//! Contents of blocks, and blobs from the mempool.
 
 use alloy_eips::{
     eip4844::kzg_to_versioned_hash,
@@ -81,7 +81,7 @@ fn bodies_by_range<const VERSION: u8, Body: From<ExecutionPayloadBodyV2>>(
     (start..=last).map(|number| Ok(body(&view, number, VERSION)?)).collect()
 }
 
-/// Returns blobs from the pool, in the order of their versioned hashes.
+/// Returns blobs from the mempool, in the order of their versioned hashes.
 fn find_blobs<T>(
     call: &Call,
     hashes: &[B256],
@@ -137,12 +137,12 @@ fn cells(
     // Cell `i` is bit `i % 8` of byte `i / 8`, as in SSZ and geth. `BlobCellMask::new` reverses the bytes.
     let mask = BlobCellMask::from_bits(u128::from_le_bytes(indices));
     find_blobs(call, &hashes, |sidecar, index| {
-        // The pool has validated the blob.
+        // The mempool has validated the blob.
         sidecar.as_eip7594()?.blob_cells_and_proofs(index, mask).ok()?
     })
 }
 
-/// Returns `None` unless the pool has all blobs.
+/// Returns `None` unless the mempool has all blobs.
 fn all_blobs(
     call: &Call,
     hashes: (Json<Vec<B256>>,),

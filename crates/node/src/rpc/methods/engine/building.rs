@@ -1,7 +1,7 @@
 //! `engine_getPayload`: the blocks that the node builds for its consensus client.
 //!
 //! The node builds a block as soon as the consensus client asks for one. It builds the block again
-//! when the client fetches it, if the pool has other transactions by then.
+//! when the client fetches it, if the mempool has other transactions by then.
 
 use std::{
     collections::VecDeque,
@@ -27,13 +27,13 @@ use crate::{
 /// Number of builds that the node remembers.
 const MAX_JOBS: usize = 16;
 /// Time for the execution of a new block. Consensus clients wait a second for it.
-const BUILD_TIME: Duration = Duration::from_millis(500);
-const OTHER_CREDITS: &str = "Bitcoin shows other credits: take withdrawals and \
+const BUILD_TIMEOUT: Duration = Duration::from_millis(500);
+const WRONG_CREDITS: &str = "Bitcoin shows other credits: take withdrawals and \
     parentBeaconBlockRoot from the pending block";
 
 pub(super) fn register(methods: &mut Registry) {
     methods
-        .asynchronous("engine_getPayloadV1", payload_alone)
+        .asynchronous("engine_getPayloadV1", get_payload_v1)
         .asynchronous("engine_getPayloadV2", get_payload::<2>)
         .asynchronous("engine_getPayloadV3", get_payload::<3>)
         .asynchronous("engine_getPayloadV4", get_payload::<4>)
@@ -75,38 +75,38 @@ fn id_of(attributes: &PayloadAttributes, parent: B256) -> B64 {
 
 /// The blocks that the node builds, oldest first. Only the sequencer's thread uses them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Jobs(Arc<Mutex<VecDeque<Job>>>);
+pub(super) struct PayloadJobs(Arc<Mutex<VecDeque<PayloadJob>>>);
 
 #[derive(Debug)]
-struct Job {
+struct PayloadJob {
     id: B64,
     parent: B256,
     attributes: PayloadAttributes,
     /// The newest version of the block.
-    built: Option<Built>,
+    built: Option<BuiltPayload>,
     /// Whether the client has fetched the block. The block then no longer changes.
     is_fetched: bool,
 }
 
 #[derive(Debug)]
-struct Built {
+struct BuiltPayload {
     new: NewBlock,
     access_list: Option<Bytes>,
     candidates: Vec<Arc<PooledTransaction>>,
 }
 
-impl Job {
+impl PayloadJob {
     /// Builds the block, unless that would change nothing.
     fn build(&mut self, builder: &mut Builder) -> Result<(), BuildError> {
         if self.is_fetched || builder.head().hash != self.parent {
             return Ok(());
         }
         if let Some(target) = self.attributes.target_gas_limit {
-            // An impossible limit changes nothing.
+            // An invalid target is ignored.
             let _ = builder.set_gas_limit(target);
         }
         let candidates = builder.candidates();
-        let is_same = |built: &Built| {
+        let is_same = |built: &BuiltPayload| {
             let hashes = built.candidates.iter().map(|candidate| candidate.hash());
             hashes.eq(candidates.iter().map(|candidate| candidate.hash()))
         };
@@ -115,14 +115,14 @@ impl Job {
         }
         let attributes = block_attributes(&self.attributes, builder.next_gas_limit());
         let mut budget = Budget::default();
-        budget.deadline = Some(Instant::now() + BUILD_TIME);
+        budget.deadline = Some(Instant::now() + BUILD_TIMEOUT);
         let (new, access_list) = builder.propose_in_slot(
             attributes,
             self.attributes.slot_number,
             &candidates,
             budget,
         )?;
-        self.built = Some(Built { new, access_list, candidates });
+        self.built = Some(BuiltPayload { new, access_list, candidates });
         Ok(())
     }
 }
@@ -149,7 +149,7 @@ pub(super) async fn start(
             match builder.chain().check_attributes(&block) {
                 Ok(()) => {}
                 Err(refusal) if refusal.is_invalid() => {
-                    return Err(EngineError::Attributes(OTHER_CREDITS));
+                    return Err(EngineError::Attributes(WRONG_CREDITS));
                 }
                 Err(_) => return Ok(false),
             }
@@ -160,7 +160,7 @@ pub(super) async fn start(
             if jobs.len() == MAX_JOBS {
                 jobs.pop_front();
             }
-            jobs.push_back(Job { id, parent, attributes, built: None, is_fetched: false });
+            jobs.push_back(PayloadJob { id, parent, attributes, built: None, is_fetched: false });
             Ok(true)
         }
     };
@@ -191,7 +191,7 @@ pub(in crate::rpc::methods) struct Envelope {
     execution_payload: Payload,
     /// The tips that the fee recipient earns, in wei.
     block_value: U256,
-    /// The second version has the same members, with a proof for each cell.
+    /// `BlobsBundleV2` has the same members, with a proof for each cell.
     #[serde(skip_serializing_if = "Option::is_none")]
     blobs_bundle: Option<BlobsBundleV1>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -238,7 +238,7 @@ impl Envelope {
     }
 }
 
-async fn payload_alone(node: Arc<Node>, id: (B64,)) -> Result<Payload, RpcError> {
+async fn get_payload_v1(node: Arc<Node>, id: (B64,)) -> Result<Payload, RpcError> {
     Ok(get_payload::<1>(node, id).await?.execution_payload)
 }
 
@@ -266,7 +266,7 @@ async fn get_payload<const VERSION: u8>(
                 None => return Err(error.into()),
             }
         }
-        // The head has changed since.
+        // A job has no block if the head changed before its first build.
         let built = job.built.as_ref().ok_or(EngineError::UnknownPayload)?;
         job.is_fetched = true;
         Ok::<_, RpcError>(Envelope::new(&built.new, built.access_list.clone(), &built.candidates))

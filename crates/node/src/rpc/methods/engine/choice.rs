@@ -10,12 +10,12 @@ use warpline_storage::StorageError;
 
 use super::{
     EngineError, EngineFork as Fork, SYNCING, building, invalid, valid,
-    verification::execute_early_ancestors,
+    verification::execute_orphan_ancestors,
 };
 use crate::{
     ChooseError, Chosen, ForkChoice, ImportError,
     peg::Refusal,
-    rpc::methods::{Costly, Json, Node, Registry, RpcError},
+    rpc::methods::{BoundedJson, Json, Node, Registry, RpcError},
 };
 
 pub(super) fn register(methods: &mut Registry) {
@@ -28,7 +28,7 @@ pub(super) fn register(methods: &mut Registry) {
 
 async fn without_columns<const VERSION: u8>(
     node: Arc<Node>,
-    (Json(state), attributes): (Json<ForkchoiceState>, Option<Costly<serde_json::Value>>),
+    (Json(state), attributes): (Json<ForkchoiceState>, Option<BoundedJson<serde_json::Value>>),
 ) -> Result<ForkchoiceUpdated, RpcError> {
     update(node, VERSION, state, attributes).await
 }
@@ -39,7 +39,7 @@ async fn with_columns(
     node: Arc<Node>,
     (Json(state), attributes, columns): (
         Json<ForkchoiceState>,
-        Option<Costly<serde_json::Value>>,
+        Option<BoundedJson<serde_json::Value>>,
         Option<Bytes>,
     ),
 ) -> Result<ForkchoiceUpdated, RpcError> {
@@ -53,10 +53,10 @@ async fn update(
     node: Arc<Node>,
     version: u8,
     state: ForkchoiceState,
-    attributes: Option<Costly<serde_json::Value>>,
+    attributes: Option<BoundedJson<serde_json::Value>>,
 ) -> Result<ForkchoiceUpdated, RpcError> {
     let head = state.head_block_hash;
-    execute_early_ancestors(&node, head).await?;
+    execute_orphan_ancestors(&node, head).await?;
     if let Some(status) = node.consensus.invalid.find(head) {
         return Ok(ForkchoiceUpdated::new(status));
     }
@@ -79,16 +79,16 @@ async fn update(
     let valid = ForkchoiceUpdated::new(valid(head));
     match chosen? {
         Chosen::Unknown => {
-            node.sequencer()?.set_missing(node.consensus.early.first_missing(head));
+            node.sequencer()?.set_missing_block(node.consensus.orphans.first_missing(head));
             return Ok(ForkchoiceUpdated::new(SYNCING));
         }
         Chosen::Final => return Ok(valid),
-        Chosen::Done if node.sequencer()?.missing().is_some() => {
+        Chosen::Done if node.sequencer()?.missing_block().is_some() => {
             node.context.reader.health().hears_consensus();
         }
         Chosen::Done => node.context.reader.health().follows_consensus(),
     }
-    let Some(Costly(attributes)) = attributes else { return Ok(valid) };
+    let Some(BoundedJson(attributes)) = attributes else { return Ok(valid) };
     let attributes = PayloadAttributes::deserialize(attributes)
         .map_err(|_| EngineError::Attributes("a member is missing or malformed"))?;
     let rules = node.context.chain.rules_at_genesis();

@@ -90,7 +90,8 @@ impl Payload {
         let ((transactions, transactions_root), (block_access_list_hash, access_list)) =
             (body?, access_list.unzip());
         let (expected, base_fee) = (self.base.block_hash, self.base.base_fee_per_gas);
-        // The chain's rules limit the extra data. Without it, alloy refuses only a large base fee.
+        // The chain's rules limit the extra data, so it bypasses alloy's check. alloy can then fail
+        // only on a large base fee.
         let extra_data = mem::take(&mut self.base.extra_data);
         let base = self.base.into_block_raw_with_transactions_root(transactions_root);
         let base = base.map_err(|_| PayloadError::BaseFee(base_fee))?.header;
@@ -127,7 +128,7 @@ fn decode_transactions(raw: &[Bytes]) -> Result<(Vec<Transaction>, B256), Payloa
     let decode = |(index, raw): (usize, &Bytes)| {
         Transaction::decode_2718_exact(raw).map_err(|_| PayloadError::Transaction(index))
     };
-    // The first error counts, whatever the timing.
+    // All results are collected first, so that the reported error does not depend on thread timing.
     let results: Vec<_> = raw.par_iter().with_min_len(128).enumerate().map(decode).collect();
     let transactions = results.into_iter().collect::<Result<Vec<_>, _>>()?;
     let root = list_root(&transactions);

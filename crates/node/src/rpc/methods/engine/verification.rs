@@ -17,7 +17,7 @@ use warpline_replay::Rejection;
 use warpline_storage::StorageError;
 
 use super::{
-    Consensus, EngineError, EngineFork as Fork, SYNCING, invalid,
+    EngineApiState, EngineError, EngineFork as Fork, SYNCING, invalid,
     payload::{DecodedPayload, Payload, PayloadError},
     valid,
 };
@@ -90,13 +90,13 @@ async fn new_payload<const VERSION: u8>(
         }
         Err(error) => return Ok(json!(invalid(None, error))),
     };
-    execute_early_ancestors(&node, parent).await?;
-    let status = judge(&node, hash, decoded).await?;
+    execute_orphan_ancestors(&node, parent).await?;
+    let status = validate_payload(&node, hash, decoded).await?;
     if status.is_valid() || status.is_invalid() {
-        // The client need not wait for these.
+        // The response does not wait for the buffered descendants.
         tokio::spawn(async move {
-            let _alone = node.consensus.catching_up.lock().await;
-            if let Err(error) = execute_early_descendants(&node, hash).await {
+            let _guard = node.consensus.orphan_lock.lock().await;
+            if let Err(error) = execute_orphan_descendants(&node, hash).await {
                 tracing::warn!(%error, "blocks that came before their parent were not executed");
             }
         });
@@ -104,26 +104,26 @@ async fn new_payload<const VERSION: u8>(
     Ok(json!(status))
 }
 
-/// Executes the early blocks that lead to block `hash`, if the node has the parent of the first one by now.
-pub(super) async fn execute_early_ancestors(node: &Arc<Node>, hash: B256) -> Result<(), RpcError> {
-    let _alone = node.consensus.catching_up.lock().await;
-    let first_parent = node.consensus.early.first_missing(hash);
+/// Executes the orphans that lead to block `hash`, if the parent of the first one has arrived.
+pub(super) async fn execute_orphan_ancestors(node: &Arc<Node>, hash: B256) -> Result<(), RpcError> {
+    let _guard = node.consensus.orphan_lock.lock().await;
+    let first_parent = node.consensus.orphans.first_missing(hash);
     if first_parent != hash && is_known(node, first_parent).await? {
-        execute_early_descendants(node, first_parent).await?;
+        execute_orphan_descendants(node, first_parent).await?;
     }
     Ok(())
 }
 
-async fn execute_early_descendants(node: &Arc<Node>, ancestor: B256) -> Result<(), RpcError> {
+async fn execute_orphan_descendants(node: &Arc<Node>, ancestor: B256) -> Result<(), RpcError> {
     let mut parents = vec![ancestor];
     while let Some(parent) = parents.last() {
-        let Some((hash, child)) = node.consensus.early.take_child(*parent) else {
+        let Some((hash, child)) = node.consensus.orphans.take_child(*parent) else {
             parents.pop();
             continue;
         };
-        match judge(node, hash, child).await?.status {
+        match validate_payload(node, hash, child).await?.status {
             PayloadStatusEnum::Valid | PayloadStatusEnum::Invalid { .. } => parents.push(hash),
-            // The block may be among the early ones again.
+            // The block may be back in the buffer, and the loop would not end.
             _ => break,
         }
     }
@@ -132,17 +132,17 @@ async fn execute_early_descendants(node: &Arc<Node>, ancestor: B256) -> Result<(
 
 /// Whether the node has executed the block, and it is valid.
 async fn is_known(node: &Node, hash: B256) -> Result<bool, RpcError> {
-    let find = move |builder: &mut Builder| builder.has_proof_of_work(hash);
+    let find = move |builder: &mut Builder| builder.chain().header_of(hash);
     Ok(node.with_builder(find).await??.is_some())
 }
 
 /// Executes a block if its parent is known, and keeps it for later otherwise.
-async fn judge(
+async fn validate_payload(
     node: &Arc<Node>,
     hash: B256,
     decoded: DecodedPayload,
 ) -> Result<PayloadStatus, RpcError> {
-    let Consensus { invalid, early, .. } = &node.consensus;
+    let EngineApiState { invalid, orphans, .. } = &node.consensus;
     let (number, parent) = (decoded.header.number, decoded.header.parent_hash);
     if let Some(status) = invalid.find(hash) {
         return Ok(status);
@@ -156,14 +156,14 @@ async fn judge(
     let status = if is_known(node, parent).await? {
         execute(node, hash, decoded, Deadline::after(node.limits.call_time())).await?
     } else {
-        early.add(hash, decoded);
+        orphans.add(hash, decoded);
         SYNCING
     };
     if status.is_syncing() && is_ahead {
         reader.health().set_highest_block(number);
-        match early.first_missing(hash) {
+        match orphans.first_missing(hash) {
             missing if missing == hash => reader.health().lacks_payloads(),
-            missing => node.sequencer()?.set_missing(missing),
+            missing => node.sequencer()?.set_missing_block(missing),
         }
     }
     if let Some(error) = status.status.validation_error() {
@@ -192,7 +192,7 @@ fn check_version(
         (requests.is_some(), version > 3, "executionRequests"),
         (payload.block_access_list.is_some(), version > 4, "blockAccessList"),
     ];
-    // The names alone are enough, because a client knows what it has sent.
+    // The error names only the member, because the client knows whether it has sent it.
     if let Some((.., name)) = members.into_iter().find(|(found, wanted, _)| found != wanted) {
         return Err(EngineError::Params(name));
     }
@@ -230,22 +230,23 @@ async fn execute(
         let (transactions, withdrawals) =
             (body.transactions.into_iter().map(unknown).collect(), body.withdrawals);
         let block = RecoveredBlock { header, hash, transactions, ommers: Vec::new(), withdrawals };
-        Ok(sequencer.with_pooled_senders(Arrival::pending(block, encoded_len)))
+        Ok(sequencer.with_pooled_senders(Arrival::unrecovered(block, encoded_len)))
     };
     let arrival = node.pool.run(Weight::Light, deadline, prepare).await?;
     let verify = move |builder: &mut Builder| {
         (builder.verify_listed(arrival, access_list), builder.has_proof_of_work(parent))
     };
-    let (verified, parent_has_work) = node.with_builder(verify).await?;
-    let Some(parent_has_work) = parent_has_work? else {
+    let (verified, is_parent_pow) = node.with_builder(verify).await?;
+    let Some(is_parent_pow) = is_parent_pow? else {
         return Ok(SYNCING);
     };
     match verified {
         Ok(_) => Ok(valid(hash)),
         Err(ImportError::Rejected(Rejection::UnknownParent { .. })) => Ok(SYNCING),
         Err(ImportError::Rejected(rejection)) => {
-            // The specification has this value for blocks with proof of work.
-            let latest_valid = if parent_has_work { B256::ZERO } else { parent };
+            // The Engine API demands a zero `latestValidHash` if the parent is a proof-of-work
+            // block.
+            let latest_valid = if is_parent_pow { B256::ZERO } else { parent };
             Ok(invalid(Some(latest_valid), rejection))
         }
         Err(

@@ -15,8 +15,8 @@ use super::{
         addresses::{Order, Search, sender_term},
         blocks,
         parity::frames_of,
+        search_limits,
         transactions::{self, RpcTransaction},
-        work,
     },
     receipts::with_receipts,
 };
@@ -26,9 +26,9 @@ use crate::{
 };
 
 /// Transactions on one page of a search, at most.
-const MAX_PAGE: usize = 1_000;
+const MAX_PAGE_SIZE: usize = 1_000;
 
-type Found = TransactionsWithReceipts<RpcTransaction>;
+type Page = TransactionsWithReceipts<RpcTransaction>;
 
 /// The address, a block, and the size of the page.
 type Query = (Address, Quantity, Quantity);
@@ -38,12 +38,12 @@ type Query = (Address, Quantity, Quantity);
 pub(super) fn before(
     call: &Call,
     (address, Quantity(before), Quantity(size)): Query,
-) -> Result<Found, Fault> {
+) -> Result<Page, Fault> {
     let view = call.view();
-    let (first, head) = (first_own(&view), view.head().header.number);
+    let (first, head) = (first_searchable(&view), view.head().header.number);
     let last = if before == 0 { head } else { head.min(before - 1) };
     let page = |call: &Call| page(call, &view, address, (first..=last, Order::NewestFirst), size);
-    let (mut found, reached_end) = work::indexing(call, page)?;
+    let (mut found, reached_end) = search_limits::run_indexed(call, page)?;
     found.first_page = before == 0 || before > head;
     found.last_page = reached_end && !(call.node.follows_anvil() && first > last);
     Ok(found)
@@ -53,22 +53,23 @@ pub(super) fn before(
 pub(super) fn after(
     call: &Call,
     (address, Quantity(after), Quantity(size)): Query,
-) -> Result<Found, Fault> {
+) -> Result<Page, Fault> {
     let view = call.view();
-    let (first, head) = (after.saturating_add(1).max(first_own(&view)), view.head().header.number);
+    let (first, head) =
+        (after.saturating_add(1).max(first_searchable(&view)), view.head().header.number);
     let page = |call: &Call| page(call, &view, address, (first..=head, Order::OldestFirst), size);
-    let (mut found, reached_end) = work::indexing(call, page)?;
+    let (mut found, reached_end) = search_limits::run_indexed(call, page)?;
     found.first_page = reached_end;
     found.last_page = after == 0;
     if call.node.follows_anvil() {
         found.first_page |= first >= head;
-        found.last_page = after < first_own(&view) && first <= head;
+        found.last_page = after < first_searchable(&view) && first <= head;
     }
     Ok(found)
 }
 
 /// The first block that can have transactions. A loaded chain may start with such a block.
-fn first_own(view: &ChainView) -> u64 {
+fn first_searchable(view: &ChainView) -> u64 {
     (view.first_block() + u64::from(view.fork().is_some())).max(1)
 }
 
@@ -80,8 +81,8 @@ fn page(
     address: Address,
     (range, order): (RangeInclusive<u64>, Order),
     size: u64,
-) -> Result<(Found, bool), RpcError> {
-    let size = usize::try_from(size).unwrap_or(MAX_PAGE).min(MAX_PAGE);
+) -> Result<(Page, bool), RpcError> {
+    let size = usize::try_from(size).unwrap_or(MAX_PAGE_SIZE).min(MAX_PAGE_SIZE);
     let follows_anvil = call.node.follows_anvil();
     let mut terms = vec![AddressTerm::From(address), AddressTerm::To(address)];
     terms.extend((!follows_anvil).then_some(AddressTerm::Heir(address)));
@@ -90,7 +91,8 @@ fn page(
     let mut search = Search::new(call, view, terms, range, order);
     while count < size && !reached_end {
         let hit = match search.next_hit() {
-            // The next page gets the error.
+            // The search has reached pruned blocks. This page keeps its results, and the next one
+            // gets the error.
             Err(RpcError::Storage(error))
                 if count > 0
                     && matches!(error.kind(), warpline_storage::StorageErrorKind::Expired(_)) =>
@@ -115,11 +117,11 @@ fn page(
         pages.reverse();
     }
     let (txs, receipts) = pages.into_iter().flatten().unzip();
-    Ok((Found { txs, receipts, first_page: false, last_page: false }, reached_end))
+    Ok((Page { txs, receipts, first_page: false, last_page: false }, reached_end))
 }
 
-/// Whether the states of the blocks may not show what the transactions did: some are pruned, or clients have
-/// edited accounts.
+/// Whether a bisection of the states can miss a transaction, because states are pruned or clients
+/// have edited accounts.
 fn needs_index(call: &Call, view: &ChainView) -> bool {
     !call.node.follows_geth() || view.earliest_state() > view.first_block()
 }
@@ -140,7 +142,7 @@ pub(super) fn by_sender_and_nonce(
     if found.is_some() || !needs_index(call, &view) {
         return Ok(found.map(|transaction| *transaction.inner.tx_hash()));
     }
-    work::indexing(call, |call| {
+    search_limits::run_indexed(call, |call| {
         let mut search = newest_with(call, &view, sender_term(sender, nonce));
         while let Some((number, _)) = search.next_hit()? {
             call.deadline.check()?;
@@ -174,13 +176,13 @@ pub(super) fn creator(
     if !needs_index(call, &view) || !exists && !is_dev {
         return Ok(None);
     }
-    work::indexing(call, |call| {
+    search_limits::run_indexed(call, |call| {
         let hit = newest_with(call, &view, AddressTerm::Created(address)).next_hit()?;
         let Some((number, indices)) = hit else { return Ok(None) };
         let block = blocks::parts(&view, number)?;
         let transaction = indices.last().map(|index| block.transaction(*index)).transpose()?;
         match transaction.flatten() {
-            // This needs no state.
+            // A top-level creation needs no trace, and so no state.
             Some(it) if it.signer().create(it.nonce()) == address => {
                 Ok(Some(ContractCreator { hash: *it.tx_hash(), creator: it.signer() }))
             }

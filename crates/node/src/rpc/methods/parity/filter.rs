@@ -15,7 +15,7 @@ use super::{
     super::{
         Argument, ArgumentError, Call, Fault, RpcError,
         addresses::{Order, Search, with_transactions},
-        blocks, work,
+        blocks, search_limits,
     },
     frames::{frames_of, rewards},
 };
@@ -30,8 +30,8 @@ const MAX_PAIRS: usize = 4096;
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Filter {
-    from_block: Option<End>,
-    to_block: Option<End>,
+    from_block: Option<RangeBound>,
+    to_block: Option<RangeBound>,
     from_address: Option<Vec<Address>>,
     to_address: Option<Vec<Address>>,
     mode: Mode,
@@ -42,7 +42,7 @@ pub(super) struct Filter {
 /// An end of the range.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(untagged, expecting = "a block number or a tag")]
-enum End {
+enum RangeBound {
     Number(u64),
     Named(BlockNumberOrTag),
 }
@@ -92,7 +92,7 @@ impl Filter {
         }
     }
 
-    /// Each transaction with a matching frame has one of these terms.
+    /// The index keys to look up. Each transaction with a matching frame has one of them.
     fn terms(&self) -> Vec<AddressTerm> {
         let [from, to] = self.lists();
         let callers = from.iter().copied().map(AddressTerm::From);
@@ -104,7 +104,8 @@ impl Filter {
             (Mode::Intersection, ..=MAX_PAIRS) => pairs.collect(),
             (Mode::Intersection, _) => callers.collect(),
         };
-        // Such a block fails the query, whose answer would otherwise lack frames.
+        // A block that the index could not trace must fail the query, or the answer would silently
+        // lack frames.
         terms.push(AddressTerm::Untraced);
         terms
     }
@@ -113,11 +114,11 @@ impl Filter {
     /// range may extend beyond the head.
     fn range(&self, call: &Call, view: &ChainView) -> Result<RangeInclusive<u64>, RpcError> {
         let is_dev = !call.node.follows_geth();
-        let number = |end: Option<End>, default| {
+        let number = |end: Option<RangeBound>, default| {
             let tag = match end {
                 None => default,
-                Some(End::Number(number)) => number.into(),
-                Some(End::Named(tag)) => tag,
+                Some(RangeBound::Number(number)) => number.into(),
+                Some(RangeBound::Named(tag)) => tag,
             };
             let number = tag.as_number().filter(|_| is_dev);
             number.map_or_else(|| blocks::resolve(view, Some(tag.into())), Ok)
@@ -136,15 +137,17 @@ impl Filter {
 }
 
 pub(super) fn filter(call: &Call, (filter,): (Filter,)) -> Result<Vec<Box<RawValue>>, Fault> {
-    let (call, view) = (&work::with_spare_time(call), call.view());
+    let (call, view) = (&search_limits::with_earlier_deadline(call), call.view());
     let range = filter.range(call, &view)?;
     let from = *range.start();
     let mut skipped: usize = filter.after.unwrap_or_default().saturating_to();
     let count = filter.count.map_or(usize::MAX, |count| count.saturating_to());
-    let too_many =
-        |next: u64| work::too_much(&format!("{MAX_BLOCKS} blocks to trace"), from, next - 1);
+    let too_many = |next: u64| {
+        search_limits::limit_exceeded(&format!("{MAX_BLOCKS} blocks to trace"), from, next - 1)
+    };
     let mut blocks = Candidates::new(call, &view, &filter, range);
-    // A query that its count does not end early is refused before it executes anything.
+    // A query with too many blocks fails before it executes any, unless its `count` can end it
+    // early.
     if skipped.saturating_add(count) > MAX_BLOCKS
         && let Some(next) = blocks.look_ahead(MAX_BLOCKS)?
     {
@@ -153,19 +156,23 @@ pub(super) fn filter(call: &Call, (filter,): (Filter,)) -> Result<Vec<Box<RawVal
     let (mut found, mut bytes) = (Vec::new(), 0);
     let max_bytes = call.limits().response_bytes() as usize;
     while found.len() < count
-        && let Some(number) = blocks.look_ahead(blocks.taken)?
+        && let Some(number) = blocks.look_ahead(blocks.executed)?
     {
-        if blocks.taken == MAX_BLOCKS {
+        if blocks.executed == MAX_BLOCKS {
             return Err(too_many(number));
         }
         let frames = match call.deadline.check().and_then(|()| frames_of(call, &view, number)) {
             // With half of the blocks, the next attempt also succeeds on a busier machine.
-            Err(error) if work::is_late(&error) && blocks.taken > 0 => {
-                return Err(work::too_much("the time limit", from, blocks.known[blocks.taken / 2]));
+            Err(error) if search_limits::is_timeout(&error) && blocks.executed > 0 => {
+                return Err(search_limits::limit_exceeded(
+                    "the time limit",
+                    from,
+                    blocks.numbers[blocks.executed / 2],
+                ));
             }
             frames => frames?,
         };
-        blocks.taken += 1;
+        blocks.executed += 1;
         for frame in frames.iter().filter(|frame| filter.matches(frame)) {
             if skipped > 0 {
                 skipped -= 1;
@@ -176,7 +183,9 @@ pub(super) fn filter(call: &Call, (filter,): (Filter,)) -> Result<Vec<Box<RawVal
             }
         }
         match bytes + ENVELOPE_BYTES > max_bytes {
-            true if blocks.taken == 1 => return Err(RpcError::ResponseTooBig { max_bytes }.into()),
+            true if blocks.executed == 1 => {
+                return Err(RpcError::ResponseTooBig { max_bytes }.into());
+            }
             true => return Err(too_big(max_bytes, from, number - 1)),
             false => {}
         }
@@ -202,9 +211,9 @@ struct Candidates<'c> {
     search: Option<Search<'c>>,
     /// Whether the next block may have rewards that the query wants.
     wants_rewards: bool,
-    known: Vec<u64>,
-    /// How many of `known` the query has executed.
-    taken: usize,
+    numbers: Vec<u64>,
+    /// How many of `numbers` the query has executed.
+    executed: usize,
 }
 
 impl<'c> Candidates<'c> {
@@ -219,29 +228,40 @@ impl<'c> Candidates<'c> {
         let is_short = range.end().saturating_sub(*range.start()) < MAX_BLOCKS as u64;
         let search = (!wants_all || !is_short)
             .then(|| Search::new(call, view, terms, range.clone(), Order::OldestFirst));
-        Self { call, view, range, search, wants_rewards: wants_all, known: Vec::new(), taken: 0 }
+        Self {
+            call,
+            view,
+            range,
+            search,
+            wants_rewards: wants_all,
+            numbers: Vec::new(),
+            executed: 0,
+        }
     }
 
-    /// Returns the block after the first `count` ones.
+    /// Returns the candidate with the index `count`, and searches as far as necessary.
     fn look_ahead(&mut self, count: usize) -> Result<Option<u64>, Fault> {
-        while self.known.len() <= count {
+        while self.numbers.len() <= count {
             let from = *self.range.start();
             match (self.find_next(), &self.search) {
-                (Ok(Some(number)), _) => self.known.push(number),
+                (Ok(Some(number)), _) => self.numbers.push(number),
                 (Ok(None), _) => return Ok(None),
-                (Err(error), Some(search)) if work::is_late(&error) => {
-                    let last = search.left().start().checked_sub(1).filter(|last| *last >= from);
+                (Err(error), Some(search)) if search_limits::is_timeout(&error) => {
+                    let last =
+                        search.remaining().start().checked_sub(1).filter(|last| *last >= from);
                     let limit = "the time limit while the node indexes addresses";
-                    return Err(last.map_or(error.into(), |last| work::too_much(limit, from, last)));
+                    return Err(last.map_or(error.into(), |last| {
+                        search_limits::limit_exceeded(limit, from, last)
+                    }));
                 }
                 (Err(error), _) => return Err(error.into()),
             }
         }
-        Ok(self.known.get(count).copied())
+        Ok(self.numbers.get(count).copied())
     }
 
     fn find_next(&mut self) -> Result<Option<u64>, RpcError> {
-        let first = self.known.last().map_or((*self.range.start()).max(1), |last| last + 1);
+        let first = self.numbers.last().map_or((*self.range.start()).max(1), |last| last + 1);
         if first > *self.range.end() {
             return Ok(None);
         }

@@ -19,7 +19,7 @@ use warpline_chain::{ChainSpec, EthereumHardforks as _};
 use warpline_primitives::RecoveredBlock;
 
 use super::super::{
-    Call, Costly, Parent, RpcError, blocks,
+    BoundedJson, Call, Parent, RpcError, blocks,
     traces::{trace_transaction, traces},
 };
 use crate::{
@@ -36,7 +36,7 @@ struct Traced<T> {
 }
 
 /// The tracer whose output is a list of frames.
-pub(super) fn flat() -> GethDebugTracingOptions {
+pub(super) fn flat_tracer() -> GethDebugTracingOptions {
     GethDebugTracingOptions {
         tracer: Some(GethDebugBuiltInTracerType::FlatCallTracer.into()),
         tracer_config: GethDebugTracerConfig(
@@ -47,12 +47,12 @@ pub(super) fn flat() -> GethDebugTracingOptions {
 }
 
 /// The tracer with the requested parts: `trace`, `vmTrace` and `stateDiff`.
-pub(crate) fn parts(call: &Call, types: Value) -> GethDebugTracingOptions {
+pub(crate) fn replay_tracer(call: &Call, types: Value) -> GethDebugTracingOptions {
     parity(json!({ "types": types, "executionGas": call.node.follows_geth() }))
 }
 
 /// The tracer of a development node.
-fn as_executed() -> GethDebugTracingOptions {
+fn anvil_tracer() -> GethDebugTracingOptions {
     parity(json!({ "types": ["trace"], "rawFrames": true }))
 }
 
@@ -77,7 +77,7 @@ fn parse<T: DeserializeOwned>(json: &RawValue) -> Result<T, RpcError> {
 }
 
 /// Adds the hash and the number of the block to each frame, and the hash and the index of the transaction.
-fn located(
+fn localized(
     traced: TraceResults,
     (block_hash, number): (B256, u64),
     (hash, index): (B256, usize),
@@ -99,9 +99,9 @@ pub(crate) fn frames_of_transaction(
     let view = call.view();
     let Some(place) = view.transaction(hash)? else { return Ok(None) };
     let block = (blocks::header(&view, place.block)?.hash, place.block);
-    let traced = if_known(trace_transaction(call, (hash, Some(Costly(as_executed())))))?;
+    let traced = if_known(trace_transaction(call, (hash, Some(BoundedJson(anvil_tracer())))))?;
     let traced = traced.map(|traced| parse(&traced)).transpose()?;
-    Ok(traced.map(|traced| located(traced, block, (hash, place.index)).collect()))
+    Ok(traced.map(|traced| localized(traced, block, (hash, place.index)).collect()))
 }
 
 /// The frames of all transactions of a block, and the rewards of its miners.
@@ -116,14 +116,15 @@ pub(in super::super) fn frames_of(
         metrics::searched(SearchWork::ExecutedBlocks, 1);
         let parent = Parent::of(call, view, &block.header)?;
         let is_dev = !call.node.follows_geth();
-        let tracer = if is_dev { as_executed() } else { flat() };
+        let tracer = if is_dev { anvil_tracer() } else { flat_tracer() };
         for (index, traced) in
-            traces(call, &block, &parent, Some(Costly(tracer)))?.iter().enumerate()
+            traces(call, &block, &parent, Some(BoundedJson(tracer)))?.iter().enumerate()
         {
             if is_dev {
                 let traced: Traced<TraceResults> = parse(traced)?;
-                let located = located(traced.result, (block.hash, number), (traced.tx_hash, index));
-                frames.extend(located.map(|frame| json!(frame)));
+                let localized =
+                    localized(traced.result, (block.hash, number), (traced.tx_hash, index));
+                frames.extend(localized.map(|frame| json!(frame)));
             } else {
                 frames.extend(parse::<Traced<Vec<Value>>>(traced)?.result);
             }
@@ -155,10 +156,12 @@ pub(in super::super) fn rewards(
     if number == 0 || rules.is_merged(number) || rules.dev_rules().is_some() {
         return Vec::new();
     }
-    let ether = match () {
-        () if rules.is_constantinople_active_at_block(number) => 2,
-        () if rules.is_byzantium_active_at_block(number) => 3,
-        () => 5,
+    let ether = if rules.is_constantinople_active_at_block(number) {
+        2
+    } else if rules.is_byzantium_active_at_block(number) {
+        3
+    } else {
+        5
     };
     let base = U256::from(ether) * U256::from(10_u64.pow(18));
     let for_ommers = base / U256::from(32) * U256::from(block.ommers.len());

@@ -1,6 +1,8 @@
-//! What the node has promised its consensus client: the blocks that it has called valid, and the final block.
+//! Persists what the node has acknowledged over the Engine API: valid payloads, and the safe and
+//! finalized blocks (ADR 0056).
 //!
-//! A client does not send such a block again, and the node has no peers. So both are on the disk before the answer.
+//! A consensus client does not resend a valid payload, and the node has no peer-to-peer network. So
+//! each file is fsynced before the response.
 //!
 //! ```text
 //! consensus/NUMBER-HASH.block    one record of the block log
@@ -28,16 +30,16 @@ use super::{Chain, Finality, ImportError, IncomingBlock, log, side::MAX_DISTANCE
 const FOLDER: &str = "consensus";
 const FINALITY: &str = "finality";
 
-/// The files.
+/// The folder `consensus` of the data directory.
 #[derive(Debug)]
-pub(super) struct Promised {
+pub(super) struct PayloadStore {
     folder: PathBuf,
     /// The number and the hash of each block with a file.
     blocks: BTreeSet<(u64, B256)>,
     finality: FinalBlocks,
 }
 
-/// The hashes that the client has named; zero for none.
+/// The hashes of the last forkchoice update; zero for none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, RlpEncodable, RlpDecodable)]
 struct FinalBlocks {
     safe: B256,
@@ -48,7 +50,7 @@ fn io_error(path: &Path) -> impl Fn(io::Error) -> StorageError {
     move |source| StorageError::Io { path: path.to_owned(), source }
 }
 
-impl Promised {
+impl PayloadStore {
     /// Opens the folder in the `directory` of a database, or creates it.
     fn open(directory: &Path) -> Result<Self, StorageError> {
         let folder = directory.join(FOLDER);
@@ -72,21 +74,21 @@ impl Promised {
         self.folder.join(format!("{number}-{hash}.block"))
     }
 
-    /// Replaces a file, and waits for the disk. A crash leaves the old file or the new one.
+    /// Replaces a file atomically, with an fsync. A crash leaves the old file or the new one.
     fn write(&self, path: &Path, record: &[u8]) -> Result<(), StorageError> {
         let write = || {
-            let unfinished = self.folder.join("unfinished");
-            let mut file = File::create(&unfinished)?;
+            let temporary = self.folder.join("unfinished");
+            let mut file = File::create(&temporary)?;
             file.write_all(record)?;
             file.sync_data()?;
-            fs::rename(unfinished, path)?;
+            fs::rename(temporary, path)?;
             sync_folder(&self.folder)
         };
         write().map_err(io_error(path))
     }
 
     /// Deletes the files of all blocks up to `number`.
-    fn forget(&mut self, number: u64) {
+    fn prune_up_to(&mut self, number: u64) {
         while let Some(first) = self.blocks.first().copied().filter(|first| first.0 <= number) {
             // A file that stays is harmless. The next start finds it again.
             let _ = fs::remove_file(self.path(first));
@@ -96,61 +98,65 @@ impl Promised {
 }
 
 /// A block that is ready to be written.
-pub(super) struct Promise {
+pub(super) struct PayloadRecord {
     block: (u64, B256),
     record: Vec<u8>,
 }
 
 impl Chain {
-    /// From now on, [`verify`](Self::verify) writes each valid block to the disk. Restores the blocks and the
-    /// [`Finality`] of the last run first. Does nothing for a database in memory.
+    /// Makes [`verify`](Self::verify) persist each valid block. First restores the blocks and the
+    /// [`Finality`] of the last run. Does nothing for a database in memory.
     ///
     /// # Errors
     /// Fails if the folder or the database cannot be read, or a newer release has written a file.
-    pub(crate) fn keep_promises(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn open_payload_store(&mut self) -> Result<(), StorageError> {
         let database = self.database();
         let Some(directory) = database.path().parent() else { return Ok(()) };
-        let mut promised = Promised::open(directory)?;
-        for (number, hash) in promised.blocks.clone() {
+        let mut payload_store = PayloadStore::open(directory)?;
+        for (number, hash) in payload_store.blocks.clone() {
             if self.view.number(hash)?.is_some() {
                 continue;
             }
-            let Some(block) = skip_unreadable(log::read_block(&promised.path((number, hash))))?
+            let Some(block) =
+                skip_unreadable(log::read_block(&payload_store.path((number, hash))))?
             else {
                 // The block is written again if the client sends it again.
-                promised.blocks.remove(&(number, hash));
+                payload_store.blocks.remove(&(number, hash));
                 continue;
             };
             let verified = self.verify(IncomingBlock { block, encoded_len: None });
             skip_refused(verified, hash)?;
         }
-        let FinalBlocks { safe, finalized } = promised.finality;
+        let FinalBlocks { safe, finalized } = payload_store.finality;
         // A power failure can lose the newest blocks of the chain.
         if !finalized.is_zero() && self.view.number(finalized)?.is_none() {
             skip_refused(self.set_head(finalized), finalized)?;
         }
         let (safe, finalized) = (self.view.number(safe)?, self.view.number(finalized)?);
         self.reader().set_finality(Finality::Blocks { safe, finalized });
-        self.promised = Some(promised);
+        self.payload_store = Some(payload_store);
         Ok(())
     }
 
-    /// What the disk must have if `block` is valid; `None` if it has enough.
-    pub(super) fn promise_of(
+    /// The record to persist if `block` is valid; `None` if the block is stored already, or without
+    /// a consensus client.
+    pub(super) fn payload_record(
         &self,
         block: &RecoveredBlock,
-    ) -> Result<Option<Promise>, StorageError> {
+    ) -> Result<Option<PayloadRecord>, StorageError> {
         let key = (block.number(), block.hash);
-        let is_needed = self.promised.as_ref().is_some_and(|it| !it.blocks.contains(&key))
+        let is_needed = self.payload_store.as_ref().is_some_and(|it| !it.blocks.contains(&key))
             && self.view.stored().number(block.hash)?.is_none();
-        Ok(is_needed.then(|| Promise { block: key, record: log::encode(block) }))
+        Ok(is_needed.then(|| PayloadRecord { block: key, record: log::encode(block) }))
     }
 
-    /// Writes a valid block.
-    pub(super) fn keep(&mut self, Promise { block, record }: Promise) -> Result<(), StorageError> {
-        let Some(promised) = &mut self.promised else { return Ok(()) };
-        promised.write(&promised.path(block), &record)?;
-        promised.blocks.insert(block);
+    pub(super) fn persist_payload(
+        &mut self,
+        PayloadRecord { block, record }: PayloadRecord,
+    ) -> Result<(), StorageError> {
+        let Some(payload_store) = &mut self.payload_store else { return Ok(()) };
+        payload_store.write(&payload_store.path(block), &record)?;
+        payload_store.blocks.insert(block);
         Ok(())
     }
 
@@ -160,24 +166,29 @@ impl Chain {
     /// Fails if the disk cannot be read or written.
     pub(crate) fn finalize(&mut self, safe: B256, finalized: B256) -> Result<(), StorageError> {
         self.view = self.reader().view();
-        let numbers = (self.view.number(safe)?, self.view.number(finalized)?);
-        if let Some(promised) = &mut self.promised {
+        let (safe_number, finalized_number) =
+            (self.view.number(safe)?, self.view.number(finalized)?);
+        if let Some(payload_store) = &mut self.payload_store {
             let finality = FinalBlocks { safe, finalized };
-            if finality != promised.finality {
-                promised.write(&promised.folder.join(FINALITY), &log::record_of(&finality))?;
-                promised.finality = finality;
+            if finality != payload_store.finality {
+                payload_store
+                    .write(&payload_store.folder.join(FINALITY), &log::encode_record(&finality))?;
+                payload_store.finality = finality;
             }
             let stored = self.view.stored().head().header.number;
             let too_old = stored.saturating_sub(MAX_DISTANCE + 1);
-            promised.forget(numbers.1.unwrap_or_default().min(stored).max(too_old));
+            payload_store
+                .prune_up_to(finalized_number.unwrap_or_default().min(stored).max(too_old));
         }
-        self.reader().set_finality(Finality::Blocks { safe: numbers.0, finalized: numbers.1 });
+        self.reader()
+            .set_finality(Finality::Blocks { safe: safe_number, finalized: finalized_number });
         Ok(())
     }
 }
 
-/// Treats an unreadable file like a damaged one: the node names a block that it lacks, and the next choice names the
-/// final block. A file of an unknown format is an error, because this release would overwrite it.
+/// Treats an unreadable file like a damaged one: the node reports the block as missing, and the
+/// next forkchoice update restores finality. An unknown format is an error, because this release
+/// would overwrite the file.
 fn skip_unreadable<T>(read: Result<Option<T>, StorageError>) -> Result<Option<T>, StorageError> {
     match read {
         Err(StorageError::Io { path, source }) if source.kind() != io::ErrorKind::Unsupported => {
@@ -188,7 +199,7 @@ fn skip_unreadable<T>(read: Result<Option<T>, StorageError>) -> Result<Option<T>
     }
 }
 
-/// Fails only if the disk has failed. A block can lose its parent, for example by `warpline db revert`.
+/// Fails only if the disk has failed. A block can lose its parent, for example by `warpline db rewind`.
 fn skip_refused<T>(result: Result<T, ImportError>, hash: B256) -> Result<(), StorageError> {
     match result {
         Err(ImportError::Storage(error)) if !matches!(error, StorageError::Pruned { .. }) => {
@@ -209,9 +220,9 @@ mod tests {
     #[test]
     fn a_file_of_an_unknown_format_is_an_error() {
         let directory = tempfile::tempdir().unwrap();
-        let folder = Promised::open(directory.path()).unwrap().folder;
-        fs::write(folder.join(FINALITY), log::record_of(&vec![1_u64])).unwrap();
-        let error = Promised::open(directory.path()).unwrap_err();
+        let folder = PayloadStore::open(directory.path()).unwrap().folder;
+        fs::write(folder.join(FINALITY), log::encode_record(&vec![1_u64])).unwrap();
+        let error = PayloadStore::open(directory.path()).unwrap_err();
         assert!(error.to_string().contains(FINALITY), "{error}");
     }
 }

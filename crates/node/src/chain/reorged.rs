@@ -1,8 +1,8 @@
-//! Keeps the blocks that a chain with a peg gives up.
+//! Saves the blocks that a reorganisation removes from a sidechain.
 //!
-//! A sweep that waits in the mempool can anchor a block that is not final yet. If a block maker replaces
-//! this block meanwhile, all nodes later need it back. So each removed block stays beside the database,
-//! as the chain file `left/HASH.rlp`.
+//! A treasury transaction in Bitcoin's mempool can anchor a block that is not final yet. If the
+//! sequencer replaces this block meanwhile, all nodes later need it back. So each removed block is
+//! saved as `left/HASH.rlp` in the data directory.
 
 use std::{
     fs::{self, File},
@@ -22,14 +22,14 @@ use crate::event::EventBlock;
 
 impl Chain {
     /// `None` for a chain without a peg, and for a database in memory.
-    fn left_directory(&self) -> Option<PathBuf> {
+    fn reorged_directory(&self) -> Option<PathBuf> {
         self.peg()?;
         Some(self.database().path().parent()?.join("left"))
     }
 
-    /// Returns when the blocks are on the disk.
-    pub(super) fn keep_left(&self, blocks: &[Arc<EventBlock>]) -> Result<(), StorageError> {
-        let directory = self.left_directory().filter(|_| !blocks.is_empty());
+    /// Writes and fsyncs the blocks.
+    pub(super) fn save_reorged(&self, blocks: &[Arc<EventBlock>]) -> Result<(), StorageError> {
+        let directory = self.reorged_directory().filter(|_| !blocks.is_empty());
         let Some(directory) = directory else { return Ok(()) };
         let write = || {
             fs::create_dir_all(&directory)?;
@@ -44,8 +44,8 @@ impl Chain {
         write().map_err(|source| StorageError::Io { path: directory, source })
     }
 
-    fn left_block(&self, hash: B256) -> Result<Option<RecoveredBlock>, StorageError> {
-        let path = self.left_directory().map(|directory| directory.join(file_name(hash)));
+    fn read_reorged(&self, hash: B256) -> Result<Option<RecoveredBlock>, StorageError> {
+        let path = self.reorged_directory().map(|directory| directory.join(file_name(hash)));
         let Some(path) = path.filter(|path| path.exists()) else { return Ok(None) };
         let read = fs::read(&path).and_then(|rlp| {
             let block = decode_block(&rlp, self.config.rules_at_genesis()).ok();
@@ -56,21 +56,22 @@ impl Chain {
     }
 
     /// Makes a removed block the head again. Does nothing if the node has not kept its branch.
-    pub(crate) fn return_to(&mut self, mut hash: B256) -> Result<(), ImportError> {
+    pub(crate) fn restore_reorged(&mut self, mut hash: B256) -> Result<(), ImportError> {
         let mut branch = Vec::new();
         let ancestor = loop {
             if let Some(number) = self.view.number(hash)? {
                 break self.view.header(number)?;
             }
-            let Some(block) = self.left_block(hash)? else { return Ok(()) };
+            let Some(block) = self.read_reorged(hash)? else { return Ok(()) };
             hash = block.header.parent_hash;
             branch.push(block);
         };
         let Some(ancestor) = ancestor.filter(|_| !branch.is_empty()) else { return Ok(()) };
-        self.check_leave(ancestor.header.number)?;
-        // Unlike a side branch, this works at any depth.
+        self.check_revert_to(ancestor.header.number)?;
+        // Side branches have a maximum depth, so the chain reverts and imports the blocks again.
         self.restore(&Snapshot::without_edits(&ancestor))?;
-        // The node has already checked these blocks. A bitcoin block that they name may be stale by now.
+        // The node has checked these blocks against Bitcoin before. With certificates it skips that
+        // check, because they may refer to a bitcoin block that has become stale.
         self.set_restoring(self.reader().view().certified().is_some());
         let import = |block| self.import(IncomingBlock { block, encoded_len: None }).map(drop);
         let imported = branch.into_iter().rev().try_for_each(import);

@@ -1,30 +1,34 @@
-//! The moves of a chain's head that block hashes do not show: a test can revert a block, and mine the same one again.
+//! Logs the reverts of a development chain for filters and subscriptions. Block hashes do not show
+//! them, because a test can revert a block and mine the same one again.
 
 use std::collections::VecDeque;
 
-/// Upper bound on the remembered reverts, of which each went to a later block than the one before.
+/// Upper bound on the entries of the log.
 const MAX_REVERTS: usize = 1 << 16;
 
-/// The reverts of a chain, and its switches to another chain by a reset or a load. They are numbered from 1.
+/// The reverts of a chain, numbered from 1. A switch to another chain, by a reset or a load, counts
+/// as one.
 #[derive(Debug, Default)]
-pub(super) struct Moves {
+pub(super) struct RevertLog {
     count: u64,
     last_switch: u64,
-    /// The moves since the last switch, with the head after each. A move replaces those that went less far back.
+    /// The number and the resulting head of each revert since the last switch. The heads ascend,
+    /// because a deeper revert replaces shallower ones.
     heads: VecDeque<(u64, u64)>,
 }
 
-/// The sum of some moves.
+/// A summary of the reverts that a client has not seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Moved {
-    /// The number of the last move.
+pub(crate) struct RevertSummary {
+    /// The number of the last revert.
     pub(crate) count: u64,
     pub(crate) has_switched: bool,
     /// The lowest head on the current chain. All later blocks are new.
     pub(crate) lowest: Option<u64>,
 }
 
-impl Moves {
+impl RevertLog {
+    /// The log for another chain with this head, which replaces the current chain.
     pub(super) fn switched(&self, head: u64) -> Self {
         let count = self.count + 1;
         Self { count, last_switch: count, heads: [(count, head)].into() }
@@ -37,9 +41,9 @@ impl Moves {
         self.heads.push_back((self.count, head));
     }
 
-    pub(super) fn after(&self, seen: u64) -> Moved {
+    pub(super) fn after(&self, seen: u64) -> RevertSummary {
         let first = self.heads.get(self.heads.partition_point(|(count, _)| *count <= seen));
-        Moved {
+        RevertSummary {
             count: self.count,
             has_switched: self.last_switch > seen,
             lowest: first.map(|(_, head)| *head),
@@ -52,16 +56,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_head_is_that_of_the_unseen_moves() {
-        let mut moves = Moves::default();
-        [5, 3, 9, 7].into_iter().for_each(|head| moves.revert(head));
+    fn the_lowest_head_is_that_of_the_unseen_reverts() {
+        let mut reverts = RevertLog::default();
+        [5, 3, 9, 7].into_iter().for_each(|head| reverts.revert(head));
         assert_eq!(
-            [0, 1, 2, 3, 4].map(|seen| moves.after(seen).lowest),
+            [0, 1, 2, 3, 4].map(|seen| reverts.after(seen).lowest),
             [Some(3), Some(3), Some(7), Some(7), None]
         );
         assert_eq!(
-            moves.switched(20).after(0),
-            Moved { count: 5, has_switched: true, lowest: Some(20) }
+            reverts.switched(20).after(0),
+            RevertSummary { count: 5, has_switched: true, lowest: Some(20) }
         );
     }
 }

@@ -1,4 +1,5 @@
-//! The text of loaded files. A new dump repeats it, so that nothing is lost that the node does not understand.
+//! Keeps the raw JSON of loaded dumps. A new dump repeats it, so members that the node does not
+//! understand are not lost.
 
 use std::sync::Arc;
 
@@ -10,13 +11,13 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use super::{
-    blocks::{Places, items},
+    blocks::{ItemBlocks, items},
     contents::Contents,
 };
 
 /// A file, with its items by the hashes of their blocks.
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct LoadedFile {
     pub(super) contents: Contents,
     /// The hashes of all blocks that the file mentions, in the order of the file.
     pub(super) hashes: Vec<B256>,
@@ -31,21 +32,21 @@ struct Items {
     state: Option<usize>,
 }
 
-impl Kept {
-    pub(super) fn new(contents: Contents, places: Places) -> serde_json::Result<Self> {
+impl LoadedFile {
+    pub(super) fn new(contents: Contents, item_blocks: ItemBlocks) -> serde_json::Result<Self> {
         let states = contents.historical_states.as_deref().unwrap_or_default();
         let states: Vec<(B256, IgnoredAny)> = items("historical_states", states)?;
-        let mut kept = Self { contents, ..Self::default() };
-        for (index, hash) in places.blocks.into_iter().enumerate() {
-            kept.items_of(hash).block = Some(index);
+        let mut file = Self { contents, ..Self::default() };
+        for (index, hash) in item_blocks.blocks.into_iter().enumerate() {
+            file.items_of(hash).block = Some(index);
         }
-        for (index, hash) in places.transactions.into_iter().enumerate() {
-            kept.items_of(hash).transactions.push(index);
+        for (index, hash) in item_blocks.transactions.into_iter().enumerate() {
+            file.items_of(hash).transactions.push(index);
         }
         for (index, (hash, _)) in states.into_iter().enumerate() {
-            kept.items_of(hash).state = Some(index);
+            file.items_of(hash).state = Some(index);
         }
-        Ok(kept)
+        Ok(file)
     }
 
     fn items_of(&mut self, hash: B256) -> &mut Items {
@@ -94,24 +95,24 @@ impl Kept {
 
 /// The files that a chain has loaded.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Files {
+pub(super) struct LoadedFiles {
     /// Oldest first.
-    pub(super) all: Vec<Arc<Kept>>,
-    /// The blocks of the files that the last load has left outside the chain. Blocks that a client removes later
-    /// are not among them.
-    pub(super) aside: Arc<[B256]>,
+    pub(super) all: Vec<Arc<LoadedFile>>,
+    /// The blocks of the files that were not canonical after the last load. Blocks that a client
+    /// reverts later are not among them.
+    pub(super) side_blocks: Arc<[B256]>,
 }
 
-impl Files {
+impl LoadedFiles {
     /// Returns the first result of `find`, beginning with the newest file.
-    pub(super) fn find<'f, T>(&'f self, find: impl Fn(&'f Kept) -> Option<T>) -> Option<T> {
-        self.all.iter().rev().find_map(|kept| find(kept))
+    pub(super) fn find<'f, T>(&'f self, find: impl Fn(&'f LoadedFile) -> Option<T>) -> Option<T> {
+        self.all.iter().rev().find_map(|file| find(file))
     }
 
     /// The hashes of all blocks that the files mention, each once.
     pub(super) fn hashes(&self) -> impl Iterator<Item = B256> {
         let mut seen = B256Set::default();
-        let hashes = self.all.iter().flat_map(|kept| kept.hashes.iter().copied());
+        let hashes = self.all.iter().flat_map(|file| file.hashes.iter().copied());
         hashes.filter(move |hash| seen.insert(*hash))
     }
 }

@@ -1,7 +1,8 @@
-//! Computes the state root from a block's access list (EIP-7928), while the engine proves that list.
+//! Computes the state root optimistically from a block's access list (EIP-7928), while the engine
+//! verifies that list.
 //!
-//! The verdict does not depend on the list. After the execution, the trie gets each difference between the claims
-//! and the result. Usually there is none.
+//! A wrong list cannot change the root. After the execution, the trie gets each difference between
+//! the values that the list claims and the actual ones. Usually there is none.
 
 use std::{mem, panic::resume_unwind, thread};
 
@@ -11,15 +12,17 @@ use warpline_primitives::{AccountDiff, RecoveredBlock, StateDiff, StateSource};
 use warpline_storage::StorageError;
 use warpline_trie::StateTrie;
 
-/// Whether the root gets a thread. The limit on the size of a list also bounds the work for a wrong one.
+/// Whether to compute the root on its own thread. The size limit of EIP-7928 also bounds the work
+/// for a wrong list.
 pub(super) fn is_worthwhile(block: &RecoveredBlock, list: &[AccountChanges]) -> bool {
     super::prefetch::is_worthwhile(block.transactions.len())
         && total_bal_items(list) <= block.header.gas_limit / ITEM_COST as u64
-        // That thread needs rayon's pool, so no thread of the pool may wait for it.
+        // The root's thread uses rayon, so a rayon worker that waits for it could deadlock.
         && rayon::current_thread_index().is_none()
 }
 
-/// Runs `work`, while `trie` gets the last values of `list`. Also returns these changes. An error loses the trie.
+/// Runs `work`, while another thread applies the post-state of `list` to `trie`. Also returns the
+/// applied changes. After an error, `trie` is unusable.
 pub(super) fn apply_during<T>(
     trie: &mut StateTrie,
     list: &[AccountChanges],
@@ -27,7 +30,7 @@ pub(super) fn apply_during<T>(
     work: impl FnOnce() -> T,
 ) -> (T, Result<StateDiff, StorageError>) {
     let apply = || {
-        let claimed = last_values(list, parent)?;
+        let claimed = post_state(list, parent)?;
         *trie = mem::take(trie).applied(&claimed)?;
         trie.root();
         Ok(claimed)
@@ -41,7 +44,7 @@ pub(super) fn apply_during<T>(
 }
 
 /// The changes that `list` claims. They remove no account, because no [`correction`] could restore its storage.
-fn last_values<S: StateSource>(list: &[AccountChanges], parent: &S) -> Result<StateDiff, S::Error> {
+fn post_state<S: StateSource>(list: &[AccountChanges], parent: &S) -> Result<StateDiff, S::Error> {
     let mut claimed = StateDiff::with_capacity(list.len());
     for it in list {
         let (balance, nonce, code) =
@@ -66,18 +69,18 @@ fn last_values<S: StateSource>(list: &[AccountChanges], parent: &S) -> Result<St
     Ok(claimed)
 }
 
-/// The changes that lead from `parent` with `claimed` to `parent` with `found`.
+/// The diff from the `claimed` post-state to the `actual` one. Both are changes of `parent`.
 pub(super) fn correction<S: StateSource>(
     claimed: &StateDiff,
-    found: &StateDiff,
+    actual: &StateDiff,
     parent: &S,
 ) -> Result<StateDiff, S::Error> {
     let mut correction = StateDiff::default();
-    for (address, change) in found.accounts().filter(|(it, _)| claimed.account(it).is_none()) {
+    for (address, change) in actual.accounts().filter(|(it, _)| claimed.account(it).is_none()) {
         correction.insert_account(*address, change.clone());
     }
     for (address, claim) in claimed.accounts() {
-        let mut change = match found.account(address) {
+        let mut change = match actual.account(address) {
             Some(change) if change == claim => continue,
             Some(change) => change.clone(),
             None => AccountDiff { account: parent.account(*address)?, ..AccountDiff::default() },
@@ -110,15 +113,15 @@ mod tests {
     /// Changes of a few accounts and slots. The balance 0 removes an account.
     fn changes(seed: [u8; 2], may_remove: bool) -> StateDiff {
         let mut diff = StateDiff::default();
-        for (dice, address) in
-            keccak256(seed).chunks(8).zip(1..).filter(|(dice, _)| dice[0] % 4 > 0)
+        for (random, address) in
+            keccak256(seed).chunks(8).zip(1..).filter(|(random, _)| random[0] % 4 > 0)
         {
-            let balance = U256::from(dice[1] % 3 + u8::from(!may_remove));
+            let balance = U256::from(random[1] % 3 + u8::from(!may_remove));
             let account =
                 Some(Account { balance, ..Account::default() }).filter(|it| !it.is_empty());
-            let slots = dice[3..].iter().filter(|_| account.is_some());
+            let slots = random[3..].iter().filter(|_| account.is_some());
             let storage = slots.map(|it| (U256::from(it % 7), U256::from(it % 3))).collect();
-            let storage_wiped = may_remove && (account.is_none() || dice[2] % 4 == 0);
+            let storage_wiped = may_remove && (account.is_none() || random[2] % 4 == 0);
             diff.insert_account(
                 Address::repeat_byte(address),
                 AccountDiff { account, storage_wiped, storage },
@@ -147,25 +150,25 @@ mod tests {
     fn the_root_is_that_of_the_execution_whatever_the_list_claims() {
         let (mut parent, mut trie) = (MemoryState::default(), StateTrie::default());
         for round in 0..=u8::MAX {
-            let found = changes([round, 0], true);
-            let mut expected = trie.clone().applied(&found).unwrap();
-            for listed in [&found, &changes([round, 1], true)] {
-                let claimed = last_values(&list_of(listed), &parent).unwrap();
+            let actual = changes([round, 0], true);
+            let mut expected = trie.clone().applied(&actual).unwrap();
+            for listed in [&actual, &changes([round, 1], true)] {
+                let claimed = post_state(&list_of(listed), &parent).unwrap();
                 let mut early = trie.clone().applied(&claimed).unwrap();
                 early.root();
-                early.apply(&correction(&claimed, &found, &parent).unwrap()).unwrap();
+                early.apply(&correction(&claimed, &actual, &parent).unwrap()).unwrap();
                 assert_eq!(early.commit().root, expected.commit().root, "round {round}");
             }
-            parent.apply(&found);
+            parent.apply(&actual);
             trie = expected;
         }
     }
 
     #[test]
     fn a_true_list_leaves_nothing_to_correct() {
-        let (parent, found) = (MemoryState::default(), changes([0, 0], false));
-        let claimed = last_values(&list_of(&found), &parent).unwrap();
-        assert!(found.slots() > 0);
-        assert!(correction(&claimed, &found, &parent).unwrap().is_empty());
+        let (parent, actual) = (MemoryState::default(), changes([0, 0], false));
+        let claimed = post_state(&list_of(&actual), &parent).unwrap();
+        assert!(actual.slots() > 0);
+        assert!(correction(&claimed, &actual, &parent).unwrap().is_empty());
     }
 }

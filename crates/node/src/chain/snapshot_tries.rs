@@ -1,4 +1,5 @@
-//! The tries at the newest snapshots. With them, a return to a snapshot needs no database.
+//! Caches the state tries of a development node's newest snapshots, so that `evm_revert` needs no
+//! database.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -11,9 +12,10 @@ const MAX_TRIES: usize = 8;
 
 /// Tries by the hash of their block, oldest first. Give a trie a source before you use it.
 #[derive(Debug, Default)]
-pub(super) struct KeptTries(Mutex<VecDeque<(B256, StateTrie)>>);
+pub(super) struct SnapshotTries(Mutex<VecDeque<(B256, StateTrie)>>);
 
-/// Takes the place of a view of the database, which would keep the database from reusing its pages.
+/// An empty source for a cached trie. A view of the database would keep old files from being
+/// deleted.
 #[derive(Debug)]
 struct Detached;
 
@@ -23,7 +25,7 @@ impl NodeSource for Detached {
     }
 }
 
-impl KeptTries {
+impl SnapshotTries {
     /// Keeps the trie after the block `hash`.
     pub(super) fn keep(&self, hash: B256, trie: &StateTrie) {
         let mut tries = self.0.lock();
@@ -36,7 +38,7 @@ impl KeptTries {
         tries.push_back((hash, trie));
     }
 
-    /// Returns the trie after the block `hash`, and forgets all later ones.
+    /// Returns the trie after the block `hash`, and evicts all later ones.
     pub(super) fn return_to(&self, hash: B256) -> Option<StateTrie> {
         let mut tries = self.0.lock();
         let index = tries.iter().position(|(block, _)| *block == hash)?;
@@ -44,7 +46,8 @@ impl KeptTries {
         Some(tries[index].1.clone())
     }
 
-    /// Forgets all tries. They lack the nodes that a database before their time would need.
+    /// Evicts all tries. This is necessary after a revert of the database, which may remove nodes
+    /// that they have not loaded.
     pub(super) fn clear(&self) {
         self.0.lock().clear();
     }

@@ -1,6 +1,7 @@
-//! Tells the user of a development node which transactions wait, and which have left the pool.
+//! Warns the user of a development node about stuck and dropped transactions.
 //!
-//! The client has got a hash for each of them, and would otherwise wait for a receipt without a word.
+//! The client has a hash for each of them, and would otherwise wait for a receipt with no
+//! explanation.
 
 use std::time::{Duration, Instant};
 
@@ -10,28 +11,29 @@ use tokio::sync::oneshot;
 use super::{Outcome, Sequencer, Shared};
 use crate::pool::{HeadFees, PooledTransaction, WaitsFor};
 
-/// How long a transaction may wait without a line. Parallel requests often arrive out of order.
-const PATIENCE: Duration = Duration::from_millis(250);
+/// How long a transaction may be stuck before the warning. Parallel requests often arrive out of
+/// nonce order.
+const REPORT_DELAY: Duration = Duration::from_millis(250);
 /// Maximum number of lines for one event.
 const MAX_LINES: usize = 10;
 
 /// Reports each blocked transaction once for each reason.
 #[derive(Debug, Default)]
-pub(super) struct Watch {
+pub(super) struct StuckReporter {
     reported: B256Map<WaitsFor>,
     due: Option<Instant>,
 }
 
-impl Watch {
-    /// Plans a report, because the pool may have changed.
-    pub(super) fn notice(&mut self, shared: &Shared) {
+impl StuckReporter {
+    /// Schedules a report, because the mempool may have changed.
+    pub(super) fn schedule(&mut self, shared: &Shared) {
         if !shared.follows_geth() && self.due.is_none() && shared.pool.lock().may_be_blocked() {
-            self.due = Some(Instant::now() + PATIENCE);
+            self.due = Some(Instant::now() + REPORT_DELAY);
         }
     }
 
-    /// Reports if it is time. Otherwise returns the time until the planned report.
-    pub(super) fn tend(&mut self, shared: &Shared) -> Option<Duration> {
+    /// Logs the scheduled report if it is due. Otherwise returns the time until then.
+    pub(super) fn report_if_due(&mut self, shared: &Shared) -> Option<Duration> {
         if let Some(left) = self.due?.checked_duration_since(Instant::now()) {
             return Some(left);
         }
@@ -71,20 +73,23 @@ fn warn(verb: &str, mut lines: impl Iterator<Item = String>) {
 }
 
 impl Shared {
-    /// Tells the waiting clients why transactions have left the pool. A development node also prints it.
-    pub(super) fn tell_dropped(&self, dropped: Vec<(B256, String)>) {
+    /// Tells the waiting clients why transactions have left the mempool. A development node also
+    /// prints it.
+    pub(super) fn report_dropped(&self, dropped: Vec<(B256, String)>) {
         self.record_removal(dropped.iter().map(|(hash, _)| *hash));
         if !self.follows_geth() {
             let line =
                 |(hash, reason): &(_, _)| format!("transaction {hash} was dropped: {reason}");
             warn("were dropped", dropped.iter().map(line));
         }
-        self.tell(dropped.into_iter().map(|(hash, reason)| (hash, Outcome::Dropped(reason))));
+        self.send_outcomes(
+            dropped.into_iter().map(|(hash, reason)| (hash, Outcome::Dropped(reason))),
+        );
     }
 }
 
 impl Sequencer {
-    /// Returns a receiver for the outcome of a transaction; `None` if it is not in the pool.
+    /// Returns a receiver for the outcome of a transaction; `None` if it is not in the mempool.
     pub(crate) fn outcome_of(&self, hash: B256) -> Option<oneshot::Receiver<Outcome>> {
         // The lock keeps the transaction from leaving before the receiver exists.
         let pool = self.shared.pool.lock();

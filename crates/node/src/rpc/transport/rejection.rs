@@ -16,12 +16,12 @@ use crate::rpc::codes::{LIMIT_EXCEEDED, SERVER_ERROR};
 
 /// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum HttpRejection {
     Host,
     Origin,
-    /// As [`Host`](Self::Host), with the options of a development node.
+    /// As [`Host`](Self::Host). The message names the flags of a development node.
     DevHost,
-    /// As [`Origin`](Self::Origin), with the options of a development node.
+    /// As [`Origin`](Self::Origin). The message names the flags of a development node.
     DevOrigin,
     HttpNotServed,
     WsNotServed,
@@ -38,7 +38,7 @@ pub(super) enum Refusal {
     Unauthorized(TokenError),
 }
 
-impl Refusal {
+impl HttpRejection {
     const fn status(self) -> StatusCode {
         match self {
             Self::Host

@@ -20,25 +20,25 @@ const REFUSED: &str = "rpc.refused";
 
 /// The limits for one HTTP body or WebSocket message.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Screen {
+pub(super) struct Precheck {
     pub(super) max_bytes: u32,
     max_batch: usize,
 }
 
 /// The answer to a request beyond a limit.
 #[derive(Debug)]
-pub(super) struct Refused {
+pub(super) struct LimitError {
     id: Value,
     error: ErrorObjectOwned,
 }
 
-impl Screen {
+impl Precheck {
     pub(super) fn new(limits: &RpcLimits) -> Self {
         Self { max_bytes: limits.request_bytes(), max_batch: limits.max_batch as usize }
     }
 
     /// Returns the answer to a request with too many values or calls.
-    pub(super) fn refuse(self, request: &[u8]) -> Option<Refused> {
+    pub(super) fn find_violation(self, request: &[u8]) -> Option<LimitError> {
         let error = JsonLimit::REQUEST.check_calls(request, self.max_batch).err()?;
         tracing::debug!(%error, "request refused");
         let with_code = |code| ErrorObjectOwned::owned(code, error.to_string(), None::<()>);
@@ -47,16 +47,16 @@ impl Screen {
             JsonLimitError::Depth => with_code(ErrorCode::ParseError.code()),
             _ => with_code(OVERSIZED_REQUEST_CODE),
         };
-        Some(Refused { id: body::short_id(request).unwrap_or_default(), error })
+        Some(LimitError { id: body::short_id(request).unwrap_or_default(), error })
     }
 
     /// Returns the answer to a request with too many bytes.
-    pub(super) fn too_long(self) -> Refused {
-        Refused { id: Value::Null, error: reject_too_big_request(self.max_bytes) }
+    pub(super) fn too_long(self) -> LimitError {
+        LimitError { id: Value::Null, error: reject_too_big_request(self.max_bytes) }
     }
 }
 
-impl Refused {
+impl LimitError {
     pub(super) fn http_response(&self) -> HttpResponse {
         let json = json!({"jsonrpc": "2.0", "id": self.id, "error": self.error});
         let mut response = HttpResponse::new(HttpBody::from(json.to_string()));

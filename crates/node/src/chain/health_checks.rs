@@ -1,4 +1,4 @@
-//! Tells a node's health what its database lacks: blocks, intact files, or space.
+//! Health checks of the database: lost blocks, damaged files and free disk space.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl ChainView {
-    /// What a node with this view and this health knows.
+    /// The sync status of a node with this view and this health.
     pub(super) fn knowledge(&self, health: &Health) -> Knowledge {
         let (head, stored) = (self.head().header.number, self.stored());
         let (stage, is_directed) = health.stage(head, stored.lost_until().unwrap_or(0));
@@ -25,19 +25,19 @@ impl ChainView {
 }
 
 impl ChainReader {
-    /// What the node knows now.
+    /// The node's current sync status.
     pub(crate) fn knowledge(&self) -> Knowledge {
         self.view().knowledge(self.health())
     }
 
     /// Reports lost blocks, a nearly full disk, damage that any read has found, and a failed compaction.
-    pub(crate) fn review_database(&self) {
-        let (health, known) = (self.health(), self.knowledge());
-        match known.stage {
-            Stage::Healing(_) => health.raise(Concern::Healing, known),
+    pub(crate) fn check_database_health(&self) {
+        let (health, status) = (self.health(), self.knowledge());
+        match status.stage {
+            Stage::Healing(_) => health.raise(Concern::Healing, status),
             _ => health.clear(Concern::Healing),
         }
-        // The health has the result.
+        // `check_space` reports a failure to the health itself.
         let _ = self.check_space();
         match self.database().fault() {
             Some(fault) if fault.is_damage() => _ = health.set(Condition::Unfit(fault.to_string())),
@@ -48,7 +48,8 @@ impl ChainReader {
         }
     }
 
-    /// Fails if new blocks would take the space that a stop, a start or a prune needs. Bitcoin Core also stops early.
+    /// Fails if the free disk space is below the reserve, which a shutdown, a start or a prune
+    /// needs.
     pub(crate) fn check_space(&self) -> Result<(), StorageError> {
         let Some(Space { free, reserve }) = self.space().filter(|it| it.free < it.reserve) else {
             self.health().clear(Concern::DiskSpace);

@@ -1,4 +1,4 @@
-//! Gives the blocks and traces of older versions of anvil the form of version 1.7.1.
+//! Converts the blocks and traces of older anvil dumps to the format of anvil 1.7.1.
 //!
 //! The node adds blocks in the new form. No version of anvil would read a file with both forms.
 
@@ -7,7 +7,7 @@ use serde_json::{
     value::{RawValue, to_raw_value},
 };
 
-use super::contents::{Contents, Text};
+use super::contents::{Contents, RawJson};
 
 /// Older versions wrap a transaction in an object whose only member has this name. The index is the type.
 const WRAPPERS: [&str; 5] = ["Legacy", "EIP2930", "EIP1559", "EIP4844", "EIP7702"];
@@ -21,7 +21,7 @@ pub(super) fn upgrade(contents: &mut Contents) {
 }
 
 /// `change` returns whether it has changed the value.
-fn rewrite(text: &mut Text, change: fn(&mut Value) -> bool) {
+fn rewrite(text: &mut RawJson, change: fn(&mut Value) -> bool) {
     if let Ok(mut value) = serde_json::from_str(text.get())
         && change(&mut value)
         && let Ok(changed) = to_raw_value(&value)

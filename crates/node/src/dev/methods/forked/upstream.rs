@@ -1,7 +1,7 @@
-//! Gets the answer to a request from the other node.
+//! Gets the answer to a request from the upstream node.
 //!
-//! Providers lack many methods that development nodes have. So these answers are made from those of the
-//! methods that every node has.
+//! RPC providers lack many methods of development nodes. So this module emulates them with standard
+//! methods.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::{
 /// Upper bound on the slots of one `eth_getStorageValues`. Each costs a request.
 const MAX_SLOTS: usize = 1024;
 
-/// Answers a request about the other chain. `arguments` is a list.
+/// Answers a request about the upstream chain. `arguments` is a list.
 pub(super) fn answer(
     state: &RemoteState,
     method: &'static str,
@@ -33,20 +33,20 @@ pub(super) fn answer(
         |block: &Value| block.as_u64().map_or_else(|| block.clone(), |it| json!(U64::from(it)));
     match method {
         "eth_getBlockByNumber" | "eth_getBlockByHash" => {
-            ask(state, method, json!([in_hex(first), second.as_bool().unwrap_or_default()]))
+            forward(state, method, json!([in_hex(first), second.as_bool().unwrap_or_default()]))
         }
         "eth_getHeaderByNumber" | "erigon_getHeaderByNumber" => {
-            ask(state, "eth_getBlockByNumber", json!([in_hex(first), false])).map(without_body)
+            forward(state, "eth_getBlockByNumber", json!([in_hex(first), false])).map(without_body)
         }
         "eth_getHeaderByHash" => {
-            ask(state, "eth_getBlockByHash", json!([first, false])).map(without_body)
+            forward(state, "eth_getBlockByHash", json!([first, false])).map(without_body)
         }
         "eth_getHeaderAndWithdrawals" => {
             let id = first.get("blockHash").unwrap_or(first);
             let block = if B256::deserialize(id).is_ok() {
-                ask(state, "eth_getBlockByHash", json!([id, false]))?
+                forward(state, "eth_getBlockByHash", json!([id, false]))?
             } else {
-                ask(state, "eth_getBlockByNumber", json!([in_hex(id), false]))?
+                forward(state, "eth_getBlockByNumber", json!([in_hex(id), false]))?
             };
             let withdrawals = block.get("withdrawals").cloned();
             let mut header = without_body(block);
@@ -65,25 +65,27 @@ pub(super) fn answer(
             raw_transaction(state, "eth_getTransactionByBlockNumberAndIndex", arguments)
         }
         "ots_hasCode" => {
-            Ok(json!(ask(state, "eth_getCode", json!([first, in_hex(second)]))? != "0x"))
+            Ok(json!(forward(state, "eth_getCode", json!([first, in_hex(second)]))? != "0x"))
         }
         "eth_getAccountInfo" => {
-            let ask = |method| ask(state, method, json!([first, in_hex(second)]));
-            let (balance, nonce) = (ask("eth_getBalance")?, ask("eth_getTransactionCount")?);
-            Ok(json!({ "balance": balance, "nonce": nonce, "code": ask("eth_getCode")? }))
+            let forward = |method| forward(state, method, json!([first, in_hex(second)]));
+            let (balance, nonce) =
+                (forward("eth_getBalance")?, forward("eth_getTransactionCount")?);
+            Ok(json!({ "balance": balance, "nonce": nonce, "code": forward("eth_getCode")? }))
         }
         "eth_getStorageValues" => storage_values(state, first, &in_hex(second)),
-        _ => ask(state, method, arguments),
+        _ => forward(state, method, arguments),
     }
 }
 
-/// Sends a request to the other node. Its blocks after the fork do not exist here, nor do their transactions.
-pub(super) fn ask(
+/// Sends a request to the upstream node. Its blocks after the fork do not exist here, nor do their
+/// transactions.
+pub(super) fn forward(
     state: &RemoteState,
     method: &'static str,
     params: Value,
 ) -> Result<Value, Fault> {
-    let answer = state.forward(method, params).map_err(refusal)?;
+    let answer = state.forward(method, params).map_err(upstream_fault)?;
     let item = answer.get(0).unwrap_or(&answer);
     // A block names its number, and a transaction, receipt or trace that of its block.
     let is_later = item.get("blockNumber").or_else(|| item.get("number")).is_some_and(|number| {
@@ -92,8 +94,8 @@ pub(super) fn ask(
     Ok(if is_later && method != "eth_simulateV1" { Value::Null } else { answer })
 }
 
-/// Keeps the code of a refusal and the output of a reverted call, because clients act on them.
-fn refusal(error: ForkError) -> Fault {
+/// Keeps the upstream error code and the revert data, because clients act on them.
+fn upstream_fault(error: ForkError) -> Fault {
     let ForkError::Fetch(FetchError::Refused { fault, .. }) = &error else { return error.into() };
     // The connection appends the member `data` to the message.
     let output = fault.message.rsplit_once(": 0x");
@@ -119,20 +121,21 @@ fn without_body(mut block: Value) -> Value {
     block
 }
 
-/// Encodes the transaction that `method` returns. Only the other node can encode the types of its own chain.
+/// Encodes the transaction that `method` returns. Only the upstream node can encode the types of
+/// its own chain.
 fn raw_transaction(
     state: &RemoteState,
     method: &'static str,
     params: Value,
 ) -> Result<Value, Fault> {
-    let found = ask(state, method, params)?;
+    let found = forward(state, method, params)?;
     if found.is_null() {
         return Ok(found);
     }
     let raw = Transaction::deserialize(&found).ok().map(|it| Bytes::from(it.encoded_2718()));
     match raw.filter(|raw| json!(keccak256(raw)) == found["hash"]) {
         Some(raw) => Ok(json!(raw)),
-        None => ask(state, "eth_getRawTransactionByHash", json!([found["hash"]])),
+        None => forward(state, "eth_getRawTransactionByHash", json!([found["hash"]])),
     }
 }
 
@@ -144,7 +147,7 @@ fn storage_values(state: &RemoteState, wanted: &Value, block: &Value) -> Result<
     }
     let mut values = Map::new();
     for (address, slots) in wanted {
-        let read = |slot| ask(state, "eth_getStorageAt", json!([address, slot, block]));
+        let read = |slot| forward(state, "eth_getStorageAt", json!([address, slot, block]));
         let found = slots.into_iter().map(read).collect::<Result<_, _>>()?;
         values.insert(address.to_lowercase(), found);
     }
