@@ -145,7 +145,7 @@ pub enum ServiceError {
     #[error(transparent)]
     Rpc(#[from] RpcServerError),
     /// The metrics server cannot be started.
-    #[error("cannot serve metrics at {address}: {source}")]
+    #[error("cannot serve metrics at {address}: {source}. Choose another address with --metrics")]
     Metrics {
         /// The configured address.
         address: SocketAddr,

@@ -56,7 +56,7 @@ pub enum RpcServerError {
     Listen {
         /// The configured address.
         address: SocketAddr,
-        /// The error of the operating system.
+        /// The error of the operating system, with the server's name and advice.
         source: io::Error,
     },
     /// The HTTP and WebSocket servers share an address but offer different methods.
@@ -105,15 +105,21 @@ pub(in crate::rpc) async fn listen(
     let mut bound = Addresses::default();
     if let Some(address) = http_address {
         let endpoint = endpoint(Some(apis.http()?), shared.map(|_| apis.ws()).transpose()?);
-        let address =
-            bind(address, Arc::clone(&endpoint), ConnectionLimits::of_clients(config), stopped)
-                .await?;
+        let address = bind(
+            http_server(hooks.dialect),
+            address,
+            Arc::clone(&endpoint),
+            ConnectionLimits::of_clients(config),
+            stopped,
+        )
+        .await?;
         listen_on_extra_addresses(&hooks.server, address, &endpoint, apis).await?;
         bound = Addresses { http: Some(address), ws: shared.map(|_| address) };
     }
     if let Some(address) = ws_address.filter(|_| shared.is_none()) {
         bound.ws = Some(
             bind(
+                WS_SERVER,
                 address,
                 endpoint(None, Some(apis.ws()?)),
                 ConnectionLimits::of_clients(config),
@@ -135,6 +141,7 @@ async fn listen_on_extra_addresses(
     let ApiBuilder { config, stopped, .. } = apis;
     for ip in &server.more_addresses {
         bind(
+            http_server(apis.dialect),
             SocketAddr::new(*ip, first.port()),
             Arc::clone(endpoint),
             ConnectionLimits::of_clients(config),
@@ -183,6 +190,7 @@ pub(in crate::rpc) async fn listen_for_consensus(
         Endpoint::new(&config, Some(apis.http()?), Some(apis.ws()?)).with_jwt_secret(secret);
     let files = Arc::new(Semaphore::new(FileShares::current().private_port));
     bind(
+        ENGINE_SERVER,
         config.authrpc.socket(),
         Arc::new(endpoint),
         ConnectionLimits { files, ..ConnectionLimits::of_clients(&config) },
@@ -191,13 +199,36 @@ pub(in crate::rpc) async fn listen_for_consensus(
     .await
 }
 
+/// Names a server in the error for an unusable address.
+#[derive(Clone, Copy)]
+struct ServerLabel {
+    name: &'static str,
+    flags: &'static str,
+}
+
+const WS_SERVER: ServerLabel = ServerLabel { name: "WebSocket", flags: "--ws.port or --ws.addr" };
+const ENGINE_SERVER: ServerLabel =
+    ServerLabel { name: "Engine API", flags: "--authrpc.port or --authrpc.addr" };
+
+const fn http_server(dialect: Dialect) -> ServerLabel {
+    let flags = match dialect {
+        Dialect::Geth => "--http.port or --http.addr",
+        Dialect::Hardhat | Dialect::Anvil => "--port or --host",
+    };
+    ServerLabel { name: "JSON-RPC", flags }
+}
+
 async fn bind(
+    ServerLabel { name, flags }: ServerLabel,
     address: SocketAddr,
     endpoint: Arc<Endpoint>,
     limits: ConnectionLimits,
     stopped: &StopHandle,
 ) -> Result<SocketAddr, RpcServerError> {
-    let failed = |source| RpcServerError::Listen { address, source };
+    let failed = |error: io::Error| {
+        let message = format!("{error}. Give the {name} server another address with {flags}");
+        RpcServerError::Listen { address, source: io::Error::new(error.kind(), message) }
+    };
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
     let (http, ws) = endpoint.protocols();
@@ -366,6 +397,7 @@ mod tests {
         let (config, (stopped, server)) = (RpcConfig::default(), stop_channel());
         let endpoint = Arc::new(Endpoint::new(&config, None, None));
         let address = bind(
+            WS_SERVER,
             ([127, 0, 0, 1], 0).into(),
             endpoint,
             ConnectionLimits::of_clients(&config),
@@ -375,6 +407,21 @@ mod tests {
         .unwrap();
         drop(stopped);
         assert!(!server_task::tests::listens_after_stop(server, address).await);
+    }
+
+    #[tokio::test]
+    async fn a_taken_port_names_its_server_and_flag() {
+        let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = taken.local_addr().unwrap();
+        let (config, (stopped, _server)) = (RpcConfig::default(), stop_channel());
+        let endpoint = Arc::new(Endpoint::new(&config, None, None));
+        let bound =
+            bind(WS_SERVER, address, endpoint, ConnectionLimits::of_clients(&config), &stopped)
+                .await;
+        let message = bound.unwrap_err().to_string();
+        for part in [address.to_string().as_str(), "WebSocket server", "--ws.port"] {
+            assert!(message.contains(part), "{message}");
+        }
     }
 
     #[tokio::test]
