@@ -1,0 +1,304 @@
+//! The background thread that commits batches of blocks, and the state that it shares with the chain
+//! and its readers.
+
+use std::{
+    io,
+    sync::Arc,
+    thread,
+    time::{Duration, Instant},
+};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use warpline_format::resources::is_out_of_files;
+use warpline_storage::{Database, Durability, StorageError, View};
+
+use crate::{
+    chain::{
+        fork::Fork,
+        history::Expiry,
+        metrics::{Phase, timed},
+        reverts::RevertLog,
+        rules::RuleHistory,
+        view::ChainView,
+    },
+    health::{Concern, Health},
+    knowledge::Stage,
+};
+
+/// Without a log, the writer starts after this time without a new block.
+const IDLE_DELAY: Duration = Duration::from_secs(1);
+/// Maximum time that a new block waits for the writer to start.
+const MAX_DELAY: Duration = Duration::from_secs(10);
+/// Number of unwritten blocks at which the writer starts early.
+const BATCH_BLOCKS: usize = 512;
+/// The writer starts early when unwritten blocks reach the size of the database's cache divided by
+/// this number.
+const BATCH_CACHE_DIVISOR: usize = 8;
+/// Upper bounds on the log that crash recovery replays. The size of the memtable is a third one.
+const MAX_LOGGED_BLOCKS: u64 = 8192;
+const MAX_LOGGED_GAS: u64 = 4_000_000_000;
+/// The node is not ready while a write or a sync of the log takes longer.
+pub(super) const MAX_LOG_TIME: Duration = Duration::from_secs(30);
+/// The node is not ready while the write of a batch takes longer.
+const MAX_BATCH_TIME: Duration = Duration::from_secs(120);
+/// The delay before a batch is retried after a lack of file descriptors.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+/// The mode of the write-ahead log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::chain) enum Logging {
+    /// There is no log, so each commit needs an fsync.
+    Off,
+    /// Blocks are logged without an fsync.
+    Unsynced,
+    /// Each block is logged and fsynced before readers see it.
+    Synced,
+}
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) reverts: Mutex<RevertLog>,
+    pub(super) database: Database,
+    pub(super) health: Health,
+    pub(super) rules: RuleHistory,
+    pub(super) state: Mutex<State>,
+    /// Signals a new due time to the writer, and the end of a transaction to waiting callers.
+    pub(super) changed: Condvar,
+}
+
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) view: Arc<ChainView>,
+    /// Approximate size of the unwritten blocks in memory.
+    pub(super) unwritten_bytes: usize,
+    batch_bytes: usize,
+    pub(super) logging: Logging,
+    pub(super) expiry: Expiry,
+    /// The blocks since the last durable commit, and their gas.
+    logged_blocks: u64,
+    logged_gas: u64,
+    /// When the writer starts. `None` if it has nothing to write, or cannot write.
+    due: Option<Instant>,
+    /// When the writer starts at the latest, if `due` is set.
+    deadline: Instant,
+    /// Why the blocks in memory cannot be written.
+    pub(super) failure: Option<Arc<StorageError>>,
+    /// Whether the writer is in a transaction.
+    pub(super) is_writing: bool,
+    /// Whether the chain was dropped.
+    pub(super) is_stopping: bool,
+    /// Whether the writer has ended.
+    has_stopped: bool,
+}
+
+impl State {
+    /// Fails if the blocks in memory cannot be written.
+    pub(super) fn check(&self) -> Result<(), StorageError> {
+        match (&self.failure, self.view.recent().first()) {
+            (Some(source), Some(first)) => Err(StorageError::Unwritten {
+                number: first.number(),
+                hash: first.header.hash,
+                source: Arc::clone(source),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Sets when the writer starts, after a new block. Returns whether it would otherwise wake up too
+    /// late.
+    pub(super) fn schedule(&mut self) -> bool {
+        let now = Instant::now();
+        if self.due.is_none() {
+            self.deadline = now + MAX_DELAY;
+        }
+        // With a log, the blocks are safe, so the writer waits for a larger batch. Each commit
+        // stores the old trie nodes.
+        let delay = if self.logging == Logging::Off { IDLE_DELAY } else { MAX_DELAY };
+        let due = if self.has_batches(1) { now } else { self.deadline.min(now + delay) };
+        match self.due {
+            // A caller waits for the writer.
+            Some(before) if before <= now => false,
+            before => {
+                self.due = Some(due);
+                before.is_none_or(|before| due < before)
+            }
+        }
+    }
+
+    /// Decides whether the next commit needs an fsync.
+    fn next_durability(&mut self) -> Durability {
+        for block in self.view.recent() {
+            self.logged_blocks += 1;
+            self.logged_gas = self.logged_gas.saturating_add(block.header.header.gas_used);
+        }
+        let is_log_short =
+            self.logged_blocks < MAX_LOGGED_BLOCKS && self.logged_gas < MAX_LOGGED_GAS;
+        if self.logging != Logging::Off && is_log_short {
+            return Durability::Deferred;
+        }
+        (self.logged_blocks, self.logged_gas) = (0, 0);
+        Durability::Durable
+    }
+
+    /// Whether the unwritten blocks fill `count` batches.
+    pub(super) fn has_batches(&self, count: usize) -> bool {
+        self.view.recent().len() >= count * BATCH_BLOCKS
+            || self.unwritten_bytes >= count * self.batch_bytes
+    }
+}
+
+/// Tells waiting callers that the writer has ended, even after a panic.
+struct StopGuard<'s>(&'s Shared);
+
+impl Drop for StopGuard<'_> {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            let reason = "the thread that writes blocks has panicked: run `warpline db check`";
+            self.0.health.raise(Concern::Database, reason);
+        }
+        self.0.state.lock().has_stopped = true;
+        self.0.changed.notify_all();
+    }
+}
+
+impl Shared {
+    pub(super) fn new(database: Database, fork: Option<Arc<Fork>>) -> Result<Self, StorageError> {
+        let view = Arc::new(ChainView::new(database.view()?, fork));
+        let state = State {
+            view,
+            unwritten_bytes: 0,
+            batch_bytes: (database.cache_bytes() / BATCH_CACHE_DIVISOR).max(1),
+            logging: Logging::Off,
+            expiry: Expiry::default(),
+            logged_blocks: 0,
+            logged_gas: 0,
+            due: None,
+            deadline: Instant::now(),
+            failure: None,
+            is_writing: false,
+            is_stopping: false,
+            has_stopped: false,
+        };
+        Ok(Self {
+            reverts: Mutex::default(),
+            database,
+            health: Health::default(),
+            rules: RuleHistory::default(),
+            state: Mutex::new(state),
+            changed: Condvar::new(),
+        })
+    }
+
+    pub(super) fn sync_log(&self) -> Result<(), StorageError> {
+        self.health.watch_write(Concern::BlockLogSync, MAX_LOG_TIME, || self.database.sync_log())
+    }
+
+    /// Lets the writer start, and waits until it has ended a batch.
+    pub(super) fn wait_for_batch(
+        &self,
+        state: &mut MutexGuard<'_, State>,
+        deadline: Option<Instant>,
+    ) -> Result<(), StorageError> {
+        state.check()?;
+        if state.has_stopped {
+            let source = io::Error::other("the thread that writes blocks has ended");
+            return Err(StorageError::Io { path: self.database.path().to_owned(), source });
+        }
+        state.due = Some(Instant::now());
+        self.changed.notify_all();
+        match deadline {
+            None => self.changed.wait(state),
+            Some(deadline) if self.changed.wait_until(state, deadline).timed_out() => {
+                return Err(StorageError::TimedOut);
+            }
+            Some(_) => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn write_until_stopped(&self) {
+        let _guard = StopGuard(self);
+        let mut state = self.state.lock();
+        loop {
+            match state.due {
+                Some(due) if !state.is_stopping && due > Instant::now() => {
+                    self.changed.wait_until(&mut state, due);
+                }
+                Some(_) => self.write_batch(&mut state),
+                None if state.is_stopping => break,
+                None => self.changed.wait(&mut state),
+            }
+        }
+        drop(state);
+        // After a failure, the log still has the blocks.
+        let _ = self.database.flush();
+    }
+
+    /// Writes the blocks that are in memory. The chain may publish more meanwhile.
+    fn write_batch(&self, state: &mut MutexGuard<'_, State>) {
+        state.due = None;
+        // A caller may have requested a batch while the last one was being written.
+        if state.view.recent().is_empty() {
+            // The blocks for which a caller waits may have been removed.
+            self.changed.notify_all();
+            return;
+        }
+        state.is_writing = true;
+        let (view, expiry, durability) =
+            (Arc::clone(&state.view), state.expiry, state.next_durability());
+        let written = MutexGuard::unlocked(state, || {
+            // A node that has lost contact prunes nothing, because its peer may need the blocks to
+            // recover.
+            let expiry = if view.knowledge(&self.health).stage == Stage::Suspect {
+                Expiry::default()
+            } else {
+                expiry
+            };
+            let commit =
+                || timed(Phase::Commit, || write(&self.database, &view, expiry, durability));
+            self.health.watch_write(Concern::Database, MAX_BATCH_TIME, commit)
+        });
+        state.is_writing = false;
+        match written {
+            Ok(stored) => {
+                state.view = Arc::new(state.view.rebased_on(stored));
+                state.unwritten_bytes = state.view.recent().iter().map(|block| block.bytes).sum();
+                if !state.view.recent().is_empty() && state.due.is_none() {
+                    state.schedule();
+                }
+            }
+            // A read has run out of file descriptors before the commit. The database is unchanged,
+            // so a retry is safe.
+            Err(failure)
+                if is_out_of_files(&failure)
+                    && self.database.fault().is_none()
+                    && !state.is_stopping =>
+            {
+                MutexGuard::unlocked(state, || thread::sleep(RETRY_BACKOFF));
+                state.due = Some(Instant::now());
+            }
+            Err(failure) => {
+                tracing::error!(error = %failure, "blocks cannot be written, restart the node");
+                state.failure = Some(Arc::new(failure));
+                state.due = None;
+            }
+        }
+        self.changed.notify_all();
+        // This frees the blocks and can delete files, for which no reader should wait.
+        MutexGuard::unlocked(state, || drop(view));
+    }
+}
+
+/// Writes the blocks that `view` has in memory, and returns a view of the database that contains them.
+fn write(
+    database: &Database,
+    view: &ChainView,
+    expiry: Expiry,
+    durability: Durability,
+) -> Result<Arc<View>, StorageError> {
+    let mut writer = database.writer()?;
+    writer.append(&view.recent().iter().map(|block| block.stored()).collect::<Vec<_>>())?;
+    expiry.apply(&mut writer, view)?;
+    writer.commit(durability)?;
+    database.view()
+}
