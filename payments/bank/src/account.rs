@@ -110,7 +110,7 @@ impl BankAccount {
 
     /// Writes the owner and the number. The `role` is `Dbtr` or `Cdtr`.
     pub(crate) fn write<W: Write>(&self, xml: &mut Xml<W>, role: &str) -> Result<(), WriteError> {
-        xml.inside(role, |xml| {
+        xml.element(role, |xml| {
             xml.text("Nm", &self.name)?;
             self.address.iter().try_for_each(|address| address.write(xml))
         })?;

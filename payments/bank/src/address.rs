@@ -80,7 +80,7 @@ impl PostalAddress {
     }
 
     pub(crate) fn write<W: Write>(&self, xml: &mut Xml<W>) -> Result<(), WriteError> {
-        xml.inside("PstlAdr", |xml| {
+        xml.element("PstlAdr", |xml| {
             let mut parts = self.parts.iter().zip(PARTS).filter(|(text, _)| !text.is_empty());
             parts.try_for_each(|(text, (_, element, _))| xml.text(element, text))?;
             xml.text("Ctry", &self.country)

@@ -51,7 +51,7 @@ impl BankTransfers {
         let movements = checked.outcomes.into_iter();
         let movements =
             movements.map(|((it, at), outcome)| (&statements[it].movements[at], outcome));
-        // The statement with the payment of a returned transfer can be missing.
+        // Cap the amount, because the statements can contain a return without its debit.
         let open = self.amounts().zip(checked.payments);
         let open = open.map(|((id, amount), found)| (id, amount.min(amount + found.change)));
         let open = open.filter(|(_, open)| !open.is_zero()).collect();

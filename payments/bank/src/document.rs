@@ -15,10 +15,12 @@ use crate::{
 
 /// The deepest nesting of elements. The messages need about 15 levels.
 const MAX_DEPTH: usize = 64;
-/// The ends of the names of elements that may be empty, but take hundreds of bytes in memory.
-const REPEATED: [&str; 6] = ["TxDtls", "NtryDtls", "Btch", "InfAndSts", "StsRsnInf", "AddtlInf"];
+/// The name suffixes of elements whose number is limited. Each takes hundreds of bytes in memory,
+/// even if it is empty.
+const LIMITED_ELEMENTS: [&str; 6] =
+    ["TxDtls", "NtryDtls", "Btch", "InfAndSts", "StsRsnInf", "AddtlInf"];
 
-/// What a file says.
+/// The parsed messages of a file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Content {
     pub(crate) reports: Vec<Report>,
@@ -43,7 +45,7 @@ impl Kind {
     }
 }
 
-pub(crate) fn other_format(cause: impl Into<String>) -> ReadError {
+pub(crate) fn format_error(cause: impl Into<String>) -> ReadError {
     DeError::Custom(cause.into()).into()
 }
 
@@ -53,10 +55,10 @@ pub(crate) fn read(file: &[u8]) -> Result<Content, ReadError> {
         return Err(ReadError::TooLarge(file.len()));
     }
     if !is_xml(file) {
-        return Err(other_format(describe(file)));
+        return Err(format_error(describe(file)));
     }
     let text = decode(file)?;
-    check_repeated(&text)?;
+    check_element_count(&text)?;
     let mut content = Content::default();
     for (kind, message) in messages(&text)? {
         match kind {
@@ -95,17 +97,17 @@ fn describe(file: &[u8]) -> &'static str {
 fn messages(text: &str) -> Result<Vec<(Kind, &str)>, ReadError> {
     let mut reader = Reader::from_str(text);
     let position = |reader: &Reader<_>| usize::try_from(reader.buffer_position()).unwrap_or(0);
-    let is_page = |at| text.get(at..).is_some_and(|it: &str| it.starts_with("<!DOCTYPE html"));
+    let is_html = |at| text.get(at..).is_some_and(|it: &str| it.starts_with("<!DOCTYPE html"));
     let (mut found, mut open, mut depth, mut other) = (Vec::new(), None, 0, None);
     loop {
         let before = position(&reader);
         let event = reader.read_event().map_err(|error| {
             let line = text.bytes().take(before).filter(|it| *it == b'\n').count() + 1;
-            other_format(format!("line {line} is damaged: {}", short(&error.to_string())))
+            format_error(format!("line {line} is damaged: {}", short(&error.to_string())))
         })?;
         match event {
             Event::Start(_) if depth == MAX_DEPTH => {
-                return Err(other_format(format!("it has more than {MAX_DEPTH} levels")));
+                return Err(format_error(format!("it has more than {MAX_DEPTH} levels")));
             }
             Event::Start(element) => {
                 if open.is_none() {
@@ -121,32 +123,32 @@ fn messages(text: &str) -> Result<Vec<(Kind, &str)>, ReadError> {
                     found.push((kind, text.get(start..position(&reader)).unwrap_or_default()));
                 }
             }
-            // Their entities can read other files, or fill the memory.
-            Event::DocType(_) if depth > 0 || !is_page(before) => {
-                return Err(other_format("document type definitions are not allowed"));
+            // DTD entities can read other files (XXE), or exhaust the memory.
+            Event::DocType(_) if depth > 0 || !is_html(before) => {
+                return Err(format_error("document type definitions are not allowed"));
             }
-            Event::DocType(_) => return Err(other_format("it is a web page")),
+            Event::DocType(_) => return Err(format_error("it is a web page")),
             Event::Eof => break,
             _ => {}
         }
     }
     match other.as_deref() {
-        _ if depth > 0 => Err(other_format("its end is missing. Get the file from the bank again")),
+        _ if depth > 0 => Err(format_error("its end is missing. Get the file from the bank again")),
         _ if !found.is_empty() => Ok(found),
-        Some("CstmrCdtTrfInitn") => Err(other_format("it is an order for a bank (pain.001)")),
-        Some(name) => Err(other_format(format!("it contains `{name}`"))),
-        None => Err(other_format("it contains no message")),
+        Some("CstmrCdtTrfInitn") => Err(format_error("it is an order for a bank (pain.001)")),
+        Some(name) => Err(format_error(format!("it contains `{name}`"))),
+        None => Err(format_error("it contains no message")),
     }
 }
 
-fn check_repeated(text: &str) -> Result<(), ReadError> {
+fn check_element_count(text: &str) -> Result<(), ReadError> {
     let max = 16_384 + text.len() / 48;
     // An end tag starts with a slash, so its name is empty here.
     let names =
         text.split('<').filter_map(|tag| tag.split(['>', '/', ' ', '\t', '\r', '\n']).next());
-    match names.filter(|name| REPEATED.iter().any(|it| name.ends_with(it))).nth(max) {
+    match names.filter(|name| LIMITED_ELEMENTS.iter().any(|it| name.ends_with(it))).nth(max) {
         None => Ok(()),
-        Some(_) => Err(other_format(format!(
+        Some(_) => Err(format_error(format!(
             "too many details such as `TxDtls`: the limit is {max} in {} bytes",
             text.len()
         ))),
@@ -157,20 +159,20 @@ fn decode(file: &[u8]) -> Result<Cow<'_, str>, ReadError> {
     let encoding = match Encoding::for_bom(file).map(|(encoding, _)| encoding).or(bare_utf16(file))
     {
         Some(encoding) => encoding,
-        None => declared(file)?,
+        None => declared_encoding(file)?,
     };
     let (text, _, is_damaged) = encoding.decode(file);
     if is_damaged { Err(ReadError::Encoding(encoding.name().to_owned())) } else { Ok(text) }
 }
 
 /// The encoding that the first line of a file names.
-fn declared(file: &[u8]) -> Result<&'static Encoding, ReadError> {
+fn declared_encoding(file: &[u8]) -> Result<&'static Encoding, ReadError> {
     let Ok(Event::Decl(declaration)) = Reader::from_reader(file.trim_ascii_start()).read_event()
     else {
         return Ok(UTF_8);
     };
     let Some(Ok(name)) = declaration.encoding() else { return Ok(UTF_8) };
-    // A first line that is readable in this way is no UTF-16, whatever it says.
+    // A declaration that is readable as ASCII is not in UTF-16, even if it says so.
     let encoding = Encoding::for_label(name.as_bytes()).map(Encoding::output_encoding);
     encoding.ok_or_else(|| ReadError::Encoding(short(&name)))
 }

@@ -5,7 +5,7 @@ use std::io::{self, Cursor, Read as _};
 use zip::ZipArchive;
 
 use crate::{
-    document::{self, Content, is_xml, other_format},
+    document::{self, Content, format_error, is_xml},
     error::{Defect, FileError, MAX_FILE, MAX_MEMBERS, ReadError},
     read::{BankStatement, Report},
     text::short,
@@ -36,7 +36,7 @@ impl BankFiles {
     }
 
     fn unpack(file: &[u8]) -> Result<Self, FileError> {
-        // The list of the members takes memory before their number is known.
+        // Count first, because `ZipArchive::new` allocates memory for all members.
         if count_members(file) > MAX_MEMBERS {
             return Err(FileError::ArchiveTooLarge);
         }
@@ -62,7 +62,7 @@ impl BankFiles {
                 let content = document::read(&bytes).map(Self::of);
                 files.add(content.map_err(|problem| FileError::Member { name, problem })?);
                 has_document = true;
-            } else if !is_clutter(&name) {
+            } else if !is_metadata(&name) {
                 files.skipped.push(name);
             }
         }
@@ -112,12 +112,12 @@ fn count_members(bytes: &[u8]) -> usize {
 }
 
 /// Whether a member of an archive is a folder, or something that macOS adds.
-fn is_clutter(name: &str) -> bool {
+fn is_metadata(name: &str) -> bool {
     name.ends_with('/') || name.starts_with("__MACOSX/") || name.ends_with(".DS_Store")
 }
 
 fn is_named_xml(name: &str) -> bool {
-    name.to_lowercase().ends_with(".xml") && !is_clutter(name)
+    name.to_lowercase().ends_with(".xml") && !is_metadata(name)
 }
 
 /// Reads the statements in a file: `camt.052`, `camt.053` or `camt.054`. Entries that the bank has not
@@ -129,7 +129,7 @@ fn is_named_xml(name: &str) -> bool {
 pub fn read_statements(file: &[u8]) -> Result<Vec<BankStatement>, ReadError> {
     let Content { reports, statuses } = document::read(file)?;
     if !statuses.is_empty() {
-        return Err(other_format("a status report needs `BankFiles::read`"));
+        return Err(format_error("a status report needs `BankFiles::read`"));
     }
     let statement = |Report { id, account, currency, bookings, defect, .. }| {
         let booked = bookings.into_iter().filter(|it| !it.is_pending);

@@ -132,12 +132,16 @@ pub(crate) struct Code {
     #[serde(rename = "Cd")]
     standard: Option<String>,
     #[serde(rename = "Prtry")]
-    own: Option<String>,
+    proprietary: Option<String>,
 }
 
 impl Code {
     pub(crate) fn code(&self) -> Option<&str> {
-        self.standard.as_ref().or(self.text.as_ref()).or(self.own.as_ref()).map(|it| it.trim())
+        self.standard
+            .as_ref()
+            .or(self.text.as_ref())
+            .or(self.proprietary.as_ref())
+            .map(|it| it.trim())
     }
 }
 
@@ -186,7 +190,7 @@ impl Entry {
         let refs = || self.details().filter_map(|it| it.refs.as_ref());
         let blocks = self.batches().map(|it| &it.pmt_inf_id).chain(refs().map(|it| &it.pmt_inf_id));
         let files = self.batches().map(|it| &it.msg_id).chain(refs().map(|it| &it.msg_id));
-        blocks.chain(files).filter_map(|id| given(id.as_deref()))
+        blocks.chain(files).filter_map(|id| provided(id.as_deref()))
     }
 
     /// Whether the entry says that it contains several payments.
@@ -204,8 +208,8 @@ impl Entry {
     }
 }
 
-/// An identifier, unless it stands for a missing one.
-pub(crate) fn given(id: Option<&str>) -> Option<&str> {
+/// Filters out the placeholders that banks write for a missing id.
+pub(crate) fn provided(id: Option<&str>) -> Option<&str> {
     id.map(str::trim).filter(|id| !matches!(*id, "" | "NOTPROVIDED" | "NONREF"))
 }
 
@@ -273,7 +277,7 @@ impl Details {
 
     /// The number of the receiver's account.
     pub(crate) fn receiver(&self) -> Option<&str> {
-        given(Some(self.rltd_pties.as_ref()?.cdtr_acct.as_ref()?.number()))
+        provided(Some(self.rltd_pties.as_ref()?.cdtr_acct.as_ref()?.number()))
     }
 
     pub(crate) fn reference(&self) -> Option<&str> {
@@ -281,7 +285,7 @@ impl Details {
     }
 
     pub(crate) fn payment(&self) -> Option<&str> {
-        given(self.refs.as_ref()?.end_to_end_id.as_deref())
+        provided(self.refs.as_ref()?.end_to_end_id.as_deref())
     }
 
     pub(crate) fn reason(&self) -> Option<&str> {

@@ -3,6 +3,8 @@
 //! [`Statement`] writes the movements of a shop's bitcoin as a bank statement. [`PaymentList`] reads a table of
 //! payments, and [`BankTransfers`] writes an order for them. [`BankFiles`] reads the bank's answers, and finds
 //! the payments in them. This crate has no clock, disk or network.
+//! An *order* is a `pain.001` message, and a *block* is one `PmtInf` in it. A payment that is wrongly
+//! reported as unpaid gets paid twice, so the reconciliation reports each uncertain match.
 //!
 //! ```
 //! use warpline_bank::{BankAccount, Currency, BankTransfers};

@@ -20,8 +20,8 @@ use crate::{
 };
 
 /// The start of the identifier of a list.
-pub(crate) const LIST: &str = "list-";
-/// The end of the identifier of a block, and whether its payments go by SEPA.
+pub(crate) const LIST_ID_PREFIX: &str = "list-";
+/// The id suffix of each `PmtInf` block, and whether its payments go by SEPA.
 const BLOCKS: [(&str, bool); 2] = [("-1", true), ("-2", false)];
 
 /// A bank can refuse a transfer, because the order lacks a postal address.
@@ -41,10 +41,11 @@ pub enum MissingAddress {
 /// Splits an identifier from a bank's file into the order, and whether the block goes by SEPA. The order is
 /// in lower case, and lacks the second hash.
 pub(crate) fn split_id(id: &str) -> (String, Option<bool>) {
-    let block = BLOCKS.iter().find_map(|(end, is_sepa)| Some((id.strip_suffix(end)?, *is_sepa)));
+    let block =
+        BLOCKS.iter().find_map(|(suffix, is_sepa)| Some((id.strip_suffix(suffix)?, *is_sepa)));
     let order = block.map_or(id, |(order, _)| order).to_lowercase();
     let order = match order.split_once('.') {
-        Some((payments, _)) if payments.starts_with(LIST) => payments.to_owned(),
+        Some((payments, _)) if payments.starts_with(LIST_ID_PREFIX) => payments.to_owned(),
         _ => order,
     };
     (order, block.map(|(_, is_sepa)| is_sepa))
@@ -57,7 +58,7 @@ fn hash(texts: impl Iterator<Item = String>, digits: usize) -> String {
     sha256::Hash::from_engine(engine).to_string().chars().take(digits).collect()
 }
 
-fn describe(account: &BankAccount) -> String {
+fn canonical_text(account: &BankAccount) -> String {
     let own = [&account.name, account.number(), account.bic.as_deref().unwrap_or_default()];
     let address = account.address.iter().flat_map(|address| address.parts());
     own.into_iter().chain(address).collect::<Vec<_>>().join("|")
@@ -74,14 +75,15 @@ impl BankTransfers {
     pub(crate) fn list_id(&self) -> String {
         let code = self.currency.code();
         let line = |it: &Checked| format!("{}|{}|{} {code}", it.id, it.to.number(), it.amount);
-        format!("{LIST}{}", hash(self.sorted().into_iter().map(line), 16))
+        format!("{LIST_ID_PREFIX}{}", hash(self.sorted().into_iter().map(line), 16))
     }
 
     /// The identifier of an order with this content. The order of the transfers does not matter. Without
     /// `pay_on`, the identifier is the same on each day.
     pub fn order_id(&self, from: &BankAccount, pay_on: Option<Date>) -> String {
-        let payer = [describe(from), pay_on.map(|day| day.to_string()).unwrap_or_default()];
-        let list = self.sorted().into_iter().flat_map(|it| [describe(&it.to), it.text.clone()]);
+        let payer = [canonical_text(from), pay_on.map(|day| day.to_string()).unwrap_or_default()];
+        let list =
+            self.sorted().into_iter().flat_map(|it| [canonical_text(&it.to), it.text.clone()]);
         format!("{}.{}", self.list_id(), hash(payer.into_iter().chain(list), 8))
     }
 
@@ -92,13 +94,14 @@ impl BankTransfers {
     /// The postal addresses that an order `from` an account lacks. The payer's is named at most once.
     /// Some banks add their own customer's address, so such an order can still be written.
     pub fn missing_addresses(&self, from: &BankAccount) -> Vec<MissingAddress> {
-        let is_far = |transfer: &&Checked| {
+        let needs_address = |transfer: &&Checked| {
             let (here, there) = (from.country(), transfer.to.country());
             here != there && !(is_in_eea(here) && is_in_eea(there))
         };
-        let far = || self.list.iter().filter(is_far);
-        let payer = far().next().filter(|_| from.address.is_none());
-        let receivers = far().filter(|it| it.to.address.is_none() && !self.goes_by_sepa(from, it));
+        let cross_border = || self.list.iter().filter(needs_address);
+        let payer = cross_border().next().filter(|_| from.address.is_none());
+        let receivers =
+            cross_border().filter(|it| it.to.address.is_none() && !self.goes_by_sepa(from, it));
         let payer = payer.map(|it| MissingAddress::Payer(it.id.clone()));
         payer
             .into_iter()
@@ -135,22 +138,22 @@ impl BankTransfers {
         output: impl Write,
     ) -> Result<(), WriteError> {
         Xml::message(output, "pain.001.001.09", "CstmrCdtTrfInitn", |xml| {
-            xml.inside("GrpHdr", |xml| {
+            xml.element("GrpHdr", |xml| {
                 xml.text("MsgId", id)?;
                 xml.text("CreDtTm", &format!("{created_at:.0}"))?;
                 xml.text("NbOfTxs", &self.list.len().to_string())?;
                 xml.text("CtrlSum", &self.total().to_string())?;
                 xml.text("InitgPty/Nm", &from.name)
             })?;
-            for (end, is_sepa) in BLOCKS {
+            for (suffix, is_sepa) in BLOCKS {
                 let block = self.list.iter().filter(|it| self.goes_by_sepa(from, it) == is_sepa);
                 let block: Vec<_> = block.collect();
                 if block.is_empty() {
                     continue;
                 }
-                let end = if block.len() == self.list.len() { "" } else { end };
-                xml.inside("PmtInf", |xml| {
-                    xml.text("PmtInfId", &format!("{id}{end}"))?;
+                let suffix = if block.len() == self.list.len() { "" } else { suffix };
+                xml.element("PmtInf", |xml| {
+                    xml.text("PmtInfId", &format!("{id}{suffix}"))?;
                     self.write_block(xml, from, pay_on, &block, is_sepa)
                 })?;
             }
@@ -170,7 +173,7 @@ impl BankTransfers {
         // pays its own bank.
         let (level, charges) = if is_sepa { ("SEPA", "SLEV") } else { ("NURG", "SHAR") };
         xml.text("PmtMtd", "TRF")?;
-        // The statement shall contain each payment.
+        // No batch booking, so that the statement lists each payment.
         xml.text("BtchBookg", "false")?;
         xml.text("NbOfTxs", &block.len().to_string())?;
         xml.text("CtrlSum", &block.iter().map(|it| it.amount).sum::<Decimal>().to_string())?;
@@ -191,9 +194,9 @@ impl BankTransfers {
         transfer: &Checked,
     ) -> Result<(), WriteError> {
         let Checked { id, to, amount, text } = transfer;
-        xml.inside("CdtTrfTxInf", |xml| {
+        xml.element("CdtTrfTxInf", |xml| {
             xml.text("PmtId/EndToEndId", id)?;
-            xml.inside("Amt", |xml| xml.amount("InstdAmt", *amount, self.currency))?;
+            xml.element("Amt", |xml| xml.amount("InstdAmt", *amount, self.currency))?;
             if let Some(bic) = &to.bic {
                 xml.text("CdtrAgt/FinInstnId/BICFI", bic)?;
             }

@@ -8,9 +8,9 @@ use warpline_money::Currency;
 
 use crate::{
     error::{Defect, ReadError},
-    format::{self, Amount, Balance, Details, Direction, Entry, Page, given},
+    format::{self, Amount, Balance, Details, Direction, Entry, Page, provided},
     tally::Source,
-    text::{checked, short},
+    text::{short, validate_amount},
 };
 
 /// A movement on a bank account.
@@ -49,7 +49,7 @@ pub struct BankStatement {
 /// An amount without a sign, in any currency.
 pub(crate) type Money = (Decimal, Currency);
 
-/// A movement, with all hints at the payments in it.
+/// A movement, with all details that can identify its payments.
 #[derive(Clone, Debug)]
 pub(crate) struct Booking {
     pub(crate) movement: Movement,
@@ -61,15 +61,15 @@ pub(crate) struct Booking {
     pub(crate) instructed: Option<Money>,
     /// The number of the receiver's account.
     pub(crate) receiver: Option<String>,
-    /// The receivers of the payments that are no movements of their own, with the payments' identifiers.
+    /// The ids and creditor accounts of the payments that remain aggregated in this movement.
     pub(crate) receivers: Vec<(Option<String>, String)>,
     /// The identifiers of the order, as [`Entry::orders`] gives them.
     pub(crate) orders: Vec<String>,
     /// The movement contains several payments.
     pub(crate) is_batch: bool,
     /// The payments in the movement whose amounts in the currency of the account are unknown.
-    pub(crate) unpriced: Vec<(String, Option<Money>)>,
-    /// The payments of the same entry that are movements of their own.
+    pub(crate) without_amount: Vec<(String, Option<Money>)>,
+    /// The ids of the payments that were split off from the same entry.
     pub(crate) siblings: Vec<String>,
 }
 
@@ -83,7 +83,7 @@ impl From<Movement> for Booking {
             receivers: Vec::new(),
             orders: movement.order.iter().cloned().collect(),
             is_batch: false,
-            unpriced: Vec::new(),
+            without_amount: Vec::new(),
             siblings: Vec::new(),
             movement,
         }
@@ -117,18 +117,22 @@ pub(crate) fn reports(message: &format::Message, source: Source) -> Result<Vec<R
         for (code, entries) in currencies {
             let unknown = || ReadError::Currency { statement: id.clone(), code: short(code) };
             let currency = Currency::from_code(code).ok_or_else(unknown)?;
-            let amounts = Amounts { statement: &id, currency };
+            let amounts = AmountReader { statement: &id, currency };
             let first = entries.iter().find(|it| it.is_booked()).map(|it| &it.amt);
             let is_main = first.is_some() || (booked == 0 && named.is_none_or(|it| it == currency));
             let foreign =
                 first.zip(named.filter(|it| *it != currency)).map(|(amount, currency)| {
-                    Defect::Currency { statement: id.clone(), amount: written(amount), currency }
+                    Defect::Currency {
+                        statement: id.clone(),
+                        amount: amount_text(amount),
+                        currency,
+                    }
                 });
             let mut bookings = Vec::new();
             for entry in entries {
                 bookings.extend(amounts.split(entry)?);
             }
-            number(&mut bookings);
+            make_references_unique(&mut bookings);
             let page = statement.stmt_pgntn.as_ref().or(message.header.msg_pgntn.as_ref());
             let is_page = page.is_some_and(Page::is_one_of_several);
             let balanced = amounts.check_balances(&statement.bal, &bookings, is_page);
@@ -162,7 +166,7 @@ fn by_currency(statement: &format::Statement) -> BTreeMap<&str, Vec<&Entry>> {
 
 /// Gives different references to equal movements. Otherwise a payment that the bank has made twice would
 /// count once.
-fn number(bookings: &mut [Booking]) {
+fn make_references_unique(bookings: &mut [Booking]) {
     let mut equal = BTreeMap::new();
     for Booking { movement, .. } in bookings.iter_mut().filter(|it| !it.is_pending) {
         let Movement { amount, booked_on, payment, reference, .. } = movement;
@@ -177,32 +181,32 @@ fn number(bookings: &mut [Booking]) {
     }
 }
 
-fn written(amount: &Amount) -> String {
+fn amount_text(amount: &Amount) -> String {
     short(&format!("{} {}", amount.value, amount.currency))
 }
 
-fn money(amount: &Amount) -> Option<Money> {
+fn parse_money(amount: &Amount) -> Option<Money> {
     let currency = Currency::from_code(&amount.currency)?;
     let value = Decimal::from_str_exact(amount.value.trim()).ok()?;
-    Some((checked(value, currency).ok()?, currency))
+    Some((validate_amount(value, currency).ok()?, currency))
 }
 
 /// Reads the amounts of a statement.
-struct Amounts<'s> {
+struct AmountReader<'s> {
     statement: &'s str,
     currency: Currency,
 }
 
-impl Amounts<'_> {
+impl AmountReader<'_> {
     fn signed(&self, amount: &Amount, direction: Direction) -> Option<Decimal> {
-        let (value, _) = money(amount).filter(|(_, currency)| *currency == self.currency)?;
+        let (value, _) = parse_money(amount).filter(|(_, currency)| *currency == self.currency)?;
         Some(if direction == Direction::Debit { -value } else { value })
     }
 
     fn read(&self, amount: &Amount, direction: Direction) -> Result<Decimal, ReadError> {
         self.signed(amount, direction).ok_or_else(|| ReadError::Amount {
             statement: self.statement.to_owned(),
-            amount: written(amount),
+            amount: amount_text(amount),
             currency: self.currency,
         })
     }
@@ -224,15 +228,15 @@ impl Amounts<'_> {
         let read = |Balance { amt, cdt_dbt_ind, .. }: &Balance| {
             self.signed(amt, *cdt_dbt_ind).ok_or_else(|| Defect::Currency {
                 statement: statement.clone(),
-                amount: written(amt),
+                amount: amount_text(amt),
                 currency: self.currency,
             })
         };
         // A page can repeat the balances of the whole statement.
-        let has_own = !is_page || opening.is_intermediate() || closing.is_intermediate();
+        let has_page_balances = !is_page || opening.is_intermediate() || closing.is_intermediate();
         let booked = bookings.iter().filter(|it| !it.is_pending).map(|it| it.movement.amount);
         let (found, closing) = (read(opening)? + booked.sum::<Decimal>(), read(closing)?);
-        match has_own && found != closing {
+        match has_page_balances && found != closing {
             true => Err(Defect::Sum { statement, found, closing }),
             false => Ok(()),
         }
@@ -255,37 +259,38 @@ impl Amounts<'_> {
         }
         let total = self.read(&entry.amt, entry.cdt_dbt_ind)?;
         let is_whole = instructed.and_then(|it| self.signed(it, entry.cdt_dbt_ind)) == Some(total);
-        // The difference between a payment and its entry is a charge. Otherwise the entry is right.
-        let is_possible = |part: &Decimal| match entry.cdt_dbt_ind {
+        // A plausible difference between a payment and its entry is a bank charge. Otherwise, use
+        // the entry's amount.
+        let is_plausible = |part: &Decimal| match entry.cdt_dbt_ind {
             Direction::Debit => (total..Decimal::ZERO).contains(part),
             Direction::Credit => *part > Decimal::ZERO && !is_whole,
         };
         let part = details.amount(code).map(read).transpose()?;
-        Ok(Some(part.filter(is_possible).unwrap_or(total)))
+        Ok(Some(part.filter(is_plausible).unwrap_or(total)))
     }
 
     /// The payments of an entry. If they do not add up to its amount, the rest is a movement of
     /// its own, for example the fee of the bank.
     fn split(&self, entry: &Entry) -> Result<Vec<Booking>, ReadError> {
         let total = self.read(&entry.amt, entry.cdt_dbt_ind)?;
-        let whole = whole(entry, total);
+        let whole = entry_as_booking(entry, total);
         let mut seen = BTreeSet::new();
         let orders: Vec<_> = entry.orders().filter(|it| seen.insert(*it)).map(short).collect();
-        let (mut bookings, mut unpriced, mut rest) = (Vec::new(), Vec::new(), total);
+        let (mut bookings, mut without_amount, mut rest) = (Vec::new(), Vec::new(), total);
         // The details of a reversal can all have the direction of the original payments.
         let is_mixed =
             entry.details().any(|it| it.cdt_dbt_ind.is_none_or(|it| it == entry.cdt_dbt_ind));
         // Without identifiers, the payments of an order are found by their sum.
         for details in entry.details().filter(|it| it.payment().is_some() || orders.is_empty()) {
             let instructed = details.instructed().or(details.foreign(self.currency.code()));
-            let instructed = instructed.and_then(money);
+            let instructed = instructed.and_then(parse_money);
             let payment = details.payment().map(short);
             let Some(amount) = self.part(entry, details, !whole.is_batch, is_mixed)? else {
-                unpriced.extend(payment.map(|payment| (payment, instructed)));
+                without_amount.extend(payment.map(|payment| (payment, instructed)));
                 continue;
             };
             rest -= amount;
-            let texts = details.text().chain(given(Some(&whole.movement.text)));
+            let texts = details.text().chain(provided(Some(&whole.movement.text)));
             let movement = Movement {
                 amount,
                 booked_on: whole.movement.booked_on,
@@ -297,10 +302,11 @@ impl Amounts<'_> {
             };
             bookings.push(Booking {
                 is_pending: whole.is_pending,
-                has_reference: given(Some(&movement.reference)).is_some(),
+                has_reference: provided(Some(&movement.reference)).is_some(),
                 instructed: instructed.or(whole.instructed.filter(|_| !whole.is_batch)),
                 receiver: details.receiver().map(short),
-                // A file and a block are one order. With more identifiers, the order of this payment is unknown.
+                // One order has up to two ids, `MsgId` and `PmtInfId`. With more, this payment's
+                // order is unknown.
                 orders: if orders.len() <= 2 { orders.clone() } else { Vec::new() },
                 ..movement.into()
             });
@@ -309,8 +315,10 @@ impl Amounts<'_> {
             let is_whole = bookings.is_empty();
             let order = orders.first().filter(|_| is_whole).cloned();
             let siblings = bookings.iter().filter_map(|it| it.movement.payment.clone()).collect();
-            let texts =
-                unpriced.iter().map(|(id, _)| id.as_str()).chain(given(Some(&whole.movement.text)));
+            let texts = without_amount
+                .iter()
+                .map(|(id, _)| id.as_str())
+                .chain(provided(Some(&whole.movement.text)));
             let text = texts.collect::<Vec<_>>().join(" ");
             let single: BTreeSet<_> = bookings.iter().map(|it| &it.movement.payment).collect();
             let receiver = |it: &Details| Some((it.payment().map(short), short(it.receiver()?)));
@@ -322,7 +330,7 @@ impl Amounts<'_> {
                 instructed: whole.instructed.filter(|_| is_whole),
                 receiver: whole.receiver.filter(|_| is_whole),
                 orders,
-                unpriced,
+                without_amount,
                 siblings,
                 ..whole
             });
@@ -332,7 +340,7 @@ impl Amounts<'_> {
 }
 
 /// An entry as one movement.
-fn whole(entry: &Entry, amount: Decimal) -> Booking {
+fn entry_as_booking(entry: &Entry, amount: Decimal) -> Booking {
     let is_batch = entry.is_batch();
     let only = entry.details().next().filter(|_| !is_batch);
     let movement = Movement {
@@ -346,8 +354,8 @@ fn whole(entry: &Entry, amount: Decimal) -> Booking {
     };
     Booking {
         is_pending: !entry.is_booked(),
-        has_reference: given(entry.acct_svcr_ref.as_deref()).is_some(),
-        instructed: only.and_then(Details::instructed).or(entry.instructed()).and_then(money),
+        has_reference: provided(entry.acct_svcr_ref.as_deref()).is_some(),
+        instructed: only.and_then(Details::instructed).or(entry.instructed()).and_then(parse_money),
         receiver: only.and_then(Details::receiver).map(short),
         is_batch,
         ..movement.into()

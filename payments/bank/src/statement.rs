@@ -1,4 +1,4 @@
-//! The money of a shop as a bank account, for accounting programs.
+//! Exports a shop's ledger as a bank statement (`camt.053` or `camt.054`), for accounting programs.
 
 use std::io::Write;
 
@@ -10,7 +10,7 @@ use warpline_money::{Currency, Msat};
 
 use crate::{
     WriteError,
-    text::{MAX_ID, MAX_TEXT, printable},
+    text::{MAX_ID_CHARS, MAX_TEXT_CHARS, printable},
     xml::Xml,
 };
 
@@ -25,9 +25,9 @@ const PRICE_DECIMALS: u32 = 5;
 pub enum Kind {
     /// A customer has paid.
     Income,
-    /// A customer has paid money that the shop sends on.
+    /// A customer has paid for a remittance, which the shop holds in trust.
     Entrusted,
-    /// The shop has sent a customer's money on, or returned it.
+    /// The shop has forwarded or returned a remittance.
     SentOn,
     /// A customer has money back.
     Refund,
@@ -89,7 +89,7 @@ impl Entry {
         let (name, _) = self.kind.codes();
         let hash = sha256::Hash::hash(format!("{} {}", self.document, self.payment).as_bytes());
         let hash = hash.to_string();
-        format!("{}{}", &name[..1], &hash[..MAX_ID - 3])
+        format!("{}{}", &name[..1], &hash[..MAX_ID_CHARS - 3])
     }
 }
 
@@ -125,7 +125,7 @@ impl Statement {
     pub fn write(&self, output: impl Write) -> Result<(), WriteError> {
         Xml::message(output, "camt.053.001.08", "BkToCstmrStmt", |xml| {
             self.write_header(xml)?;
-            xml.inside("Stmt", |xml| {
+            xml.element("Stmt", |xml| {
                 self.write_account(xml)?;
                 self.write_balance(xml, "OPBD", self.opening, self.since)?;
                 self.write_balance(xml, "CLBD", self.closing(), self.until)?;
@@ -141,7 +141,7 @@ impl Statement {
     pub fn write_notification(&self, output: impl Write) -> Result<(), WriteError> {
         Xml::message(output, "camt.054.001.08", "BkToCstmrDbtCdtNtfctn", |xml| {
             self.write_header(xml)?;
-            xml.inside("Ntfctn", |xml| {
+            xml.element("Ntfctn", |xml| {
                 self.write_account(xml)?;
                 self.write_entries(xml)
             })
@@ -151,7 +151,7 @@ impl Statement {
     fn write_header<W: Write>(&self, xml: &mut Xml<W>) -> Result<(), WriteError> {
         let times = [self.since, self.until, self.created_at];
         let [since, until, created] = times.map(Timestamp::as_second);
-        xml.inside("GrpHdr", |xml| {
+        xml.element("GrpHdr", |xml| {
             xml.text("MsgId", &format!("{since}-{until}-{created}"))?;
             xml.text("CreDtTm", &self.created_at.to_string())
         })
@@ -161,11 +161,11 @@ impl Statement {
         let compact = |time: Timestamp| time.strftime("%Y%m%dT%H%M%S");
         xml.text("Id", &format!("{}-{}", compact(self.since), compact(self.until)))?;
         xml.text("CreDtTm", &self.created_at.to_string())?;
-        xml.inside("FrToDt", |xml| {
+        xml.element("FrToDt", |xml| {
             xml.text("FrDtTm", &self.since.to_string())?;
             xml.text("ToDtTm", &self.until.to_string())
         })?;
-        xml.inside("Acct", |xml| {
+        xml.element("Acct", |xml| {
             match self.account.parse::<iban::Iban>() {
                 Ok(iban) => xml.text("Id/IBAN", iban.electronic_str())?,
                 Err(_) => xml.text("Id/Othr/Id", &printable(&self.account))?,
@@ -183,7 +183,7 @@ impl Statement {
         amount: Decimal,
         at: Timestamp,
     ) -> Result<(), WriteError> {
-        xml.inside("Bal", |xml| {
+        xml.element("Bal", |xml| {
             xml.text("Tp/CdOrPrtry/Cd", code)?;
             self.write_amount(xml, amount, amount < Decimal::ZERO)?;
             xml.text("Dt/Dt", &day(at))
@@ -204,23 +204,23 @@ impl Statement {
         self.entries.iter().try_for_each(|entry| {
             let reference = entry.reference();
             let (name, [domain, family, sub_family]) = entry.kind.codes();
-            xml.inside("Ntry", |xml| {
+            xml.element("Ntry", |xml| {
                 self.write_amount(xml, entry.value, !entry.kind.is_credit())?;
                 xml.text("Sts/Cd", "BOOK")?;
                 xml.text("BookgDt/Dt", &day(entry.at))?;
                 xml.text("ValDt/Dt", &day(entry.at))?;
                 xml.text("AcctSvcrRef", &reference)?;
-                xml.inside("BkTxCd", |xml| {
-                    xml.inside("Domn", |xml| {
+                xml.element("BkTxCd", |xml| {
+                    xml.element("Domn", |xml| {
                         xml.text("Cd", domain)?;
-                        xml.inside("Fmly", |xml| {
+                        xml.element("Fmly", |xml| {
                             xml.text("Cd", family)?;
                             xml.text("SubFmlyCd", sub_family)
                         })
                     })?;
                     xml.text("Prtry/Cd", name)
                 })?;
-                xml.inside("NtryDtls/TxDtls", |xml| self.write_details(xml, entry, &reference))?;
+                xml.element("NtryDtls/TxDtls", |xml| self.write_details(xml, entry, &reference))?;
                 let bitcoin = entry.bitcoin;
                 let text = match bitcoin {
                     Msat::ZERO => name.to_owned(),
@@ -240,17 +240,17 @@ impl Statement {
         entry: &Entry,
         reference: &str,
     ) -> Result<(), WriteError> {
-        xml.inside("Refs", |xml| {
+        xml.element("Refs", |xml| {
             xml.text("AcctSvcrRef", reference)?;
             xml.text("EndToEndId", &entry.document)
         })?;
         self.write_amount(xml, entry.value, !entry.kind.is_credit())?;
-        xml.inside("RmtInf", |xml| {
+        xml.element("RmtInf", |xml| {
             let (name, _) = entry.kind.codes();
             let order = entry.order.as_ref().map(|order| format!("{name} order {order}"));
             for text in [order.as_deref().unwrap_or(name), &entry.payment] {
                 let text: Vec<_> = printable(text).chars().collect();
-                for part in text.chunks(MAX_TEXT) {
+                for part in text.chunks(MAX_TEXT_CHARS) {
                     xml.text("Ustrd", &part.iter().collect::<String>())?;
                 }
             }
@@ -260,12 +260,12 @@ impl Statement {
         if entry.bitcoin == Msat::ZERO {
             return Ok(());
         }
-        xml.inside("RltdPric/Prtry", |xml| {
+        xml.element("RltdPric/Prtry", |xml| {
             xml.text("Tp", "BTC")?;
             xml.price("Pric", entry.per_bitcoin.round_dp(PRICE_DECIMALS), self.currency)
         })?;
         xml.text("RltdQties/Qty/Unit", &entry.bitcoin.in_bitcoin().to_string())?;
-        xml.inside("FinInstrmId/OthrId", |xml| {
+        xml.element("FinInstrmId/OthrId", |xml| {
             xml.text("Id", BITCOIN)?;
             xml.text("Tp/Prtry", "ISO 24165")
         })

@@ -1,26 +1,26 @@
-//! Status reports (`pain.002`, from version 03): the bank accepts or refuses an order, a block of it, or
-//! single payments.
+//! Status reports (`pain.002`, from version 03): the bank accepts or rejects an order (`pain.001`),
+//! a `PmtInf` block of it, or single payments.
 
 use rust_decimal::Decimal;
 use serde::Deserialize;
 
 use crate::{
-    format::{Code, Header, given},
+    format::{Code, Header, provided},
     text::short,
 };
 
 /// The reasons for which a bank refuses a repetition (`ExternalStatusReason1Code`).
-const DUPLICATES: [&str; 8] = ["AM05", "DU01", "DU02", "DU03", "DU04", "DU05", "DUPL", "RF01"];
+const DUPLICATE_CODES: [&str; 8] = ["AM05", "DU01", "DU02", "DU03", "DU04", "DU05", "DUPL", "RF01"];
 
 /// What a bank has decided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// The bank works on it.
+    /// The bank is processing the payment.
     Accepted,
     /// The money has left the account.
     Settled,
     Refused,
-    /// The bank has refused it because it had it before. So the first one can be paid.
+    /// The bank has rejected a duplicate. The original may have been paid.
     Duplicate,
 }
 
@@ -83,24 +83,24 @@ impl Level {
 
     /// The status of this level, and whether the file states one. A missing status or reason is that of the
     /// level above.
-    fn status(&self, above: &Status) -> (Status, bool) {
-        let reason = self.reason().unwrap_or_else(|| above.reason.clone());
+    fn status(&self, parent: &Status) -> (Status, bool) {
+        let reason = self.reason().unwrap_or_else(|| parent.reason.clone());
         let verdict = match self.status.as_deref().map(str::trim) {
             Some("RJCT" | "CANC") => Verdict::Refused,
             Some("ACSC" | "ACCC") => Verdict::Settled,
             Some(_) => Verdict::Accepted,
-            None => above.verdict,
+            None => parent.verdict,
         };
-        let is_repeated = reason.split(' ').any(|word| DUPLICATES.contains(&word));
+        let is_repeated = reason.split(' ').any(|word| DUPLICATE_CODES.contains(&word));
         let verdict =
             if verdict == Verdict::Refused && is_repeated { Verdict::Duplicate } else { verdict };
         let sum = self.sum.as_ref().and_then(|sum| Decimal::from_str_exact(sum.trim()).ok());
         let is_stated = self.status.is_some() || verdict != Verdict::Accepted;
-        (Status { verdict, reason, sum, ..above.clone() }, is_stated)
+        (Status { verdict, reason, sum, ..parent.clone() }, is_stated)
     }
 
     fn id(&self) -> Option<String> {
-        given(self.id.as_deref()).map(short)
+        provided(self.id.as_deref()).map(short)
     }
 }
 
@@ -120,7 +120,7 @@ pub(crate) fn read(message: &Message) -> Vec<Status> {
     for level in &message.blocks {
         let (block, has_block) = level.status(&Status { block: level.id(), ..order.clone() });
         for level in &level.payments {
-            // An empty identifier belongs to no payment. Without one, the status would be that of the block.
+            // Use an empty id for a missing one. `None` would apply the status to the whole block.
             let payment = Some(level.id().unwrap_or_default());
             let (status, is_stated) = level.status(&Status { payment, ..block.clone() });
             statuses.extend(is_stated.then_some(status));

@@ -57,9 +57,9 @@ impl Sighting {
     }
 }
 
-/// What a sighting adds to the earlier ones.
+/// Whether a [`Sighting`] is a new booking or a duplicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Novelty {
+pub(crate) enum DedupResult {
     /// The same kind of file has shown the booking before.
     Known,
     /// Another kind of file has shown the booking before.
@@ -67,12 +67,13 @@ pub(crate) enum Novelty {
     New,
 }
 
-type View = (Source, bool);
+/// The kind of a file, and whether it shows only a batch total.
+type SourceKey = (Source, bool);
 
 /// The bookings of one payment.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
-    seen: BTreeSet<(View, String, String, Decimal)>,
+pub(crate) struct BookingCounter {
+    seen: BTreeSet<(SourceKey, String, String, Decimal)>,
     amounts: BTreeMap<Decimal, Counts>,
 }
 
@@ -81,8 +82,8 @@ pub(crate) struct Tally {
 struct Counts {
     /// The first day of each reference of the bank. A notification can name the evening before the booking.
     days: BTreeMap<String, String>,
-    by_day: BTreeMap<String, BTreeMap<View, usize>>,
-    by_view: BTreeMap<View, usize>,
+    by_day: BTreeMap<String, BTreeMap<SourceKey, usize>>,
+    by_source: BTreeMap<SourceKey, usize>,
     /// The number of bookings with a day.
     dated: usize,
 }
@@ -90,32 +91,32 @@ struct Counts {
 impl Counts {
     /// A sighting without a day can be any of the bookings that other kinds of files show.
     fn total(&self) -> usize {
-        self.by_view.values().copied().fold(self.dated, usize::max)
+        self.by_source.values().copied().fold(self.dated, usize::max)
     }
 }
 
-impl Tally {
-    pub(crate) fn add(&mut self, sighting: &Sighting) -> Novelty {
+impl BookingCounter {
+    pub(crate) fn add(&mut self, sighting: &Sighting) -> DedupResult {
         let Sighting { reference, day, .. } = sighting.clone();
-        let view = (sighting.source, sighting.is_sum);
-        if !self.seen.insert((view, reference.clone(), day.clone(), sighting.booked)) {
-            return Novelty::Known;
+        let source_key = (sighting.source, sighting.is_sum);
+        if !self.seen.insert((source_key, reference.clone(), day.clone(), sighting.booked)) {
+            return DedupResult::Known;
         }
         let counts = self.amounts.entry(sighting.amount).or_default();
         let before = counts.total();
-        *counts.by_view.entry(view).or_default() += 1;
+        *counts.by_source.entry(source_key).or_default() += 1;
         if !day.is_empty() {
             let day = match sighting.has_reference {
                 true => counts.days.entry(reference).or_insert(day).clone(),
                 false => day,
             };
-            let views = counts.by_day.entry(day).or_default();
-            let most = views.values().copied().max().unwrap_or_default();
-            let count = views.entry(view).or_default();
+            let per_source = counts.by_day.entry(day).or_default();
+            let most = per_source.values().copied().max().unwrap_or_default();
+            let count = per_source.entry(source_key).or_default();
             *count += 1;
             counts.dated += usize::from(*count > most);
         }
-        if counts.total() > before { Novelty::New } else { Novelty::Confirmed }
+        if counts.total() > before { DedupResult::New } else { DedupResult::Confirmed }
     }
 
     /// Whether a booking of this amount is known for a day, or for no day.

@@ -7,12 +7,15 @@ use rust_decimal::Decimal;
 use warpline_money::{AmountError, Currency, Price, Unit};
 
 /// The longest identifier in characters.
-pub(crate) const MAX_ID: usize = 35;
+pub(crate) const MAX_ID_CHARS: usize = 35;
 /// The longest text for a receiver in characters.
-pub(crate) const MAX_TEXT: usize = 140;
+pub(crate) const MAX_TEXT_CHARS: usize = 140;
 
 /// Returns an amount of at least zero with all decimals of its currency.
-pub(crate) fn checked(mut amount: Decimal, currency: Currency) -> Result<Decimal, AmountError> {
+pub(crate) fn validate_amount(
+    mut amount: Decimal,
+    currency: Currency,
+) -> Result<Decimal, AmountError> {
     if amount.is_zero() {
         amount.rescale(Unit::Currency(currency).decimals());
         return Ok(amount);
@@ -38,8 +41,8 @@ pub fn latin(text: &str) -> String {
     deunicode::deunicode(text).trim().chars().map(allowed).collect()
 }
 
-/// The start of a text from a file. No text of ISO 20022 that is read here has more than 500 characters.
-/// A longer one would fill the memory if many movements copied it.
+/// Truncates a text from a file to 500 characters, the limit of all ISO 20022 fields that are read
+/// here. A longer one would fill the memory if many movements copied it.
 pub(crate) fn short(text: &str) -> String {
     text.chars().take(500).collect()
 }
@@ -85,7 +88,7 @@ mod tests {
     #[test]
     fn amounts_have_the_decimals_of_their_currency() {
         let text = |amount: &str, currency| {
-            checked(amount.parse().unwrap(), currency).map(|it| it.to_string())
+            validate_amount(amount.parse().unwrap(), currency).map(|it| it.to_string())
         };
         assert_eq!(text("12.5", Currency::EUR), Ok("12.50".to_owned()));
         assert_eq!(text("0", Currency::EUR), Ok("0.00".to_owned()));

@@ -8,7 +8,7 @@ use warpline_money::{AmountError, Currency, Unit};
 
 use crate::{
     account::{AccountError, BankAccount, Number},
-    text::{MAX_ID, MAX_TEXT, checked, is_allowed, latin},
+    text::{MAX_ID_CHARS, MAX_TEXT_CHARS, is_allowed, latin, validate_amount},
 };
 
 /// A payment to a bank account, as people write it.
@@ -67,14 +67,14 @@ pub enum TransferError {
     },
     /// Banks do not forward the identifier of a transfer unchanged.
     #[error(
-        "the identifier `{0}` must have 1 to {MAX_ID} characters: letters without accents, digits, `-`, `.` and `:`"
+        "the identifier `{0}` must have 1 to {MAX_ID_CHARS} characters: letters without accents, digits, `-`, `.` and `:`"
     )]
     Id(String),
     /// Two transfers have the same identifier.
     #[error("the list contains the identifier `{0}` twice: a transfer could be made twice")]
     Repeated(String),
     /// The text for the receiver is too long.
-    #[error("transfer `{0}`: its text has more than {MAX_TEXT} characters")]
+    #[error("transfer `{0}`: its text has more than {MAX_TEXT_CHARS} characters")]
     Text(String),
     /// The list contains no transfers.
     #[error("the list contains no transfers")]
@@ -85,15 +85,15 @@ pub(crate) fn check(transfer: BankTransfer, currency: Currency) -> Result<Checke
     let BankTransfer { id, name, account, amount, bic, text } = transfer;
     // A slash has a meaning in references.
     let is_id = |it| is_allowed(it) && !matches!(it, ' ' | '/');
-    if !(1..=MAX_ID).contains(&id.len()) || !id.chars().all(is_id) {
+    if !(1..=MAX_ID_CHARS).contains(&id.len()) || !id.chars().all(is_id) {
         return Err(TransferError::Id(id));
     }
     let text = latin(&text.unwrap_or_default());
-    if text.len() > MAX_TEXT {
+    if text.len() > MAX_TEXT_CHARS {
         return Err(TransferError::Text(id));
     }
     let (unit, max) = (Unit::Currency(currency), Unit::Currency(currency).decimals());
-    let amount = match checked(amount, currency) {
+    let amount = match validate_amount(amount, currency) {
         Ok(amount) if amount.is_zero() => Err(AmountError::NotPositive),
         // In some countries, 1.000 means a thousand.
         Ok(_) if amount.scale() > max => Err(AmountError::Decimals { unit, max }),

@@ -9,7 +9,7 @@ use quick_xml::{
 use rust_decimal::Decimal;
 use warpline_money::{AmountError, Currency};
 
-use crate::text::checked;
+use crate::text::validate_amount;
 
 /// A file was not written.
 #[derive(Debug, thiserror::Error)]
@@ -45,13 +45,13 @@ impl<W: Write> Xml<W> {
         let schema = format!("urn:iso:std:iso:20022:tech:xsd:{version}");
         let document = BytesStart::new("Document").with_attributes([("xmlns", schema.as_str())]);
         xml.0.write_event(Event::Start(document))?;
-        xml.inside(name, content)?;
+        xml.element(name, content)?;
         xml.0.write_event(Event::End(BytesEnd::new("Document")))?;
         Ok(xml.0.get_mut().flush()?)
     }
 
     /// Writes an element with other elements in it.
-    pub(crate) fn inside(
+    pub(crate) fn element(
         &mut self,
         names: &str,
         content: impl FnOnce(&mut Self) -> Result<(), WriteError>,
@@ -68,7 +68,7 @@ impl<W: Write> Xml<W> {
 
     /// Writes an element with a text.
     pub(crate) fn text(&mut self, names: &str, text: &str) -> Result<(), WriteError> {
-        self.inside(names, |xml| Ok(xml.0.write_event(Event::Text(BytesText::new(text)))?))
+        self.element(names, |xml| Ok(xml.0.write_event(Event::Text(BytesText::new(text)))?))
     }
 
     /// Writes an amount without its sign.
@@ -78,11 +78,8 @@ impl<W: Write> Xml<W> {
         amount: Decimal,
         currency: Currency,
     ) -> Result<(), WriteError> {
-        let amount = checked(amount.abs(), currency).map_err(|problem| WriteError::Amount {
-            amount,
-            currency,
-            problem,
-        })?;
+        let amount = validate_amount(amount.abs(), currency)
+            .map_err(|problem| WriteError::Amount { amount, currency, problem })?;
         self.price(name, amount, currency)
     }
 

@@ -1,4 +1,4 @@
-//! The input and the result of a check.
+//! The input and the result of a bank reconciliation.
 
 use jiff::civil::Date;
 use rust_decimal::Decimal;
@@ -22,7 +22,7 @@ pub struct Ordered {
     pub order: Option<String>,
     /// The bank has refused the payment, so the sum of the order can lack it.
     pub is_refused: bool,
-    /// The sightings that earlier checks have found, in their order.
+    /// The bookings of this payment that earlier checks have seen, in their order.
     pub sightings: Vec<Sighting>,
 }
 
@@ -119,7 +119,7 @@ pub struct Finding {
     /// The account that has got the money, if it is not the ordered one and the money has not come back.
     /// The booking still counts in `change`, because the bank has paid.
     pub other_account: Option<String>,
-    /// Why the bookings are not the whole truth.
+    /// A status or an uncertainty that the bookings do not show.
     pub note: Option<Note>,
 }
 

@@ -1,25 +1,27 @@
 //! Finds the payments to which a booking or a status belongs.
+//!
+//! An order is a `pain.001` message, and a block is one `PmtInf` in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rust_decimal::Decimal;
 use warpline_money::Currency;
 
-use super::{findings::Ordered, progress::Progress};
+use super::{findings::Ordered, progress::PaymentState};
 use crate::{
-    order::{LIST, split_id},
+    order::{LIST_ID_PREFIX, split_id},
     read::{Booking, Money, Movement},
     sepa::is_sepa,
     status::Status,
     text::is_same_account,
 };
 
-/// The start of the identifiers that earlier releases gave to the orders of lists. They contain only the time.
-const TIMED: &str = "transfers-";
+/// The prefix of the order ids of earlier releases, which contain only a timestamp.
+const LEGACY_ID_PREFIX: &str = "transfers-";
 
-/// The payments in a booking.
+/// How a booking is split among the payments.
 #[derive(Default)]
-pub(super) struct Shares {
+pub(super) struct Allocation {
     /// The index of a payment and its amount, with the sign of the booking.
     pub(super) known: Vec<(usize, Decimal)>,
     /// The payments that the booking names, but whose amounts it does not confirm.
@@ -28,7 +30,7 @@ pub(super) struct Shares {
     pub(super) order: Option<String>,
 }
 
-impl Shares {
+impl Allocation {
     pub(super) const fn is_empty(&self) -> bool {
         self.known.is_empty() && self.unclear.is_empty()
     }
@@ -65,12 +67,12 @@ impl<'a> Index<'a> {
         }
     }
 
-    /// Whether a booking names an order or several payments, and not one of the payments.
+    /// Whether a booking is the total of an order or of several payments.
     pub(super) fn is_sum(&self, booking: &Booking) -> bool {
         match &booking.movement.payment {
             Some(id) if self.payment(id).is_some() => false,
             _ => {
-                !booking.unpriced.is_empty()
+                !booking.without_amount.is_empty()
                     || self.order_ids(booking).next().is_some()
                     || booking.movement.order.is_some()
             }
@@ -83,7 +85,7 @@ impl<'a> Index<'a> {
         let Movement { payment, text, .. } = &booking.movement;
         let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !matches!(it, '-' | '.'));
         let others = payment.as_deref().into_iter().chain(words.filter(|it| it.contains('-')));
-        // A credit with the order in its text can be the money for the order, and no return.
+        // A credit that mentions the order can be its funding, and not a return.
         let is_debit = booking.movement.amount < Decimal::ZERO;
         let ids = booking.orders.iter().map(String::as_str).chain(others.filter(move |_| is_debit));
         ids.filter(|id| self.by_order.contains_key(&split_id(id).0))
@@ -104,11 +106,12 @@ impl<'a> Index<'a> {
         )
     }
 
-    /// The payments of the list, if an identifier can be that of an order of an earlier release for it.
-    fn timed_list(&self, id: &str) -> Option<Vec<usize>> {
-        let (_, members) = self.by_order.iter().next().filter(|(it, _)| it.starts_with(LIST))?;
-        let is_timed = self.by_order.len() == 1 && id.to_lowercase().starts_with(TIMED);
-        is_timed.then(|| members.clone())
+    /// All payments of the list, if `id` is a legacy id and only one list is checked.
+    fn legacy_order_members(&self, id: &str) -> Option<Vec<usize>> {
+        let (_, members) =
+            self.by_order.iter().next().filter(|(it, _)| it.starts_with(LIST_ID_PREFIX))?;
+        let is_legacy = self.by_order.len() == 1 && id.to_lowercase().starts_with(LEGACY_ID_PREFIX);
+        is_legacy.then(|| members.clone())
     }
 
     fn sum(&self, payments: &[usize]) -> Decimal {
@@ -116,44 +119,46 @@ impl<'a> Index<'a> {
     }
 
     /// The payments that a status is about.
-    pub(super) fn concerned(&self, status: &Status) -> Vec<usize> {
+    pub(super) fn affected_payments(&self, status: &Status) -> Vec<usize> {
         if let Some(id) = &status.payment {
             return self.payment(id).into_iter().collect();
         }
         let id = status.block.as_ref().unwrap_or(&status.order);
         let has_sum = |list: &Vec<usize>| status.sum.is_none_or(|sum| sum == self.sum(list));
-        self.members(id).or_else(|| self.timed_list(id).filter(has_sum)).unwrap_or_default()
+        self.members(id)
+            .or_else(|| self.legacy_order_members(id).filter(has_sum))
+            .unwrap_or_default()
     }
 
     /// The payments in a booking on an account in `currency`.
-    pub(super) fn shares(
+    pub(super) fn allocation(
         &self,
         currency: Currency,
         booking: &Booking,
-        progress: &[Progress<'_>],
-    ) -> Shares {
+        states: &[PaymentState<'_>],
+    ) -> Allocation {
         let booked = (booking.movement.amount.abs(), currency);
-        let mut shares = match &booking.movement.payment {
+        let mut allocation = match &booking.movement.payment {
             Some(id) if self.payment(id).is_some() => {
-                self.named(id, Some(booked), booking.instructed, booking)
+                self.match_by_id(id, Some(booked), booking.instructed, booking)
             }
-            _ if booking.unpriced.is_empty() => self.of_order(booked, booking, progress),
-            _ => self.listed(booked, booking, progress),
+            _ if booking.without_amount.is_empty() => self.match_by_order(booked, booking, states),
+            _ => self.match_listed_ids(booked, booking, states),
         };
         let is_debit = booking.movement.amount < Decimal::ZERO;
-        shares.known.iter_mut().for_each(|(_, amount)| amount.set_sign_negative(is_debit));
-        shares
+        allocation.known.iter_mut().for_each(|(_, amount)| amount.set_sign_negative(is_debit));
+        allocation
     }
 
-    /// The payment with an identifier.
-    fn named(
+    /// Matches a booking by its `EndToEndId`.
+    fn match_by_id(
         &self,
         id: &str,
         booked: Option<Money>,
         instructed: Option<Money>,
         booking: &Booking,
-    ) -> Shares {
-        let Some(payment) = self.payment(id) else { return Shares::default() };
+    ) -> Allocation {
+        let Some(payment) = self.payment(id) else { return Allocation::default() };
         let [booked, instructed] = [booked, instructed].map(|money| {
             let (amount, currency) = money?;
             (currency == self.payments[payment].currency && !amount.is_zero()).then_some(amount)
@@ -166,13 +171,13 @@ impl<'a> Index<'a> {
             _ => booked.or(instructed),
         };
         match amount {
-            Some(amount) => Shares { known: vec![(payment, amount)], ..Shares::default() },
-            None => Shares { unclear: vec![payment], ..Shares::default() },
+            Some(amount) => Allocation { known: vec![(payment, amount)], ..Allocation::default() },
+            None => Allocation { unclear: vec![payment], ..Allocation::default() },
         }
     }
 
     /// Whether some payments together have the amount of a booking.
-    fn add_up(&self, payments: &[usize], booked: Money, booking: &Booking) -> bool {
+    fn sum_matches(&self, payments: &[usize], booked: Money, booking: &Booking) -> bool {
         let Some(currency) = payments.first().map(|it| self.payments[*it].currency) else {
             return false;
         };
@@ -182,41 +187,52 @@ impl<'a> Index<'a> {
         booked == sum || (booking.instructed == Some(sum) && covers)
     }
 
-    fn whole(&self, payments: Vec<usize>) -> Shares {
+    fn allocate_in_full(&self, payments: Vec<usize>) -> Allocation {
         let known = payments.into_iter().map(|it| (it, self.payments[it].amount)).collect();
-        Shares { known, ..Shares::default() }
+        Allocation { known, ..Allocation::default() }
     }
 
-    /// The payments of a sum that has their identifiers, but not their amounts.
-    fn listed(&self, booked: Money, booking: &Booking, progress: &[Progress<'_>]) -> Shares {
-        let all: Option<Vec<_>> = booking.unpriced.iter().map(|(id, _)| self.payment(id)).collect();
-        if let Some(all) = all.filter(|all| self.add_up(all, booked, booking)) {
-            return self.whole(all);
+    /// Matches a batch that lists the ids of its payments, but not their amounts.
+    fn match_listed_ids(
+        &self,
+        booked: Money,
+        booking: &Booking,
+        states: &[PaymentState<'_>],
+    ) -> Allocation {
+        let all: Option<Vec<_>> =
+            booking.without_amount.iter().map(|(id, _)| self.payment(id)).collect();
+        if let Some(all) = all.filter(|all| self.sum_matches(all, booked, booking)) {
+            return self.allocate_in_full(all);
         }
         // A bank can name just the first payment of an order.
-        let mut shares = self.of_order(booked, booking, progress);
-        if shares.known.is_empty() {
-            for (id, instructed) in &booking.unpriced {
-                let one = self.named(id, None, *instructed, booking);
-                shares.known.extend(one.known);
-                shares.unclear.extend(one.unclear);
+        let mut allocation = self.match_by_order(booked, booking, states);
+        if allocation.known.is_empty() {
+            for (id, instructed) in &booking.without_amount {
+                let one = self.match_by_id(id, None, *instructed, booking);
+                allocation.known.extend(one.known);
+                allocation.unclear.extend(one.unclear);
             }
         }
-        shares
+        allocation
     }
 
     /// The payments of the orders that a booking names, without those that its entry shows singly.
-    fn ordered(&self, booking: &Booking) -> (Vec<usize>, Option<String>) {
+    fn order_members(&self, booking: &Booking) -> (Vec<usize>, Option<String>) {
         let ours: BTreeSet<_> = self.order_ids(booking).collect();
         let (blocks, orders): (Vec<_>, Vec<_>) =
             ours.into_iter().partition(|id| split_id(id).1.is_some());
         let ids = if blocks.is_empty() { orders } else { blocks };
         let mut members: BTreeSet<_> =
             ids.iter().filter_map(|id| self.members(id)).flatten().collect();
-        // With the identifier of another payment, such an order is that of another list.
+        // A legacy id does not match if the booking names an unknown payment, which belongs to
+        // another list.
         if ids.is_empty() && booking.movement.payment.is_none() {
             members.extend(
-                booking.orders.iter().find_map(|id| self.timed_list(id)).unwrap_or_default(),
+                booking
+                    .orders
+                    .iter()
+                    .find_map(|id| self.legacy_order_members(id))
+                    .unwrap_or_default(),
             );
         }
         for payment in booking.siblings.iter().filter_map(|id| self.payment(id)) {
@@ -226,23 +242,28 @@ impl<'a> Index<'a> {
     }
 
     /// The payments of a booking that names only their order.
-    fn of_order(&self, booked: Money, booking: &Booking, progress: &[Progress<'_>]) -> Shares {
-        // Beside a single payment, the rest is a charge.
+    fn match_by_order(
+        &self,
+        booked: Money,
+        booking: &Booking,
+        states: &[PaymentState<'_>],
+    ) -> Allocation {
+        // The remainder of an entry with one payment is a bank charge.
         if !booking.is_batch && !booking.siblings.is_empty() {
-            return Shares::default();
+            return Allocation::default();
         }
-        let (mut members, order) = self.ordered(booking);
+        let (mut members, order) = self.order_members(booking);
         // Orders in two currencies can have one name.
         if members.iter().any(|it| self.payments[*it].currency == booked.1) {
             members.retain(|it| self.payments[*it].currency == booked.1);
         }
         let is_debit = booking.movement.amount < Decimal::ZERO;
         let day = booking.movement.booked_on.map(|day| day.to_string()).unwrap_or_default();
-        let is_refused = |it: usize| progress[it].is_refused();
-        let is_shown_singly = |it: usize| {
+        let is_refused = |it: usize| states[it].is_refused();
+        let is_itemised = |it: usize| {
             let amount = self.payments[it].amount;
             booking.is_batch
-                && progress[it].tally.has(if is_debit { -amount } else { amount }, &day)
+                && states[it].counter.has(if is_debit { -amount } else { amount }, &day)
         };
         let is_receiver = |it: usize| {
             let account = &self.payments[it].account;
@@ -251,35 +272,37 @@ impl<'a> Index<'a> {
                 .as_ref()
                 .map_or(is_debit, |receiver| is_same_account(receiver, account))
         };
-        // If two payments fit, their sum does not.
-        let is_the_one = |it: usize| {
+        // If two payments match, their sum fails the test below. So an ambiguous match is rejected.
+        let is_single_match = |it: usize| {
             !booking.is_batch
                 && order.is_some()
                 && is_receiver(it)
-                && self.add_up(&[it], booked, booking)
+                && self.sum_matches(&[it], booked, booking)
         };
-        let choices: [&dyn Fn(usize) -> bool; 7] = [
+        // The subsets of an order that banks book as one total. The first one with the right sum
+        // wins.
+        let subsets: [&dyn Fn(usize) -> bool; 7] = [
             &|_| true,
             &|it| !is_refused(it) && is_debit,
             &|it| is_refused(it) && !is_debit,
-            &is_the_one,
-            &is_shown_singly,
+            &is_single_match,
+            &is_itemised,
             &|it| booking.is_batch && self.goes_by_sepa(it) && !is_refused(it),
             &|it| booking.is_batch && !self.goes_by_sepa(it) && !is_refused(it),
         ];
-        for is_chosen in choices {
+        for is_chosen in subsets {
             let chosen: Vec<_> = members.iter().copied().filter(|it| is_chosen(*it)).collect();
-            if self.add_up(&chosen, booked, booking) {
-                return self.whole(chosen);
+            if self.sum_matches(&chosen, booked, booking) {
+                return self.allocate_in_full(chosen);
             }
         }
         // The rest of an entry with single payments can be a charge, which is smaller than they are.
         let is_charge = !booking.siblings.is_empty()
             && members.iter().all(|it| booked.0 < self.payments[*it].amount);
         if order.is_none() || is_charge {
-            return Shares::default();
+            return Allocation::default();
         }
         let unclear = members.into_iter().filter(|it| !is_refused(*it)).collect();
-        Shares { known: Vec::new(), unclear, order }
+        Allocation { known: Vec::new(), unclear, order }
     }
 }

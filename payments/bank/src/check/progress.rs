@@ -1,25 +1,25 @@
-//! What is known about one payment during a check.
+//! The state of one payment during a bank reconciliation.
 
 use rust_decimal::Decimal;
 
 use super::findings::{Finding, Note, Ordered, Outcome};
 use crate::{
     status::{Status, Verdict},
-    tally::{Novelty, Sighting, Tally},
+    tally::{BookingCounter, DedupResult, Sighting},
     text::is_same_account,
 };
 
 /// A status of a payment, or an entry that is not booked yet.
-pub(super) struct Notice<'a> {
-    /// When the bank has made the file. One bank writes all times alike, so the texts can be compared.
+pub(super) struct StatusEvent<'a> {
+    /// The creation time of the file. One bank uses one format, so the strings sort by time.
     pub(super) created_at: &'a str,
-    /// The order, if the notice does not name the payment itself.
+    /// The order's id, if the status is for the whole order.
     pub(super) order: Option<&'a String>,
-    /// `None` for an entry.
+    /// `None` for a pending entry of a statement.
     pub(super) status: Option<&'a Status>,
 }
 
-impl Notice<'_> {
+impl StatusEvent<'_> {
     fn verdict(&self) -> Verdict {
         self.status.map_or(Verdict::Accepted, |status| status.verdict)
     }
@@ -33,45 +33,49 @@ impl Notice<'_> {
 #[derive(Default)]
 struct Misdirected {
     account: String,
-    tally: Tally,
+    counter: BookingCounter,
     amount: Decimal,
     /// The day of the first debit. An earlier return belongs to another debit.
     day: String,
 }
 
-pub(super) struct Progress<'a> {
+pub(super) struct PaymentState<'a> {
     payment: &'a Ordered,
-    pub(super) tally: Tally,
+    pub(super) counter: BookingCounter,
     /// What the receiver still has to get.
-    open: Decimal,
+    outstanding: Decimal,
     /// The account from which the money has left.
     payer: Option<&'a str>,
-    pub(super) notices: Vec<Notice<'a>>,
-    /// A debit and a credit that name the payment or its order, but whose amounts do not fit.
-    doubts: [Option<Note>; 2],
+    pub(super) events: Vec<StatusEvent<'a>>,
+    /// A debit that names the payment or its order, but has another amount.
+    mismatched_debit: Option<Note>,
+    /// The same for a credit.
+    mismatched_credit: Option<Note>,
     /// A debit without identifiers whose amount fits.
-    pub(super) suspicion: Option<Note>,
+    pub(super) amount_match: Option<Note>,
     misdirected: Option<Misdirected>,
     /// The day and the amount of each return.
     returns: Vec<(String, Decimal)>,
     finding: Finding,
 }
 
-impl<'a> Progress<'a> {
+impl<'a> PaymentState<'a> {
     pub(super) fn new(payment: &'a Ordered) -> Self {
-        let mut tally = Tally::default();
-        let counted = payment.sightings.iter().filter(|it| tally.add(it) == Novelty::New);
+        let mut counter = BookingCounter::default();
+        let counted = payment.sightings.iter().filter(|it| counter.add(it) == DedupResult::New);
         let mut returns: Vec<_> = counted.map(|it| (it.day.clone(), it.amount)).collect();
-        let open = payment.amount + returns.iter().map(|(_, amount)| amount).sum::<Decimal>();
+        let outstanding =
+            payment.amount + returns.iter().map(|(_, amount)| amount).sum::<Decimal>();
         returns.retain(|(_, amount)| *amount > Decimal::ZERO);
         Self {
             payment,
-            tally,
-            open,
+            counter,
+            outstanding,
             payer: None,
-            notices: Vec::new(),
-            doubts: [None, None],
-            suspicion: None,
+            events: Vec::new(),
+            mismatched_debit: None,
+            mismatched_credit: None,
+            amount_match: None,
             misdirected: None,
             returns,
             finding: Finding::default(),
@@ -95,55 +99,59 @@ impl<'a> Progress<'a> {
             return None;
         }
         self.finding.is_booked = true;
-        let novelty = self.tally.add(&sighting);
-        if novelty == Novelty::New && amount > Decimal::ZERO {
+        let dedup_result = self.counter.add(&sighting);
+        if dedup_result == DedupResult::New && amount > Decimal::ZERO {
             self.returns.push((sighting.day.clone(), amount));
         }
-        if novelty != Novelty::Known {
+        if dedup_result != DedupResult::Known {
             self.finding.sightings.push(sighting);
             self.finding.reason = reason.clone().or(self.finding.reason.take());
         }
-        if novelty != Novelty::New {
+        if dedup_result != DedupResult::New {
             return Some(Outcome::Repeated);
         }
         self.finding.is_new = true;
         self.finding.change += amount;
-        Some(Outcome::of(amount, &mut self.open))
+        Some(Outcome::of(amount, &mut self.outstanding))
     }
 
     /// Notes that a debit went to another account than the ordered one.
-    pub(super) fn misdirect(&mut self, account: &str, sighting: &Sighting) {
+    pub(super) fn record_wrong_account(&mut self, account: &str, sighting: &Sighting) {
         let first = || Misdirected { day: sighting.day.clone(), ..Misdirected::default() };
         let debits = self.misdirected.get_or_insert_with(first);
-        if debits.tally.add(sighting) == Novelty::New {
+        if debits.counter.add(sighting) == DedupResult::New {
             debits.amount -= sighting.amount;
             debits.day = sighting.day.as_str().min(&debits.day).to_owned();
             account.clone_into(&mut debits.account);
         }
     }
 
-    pub(super) fn doubt(&mut self, note: Note) {
+    pub(super) fn record_mismatch(&mut self, note: Note) {
         let is_credit = matches!(note, Note::Unclear { amount, .. } if amount > Decimal::ZERO);
-        self.doubts[usize::from(is_credit)] = Some(note);
+        if is_credit {
+            self.mismatched_credit = Some(note);
+        } else {
+            self.mismatched_debit = Some(note);
+        }
     }
 
     pub(super) fn is_refused(&self) -> bool {
-        self.payment.is_refused || self.notices.iter().any(|it| it.verdict() == Verdict::Refused)
+        self.payment.is_refused || self.events.iter().any(|it| it.verdict() == Verdict::Refused)
     }
 
     /// Whether the bank has neither booked nor refused the payment.
     pub(super) fn is_untouched(&self) -> bool {
-        self.tally.last_day().is_none() && !self.is_refused()
+        self.counter.last_day().is_none() && !self.is_refused()
     }
 
     pub(super) fn finish(mut self) -> Finding {
-        let [debit, credit] = std::mem::take(&mut self.doubts);
-        let note = match self.open > Decimal::ZERO {
+        let (debit, credit) = (self.mismatched_debit.take(), self.mismatched_credit.take());
+        let note = match self.outstanding > Decimal::ZERO {
             true => match self.status() {
                 Some(note @ (Note::Refused { .. } | Note::Settled)) if debit.is_none() => {
                     Some(note)
                 }
-                status => debit.or(self.suspicion.take()).or(status),
+                status => debit.or(self.amount_match.take()).or(status),
             },
             false => credit,
         };
@@ -154,31 +162,30 @@ impl<'a> Progress<'a> {
         Finding { note, other_account: misdirected.map(|it| it.account), ..self.finding }
     }
 
-    /// The bank's last word about a payment that is not paid completely.
+    /// The bank's latest status of a payment that is not fully paid.
     fn status(&self) -> Option<Note> {
-        // Of equal notices, the first one is the most detailed.
+        // Of events with the same time, the first one is the most detailed.
         let last = |verdict| {
-            let notices = self.notices.iter().rev().filter(|it| it.verdict() == verdict);
-            notices.max_by_key(|it| it.created_at)
+            let events = self.events.iter().rev().filter(|it| it.verdict() == verdict);
+            events.max_by_key(|it| it.created_at)
         };
-        let (refusal, booked_on) = (last(Verdict::Refused), self.tally.last_day());
-        let is_current = |notice: &&Notice<'_>| {
+        let (refusal, booked_on) = (last(Verdict::Refused), self.counter.last_day());
+        let is_current = |event: &&StatusEvent<'_>| {
             // A bank accepts an order also if it refuses some payments in it.
-            let overrules = |refusal: &Notice<'_>| {
-                notice.created_at > refusal.created_at
-                    && notice.order != refusal.status.map(|it| &it.order)
+            let overrules = |refusal: &StatusEvent<'_>| {
+                event.created_at > refusal.created_at
+                    && event.order != refusal.status.map(|it| &it.order)
             };
-            let day = notice.created_at.get(..10).unwrap_or_default();
+            let day = event.created_at.get(..10).unwrap_or_default();
             refusal.is_none_or(overrules) && booked_on.is_none_or(|booked_on| day > booked_on)
         };
-        let has =
-            |verdict| self.notices.iter().filter(is_current).any(|it| it.verdict() == verdict);
+        let has = |verdict| self.events.iter().filter(is_current).any(|it| it.verdict() == verdict);
         let duplicate = last(Verdict::Duplicate).filter(is_current);
         match (duplicate, refusal) {
             _ if booked_on.is_none() && has(Verdict::Settled) => Some(Note::Settled),
-            (Some(notice), _) => Some(Note::Duplicate { reason: notice.reason() }),
+            (Some(event), _) => Some(Note::Duplicate { reason: event.reason() }),
             _ if has(Verdict::Accepted) => Some(Note::Pending),
-            (None, refusal) => refusal.map(|notice| Note::Refused { reason: notice.reason() }),
+            (None, refusal) => refusal.map(|event| Note::Refused { reason: event.reason() }),
         }
     }
 }

@@ -2,46 +2,47 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{findings::Ordered, index::Shares};
+use super::{findings::Ordered, index::Allocation};
 use crate::read::Booking;
 
 /// The payments of a debit that went to other accounts than ordered, with these accounts.
 pub(super) fn other_accounts<'b>(
     booking: &'b Booking,
-    shares: &Shares,
+    allocation: &Allocation,
     payments: &[Ordered],
 ) -> BTreeMap<usize, &'b str> {
-    let (mut named, mut nameless) = (BTreeMap::new(), BTreeMap::new());
+    let (mut named, mut unidentified) = (BTreeMap::new(), BTreeMap::new());
     let own = booking.receiver.as_ref().map(|account| (&booking.movement.payment, account));
     for (id, account) in booking.receivers.iter().map(|(id, it)| (id, it)).chain(own) {
         match id {
             Some(id) => named.insert(id.to_lowercase(), account.as_str()),
-            None => nameless.insert(compact(account), account.as_str()),
+            None => unidentified.insert(normalize(account), account.as_str()),
         };
     }
     let ordered: BTreeSet<_> =
-        shares.known.iter().map(|(at, _)| compact(&payments[*at].account)).collect();
-    // Receivers without identifiers prove something only if the booking shows one for each payment.
-    let stranger = nameless.iter().find(|(it, _)| is_iban(it) && !ordered.contains(*it));
-    let stranger = stranger.filter(|_| booking.receivers.len() >= shares.known.len());
-    let only = booking.receiver.as_deref().filter(|_| shares.known.len() == 1);
+        allocation.known.iter().map(|(at, _)| normalize(&payments[*at].account)).collect();
+    // Creditor accounts without payment ids are evidence only if the booking has one for each
+    // payment.
+    let unexpected = unidentified.iter().find(|(it, _)| is_iban(it) && !ordered.contains(*it));
+    let unexpected = unexpected.filter(|_| booking.receivers.len() >= allocation.known.len());
+    let only = booking.receiver.as_deref().filter(|_| allocation.known.len() == 1);
     let other = |at: usize| {
         let Ordered { id, account, .. } = &payments[at];
-        let unmatched = stranger.filter(|_| !nameless.contains_key(&compact(account)));
+        let unmatched = unexpected.filter(|_| !unidentified.contains_key(&normalize(account)));
         let shown = named.get(&id.to_lowercase()).copied().or(only);
         let shown = shown.or(unmatched.map(|(_, it)| *it))?;
         differ(shown, account).then_some((at, shown))
     };
-    shares.known.iter().filter_map(|(at, _)| other(*at)).collect()
+    allocation.known.iter().filter_map(|(at, _)| other(*at)).collect()
 }
 
-fn compact(account: &str) -> String {
+fn normalize(account: &str) -> String {
     account.chars().filter(char::is_ascii_alphanumeric).map(|it| it.to_ascii_uppercase()).collect()
 }
 
 /// Whether a number has the form of an IBAN, and no hidden digits.
 fn is_iban(account: &str) -> bool {
-    let number = compact(account);
+    let number = normalize(account);
     matches!(number.as_bytes(), [b'A'..=b'Z', b'A'..=b'Z', b'0'..=b'9', b'0'..=b'9', ..])
         && number.len() >= 15
         && !number.contains("XXXX")
@@ -52,11 +53,11 @@ fn is_iban(account: &str) -> bool {
 /// or its own code, or hide digits.
 fn differ(one: &str, other: &str) -> bool {
     let is_within = |national: &str, iban: &str| {
-        let (iban, mut parts) = (compact(iban), national.split(|it: char| !it.is_ascii_digit()));
+        let (iban, mut parts) = (normalize(iban), national.split(|it: char| !it.is_ascii_digit()));
         parts.all(|part| iban.contains(part.trim_start_matches('0')))
     };
     match (is_iban(one), is_iban(other)) {
-        (true, true) => compact(one) != compact(other),
+        (true, true) => normalize(one) != normalize(other),
         (true, false) => !is_within(other, one),
         (false, true) => !is_within(one, other),
         (false, false) => {
