@@ -1,4 +1,4 @@
-//! A node of the chain, and the gate's own account on it.
+//! A node of the chain, and the paywall's own account on it.
 
 use std::time::{Duration, Instant};
 
@@ -24,15 +24,15 @@ sol! {
 }
 
 /// How long a transaction can wait for its block.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// The time between two checks of its fee.
-const FEE_CHECK: Duration = Duration::from_secs(3);
-/// The most channels in one question.
-pub(crate) const MAX_CHANNELS: usize = 100;
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often a pending transaction is considered for a fee bump.
+const FEE_BUMP_INTERVAL: Duration = Duration::from_secs(3);
+/// The most channels in one contract call.
+pub(crate) const MAX_CHANNELS_PER_CALL: usize = 100;
 
 /// A node of the chain, and an account that pays for transactions. Cheap to clone.
 ///
-/// All methods wait for the node. Call them on a thread that can wait.
+/// All methods block until the node answers.
 #[derive(Clone, Debug)]
 pub struct Chain {
     node: ChainNode,
@@ -60,14 +60,14 @@ pub enum ChainError {
 
 /// What the chain knows about a channel. Amounts are in the token's smallest unit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct OnChain {
+pub(crate) struct OnChainState {
     /// All deposits, less what the payer got back.
     pub(crate) balance: u128,
     /// What the seller has claimed.
     pub(crate) claimed: u128,
-    /// What the payer wants to withdraw.
+    /// The amount of the payer's pending withdrawal.
     pub(crate) leaving: u128,
-    /// When the payer has announced that, in Unix seconds; 0 if not.
+    /// When the payer initiated the withdrawal, in Unix seconds; 0 without one.
     pub(crate) leaving_since: u64,
     /// The number of refunds.
     pub(crate) refunds: u64,
@@ -94,13 +94,14 @@ impl Chain {
         Ok(Self { node, id, key, has_channels: true })
     }
 
-    /// A chain that lacks the contracts. Its gate takes only signed transfers.
+    /// Connects to a chain without the channel contracts. The paywall then accepts only signed
+    /// transfers.
     #[doc(hidden)]
     pub fn without_channels(node: ChainNode, key: Key) -> Result<Self, ChainError> {
         Ok(Self { id: node.chain_id()?, node, key, has_channels: false })
     }
 
-    /// The number of the chain.
+    /// The chain id.
     pub const fn id(&self) -> u64 {
         self.id
     }
@@ -125,11 +126,11 @@ impl Chain {
 
     /// Reads the state of channels. Deposits and claims count when they are final. A withdrawal counts at once, because its
     /// delay also runs while finality pauses.
-    pub(crate) fn look(&self, ids: &[B256]) -> Result<Vec<OnChain>, ChainError> {
+    pub(crate) fn channel_states(&self, ids: &[B256]) -> Result<Vec<OnChainState>, ChainError> {
         let (finalized, latest) = (self.node.newest()?.hash, self.node.latest()?.hash);
-        let mut found = self.states(ids, finalized)?;
+        let mut found = self.states_at(ids, finalized)?;
         if latest != finalized {
-            for (state, later) in found.iter_mut().zip(self.states(ids, latest)?) {
+            for (state, later) in found.iter_mut().zip(self.states_at(ids, latest)?) {
                 state.balance = state.balance.min(later.balance);
                 if later.leaving > state.leaving {
                     (state.leaving, state.leaving_since) = (later.leaving, later.leaving_since);
@@ -139,9 +140,9 @@ impl Chain {
         Ok(found)
     }
 
-    fn states(&self, ids: &[B256], at: B256) -> Result<Vec<OnChain>, ChainError> {
+    fn states_at(&self, ids: &[B256], at: B256) -> Result<Vec<OnChainState>, ChainError> {
         let mut found = Vec::with_capacity(ids.len());
-        for ids in ids.chunks(MAX_CHANNELS) {
+        for ids in ids.chunks(MAX_CHANNELS_PER_CALL) {
             let calls = ids.iter().flat_map(|&id| {
                 [
                     channelsCall { channelId: id }.abi_encode(),
@@ -157,7 +158,7 @@ impl Chain {
                 };
                 let channel = decode::<channelsCall>(channel)?;
                 let withdrawal = decode::<pendingWithdrawalsCall>(withdrawal)?;
-                found.push(OnChain {
+                found.push(OnChainState {
                     balance: channel.balance,
                     claimed: channel.totalClaimed,
                     leaving: withdrawal.amount,
@@ -182,7 +183,7 @@ impl Chain {
             .transpose()
     }
 
-    /// The same account as the payer of strangers' fees.
+    /// Uses this account to sponsor the gas of anonymous payers.
     #[doc(hidden)]
     pub fn sponsor(&self, store: Store, clock: Clock, budget: Option<Msat>) -> Sponsor {
         Sponsor::new(store, clock, (self.node.clone(), self.id), self.key, budget)
@@ -200,33 +201,34 @@ impl Chain {
     /// nothing if the call would fail.
     pub(crate) fn send(&self, call: &impl SolCall) -> Result<Receipt, ChainError> {
         let input = Bytes::from(call.abi_encode());
-        let (mut versions, start) = (Vec::new(), Instant::now());
-        let note = |it: &SignedTransaction| {
-            versions.push(it.clone());
+        let (mut attempts, start) = (Vec::new(), Instant::now());
+        let record = |it: &SignedTransaction| {
+            attempts.push(it.clone());
             Ok::<_, ChainNodeError>(())
         };
         let mut newest =
-            self.node.send_after(&self.key, CHANNELS_ADDRESS, U256::ZERO, input, note)?;
+            self.node.send_after(&self.key, CHANNELS_ADDRESS, U256::ZERO, input, record)?;
 
-        while start.elapsed() < PATIENCE {
-            for version in &versions {
+        while start.elapsed() < CONFIRMATION_TIMEOUT {
+            for attempt in &attempts {
                 match self.node.wait(
-                    version.hash,
-                    if version.hash == newest { FEE_CHECK } else { Duration::ZERO },
+                    attempt.hash,
+                    if attempt.hash == newest { FEE_BUMP_INTERVAL } else { Duration::ZERO },
                 )? {
                     Some(receipt) if receipt.has_succeeded() => return Ok(receipt),
-                    Some(_) => return Err(ChainError::Failed(version.hash)),
+                    Some(_) => return Err(ChainError::Failed(attempt.hash)),
                     None => {}
                 }
             }
-            // A claim that waits would hold up all later transactions of the account, so it pays what a new one would.
+            // Bump the fee to the current price, because a stuck claim blocks all later nonces of
+            // the account.
             let limit = self.node.funds(self.key.address)?;
             if let Bid::Higher(new) =
-                self.node.outbid(&self.key, &versions[versions.len() - 1], limit)?
+                self.node.outbid(&self.key, &attempts[attempts.len() - 1], limit)?
                 && let Ok(hash) = self.node.submit(&new)
             {
                 newest = hash;
-                versions.push(new);
+                attempts.push(new);
             }
         }
         Err(ChainError::Waiting(newest))

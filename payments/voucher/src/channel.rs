@@ -1,6 +1,6 @@
 //! What the seller knows about a channel, and the rules for new vouchers.
 //!
-//! These totals never cross:
+//! These totals keep their order:
 //!
 //! ```text
 //! claimed  ≤  charged  ≤  signed  ≤  covered
@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use warpline_contracts::SAT_ADDRESS;
 use warpline_money::Msat;
 
-use crate::{abi::ChannelConfig, chain::OnChain};
+use crate::{abi::ChannelConfig, chain::OnChainState};
 
-const CROSSED: &str = "expected claimed <= charged <= signed";
+const ORDER_VIOLATION: &str = "expected claimed <= charged <= signed";
 
 /// A channel. Amounts are in the token's smallest unit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,19 +28,19 @@ pub(crate) struct Channel {
     /// The signature of the newest voucher. Empty before the first.
     pub(crate) signature: Bytes,
     /// The state on the chain, and when it was read in Unix seconds.
-    pub(crate) on_chain: OnChain,
+    pub(crate) on_chain: OnChainState,
     pub(crate) seen_at: u64,
     /// When the oldest unclaimed request was paid, in Unix seconds.
     pub(crate) owed_since: u64,
-    /// The part of the balance that is on its way back to the payer.
+    /// The part of the balance that an unconfirmed refund returns to the payer.
     #[serde(skip)]
-    pub(crate) returning: u128,
+    pub(crate) pending_refund: u128,
 }
 
 /// Why a voucher is not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
-    /// It is not over the next total.
+pub(crate) enum RejectedVoucher {
+    /// Its cumulative amount is not the charged total plus the price.
     WrongTotal,
     /// The channel does not cover it.
     NotCovered,
@@ -48,71 +48,82 @@ pub(crate) enum Refusal {
 
 impl Channel {
     /// A channel without known vouchers. It continues after the claimed total.
-    pub(crate) fn new(config: ChannelConfig, on_chain: OnChain, now: u64) -> Self {
+    pub(crate) fn new(config: ChannelConfig, on_chain: OnChainState, now: u64) -> Self {
         let (charged, signature) = (on_chain.claimed, Bytes::new());
         let (signed, seen_at, owed_since) = (charged, now, now);
-        Self { config, charged, signed, signature, on_chain, seen_at, owed_since, returning: 0 }
+        Self {
+            config,
+            charged,
+            signed,
+            signature,
+            on_chain,
+            seen_at,
+            owed_since,
+            pending_refund: 0,
+        }
     }
 
-    /// Takes a voucher over `total` for a request that costs `amount`. Its signature was checked.
+    /// Accepts a voucher with the cumulative amount `total`, for a request that costs `amount`. The
+    /// caller has verified its signature.
     pub(crate) fn charge(
         &mut self,
         total: u128,
         signature: Bytes,
         amount: u128,
         now: u64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RejectedVoucher> {
         if Some(total) != self.charged.checked_add(amount) {
-            return Err(Refusal::WrongTotal);
+            return Err(RejectedVoucher::WrongTotal);
         }
         if total > self.covered() {
-            return Err(Refusal::NotCovered);
+            return Err(RejectedVoucher::NotCovered);
         }
         if self.unclaimed() == 0 {
             self.owed_since = now;
         }
         self.charged = total;
-        // After an unanswered request, the old voucher can be over more.
+        // After a reversed charge, the stored voucher can have a higher total. Keep the higher one.
         if total >= self.signed {
             (self.signed, self.signature) = (total, signature);
         }
-        self.check();
+        self.check_invariants();
         Ok(())
     }
 
-    /// Gives the price of a request back, unless it was claimed already. Returns what the payer gets.
-    pub(crate) fn give_back(&mut self, amount: u128) -> u128 {
+    /// Reverses a charge, as far as it is unclaimed. Returns the reversed amount.
+    pub(crate) fn uncharge(&mut self, amount: u128) -> u128 {
         let returned = amount.min(self.unclaimed());
         self.charged -= returned;
-        self.check();
+        self.check_invariants();
         returned
     }
 
-    /// Takes in what the chain says. Claims cannot be undone.
-    pub(crate) fn update(&mut self, on_chain: OnChain, now: u64) {
+    /// Applies the on-chain state. Claims cannot be undone.
+    pub(crate) fn update(&mut self, on_chain: OnChainState, now: u64) {
         (self.on_chain, self.seen_at) = (on_chain, now);
         self.charged = self.charged.max(on_chain.claimed);
         if self.signed < self.charged {
-            // The seller has lost vouchers.
+            // The chain knows a higher voucher than the database, for example after a restore from
+            // a backup.
             (self.signed, self.signature) = (self.charged, Bytes::new());
         }
-        self.check();
+        self.check_invariants();
     }
 
-    /// An amount of this channel in bitcoin; `None` in issued money.
+    /// An amount of this channel in bitcoin; `None` in stablecoins.
     pub(crate) fn in_bitcoin(&self, units: u128) -> Option<Msat> {
         (self.config.token == SAT_ADDRESS).then(|| Msat::new(units.try_into().unwrap_or(u64::MAX)))
     }
 
     /// The total up to which the payer cannot take the money back.
     pub(crate) fn covered(&self) -> u128 {
-        let OnChain { balance, leaving, .. } = self.on_chain;
-        balance.saturating_sub(leaving).saturating_sub(self.returning)
+        let OnChainState { balance, leaving, .. } = self.on_chain;
+        balance.saturating_sub(leaving).saturating_sub(self.pending_refund)
     }
 
     /// The part of the deposit that the payer has not spent.
     pub(crate) fn unused(&self) -> u128 {
-        self.on_chain.balance.saturating_sub(self.returning).saturating_sub(self.charged)
+        self.on_chain.balance.saturating_sub(self.pending_refund).saturating_sub(self.charged)
     }
 
     /// What the payer owes beyond the claimed total.
@@ -120,11 +131,12 @@ impl Channel {
         self.charged.saturating_sub(self.on_chain.claimed)
     }
 
-    /// Reads a stored channel. Crossed totals are damage, and must not reach [`Self::check`].
+    /// Decodes a stored channel. Totals out of order are corruption, which must not reach the
+    /// assertion in [`Self::check_invariants`].
     pub(crate) fn decode(entry: &[u8]) -> serde_json::Result<Self> {
         let channel: Self = serde_json::from_slice(entry)?;
         if !channel.is_ordered() {
-            return Err(serde::de::Error::custom(format!("{CROSSED}: {channel:?}")));
+            return Err(serde::de::Error::custom(format!("{ORDER_VIOLATION}: {channel:?}")));
         }
         Ok(channel)
     }
@@ -134,8 +146,8 @@ impl Channel {
     }
 
     /// Each change keeps the order for all arguments, so only a bug fails here.
-    fn check(&self) {
-        assert!(self.is_ordered(), "{CROSSED}: {self:?}");
+    fn check_invariants(&self) {
+        assert!(self.is_ordered(), "{ORDER_VIOLATION}: {self:?}");
     }
 }
 
@@ -155,7 +167,7 @@ mod tests {
             withdrawDelay: Uint::from(900),
             salt: B256::ZERO,
         };
-        Channel::new(config, OnChain { balance, claimed, ..OnChain::default() }, 0)
+        Channel::new(config, OnChainState { balance, claimed, ..OnChainState::default() }, 0)
     }
 
     fn signature(number: u8) -> Bytes {
@@ -168,7 +180,7 @@ mod tests {
         channel.charge(10, signature(1), 10, 0).unwrap();
         channel.charge(20, signature(2), 10, 0).unwrap();
         // The first request fails after the second was paid.
-        channel.give_back(10);
+        channel.uncharge(10);
         assert_eq!((channel.charged, channel.signed), (10, 20));
         // The seller keeps the voucher over the larger total, which covers both.
         channel.charge(15, signature(3), 5, 0).unwrap();
@@ -179,8 +191,8 @@ mod tests {
     fn claims_are_not_given_back() {
         let mut channel = channel(100, 0);
         channel.charge(10, signature(1), 10, 0).unwrap();
-        channel.update(OnChain { claimed: 10, ..channel.on_chain }, 1);
-        channel.give_back(10);
+        channel.update(OnChainState { claimed: 10, ..channel.on_chain }, 1);
+        channel.uncharge(10);
         assert_eq!((channel.charged, channel.unclaimed()), (10, 0));
     }
 
@@ -189,9 +201,9 @@ mod tests {
         let mut channel = channel(100, 0);
         channel.charge(10, signature(1), 10, 0).unwrap();
         // An old database does not know the vouchers of these claims.
-        channel.update(OnChain { claimed: 30, ..channel.on_chain }, 1);
+        channel.update(OnChainState { claimed: 30, ..channel.on_chain }, 1);
         assert!(channel.signature.is_empty(), "it would not fit to the total");
-        assert_eq!(channel.charge(20, signature(2), 10, 1), Err(Refusal::WrongTotal));
+        assert_eq!(channel.charge(20, signature(2), 10, 1), Err(RejectedVoucher::WrongTotal));
         channel.charge(40, signature(2), 10, 1).unwrap();
     }
 
@@ -199,10 +211,13 @@ mod tests {
     fn announced_withdrawals_and_refunds_cannot_be_spent() {
         let mut channel = channel(100, 0);
         channel.on_chain.leaving = 50;
-        channel.returning = 20;
-        assert_eq!(channel.charge(31, signature(1), 31, 0), Err(Refusal::NotCovered));
+        channel.pending_refund = 20;
+        assert_eq!(channel.charge(31, signature(1), 31, 0), Err(RejectedVoucher::NotCovered));
         channel.charge(30, signature(1), 30, 0).unwrap();
-        assert_eq!(channel.charge(u128::MAX, signature(1), u128::MAX, 0), Err(Refusal::WrongTotal));
+        assert_eq!(
+            channel.charge(u128::MAX, signature(1), u128::MAX, 0),
+            Err(RejectedVoucher::WrongTotal)
+        );
     }
 
     #[test]
@@ -214,9 +229,9 @@ mod tests {
                 let mut next = [(); 4].map(|()| channel.clone());
                 let _ =
                     next[0].charge(channel.charged.wrapping_add(amount), Bytes::new(), amount, 0);
-                next[1].give_back(amount);
-                next[2].update(OnChain { claimed: amount, ..channel.on_chain }, 0);
-                next[3].update(OnChain { balance: amount, ..channel.on_chain }, 0);
+                next[1].uncharge(amount);
+                next[2].update(OnChainState { claimed: amount, ..channel.on_chain }, 0);
+                next[3].update(OnChainState { balance: amount, ..channel.on_chain }, 0);
                 next.iter().for_each(|channel| explore(channel, steps));
             }
         }

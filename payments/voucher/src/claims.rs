@@ -1,17 +1,22 @@
-//! Signed claims, which anybody can send to the chain.
+//! Pre-signed claims, which any account can submit to the chain.
 //!
-//! The seller writes them to a file again and again. A watcher on another machine reads the file, and
-//! claims if a payer wants to withdraw while the seller does not run. It needs coins for the fee, but
-//! not the seller's key.
+//! The seller exports them to a file periodically. A watchtower on another machine reads the file,
+//! and claims if a payer starts a withdrawal while the seller is offline. It needs coins for gas,
+//! but not the seller's key.
 
-use std::{collections::BTreeSet, fs, io, num::NonZeroU32, path::Path};
+use std::{
+    collections::BTreeSet,
+    io::{self, Write as _},
+    num::NonZeroU32,
+    path::Path,
+};
 
 use alloy_primitives::Bytes;
 use alloy_sol_types::{SolCall as _, SolStruct as _};
 use serde::{Deserialize, Serialize};
 use warpline_coin::Receipt;
 use warpline_contracts::SAT_ADDRESS;
-use warpline_format::Newer;
+use warpline_format::{Newer, disk};
 use warpline_limits::FileLimit;
 use warpline_primitives::Key;
 
@@ -21,7 +26,7 @@ use crate::{
         Channels::{claimWithSignatureCall, multicallCall, settleCall},
         ClaimBatch, ClaimEntry, ClaimedVoucher, VoucherClaim, domain,
     },
-    chain::{MAX_CHANNELS, OnChain},
+    chain::{MAX_CHANNELS_PER_CALL, OnChainState},
     channel::Channel,
 };
 
@@ -65,7 +70,7 @@ pub enum ClaimsError {
 impl Claims {
     /// Signs claims for all that the payers of `channels` owe.
     pub(crate) fn sign(channels: &[Channel], chain_id: u64, key: &Key) -> Self {
-        let batches = channels.chunks(MAX_CHANNELS);
+        let batches = channels.chunks(MAX_CHANNELS_PER_CALL);
         Self { chain_id, calls: batches.map(|batch| sign(batch, chain_id, key)).collect() }
     }
 
@@ -89,7 +94,8 @@ impl Claims {
         Ok(serde_json::from_str(&file)?)
     }
 
-    /// Replaces the file at `path`.
+    /// Replaces the file at `path` atomically, with fsync. Otherwise, a power failure could leave
+    /// the watchtower an empty file just when the seller is offline.
     ///
     /// # Errors
     /// Fails if the file cannot be written, or has a newer format.
@@ -97,9 +103,7 @@ impl Claims {
         Self::check_version(path).map_err(io::Error::other)?;
         let mut file = serde_json::to_value(self)?;
         file["version"] = VERSION.into();
-        let new = path.with_extension("new");
-        fs::write(&new, file.to_string())?;
-        fs::rename(new, path)
+        disk::replace(path, |new| new.write_all(file.to_string().as_bytes()))
     }
 
     /// Claims everything, and sends it to the seller. Returns the transactions. Channels whose vouchers
@@ -116,7 +120,7 @@ impl Claims {
     /// # Errors
     /// The errors of [`send`](Self::send).
     pub fn send_before_withdrawals(&self, chain: &Chain) -> Result<Vec<Receipt>, ClaimsError> {
-        self.send_if(chain, |owed, leaving| owed > 0 && leaving > 0)
+        self.send_if(chain, |owed, withdrawing| owed > 0 && withdrawing > 0)
     }
 
     /// Sends the calls in which `is_due` is true for a channel: for what it owes, and for what its payer
@@ -132,19 +136,20 @@ impl Claims {
         let mut receipts = Vec::new();
         for encoded in &self.calls {
             let call = claimWithSignatureCall::abi_decode(encoded)?;
-            let rows = &call.voucherClaims;
-            let ids: Vec<_> = rows.iter().map(|row| row.voucher.channel.id(chain.id())).collect();
-            let owed = |row: &VoucherClaim, state: &OnChain| {
-                row.totalClaimed.min(state.balance).saturating_sub(state.claimed)
+            let claims = &call.voucherClaims;
+            let ids: Vec<_> =
+                claims.iter().map(|claim| claim.voucher.channel.id(chain.id())).collect();
+            let owed = |claim: &VoucherClaim, state: &OnChainState| {
+                claim.totalClaimed.min(state.balance).saturating_sub(state.claimed)
             };
-            let states = chain.look(&ids)?;
-            let mut states = rows.iter().zip(&states);
-            if !states.any(|(row, state)| is_due(owed(row, state), state.leaving)) {
+            let states = chain.channel_states(&ids)?;
+            let mut states = claims.iter().zip(&states);
+            if !states.any(|(claim, state)| is_due(owed(claim, state), state.leaving)) {
                 continue;
             }
             let accounts =
-                rows.iter().map(|it| (it.voucher.channel.receiver, it.voucher.channel.token));
-            let (bitcoin, issued): (BTreeSet<_>, _) =
+                claims.iter().map(|it| (it.voucher.channel.receiver, it.voucher.channel.token));
+            let (bitcoin, stablecoins): (BTreeSet<_>, _) =
                 accounts.partition(|(_, token)| *token == SAT_ADDRESS);
             let settles = bitcoin
                 .into_iter()
@@ -152,8 +157,9 @@ impl Claims {
             receipts.push(chain.send(&multicallCall {
                 data: [encoded.clone()].into_iter().chain(settles).collect(),
             })?);
-            // An issuer can stop this transfer. The claim must stand then, because the payers could withdraw.
-            for (receiver, token) in issued {
+            // Stablecoins settle in a transaction of their own. Their issuer can block the
+            // transfer, and a revert must not undo the claim: the payers could then withdraw.
+            for (receiver, token) in stablecoins {
                 match chain.settle(receiver, token) {
                     Ok(receipt) => receipts.extend(receipt),
                     Err(error) => {
@@ -183,13 +189,13 @@ fn sign(channels: &[Channel], chain_id: u64, key: &Key) -> Bytes {
     let batch = ClaimBatch { claims: channels.iter().map(entry).collect() };
     let signature = key.sign_hash(batch.eip712_signing_hash(&domain(chain_id)));
     let call = claimWithSignatureCall {
-        voucherClaims: channels.iter().map(row).collect(),
+        voucherClaims: channels.iter().map(voucher_claim).collect(),
         authorizerSignature: Bytes::copy_from_slice(&signature.as_bytes()),
     };
     call.abi_encode().into()
 }
 
-pub(crate) fn row(channel: &Channel) -> VoucherClaim {
+pub(crate) fn voucher_claim(channel: &Channel) -> VoucherClaim {
     VoucherClaim {
         voucher: ClaimedVoucher {
             channel: channel.config.clone(),

@@ -11,7 +11,7 @@ use warpline_till::{
 };
 
 use crate::{
-    message::{Envelope, Exact, Problem, Transfer},
+    message::{Envelope, Exact, PaymentError, Transfer},
     offers::Prices,
 };
 
@@ -33,12 +33,13 @@ pub(crate) fn transfer(payment: Envelope<Exact>) -> Option<SignedTransfer> {
     })
 }
 
-/// Checks a transfer, which leaves after the service has answered. A signed amount cannot shrink, so an answer costs all or nothing.
+/// Verifies and reserves a signed transfer (EIP-3009). It is submitted after the service has
+/// responded. The signed amount is fixed, so a request costs all of it or nothing.
 pub(crate) async fn hold(
     sponsor: &Sponsor,
     prices: &Prices,
     payment: Envelope<Exact>,
-) -> Result<Hold, Problem> {
+) -> Result<Hold, PaymentError> {
     let amount = payment.accepted.amount;
     let is_offered = |it: &SignedTransfer| {
         it.value == U256::from(amount)
@@ -46,19 +47,19 @@ pub(crate) async fn hold(
                 .cost(it.token, it.to)
                 .is_some_and(|it| prices.has_exact(it) && amount >= it.least)
     };
-    reserve(sponsor, prices, transfer(payment).filter(is_offered).ok_or(Problem::Terms)?).await
+    reserve(sponsor, prices, transfer(payment).filter(is_offered).ok_or(PaymentError::Terms)?).await
 }
 
-/// Does [`hold`] for a transfer whose terms the gate has accepted.
+/// As [`hold`], for a transfer whose terms the paywall has checked already.
 pub(crate) async fn reserve(
     sponsor: &Sponsor,
     prices: &Prices,
     transfer: SignedTransfer,
-) -> Result<Hold, Problem> {
+) -> Result<Hold, PaymentError> {
     let (SignedTransfer { token, from, to, .. }, value) =
         (transfer.clone(), transfer.value.saturating_to::<u128>());
     let (reserved, prices) =
-        (sponsor.reserve(transfer).await.map_err(Problem::Transfer)?, prices.clone());
+        (sponsor.reserve(transfer).await.map_err(PaymentError::Transfer)?, prices.clone());
     let income = (token == SAT_ADDRESS)
         .then(|| (Msat::new(value.try_into().unwrap_or(u64::MAX)), to == sponsor.account()));
     Ok(Hold::new(Some(token), value, async move |used| {
@@ -69,7 +70,7 @@ pub(crate) async fn reserve(
             Ok(transaction) => {
                 Ok(prices.offer.receipt(from, Some((transaction, value)), &json!({})))
             }
-            Err(cause) => Err(prices.refuse(Problem::Transfer(cause), None)),
+            Err(cause) => Err(prices.refuse(PaymentError::Transfer(cause), None)),
         }
     }))
 }

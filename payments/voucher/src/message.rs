@@ -17,16 +17,16 @@ use crate::abi::{ChannelConfig, Voucher, domain};
 /// The header of a request that contains a payment.
 pub(crate) const PAYMENT: HeaderName = HeaderName::from_static("payment-signature");
 
-/// Why a payment is refused, in the words of x402.
+/// Why a payment is refused. Each variant maps to an error code of x402.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Problem {
+pub(crate) enum PaymentError {
     /// The message has another format.
     Payload,
     /// The channel belongs to another seller, token or delay.
     Config,
     /// The signature is not that of the payer, for this channel on this chain.
     Signature,
-    /// The voucher is not over the next total. The answer contains the right one.
+    /// The voucher has the wrong cumulative amount. The response contains the right one.
     WrongTotal,
     /// The payer agrees to less than the price.
     Price,
@@ -34,7 +34,7 @@ pub(crate) enum Problem {
     NotCovered,
     /// The chain refuses the deposit.
     Deposit(Declined),
-    /// The issuer stops the payer.
+    /// The stablecoin's issuer blocks the transfer.
     Blocked(Declined),
     /// The terms of `exact` are not those of an offer.
     Terms,
@@ -48,7 +48,7 @@ pub(crate) enum Problem {
     Unavailable,
 }
 
-impl Problem {
+impl PaymentError {
     /// A sentence for the payer.
     pub(crate) fn text(self) -> String {
         match self {
@@ -132,18 +132,18 @@ pub(crate) struct Payload {
     pub(crate) channel_config: ChannelConfig,
     pub(crate) voucher: SignedVoucher,
     #[serde(flatten)]
-    pub(crate) wish: Wish,
+    pub(crate) kind: PayloadKind,
 }
 
-/// What the payer wants.
+/// The member `type` of a payload, with its parameters.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "type", rename_all = "camelCase")]
-pub(crate) enum Wish {
-    /// To pay from the channel.
+pub(crate) enum PayloadKind {
+    /// Pays from the channel.
     Voucher,
-    /// To deposit tokens first.
+    /// Deposits tokens, and then pays.
     Deposit { deposit: Deposit },
-    /// To get the deposit back, or the amount. Nothing is sold.
+    /// Requests a refund of `amount`, or of the whole unused deposit. It buys nothing.
     Refund {
         #[serde(default, deserialize_with = "optional_number")]
         amount: Option<u128>,
@@ -184,7 +184,7 @@ pub(crate) struct Erc3009 {
     pub(crate) signature: Bytes,
 }
 
-/// Reads a decimal number in a text.
+/// Parses a decimal number from a JSON string.
 fn number<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(from: D) -> Result<T, D::Error> {
     String::deserialize(from)?.parse().map_err(D::Error::custom)
 }
@@ -195,11 +195,11 @@ fn optional_number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u128>, D
 
 impl Payment {
     /// Takes the payment out of the headers of a request. `None` if there is none.
-    pub(crate) fn take(headers: &mut HeaderMap) -> Option<Result<Self, Problem>> {
+    pub(crate) fn take(headers: &mut HeaderMap) -> Option<Result<Self, PaymentError>> {
         headers.remove(PAYMENT).map(|it| Self::read(it.as_bytes()))
     }
 
-    pub(crate) fn read(header: &[u8]) -> Result<Self, Problem> {
+    pub(crate) fn read(header: &[u8]) -> Result<Self, PaymentError> {
         let json = STANDARD.decode(header).ok();
         let json = json.filter(|json| JsonLimit::PAYMENT.check(json).is_ok());
         let payment = json.and_then(|json| {
@@ -208,7 +208,7 @@ impl Payment {
                 .or_else(|_| serde_json::from_slice(&json).map(Self::Exact))
                 .ok()
         });
-        payment.ok_or(Problem::Payload)
+        payment.ok_or(PaymentError::Payload)
     }
 }
 

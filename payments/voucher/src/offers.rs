@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use warpline_contracts::SAT_ADDRESS;
 use warpline_till::{Bill, IssuedCost, Unpaid, sponsor::Declined};
 
-use crate::{abi::ChannelConfig, channel::Channel, message::Problem};
+use crate::{abi::ChannelConfig, channel::Channel, message::PaymentError};
 
-const REQUIRED: HeaderName = HeaderName::from_static("payment-required");
-const RESPONSE: HeaderName = HeaderName::from_static("payment-response");
+const PAYMENT_REQUIRED: HeaderName = HeaderName::from_static("payment-required");
+const PAYMENT_RESPONSE: HeaderName = HeaderName::from_static("payment-response");
 /// How long a payer's authorisation is valid, in seconds.
 const MAX_TIMEOUT_S: u64 = 600;
 /// The deposit that the seller recommends, in requests. The seller pays the fee of its transaction.
@@ -18,9 +18,9 @@ const REQUESTS_PER_DEPOSIT: u128 = 100;
 /// Below this price, the lowest fee of a transfer would take a tenth of it.
 const MIN_EXACT_MSAT: u128 = 50_000;
 
-/// What a seller offers to every payer.
+/// The terms that are the same for all requests.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Offer {
+pub(crate) struct SellerTerms {
     pub(crate) chain_id: u64,
     /// The account that gets bitcoin, if the seller takes it.
     pub(crate) receiver: Option<Address>,
@@ -33,13 +33,13 @@ pub(crate) struct Offer {
 /// The offers for one request.
 #[derive(Clone)]
 pub(crate) struct Prices {
-    pub(crate) offer: Offer,
+    pub(crate) offer: SellerTerms,
     url: String,
     pub(crate) costs: Vec<IssuedCost>,
 }
 
 impl Prices {
-    pub(crate) fn new(offer: Offer, bill: &Bill) -> Self {
+    pub(crate) fn new(offer: SellerTerms, bill: &Bill) -> Self {
         let bitcoin =
             bill.bitcoin.as_ref().zip(offer.receiver).map(|(cost, receiver)| IssuedCost {
                 chain_id: offer.chain_id,
@@ -73,24 +73,35 @@ impl Prices {
         self.offer.has_exact && (cost.token != SAT_ADDRESS || cost.price >= MIN_EXACT_MSAT)
     }
 
-    pub(crate) fn refuse(&self, problem: Problem, channel: Option<(&Channel, B256)>) -> Unpaid {
+    pub(crate) fn refuse(
+        &self,
+        problem: PaymentError,
+        channel: Option<(&Channel, B256)>,
+    ) -> Unpaid {
         let can_repeat = self.costs.is_empty()
             || matches!(
                 problem,
-                Problem::Transfer(
+                PaymentError::Transfer(
                     Declined::Busy | Declined::Fees | Declined::Unavailable | Declined::Pending
                 )
             );
-        Unpaid { headers: self.ask(Some(problem), channel), text: problem.text(), can_repeat }
+        Unpaid {
+            headers: self.payment_required(Some(problem), channel),
+            text: problem.text(),
+            can_repeat,
+        }
     }
 
-    /// Asks for a payment. The payer has signed the vouchers of `channel`, and can continue after the newest.
-    pub(crate) fn ask(
+    /// Builds the header `Payment-Required`. With a `channel`, it includes the last voucher, so
+    /// that the payer can resynchronise.
+    pub(crate) fn payment_required(
         &self,
-        problem: Option<Problem>,
+        problem: Option<PaymentError>,
         channel: Option<(&Channel, B256)>,
     ) -> HeaderMap {
-        // Clients repeat this in their header. A block shows the rest of a transfer, so without it anybody could fetch the stored answer.
+        // Clients echo this random id in their payment header. The rest of a transfer is public on
+        // the chain, so without the id any observer could replay the header and get the cached
+        // response.
         let offer_id = warpline_till::InvoiceId::random().to_string();
         let mut accepts = Vec::new();
         // Clients look for the state of their channel only in the first offer of its scheme.
@@ -117,28 +128,30 @@ impl Prices {
             extra["minDeposit"] =
                 cost.price.saturating_mul(REQUESTS_PER_DEPOSIT).to_string().into();
             if let Some((channel, id)) = channel {
-                extra["channelState"] = state(channel, id);
+                extra["channelState"] = channel_state_json(channel, id);
                 if !channel.signature.is_empty() {
                     extra["voucherState"] = json!({ "signedMaxClaimable": channel.signed.to_string(), "signature": channel.signature });
                 }
             }
-            let mut both = [
+            let mut schemes = [
                 self.offer.has_channels.then_some(vouchers),
                 self.has_exact(cost).then(|| terms("exact")),
             ];
             // Clients take the first offer that they know, and an issuer may not allow channels.
-            both.rotate_left((cost.token != SAT_ADDRESS).into());
-            accepts.extend(both.into_iter().flatten());
+            if cost.token != SAT_ADDRESS {
+                schemes.reverse();
+            }
+            accepts.extend(schemes.into_iter().flatten());
         }
-        let error = problem.map(Problem::code);
+        let error = problem.map(PaymentError::code);
         headers(
-            REQUIRED,
+            PAYMENT_REQUIRED,
             &json!({ "x402Version": 2, "error": error, "resource": { "url": self.url }, "accepts": accepts }),
         )
     }
 }
 
-impl Offer {
+impl SellerTerms {
     /// Confirms a voucher. `transaction` is the deposit or the refund, with its amount. `charged` is the price of a request.
     pub(crate) fn confirm(
         &self,
@@ -147,7 +160,7 @@ impl Offer {
         transaction: Option<(B256, u128)>,
         charged: Option<u128>,
     ) -> HeaderMap {
-        let mut extra = json!({ "channelState": state(channel, id) });
+        let mut extra = json!({ "channelState": channel_state_json(channel, id) });
         if let Some(charged) = charged {
             extra["chargedAmount"] = charged.to_string().into();
         }
@@ -171,7 +184,7 @@ impl Offer {
             "amount": amount,
             "extra": extra,
         });
-        headers(RESPONSE, &message)
+        headers(PAYMENT_RESPONSE, &message)
     }
 
     fn network(&self) -> String {
@@ -179,7 +192,7 @@ impl Offer {
     }
 }
 
-fn state(channel: &Channel, id: B256) -> Value {
+fn channel_state_json(channel: &Channel, id: B256) -> Value {
     json!({
         "channelId": id,
         "balance": channel.on_chain.balance.to_string(),

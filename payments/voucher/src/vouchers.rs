@@ -1,4 +1,4 @@
-//! Takes vouchers for the gate of a shop, and claims them.
+//! Takes vouchers for the paywall of a shop, and claims them.
 
 mod claiming;
 mod taking;
@@ -17,11 +17,11 @@ use warpline_till::{
 };
 
 pub use self::claiming::Claimed;
-use crate::{Chain, ChainError, channel::Channel, offers::Offer};
+use crate::{Chain, ChainError, channel::Channel, offers::SellerTerms};
 
-const NAME: &str = "channels";
+const TABLE_NAME: &str = "channels";
 /// The channels by their identifier.
-const CHANNELS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
+const CHANNELS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(TABLE_NAME);
 
 /// The delays that the contract allows, in seconds.
 const DELAYS_S: std::ops::RangeInclusive<u64> = 900..=2_592_000;
@@ -31,9 +31,9 @@ const DELAYS_S: std::ops::RangeInclusive<u64> = 900..=2_592_000;
 pub struct VouchersConfig {
     /// The account that gets the money.
     pub receiver: Address,
-    /// How long payers wait for a withdrawal, in seconds. The seller must not stop for so long.
+    /// The withdrawal delay of payers, in seconds. The seller must not be offline for this long.
     pub delay_s: u64,
-    /// The file to which signed claims are written, for watchers.
+    /// The file to which signed claims are written, for watchtowers.
     pub claims: PathBuf,
 }
 
@@ -62,7 +62,7 @@ struct Inner {
     store: Store,
     clock: Clock,
     sponsor: Sponsor,
-    offer: Offer,
+    offer: SellerTerms,
     claims: PathBuf,
     channels: Mutex<HashMap<B256, Channel>>,
 }
@@ -88,7 +88,7 @@ impl Vouchers {
         Self::open_with(config, store, chain, clock, sponsor, true).await
     }
 
-    /// Does [`open`](Self::open) with the shop's own sponsor.
+    /// As [`open`](Self::open), with the shop's gas sponsor.
     #[doc(hidden)]
     pub async fn open_with(
         config: VouchersConfig,
@@ -108,14 +108,14 @@ impl Vouchers {
                 let (id, channel) = entry?;
                 let (id, channel) =
                     (id.value().into(), Channel::decode(channel.value()).map_err(damaged)?);
-                book(transaction, id, &channel)?;
+                book_claims(transaction, id, &channel)?;
                 Ok((id, channel))
             });
             entries.collect::<Result<HashMap<_, _>, StoreError>>()
         });
         let channels = Mutex::new(read.await?);
         let (chain_id, authorizer) = (chain.id(), chain.key().address);
-        let offer = Offer {
+        let offer = SellerTerms {
             chain_id,
             receiver: takes_bitcoin.then_some(receiver),
             authorizer,
@@ -128,9 +128,12 @@ impl Vouchers {
         })
     }
 
-    async fn read(&self, ids: Vec<B256>) -> Result<Vec<crate::chain::OnChain>, ChainError> {
+    async fn fetch_states(
+        &self,
+        ids: Vec<B256>,
+    ) -> Result<Vec<crate::chain::OnChainState>, ChainError> {
         let chain = self.inner.chain.clone();
-        spawn_blocking(move || chain.look(&ids)).await.expect("it does not panic")
+        spawn_blocking(move || chain.channel_states(&ids)).await.expect("it does not panic")
     }
 
     /// Writes a channel. Changes reach the disk in the order of the calls, also if the future is dropped.
@@ -142,14 +145,14 @@ impl Vouchers {
         }))
     }
 
-    /// Takes in the state of a channel, and books new claims, whoever has sent them. After a crash,
-    /// [`open`](Self::open) or the next look books the rest.
-    fn update(&self, id: B256, channel: &mut Channel, state: crate::chain::OnChain) {
+    /// Applies the on-chain state of a channel, and books new claims, including those of
+    /// watchtowers. After a crash, [`open`](Self::open) or the next poll books the rest.
+    fn update(&self, id: B256, channel: &mut Channel, state: crate::chain::OnChainState) {
         let is_claimed = state.claimed > channel.on_chain.claimed;
         channel.update(state, self.inner.clock.now());
         if is_claimed {
             let channel = channel.clone();
-            drop(self.inner.store.write(move |it| book(it, id, &channel)));
+            drop(self.inner.store.write(move |it| book_claims(it, id, &channel)));
         }
     }
 
@@ -159,13 +162,17 @@ impl Vouchers {
     }
 }
 
-fn book(transaction: &WriteTransaction, id: B256, channel: &Channel) -> Result<(), StoreError> {
+fn book_claims(
+    transaction: &WriteTransaction,
+    id: B256,
+    channel: &Channel,
+) -> Result<(), StoreError> {
     let is_for_shop = channel.config.receiver == channel.config.receiverAuthorizer;
-    // The watcher of issued money books what reaches the merchant's account.
+    // The shop's stablecoin indexer books tokens when they reach the merchant's account.
     let Some(total) = channel.in_bitcoin(channel.on_chain.claimed) else { return Ok(()) };
     journal::record_vouchers(transaction, id, total, is_for_shop, channel.seen_at)
 }
 
 fn damaged(source: serde_json::Error) -> StoreError {
-    StoreError::Damaged { table: NAME, source: Arc::new(source) }
+    StoreError::Damaged { table: TABLE_NAME, source: Arc::new(source) }
 }

@@ -1,4 +1,4 @@
-//! Claims vouchers on the chain, and keeps the file for watchers up to date.
+//! Claims vouchers on the chain, and keeps the file for watchtowers up to date.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,13 +14,13 @@ use super::{Inner, Vouchers};
 use crate::{Chain, ChainError, Claims, ClaimsError, channel::Channel};
 
 /// How often the file with claims is written.
-const TICK: Duration = Duration::from_secs(60);
-/// The number of looks at the chain while a payer waits for a withdrawal.
-const LOOKS_PER_DELAY: u64 = 24;
-/// Vouchers wait this long for others that are claimed together with them, in seconds.
+const EXPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// The chain is polled this many times within one withdrawal delay.
+const POLLS_PER_DELAY: u64 = 24;
+/// Vouchers are claimed at this age, so that one transaction covers many.
 const CLAIM_AFTER_S: u64 = 24 * 3_600;
 /// The value in wei of the smallest unit of tokens.
-const WEI_PER_UNIT: u128 = 10_000_000;
+const WEI_PER_MSAT: u128 = 10_000_000;
 
 /// The result of [`Vouchers::claim_all`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +30,7 @@ pub struct Claimed {
     pub amount: Msat,
     /// The accounts that get it.
     pub receivers: BTreeSet<Address>,
-    /// The smallest units of issued money that this call has claimed, by the token.
+    /// The smallest units of stablecoins that this call has claimed, by the token.
     #[serde(default)]
     pub issued: BTreeMap<Address, U256>,
     /// The transactions.
@@ -41,7 +41,7 @@ pub struct Claimed {
     pub on_other_chains: Msat,
 }
 
-/// The file for watchers. It gets the last vouchers when it is dropped.
+/// The file for watchtowers. Dropping this value writes it a last time.
 struct ClaimsFile<'a> {
     vouchers: &'a Vouchers,
     written: Option<Claims>,
@@ -67,26 +67,26 @@ impl Drop for ClaimsFile<'_> {
 
 impl Vouchers {
     /// Claims vouchers: after a day, and before a payer can withdraw the deposit. It also writes the file
-    /// for watchers every minute, and when the task is cancelled. It never returns.
+    /// for watchtowers every minute, and when the task is cancelled. It never returns.
     pub async fn run(&self) {
-        let ((), ()) = tokio::join!(self.keep_claiming(), self.inner.sponsor.run());
+        let ((), ()) = tokio::join!(self.claim_loop(), self.inner.sponsor.run());
     }
 
-    async fn keep_claiming(&self) {
+    async fn claim_loop(&self) {
         if !self.inner.offer.has_channels {
             return;
         }
         let Inner { offer, clock, .. } = &*self.inner;
-        let (mut file, mut looked_at) = (ClaimsFile { vouchers: self, written: None }, 0);
+        let (mut file, mut polled_at) = (ClaimsFile { vouchers: self, written: None }, 0);
         loop {
             file.update();
-            if clock.steady() >= looked_at + offer.delay_s / LOOKS_PER_DELAY {
-                looked_at = clock.steady();
+            if clock.steady() >= polled_at + offer.delay_s / POLLS_PER_DELAY {
+                polled_at = clock.steady();
                 if let Err(error) = self.claim().await {
                     tracing::error!(%error, "cannot claim vouchers. This is tried again");
                 }
             }
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(EXPORT_INTERVAL).await;
         }
     }
 
@@ -98,7 +98,7 @@ impl Vouchers {
     fn sign(&self, is_due: impl Fn(&Channel) -> bool) -> Claims {
         let mut due: Vec<_> =
             self.inner.channels.lock().values().filter(|it| is_due(it)).cloned().collect();
-        // A map has no order, and equal claims should look equal.
+        // Sort for a deterministic result, so that an unchanged file is not rewritten.
         due.sort_by_key(|channel| (channel.config.payer, channel.config.salt));
         Claims::sign(&due, self.inner.chain.id(), self.inner.chain.key())
     }
@@ -113,7 +113,8 @@ impl Vouchers {
         self.settle(|it| it.config.token != warpline_contracts::SAT_ADDRESS).await.map(drop)
     }
 
-    /// Sends claimed tokens on. They stay in the contract after a payer's refund, and while an issuer stops them.
+    /// Transfers claimed tokens to their receivers. Such tokens remain in the contract after a
+    /// payer's refund, and while an issuer blocks them.
     async fn settle(&self, is_wanted: impl Fn(&Channel) -> bool) -> Result<Vec<B256>, ClaimsError> {
         let accounts: BTreeSet<_> = self
             .inner
@@ -148,23 +149,24 @@ impl Vouchers {
         if ids.is_empty() {
             return Ok(());
         }
-        self.look(ids.clone()).await?;
+        self.refresh_channels(ids.clone()).await?;
         let chain = self.inner.chain.clone();
         let cost =
             spawn_blocking(move || chain.cost_per_channel()).await.expect("it does not panic")?;
-        let fee = cost / WEI_PER_UNIT;
+        let fee = cost / WEI_PER_MSAT;
         let now = self.inner.clock.now();
         let claims = self.sign(|channel| {
-            let is_leaving = channel.on_chain.leaving > 0;
+            let is_withdrawing = channel.on_chain.leaving > 0;
             let is_old = now.abs_diff(channel.owed_since) >= CLAIM_AFTER_S;
-            let least = channel.in_bitcoin(fee).map_or(0, |_| fee);
-            channel.unclaimed() > least && (is_leaving || is_old)
+            let threshold =
+                if channel.config.token == warpline_contracts::SAT_ADDRESS { fee } else { 0 };
+            channel.unclaimed() > threshold && (is_withdrawing || is_old)
         });
         self.send(claims, ids).await.map(drop)
     }
 
     /// Claims all vouchers now, whatever the fee is, and sends all claimed tokens to their receivers. When this
-    /// returns, the books have the claims, also those of watchers.
+    /// returns, the books have the claims, also those of watchtowers.
     ///
     /// # Errors
     /// Fails if the chain refuses a claim, or if the node or the database fails. Calling it again does no harm.
@@ -181,7 +183,7 @@ impl Vouchers {
                     .plus(channel.in_bitcoin(channel.unclaimed()).unwrap_or_default());
             }
         }
-        self.look(ids.clone()).await?;
+        self.refresh_channels(ids.clone()).await?;
         let mut due: Vec<_> =
             ids.iter().filter_map(|id| channels.lock().get(id).cloned()).collect();
         let uncovered = |it: &Channel| it.charged.saturating_sub(it.on_chain.balance);
@@ -198,7 +200,7 @@ impl Vouchers {
         }
         claimed.transactions = self.send(Claims::sign(&due, chain.id(), chain.key()), ids).await?;
         claimed.transactions.extend(self.settle(|_| true).await?);
-        // Changes reach the disk in their order.
+        // Writes are ordered, so this empty one waits until all earlier ones are durable.
         store.write(|_| Ok(())).await.map_err(std::io::Error::other)?;
         Ok(claimed)
     }
@@ -212,7 +214,7 @@ impl Vouchers {
             self.book_gas(receipt);
         }
         if !sent.is_empty() {
-            self.look(ids).await?;
+            self.refresh_channels(ids).await?;
         }
         Ok(sent.iter().map(|receipt| receipt.transaction_hash).collect())
     }
@@ -223,8 +225,8 @@ impl Vouchers {
     }
 
     /// Reads the state of known channels from the chain.
-    async fn look(&self, ids: Vec<B256>) -> Result<(), ChainError> {
-        let states = self.read(ids.clone()).await?;
+    async fn refresh_channels(&self, ids: Vec<B256>) -> Result<(), ChainError> {
+        let states = self.fetch_states(ids.clone()).await?;
         let mut channels = self.inner.channels.lock();
         for (id, state) in ids.iter().zip(states) {
             if let Some(channel) = channels.get_mut(id) {
