@@ -1,58 +1,58 @@
-//! How much the channels of a node can receive.
+//! The inbound liquidity of a node's channels.
 
 use ldk_node::ChannelDetails;
 use warpline_money::Msat;
 
-/// What one channel can receive.
+/// The inbound liquidity of one channel.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
-    /// All payments together.
+pub(crate) struct InboundCapacity {
+    /// The limit for all payments together.
     free: Msat,
-    /// One payment. The limit was agreed when the channel was opened.
-    largest: Msat,
+    /// The limit for one HTLC, agreed when the channel was opened.
+    htlc_maximum: Msat,
 }
 
-impl Room {
-    /// The rooms of the channels that can be used now.
+impl InboundCapacity {
+    /// The capacities of the usable channels.
     pub(crate) fn of(channels: &[ChannelDetails]) -> Vec<Self> {
-        let room = |it: &ChannelDetails| Self {
-            // The other side keeps a part of the channel for fees.
+        let capacity = |it: &ChannelDetails| Self {
+            // Leave a margin of 5%, because the counterparty needs a part of its balance for fees.
             free: Msat::new(it.inbound_capacity_msat / 20 * 19),
-            largest: Msat::new(it.inbound_htlc_maximum_msat.unwrap_or(u64::MAX)),
+            htlc_maximum: Msat::new(it.inbound_htlc_maximum_msat.unwrap_or(u64::MAX)),
         };
-        channels.iter().filter(|it| it.is_usable).map(room).collect()
+        channels.iter().filter(|it| it.is_usable).map(capacity).collect()
     }
 
-    fn takes(self, amount: Msat) -> bool {
-        amount <= self.free.min(self.largest)
+    fn can_receive(self, amount: Msat) -> bool {
+        amount <= self.free.min(self.htlc_maximum)
     }
 }
 
-/// Whether a payment of `amount` arrives even if all `promised` ones come first. Most payers use one
+/// Whether a payment of `amount` arrives even if all `reserved` ones come first. Most payers use one
 /// path, so each payment must fit into one channel.
-pub(crate) fn fits(rooms: &[Room], mut promised: Vec<Msat>, amount: Msat) -> bool {
-    let total = promised.iter().copied().sum::<Msat>().plus(amount);
-    if rooms.iter().any(|room| room.takes(amount) && total <= room.free) {
+pub(crate) fn fits(capacities: &[InboundCapacity], mut reserved: Vec<Msat>, amount: Msat) -> bool {
+    let total = reserved.iter().copied().sum::<Msat>().plus(amount);
+    if capacities.iter().any(|capacity| capacity.can_receive(amount) && total <= capacity.free) {
         return true;
     }
-    let mut rooms = rooms.to_vec();
-    promised.sort_unstable_by(|a, b| b.cmp(a));
-    for payment in promised {
-        let fitting = rooms.iter_mut().filter(|room| room.takes(payment));
-        if let Some(room) = fitting.min_by_key(|room| room.free) {
-            room.free = room.free.minus(payment);
+    let mut capacities = capacities.to_vec();
+    reserved.sort_unstable_by(|a, b| b.cmp(a));
+    for payment in reserved {
+        let fitting = capacities.iter_mut().filter(|capacity| capacity.can_receive(payment));
+        if let Some(capacity) = fitting.min_by_key(|capacity| capacity.free) {
+            capacity.free = capacity.free.minus(payment);
         }
     }
-    rooms.iter().any(|room| room.takes(amount))
+    capacities.iter().any(|capacity| capacity.can_receive(amount))
 }
 
-/// The largest payment that can arrive at all: in parts, and with every peer online. `None` if no
-/// channel is open yet.
-pub(crate) fn ceiling(channels: &[ChannelDetails]) -> Option<Msat> {
-    let largest = |it: &ChannelDetails| {
+/// The largest multi-path payment that can arrive if every peer is online. `None` if no channel is
+/// ready.
+pub(crate) fn max_receivable(channels: &[ChannelDetails]) -> Option<Msat> {
+    let htlc_maximum = |it: &ChannelDetails| {
         Msat::new(it.inbound_capacity_msat.min(it.inbound_htlc_maximum_msat.unwrap_or(u64::MAX)))
     };
-    channels.iter().filter(|it| it.is_channel_ready).map(largest).reduce(Msat::plus)
+    channels.iter().filter(|it| it.is_channel_ready).map(htlc_maximum).reduce(Msat::plus)
 }
 
 #[cfg(test)]
@@ -70,17 +70,17 @@ mod tests {
             (&[(1_000, 100)], &[100, 100], 100, true),
             (&[(1_000, 100)], &[], 150, false),
         ];
-        for (rooms, promised, amount, expected) in table {
-            let room = |&(free, most): &(u64, u64)| Room {
+        for (capacities, reserved, amount, expected) in table {
+            let capacity = |&(free, maximum): &(u64, u64)| InboundCapacity {
                 free: Msat::new(free),
-                largest: Msat::new(most),
+                htlc_maximum: Msat::new(maximum),
             };
-            let rooms: Vec<_> = rooms.iter().map(room).collect();
-            let promised = promised.iter().copied().map(Msat::new).collect();
+            let capacities: Vec<_> = capacities.iter().map(capacity).collect();
+            let reserved = reserved.iter().copied().map(Msat::new).collect();
             assert_eq!(
-                fits(&rooms, promised, Msat::new(amount)),
+                fits(&capacities, reserved, Msat::new(amount)),
                 expected,
-                "{amount} in {rooms:?}"
+                "{amount} in {capacities:?}"
             );
         }
     }

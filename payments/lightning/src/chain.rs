@@ -1,4 +1,4 @@
-//! Keeps the node at the newest block, and knows when it is not there.
+//! Keeps the node synced to the chain tip, and detects when it falls behind.
 //!
 //! LDK polls Bitcoin Core by itself. With servers, this module decides when LDK
 //! syncs, because public servers ban clients that ask often.
@@ -18,102 +18,110 @@ use ldk_node::{
 };
 use parking_lot::Mutex;
 
-use crate::{servers::Servers, upstream::Core};
+use crate::{servers::Servers, upstream::BitcoinCore};
 
 /// The requests that an idle node sends to a server in an average hour, without retries.
-const BUDGET: u64 = 60;
+const REQUESTS_PER_HOUR: u64 = 60;
 const HOUR_S: u64 = 3_600;
-/// The shortest pause between two regular syncs with a server, in seconds.
-const MIN_PAUSE_S: u64 = 300;
-/// The first pause after a failed sync, in seconds. It doubles up to [`MAX_RETRY_S`].
-const RETRY_S: u64 = 2;
-const MAX_RETRY_S: u64 = 600;
-/// The time between two looks for a new block while money waits for one, in seconds.
-const PEEK_S: u64 = 10;
-/// The time between two questions to Bitcoin Core, in seconds.
-const CORE_S: u64 = 2;
-/// The node counts as behind if a look at Bitcoin Core is this late, in seconds.
+/// The shortest interval between two regular syncs with a server.
+const MIN_SYNC_INTERVAL_S: u64 = 300;
+/// The backoff after the first failed sync. It doubles with each further failure.
+const INITIAL_BACKOFF_S: u64 = 2;
+const MAX_BACKOFF_S: u64 = 600;
+/// How often to poll the tip while a transaction awaits confirmation.
+const TIP_POLL_INTERVAL_S: u64 = 10;
+const CORE_POLL_INTERVAL_S: u64 = 2;
+/// The node counts as synced for this long after a successful poll of Bitcoin Core.
 const CORE_GRACE_S: u64 = 60;
-/// The same for servers.
+/// With Esplora or Electrum, the node counts as synced until a sync is this much overdue.
 const SERVER_GRACE_S: u64 = 300;
-/// A source of the main network that shows no new block for this time has lost its peers, in seconds.
+/// A mainnet source without a new block for this long has probably lost its peers.
 const MAX_BLOCK_AGE_S: u64 = 3 * HOUR_S;
 
 /// Where a running node gets its blocks.
 pub(crate) enum Source {
-    Core(Arc<Core>),
+    BitcoinCore(Arc<BitcoinCore>),
     Servers(Arc<Servers>),
 }
 
-/// What a node knows about the bitcoin network.
-pub(crate) struct Chain {
+/// Schedules LDK's chain syncs, and tracks their results.
+pub(crate) struct ChainSync {
     source: Source,
     network: Network,
-    sight: Mutex<Sight>,
-    /// Locked during each look, so that the node does not stop in the middle of a sync.
+    sync_status: Mutex<SyncStatus>,
+    /// Locked during each poll, so that the node does not stop in the middle of a sync.
     schedule: Mutex<Schedule>,
     pub(crate) is_pruned: AtomicBool,
     pub(crate) is_stopped: AtomicBool,
 }
 
-/// The result of the looks so far. Times are Unix seconds, because they go on while the machine sleeps.
+/// The result of the polls so far. Times are Unix seconds, because a monotonic clock can stop while
+/// the machine is suspended.
 #[derive(Default)]
-struct Sight {
-    /// Until then, the node counts as being at the newest block.
-    good_until: u64,
-    /// Why the last look has failed.
+struct SyncStatus {
+    /// Until this time, the node counts as synced.
+    synced_until: u64,
+    /// The error of the last poll.
     failure: Option<String>,
     /// The newest block, and when it appeared.
-    newest: Option<(BlockHash, u64)>,
+    tip: Option<(BlockHash, u64)>,
 }
 
-/// When to look again, in Unix seconds.
+/// When to poll again, in Unix seconds.
 #[derive(Default)]
 struct Schedule {
     next: u64,
     /// The number of failed syncs in a row.
     failures: u32,
-    next_peek: u64,
-    /// The last result of [`waiting`], and when it has changed.
-    waiting: ([usize; 4], u64),
+    next_tip_poll: u64,
+    /// The last result of [`pending_counts`], and when it has changed.
+    pending_counts: ([usize; 4], u64),
     /// The number of transactions that were sent before the last sync.
     broadcasts: u64,
-    /// The height of Bitcoin Core at the last look.
+    /// The height of Bitcoin Core at the last poll.
     height: Option<u32>,
 }
 
-impl Chain {
+impl ChainSync {
     pub(crate) fn new(source: Source, network: Network) -> Self {
-        let (sight, schedule, is_pruned, is_stopped) = Default::default();
-        Self { source, network, sight, schedule, is_pruned, is_stopped }
+        Self {
+            source,
+            network,
+            sync_status: Mutex::default(),
+            schedule: Mutex::default(),
+            is_pruned: AtomicBool::new(false),
+            is_stopped: AtomicBool::new(false),
+        }
     }
 
     /// Why the node may lack the newest block.
     pub(crate) fn problem(&self) -> Option<String> {
-        self.sight.lock().problem(now(), self.network)
+        self.sync_status.lock().problem(now(), self.network)
     }
 
-    /// Whether a look has ended with a result, good or bad.
-    pub(crate) fn has_looked(&self) -> bool {
-        let sight = self.sight.lock();
-        sight.good_until > now() || sight.failure.is_some()
+    /// Whether a poll has succeeded or failed.
+    pub(crate) fn has_polled(&self) -> bool {
+        let sync_status = self.sync_status.lock();
+        sync_status.synced_until > now() || sync_status.failure.is_some()
     }
 
-    /// Ends the looks, and waits for a sync that is under way.
+    /// Stops polling, and waits up to ten seconds for a running sync.
     pub(crate) fn stop(&self) {
         self.is_stopped.store(true, Relaxed);
         drop(self.schedule.try_lock_for(std::time::Duration::from_secs(10)));
     }
 
-    /// Does what is due.
-    pub(crate) fn look(&self, node: &Node) {
+    /// Polls the chain source if that is due.
+    pub(crate) fn poll(&self, node: &Node) {
         let mut schedule = self.schedule.lock();
         if self.is_stopped.load(Relaxed) {
             return;
         }
         match &self.source {
-            Source::Core(core) if now() >= schedule.next => self.ask(core, node, &mut schedule),
-            Source::Core(_) => {}
+            Source::BitcoinCore(core) if now() >= schedule.next => {
+                self.poll_core(core, node, &mut schedule)
+            }
+            Source::BitcoinCore(_) => {}
             Source::Servers(servers) => {
                 if schedule.is_due(servers, node) {
                     self.sync(servers, node, &mut schedule);
@@ -121,14 +129,14 @@ impl Chain {
             }
         }
         let hash = node.status().current_best_block.block_hash;
-        let mut sight = self.sight.lock();
-        if sight.newest.is_none_or(|(known, _)| known != hash) {
-            sight.newest = Some((hash, now()));
+        let mut sync_status = self.sync_status.lock();
+        if sync_status.tip.is_none_or(|(known, _)| known != hash) {
+            sync_status.tip = Some((hash, now()));
         }
     }
 
-    /// Fetches new blocks before a payment. Other nodes refuse a payment whose deadline was counted
-    /// from an old block.
+    /// Syncs before a payment. Peers reject an HTLC whose CLTV expiry was computed from a stale
+    /// height.
     pub(crate) fn catch_up(&self, node: &Node) {
         if let Source::Servers(servers) = &self.source
             && has_new_block(servers, node)
@@ -137,19 +145,19 @@ impl Chain {
         }
     }
 
-    fn ask(&self, core: &Core, node: &Node, schedule: &mut Schedule) {
-        let blocks = core.blocks();
-        let mut sight = self.sight.lock();
-        sight.failure = blocks.as_ref().err().map(ToString::to_string);
+    fn poll_core(&self, core: &BitcoinCore, node: &Node, schedule: &mut Schedule) {
+        let blocks = core.blockchain_info();
+        let mut sync_status = self.sync_status.lock();
+        sync_status.failure = blocks.as_ref().err().map(ToString::to_string);
         if let Ok(blocks) = blocks {
             self.is_pruned.store(blocks.is_pruned, Relaxed);
-            // LDK learns of a block a moment after this look.
+            // Compare with the previous poll, because LDK's own poll can lag by a moment.
             let last = schedule.height.replace(blocks.height).unwrap_or(blocks.height);
             if node.status().current_best_block.height >= last.min(blocks.height) {
-                sight.good_until = now() + CORE_GRACE_S;
+                sync_status.synced_until = now() + CORE_GRACE_S;
             }
         }
-        schedule.next = now() + CORE_S;
+        schedule.next = now() + CORE_POLL_INTERVAL_S;
     }
 
     fn sync(&self, servers: &Servers, node: &Node, schedule: &mut Schedule) {
@@ -159,28 +167,30 @@ impl Chain {
         let status = node.status();
         servers.height.store(status.current_best_block.height, Relaxed);
         let requests = match servers.requests.load(Relaxed) - before {
-            // Behind a proxy, LDK asks the server directly.
+            // Behind an HTTP proxy, LDK bypasses the relay that counts requests. This is an
+            // estimate.
             0 => 8 + 4 * node.list_channels().len() as u64,
             counted => counted,
         };
         schedule.failures = if synced.is_ok() { 0 } else { schedule.failures.saturating_add(1) };
-        schedule.next = now() + pause_s(requests, schedule.failures);
-        let mut sight = self.sight.lock();
+        schedule.next = now() + poll_interval_s(requests, schedule.failures);
+        let mut sync_status = self.sync_status.lock();
         let cause = || servers.failure.lock().clone();
-        sight.failure = synced.err().map(|error| cause().unwrap_or_else(|| error.to_string()));
+        sync_status.failure =
+            synced.err().map(|error| cause().unwrap_or_else(|| error.to_string()));
         // The channels are safe even if the sync of the wallet, which comes last, has failed.
         if status.latest_lightning_wallet_sync_timestamp.is_some_and(|it| it >= start) {
-            sight.good_until = schedule.next + SERVER_GRACE_S;
+            sync_status.synced_until = schedule.next + SERVER_GRACE_S;
         }
     }
 }
 
-impl Sight {
+impl SyncStatus {
     fn problem(&self, now: u64, network: Network) -> Option<String> {
         let is_stale = |(_, since): (_, u64)| now > since + MAX_BLOCK_AGE_S;
-        let cause = if now >= self.good_until {
+        let cause = if now >= self.synced_until {
             self.failure.as_deref().unwrap_or("it has not caught up with its source of blocks")
-        } else if network == Network::Bitcoin && self.newest.is_some_and(is_stale) {
+        } else if network == Network::Bitcoin && self.tip.is_some_and(is_stale) {
             "its source has shown no new block for three hours"
         } else {
             return None;
@@ -195,16 +205,16 @@ impl Schedule {
         if now >= self.next {
             return true;
         }
-        if self.failures > 0 || now < self.next_peek {
+        if self.failures > 0 || now < self.next_tip_poll {
             return false;
         }
-        self.next_peek = now + PEEK_S;
-        let waiting = waiting(node);
-        if waiting != self.waiting.0 {
-            self.waiting = (waiting, now);
+        self.next_tip_poll = now + TIP_POLL_INTERVAL_S;
+        let pending_counts = pending_counts(node);
+        if pending_counts != self.pending_counts.0 {
+            self.pending_counts = (pending_counts, now);
         }
         // A forced close waits for days. The regular syncs are enough for that.
-        let is_urgent = waiting != [0; 4] && now < self.waiting.1 + HOUR_S;
+        let is_urgent = pending_counts != [0; 4] && now < self.pending_counts.1 + HOUR_S;
         // The wallet learns of its own transaction only from the server.
         servers.broadcasts.load(Relaxed) != self.broadcasts
             || (is_urgent && has_new_block(servers, node))
@@ -215,9 +225,9 @@ fn has_new_block(servers: &Servers, node: &Node) -> bool {
     servers.tip().is_ok_and(|tip| tip != node.status().current_best_block.block_hash)
 }
 
-/// What waits for blocks: channels that open or close, claims of closed channels, sweeps, and
-/// transactions of the wallet.
-fn waiting(node: &Node) -> [usize; 4] {
+/// Counts what awaits confirmations: channels that open or close, claims of closed channels,
+/// sweeps, and transactions of the wallet.
+fn pending_counts(node: &Node) -> [usize; 4] {
     let (channels, balances) = (node.list_channels(), node.list_balances());
     let is_open = |it: &&PendingSweepBalance| {
         !matches!(it, PendingSweepBalance::AwaitingThresholdConfirmations { .. })
@@ -233,13 +243,13 @@ fn waiting(node: &Node) -> [usize; 4] {
     ]
 }
 
-/// The pause after a sync with this many requests, in seconds. It is never longer than an hour,
-/// whatever that costs: the node has 144 blocks to answer an old state of a channel.
-fn pause_s(requests: u64, failures: u32) -> u64 {
-    let regular = (requests * HOUR_S / BUDGET).clamp(MIN_PAUSE_S, HOUR_S);
+/// The time until the next sync, after one with this many requests. It is at most an hour, even
+/// above the budget: the node has only 144 blocks to punish a revoked commitment transaction.
+fn poll_interval_s(requests: u64, failures: u32) -> u64 {
+    let regular = (requests * HOUR_S / REQUESTS_PER_HOUR).clamp(MIN_SYNC_INTERVAL_S, HOUR_S);
     match failures {
         0 => regular,
-        _ => (RETRY_S << (failures - 1).min(16)).min(regular.max(MAX_RETRY_S)),
+        _ => (INITIAL_BACKOFF_S << (failures - 1).min(16)).min(regular.max(MAX_BACKOFF_S)),
     }
 }
 
@@ -256,21 +266,24 @@ mod tests {
 
     #[test]
     fn syncs_stay_within_the_budget_and_an_hour_apart_at_most() {
-        for requests in 1..=BUDGET {
-            assert!(requests * HOUR_S / pause_s(requests, 0) <= BUDGET, "{requests}");
+        for requests in 1..=REQUESTS_PER_HOUR {
+            assert!(
+                requests * HOUR_S / poll_interval_s(requests, 0) <= REQUESTS_PER_HOUR,
+                "{requests}"
+            );
         }
-        assert_eq!([pause_s(12, 0), pause_s(500, 0)], [720, HOUR_S]);
-        assert_eq!([1, 2, 3, 99].map(|failures| pause_s(1, failures)), [2, 4, 8, 600]);
+        assert_eq!([poll_interval_s(12, 0), poll_interval_s(500, 0)], [720, HOUR_S]);
+        assert_eq!([1, 2, 3, 99].map(|failures| poll_interval_s(1, failures)), [2, 4, 8, 600]);
     }
 
     #[test]
-    fn a_late_look_or_an_old_block_is_a_problem() {
+    fn a_late_poll_or_an_old_block_is_a_problem() {
         let failure = Some("no answer".to_owned());
-        let sight =
-            Sight { good_until: 20_000, failure, newest: Some((BlockHash::all_zeros(), 0)) };
-        assert_eq!(sight.problem(10_000, Network::Bitcoin), None);
-        assert!(sight.problem(11_000, Network::Bitcoin).unwrap().contains("no new block"));
-        assert_eq!(sight.problem(11_000, Network::Regtest), None);
-        assert!(sight.problem(20_000, Network::Regtest).unwrap().contains("no answer"));
+        let sync_status =
+            SyncStatus { synced_until: 20_000, failure, tip: Some((BlockHash::all_zeros(), 0)) };
+        assert_eq!(sync_status.problem(10_000, Network::Bitcoin), None);
+        assert!(sync_status.problem(11_000, Network::Bitcoin).unwrap().contains("no new block"));
+        assert_eq!(sync_status.problem(11_000, Network::Regtest), None);
+        assert!(sync_status.problem(20_000, Network::Regtest).unwrap().contains("no answer"));
     }
 }

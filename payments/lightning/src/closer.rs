@@ -1,9 +1,9 @@
-//! Asks peers to close the channels whose state is lost.
+//! Asks peers to force-close the channels whose state is lost.
 //!
-//! After a connection, a peer names each channel with `channel_reestablish`. The answer has the
-//! commitment number 0, upon which the peer must publish its newest state (BOLT 2). An `error` follows
-//! for peers that obey only that. LDK's node answers in the same way, but with a wrong secret. Electrum
-//! then ends the connection, and keeps the channel.
+//! After connecting, a peer sends `channel_reestablish` for each channel. The reply has the
+//! commitment number 0, upon which the peer must broadcast its latest commitment transaction (BOLT
+//! 2). An `error` follows, for peers that react only to that. LDK's own reply has an invalid
+//! per-commitment secret, upon which Electrum disconnects and keeps the channel.
 
 use std::{
     collections::HashSet,
@@ -34,23 +34,30 @@ use ldk_node::lightning::{
 use parking_lot::Mutex;
 
 /// The time to connect, and to write a message.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// The time from a connection until the peer has named its channels.
-const GREETING: Duration = Duration::from_secs(10);
-/// The same from one channel to the next.
-const NEXT_CHANNEL: Duration = Duration::from_secs(2);
-/// The longest connection of a peer that calls this node.
-const VISIT: Duration = Duration::from_secs(60);
-const LOOK: Duration = Duration::from_millis(100);
-/// The most peers that call at the same time.
-const MAX_VISITORS: usize = 32;
-/// The most channels that this asks to close. A stranger can name any number.
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for the first `channel_reestablish` of a connection.
+const FIRST_REESTABLISH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for each further one.
+const NEXT_REESTABLISH_TIMEOUT: Duration = Duration::from_secs(2);
+const INBOUND_CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_INBOUND_CONNECTIONS: usize = 32;
+/// Bounds the memory, because an unknown peer can claim any number of channels.
 const MAX_CHANNELS: usize = 10_000;
 
-type Peers =
-    PeerManager<Socket, Arc<Answers>, Ignore, Ignore, Arc<Log>, Ignore, Arc<KeysManager>, Ignore>;
+type Peers = PeerManager<
+    Socket,
+    Arc<ReestablishHandler>,
+    Ignore,
+    Ignore,
+    Arc<Log>,
+    Ignore,
+    Arc<KeysManager>,
+    Ignore,
+>;
 
-/// Speaks for a node that has lost channels. The node itself must not run meanwhile.
+/// A minimal Lightning peer with the key of a node that has lost channels. The node itself must not
+/// run meanwhile.
 pub struct Closer {
     shared: Arc<Shared>,
     listener: Option<JoinHandle<()>>,
@@ -58,20 +65,28 @@ pub struct Closer {
 
 struct Shared {
     peers: Peers,
-    answers: Arc<Answers>,
+    handler: Arc<ReestablishHandler>,
     is_stopped: AtomicBool,
 }
 
 impl Closer {
-    /// `known` are the channels that stay open, because the node has their state.
-    pub(crate) fn new(ldk_seed: &[u8; 32], network: Network, known: HashSet<ChannelId>) -> Self {
+    /// `monitored_channels` are the channels that stay open, because the node has their state.
+    pub(crate) fn new(
+        ldk_seed: &[u8; 32],
+        network: Network,
+        monitored_channels: HashSet<ChannelId>,
+    ) -> Self {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let keys = Arc::new(KeysManager::new(ldk_seed, now.as_secs(), now.subsec_nanos(), true));
-        let answers =
-            Arc::new(Answers { network, known, asked: Mutex::default(), out: Mutex::default() });
-        let (handler, log) = (Arc::clone(&answers), Arc::new(Log));
+        let handler = Arc::new(ReestablishHandler {
+            network,
+            monitored_channels,
+            close_requests: Mutex::default(),
+            pending_events: Mutex::default(),
+        });
+        let log = Arc::new(Log);
         let peers = PeerManager::new_channel_only(
-            handler,
+            Arc::clone(&handler),
             Ignore {},
             0,
             &rand::random(),
@@ -79,7 +94,7 @@ impl Closer {
             keys,
             Ignore {},
         );
-        let shared = Arc::new(Shared { peers, answers, is_stopped: AtomicBool::new(false) });
+        let shared = Arc::new(Shared { peers, handler, is_stopped: AtomicBool::new(false) });
         Self { shared, listener: None }
     }
 
@@ -101,31 +116,33 @@ impl Closer {
     /// # Errors
     /// Fails if the peer does not answer, or has another key or network.
     pub fn ask(&self, peer: PublicKey, host: &str) -> io::Result<usize> {
-        let count = || self.shared.answers.asked.lock().iter().filter(|it| it.0 == peer).count();
+        let count =
+            || self.shared.handler.close_requests.lock().iter().filter(|it| it.0 == peer).count();
         let first = count();
         let mut before = first;
         loop {
-            let talked = connect(host).and_then(|stream| self.shared.talk(stream, Some(peer)));
-            match talked {
+            let result =
+                connect(host).and_then(|stream| self.shared.run_connection(stream, Some(peer)));
+            match result {
                 // Some peers end the connection after each channel.
-                Ok(End::ByPeer) if count() > before => before = count(),
+                Ok(Disconnect::ByPeer) if count() > before => before = count(),
                 Err(error) if count() == first => return Err(error),
                 _ => return Ok(count() - first),
             }
-            thread::sleep(NEXT_CHANNEL);
+            thread::sleep(NEXT_REESTABLISH_TIMEOUT);
         }
     }
 
     /// The number of channels that peers were asked to close.
     pub fn asked(&self) -> usize {
-        self.shared.answers.asked.lock().len()
+        self.shared.handler.close_requests.lock().len()
     }
 }
 
 impl Drop for Closer {
     fn drop(&mut self) {
         self.shared.is_stopped.store(true, Ordering::Relaxed);
-        // The node needs the port next.
+        // Wait until the port is free, because the node binds it next.
         let _ = self.listener.take().map(JoinHandle::join);
     }
 }
@@ -133,69 +150,70 @@ impl Drop for Closer {
 fn connect(host: &str) -> io::Result<TcpStream> {
     let mut last = Err(io::Error::other("the name has no address"));
     for address in host.to_socket_addrs()? {
-        last = last.or_else(|_| TcpStream::connect_timeout(&address, PATIENCE));
+        last = last.or_else(|_| TcpStream::connect_timeout(&address, IO_TIMEOUT));
     }
     last
 }
 
 /// How a connection has ended.
-enum End {
+enum Disconnect {
     ByPeer,
-    Silence,
+    Timeout,
 }
 
 impl Shared {
     fn accept(&self, listener: &TcpListener) {
         thread::scope(|scope| {
-            let mut visitors: Vec<thread::ScopedJoinHandle<'_, _>> = Vec::new();
+            let mut connections: Vec<thread::ScopedJoinHandle<'_, _>> = Vec::new();
             while !self.is_stopped.load(Ordering::Relaxed) {
-                visitors.retain(|it| !it.is_finished());
+                connections.retain(|it| !it.is_finished());
                 match listener.accept() {
-                    Ok((stream, _)) if visitors.len() < MAX_VISITORS => {
-                        visitors.push(scope.spawn(|| self.talk(stream, None)));
+                    Ok((stream, _)) if connections.len() < MAX_INBOUND_CONNECTIONS => {
+                        connections.push(scope.spawn(|| self.run_connection(stream, None)));
                     }
-                    _ => thread::sleep(LOOK),
+                    _ => thread::sleep(POLL_INTERVAL),
                 }
             }
         });
     }
 
-    /// Runs one connection: to `peer`, or from an unknown one.
-    fn talk(&self, stream: TcpStream, peer: Option<PublicKey>) -> io::Result<End> {
+    /// Runs one connection: outbound to `peer`, or inbound if that is `None`.
+    fn run_connection(&self, stream: TcpStream, peer: Option<PublicKey>) -> io::Result<Disconnect> {
         let refused =
             || io::Error::other("no Lightning node with this key and network answers there");
         stream.set_nonblocking(false)?;
-        stream.set_read_timeout(Some(LOOK))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(POLL_INTERVAL))?;
+        stream.set_write_timeout(Some(IO_TIMEOUT))?;
         let mut socket = Socket(Arc::new(stream));
         if let Some(peer) = peer {
-            let hello = self.peers.new_outbound_connection(peer, socket.clone(), None);
-            socket.send_data(&hello.map_err(|_| refused())?, true);
+            let act_one = self.peers.new_outbound_connection(peer, socket.clone(), None);
+            socket.send_data(&act_one.map_err(|_| refused())?, true);
         } else {
             self.peers.new_inbound_connection(socket.clone(), None).map_err(|_| refused())?;
         }
-        let mut until = Instant::now() + if peer.is_some() { GREETING } else { VISIT };
-        let (mut buffer, mut is_greeted) = ([0; 4_096], peer.is_none());
+        let mut deadline = Instant::now()
+            + if peer.is_some() { FIRST_REESTABLISH_TIMEOUT } else { INBOUND_CONNECTION_TIMEOUT };
+        let (mut buffer, mut has_handshake) = ([0; 4_096], peer.is_none());
         let end = loop {
-            if Instant::now() > until || self.is_stopped.load(Ordering::Relaxed) {
-                break End::Silence;
+            if Instant::now() > deadline || self.is_stopped.load(Ordering::Relaxed) {
+                break Disconnect::Timeout;
             }
-            let asked = self.answers.asked.lock().len();
+            let close_requests = self.handler.close_requests.lock().len();
             match (&*socket.0).read(&mut buffer) {
                 Ok(length @ 1..)
                     if self.peers.read_event(&mut socket, &buffer[..length]).is_ok() => {}
                 Err(error)
                     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
-                _ => break End::ByPeer,
+                _ => break Disconnect::ByPeer,
             }
-            is_greeted |= peer.is_some_and(|it| self.peers.peer_by_node_id(&it).is_some());
+            has_handshake |= peer.is_some_and(|it| self.peers.peer_by_node_id(&it).is_some());
             self.peers.process_events();
-            if peer.is_some() && self.answers.asked.lock().len() > asked {
-                until = Instant::now() + NEXT_CHANNEL;
+            if peer.is_some() && self.handler.close_requests.lock().len() > close_requests {
+                deadline = Instant::now() + NEXT_REESTABLISH_TIMEOUT;
             }
         };
         self.peers.socket_disconnected(&socket);
-        if is_greeted { Ok(end) } else { Err(refused()) }
+        if has_handshake { Ok(end) } else { Err(refused()) }
     }
 }
 
@@ -225,7 +243,7 @@ impl SocketDescriptor for Socket {
     }
 
     fn disconnect_socket(&mut self) {
-        // The reader then sees the end, unless it has ended already.
+        // The read loop then sees EOF. An error means that the socket is closed already.
         let _ = self.0.shutdown(Shutdown::Both);
     }
 }
@@ -239,16 +257,16 @@ impl Logger for Log {
 }
 
 /// Answers `channel_reestablish`, and nothing else.
-struct Answers {
+struct ReestablishHandler {
     network: Network,
-    known: HashSet<ChannelId>,
-    asked: Mutex<HashSet<(PublicKey, ChannelId)>>,
-    out: Mutex<Vec<MessageSendEvent>>,
+    monitored_channels: HashSet<ChannelId>,
+    close_requests: Mutex<HashSet<(PublicKey, ChannelId)>>,
+    pending_events: Mutex<Vec<MessageSendEvent>>,
 }
 
-impl BaseMessageHandler for Answers {
+impl BaseMessageHandler for ReestablishHandler {
     fn get_and_clear_pending_msg_events(&self) -> Vec<MessageSendEvent> {
-        std::mem::take(&mut self.out.lock())
+        std::mem::take(&mut self.pending_events.lock())
     }
 
     fn peer_disconnected(&self, _: PublicKey) {}
@@ -277,28 +295,32 @@ macro_rules! ignore {
     };
 }
 
-impl ChannelMessageHandler for Answers {
+impl ChannelMessageHandler for ReestablishHandler {
     fn handle_channel_reestablish(&self, node_id: PublicKey, theirs: &msgs::ChannelReestablish) {
-        let (channel_id, mut asked) = (theirs.channel_id, self.asked.lock());
+        let (channel_id, mut close_requests) = (theirs.channel_id, self.close_requests.lock());
         // With the number 0, the peer says that it has no such channel any more.
         let is_open = theirs.next_local_commitment_number > 0;
-        if !is_open || self.known.contains(&channel_id) || asked.len() >= MAX_CHANNELS {
+        if !is_open
+            || self.monitored_channels.contains(&channel_id)
+            || close_requests.len() >= MAX_CHANNELS
+        {
             return;
         }
-        asked.insert((node_id, channel_id));
+        close_requests.insert((node_id, channel_id));
         let lost = msgs::ChannelReestablish {
             channel_id,
             next_local_commitment_number: 0,
             next_remote_commitment_number: 0,
             your_last_per_commitment_secret: [0; 32],
-            // Any valid point serves, because the peer's output needs none.
+            // Any valid point works, because the key of the `to_remote` output does not depend on
+            // it.
             my_current_per_commitment_point: node_id,
             next_funding: None,
             my_current_funding_locked: None,
         };
         let data = "the state of this channel is lost: please close it".to_owned();
         let action = ErrorAction::SendErrorMessage { msg: msgs::ErrorMessage { channel_id, data } };
-        self.out.lock().extend([
+        self.pending_events.lock().extend([
             MessageSendEvent::SendChannelReestablish { node_id, msg: lost },
             MessageSendEvent::HandleError { node_id, action },
         ]);

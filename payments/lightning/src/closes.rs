@@ -1,4 +1,4 @@
-//! What closed channels mean for the merchant, and for the payments that were under way.
+//! Closed channels: their timelocked balances, and the HTLCs that may still resolve on chain.
 
 use ldk_node::{
     LightningBalance, Node,
@@ -8,12 +8,13 @@ use ldk_node::{
 use crate::store::LdkStore;
 
 const NAMESPACE: &str = "closes";
-const LAST: &str = "height";
-/// No payment stays under way for this many blocks after a close: four weeks.
-const DOUBT_BLOCKS: u32 = 4_032;
+const LAST_CLOSE_HEIGHT_KEY: &str = "height";
+/// All HTLCs of a closed channel count as resolved after this many blocks: four weeks.
+const HTLC_RESOLUTION_BLOCKS: u32 = 4_032;
 
-/// The money of closed channels that is not free yet: the satoshis, and the height from which they are, if that is known.
-fn locked(node: &Node) -> Vec<(u64, Option<u32>)> {
+/// The balances of closed channels that are not spendable yet: the satoshis, and the height at
+/// which they mature, if known.
+fn pending_balances(node: &Node) -> Vec<(u64, Option<u32>)> {
     use LightningBalance as B;
     let (balances, open) = (node.list_balances().lightning_balances, node.list_channels());
     let parts = balances.into_iter().map(|it| match it {
@@ -38,42 +39,51 @@ fn locked(node: &Node) -> Vec<(u64, Option<u32>)> {
 }
 
 pub(crate) fn warning(node: &Node) -> Option<String> {
-    let (locked, tip) = (locked(node), node.status().current_best_block.height);
-    let when = match locked.iter().map(|it| it.1).max_by_key(|it| it.unwrap_or(u32::MAX))? {
-        Some(height) => format!("in {} blocks", height.saturating_sub(tip).max(1)),
-        None => "after the close is confirmed, within two weeks".to_owned(),
-    };
-    let sat: u64 = locked.iter().map(|it| it.0).sum();
+    let (pending_balances, tip) = (pending_balances(node), node.status().current_best_block.height);
+    let when =
+        match pending_balances.iter().map(|it| it.1).max_by_key(|it| it.unwrap_or(u32::MAX))? {
+            Some(height) => format!("in {} blocks", height.saturating_sub(tip).max(1)),
+            None => "after the close is confirmed, within two weeks".to_owned(),
+        };
+    let sat: u64 = pending_balances.iter().map(|it| it.0).sum();
     Some(format!(
         "A Lightning channel has closed: its {sat} sat are free {when}. Keep the shop running, and then use `till withdraw`."
     ))
 }
 
-pub(crate) fn note(data: &LdkStore, node: &Node) {
-    if let Err(error) = data.write(
+pub(crate) fn record_close(ldk_store: &LdkStore, node: &Node) {
+    if let Err(error) = ldk_store.write(
         NAMESPACE,
         "",
-        LAST,
+        LAST_CLOSE_HEIGHT_KEY,
         node.status().current_best_block.height.to_be_bytes().to_vec(),
     ) {
         tracing::error!(%error, "cannot record the close of a channel");
     }
 }
 
-/// Whether a failed payment can still arrive, or has arrived, through a channel that was closed with it.
-pub(crate) fn may_hide(data: &LdkStore, node: &Node, hash: Option<PaymentHash>) -> bool {
+/// Whether a payment that LDK reports as failed may settle, or has settled, on chain after a
+/// channel close.
+///
+/// A retry of such a payment could pay twice. So an unreadable record of the last close also gives
+/// `true`.
+pub(crate) fn htlc_may_resolve_on_chain(
+    ldk_store: &LdkStore,
+    node: &Node,
+    hash: Option<PaymentHash>,
+) -> bool {
     let is_old = |bytes| {
         node.status().current_best_block.height
-            > u32::from_be_bytes(bytes).saturating_add(DOUBT_BLOCKS)
+            > u32::from_be_bytes(bytes).saturating_add(HTLC_RESOLUTION_BLOCKS)
     };
-    let has_recent_close = match data.read(NAMESPACE, "", LAST) {
+    let has_recent_close = match ldk_store.read(NAMESPACE, "", LAST_CLOSE_HEIGHT_KEY) {
         Ok(height) => !height.try_into().is_ok_and(is_old),
         Err(error) => error.kind() != ErrorKind::NotFound,
     };
     let balances = node.list_balances();
-    let carries = |it: &_| matches!(it, LightningBalance::MaybeTimeoutClaimableHTLC { payment_hash, .. } if Some(*payment_hash) == hash);
+    let is_payment_htlc = |it: &_| matches!(it, LightningBalance::MaybeTimeoutClaimableHTLC { payment_hash, .. } if Some(*payment_hash) == hash);
     has_recent_close
-        || !locked(node).is_empty()
+        || !pending_balances(node).is_empty()
         || !balances.pending_balances_from_channel_closures.is_empty()
-        || balances.lightning_balances.iter().any(carries)
+        || balances.lightning_balances.iter().any(is_payment_htlc)
 }

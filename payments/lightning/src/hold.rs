@@ -1,4 +1,4 @@
-//! Payments that wait until the node takes them or gives them back.
+//! Hold invoices: the node keeps an incoming HTLC pending until the caller settles or fails it.
 //!
 //! Another program has the preimage of the invoice. The node gets the payer's money only with that preimage.
 
@@ -10,44 +10,44 @@ use ldk_node::{
 use warpline_money::Msat;
 use warpline_till::{LightningError, LightningWish};
 
-use crate::{LightningNode, invoices::describe};
+use crate::{LightningNode, invoices::ldk_description};
 
-/// A payment that waits for a decision.
+/// An incoming payment to a hold invoice, whose HTLCs are pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldPayment {
     /// What identifies the payment.
     pub payment_hash: sha256::Hash,
     /// The amount.
     pub amount: Msat,
-    /// The height of the bitcoin block with which the payment returns to the payer.
+    /// The claim deadline: the block height at which LDK fails the HTLCs back.
     pub until: u32,
 }
 
 impl LightningNode {
-    /// Creates an invoice for a payment that waits. The payer's money waits for about `blocks` bitcoin
-    /// blocks less 37, the time that LDK needs to close a channel.
+    /// Creates a hold invoice with `blocks` as its `min_final_cltv_expiry_delta`. LDK holds the
+    /// payment for about 37 blocks less, which it needs to close a channel.
     ///
     /// # Errors
-    /// Fails if LDK refuses the wish.
+    /// Fails if LDK refuses the parameters.
     pub fn hold(
         &self,
         hash: sha256::Hash,
-        wish: LightningWish,
+        invoice_params: LightningWish,
         blocks: u16,
     ) -> Result<Bolt11Invoice, LightningError> {
-        let description = describe(wish.description)?;
+        let description = ldk_description(invoice_params.description)?;
         let invoice = self.ldk().bolt11_payment().receive_for_hash(
-            wish.amount.get(),
+            invoice_params.amount.get(),
             &description,
-            wish.valid_for_s,
+            invoice_params.valid_for_s,
             PaymentHash(hash.to_byte_array()),
         );
         let invoice = invoice.map_err(|error| LightningError(error.to_string()))?;
-        self.parts.invoices.sign_again(&invoice, description, invoice.expiry_time(), blocks.into())
+        self.services.invoices.reissue(&invoice, description, invoice.expiry_time(), blocks.into())
     }
 
-    /// Takes a held payment. [`News::Received`](crate::News::Received) follows when the node has the money.
-    /// Repeating the call changes nothing.
+    /// Settles a held payment. [`News::Received`](crate::News::Received) follows when the node has
+    /// the money. Idempotent.
     ///
     /// # Errors
     /// Fails if the preimage belongs to no payment of this amount.
@@ -58,7 +58,7 @@ impl LightningNode {
         taken.map_err(|error| LightningError(error.to_string()))
     }
 
-    /// Returns a held payment to the payer. Repeating the call changes nothing.
+    /// Fails a held payment back to the payer. Idempotent.
     ///
     /// # Errors
     /// Fails if the node has made no invoice for the hash.

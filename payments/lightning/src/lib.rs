@@ -2,6 +2,23 @@
 //!
 //! The node keeps its data in the database of the shop. So a copy of that file cannot contain a
 //! payment without the channel that received it.
+//!
+//! | Modules | Task |
+//! |---|---|
+//! | `start`, `options`, `node`, `upkeep` | the start, LDK's events, and background tasks |
+//! | `invoices`, `capacity`, `provider`, `hold` | receiving, JIT channels (LSPS2), and hold invoices |
+//! | `wallet`, `names` | sending, LNURL and BIP 353 |
+//! | `chain`, `relay`, `servers`, `upstream` | the chain source |
+//! | `recover`, `closer` | the recovery of funds from the seed phrase |
+//! | `nwc` | an external wallet, through Nostr Wallet Connect |
+//! | `network` | a regtest network for demonstrations and tests |
+//!
+//! # Rules
+//!
+//! - LDK reaches its chain source through a proxy on loopback (`relay`). LDK fixes its server and
+//!   password at the start, so only the proxy can renew a cookie, retry, or fail over.
+//! - No backup contains a channel, because broadcasting a revoked state loses its funds (ADR 0059).
+//! - An event is acknowledged to LDK only after the shop has stored it.
 
 mod capacity;
 mod chain;

@@ -1,5 +1,5 @@
-//! Passes the log of LDK on without secrets. LDK prints the URL of a failed request, and the token of a
-//! provider.
+//! Forwards LDK's log with secrets redacted. LDK prints the URL of a failed request, and the token
+//! of the LSP.
 
 use std::sync::{
     Arc,
@@ -10,29 +10,29 @@ use ldk_node::logger::{LogLevel, LogRecord, LogWriter};
 use log::Level;
 use warpline_http::Secrets;
 
-use crate::provider::Offers;
+use crate::provider::FeeOfferExpiries;
 
-pub(crate) struct Logs {
+pub(crate) struct RedactingLogger {
     pub(crate) urls: Vec<Secrets>,
     pub(crate) token: Option<String>,
-    pub(crate) offers: Arc<Offers>,
+    pub(crate) fee_offers: Arc<FeeOfferExpiries>,
     /// Whether a request for rapid gossip sync has ended. LDK Node reports a failure only in its log.
-    pub(crate) has_asked_for_gossip: Arc<AtomicBool>,
+    pub(crate) has_attempted_rgs: Arc<AtomicBool>,
 }
 
-impl LogWriter for Logs {
+impl LogWriter for RedactingLogger {
     fn log(&self, record: LogRecord<'_>) {
         let target = record.module_path;
         if record.level == LogLevel::Trace
-            && self.offers.is_ordering()
+            && self.fee_offers.is_ordering()
             && target.ends_with("peer_handler")
         {
-            self.offers.read(&record.args.to_string());
+            self.fee_offers.read(&record.args.to_string());
         }
         if record.level >= LogLevel::Info
             && record.args.to_string().starts_with("Background sync of RGS")
         {
-            self.has_asked_for_gossip.store(true, Relaxed);
+            self.has_attempted_rgs.store(true, Relaxed);
         }
         let level = match record.level {
             LogLevel::Gossip | LogLevel::Trace => Level::Trace,
@@ -48,8 +48,8 @@ impl LogWriter for Logs {
         if let Some(token) = self.token.as_ref().filter(|it| !it.is_empty()) {
             text = text.replace(token, "…");
         }
-        // A node with LDK's provider role reports this for each channel that it has not sold. A close by
-        // agreement is no error either.
+        // With the LSPS2 service enabled, LDK logs the first error for each channel that it has not
+        // sold. A cooperative close is no error either.
         let is_noise =
             text.starts_with("LSPS2 service failed to handle") || text.ends_with("Coop Closed");
         log::log!(target: target, if is_noise { Level::Debug } else { level }, "{text}");

@@ -1,8 +1,8 @@
-//! Finds the wallets behind addresses such as `ana@example.org`: in DNS (BIP 353), or else with
-//! HTTPS (LUD-16).
+//! Resolves Lightning addresses such as `ana@example.org`: in DNS (BIP 353), or else with LNURL
+//! (LUD-16).
 //!
-//! Strangers name these servers, so the shop connects only to public ones. This also holds for each
-//! target of a redirect.
+//! Anonymous clients choose these hosts. Against SSRF, the shop connects only to public addresses,
+//! also after a redirect.
 
 mod dns;
 
@@ -21,65 +21,66 @@ use url::Url;
 use warpline_http::{Client, Request, Settings};
 use warpline_till::{Problem, http};
 
-/// The longest answer of a server in bytes.
-const MAX_ANSWER: u64 = 64 << 10;
+const MAX_RESPONSE_BYTES: u64 = 64 << 10;
 
-/// Addresses on a domain of their owner redirect to the service that keeps the wallet.
+/// An address on a personal domain often redirects to a wallet service.
 const MAX_REDIRECTS: usize = 4;
 
-// The library passes the errors of a resolver on as `&str`, so these codes stand for problems.
+// `HrnResolver` errors are `&str`, so each of these codes stands for a `Problem`.
 const NO_ANSWER: &str = "no_answer";
-const REFUSES: &str = "refuses";
+const SERVER_ERROR: &str = "refuses";
 const NO_HTTPS: &str = "no_https";
-const LOOPS: &str = "loops";
-const UNUSABLE: &str = "unusable";
+const TOO_MANY_REDIRECTS: &str = "loops";
+const MALFORMED_RESPONSE: &str = "unusable";
 const NO_INVOICE: &str = "no_invoice";
 const NOT_FOR_PAYMENTS: &str = "not_for_payments";
 
-/// The problem of a code, or of a sentence of the library.
+/// Converts one of the codes above, or an error message of `bitcoin_payment_instructions`.
 pub(crate) fn problem(code: &str) -> Problem {
     match code {
         NO_ANSWER => Problem::ServerSilent,
-        REFUSES => Problem::ServerRefuses,
+        SERVER_ERROR => Problem::ServerRefuses,
         NO_HTTPS => Problem::ServerPlain,
-        LOOPS => Problem::ServerLoops,
-        UNUSABLE => Problem::ServerAnswer,
+        TOO_MANY_REDIRECTS => Problem::ServerLoops,
+        MALFORMED_RESPONSE => Problem::ServerAnswer,
         NO_INVOICE => Problem::ServerInvoice,
         NOT_FOR_PAYMENTS => Problem::NotForPayments,
         sentence => Problem::Uncoded(sentence.to_owned()),
     }
 }
 
-pub(crate) struct Names {
+pub(crate) struct NameResolver {
     client: Client,
     network: Network,
     pays_offers: bool,
 }
 
-impl Names {
+impl NameResolver {
     /// On a local test network, the servers can have private addresses. `pays_offers` says whether
     /// the payer can use an offer (BOLT 12).
     pub(crate) fn new(network: Network, pays_offers: bool) -> Self {
         let settings = http::settings(network == Network::Regtest);
-        let client = Client::new(Settings { max_bytes: MAX_ANSWER, retries: 2, ..settings });
+        let client =
+            Client::new(Settings { max_bytes: MAX_RESPONSE_BYTES, retries: 2, ..settings });
         Self { client, network, pays_offers }
     }
 
-    async fn load(&self, url: String) -> Result<Value, &'static str> {
+    async fn get_json(&self, url: String) -> Result<Value, &'static str> {
         let client = self.client.clone();
-        let answer = tokio::task::spawn_blocking(move || follow(&client, url)).await;
+        let answer =
+            tokio::task::spawn_blocking(move || get_following_redirects(&client, url)).await;
         let answer = answer.unwrap_or(Err(NO_ANSWER))?;
         match answer["status"] == "ERROR" {
-            true => Err(REFUSES),
+            true => Err(SERVER_ERROR),
             false => Ok(answer),
         }
     }
 }
 
 /// Loads a JSON document, after some redirects.
-fn follow(client: &Client, mut url: String) -> Result<Value, &'static str> {
+fn get_following_redirects(client: &Client, mut url: String) -> Result<Value, &'static str> {
     for _ in 0..=MAX_REDIRECTS {
-        // A stranger sees the result, so only the log gets the cause.
+        // An anonymous client sees the result, so only the log gets the cause.
         let answer = client.send(&Request::get(&url));
         let answer =
             answer.inspect_err(|error| tracing::info!(%error, "cannot resolve an address"));
@@ -88,28 +89,28 @@ fn follow(client: &Client, mut url: String) -> Result<Value, &'static str> {
         let Some(location) = answer.location.filter(|_| is_redirect) else {
             return serde_json::from_slice(&answer.body).map_err(|_| NO_ANSWER);
         };
-        url = target(&url, &location).ok_or(NO_HTTPS)?;
+        url = redirect_target(&url, &location).ok_or(NO_HTTPS)?;
     }
-    Err(LOOPS)
+    Err(TOO_MANY_REDIRECTS)
 }
 
-/// The target of a redirect, if others cannot change its answer (LUD-01). Without HTTPS, it must stay
-/// on a host that needed none.
-fn target(url: &str, location: &str) -> Option<String> {
+/// The target of a redirect, if it uses HTTPS (LUD-01) or keeps the scheme and the host.
+fn redirect_target(url: &str, location: &str) -> Option<String> {
     let url = Url::parse(url).ok()?;
-    let target = url.join(location).ok()?;
-    let stays = (target.scheme(), target.host()) == (url.scheme(), url.host());
-    (target.scheme() == "https" || stays).then(|| target.into())
+    let redirect_target = url.join(location).ok()?;
+    let is_same_host =
+        (redirect_target.scheme(), redirect_target.host()) == (url.scheme(), url.host());
+    (redirect_target.scheme() == "https" || is_same_host).then(|| redirect_target.into())
 }
 
-/// Whether a link (BIP 321) has a way to pay by Lightning that the payer can use.
+/// Whether a BIP 321 URI has a Lightning payment method that the payer supports.
 fn has_lightning(link: &str, pays_offers: bool) -> bool {
     let link = link.to_ascii_lowercase();
     let mut parameters = link.split(['?', '&']).map(|it| it.strip_prefix("req-").unwrap_or(it));
     parameters.any(|it| it.starts_with("lightning=") || (pays_offers && it.starts_with("lno=")))
 }
 
-impl HrnResolver for Names {
+impl HrnResolver for NameResolver {
     fn resolve_hrn<'a>(&'a self, name: &'a HumanReadableName) -> HrnResolutionFuture<'a> {
         Box::pin(async move {
             let is_usable = |found: &HrnResolution| match found {
@@ -129,19 +130,19 @@ impl HrnResolver for Names {
 
     fn resolve_lnurl<'a>(&'a self, url: &'a str) -> HrnResolutionFuture<'a> {
         Box::pin(async move {
-            let answer = self.load(url.to_owned()).await?;
+            let answer = self.get_json(url.to_owned()).await?;
             let amount = |name: &str| {
-                Amount::from_milli_sats(answer[name].as_u64().ok_or(UNUSABLE)?)
-                    .map_err(|()| UNUSABLE)
+                Amount::from_milli_sats(answer[name].as_u64().ok_or(MALFORMED_RESPONSE)?)
+                    .map_err(|()| MALFORMED_RESPONSE)
             };
-            let text = |name: &str| answer[name].as_str().ok_or(UNUSABLE);
+            let text = |name: &str| answer[name].as_str().ok_or(MALFORMED_RESPONSE);
             if text("tag")? != "payRequest" {
                 return Err(NOT_FOR_PAYMENTS);
             }
             Ok(HrnResolution::LNURLPay {
                 min_value: amount("minSendable")?,
                 max_value: amount("maxSendable").unwrap_or(Amount::MAX),
-                // LUD-06 no longer asks for a hash in the invoice, and many servers send none.
+                // LUD-06 requires no description hash in the invoice, and many servers send none.
                 expected_description_hash: [0; 32],
                 recipient_description: None,
                 callback: text("callback")?.to_owned(),
@@ -158,7 +159,7 @@ impl HrnResolver for Names {
         Box::pin(async move {
             let separator = if callback.contains('?') { '&' } else { '?' };
             let url = format!("{callback}{separator}amount={}", amount.milli_sats());
-            let answer = self.load(url).await?;
+            let answer = self.get_json(url).await?;
             let invoice = answer["pr"].as_str().and_then(|it| Bolt11Invoice::from_str(it).ok());
             invoice.ok_or(NO_INVOICE)
         })
@@ -183,14 +184,14 @@ mod tests {
         let url = format!("http://{}/hops", listener.local_addr().unwrap());
         tokio::spawn(async move { axum::serve(listener, routes).await });
 
-        let local = Names::new(Network::Regtest, true);
-        assert_eq!(local.load(format!("{url}/4")).await.unwrap()["tag"], "payRequest");
+        let local = NameResolver::new(Network::Regtest, true);
+        assert_eq!(local.get_json(format!("{url}/4")).await.unwrap()["tag"], "payRequest");
         assert_eq!(
-            local.load(format!("{url}/5")).await.map_err(problem),
+            local.get_json(format!("{url}/5")).await.map_err(problem),
             Err(Problem::ServerLoops)
         );
-        let public = Names::new(Network::Bitcoin, true);
-        assert_eq!(public.load(format!("{url}/0")).await, Err(NO_ANSWER));
+        let public = NameResolver::new(Network::Bitcoin, true);
+        assert_eq!(public.get_json(format!("{url}/0")).await, Err(NO_ANSWER));
     }
 
     #[test]
@@ -204,7 +205,7 @@ mod tests {
             ("https://a.example/ana", "http://a.example/ana", None),
             ("https://a.example/ana", "ftp://a.example/ana", None),
         ] {
-            assert_eq!(target(url, location).as_deref(), expected, "{location}");
+            assert_eq!(redirect_target(url, location).as_deref(), expected, "{location}");
         }
     }
 

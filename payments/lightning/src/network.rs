@@ -28,13 +28,13 @@ use warpline_till::{
 
 use crate::{Backend, LightningConfig, LightningNode, Provider, StartError};
 
-/// What the provider owns, in satoshis.
-const COINS: Amount = Amount::from_sat(100_000_000);
+/// The on-chain funds of the LSP.
+const LSP_FUNDS: Amount = Amount::from_sat(100_000_000);
 /// The size of the customer's channel in satoshis.
 const CHANNEL_SAT: u64 = 10_000_000;
 /// The time for each step of the preparation, and for a payment.
-const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK: Duration = Duration::from_millis(20);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A simulated bitcoin network with a Lightning provider and a customer.
 pub struct LocalNetwork {
@@ -97,11 +97,12 @@ impl LocalNetwork {
             start_node(directory, &bitcoin, ("provider", 1), Some(service)).await?;
         let (customer, customer_address) =
             start_node(directory, &bitcoin, ("customer", 2), None).await?;
-        bitcoin.pay(&provider.ldk().onchain_payment().new_address()?, COINS);
+        bitcoin.pay(&provider.ldk().onchain_payment().new_address()?, LSP_FUNDS);
         bitcoin.mine(6);
         let network = Self { bitcoin, provider, address, customer };
         let balances = || network.provider.ldk().list_balances();
-        until("funding the provider", || balances().spendable_onchain_balance_sats > 0).await?;
+        wait_until("funding the provider", || balances().spendable_onchain_balance_sats > 0)
+            .await?;
         let customer = network.customer.ldk().node_id();
         network.open_channel(customer, customer_address, CHANNEL_SAT).await?;
         Ok(network)
@@ -147,8 +148,8 @@ impl LocalNetwork {
         sat: u64,
     ) -> Result<(), LocalNetworkError> {
         let provider = self.provider.ldk();
-        let given = Some(sat / 2 * 1_000);
-        let id = provider.open_channel(node, socket_address(address), sat, given, None)?;
+        let push_msat = Some(sat / 2 * 1_000);
+        let id = provider.open_channel(node, socket_address(address), sat, push_msat, None)?;
         let is_ready = || {
             if !self.bitcoin.is_pool_empty() {
                 self.bitcoin.mine(6);
@@ -157,7 +158,7 @@ impl LocalNetwork {
             // An old channel with the node may become usable meanwhile.
             channels.iter().any(|channel| channel.is_usable && channel.user_channel_id == id)
         };
-        until("opening a channel", is_ready).await
+        wait_until("opening a channel", is_ready).await
     }
 
     /// Lets the provider connect to a node that has restarted. By itself, it tries only once a minute.
@@ -170,7 +171,7 @@ impl LocalNetwork {
         address: SocketAddr,
     ) -> Result<(), LocalNetworkError> {
         let connects = || self.provider.ldk().connect(node, socket_address(address), false).is_ok();
-        until("connecting", connects).await
+        wait_until("connecting", connects).await
     }
 
     /// Makes the provider take this fee for each payment to the customer.
@@ -203,7 +204,7 @@ impl LocalNetwork {
         let customer = self.customer.ldk();
         let id: PaymentId = customer.bolt11_payment().send(&invoice, None)?;
         let status = || customer.payment(&id).map(|payment| payment.status);
-        until("the payment", || status() != Some(PaymentStatus::Pending)).await?;
+        wait_until("the payment", || status() != Some(PaymentStatus::Pending)).await?;
         match customer.payment(&id).map(|payment| payment.kind) {
             Some(PaymentKind::Bolt11 { preimage: Some(preimage), .. }) => Ok(preimage.0),
             _ => Err(LocalNetworkError::Failed),
@@ -279,10 +280,13 @@ async fn start(
     Ok(tokio::task::spawn_blocking(start).await.map_err(std::io::Error::other)??)
 }
 
-async fn until(what: &'static str, is_true: impl Fn() -> bool) -> Result<(), LocalNetworkError> {
-    let waited = timeout(PATIENCE, async {
+async fn wait_until(
+    what: &'static str,
+    is_true: impl Fn() -> bool,
+) -> Result<(), LocalNetworkError> {
+    let waited = timeout(STEP_TIMEOUT, async {
         while !is_true() {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     });
     waited.await.map_err(|_| LocalNetworkError::Slow(what))

@@ -21,39 +21,39 @@ use warpline_till::{
 use crate::{
     capacity, closes,
     hold::HeldPayment,
-    invoices::{self, MIN_FIRST},
+    invoices::{self, MIN_JIT_PAYMENT},
     options::{LightningConfig, NodeOptions},
     start::{self, OpenError, StartError},
-    upkeep::Parts,
+    upkeep::NodeServices,
     wallet,
 };
 
 /// The time between two attempts to record a payment.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// For this time after a start, an invoice waits for the peers of the channels.
-const RECONNECT: Duration = Duration::from_secs(8);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A running Lightning node. Cheap to clone.
 #[derive(Clone)]
 pub struct LightningNode {
     node: Arc<Node>,
-    pub(crate) parts: Arc<Parts>,
-    /// The orders that this process has started to pay.
+    pub(crate) services: Arc<NodeServices>,
+    /// The outgoing payments that this process has started.
     pub(crate) started: Arc<Mutex<HashSet<sha256::Hash>>>,
-    /// The orders from before the last start without news, and when this process first looked for them.
-    pub(crate) silent: Arc<Mutex<HashMap<sha256::Hash, Instant>>>,
+    /// The outgoing payments whose result is unknown, with the time of their first lookup.
+    pub(crate) unresolved_since: Arc<Mutex<HashMap<sha256::Hash, Instant>>>,
 }
 
-/// What has happened to a payment.
+/// A payment event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
     /// The node has received a payment.
     Received(LightningPayment),
     /// A payment to an invoice of [`hold`](LightningNode::hold) waits for a decision.
     Held(HeldPayment),
-    /// An order has ended.
+    /// An outgoing payment has succeeded or failed.
     Ended {
-        /// What identifies the order.
+        /// The id of the outgoing payment.
         order: sha256::Hash,
         /// How it has ended.
         outcome: Outcome,
@@ -61,7 +61,7 @@ pub enum News {
 }
 
 impl LightningNode {
-    /// Starts a node that keeps its data in `store`. Call it on a thread that can wait, within a
+    /// Starts a node that keeps its data in `store`. Call it on a thread that may block, within a
     /// tokio runtime.
     ///
     /// # Errors
@@ -86,17 +86,17 @@ impl LightningNode {
         service: Option<LSPS2ServiceConfig>,
     ) -> Result<Self, StartError> {
         let started = start::start(&config.into(), &store, service.as_ref());
-        started.map(Self::new).map_err(OpenError::simplified)
+        started.map(Self::new).map_err(OpenError::into_start_error)
     }
 
-    fn new((node, parts): (Arc<Node>, Arc<Parts>)) -> Self {
-        Self { node, parts, started: Arc::default(), silent: Arc::default() }
+    fn new((node, services): (Arc<Node>, Arc<NodeServices>)) -> Self {
+        Self { node, services, started: Arc::default(), unresolved_since: Arc::default() }
     }
 
     /// The largest payment that the channels can receive, in parts and with all peers online. `None` if
     /// the node has no open channel.
     pub fn max_receivable(&self) -> Option<Msat> {
-        capacity::ceiling(&self.node.list_channels())
+        capacity::max_receivable(&self.node.list_channels())
     }
 
     /// How other nodes find this one: `KEY@ADDRESS:PORT`. `None` if they cannot connect.
@@ -120,8 +120,8 @@ impl LightningNode {
     /// Reports payments to `shop`, until the task is cancelled.
     pub async fn report_to(&self, shop: Shop) {
         loop {
-            let (news, event) = self.next_event().await;
-            let recorded = match news {
+            let (payment_event, event) = self.next_event().await;
+            let recorded = match payment_event {
                 News::Received(payment) => shop.receive(payment).await,
                 News::Ended { order, outcome } => match event {
                     Event::PaymentFailed { reason, .. } => {
@@ -136,7 +136,7 @@ impl LightningNode {
         }
     }
 
-    /// Waits for news about a payment. They are repeated, also after a restart, until
+    /// Waits for the next payment event. It is redelivered, also after a restart, until
     /// [`handled`](Self::handled) is called with a success.
     pub async fn next_news(&self) -> News {
         self.next_event().await.0
@@ -145,25 +145,25 @@ impl LightningNode {
     async fn next_event(&self) -> (News, Event) {
         loop {
             let event = self.node.next_event_async().await;
-            match self.news(&event) {
-                Some(news) => return (news, event),
+            match self.payment_event(&event) {
+                Some(payment_event) => return (payment_event, event),
                 None => self.handled(&Ok(())).await,
             }
         }
     }
 
-    /// Ends the last news if they are on the disk. Otherwise, it waits a moment, and
-    /// [`next_news`](Self::next_news) repeats them.
+    /// Acknowledges the last event if the caller has stored it. Otherwise, this sleeps briefly, and
+    /// [`next_news`](Self::next_news) redelivers the event.
     pub async fn handled(&self, recorded: &Result<(), StoreError>) {
         if let Err(error) = recorded {
             tracing::error!(%error, "cannot record a Lightning payment: trying again");
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         } else if let Err(error) = self.node.event_handled() {
             tracing::error!(%error, "Lightning events will be repeated");
         }
     }
 
-    fn news(&self, event: &Event) -> Option<News> {
+    fn payment_event(&self, event: &Event) -> Option<News> {
         let (id, hash, outcome) = match event {
             Event::PaymentReceived { payment_id, payment_hash, amount_msat, .. } => {
                 let details = payment_id.and_then(|id| self.node.payment(&id));
@@ -174,7 +174,7 @@ impl LightningNode {
                     _ => Msat::ZERO,
                 };
                 let payment_hash = sha256::Hash::from_byte_array(payment_hash.0);
-                self.parts.invoices.paid(payment_hash);
+                self.services.invoices.paid(payment_hash);
                 let amount = Msat::new(*amount_msat).plus(fee);
                 return Some(News::Received(LightningPayment { payment_hash, amount, fee }));
             }
@@ -202,16 +202,16 @@ impl LightningNode {
             }
             event => {
                 if matches!(event, Event::ChannelClosed { .. }) {
-                    closes::note(&self.parts.data, &self.node);
+                    closes::record_close(&self.services.ldk_store, &self.node);
                 }
-                log(event);
+                log_event(event);
                 return None;
             }
         };
         let order = id.and_then(|id| self.order(id, hash))?;
         if outcome.is_failure()
             && !self.has_started(order)
-            && closes::may_hide(&self.parts.data, &self.node, hash)
+            && closes::htlc_may_resolve_on_chain(&self.services.ldk_store, &self.node, hash)
         {
             tracing::warn!(%order, "a payment from before the last start may have failed");
             return None;
@@ -219,26 +219,27 @@ impl LightningNode {
         Some(News::Ended { order, outcome })
     }
 
-    fn invoice(&self, wish: LightningWish) -> Result<LightningRequest, LightningError> {
-        let Parts { chain, invoices, started_at, .. } = &*self.parts;
-        // Without this wait, the node would buy a channel although an old one has room.
+    fn invoice(&self, invoice_params: LightningWish) -> Result<LightningRequest, LightningError> {
+        let NodeServices { chain, invoices, started_at, .. } = &*self.services;
+        // Without this wait, the node would buy a JIT channel although a reconnecting channel has
+        // enough liquidity.
         let reconnects =
             || self.node.list_channels().iter().any(|it| it.is_channel_ready && !it.is_usable);
-        while started_at.elapsed() < RECONNECT
+        while started_at.elapsed() < RECONNECT_TIMEOUT
             && reconnects()
-            && !invoices.has_room(&self.node, wish.amount)
+            && !invoices.has_inbound_capacity(&self.node, invoice_params.amount)
         {
             thread::sleep(Duration::from_millis(20));
         }
         match chain.problem() {
             Some(problem) => Err(LightningError(problem)),
-            None => invoices.make(&self.node, wish),
+            None => invoices.make(&self.node, invoice_params),
         }
     }
 }
 
 /// Tells the operator about channels, because they contain money.
-fn log(event: &Event) {
+fn log_event(event: &Event) {
     match event {
         Event::ChannelPending { channel_id, counterparty_node_id: peer, .. } => {
             tracing::info!(channel = %channel_id, %peer, "a Lightning channel waits for the network");
@@ -260,7 +261,7 @@ pub struct StopOnDrop(pub LightningNode);
 
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
-        self.0.parts.chain.stop();
+        self.0.services.chain.stop();
         if let Err(error) = self.0.node.stop() {
             tracing::warn!(%error, "the Lightning node was not stopped");
         }
@@ -268,11 +269,11 @@ impl Drop for StopOnDrop {
 }
 
 impl Lightning for LightningNode {
-    fn request(&self, wish: LightningWish) -> Requested {
+    fn request(&self, invoice_params: LightningWish) -> Requested {
         let node = self.clone();
         Box::pin(async move {
-            // LDK waits for the disk, and with a provider for the network.
-            let invoice = move || node.invoice(wish);
+            // LDK blocks on the disk, and on the LSP.
+            let invoice = move || node.invoice(invoice_params);
             let invoice = tokio::task::spawn_blocking(invoice).await;
             invoice.map_err(|panic| LightningError(panic.to_string()))?
         })
@@ -288,27 +289,29 @@ impl Lightning for LightningNode {
     }
 
     fn problem(&self) -> Option<String> {
-        self.parts.chain.problem().or_else(|| self.parts.isolation())
+        self.services.chain.problem().or_else(|| self.services.isolation_problem())
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.parts.warnings(&self.node)
+        self.services.warnings(&self.node)
     }
 
     fn receivable(&self) -> RangeInclusive<Msat> {
-        let (invoices, least) = (&self.parts.invoices, Msat::new(1));
-        match invoices.supplier {
-            _ if self.problem().is_some() => least..=Msat::ZERO,
-            Some(_) if invoices.has_room(&self.node, MIN_FIRST.minus(least)) => {
-                least..=Msat::MAX_MONEY
+        let (invoices, minimum) = (&self.services.invoices, Msat::new(1));
+        match invoices.lsp {
+            _ if self.problem().is_some() => minimum..=Msat::ZERO,
+            Some(_)
+                if invoices.has_inbound_capacity(&self.node, MIN_JIT_PAYMENT.minus(minimum)) =>
+            {
+                minimum..=Msat::MAX_MONEY
             }
-            Some(_) => MIN_FIRST..=Msat::MAX_MONEY,
-            None => least..=self.max_receivable().unwrap_or_default(),
+            Some(_) => MIN_JIT_PAYMENT..=Msat::MAX_MONEY,
+            None => minimum..=self.max_receivable().unwrap_or_default(),
         }
     }
 
     fn expires_at(&self, request: &LightningRequest) -> Option<u64> {
-        request.bolt11.parse().ok().map(|invoice| invoices::end(&invoice))
+        request.bolt11.parse().ok().map(|invoice| invoices::expires_at(&invoice))
     }
 }
 
@@ -334,24 +337,24 @@ mod tests {
         let node = StopOnDrop(
             LightningNode::open(&options, &open_store(directory.path()).unwrap()).unwrap(),
         );
-        let LightningNode { node: ldk, parts, .. } = &node.0;
+        let LightningNode { node: ldk, services, .. } = &node.0;
         let description = || Description::Text("tea".to_owned());
-        let wish = |valid_for_s| LightningWish {
+        let invoice_params = |valid_for_s| LightningWish {
             amount: Msat::from_sat(5),
             description: description(),
             valid_for_s,
             is_public: false,
         };
         for valid_for_s in [900, 2 * DAY_S] {
-            parts.invoices.make(ldk, wish(valid_for_s)).unwrap();
+            services.invoices.make(ldk, invoice_params(valid_for_s)).unwrap();
         }
         // An invoice from before the last start, and one for a held payment.
         ldk.bolt11_payment()
-            .receive(5_000, &invoices::describe(description()).unwrap(), 900)
+            .receive(5_000, &invoices::ldk_description(description()).unwrap(), 900)
             .unwrap();
-        node.0.hold(sha256::Hash::hash(b"held"), wish(900), 144).unwrap();
+        node.0.hold(sha256::Hash::hash(b"held"), invoice_params(900), 144).unwrap();
         for (days, left) in [(0, 4), (1, 3), (3, 2), (32, 1)] {
-            parts.forget_unpaid(ldk, now() + u64::from(days * DAY_S));
+            services.remove_expired_invoices(ldk, now() + u64::from(days * DAY_S));
             assert_eq!(ldk.list_payments().len(), left, "after {days} days");
         }
     }

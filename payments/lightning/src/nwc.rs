@@ -27,16 +27,17 @@ use warpline_till::{
 
 pub use self::relay::WalletAddress;
 use self::{
-    awaited::Awaited,
+    awaited::PendingInvoice,
     reconciling::Reconciler,
     relay::{CallError, Relays},
 };
 
-/// The refusals of a method that the connection lacks.
-const FORBIDDEN: [&str; 2] = ["NOT_IMPLEMENTED", "RESTRICTED"];
+/// The NIP-47 error codes for a method that the connection does not permit.
+const FORBIDDEN_METHOD_CODES: [&str; 2] = ["NOT_IMPLEMENTED", "RESTRICTED"];
 
-/// Each load of a checkout asks for its missing invoice. The wallet gets a refused amount only this often.
-const REFUSAL_LASTS: Duration = Duration::from_secs(5);
+/// How long a refused amount is cached. Otherwise, each reload of a checkout page would ask the
+/// wallet again.
+const REFUSAL_CACHE_TTL: Duration = Duration::from_secs(5);
 
 /// A wallet that receives for a shop, and pays for it if the connection allows that. Cheap to clone.
 #[derive(Clone)]
@@ -53,14 +54,16 @@ struct Inner {
 
 #[derive(Default)]
 struct Status {
-    /// Why the last [`refresh`](ConnectedWallet::refresh), look at an invoice, or new invoice has failed.
-    absence: Option<String>,
-    blindness: Option<String>,
-    refusal: Option<String>,
+    /// The error of the last [`refresh`](ConnectedWallet::refresh).
+    connection_error: Option<String>,
+    /// The error of the last `lookup_invoice`.
+    lookup_error: Option<String>,
+    /// The error of the last `make_invoice`.
+    invoice_error: Option<String>,
     /// The amounts for which the wallet has just refused an invoice, with the time and the cause.
-    refused: Vec<(Msat, Instant, String)>,
-    /// This mistake needs other settings, and so a restart.
-    other_network: Option<String>,
+    refused_amounts: Vec<(Msat, Instant, String)>,
+    /// Set if the wallet is on another network. Only a restart with other settings clears it.
+    network_mismatch: Option<String>,
     /// `None` until the wallet has answered.
     can_pay: Option<bool>,
     balance: Msat,
@@ -89,55 +92,56 @@ impl ConnectedWallet {
 
     async fn call(&self, method: &'static str, params: Value) -> Result<(Value, u64), CallError> {
         let wallet = self.clone();
-        let answer = detached(move || wallet.0.relays.call(method, &params)).await;
+        let answer = run_on_detached_thread(move || wallet.0.relays.call(method, &params)).await;
         answer.unwrap_or_else(|| {
             Err(CallError::Unanswered("the request's thread has ended".to_owned()))
         })
     }
 
-    /// Asks what the connection may do, and for the balance.
+    /// Fetches the connection's permissions and the balance.
     pub async fn refresh(&self) {
-        let absence = match self.ask_status().await {
-            // A wallet that limits its requests is there.
+        let connection_error = match self.fetch_status().await {
+            // A wallet that rate-limits is still reachable.
             Err(error) if error.is(&["RATE_LIMITED"]) => return,
             other => other.err().map(|it| it.to_string()),
         };
         let mut status = self.0.status.lock();
-        if let (None, Some(cause)) = (&status.absence, &absence) {
+        if let (None, Some(cause)) = (&status.connection_error, &connection_error) {
             tracing::error!("cannot use the Lightning wallet: {cause}");
         }
-        status.absence = absence;
+        status.connection_error = connection_error;
     }
 
-    async fn ask_status(&self) -> Result<(), CallError> {
+    async fn fetch_status(&self) -> Result<(), CallError> {
         let optional = async |method| match self.call(method, json!({})).await {
-            Err(error) if error.is(&FORBIDDEN) => Ok(Value::Null),
+            Err(error) if error.is(&FORBIDDEN_METHOD_CODES) => Ok(Value::Null),
             answer => answer.map(|(result, _)| result),
         };
         let methods =
             serde_json::from_value::<Vec<String>>(optional("get_info").await?["methods"].clone());
         let methods = methods.unwrap_or_else(|_| self.0.relays.announced.lock().clone());
-        let has = |method: &str| methods.is_empty() || methods.iter().any(|it| it == method);
-        if !has("make_invoice") || !has("lookup_invoice") {
+        let supports = |method: &str| methods.is_empty() || methods.iter().any(|it| it == method);
+        if !supports("make_invoice") || !supports("lookup_invoice") {
             return Err(CallError::Unsent(
                 "let the connection create invoices and look them up".to_owned(),
             ));
         }
-        self.0.reconciler.lock().lacks_list = !has("list_transactions");
-        let balance = if has("get_balance") {
+        self.0.reconciler.lock().lacks_list = !supports("list_transactions");
+        let balance = if supports("get_balance") {
             optional("get_balance").await?["balance"].as_u64()
         } else {
             None
         };
         let mut status = self.0.status.lock();
         (status.can_pay, status.balance) =
-            (Some(has("pay_invoice") && balance.is_some()), Msat::new(balance.unwrap_or(0)));
+            (Some(supports("pay_invoice") && balance.is_some()), Msat::new(balance.unwrap_or(0)));
         Ok(())
     }
 
-    async fn invoice(&self, wish: LightningWish) -> Result<LightningRequest, String> {
-        let mut params = json!({"amount": wish.amount.get(), "expiry": wish.valid_for_s});
-        match &wish.description {
+    async fn invoice(&self, invoice_params: LightningWish) -> Result<LightningRequest, String> {
+        let mut params =
+            json!({"amount": invoice_params.amount.get(), "expiry": invoice_params.valid_for_s});
+        match &invoice_params.description {
             // BOLT 11 has room for 639 bytes.
             Description::Text(text) => {
                 params["description"] = text[..text.floor_char_boundary(639)].into()
@@ -145,18 +149,22 @@ impl ConnectedWallet {
             Description::Hash(hash) => params["description_hash"] = json!(hash),
         }
         let asked_at = crate::chain::now();
-        self.0.status.lock().refused.retain(|(_, at, _)| at.elapsed() < REFUSAL_LASTS);
+        self.0.status.lock().refused_amounts.retain(|(_, at, _)| at.elapsed() < REFUSAL_CACHE_TTL);
         if let Some((.., cause)) =
-            self.0.status.lock().refused.iter().find(|it| it.0 == wish.amount)
+            self.0.status.lock().refused_amounts.iter().find(|it| it.0 == invoice_params.amount)
         {
             return Err(cause.clone());
         }
-        let made = self.call("make_invoice", params).await;
-        if let Err(error @ CallError::Refused { .. }) = &made {
-            self.0.status.lock().refused.push((wish.amount, Instant::now(), error.to_string()));
+        let created = self.call("make_invoice", params).await;
+        if let Err(error @ CallError::Refused { .. }) = &created {
+            self.0.status.lock().refused_amounts.push((
+                invoice_params.amount,
+                Instant::now(),
+                error.to_string(),
+            ));
         }
-        let (made, _) = made.map_err(|it| it.to_string())?;
-        let invoice: Bolt11Invoice = made["invoice"]
+        let (created, _) = created.map_err(|it| it.to_string())?;
+        let invoice: Bolt11Invoice = created["invoice"]
             .as_str()
             .unwrap_or_default()
             .parse()
@@ -168,50 +176,53 @@ impl ConnectedWallet {
                 invoice.network(),
                 self.0.network
             );
-            return Err(self.0.status.lock().other_network.insert(cause).clone());
-        } else if invoice.amount_milli_satoshis() != Some(wish.amount.get()) {
-            return Err(format!("the wallet's invoice is not for {}", wish.amount));
-        } else if matches!(wish.description, Description::Hash(hash) if !has_hash(hash)) {
+            return Err(self.0.status.lock().network_mismatch.insert(cause).clone());
+        } else if invoice.amount_milli_satoshis() != Some(invoice_params.amount.get()) {
+            return Err(format!("the wallet's invoice is not for {}", invoice_params.amount));
+        } else if matches!(invoice_params.description, Description::Hash(hash) if !has_hash(hash)) {
             return Err(
                 "the wallet ignores `description_hash`, which a Lightning address needs".to_owned()
             );
         }
-        self.watch(&invoice, asked_at + u64::from(wish.valid_for_s))
+        self.watch(&invoice, asked_at + u64::from(invoice_params.valid_for_s))
             .await
             .map_err(|it| it.to_string())?;
         Ok(LightningRequest {
             bolt11: invoice.to_string(),
             payment_hash: *invoice.payment_hash(),
-            amount: wish.amount,
+            amount: invoice_params.amount,
         })
     }
 }
 
 /// Runs blocking `work`. A task of `spawn_blocking` would keep a stopped shop alive while its relay hangs.
-async fn detached<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+async fn run_on_detached_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
     let (sender, result) = tokio::sync::oneshot::channel();
     std::thread::Builder::new().spawn(move || sender.send(work()).is_ok()).ok()?;
     result.await.ok()
 }
 
 impl Lightning for ConnectedWallet {
-    fn request(&self, wish: LightningWish) -> Requested {
+    fn request(&self, invoice_params: LightningWish) -> Requested {
         let wallet = self.clone();
         Box::pin(async move {
             if let Some(problem) = wallet.problem() {
                 return Err(LightningError(problem));
-            } else if wish.is_public
+            } else if invoice_params.is_public
                 && wallet.0.reconciler.lock().invoices.values().filter(|it| it.is_open()).count()
-                    >= watching::MAX_FOR_STRANGERS
+                    >= watching::MAX_ANONYMOUS_INVOICES
             {
                 return Err(LightningError("too many invoices are open".to_owned()));
             }
-            let (is_public, made) = (wish.is_public, wallet.invoice(wish).await);
-            // A stranger can ask for any amount.
-            if !is_public || made.is_ok() {
-                wallet.0.status.lock().refusal = made.as_ref().err().cloned();
+            let (is_public, created) =
+                (invoice_params.is_public, wallet.invoice(invoice_params).await);
+            // An anonymous client can request an impossible amount, which must not raise a warning.
+            if !is_public || created.is_ok() {
+                wallet.0.status.lock().invoice_error = created.as_ref().err().cloned();
             }
-            made.map_err(LightningError)
+            created.map_err(LightningError)
         })
     }
 
@@ -226,25 +237,25 @@ impl Lightning for ConnectedWallet {
     fn problem(&self) -> Option<String> {
         let status = self.0.status.lock();
         status
-            .absence
+            .connection_error
             .as_ref()
-            .or(status.other_network.as_ref())
+            .or(status.network_mismatch.as_ref())
             .map(|it| format!("The shop cannot use your Lightning wallet: {it}"))
     }
 
     fn warnings(&self) -> Vec<String> {
-        let mistrust = self.0.reconciler.lock().has_failed_test().then(|| {
+        let probe_warning = self.0.reconciler.lock().has_failed_probe().then(|| {
             "you must check each invoice that its list of payments lacks. Use another wallet"
                 .to_owned()
         });
         let status = self.0.status.lock();
         let all = [
-            ("has made no invoice for the last sale", &status.refusal),
-            ("does not tell whether an invoice is paid", &status.blindness),
-            ("calls unpaid invoices paid", &mistrust),
+            ("has made no invoice for the last sale", &status.invoice_error),
+            ("does not tell whether an invoice is paid", &status.lookup_error),
+            ("calls unpaid invoices paid", &probe_warning),
         ];
         all.into_iter()
-            .filter(|_| status.absence.is_none() && status.other_network.is_none())
+            .filter(|_| status.connection_error.is_none() && status.network_mismatch.is_none())
             .filter_map(|(what, cause)| {
                 Some(format!("Your Lightning wallet {what}: {}", cause.as_ref()?))
             })
@@ -260,7 +271,13 @@ impl Lightning for ConnectedWallet {
     }
 
     fn expires_at(&self, request: &LightningRequest) -> Option<u64> {
-        // The wallet's clock may be behind. A payer's page must not ask for one new invoice after the other then.
-        self.0.reconciler.lock().invoices.get(&request.payment_hash).map(Awaited::own_expiry)
+        // Use the shop's clock. If the wallet's is behind, the checkout would take each new invoice
+        // for expired, and request another.
+        self.0
+            .reconciler
+            .lock()
+            .invoices
+            .get(&request.payment_hash)
+            .map(PendingInvoice::local_expiry)
     }
 }

@@ -5,11 +5,11 @@ use std::{net::SocketAddr, path::PathBuf};
 use bitcoin::{Network, secp256k1::PublicKey};
 use ldk_node::lightning::ln::msgs::SocketAddress;
 
-/// The coins that should stay in a node's wallet for each channel, in satoshis. They raise the fee of a
-/// forced close. This is the default of LDK Node.
+/// The on-chain anchor reserve for each channel. It pays for the fee bump of a force close. This is
+/// the default of LDK Node.
 pub const RESERVE_SAT: u64 = 25_000;
 
-/// Where the node learns about the bitcoin network. [`ChainSource`] has more choices.
+/// The chain source. [`ChainSource`] has more choices.
 #[derive(Clone)]
 pub enum Backend {
     /// The JSON-RPC of Bitcoin Core.
@@ -44,9 +44,9 @@ pub struct LightningConfig {
     pub network: Network,
     /// The folder for logs.
     pub directory: PathBuf,
-    /// The secret from which all keys of the node follow.
+    /// The seed from which all keys of the node are derived.
     pub seed: [u8; 64],
-    /// Where the node learns about the bitcoin network.
+    /// The chain source.
     pub backend: Backend,
     /// Where other nodes can connect; `None` for a node that only connects to others.
     pub listen: Option<SocketAddr>,
@@ -56,7 +56,7 @@ pub struct LightningConfig {
     pub provider: Option<Provider>,
 }
 
-/// Where the node learns about the bitcoin network.
+/// The chain source.
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum ChainSource {
@@ -108,7 +108,7 @@ pub struct NodeOptions {
     pub network: Network,
     /// The folder for logs.
     pub directory: PathBuf,
-    /// The secret from which all keys of the node follow.
+    /// The seed from which all keys of the node are derived.
     pub seed: [u8; 64],
     /// The node starts with the first of these sources that works.
     pub sources: Vec<ChainSource>,

@@ -1,4 +1,4 @@
-//! Orders channels from a provider (LSPS2, bLIP 52), and stays connected to it.
+//! Buys JIT channels from a Lightning service provider (LSPS2, bLIP 52), and stays connected to it.
 
 use std::{
     collections::HashMap,
@@ -20,27 +20,27 @@ use warpline_money::Msat;
 use crate::{chain::now, options::ProviderOptions};
 
 /// The validity of an offer that bLIP 52 recommends at least, in seconds.
-const USUAL_OFFER_S: u64 = 600;
+const DEFAULT_OFFER_VALIDITY_S: u64 = 600;
 
-/// The ends of the offers that the node has taken.
+/// The expiry times of the LSP's fee offers (`opening_fee_params`) that the node has accepted.
 ///
 /// An invoice must not outlive its offer, but LDK Node does not return `valid_until`. Its log shows each
 /// message that it sends, so the value comes from there.
 #[derive(Default)]
-pub(crate) struct Offers {
-    /// The number of orders under way.
-    ordering: AtomicUsize,
-    /// The earliest end in Unix seconds, by the amount of the order in millisatoshis.
-    ends: Mutex<HashMap<u64, u64>>,
+pub(crate) struct FeeOfferExpiries {
+    /// The number of purchases in progress.
+    pending_orders: AtomicUsize,
+    /// The earliest expiry in Unix seconds, by the payment size in millisatoshis.
+    expiries: Mutex<HashMap<u64, u64>>,
 }
 
-impl Offers {
+impl FeeOfferExpiries {
     /// Whether the log can contain an order now.
     pub(crate) fn is_ordering(&self) -> bool {
-        self.ordering.load(Relaxed) > 0
+        self.pending_orders.load(Relaxed) > 0
     }
 
-    /// Notes the end of the offer if this line of the log shows an order.
+    /// Records the offer's expiry if this line of LDK's log shows an `lsps2.buy` request.
     pub(crate) fn read(&self, line: &str) {
         if !line.starts_with("Enqueueing message") || !line.contains("lsps2.buy") {
             return;
@@ -50,42 +50,51 @@ impl Offers {
             Some(rest.split_once('\\')?.0)
         };
         let amount = member("payment_size_msat").and_then(|it| it.parse().ok());
-        let end = member("valid_until").and_then(|it| it.parse::<LSPSDateTime>().ok());
-        if let Some((amount, end)) = amount.zip(end) {
-            let end = u64::try_from(end.0.timestamp()).unwrap_or(0);
-            self.ends.lock().entry(amount).and_modify(|it| *it = end.min(*it)).or_insert(end);
+        let expires_at = member("valid_until").and_then(|it| it.parse::<LSPSDateTime>().ok());
+        if let Some((amount, expires_at)) = amount.zip(expires_at) {
+            let expires_at = u64::try_from(expires_at.0.timestamp()).unwrap_or(0);
+            self.expiries
+                .lock()
+                .entry(amount)
+                .and_modify(|it| *it = expires_at.min(*it))
+                .or_insert(expires_at);
         }
     }
 }
 
-/// The node's side of its dealings with a provider.
-pub(crate) struct Supplier {
+pub(crate) struct LspClient {
     options: ProviderOptions,
-    offers: Arc<Offers>,
+    fee_offers: Arc<FeeOfferExpiries>,
     /// Why the last order has failed.
-    refusal: Mutex<Option<String>>,
+    order_error: Mutex<Option<String>>,
     /// Why the last connection has failed.
-    absence: Mutex<Option<String>>,
+    connection_error: Mutex<Option<String>>,
 }
 
-impl Supplier {
-    pub(crate) fn new(options: ProviderOptions, offers: Arc<Offers>) -> Self {
-        Self { options, offers, refusal: Mutex::default(), absence: Mutex::default() }
+impl LspClient {
+    pub(crate) fn new(options: ProviderOptions, fee_offers: Arc<FeeOfferExpiries>) -> Self {
+        Self {
+            options,
+            fee_offers,
+            order_error: Mutex::default(),
+            connection_error: Mutex::default(),
+        }
     }
 
-    pub(crate) fn is_absent(&self) -> bool {
-        self.absence.lock().is_some()
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.connection_error.lock().is_some()
     }
 
     /// What has gone wrong with the provider lately. One sentence each.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let refusal = self.refusal.lock().clone();
-        let refusal = refusal.map(|it| format!("The last order of a channel has failed: {it}."));
-        self.absence.lock().clone().into_iter().chain(refusal).collect()
+        let order_error = self.order_error.lock().clone();
+        let order_error =
+            order_error.map(|it| format!("The last order of a channel has failed: {it}."));
+        self.connection_error.lock().clone().into_iter().chain(order_error).collect()
     }
 
-    /// Orders a channel. Returns the invoice whose payment opens it, and the end of the offer in Unix
-    /// seconds.
+    /// Buys a JIT channel. Returns the invoice whose payment opens it, and the expiry of the fee
+    /// offer in Unix seconds.
     pub(crate) fn order(
         &self,
         node: &Node,
@@ -93,8 +102,8 @@ impl Supplier {
         description: &Bolt11InvoiceDescription,
         valid_for_s: u32,
     ) -> Result<(Bolt11Invoice, u64), String> {
-        let (offers, limit) = (&self.offers, max_fee(amount, self.options.max_fee_ppm));
-        offers.ordering.fetch_add(1, Relaxed);
+        let (fee_offers, limit) = (&self.fee_offers, max_fee(amount, self.options.max_fee_ppm));
+        fee_offers.pending_orders.fetch_add(1, Relaxed);
         let payments = node.bolt11_payment();
         let invoice = payments.receive_via_jit_channel(
             amount.get(),
@@ -102,17 +111,20 @@ impl Supplier {
             valid_for_s,
             Some(limit.get()),
         );
-        let mut ends = offers.ends.lock();
-        let end = ends.get(&amount.get()).copied().unwrap_or_else(|| now() + USUAL_OFFER_S);
-        // Another order under way may have the same amount.
-        ends.retain(|_, end| *end > now());
-        if offers.ordering.fetch_sub(1, Relaxed) == 1 {
-            ends.clear();
+        let mut expiries = fee_offers.expiries.lock();
+        let expires_at = expiries
+            .get(&amount.get())
+            .copied()
+            .unwrap_or_else(|| now() + DEFAULT_OFFER_VALIDITY_S);
+        // Keep the entry, because a concurrent purchase may have the same amount.
+        expiries.retain(|_, expires_at| *expires_at > now());
+        if fee_offers.pending_orders.fetch_sub(1, Relaxed) == 1 {
+            expiries.clear();
         }
-        drop(ends);
+        drop(expiries);
         let ordered = match invoice {
-            Ok(_) if end <= now() => Err("the provider's offer has expired".to_owned()),
-            Ok(invoice) => Ok((invoice, end)),
+            Ok(_) if expires_at <= now() => Err("the provider's offer has expired".to_owned()),
+            Ok(invoice) => Ok((invoice, expires_at)),
             Err(NodeError::LiquidityFeeTooHigh) => Err(format!(
                 "the provider wants more than {limit} of a payment of {amount}, which is the limit \
                  (`max_provider_fee_percent`)"
@@ -123,7 +135,7 @@ impl Supplier {
             )),
             Err(error) => Err(format!("the provider does not answer ({error})")),
         };
-        *self.refusal.lock() = ordered.as_ref().err().cloned();
+        *self.order_error.lock() = ordered.as_ref().err().cloned();
         ordered
     }
 
@@ -142,20 +154,24 @@ impl Supplier {
             found.any(|it| node.connect(*id, it.into(), false).is_ok())
                 && node.connect(*id, address.clone(), has_channel).is_ok()
         };
-        let absence = || format!("The Lightning node cannot reach its provider at {address}.");
-        *self.absence.lock() = (!is_connected).then(absence);
+        let connection_error =
+            || format!("The Lightning node cannot reach its provider at {address}.");
+        *self.connection_error.lock() = (!is_connected).then(connection_error);
         is_connected
     }
 }
 
 /// The highest fee for a channel that a payment of `amount` opens.
 fn max_fee(amount: Msat, ppm: Option<u32>) -> Msat {
-    let part = |ppm: u32| {
-        let part = u128::from(amount.get()) * u128::from(ppm) / 1_000_000;
-        Msat::new(u64::try_from(part).unwrap_or(u64::MAX))
+    let proportional = |ppm: u32| {
+        let proportional = u128::from(amount.get()) * u128::from(ppm) / 1_000_000;
+        Msat::new(u64::try_from(proportional).unwrap_or(u64::MAX))
     };
     // A channel costs a transaction, whatever its size. So small payments get a larger share.
-    ppm.map_or_else(|| part(20_000).max(Msat::from_sat(5_000)).min(part(100_000)), part)
+    ppm.map_or_else(
+        || proportional(20_000).max(Msat::from_sat(5_000)).min(proportional(100_000)),
+        proportional,
+    )
 }
 
 #[cfg(test)]

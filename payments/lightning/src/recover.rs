@@ -37,27 +37,27 @@ use warpline_till::{
     store::{Store, StoreError},
 };
 
-use self::keys::{Coin, Keys, Owner};
+use self::keys::{KeyPath, Keys, Utxo};
 use crate::{Closer, store::LdkStore};
 
-/// The entries of this module are among LDK's, so a backup drops them together.
+/// The recovery's entries are in LDK's table, so a backup omits them together with the channels.
 const NAMESPACE: &str = "recovery";
-const LOSS: &str = "loss";
-const RESERVE: &str = "reserve";
-const STARTED: &str = "started";
-const UNFINISHED: &str = "unfinished";
-const UNRECOVERED: &str = "unrecovered";
+const STATE_KEY: &str = "loss";
+const RESERVE_ADDRESS_KEY: &str = "reserve";
+const STARTED_KEY: &str = "started";
+const UNFINISHED_KEY: &str = "unfinished";
+const UNRECOVERED_KEY: &str = "unrecovered";
 /// Each attempt to open a channel uses two addresses of the wallet, and only some closes use a change address.
 const ADDRESSES_PER_CHANGE: u32 = 5;
 /// The number of blocks after a loss in which searches are due: four weeks.
 const SEARCH_BLOCKS: u32 = 4_032;
 /// The number of blocks in which collected coins should be confirmed.
-const TARGET_BLOCKS: u32 = 6;
+const CONFIRMATION_TARGET_BLOCKS: u32 = 6;
 
 /// Finds and spends outputs that a node has forgotten. All methods block.
 #[derive(Clone)]
 pub struct Recovery {
-    data: Arc<LdkStore>,
+    ldk_store: Arc<LdkStore>,
     keys: Arc<Keys>,
     network: Network,
 }
@@ -98,23 +98,24 @@ pub enum RecoveryError {
     Key(#[from] bip32::Error),
 }
 
-/// What is known since a loss.
+/// The stored progress of a recovery.
 #[derive(Default, Serialize, Deserialize)]
-struct Loss {
+struct RecoveryState {
     /// The heights of the first and of the last search.
     searched: Option<(u32, u32)>,
-    coins: Vec<Coin>,
-    /// The transaction that moves coins to the wallet, until it is in a block.
+    coins: Vec<Utxo>,
+    /// The sweep to the node's wallet, until it confirms.
     collecting: Option<Transaction>,
 }
 
-impl Loss {
-    fn is_collecting(&self, coin: &Coin) -> bool {
+impl RecoveryState {
+    fn is_being_swept(&self, coin: &Utxo) -> bool {
         let mut inputs = self.collecting.iter().flat_map(|it| &it.input);
         inputs.any(|input| input.previous_output == coin.outpoint)
     }
 
-    /// The pauses between searches double, because each costs thousands of requests or minutes of a node.
+    /// Scans back off exponentially, because each costs thousands of requests to a server, or
+    /// minutes of Bitcoin Core.
     fn is_due(&self, height: u32) -> bool {
         self.searched.is_none_or(|(first, last)| {
             let age = last.saturating_sub(first);
@@ -124,7 +125,8 @@ impl Loss {
 }
 
 impl Recovery {
-    /// The number of the wallet's addresses that a search usually tries after the last one with coins.
+    /// The default gap limit: the number of addresses that a search tries after the last one with
+    /// coins.
     pub const ADDRESSES: u32 = 500;
 
     /// The recovery of the node that has this `seed`, and keeps its data in `store`.
@@ -132,8 +134,8 @@ impl Recovery {
     /// # Errors
     /// Fails if the database fails.
     pub fn new(store: Store, seed: &[u8; 64], network: Network) -> Result<Self, RecoveryError> {
-        let (data, keys) = (LdkStore::new(store)?, Keys::new(seed, network)?);
-        Ok(Self { data: Arc::new(data), keys: Arc::new(keys), network })
+        let (ldk_store, keys) = (LdkStore::new(store)?, Keys::new(seed, network)?);
+        Ok(Self { ldk_store: Arc::new(ldk_store), keys: Arc::new(keys), network })
     }
 
     /// Whether no node has ever tried to start with this database.
@@ -141,9 +143,9 @@ impl Recovery {
     /// # Errors
     /// Fails if the database fails.
     pub fn is_fresh(&self) -> Result<bool, RecoveryError> {
-        let keys = KVStoreSync::list(&*self.data, "", "")?;
+        let keys = KVStoreSync::list(&*self.ldk_store, "", "")?;
         let has_node = keys.iter().any(|key| key == CHANNEL_MANAGER_PERSISTENCE_KEY);
-        Ok(!has_node && read::<bool>(&self.data, STARTED)?.is_none())
+        Ok(!has_node && read::<bool>(&self.ldk_store, STARTED_KEY)?.is_none())
     }
 
     /// Makes [`is_fresh`](Self::is_fresh) false. LDK writes nothing if its start fails.
@@ -151,15 +153,15 @@ impl Recovery {
     /// # Errors
     /// Fails if the database fails.
     pub fn note_start(&self) -> Result<(), RecoveryError> {
-        self.write(STARTED, &true)
+        self.write(STARTED_KEY, &true)
     }
 
-    /// Whether a withdrawal has begun, and the merchant has not heard of its end.
+    /// Whether a withdrawal has started, and its result was not reported to the merchant.
     ///
     /// # Errors
     /// Fails if the database fails.
     pub fn is_unfinished(&self) -> Result<bool, RecoveryError> {
-        Ok(read(&self.data, UNFINISHED)?.unwrap_or(false))
+        Ok(read(&self.ldk_store, UNFINISHED_KEY)?.unwrap_or(false))
     }
 
     /// Sets the answer of [`is_unfinished`](Self::is_unfinished).
@@ -167,13 +169,13 @@ impl Recovery {
     /// # Errors
     /// Fails if the database fails.
     pub fn set_unfinished(&self, is_unfinished: bool) -> Result<(), RecoveryError> {
-        self.write(UNFINISHED, &is_unfinished)
+        self.write(UNFINISHED_KEY, &is_unfinished)
     }
 
-    /// Starts or ends the node's warning that nobody has asked for its old channels.
+    /// Sets or clears the warning that the node's lost channels were not recovered.
     #[doc(hidden)]
     pub fn set_unrecovered(&self, is_unrecovered: bool) -> Result<(), RecoveryError> {
-        self.write(UNRECOVERED, &is_unrecovered)
+        self.write(UNRECOVERED_KEY, &is_unrecovered)
     }
 
     /// Notes that the seed may have money that the node does not know. A search is due then.
@@ -181,8 +183,8 @@ impl Recovery {
     /// # Errors
     /// Fails if the database fails.
     pub fn begin(&self) -> Result<(), RecoveryError> {
-        let loss = read(&self.data, LOSS)?.unwrap_or_default();
-        self.write(LOSS, &Loss { searched: None, ..loss })
+        let state = read(&self.ldk_store, STATE_KEY)?.unwrap_or_default();
+        self.write(STATE_KEY, &RecoveryState { searched: None, ..state })
     }
 
     /// Whether a search is due at this height: at once after [`begin`](Self::begin), and then after 1, 2, 4, …
@@ -191,16 +193,17 @@ impl Recovery {
     /// # Errors
     /// Fails if the database fails.
     pub fn is_due(&self, height: u32) -> Result<bool, RecoveryError> {
-        Ok(read::<Loss>(&self.data, LOSS)?.is_some_and(|loss| loss.is_due(height)))
+        Ok(read::<RecoveryState>(&self.ldk_store, STATE_KEY)?
+            .is_some_and(|state| state.is_due(height)))
     }
 
-    /// A way to ask peers to close the channels that the database does not know.
+    /// Creates a [`Closer`] for the channels that have no monitor in the database.
     ///
     /// # Errors
     /// Fails if the database fails.
     pub fn closer(&self) -> Result<Closer, RecoveryError> {
         let monitors =
-            KVStoreSync::list(&*self.data, CHANNEL_MONITOR_PERSISTENCE_PRIMARY_NAMESPACE, "")?;
+            KVStoreSync::list(&*self.ldk_store, CHANNEL_MONITOR_PERSISTENCE_PRIMARY_NAMESPACE, "")?;
         let known = monitors.iter().filter_map(|key| {
             let (funding, output) = key.split_once('_')?;
             let funding = funding.parse::<Txid>().ok()?;
@@ -224,17 +227,17 @@ impl Recovery {
         sources.check_network(self.network)?;
         let height = sources.height()?;
         let change = addresses.div_ceil(ADDRESSES_PER_CHANGE);
-        let (mut owners, mut coins) = (Owner::of_channels().collect::<Vec<_>>(), Vec::new());
-        let (mut tried, mut ends) = ((0, 0), (addresses, change));
-        while tried != ends {
-            owners.extend((tried.0..ends.0).map(Owner::Address));
-            owners.extend((tried.1..ends.1).map(Owner::Change));
-            tried = ends;
+        let (mut owners, mut coins) = (KeyPath::of_channels().collect::<Vec<_>>(), Vec::new());
+        let (mut scanned, mut ends) = ((0, 0), (addresses, change));
+        while scanned != ends {
+            owners.extend((scanned.0..ends.0).map(KeyPath::Address));
+            owners.extend((scanned.1..ends.1).map(KeyPath::Change));
+            scanned = ends;
             for coin in self.unspent(sources, std::mem::take(&mut owners))? {
                 match coin.owner {
-                    Owner::Address(index) => ends.0 = ends.0.max(past(index, addresses)),
-                    Owner::Change(index) => ends.1 = ends.1.max(past(index, change)),
-                    Owner::Channel(_) | Owner::AnchorChannel(_) => {}
+                    KeyPath::Address(index) => ends.0 = ends.0.max(scan_end(index, addresses)),
+                    KeyPath::Change(index) => ends.1 = ends.1.max(scan_end(index, change)),
+                    KeyPath::Channel(_) | KeyPath::AnchorChannel(_) => {}
                 }
                 coins.push(coin);
             }
@@ -245,18 +248,19 @@ impl Recovery {
                 coins.swap_remove(index);
             }
         }
-        let old: Loss = read(&self.data, LOSS)?.unwrap_or_default();
-        // Servers hide outputs that the mempool spends, but the mempool can still lose that transaction.
-        coins.retain(|coin| !old.is_collecting(coin));
-        coins.extend(old.coins.iter().filter(|coin| old.is_collecting(coin)).cloned());
-        let found = |it: &Coin| Found {
+        let old: RecoveryState = read(&self.ldk_store, STATE_KEY)?.unwrap_or_default();
+        // Servers omit the UTXOs that the pending sweep spends. Keep them, because the mempool can
+        // evict the sweep.
+        coins.retain(|coin| !old.is_being_swept(coin));
+        coins.extend(old.coins.iter().filter(|coin| old.is_being_swept(coin)).cloned());
+        let found = |it: &Utxo| Found {
             amount: it.amount,
             height: it.height,
             is_channel: it.owner.is_channel(),
         };
         let found = coins.iter().map(found).collect();
         let searched = Some((old.searched.map_or(height, |(first, _)| first), height));
-        self.write(LOSS, &Loss { searched, coins, ..old })?;
+        self.write(STATE_KEY, &RecoveryState { searched, coins, ..old })?;
         Ok(found)
     }
 
@@ -267,56 +271,61 @@ impl Recovery {
     /// # Errors
     /// Fails if the sources or the database fail.
     pub fn collect(&self, sources: &Sources, node: &Node) -> Result<Amount, RecoveryError> {
-        let Some(mut loss) = read::<Loss>(&self.data, LOSS)? else { return Ok(Amount::ZERO) };
-        let sum = |coins: &[Coin]| coins.iter().map(|coin| coin.amount).sum();
-        let to = loss.collecting.as_ref().map(|it| it.output[0].script_pubkey.clone());
-        if let Some(sent) = &loss.collecting {
+        let Some(mut state) = read::<RecoveryState>(&self.ldk_store, STATE_KEY)? else {
+            return Ok(Amount::ZERO);
+        };
+        let sum = |coins: &[Utxo]| coins.iter().map(|coin| coin.amount).sum();
+        let to = state.collecting.as_ref().map(|it| it.output[0].script_pubkey.clone());
+        if let Some(sent) = &state.collecting {
             if is_confirmed(node, sent.compute_txid()) == Some(true) {
-                loss.coins =
-                    loss.coins.iter().filter(|it| !loss.is_collecting(it)).cloned().collect();
+                state.coins =
+                    state.coins.iter().filter(|it| !state.is_being_swept(it)).cloned().collect();
             } else if sources.broadcast(sent).is_ok() {
-                return Ok(sum(&loss.coins));
+                return Ok(sum(&state.coins));
             } else if is_confirmed(node, sent.compute_txid()).is_some()
                 && !sources.unspent(&[sent.output[0].script_pubkey.clone()])?.is_empty()
             {
-                // Some servers refuse a transaction that they have.
-                return Ok(sum(&loss.coins));
+                // Some servers reject the rebroadcast of a transaction that they have.
+                return Ok(sum(&state.coins));
             }
         }
-        // Another wallet with the same words may have spent coins since the search.
-        let is_unknown = |coin: &Coin| !is_in_wallet(node, coin);
-        let owners = loss.coins.iter().filter(|it| is_unknown(it)).map(|it| it.owner).collect();
-        loss.coins = self.unspent(sources, owners)?.into_iter().filter(is_unknown).collect();
-        let ready: Vec<_> = loss.coins.iter().filter(|it| it.height.is_some()).cloned().collect();
-        loss.collecting = None;
+        // Another wallet with the same seed phrase may have spent UTXOs since the search.
+        let is_unknown = |coin: &Utxo| !is_in_wallet(node, coin);
+        let owners = state.coins.iter().filter(|it| is_unknown(it)).map(|it| it.owner).collect();
+        state.coins = self.unspent(sources, owners)?.into_iter().filter(is_unknown).collect();
+        let ready: Vec<_> = state.coins.iter().filter(|it| it.height.is_some()).cloned().collect();
+        state.collecting = None;
         if !ready.is_empty() {
             let new = || node.onchain_payment().new_address().map(|it| it.script_pubkey());
-            let rate = sources.fee_rate(TARGET_BLOCKS)?;
-            loss.collecting = self.keys.sweep(&ready, to.map_or_else(new, Ok)?, rate)?;
-            let stays = |coin: &&Coin| coin.height.is_none() || loss.is_collecting(coin);
-            loss.coins = loss.coins.iter().filter(stays).cloned().collect();
+            let rate = sources.fee_rate(CONFIRMATION_TARGET_BLOCKS)?;
+            state.collecting = self.keys.sweep(&ready, to.map_or_else(new, Ok)?, rate)?;
+            let stays = |coin: &&Utxo| coin.height.is_none() || state.is_being_swept(coin);
+            state.coins = state.coins.iter().filter(stays).cloned().collect();
         }
-        self.write(LOSS, &loss)?;
-        if let Some(sweep) = &loss.collecting {
+        // Store the sweep before the broadcast, so that a restart tracks the same transaction.
+        self.write(STATE_KEY, &state)?;
+        if let Some(sweep) = &state.collecting {
             sources.broadcast(sweep)?;
         }
-        Ok(sum(&loss.coins))
+        Ok(sum(&state.coins))
     }
 
-    /// The address to which the merchant pays the reserve for the fees of closes. It is always the same.
+    /// The address for deposits to the anchor reserve. It is always the same.
     ///
     /// # Errors
     /// Fails if the database fails.
     pub fn reserve_address(&self, node: &Node) -> Result<Address, RecoveryError> {
-        if let Some(address) = read::<Address<NetworkUnchecked>>(&self.data, RESERVE)? {
+        if let Some(address) =
+            read::<Address<NetworkUnchecked>>(&self.ldk_store, RESERVE_ADDRESS_KEY)?
+        {
             return Ok(address.assume_checked());
         }
         let address = node.onchain_payment().new_address()?;
-        self.write(RESERVE, &address)?;
+        self.write(RESERVE_ADDRESS_KEY, &address)?;
         Ok(address)
     }
 
-    fn unspent(&self, sources: &Sources, owners: Vec<Owner>) -> Result<Vec<Coin>, RecoveryError> {
+    fn unspent(&self, sources: &Sources, owners: Vec<KeyPath>) -> Result<Vec<Utxo>, RecoveryError> {
         let (mut scripts, mut by_script) = (Vec::new(), HashMap::new());
         for owner in owners {
             let script = self.keys.script(owner)?;
@@ -328,44 +337,45 @@ impl Recovery {
         let mut seen = HashSet::new();
         let coins = found.into_iter().filter(|it| seen.insert(it.outpoint)).filter_map(|it| {
             let owner = *by_script.get(&it.output.script_pubkey)?;
-            Some(Coin { outpoint: it.outpoint, amount: it.output.value, height: it.height, owner })
+            Some(Utxo { outpoint: it.outpoint, amount: it.output.value, height: it.height, owner })
         });
         Ok(coins.collect())
     }
 
     fn write(&self, key: &str, entry: &impl Serialize) -> Result<(), RecoveryError> {
-        Ok(KVStoreSync::write(&*self.data, NAMESPACE, "", key, serde_json::to_vec(entry)?)?)
+        Ok(KVStoreSync::write(&*self.ldk_store, NAMESPACE, "", key, serde_json::to_vec(entry)?)?)
     }
 }
 
-pub(crate) fn warning(data: &LdkStore) -> Option<String> {
+pub(crate) fn warning(ldk_store: &LdkStore) -> Option<String> {
     let text = "The Lightning node has started without its data. Stop the shop, and run `till recover` for the money in its old channels.";
-    read::<bool>(data, UNRECOVERED).ok()??.then(|| text.to_owned())
+    read::<bool>(ldk_store, UNRECOVERED_KEY).ok()??.then(|| text.to_owned())
 }
 
 /// The found money that no balance of LDK contains, in satoshis.
-pub(crate) fn found_sat(data: &LdkStore, node: &Node) -> u64 {
-    let loss = read::<Loss>(data, LOSS).unwrap_or_else(|error| {
+pub(crate) fn found_sat(ldk_store: &LdkStore, node: &Node) -> u64 {
+    let state = read::<RecoveryState>(ldk_store, STATE_KEY).unwrap_or_else(|error| {
         tracing::error!(%error, "the balance lacks recovered money");
         None
     });
-    let Some(loss) = loss else { return 0 };
-    let has_moved =
-        loss.collecting.as_ref().is_some_and(|it| is_confirmed(node, it.compute_txid()).is_some());
-    let counts = |it: &&Coin| !(is_in_wallet(node, it) || has_moved && loss.is_collecting(it));
-    loss.coins.iter().filter(counts).map(|coin| coin.amount.to_sat()).sum()
+    let Some(state) = state else { return 0 };
+    let wallet_has_sweep =
+        state.collecting.as_ref().is_some_and(|it| is_confirmed(node, it.compute_txid()).is_some());
+    let is_uncounted =
+        |it: &&Utxo| !(is_in_wallet(node, it) || wallet_has_sweep && state.is_being_swept(it));
+    state.coins.iter().filter(is_uncounted).map(|coin| coin.amount.to_sat()).sum()
 }
 
-fn read<T: DeserializeOwned>(data: &LdkStore, key: &str) -> Result<Option<T>, RecoveryError> {
-    match KVStoreSync::read(data, NAMESPACE, "", key) {
+fn read<T: DeserializeOwned>(ldk_store: &LdkStore, key: &str) -> Result<Option<T>, RecoveryError> {
+    match KVStoreSync::read(ldk_store, NAMESPACE, "", key) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         entry => Ok(Some(serde_json::from_slice(&entry?)?)),
     }
 }
 
-/// The end of a search that tries `more` indexes after `index`.
-fn past(index: u32, more: u32) -> u32 {
-    index.saturating_add(1).saturating_add(more)
+/// The exclusive end of a scan that tries `gap_limit` indexes after `index`.
+fn scan_end(index: u32, gap_limit: u32) -> u32 {
+    index.saturating_add(1).saturating_add(gap_limit)
 }
 
 /// Whether a transaction is in a block; `None` if the node's wallet does not know it.
@@ -374,14 +384,14 @@ fn is_confirmed(node: &Node, id: Txid) -> Option<bool> {
     Some(matches!(kind, PaymentKind::Onchain { status: ConfirmationStatus::Confirmed { .. }, .. }))
 }
 
-fn is_in_wallet(node: &Node, coin: &Coin) -> bool {
+fn is_in_wallet(node: &Node, coin: &Utxo) -> bool {
     !coin.owner.is_channel() && is_confirmed(node, coin.outpoint.txid).is_some()
 }
 
 /// The outputs of closed channels that the node spends by itself. LDK Node names only their amounts.
 fn closed_channels(node: &Node) -> Vec<Amount> {
     let balances = node.list_balances();
-    let young = balances.lightning_balances.iter().filter_map(|it| match it {
+    let immature = balances.lightning_balances.iter().filter_map(|it| match it {
         LightningBalance::ClaimableAwaitingConfirmations { amount_satoshis, .. } => {
             Some(*amount_satoshis)
         }
@@ -394,7 +404,7 @@ fn closed_channels(node: &Node) -> Vec<Amount> {
         }
         PendingSweepBalance::AwaitingThresholdConfirmations { .. } => None,
     });
-    young.chain(swept).map(Amount::from_sat).collect()
+    immature.chain(swept).map(Amount::from_sat).collect()
 }
 
 #[cfg(test)]
@@ -403,10 +413,10 @@ mod tests {
 
     #[test]
     fn the_pauses_between_searches_double_and_end() {
-        let (mut loss, mut searches) = (Loss::default(), Vec::new());
+        let (mut state, mut searches) = (RecoveryState::default(), Vec::new());
         for height in 100..20_000 {
-            if loss.is_due(height) {
-                loss.searched = Some((100, height));
+            if state.is_due(height) {
+                state.searched = Some((100, height));
                 searches.push(height - 100);
             }
         }

@@ -1,4 +1,4 @@
-//! A server on loopback that passes LDK's requests on to the source of blocks.
+//! A reverse proxy on loopback between LDK and its chain source.
 //!
 //! LDK Node fixes its server and its password when it is built. Behind the relay, the cookie of Bitcoin
 //! Core can change, and another server can take over. A random password keeps other programs
@@ -47,8 +47,9 @@ impl Relay {
     /// waits for answers.
     pub(crate) fn start(forward: Arc<Forward>) -> io::Result<Self> {
         let password = rand::random::<[u8; 32]>().to_lower_hex_string();
-        let login = sha256::Hash::hash(authorization(&password).as_bytes());
-        let routes = Router::new().fallback(answer).with_state((forward, login));
+        let authorization_hash = sha256::Hash::hash(authorization(&password).as_bytes());
+        let routes =
+            Router::new().fallback(handle_request).with_state((forward, authorization_hash));
         Self::spawn(password, |listener| axum::serve(listener, routes).into_future())
     }
 
@@ -61,7 +62,12 @@ impl Relay {
         password: String,
         serve: impl FnOnce(tokio::net::TcpListener) -> F + Send + 'static,
     ) -> io::Result<Self> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(|error| {
+            let message = format!(
+                "its proxy cannot listen at 127.0.0.1:0: {error}. Check the loopback interface"
+            );
+            io::Error::new(error.kind(), message)
+        })?;
         listener.set_nonblocking(true)?;
         let (_stop, stopped) = oneshot::channel();
         let relay = Self { port: listener.local_addr()?.port(), password, _stop };
@@ -69,7 +75,7 @@ impl Relay {
             let serve = async move {
                 tokio::select! {
                     served = serve(tokio::net::TcpListener::from_std(listener)?) => served,
-                    // The sender only ever disappears.
+                    // Dropping the `Relay` drops the sender.
                     _ = stopped => Ok(()),
                 }
             };
@@ -91,15 +97,17 @@ fn authorization(password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{USER}:{password}")))
 }
 
-async fn answer(
-    State((forward, login)): State<(Arc<Forward>, sha256::Hash)>,
+async fn handle_request(
+    State((forward, authorization_hash)): State<(Arc<Forward>, sha256::Hash)>,
     method: Method,
     uri: Uri,
     headers: HeaderMap,
     body: Bytes,
 ) -> (StatusCode, Vec<u8>) {
-    // The time that a comparison of hashes takes tells nothing about the password.
-    if headers.get(AUTHORIZATION).map(|it| sha256::Hash::hash(it.as_bytes())) != Some(login) {
+    // Comparing hashes leaks nothing about the password through timing.
+    if headers.get(AUTHORIZATION).map(|it| sha256::Hash::hash(it.as_bytes()))
+        != Some(authorization_hash)
+    {
         return (StatusCode::UNAUTHORIZED, b"wrong password".to_vec());
     }
     let send = move || forward(uri.path(), (method == Method::POST).then_some(&body[..]));
@@ -127,8 +135,8 @@ mod tests {
     fn only_requests_with_the_password_are_passed_on() {
         warpline_testkit::set_deadline();
         let relay = Relay::start(Arc::new(|_, _| Err(SourceError::Missing))).unwrap();
-        let usual = Settings::within(std::time::Duration::from_secs(120));
-        let client = Client::new(Settings { retries: 0, ..usual });
+        let defaults = Settings::within(std::time::Duration::from_secs(120));
+        let client = Client::new(Settings { retries: 0, ..defaults });
         let request = || Request::post(&format!("http://127.0.0.1:{}", relay.port), "{}");
         let with = |password: &str| request().header(Header::basic(format!("{USER}:{password}")));
         for (request, status) in

@@ -21,10 +21,10 @@ use warpline_till::{Electrum, ServerPause};
 use crate::upstream::{SourceError, post};
 
 /// The time for one request to an Esplora server, with its retries. LDK waits for 10 seconds.
-const SERVER_TIME: Duration = Duration::from_secs(8);
-/// The most transactions that are remembered as sent.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+/// Upper bound on the set that deduplicates broadcasts.
 const MAX_SENT: usize = 1_000;
-const TIP: &str = "blockchain.headers.subscribe";
+const TIP_METHOD: &str = "blockchain.headers.subscribe";
 
 /// Servers of one protocol, of which one is in use.
 pub(crate) struct Servers {
@@ -49,10 +49,10 @@ pub(crate) struct Servers {
 
 impl Servers {
     pub(crate) fn esplora(urls: Vec<String>, network: Network) -> Self {
-        let usual = Settings::within(SERVER_TIME);
+        let defaults = Settings::within(REQUEST_TIMEOUT);
         Self {
             urls,
-            http: Client::new(Settings { retries: 2, reach: Reach::Redirected, ..usual }),
+            http: Client::new(Settings { retries: 2, reach: Reach::Redirected, ..defaults }),
             electrum: Vec::new(),
             network,
             current: Mutex::default(),
@@ -71,32 +71,32 @@ impl Servers {
 
     /// The hash of the newest block.
     pub(crate) fn tip(&self) -> Result<BlockHash, SourceError> {
-        self.with_server(|position| {
+        self.with_failover(|position| {
             let hash = match self.electrum.is_empty() {
-                true => self.text(position, "/blocks/tip/hash")?.parse().ok(),
-                false => hash_of(&self.result(position, TIP, json!([]))?["hex"]),
+                true => self.get_text(position, "/blocks/tip/hash")?.parse().ok(),
+                false => header_hash(&self.electrum_call(position, TIP_METHOD, json!([]))?["hex"]),
             };
-            hash.ok_or_else(|| self.incomprehensible(position))
+            hash.ok_or_else(|| self.format_error(position))
         })
     }
 
     /// Sends a GET request, or posts a transaction, to the first Esplora server that answers.
     pub(crate) fn send(&self, path: &str, body: Option<&[u8]>) -> Result<Response, SourceError> {
-        let answer = self.with_server(|position| self.ask(position, path, body))?;
-        body.into_iter().for_each(|transaction| self.note_sent(transaction));
+        let answer = self.with_failover(|position| self.esplora_request(position, path, body))?;
+        body.into_iter().for_each(|transaction| self.record_broadcast(transaction));
         Ok(answer)
     }
 
     /// Sends calls to the first Electrum server that answers. Returns its answers in their order.
     pub(crate) fn call(&self, calls: &[(&str, &Value)]) -> Result<Vec<Value>, SourceError> {
-        let answers = self.with_server(|position| self.exchange(position, calls))?;
+        let answers = self.with_failover(|position| self.electrum_batch(position, calls))?;
         for (_, params) in calls.iter().filter(|(method, _)| method.ends_with(".broadcast")) {
-            self.note_sent(params.to_string().as_bytes());
+            self.record_broadcast(params.to_string().as_bytes());
         }
         Ok(answers)
     }
 
-    fn note_sent(&self, transaction: &[u8]) {
+    fn record_broadcast(&self, transaction: &[u8]) {
         let mut sent = self.sent.lock();
         if sent.len() >= MAX_SENT {
             sent.clear();
@@ -104,17 +104,17 @@ impl Servers {
         self.broadcasts.fetch_add(sent.insert(sha256::Hash::hash(transaction)).into(), Relaxed);
     }
 
-    /// Runs `ask` with the position of the server in use, and then with the others until one answers.
-    fn with_server<T>(
+    /// Runs `request` with the position of the server in use, and then with the others until one answers.
+    fn with_failover<T>(
         &self,
-        ask: impl Fn(usize) -> Result<T, SourceError>,
+        request: impl Fn(usize) -> Result<T, SourceError>,
     ) -> Result<T, SourceError> {
         let current = *self.current.lock();
         let mut result = Err(SourceError::Missing);
         for step in 0..self.urls.len() {
             let position = (current.unwrap_or(0) + step) % self.urls.len();
             let checked = if current == Some(position) { Ok(()) } else { self.check(position) };
-            result = checked.and_then(|()| ask(position));
+            result = checked.and_then(|()| request(position));
             if result.is_ok() {
                 *self.current.lock() = Some(position);
                 break;
@@ -133,7 +133,8 @@ impl Servers {
                     *self.current.lock() = Some(position);
                     return Ok(url);
                 }
-                // One server of another network must not hide that the others can come back.
+                // A wrong network is a permanent error. It must not mask the temporary error of
+                // another server.
                 Err(SourceError::Network { .. }) if position > 0 => {}
                 Err(failure) => error = failure,
             }
@@ -146,34 +147,36 @@ impl Servers {
     fn check(&self, position: usize) -> Result<(), SourceError> {
         let (url, is_esplora) = (shown(&self.urls[position]), self.electrum.is_empty());
         let first = match is_esplora {
-            true => self.text(position, "/block-height/0")?.parse().ok(),
-            false => hash_of(&self.result(position, "blockchain.block.header", json!([0]))?),
+            true => self.get_text(position, "/block-height/0")?.parse().ok(),
+            false => {
+                header_hash(&self.electrum_call(position, "blockchain.block.header", json!([0]))?)
+            }
         };
-        if first.ok_or_else(|| self.incomprehensible(position))?
+        if first.ok_or_else(|| self.format_error(position))?
             != genesis_block(self.network).block_hash()
         {
             return Err(SourceError::Network { url, expected: self.network });
         }
         let height = match is_esplora {
-            true => self.text(position, "/blocks/tip/height")?,
-            false => self.result(position, TIP, json!([]))?["height"].to_string(),
+            true => self.get_text(position, "/blocks/tip/height")?,
+            false => self.electrum_call(position, TIP_METHOD, json!([]))?["height"].to_string(),
         };
-        let height: u32 = height.parse().map_err(|_| self.incomprehensible(position))?;
+        let height: u32 = height.parse().map_err(|_| self.format_error(position))?;
         match height < self.height.load(Relaxed) {
             true => Err(SourceError::Behind { url, height }),
             false => Ok(()),
         }
     }
 
-    fn incomprehensible(&self, position: usize) -> SourceError {
+    fn format_error(&self, position: usize) -> SourceError {
         SourceError::Format(shown(&self.urls[position]))
     }
 
-    fn text(&self, position: usize, path: &str) -> Result<String, SourceError> {
-        Ok(self.ask(position, path, None)?.text().trim().to_owned())
+    fn get_text(&self, position: usize, path: &str) -> Result<String, SourceError> {
+        Ok(self.esplora_request(position, path, None)?.text().trim().to_owned())
     }
 
-    fn ask(
+    fn esplora_request(
         &self,
         position: usize,
         path: &str,
@@ -200,12 +203,17 @@ impl Servers {
     }
 
     /// The result of one call; null if the server refuses it.
-    fn result(&self, position: usize, method: &str, params: Value) -> Result<Value, SourceError> {
-        let answers = self.exchange(position, &[(method, &params)])?;
+    fn electrum_call(
+        &self,
+        position: usize,
+        method: &str,
+        params: Value,
+    ) -> Result<Value, SourceError> {
+        let answers = self.electrum_batch(position, &[(method, &params)])?;
         Ok(answers.first().map(|answer| answer["result"].clone()).unwrap_or_default())
     }
 
-    fn exchange(
+    fn electrum_batch(
         &self,
         position: usize,
         calls: &[(&str, &Value)],
@@ -218,6 +226,6 @@ impl Servers {
 }
 
 /// The hash of a block whose header is in hexadecimal digits.
-fn hash_of(header: &Value) -> Option<BlockHash> {
+fn header_hash(header: &Value) -> Option<BlockHash> {
     Some(deserialize_hex::<Header>(header.as_str()?).ok()?.block_hash())
 }

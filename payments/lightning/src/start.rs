@@ -28,21 +28,21 @@ use warpline_http::Secrets;
 use warpline_till::store::{Store, StoreError};
 
 use crate::{
-    chain::{Chain, Source},
+    chain::{ChainSync, Source},
     invoices::Invoices,
-    logs::Logs,
+    logs::RedactingLogger,
     options::{ChainSource, NodeOptions},
-    provider::{Offers, Supplier},
+    provider::{FeeOfferExpiries, LspClient},
     relay::{self, Relay},
     servers::Servers,
     store::LdkStore,
-    upkeep::Parts,
-    upstream::{Core, SourceError},
+    upkeep::NodeServices,
+    upstream::{BitcoinCore, SourceError},
 };
 
 /// How long a start waits for the node to reach the newest block.
-const FIRST_LOOK: Duration = Duration::from_secs(5);
-/// With servers, [`Chain`] decides when LDK syncs.
+const FIRST_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+/// With servers, [`ChainSync`] decides when LDK syncs.
 const ON_DEMAND: Option<EsploraSyncConfig> =
     Some(EsploraSyncConfig { background_sync_config: None });
 
@@ -71,7 +71,9 @@ pub enum OpenError {
     #[error("the Lightning node cannot start: {0}")]
     Source(SourceError),
     /// The address for other nodes is in use.
-    #[error("the Lightning node cannot listen at {0}: {1}")]
+    #[error(
+        "the Lightning node cannot listen at {0}: {1}. Free the port, or change `listen` under [lightning]"
+    )]
     Listen(SocketAddr, io::Error),
     /// The system has no thread or port left.
     #[error("the Lightning node cannot start: {0}")]
@@ -95,8 +97,9 @@ impl OpenError {
         }
     }
 
-    /// The nearest [`StartError`]. The log gets what that cannot say.
-    pub(crate) fn simplified(self) -> StartError {
+    /// Converts to the closest variant of the frozen [`StartError`], and logs the details that it
+    /// loses.
+    pub(crate) fn into_start_error(self) -> StartError {
         let nearest = match self {
             Self::Start(error) => return error,
             Self::Listen(..) => NodeError::InvalidSocketAddress,
@@ -112,7 +115,7 @@ pub(crate) fn start(
     options: &NodeOptions,
     store: &Store,
     service: Option<&LSPS2ServiceConfig>,
-) -> Result<(Arc<Node>, Arc<Parts>), OpenError> {
+) -> Result<(Arc<Node>, Arc<NodeServices>), OpenError> {
     if let Some(address) = options.listen {
         // LDK binds only after it has begun to sync. That sync could go on writing to the store while
         // the next attempt reads it.
@@ -122,7 +125,8 @@ pub(crate) fn start(
     for source in &options.sources {
         match start_with(source, options, store, service) {
             Err(error) if error.is_temporary() || matches!(error, OpenError::Source(_)) => {
-                // One source of another network must not hide that the others can come back.
+                // A wrong network is a permanent error. It must not mask the temporary error of
+                // another source.
                 if error.is_temporary() || failure.as_ref().is_none_or(|it| !it.is_temporary()) {
                     failure = Some(error);
                 }
@@ -138,20 +142,22 @@ fn start_with(
     options: &NodeOptions,
     store: &Store,
     service: Option<&LSPS2ServiceConfig>,
-) -> Result<(Arc<Node>, Arc<Parts>), OpenError> {
-    let offers = Arc::<Offers>::default();
-    let has_asked_for_gossip = Arc::default();
-    let mut builder = builder(options, Arc::clone(&offers), Arc::clone(&has_asked_for_gossip));
-    if let Some(service) = service.cloned().or_else(|| options.listen.map(|_| closed_service())) {
+) -> Result<(Arc<Node>, Arc<NodeServices>), OpenError> {
+    let fee_offers = Arc::<FeeOfferExpiries>::default();
+    let has_attempted_rgs = Arc::default();
+    let mut builder = builder(options, Arc::clone(&fee_offers), Arc::clone(&has_attempted_rgs));
+    if let Some(service) =
+        service.cloned().or_else(|| options.listen.map(|_| dummy_lsps2_service()))
+    {
         builder.set_liquidity_provider_lsps2(service);
     }
     let (source, relay) = connect(&mut builder, source, options)?;
-    let data = Arc::new(LdkStore::new(store.clone()).map_err(StartError::from)?);
+    let ldk_store = Arc::new(LdkStore::new(store.clone()).map_err(StartError::from)?);
     let node =
-        Arc::new(builder.build_with_store(Arc::clone(&data) as _).map_err(StartError::from)?);
+        Arc::new(builder.build_with_store(Arc::clone(&ldk_store) as _).map_err(StartError::from)?);
     let height = node.status().current_best_block.height;
     let checked = match &source {
-        Source::Core(_) => Ok(()),
+        Source::BitcoinCore(_) => Ok(()),
         Source::Servers(servers) => {
             servers.height.store(height, Relaxed);
             servers.choose().map(drop)
@@ -159,30 +165,30 @@ fn start_with(
     };
     checked.map_err(OpenError::Source)?;
     node.start().map_err(StartError::from)?;
-    let supplier = options.provider.clone().map(|provider| Supplier::new(provider, offers));
-    let parts = Arc::new(Parts {
-        chain: Chain::new(source, options.network),
-        invoices: Invoices::new(supplier, identity(&options.seed, options.network, node.node_id())),
+    let lsp = options.provider.clone().map(|provider| LspClient::new(provider, fee_offers));
+    let services = Arc::new(NodeServices {
+        chain: ChainSync::new(source, options.network),
+        invoices: Invoices::new(lsp, node_secret(&options.seed, options.network, node.node_id())),
         has_rapid_gossip: options.rapid_gossip_sync.is_some(),
-        has_asked_for_gossip,
+        has_attempted_rgs,
         per_channel_reserve_sats: options.per_channel_reserve_sats,
         started_at: Instant::now(),
-        alone_since: Default::default(),
-        data,
+        isolated_since: Default::default(),
+        ldk_store,
         _relay: relay,
     });
-    parts.keep_up(&node).map_err(OpenError::System)?;
-    while !parts.chain.has_looked() && parts.started_at.elapsed() < FIRST_LOOK {
+    services.spawn_background_tasks(&node).map_err(OpenError::System)?;
+    while !services.chain.has_polled() && services.started_at.elapsed() < FIRST_SYNC_TIMEOUT {
         thread::sleep(Duration::from_millis(5));
     }
-    Ok((node, parts))
+    Ok((node, services))
 }
 
 /// A builder with everything but the source of blocks.
 fn builder(
     options: &NodeOptions,
-    offers: Arc<Offers>,
-    has_asked_for_gossip: Arc<AtomicBool>,
+    fee_offers: Arc<FeeOfferExpiries>,
+    has_attempted_rgs: Arc<AtomicBool>,
 ) -> Builder {
     let mut alias = [0; 32];
     let name = &options.alias.as_bytes()[..options.alias.floor_char_boundary(32)];
@@ -206,11 +212,11 @@ fn builder(
     });
     let urls = servers.chain(&options.rapid_gossip_sync).map(|it| Secrets::of(it)).collect();
     let token = options.provider.as_ref().and_then(|it| it.token.clone());
-    builder.set_custom_logger(Arc::new(Logs {
+    builder.set_custom_logger(Arc::new(RedactingLogger {
         urls,
         token: token.clone(),
-        offers,
-        has_asked_for_gossip,
+        fee_offers,
+        has_attempted_rgs,
     }));
     if let Some(provider) = &options.provider {
         builder.set_liquidity_source_lsps2(provider.node, provider.address.clone(), token);
@@ -230,16 +236,17 @@ fn connect(
     let (loopback, network) = (Ipv4Addr::LOCALHOST.to_string(), options.network);
     match source {
         ChainSource::BitcoinCore { host, port, login } => {
-            let core = Arc::new(Core::new(host, *port, login.clone(), network));
-            // Without an answer, a new node would store the first block as its start, and read all blocks.
-            core.blocks().map_err(OpenError::Source)?;
+            let core = Arc::new(BitcoinCore::new(host, *port, login.clone(), network));
+            // Check the source first. Otherwise, a new node would store the genesis block as its
+            // birthday, and scan the whole chain.
+            core.blockchain_info().map_err(OpenError::Source)?;
             let upstream = Arc::clone(&core);
             let relay =
                 Relay::start(Arc::new(move |_, body| upstream.send(body.unwrap_or_default())));
             let relay = relay.map_err(OpenError::System)?;
             let (user, password) = (relay::USER.to_owned(), relay.password.clone());
             builder.set_chain_source_bitcoind_rpc(loopback, relay.port, user, password);
-            Ok((Source::Core(core), Some(relay)))
+            Ok((Source::BitcoinCore(core), Some(relay)))
         }
         ChainSource::Esplora(urls) => {
             let esplora = Arc::new(Servers::esplora(urls.clone(), network));
@@ -257,7 +264,7 @@ fn connect(
             Ok((Source::Servers(esplora), Some(relay)))
         }
         ChainSource::Electrum(url) => {
-            // The later Electrum servers stand in for this one.
+            // The later Electrum servers are fallbacks for this one.
             let urls = options.sources.iter().filter_map(|source| match source {
                 ChainSource::Electrum(url) => Some(url.clone()),
                 _ => None,
@@ -284,11 +291,11 @@ fn is_loopback_proxied() -> bool {
         && !variable("NO_PROXY").is_some_and(|hosts| hosts.split(',').any(is_loopback))
 }
 
-/// The role of a provider that sells to nobody, because nobody knows its token.
+/// An LSPS2 service that no client can use, because its token is random.
 ///
-/// LDK limits the payments under way in a channel to a tenth of its size. LDK Node lifts that limit for
-/// channels that strangers open only if the node has this role.
-fn closed_service() -> LSPS2ServiceConfig {
+/// LDK limits the inbound HTLCs in flight to a tenth of a channel. For channels that other peers
+/// open, LDK Node lifts that limit only if this service is enabled.
+fn dummy_lsps2_service() -> LSPS2ServiceConfig {
     LSPS2ServiceConfig {
         require_token: Some(rand::random::<[u8; 32]>().to_lower_hex_string()),
         advertise_service: false,
@@ -305,7 +312,7 @@ fn closed_service() -> LSPS2ServiceConfig {
 
 /// The key of a node with this seed. `None` if the node `id` has another one, because a later version of LDK
 /// Node derives it differently.
-fn identity(seed: &[u8; 64], network: Network, id: PublicKey) -> Option<SecretKey> {
+fn node_secret(seed: &[u8; 64], network: Network, id: PublicKey) -> Option<SecretKey> {
     let master = Xpriv::new_master(network, seed).ok()?;
     let key =
         KeysManager::new(&master.private_key.secret_bytes(), 0, 0, true).get_node_secret_key();

@@ -17,7 +17,7 @@ use warpline_till::store::{Store, StoreError};
 const LIGHTNING: TableDefinition<'_, (&str, &str, &str), &[u8]> = TableDefinition::new("lightning");
 
 /// The result of an asynchronous operation of LDK.
-type Later<T> = Pin<Box<dyn Future<Output = Result<T, io::Error>> + Send + 'static>>;
+type IoFuture<T> = Pin<Box<dyn Future<Output = Result<T, io::Error>> + Send + 'static>>;
 
 #[derive(Debug)]
 pub(crate) struct LdkStore(Store);
@@ -57,12 +57,13 @@ impl LdkStore {
 
 static HAS_FAILED: AtomicBool = AtomicBool::new(false);
 
-/// Whether the database has failed LDK in this process. LDK then panics without naming the cause.
+/// Whether a read or write of LDK has failed in this process. LDK then panics without naming the
+/// cause.
 pub fn has_disk_failed() -> bool {
     HAS_FAILED.load(Ordering::SeqCst)
 }
 
-fn failure(error: StoreError) -> io::Error {
+fn record_failure(error: StoreError) -> io::Error {
     HAS_FAILED.store(true, Ordering::SeqCst);
     io::Error::new(io::ErrorKind::Other, error)
 }
@@ -86,7 +87,7 @@ fn set(
 
 impl KVStoreSync for LdkStore {
     fn read(&self, primary: &str, secondary: &str, key: &str) -> Result<Vec<u8>, io::Error> {
-        let found = self.find([primary, secondary, key]).map_err(failure)?;
+        let found = self.find([primary, secondary, key]).map_err(record_failure)?;
         found.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
@@ -97,7 +98,7 @@ impl KVStoreSync for LdkStore {
         key: &str,
         value: Vec<u8>,
     ) -> Result<(), io::Error> {
-        self.0.write_blocking(set([primary, secondary, key], Some(value))).map_err(failure)
+        self.0.write_blocking(set([primary, secondary, key], Some(value))).map_err(record_failure)
     }
 
     fn remove(
@@ -107,32 +108,32 @@ impl KVStoreSync for LdkStore {
         key: &str,
         _lazy: bool,
     ) -> Result<(), io::Error> {
-        self.0.write_blocking(set([primary, secondary, key], None)).map_err(failure)
+        self.0.write_blocking(set([primary, secondary, key], None)).map_err(record_failure)
     }
 
     fn list(&self, primary: &str, secondary: &str) -> Result<Vec<String>, io::Error> {
-        self.keys(primary, secondary).map_err(failure)
+        self.keys(primary, secondary).map_err(record_failure)
     }
 }
 
 impl KVStore for LdkStore {
-    fn read(&self, primary: &str, secondary: &str, key: &str) -> Later<Vec<u8>> {
+    fn read(&self, primary: &str, secondary: &str, key: &str) -> IoFuture<Vec<u8>> {
         let found = KVStoreSync::read(self, primary, secondary, key);
         Box::pin(async move { found })
     }
 
-    fn write(&self, primary: &str, secondary: &str, key: &str, value: Vec<u8>) -> Later<()> {
+    fn write(&self, primary: &str, secondary: &str, key: &str, value: Vec<u8>) -> IoFuture<()> {
         // `Store::write` keeps the order of its calls, on which LDK relies.
         let written = self.0.write(set([primary, secondary, key], Some(value)));
-        Box::pin(async move { written.await.map_err(failure) })
+        Box::pin(async move { written.await.map_err(record_failure) })
     }
 
-    fn remove(&self, primary: &str, secondary: &str, key: &str, _lazy: bool) -> Later<()> {
+    fn remove(&self, primary: &str, secondary: &str, key: &str, _lazy: bool) -> IoFuture<()> {
         let removed = self.0.write(set([primary, secondary, key], None));
-        Box::pin(async move { removed.await.map_err(failure) })
+        Box::pin(async move { removed.await.map_err(record_failure) })
     }
 
-    fn list(&self, primary: &str, secondary: &str) -> Later<Vec<String>> {
+    fn list(&self, primary: &str, secondary: &str) -> IoFuture<Vec<String>> {
         let keys = KVStoreSync::list(self, primary, secondary);
         Box::pin(async move { keys })
     }

@@ -1,4 +1,4 @@
-//! The regular work beside LDK's own, and the warnings that come from it.
+//! The background tasks beside LDK's own, and the node's health warnings.
 
 use std::{
     collections::HashSet,
@@ -16,9 +16,9 @@ use tokio::runtime::Handle;
 use warpline_money::Msat;
 
 use crate::{
-    chain::{Chain, now},
+    chain::{ChainSync, now},
     closes,
-    invoices::{Invoices, MIN_FIRST},
+    invoices::{Invoices, MIN_JIT_PAYMENT},
     options::RESERVE_SAT,
     recover,
     relay::Relay,
@@ -26,78 +26,75 @@ use crate::{
 };
 
 const TICK: Duration = Duration::from_secs(1);
-/// The time between two looks for new warnings.
-const REPORT: Duration = Duration::from_secs(10);
-/// A peer may need this long for a restart.
-const MAX_ALONE: Duration = Duration::from_secs(20);
-/// The time between two looks for unpaid invoices.
-const CLEAN: Duration = Duration::from_secs(3_600);
-/// The longest pause between two attempts to reach the provider.
-const MAX_RECONNECT: Duration = Duration::from_secs(60);
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The node counts as isolated after this long without a peer. A peer's restart can take that long.
+const ISOLATION_GRACE: Duration = Duration::from_secs(20);
+const INVOICE_CLEANUP_INTERVAL: Duration = Duration::from_secs(3_600);
+const MAX_RECONNECT_BACKOFF: Duration = Duration::from_secs(60);
 /// The time that the first snapshot of rapid gossip sync may take.
-const FIRST_SNAPSHOT: Duration = Duration::from_secs(120);
+const FIRST_RGS_TIMEOUT: Duration = Duration::from_secs(120);
 /// A snapshot counts as old after this time in seconds. Servers make one at least daily.
-const OLD_SNAPSHOT_S: u64 = 3 * 24 * 3_600;
+const MAX_RGS_AGE_S: u64 = 3 * 24 * 3_600;
 
-/// What a running node has beside LDK.
-pub(crate) struct Parts {
-    pub(crate) chain: Chain,
+/// The components that run beside LDK.
+pub(crate) struct NodeServices {
+    pub(crate) chain: ChainSync,
     pub(crate) invoices: Invoices,
     pub(crate) has_rapid_gossip: bool,
-    pub(crate) has_asked_for_gossip: Arc<AtomicBool>,
+    pub(crate) has_attempted_rgs: Arc<AtomicBool>,
     pub(crate) per_channel_reserve_sats: u64,
     pub(crate) started_at: Instant,
     /// Since when the node reaches none of its peers.
-    pub(crate) alone_since: parking_lot::Mutex<Option<Instant>>,
-    pub(crate) data: Arc<LdkStore>,
+    pub(crate) isolated_since: parking_lot::Mutex<Option<Instant>>,
+    pub(crate) ldk_store: Arc<LdkStore>,
     pub(crate) _relay: Option<Relay>,
 }
 
-impl Parts {
-    /// Starts the regular work. It ends when the node is stopped for good, or dropped.
-    pub(crate) fn keep_up(self: &Arc<Self>, node: &Arc<Node>) -> io::Result<()> {
-        self.repeat(node, "lightning blocks", |parts, node| {
-            parts.chain.look(node);
+impl NodeServices {
+    /// The tasks end when the node is stopped or dropped.
+    pub(crate) fn spawn_background_tasks(self: &Arc<Self>, node: &Arc<Node>) -> io::Result<()> {
+        self.spawn_periodic(node, "lightning blocks", |services, node| {
+            services.chain.poll(node);
             TICK
         })?;
         let mut logged = HashSet::new();
-        self.repeat(node, "lightning warnings", move |parts, node| {
-            parts.look_at_peers(node);
-            parts.report(node, &mut logged);
-            REPORT
+        self.spawn_periodic(node, "lightning warnings", move |services, node| {
+            services.check_peers(node);
+            services.log_new_warnings(node, &mut logged);
+            HEALTH_CHECK_INTERVAL
         })?;
-        self.repeat(node, "lightning invoices", |parts, node| {
-            parts.forget_unpaid(node, now());
-            CLEAN
+        self.spawn_periodic(node, "lightning invoices", |services, node| {
+            services.remove_expired_invoices(node, now());
+            INVOICE_CLEANUP_INTERVAL
         })?;
-        let mut pause = TICK;
-        self.repeat(node, "lightning provider", move |parts, node| {
-            let is_connected = parts.invoices.supplier.as_ref().is_none_or(|it| it.connect(node));
-            pause = if is_connected { TICK } else { (pause * 2).min(MAX_RECONNECT) };
-            pause
+        let mut delay = TICK;
+        self.spawn_periodic(node, "lightning provider", move |services, node| {
+            let is_connected = services.invoices.lsp.as_ref().is_none_or(|it| it.connect(node));
+            delay = if is_connected { TICK } else { (delay * 2).min(MAX_RECONNECT_BACKOFF) };
+            delay
         })
     }
 
-    /// Repeats `work`, which returns the pause before its next turn. Each kind of work has a thread,
-    /// because each can wait for long.
-    fn repeat(
+    /// Runs `work` periodically. It returns the delay until its next run. Each task has a thread,
+    /// because each can block for long.
+    fn spawn_periodic(
         self: &Arc<Self>,
         node: &Arc<Node>,
         name: &str,
         mut work: impl FnMut(&Self, &Node) -> Duration + Send + 'static,
     ) -> io::Result<()> {
-        let (parts, node): (_, Weak<Node>) = (Arc::clone(self), Arc::downgrade(node));
+        let (services, node): (_, Weak<Node>) = (Arc::clone(self), Arc::downgrade(node));
         // LDK Node needs a runtime around some of its calls.
         let runtime = Handle::try_current().ok();
         let run = move || {
             let _context = runtime.as_ref().map(Handle::enter);
             let mut next = Instant::now();
-            while node.strong_count() > 0 && !parts.chain.is_stopped.load(Relaxed) {
+            while node.strong_count() > 0 && !services.chain.is_stopped.load(Relaxed) {
                 if Instant::now() >= next
                     && let Some(node) = node.upgrade().filter(|it| it.status().is_running)
                 {
-                    let pause = work(&parts, &node);
-                    next = Instant::now() + pause;
+                    let delay = work(&services, &node);
+                    next = Instant::now() + delay;
                 }
                 thread::sleep(TICK);
             }
@@ -106,7 +103,7 @@ impl Parts {
     }
 
     /// Removes the invoices that nobody can pay at the Unix time `now` from LDK's list, which is in memory.
-    pub(crate) fn forget_unpaid(&self, node: &Node, now: u64) {
+    pub(crate) fn remove_expired_invoices(&self, node: &Node, now: u64) {
         let expired = self.invoices.take_expired(node, now).into_iter();
         for id in expired.take_while(|_| !self.chain.is_stopped.load(Relaxed)) {
             if let Err(error) = node.remove_payment(&id) {
@@ -115,27 +112,30 @@ impl Parts {
         }
     }
 
-    fn look_at_peers(&self, node: &Node) {
+    fn check_peers(&self, node: &Node) {
         let channels = node.list_channels();
-        let lacks_peers = self
-            .invoices
-            .supplier
-            .as_ref()
-            .map_or_else(|| channels.iter().any(|it| it.is_channel_ready), |it| it.is_absent());
-        let mut since = self.alone_since.lock();
+        let lacks_peers = self.invoices.lsp.as_ref().map_or_else(
+            || channels.iter().any(|it| it.is_channel_ready),
+            |it| it.is_unreachable(),
+        );
+        let mut since = self.isolated_since.lock();
         *since = (lacks_peers && !channels.iter().any(|it| it.is_usable))
             .then(|| since.unwrap_or_else(Instant::now));
     }
 
-    pub(crate) fn isolation(&self) -> Option<String> {
+    pub(crate) fn isolation_problem(&self) -> Option<String> {
         let text =
             "The Lightning node reaches none of its peers, so it can neither receive nor send.";
-        self.alone_since.lock().filter(|it| it.elapsed() > MAX_ALONE).map(|_| text.to_owned())
+        self.isolated_since
+            .lock()
+            .filter(|it| it.elapsed() > ISOLATION_GRACE)
+            .map(|_| text.to_owned())
     }
 
     /// Logs each problem and warning when it appears. A changed amount does not make it a new one.
-    fn report(&self, node: &Node, logged: &mut HashSet<String>) {
-        let problem = self.chain.problem().filter(|_| self.started_at.elapsed() >= REPORT);
+    fn log_new_warnings(&self, node: &Node, logged: &mut HashSet<String>) {
+        let problem =
+            self.chain.problem().filter(|_| self.started_at.elapsed() >= HEALTH_CHECK_INTERVAL);
         let before = std::mem::take(logged);
         for text in problem.into_iter().chain(self.warnings(node)) {
             let kind = text.replace(|it: char| it.is_ascii_digit() || it == '.', "");
@@ -149,18 +149,18 @@ impl Parts {
     /// What the merchant should attend to soon. One sentence each.
     pub(crate) fn warnings(&self, node: &Node) -> Vec<String> {
         let own = [
-            self.capacity(node),
-            self.reserve(node),
-            self.gossip(node),
+            self.liquidity_warning(node),
+            self.anchor_reserve_warning(node),
+            self.gossip_warning(node),
             closes::warning(node),
-            recover::warning(&self.data),
+            recover::warning(&self.ldk_store),
         ];
-        let of_provider = self.invoices.supplier.iter().flat_map(|it| it.warnings());
+        let of_provider = self.invoices.lsp.iter().flat_map(|it| it.warnings());
         own.into_iter().flatten().chain(of_provider).collect()
     }
 
-    fn capacity(&self, node: &Node) -> Option<String> {
-        let (channels, has_provider) = (node.list_channels(), self.invoices.supplier.is_some());
+    fn liquidity_warning(&self, node: &Node) -> Option<String> {
+        let (channels, has_provider) = (node.list_channels(), self.invoices.lsp.is_some());
         if channels.is_empty() {
             let text = "The Lightning node has no channel, and can receive nothing until another node \
                         opens one.";
@@ -174,7 +174,7 @@ impl Parts {
             }
             false => "let another node open a channel",
         };
-        (free < Msat::from_sat(size / 5).max(MIN_FIRST)).then(|| {
+        (free < Msat::from_sat(size / 5).max(MIN_JIT_PAYMENT)).then(|| {
             format!(
                 "The Lightning channels can receive only {free} more. Send money out with `till send`, \
                  or {advice}."
@@ -182,29 +182,29 @@ impl Parts {
         })
     }
 
-    fn reserve(&self, node: &Node) -> Option<String> {
+    fn anchor_reserve_warning(&self, node: &Node) -> Option<String> {
         let channels = node.list_channels().len() as u64;
-        let needed = match self.per_channel_reserve_sats {
+        let required_sat = match self.per_channel_reserve_sats {
             0 => RESERVE_SAT * channels.min(1),
             each => each.saturating_mul(channels.max(1)),
         };
-        let coins = node.list_balances().total_onchain_balance_sats;
+        let onchain_sat = node.list_balances().total_onchain_balance_sats;
         let refusal =
             if self.per_channel_reserve_sats > 0 { ", and refuses new channels" } else { "" };
-        (coins < needed).then(|| {
+        (onchain_sat < required_sat).then(|| {
             format!(
-                "The Lightning node has {coins} of {needed} sat in reserve, so it may be unable to raise \
+                "The Lightning node has {onchain_sat} of {required_sat} sat in reserve, so it may be unable to raise \
                  the fee of a forced close{refusal}. Add coins with `till reserve`."
             )
         })
     }
 
-    fn gossip(&self, node: &Node) -> Option<String> {
+    fn gossip_warning(&self, node: &Node) -> Option<String> {
         let text = if self.has_rapid_gossip {
             let snapshot = node.status().latest_rgs_snapshot_timestamp;
-            let is_old = snapshot.is_none_or(|it| it + OLD_SNAPSHOT_S < now());
-            let is_due = self.has_asked_for_gossip.load(Relaxed)
-                || self.started_at.elapsed() > FIRST_SNAPSHOT;
+            let is_old = snapshot.is_none_or(|it| it + MAX_RGS_AGE_S < now());
+            let is_due = self.has_attempted_rgs.load(Relaxed)
+                || self.started_at.elapsed() > FIRST_RGS_TIMEOUT;
             (is_old && is_due).then_some(
                 "The server at `rapid_gossip_sync` has sent no recent routes, so payments may fail.",
             )

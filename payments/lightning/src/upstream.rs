@@ -10,9 +10,9 @@ use warpline_limits::FileLimit;
 use crate::options::Login;
 
 /// The longest answer in bytes. Bitcoin Core lists its whole mempool in one.
-const MAX_ANSWER: u64 = 1 << 28;
+const MAX_RESPONSE_BYTES: u64 = 1 << 28;
 
-/// Why a source of news about the bitcoin network cannot be used.
+/// Why a chain source cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SourceError {
@@ -66,23 +66,23 @@ pub enum SourceError {
 }
 
 /// A Bitcoin Core node.
-pub(crate) struct Core {
+pub(crate) struct BitcoinCore {
     client: Client,
     url: String,
     login: Login,
     network: Network,
 }
 
-/// The blocks of a Bitcoin Core node.
-pub(crate) struct Blocks {
+/// The relevant fields of `getblockchaininfo`.
+pub(crate) struct BlockchainInfo {
     pub(crate) height: u32,
     pub(crate) is_pruned: bool,
 }
 
-impl Core {
+impl BitcoinCore {
     pub(crate) fn new(host: &str, port: u16, login: Login, network: Network) -> Self {
-        let usual = Settings::within(Duration::from_secs(60));
-        let client = Client::new(Settings { max_bytes: MAX_ANSWER, ..usual });
+        let defaults = Settings::within(Duration::from_secs(60));
+        let client = Client::new(Settings { max_bytes: MAX_RESPONSE_BYTES, ..defaults });
         let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
         let host = if is_bare_ipv6 { format!("[{host}]") } else { host.to_owned() };
         Self { client, url: format!("http://{host}:{port}"), login, network }
@@ -107,7 +107,7 @@ impl Core {
     }
 
     /// The blocks of the node. Fails if it is on another network, or still downloads blocks.
-    pub(crate) fn blocks(&self) -> Result<Blocks, SourceError> {
+    pub(crate) fn blockchain_info(&self) -> Result<BlockchainInfo, SourceError> {
         let call = json!({ "id": 0, "method": "getblockchaininfo", "params": [] });
         let answer = self.send(call.to_string().as_bytes())?;
         let answer: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
@@ -119,16 +119,17 @@ impl Core {
         if info["chain"] != self.network.to_core_arg() {
             return Err(SourceError::Network { url, expected: self.network });
         }
-        // On regtest, a day without blocks also counts as a download.
-        let downloads = info["initialblockdownload"] == true && self.network != Network::Regtest;
-        if downloads || headers > height.saturating_add(2) {
+        // On regtest, Bitcoin Core also reports an initial block download after a day without
+        // blocks.
+        let is_in_ibd = info["initialblockdownload"] == true && self.network != Network::Regtest;
+        if is_in_ibd || headers > height.saturating_add(2) {
             return Err(SourceError::Behind { url, height });
         }
-        Ok(Blocks { height, is_pruned: info["pruned"] == true })
+        Ok(BlockchainInfo { height, is_pruned: info["pruned"] == true })
     }
 }
 
-/// Sends a POST request, and repeats it if the server is busy. All requests of LDK can be repeated.
+/// Sends a POST request, and retries if the server is busy. All requests of LDK are idempotent.
 pub(crate) fn post(client: &Client, request: &Request) -> Result<Response, SourceError> {
     let send = || client.send(request).map_err(|error| Box::new(error).into());
     for _ in 0..2 {

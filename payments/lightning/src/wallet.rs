@@ -1,4 +1,4 @@
-//! Sends money, at most once for each order.
+//! Outgoing Lightning payments. Each [`Order`] is paid at most once.
 
 use std::{
     str::FromStr as _,
@@ -27,16 +27,17 @@ use warpline_till::{Attempt, Balance, Later, NoProof, Order, Outcome, Problem, W
 
 use crate::{
     LightningNode,
-    names::{self, Names},
+    names::{self, NameResolver},
 };
 
-/// After this time without news about a payment from before a restart, the node asks LDK again.
-const SILENCE: Duration = Duration::from_secs(600);
+/// After this long without a result, an invoice is submitted to LDK again.
+const RESUBMIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Wallet for LightningNode {
     fn balance(&self) -> Balance {
         let balances = self.ldk().list_balances();
-        // For up to half a minute, neither sum contains the money of a closed channel.
+        // Until its sweep is broadcast, the balance of a closed channel is in neither of LDK's
+        // totals.
         let closed = balances.pending_balances_from_channel_closures.iter().map(|it| match it {
             PendingSweepBalance::PendingBroadcast { amount_satoshis, .. } => *amount_satoshis,
             _ => 0,
@@ -44,7 +45,7 @@ impl Wallet for LightningNode {
         let sat = balances.total_lightning_balance_sats
             + balances.total_onchain_balance_sats
             + closed.sum::<u64>()
-            + crate::recover::found_sat(&self.parts.data, self.ldk());
+            + crate::recover::found_sat(&self.services.ldk_store, self.ldk());
         let channels = self.ldk().list_channels();
         let usable = channels.iter().filter(|channel| channel.is_usable);
         Balance {
@@ -85,7 +86,7 @@ impl Wallet for LightningNode {
     ) -> Later<'a, Result<Attempt, NoProof>> {
         let (node, order) = (self.clone(), order.clone());
         Box::pin(async move {
-            // LDK waits for the disk.
+            // LDK blocks on the disk.
             let limits = SendLimits { max_fee, max_blocks: None };
             let pay = move || node.attempt(&order, limits, is_new).map_err(NoProof::Failed);
             let attempt = tokio::task::spawn_blocking(pay).await;
@@ -97,7 +98,7 @@ impl Wallet for LightningNode {
     }
 }
 
-/// Finds out how to pay `to` by Lightning, as [`Wallet::resolve`] does. The node with the key `own` cannot pay
+/// Finds out how to pay `to` by Lightning, as [`Wallet::resolve`] does. The node with the key `own_node_id` cannot pay
 /// itself.
 ///
 /// # Errors
@@ -106,23 +107,23 @@ pub async fn resolve(
     to: &str,
     amount: Option<Msat>,
     network: Network,
-    own: Option<PublicKey>,
+    own_node_id: Option<PublicKey>,
 ) -> Result<Order, String> {
-    resolve_coded(to, amount, network, own).await.map_err(|it| it.to_string())
+    resolve_coded(to, amount, network, own_node_id).await.map_err(|it| it.to_string())
 }
 
-/// Does [`resolve`], with a problem that pages can translate.
+/// As [`resolve`], with an error code that pages can translate.
 #[doc(hidden)]
 pub async fn resolve_coded(
     to: &str,
     amount: Option<Msat>,
     network: Network,
-    own: Option<PublicKey>,
+    own_node_id: Option<PublicKey>,
 ) -> Result<Order, Problem> {
     // A shop without a node of its own pays through a hub, which cannot pay offers.
-    let names = Names::new(network, own.is_some());
+    let names = NameResolver::new(network, own_node_id.is_some());
     let instructions = PaymentInstructions::parse(to.trim(), network, &names, false).await;
-    let fixed = match instructions.map_err(|error| explain(&error))? {
+    let fixed = match instructions.map_err(|error| parse_problem(&error))? {
         PaymentInstructions::FixedAmount(fixed) => fixed,
         PaymentInstructions::ConfigurableAmount(open) => {
             let amount = amount.ok_or(Problem::NoAmount)?;
@@ -141,7 +142,7 @@ pub async fn resolve_coded(
         PaymentMethod::LightningBolt11(it) => Some(it),
         _ => None,
     });
-    if invoice.is_some_and(|it| Some(it.recover_payee_pub_key()) == own) {
+    if invoice.is_some_and(|it| Some(it.recover_payee_pub_key()) == own_node_id) {
         return Err(Problem::OwnInvoice);
     }
     let invoice = invoice.map(|it| order(*it.payment_hash(), it.to_string()));
@@ -161,7 +162,7 @@ pub async fn resolve_coded(
 pub struct SendLimits {
     /// The highest fee of the network.
     pub max_fee: Msat,
-    /// The number of blocks after which the payment has certainly ended; `None` for about a week.
+    /// The maximum total CLTV delta of the route; `None` for LDK's default of about a week.
     pub max_blocks: Option<u32>,
 }
 
@@ -175,10 +176,10 @@ impl LightningNode {
     /// An error means that no money has left, and none will. An unknown state is [`Attempt::Pending`].
     fn attempt(&self, order: &Order, limits: SendLimits, is_new: bool) -> Result<Attempt, Problem> {
         if !is_new {
-            return self.look_up(order, limits);
+            return self.reconcile_payment(order, limits);
         }
-        self.parts.chain.catch_up(self.ldk());
-        if self.parts.chain.problem().is_some() {
+        self.services.chain.catch_up(self.ldk());
+        if self.services.chain.problem().is_some() {
             return Err(Problem::NodeUnavailable);
         }
         self.started.lock().insert(order.id);
@@ -188,16 +189,17 @@ impl LightningNode {
     /// Finds out what has become of an order that LDK may have got before.
     ///
     /// After a kill, LDK may have forgotten a payment that its own record calls pending. If it says
-    /// nothing for [`SILENCE`], the node sends the Lightning invoice again. LDK refuses that if it still
+    /// nothing for [`RESUBMIT_TIMEOUT`], the node sends the Lightning invoice again. LDK refuses that if it still
     /// knows the payment, because the identifier is the same. A payment that has failed after a restart
     /// is not sent again: see [`has_started`](Self::has_started).
-    fn look_up(&self, order: &Order, limits: SendLimits) -> Result<Attempt, Problem> {
+    fn reconcile_payment(&self, order: &Order, limits: SendLimits) -> Result<Attempt, Problem> {
         let id = PaymentId(order.id.to_byte_array());
         let is_invoice = Bolt11Invoice::from_str(&order.request).is_ok();
         let payment = match is_invoice {
             true => self.ldk().payment(&id).filter(|it| it.direction == PaymentDirection::Outbound),
             false => {
-                let is_for = |payment: &&PaymentDetails| offer_order(payment) == Some(order.id);
+                let is_for =
+                    |payment: &&PaymentDetails| order_id_in_payer_note(payment) == Some(order.id);
                 self.ldk().list_payments_with_filter(is_for).pop()
             }
         };
@@ -213,14 +215,19 @@ impl LightningNode {
             }
             _ => {}
         }
-        let silent_since = *self.silent.lock().entry(order.id).or_insert_with(Instant::now);
-        if !is_invoice || silent_since.elapsed() < SILENCE || self.parts.chain.problem().is_some() {
+        let unresolved_since =
+            *self.unresolved_since.lock().entry(order.id).or_insert_with(Instant::now);
+        if !is_invoice
+            || unresolved_since.elapsed() < RESUBMIT_TIMEOUT
+            || self.services.chain.problem().is_some()
+        {
             return Ok(Attempt::Pending);
         }
-        self.silent.lock().remove(&order.id);
+        self.unresolved_since.lock().remove(&order.id);
         let sent = self.ldk().remove_payment(&id).map(|()| self.start_payment(order, limits));
         match sent {
-            // Perhaps there is no way to the receiver at the moment, and the first payment can still arrive.
+            // The resubmission has failed, but the first attempt can still settle. So its failure
+            // must not be recorded.
             Ok(Err(_)) => drop(self.ldk().remove_payment(&id)),
             Ok(_) => {}
             Err(error) => tracing::error!(%error, order = %order.id, "a payment stays unknown"),
@@ -259,7 +266,7 @@ impl LightningNode {
                 tracing::warn!(%error, order = %order.id, "a payment was not sent");
                 Err(Problem::NoRoute)
             }
-            // After other errors, the payment may be under way.
+            // After other errors, HTLCs may be in flight.
             Err(error) => {
                 tracing::error!(%error, order = %order.id, "the state of a payment is unknown");
                 Ok(Attempt::Pending)
@@ -267,21 +274,21 @@ impl LightningNode {
         }
     }
 
-    /// Whether this process has started to pay the order. Then a report about its failure is
-    /// certain. After a restart, LDK can report a failure although the receiver gets the money, because
-    /// a channel was closed with the payment in it.
+    /// Whether this process has started the payment. Only then is a reported failure certain. After
+    /// a restart, LDK can report a failure although the HTLC settles on chain after a channel
+    /// close.
     pub(crate) fn has_started(&self, order: sha256::Hash) -> bool {
         self.started.lock().contains(&order)
     }
 
     /// The order of a payment that has ended.
     pub(crate) fn order(&self, id: PaymentId, hash: Option<PaymentHash>) -> Option<sha256::Hash> {
-        let offer = self.ldk().payment(&id).as_ref().and_then(offer_order);
+        let offer = self.ldk().payment(&id).as_ref().and_then(order_id_in_payer_note);
         offer.or_else(|| hash.map(|hash| sha256::Hash::from_byte_array(hash.0)))
     }
 }
 
-/// The end of a payment that has arrived.
+/// The outcome of a successful payment.
 fn paid(payment: &PaymentDetails) -> Attempt {
     let preimage = match payment.kind {
         PaymentKind::Bolt11 { preimage, .. } | PaymentKind::Bolt12Offer { preimage, .. } => {
@@ -294,8 +301,8 @@ fn paid(payment: &PaymentDetails) -> Attempt {
     Attempt::Ended(Outcome::Paid { fee, preimage })
 }
 
-/// The order of a payment to an offer.
-fn offer_order(payment: &PaymentDetails) -> Option<sha256::Hash> {
+/// The id of the order in the payer note of a BOLT 12 payment.
+fn order_id_in_payer_note(payment: &PaymentDetails) -> Option<sha256::Hash> {
     match &payment.kind {
         PaymentKind::Bolt12Offer { payer_note: Some(note), .. }
             if payment.direction == PaymentDirection::Outbound =>
@@ -316,8 +323,8 @@ pub(crate) fn problem(reason: Option<PaymentFailureReason>) -> Problem {
     }
 }
 
-/// Why the text of a receiver cannot be paid.
-fn explain(error: &ParseError) -> Problem {
+/// Why a destination cannot be paid.
+fn parse_problem(error: &ParseError) -> Problem {
     match error {
         ParseError::WrongNetwork => Problem::OtherNetwork,
         ParseError::InstructionsExpired => Problem::Expired,

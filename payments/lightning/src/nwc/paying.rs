@@ -1,4 +1,5 @@
-//! Lets the wallet pay. The shop sends each order once, and afterwards only asks about it.
+//! Outgoing payments through the NWC wallet. The shop sends `pay_invoice` once, and afterwards only
+//! polls the status.
 
 use bitcoin::{
     hashes::{Hash as _, sha256},
@@ -12,8 +13,8 @@ use warpline_till::{
 };
 
 use super::{
-    CallError, ConnectedWallet, FORBIDDEN,
-    reconciling::{Says, hash_of, says},
+    CallError, ConnectedWallet, FORBIDDEN_METHOD_CODES,
+    reconciling::{ReportedState, hash_of, reported_state},
 };
 use crate::wallet;
 
@@ -59,7 +60,7 @@ impl Wallet for ConnectedWallet {
         })
     }
 
-    /// NIP-47 has no limit for the fee. Wallets usually keep one percent, so a lower limit is refused.
+    /// NIP-47 has no fee limit. Wallets usually allow one percent, so a lower `max_fee` is refused.
     fn pay_coded<'a>(
         &'a self,
         order: &'a Order,
@@ -67,7 +68,7 @@ impl Wallet for ConnectedWallet {
         is_new: bool,
     ) -> Later<'a, Result<Attempt, NoProof>> {
         Box::pin(async move {
-            let mut first = NoProof::Claimed(Claim::Unknown);
+            let mut fallback = NoProof::Claimed(Claim::Unknown);
             if is_new {
                 if max_fee.get() < order.amount.get() / 100 {
                     return Err(NoProof::Failed(Problem::Uncoded(
@@ -85,34 +86,38 @@ impl Wallet for ConnectedWallet {
                 let answer = self.call("pay_invoice", params).await.inspect_err(
                     |error| tracing::warn!(%error, order = %order.id, "a payment has no proof"),
                 );
-                first = match answer {
+                fallback = match answer {
                     Ok((result, _)) => {
-                        return proven(order, &result).ok_or(NoProof::Claimed(Claim::Paid));
+                        return verify_preimage(order, &result)
+                            .ok_or(NoProof::Claimed(Claim::Paid));
                     }
                     Err(CallError::Unsent(_)) => {
                         return Err(NoProof::Failed(Problem::NodeUnavailable));
                     }
-                    Err(error) => match of_error(&error, self.0.relays.count()) {
+                    Err(error) => match classify_error(&error, self.0.relays.count()) {
                         failed @ NoProof::Failed(_) => return Err(failed),
                         other => other,
                     },
                 };
             }
-            of_lookup(
+            classify_lookup(
                 order,
                 self.call("lookup_invoice", json!({"payment_hash": order.id})).await.map(|it| it.0),
-                first,
+                fallback,
             )
         })
     }
 }
 
-fn of_error(error: &CallError, relays: usize) -> NoProof {
+/// `NoProof::Failed` means that no money has left. `NoProof::Claimed` is an unproven report of the
+/// wallet.
+fn classify_error(error: &CallError, relays: usize) -> NoProof {
     match error {
-        _ if error.is(&FORBIDDEN) || error.is(&["UNAUTHORIZED"]) => {
+        _ if error.is(&FORBIDDEN_METHOD_CODES) || error.is(&["UNAUTHORIZED"]) => {
             NoProof::Failed(Problem::NodeUnavailable)
         }
-        // A wallet that gets a request twice may refuse only the copy, and find the payment only after its end.
+        // With several relays, the wallet can get the request twice. It may refuse only the
+        // duplicate while the original is in flight.
         CallError::Refused { .. } if relays > 1 => NoProof::Claimed(Claim::Failed),
         _ if error.is(&["RATE_LIMITED"]) => NoProof::Failed(Problem::NodeUnavailable),
         _ if error.is(&["INSUFFICIENT_BALANCE", "QUOTA_EXCEEDED"]) => {
@@ -124,29 +129,33 @@ fn of_error(error: &CallError, relays: usize) -> NoProof {
     }
 }
 
-/// `first` is what the order itself has brought.
-fn of_lookup(
+/// Interprets the response to `lookup_invoice`. If it is inconclusive, the result is `fallback`,
+/// the outcome of `pay_invoice`.
+fn classify_lookup(
     order: &Order,
     found: Result<Value, CallError>,
-    first: NoProof,
+    fallback: NoProof,
 ) -> Result<Attempt, NoProof> {
     let found = match found {
         Ok(found) if hash_of(&found).is_none_or(|it| it == order.id) => found,
-        _ => return Err(first),
+        _ => return Err(fallback),
     };
-    match (says(&found), found["state"].as_str().map(str::to_ascii_lowercase).as_deref()) {
-        (Says::Paid, _) => proven(order, &found).ok_or(NoProof::Claimed(Claim::Paid)),
+    match (reported_state(&found), found["state"].as_str().map(str::to_ascii_lowercase).as_deref())
+    {
+        (ReportedState::Paid, _) => {
+            verify_preimage(order, &found).ok_or(NoProof::Claimed(Claim::Paid))
+        }
         // The receiver uses the same service, which knows the preimage of an unpaid invoice too.
-        _ if found["type"] == "incoming" => Err(first),
-        (Says::Perhaps, _) => proven(order, &found).ok_or(first),
+        _ if found["type"] == "incoming" => Err(fallback),
+        (ReportedState::MaybePaid, _) => verify_preimage(order, &found).ok_or(fallback),
         (_, Some("failed")) => Err(NoProof::Failed(Problem::NoRoute)),
         (_, Some("expired")) => Err(NoProof::Claimed(Claim::Failed)),
         _ => Ok(Attempt::Pending),
     }
 }
 
-/// A payment has ended only with its preimage.
-fn proven(order: &Order, result: &Value) -> Option<Attempt> {
+/// Returns a success only if `result` has the preimage of the payment hash.
+fn verify_preimage(order: &Order, result: &Value) -> Option<Attempt> {
     let preimage = <[u8; 32]>::from_hex(result["preimage"].as_str()?).ok()?;
     let fee = Msat::new(result["fees_paid"].as_u64().unwrap_or(0));
     (sha256::Hash::hash(&preimage) == order.id)
@@ -208,7 +217,8 @@ mod tests {
                 "Ok(Ended(Paid",
             ),
         ] {
-            let result = format!("{:?}", of_lookup(&order, found, of_error(&refused(code), 2)));
+            let result =
+                format!("{:?}", classify_lookup(&order, found, classify_error(&refused(code), 2)));
             assert!(result.starts_with(expected), "{wallet}: {result}");
         }
     }

@@ -1,9 +1,10 @@
-//! Decides what to ask the wallet next, and which of its answers prove a payment. It has no clock and no connection.
+//! Schedules the queries to an NWC wallet, and decides which responses prove a payment. This state
+//! machine does no I/O.
 //!
 //! Wallets deviate from NIP-47, so neither method suffices alone:
 //!
 //! - `lookup_invoice` without a `state` proves nothing. LNbits gives each failed invoice a `settled_at`, and Minibits
-//!   each invoice. Their `list_transactions` has only paid invoices, which an unpaid test invoice confirms.
+//!   each invoice. Their `list_transactions` has only paid invoices, which an unpaid probe invoice confirms.
 //! - A list can lack a payment that a lookup finds. So an invoice also gets a lookup before it expires.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,106 +16,121 @@ use serde_json::{Value, json};
 use warpline_money::Msat;
 
 use super::{
-    awaited::{Awaited, GRACE_S, KEPT_S},
+    awaited::{GRACE_S, PendingInvoice, RETENTION_S},
     relay::CallError,
 };
 
-/// The seconds between two questions. Coinos allows 60 requests a minute, and new invoices need their share.
-const PAUSE_S: u64 = 2;
-/// The pause after `RATE_LIMITED`, and before a failed list or test is repeated, in seconds.
+/// Coinos allows 60 requests a minute, and new invoices need some of them.
+const QUERY_INTERVAL_S: u64 = 2;
+/// The backoff after `RATE_LIMITED`, and after a failed list or probe.
 const BACKOFF_S: u64 = 30;
-/// For each sweep: how long after their end it covers invoices, and the time until it starts again, in seconds.
-const SWEEPS: [(u64, u64); 3] = [(0, 2), (3_600, 60), (u64::MAX, 3_600)];
-/// The lifetime of a test invoice in seconds.
-const TEST_S: u64 = 600;
+/// Recent invoices are scanned often, and old ones rarely.
+const SCAN_TIERS: [ScanTier; 3] = [
+    ScanTier { max_age_s: 0, interval_s: 2 },
+    ScanTier { max_age_s: 3_600, interval_s: 60 },
+    ScanTier { max_age_s: u64::MAX, interval_s: 3_600 },
+];
+const PROBE_EXPIRY_S: u64 = 600;
 /// The entries of a page. NIP-44 limits an answer to 64 KiB.
-const PAGE: usize = 20;
-/// A wallet that ignores `limit` still gives this many entries, if it has them.
-const SHORTEST_PAGE: usize = 10;
+const PAGE_SIZE: usize = 20;
+/// A shorter page is the last one. Wallets that ignore `limit` still return this many entries.
+const MIN_FULL_PAGE: usize = 10;
+
+struct ScanTier {
+    /// The scan covers the open invoices, and those that expired less than this long ago.
+    max_age_s: u64,
+    interval_s: u64,
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Time {
     /// Unix seconds by the shop's clock.
     pub(super) unix: u64,
-    /// Seconds of a clock that never jumps.
-    pub(super) steady: u64,
+    /// Seconds of a monotonic clock.
+    pub(super) monotonic: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Question {
-    /// The next page of the sweep with this index.
+pub(super) enum Query {
+    /// The next page of the scan with this index.
     Page(usize),
-    MakeTest(Msat),
-    LookUpTest(Hash),
+    CreateProbe(Msat),
+    LookUpProbe(Hash),
     LookUp(Hash),
 }
 
 /// What the shop must store. It then calls [`Reconciler::apply`].
 #[derive(Clone, Debug)]
 pub(super) enum Change {
-    /// With the wallet's description of the payment.
+    /// The invoice is paid. The value is the wallet's NIP-47 transaction object.
     Paid(Value),
     /// The invoice may be paid, and only the owner can tell.
-    Doubted,
+    NeedsReview,
     /// The invoice is unpaid so far.
-    Cleared,
-    /// The invoice is unpaid after its end.
+    Unpaid,
+    /// The invoice has expired unpaid.
     Closed,
-    Forgotten,
+    /// The retention period is over, and the shop stops tracking the invoice.
+    Pruned,
 }
 
 #[derive(Default)]
 pub(super) struct Reconciler {
-    pub(super) invoices: BTreeMap<Hash, Awaited>,
+    pub(super) invoices: BTreeMap<Hash, PendingInvoice>,
     /// Whether the connection lacks `list_transactions`.
     pub(super) lacks_list: bool,
     list_fails: bool,
-    sweeps: [Sweep; SWEEPS.len()],
-    test: Test,
-    quiet_until: u64,
-    was_page: bool,
+    scans: [Scan; SCAN_TIERS.len()],
+    probe: Probe,
+    next_query_at: u64,
+    last_query_was_page: bool,
 }
 
-/// One pass through the pages of the list.
+/// One pass through the pages of `list_transactions`.
 #[derive(Default)]
-struct Sweep {
+struct Scan {
     due: u64,
     /// The start by the shop's clock, and the parameter `from` by the wallet's; `None` before the first page.
     window: Option<[u64; 2]>,
     offset: usize,
     seen: BTreeSet<String>,
-    /// The entries without a `state`, while the test has not confirmed the list.
-    claims: Vec<(Hash, Change)>,
-    includes_test: bool,
+    /// Payments without a `state`. They count only after the probe has shown that the list is
+    /// reliable.
+    unverified: Vec<(Hash, Change)>,
+    includes_probe: bool,
 }
 
-/// An invoice that no payer sees. The shop makes it when it first needs to believe an answer without a `state`.
+/// An invoice that is never paid. It shows whether the wallet reports unpaid invoices as paid. The
+/// shop creates it at the first response without a `state`.
 #[derive(Default)]
-struct Test {
+struct Probe {
     amount: Option<Msat>,
     due: u64,
     hash: Option<Hash>,
     made_at: u64,
-    list_is_true: Option<bool>,
-    lookup_is_true: Option<bool>,
-    /// Whether the wallet has refused a step of the test. Invoices no longer wait for it then.
+    is_list_reliable: Option<bool>,
+    is_lookup_reliable: Option<bool>,
+    /// Whether the wallet has refused a step of the probe. Invoices then do not wait for its
+    /// result.
     has_stalled: bool,
 }
 
 #[derive(PartialEq, Eq)]
-pub(super) enum Says {
+pub(super) enum ReportedState {
     Paid,
     Unpaid,
     /// The answer has `settled_at` but no `state`, or a word for success that NIP-47 lacks.
-    Perhaps,
+    MaybePaid,
 }
 
-pub(super) fn says(entry: &Value) -> Says {
+pub(super) fn reported_state(entry: &Value) -> ReportedState {
     match entry["state"].as_str().map(str::to_ascii_lowercase).as_deref() {
-        Some("settled") => Says::Paid,
-        Some("paid" | "complete" | "completed" | "success" | "succeeded") => Says::Perhaps,
-        None if entry["settled_at"].as_u64() > Some(0) => Says::Perhaps,
-        _ => Says::Unpaid,
+        Some("settled") => ReportedState::Paid,
+        Some("paid" | "complete" | "completed" | "success" | "succeeded") => {
+            ReportedState::MaybePaid
+        }
+        None if entry["settled_at"].as_u64() > Some(0) => ReportedState::MaybePaid,
+        _ => ReportedState::Unpaid,
     }
 }
 
@@ -126,247 +142,271 @@ pub(super) fn hash_of(entry: &Value) -> Option<Hash> {
 }
 
 /// The parameters of `make_invoice` for an invoice that nobody pays.
-pub(super) fn test_invoice(amount: Msat) -> Value {
-    json!({"amount": amount.get(), "expiry": TEST_S, "description": "A test by the shop. Do not pay."})
+pub(super) fn probe_invoice_params(amount: Msat) -> Value {
+    json!({"amount": amount.get(), "expiry": PROBE_EXPIRY_S, "description": "A test by the shop. Do not pay."})
 }
 
 impl Reconciler {
-    pub(super) fn new(invoices: BTreeMap<Hash, Awaited>) -> Self {
+    pub(super) fn new(invoices: BTreeMap<Hash, PendingInvoice>) -> Self {
         Self { invoices, ..Self::default() }
     }
 
-    /// The question that is due, with its method and parameters.
-    pub(super) fn next(&mut self, time: Time) -> Option<(Question, &'static str, Value)> {
-        if time.steady < self.quiet_until {
+    /// The query that is due, with its NIP-47 method and parameters.
+    pub(super) fn next(&mut self, time: Time) -> Option<(Query, &'static str, Value)> {
+        if time.monotonic < self.next_query_at {
             return None;
         }
-        let test = match (self.test.hash, self.test.lookup_is_true) {
-            _ if time.steady < self.test.due => None,
-            (None, _) => self.test.amount.map(Question::MakeTest),
-            // LNbits would call an expired test invoice paid.
-            (_, None) if time.steady > self.test.made_at + TEST_S / 2 => {
-                self.test.amount.map(Question::MakeTest)
+        let probe = match (self.probe.hash, self.probe.is_lookup_reliable) {
+            _ if time.monotonic < self.probe.due => None,
+            (None, _) => self.probe.amount.map(Query::CreateProbe),
+            // LNbits would call an expired probe invoice paid.
+            (_, None) if time.monotonic > self.probe.made_at + PROBE_EXPIRY_S / 2 => {
+                self.probe.amount.map(Query::CreateProbe)
             }
-            (Some(hash), None) => Some(Question::LookUpTest(hash)),
+            (Some(hash), None) => Some(Query::LookUpProbe(hash)),
             (Some(_), Some(_)) => None,
         };
-        let sweeps =
-            (0..SWEEPS.len()).filter(|at| !self.lacks_list && self.sweeps[*at].due <= time.steady);
-        let page = sweeps
-            .filter(|at| self.oldest(*at, time).is_some())
-            .min_by_key(|at| self.sweeps[*at].due)
-            .map(Question::Page);
-        let due = self.invoices.iter().filter(|it| it.1.watch.due <= time.steady);
+        let scans = (0..SCAN_TIERS.len())
+            .filter(|tier| !self.lacks_list && self.scans[*tier].due <= time.monotonic);
+        let page = scans
+            .filter(|tier| self.window_start(*tier, time).is_some())
+            .min_by_key(|tier| self.scans[*tier].due)
+            .map(Query::Page);
+        let due = self.invoices.iter().filter(|it| it.1.watch.due <= time.monotonic);
         let lookup = due
-            .min_by_key(|(_, it)| (it.urgency(time.unix), it.watch.due))
-            .map(|it| Question::LookUp(*it.0));
-        let question = test.or(if self.was_page { lookup.or(page) } else { page.or(lookup) })?;
-        (self.quiet_until, self.was_page) =
-            (time.steady + PAUSE_S, matches!(question, Question::Page(_)));
-        let (method, params) = match question {
-            Question::Page(at) => {
-                let (from, sweep) = (self.oldest(at, time)?, &mut self.sweeps[at]);
-                sweep.includes_test |= sweep.window.is_none() && self.test.hash.is_some();
-                let from = sweep.window.get_or_insert([time.unix, from])[1];
+            .min_by_key(|(_, it)| (it.lookup_priority(time.unix), it.watch.due))
+            .map(|it| Query::LookUp(*it.0));
+        let query =
+            probe.or(if self.last_query_was_page { lookup.or(page) } else { page.or(lookup) })?;
+        (self.next_query_at, self.last_query_was_page) =
+            (time.monotonic + QUERY_INTERVAL_S, matches!(query, Query::Page(_)));
+        let (method, params) = match query {
+            Query::Page(tier) => {
+                let (from, scan) = (self.window_start(tier, time)?, &mut self.scans[tier]);
+                scan.includes_probe |= scan.window.is_none() && self.probe.hash.is_some();
+                let from = scan.window.get_or_insert([time.unix, from])[1];
                 (
                     "list_transactions",
-                    json!({"type": "incoming", "unpaid": false, "from": from, "limit": PAGE, "offset": sweep.offset}),
+                    json!({"type": "incoming", "unpaid": false, "from": from, "limit": PAGE_SIZE, "offset": scan.offset}),
                 )
             }
-            Question::MakeTest(amount) => ("make_invoice", test_invoice(amount)),
-            Question::LookUp(hash) | Question::LookUpTest(hash) => {
+            Query::CreateProbe(amount) => ("make_invoice", probe_invoice_params(amount)),
+            Query::LookUp(hash) | Query::LookUpProbe(hash) => {
                 ("lookup_invoice", json!({"payment_hash": hash}))
             }
         };
-        Some((question, method, params))
+        Some((query, method, params))
     }
 
-    /// The wallet's time before the oldest invoice of a sweep.
-    fn oldest(&self, sweep: usize, time: Time) -> Option<u64> {
+    /// The `from` time that covers all invoices of a scan. `None` if it has none.
+    fn window_start(&self, scan: usize, time: Time) -> Option<u64> {
         let covered = self.invoices.values().filter(|it| {
-            it.is_open() || time.unix < it.wanted_until.saturating_add(SWEEPS[sweep].0)
+            it.is_open() || time.unix < it.wanted_until.saturating_add(SCAN_TIERS[scan].max_age_s)
         });
-        covered.map(Awaited::listed_from).min()
+        covered.map(PendingInvoice::list_window_start).min()
     }
 
-    /// Takes the answer to a question of `time`, with the wallet's Unix time.
+    /// Handles the response to a query that was sent at `time`. The response includes the wallet's
+    /// Unix time.
     pub(super) fn answer(
         &mut self,
-        question: Question,
+        query: Query,
         answer: &Result<(Value, u64), CallError>,
         time: Time,
     ) -> Vec<(Hash, Change)> {
-        let is_test = matches!(question, Question::MakeTest(_) | Question::LookUpTest(_));
-        self.test.has_stalled |= is_test && matches!(answer, Err(CallError::Refused { .. }));
+        let is_probe = matches!(query, Query::CreateProbe(_) | Query::LookUpProbe(_));
+        self.probe.has_stalled |= is_probe && matches!(answer, Err(CallError::Refused { .. }));
         if answer.as_ref().is_err_and(|it| it.is(&["RATE_LIMITED"])) {
-            // A wallet may limit only new invoices. The test waits longer, so that other questions get their turn.
-            (self.quiet_until, self.test.due) =
-                (time.steady + BACKOFF_S, time.steady + 2 * BACKOFF_S);
+            // A wallet may rate-limit only new invoices. The probe backs off longer, so that it
+            // does not starve other queries.
+            (self.next_query_at, self.probe.due) =
+                (time.monotonic + BACKOFF_S, time.monotonic + 2 * BACKOFF_S);
             return Vec::new();
         }
         let result = answer.as_ref().ok().map(|it| &it.0);
-        let has_failed = match question {
-            Question::Page(at) => return self.take_page(at, result, time),
-            Question::LookUp(hash) => {
+        let has_failed = match query {
+            Query::Page(tier) => return self.handle_page(tier, result, time),
+            Query::LookUp(hash) => {
                 return self
-                    .take_lookup(hash, answer, time)
+                    .handle_lookup(hash, answer, time)
                     .into_iter()
                     .flatten()
                     .map(|it| (hash, it))
                     .collect();
             }
-            Question::MakeTest(_) => {
-                (self.test.hash, self.test.made_at) = (result.and_then(hash_of), time.steady);
-                self.test.has_stalled |= result.is_some() && self.test.hash.is_none();
-                self.test.hash.is_none()
+            Query::CreateProbe(_) => {
+                (self.probe.hash, self.probe.made_at) = (result.and_then(hash_of), time.monotonic);
+                self.probe.has_stalled |= result.is_some() && self.probe.hash.is_none();
+                self.probe.hash.is_none()
             }
-            Question::LookUpTest(_) => {
-                self.test.lookup_is_true = result.map(|it| says(it) == Says::Unpaid);
+            Query::LookUpProbe(_) => {
+                self.probe.is_lookup_reliable =
+                    result.map(|it| reported_state(it) == ReportedState::Unpaid);
                 result.is_none()
             }
         };
-        self.test.due = time.steady + if has_failed { BACKOFF_S } else { 0 };
+        self.probe.due = time.monotonic + if has_failed { BACKOFF_S } else { 0 };
         Vec::new()
     }
 
-    fn take_page(&mut self, at: usize, result: Option<&Value>, time: Time) -> Vec<(Hash, Change)> {
-        let mut sweep = std::mem::take(&mut self.sweeps[at]);
-        let page = result.and_then(|it| it["transactions"].as_array()).zip(sweep.window);
+    fn handle_page(
+        &mut self,
+        tier: usize,
+        result: Option<&Value>,
+        time: Time,
+    ) -> Vec<(Hash, Change)> {
+        let mut scan = std::mem::take(&mut self.scans[tier]);
+        let page = result.and_then(|it| it["transactions"].as_array()).zip(scan.window);
         self.list_fails = page.is_none();
         let Some((entries, [started, from])) = page else {
-            self.sweeps[at].due = time.steady + SWEEPS[at].1.clamp(BACKOFF_S, 20 * BACKOFF_S);
+            self.scans[tier].due =
+                time.monotonic + SCAN_TIERS[tier].interval_s.clamp(BACKOFF_S, 20 * BACKOFF_S);
             return Vec::new();
         };
-        let (known, mut paid) = (sweep.seen.len(), Vec::new());
-        sweep.seen.extend(entries.iter().map(|it| it["payment_hash"].to_string()));
-        let incoming =
-            entries.iter().filter(|it| it["type"] != "outgoing" && says(it) != Says::Unpaid);
+        let (known, mut paid) = (scan.seen.len(), Vec::new());
+        scan.seen.extend(entries.iter().map(|it| it["payment_hash"].to_string()));
+        let incoming = entries
+            .iter()
+            .filter(|it| it["type"] != "outgoing" && reported_state(it) != ReportedState::Unpaid);
         for (hash, entry) in incoming.filter_map(|it| Some((hash_of(it)?, it))) {
-            if self.test.hash == Some(hash) {
-                self.test.list_is_true = Some(false);
+            if self.probe.hash == Some(hash) {
+                self.probe.is_list_reliable = Some(false);
             }
             let Some(invoice) = self.invoices.get(&hash) else { continue };
-            if says(entry) == Says::Paid || self.test.list_is_true == Some(true) {
+            if reported_state(entry) == ReportedState::Paid
+                || self.probe.is_list_reliable == Some(true)
+            {
                 paid.push((hash, Change::Paid(entry.clone())));
             } else {
-                self.test.amount = Some(invoice.amount);
-                sweep.claims.push((hash, Change::Paid(entry.clone())));
+                self.probe.amount = Some(invoice.amount);
+                scan.unverified.push((hash, Change::Paid(entry.clone())));
             }
         }
         // Minibits ignores `offset`, and repeats its first page.
-        if entries.len() >= SHORTEST_PAGE && sweep.seen.len() > known {
-            self.sweeps[at] =
-                Sweep { due: time.steady, offset: sweep.offset + entries.len(), ..sweep };
+        if entries.len() >= MIN_FULL_PAGE && scan.seen.len() > known {
+            self.scans[tier] =
+                Scan { due: time.monotonic, offset: scan.offset + entries.len(), ..scan };
             return paid;
         }
-        if sweep.includes_test
-            && !sweep.claims.is_empty()
-            && *self.test.list_is_true.get_or_insert(true)
+        if scan.includes_probe
+            && !scan.unverified.is_empty()
+            && *self.probe.is_list_reliable.get_or_insert(true)
         {
-            paid.append(&mut sweep.claims);
+            paid.append(&mut scan.unverified);
         }
-        let awaits_test = !sweep.claims.is_empty() && self.test.list_is_true.is_none();
-        self.sweeps[at].due = time.steady + if awaits_test { PAUSE_S } else { SWEEPS[at].1 };
-        let is_absent = |hash: &Hash| !sweep.claims.iter().chain(&paid).any(|it| it.0 == *hash);
+        let awaits_probe = !scan.unverified.is_empty() && self.probe.is_list_reliable.is_none();
+        self.scans[tier].due = time.monotonic
+            + if awaits_probe { QUERY_INTERVAL_S } else { SCAN_TIERS[tier].interval_s };
+        let is_unlisted =
+            |hash: &Hash| !scan.unverified.iter().chain(&paid).any(|it| it.0 == *hash);
         for (_, invoice) in self
             .invoices
             .iter_mut()
-            .filter(|(hash, it)| it.listed_from() >= from && is_absent(hash))
+            .filter(|(hash, it)| it.list_window_start() >= from && is_unlisted(hash))
         {
             invoice.watch.unlisted_at = started;
         }
         paid
     }
 
-    fn take_lookup(
+    fn handle_lookup(
         &mut self,
         hash: Hash,
         answer: &Result<(Value, u64), CallError>,
         time: Time,
     ) -> Option<Vec<Change>> {
-        let never_lists = self.lacks_list || self.test.list_is_true == Some(false);
+        let never_lists = self.lacks_list || self.probe.is_list_reliable == Some(false);
         let has_list = !never_lists && !self.list_fails;
         let invoice = self.invoices.get_mut(&hash)?;
-        invoice.watch.is_announced = false;
-        invoice.watch.due = time.steady + invoice.pause_s(time.unix, has_list);
-        let (says, wallet_time) = match answer {
+        invoice.watch.is_notified = false;
+        invoice.watch.due = time.monotonic + invoice.poll_interval_s(time.unix, has_list);
+        let (reported_state, wallet_time) = match answer {
             Ok((found, wallet_time)) if hash_of(found).is_some_and(|it| it != hash) => {
                 (None, *wallet_time)
             }
             Ok((found, wallet_time)) => {
-                let is_credible =
-                    !has_list && invoice.is_timely(found) && self.test.lookup_is_true == Some(true);
-                if says(found) == Says::Paid || says(found) == Says::Perhaps && is_credible {
+                let is_credible = !has_list
+                    && invoice.has_plausible_settled_at(found)
+                    && self.probe.is_lookup_reliable == Some(true);
+                if reported_state(found) == ReportedState::Paid
+                    || reported_state(found) == ReportedState::MaybePaid && is_credible
+                {
                     return Some(vec![Change::Paid(found.clone())]);
                 }
-                (Some(says(found)), *wallet_time)
+                (Some(reported_state(found)), *wallet_time)
             }
             // Wallets delete expired invoices.
             Err(error @ CallError::Refused { .. }) if !error.is(&["UNAUTHORIZED"]) => (
-                (error.is(&["NOT_FOUND"]) && time.unix >= invoice.own_expiry())
-                    .then_some(Says::Unpaid),
+                (error.is(&["NOT_FOUND"]) && time.unix >= invoice.local_expiry())
+                    .then_some(ReportedState::Unpaid),
                 time.unix,
             ),
             Err(_) => return None,
         };
-        let (is_unpaid, looks_paid) = (says == Some(Says::Unpaid), says == Some(Says::Perhaps));
-        if looks_paid && self.test.lookup_is_true.is_none() {
-            self.test.amount = Some(invoice.amount);
-            if !self.test.has_stalled {
-                invoice.watch.due = time.steady + PAUSE_S;
+        let (is_unpaid, looks_paid) = (
+            reported_state == Some(ReportedState::Unpaid),
+            reported_state == Some(ReportedState::MaybePaid),
+        );
+        if looks_paid && self.probe.is_lookup_reliable.is_none() {
+            self.probe.amount = Some(invoice.amount);
+            if !self.probe.has_stalled {
+                invoice.watch.due = time.monotonic + QUERY_INTERVAL_S;
                 return None;
             }
         }
-        // Minibits fails the test, and its list drops older payments.
-        let is_trusted = self.test.lookup_is_true.unwrap_or(!looks_paid);
+        // Minibits fails the probe, and its list drops older payments.
+        let is_trusted = self.probe.is_lookup_reliable.unwrap_or(!looks_paid);
         // Only the wallet's clock decides whether it still takes a payment.
         let is_after = |seconds| wallet_time > invoice.expires_at.saturating_add(seconds);
         let is_unlisted = |seconds| {
-            is_trusted && invoice.watch.unlisted_at > invoice.own_expiry().saturating_add(seconds)
+            is_trusted && invoice.watch.unlisted_at > invoice.local_expiry().saturating_add(seconds)
         };
-        let is_doubtful = match invoice.is_closed {
+        let needs_review = match invoice.is_closed {
             _ if is_unpaid || is_unlisted(GRACE_S) => false,
-            true => looks_paid && (never_lists || self.test.lookup_is_true == Some(false)),
+            true => looks_paid && (never_lists || self.probe.is_lookup_reliable == Some(false)),
             false => {
                 !has_list
                     || !is_trusted
-                        && (time.unix > invoice.wanted_until || self.test.lookup_is_true.is_none())
+                        && (time.unix > invoice.wanted_until
+                            || self.probe.is_lookup_reliable.is_none())
             }
         };
-        let is_old = is_after(KEPT_S) && time.unix > invoice.own_expiry().saturating_add(KEPT_S);
-        let is_over = is_after(GRACE_S) && (is_unpaid || is_unlisted(GRACE_S));
+        let is_old =
+            is_after(RETENTION_S) && time.unix > invoice.local_expiry().saturating_add(RETENTION_S);
+        let has_expired_unpaid = is_after(GRACE_S) && (is_unpaid || is_unlisted(GRACE_S));
         let changes = [
-            is_doubtful.then_some(Change::Doubted),
-            (is_over || is_unpaid).then_some(Change::Cleared),
-            (is_over && !invoice.is_closed).then_some(Change::Closed),
-            (is_old && (is_unpaid || is_unlisted(KEPT_S) || never_lists || !is_trusted))
-                .then_some(Change::Forgotten),
+            needs_review.then_some(Change::NeedsReview),
+            (has_expired_unpaid || is_unpaid).then_some(Change::Unpaid),
+            (has_expired_unpaid && !invoice.is_closed).then_some(Change::Closed),
+            (is_old && (is_unpaid || is_unlisted(RETENTION_S) || never_lists || !is_trusted))
+                .then_some(Change::Pruned),
         ];
         (invoice.watch.asked_at, invoice.watch.needs_list) =
-            (time.unix, !is_unpaid && !is_doubtful);
+            (time.unix, !is_unpaid && !needs_review);
         Some(changes.into_iter().flatten().collect())
     }
 
     pub(super) fn apply(&mut self, hash: Hash, change: &Change) {
         match change {
-            Change::Doubted | Change::Cleared => {}
+            Change::NeedsReview | Change::Unpaid => {}
             Change::Closed => _ = self.invoices.entry(hash).and_modify(|it| it.is_closed = true),
-            Change::Paid(_) | Change::Forgotten => _ = self.invoices.remove(&hash),
+            Change::Paid(_) | Change::Pruned => _ = self.invoices.remove(&hash),
         }
     }
 
-    /// A notification proves nothing, but hurries the questions.
-    pub(super) fn hurry(&mut self, hash: Hash) {
-        let Some(invoice) = self.invoices.get_mut(&hash).filter(|it| !it.watch.is_announced) else {
+    /// Makes the queries about an invoice due at once. A notification alone is no proof of payment.
+    pub(super) fn prioritize(&mut self, hash: Hash) {
+        let Some(invoice) = self.invoices.get_mut(&hash).filter(|it| !it.watch.is_notified) else {
             return;
         };
-        (invoice.watch.due, invoice.watch.is_announced) = (0, true);
-        self.sweeps[if invoice.is_open() { 0 } else { 2 }].due = 0;
-        self.quiet_until = self.quiet_until.saturating_sub(PAUSE_S);
+        (invoice.watch.due, invoice.watch.is_notified) = (0, true);
+        self.scans[if invoice.is_open() { 0 } else { SCAN_TIERS.len() - 1 }].due = 0;
+        self.next_query_at = self.next_query_at.saturating_sub(QUERY_INTERVAL_S);
     }
 
-    /// The shop's invoices that end before this Unix time may expire.
-    pub(super) fn seen_until(&self) -> u64 {
+    /// The Unix time up to which the wallet is reconciled. The shop's invoices with an earlier
+    /// deadline may expire.
+    pub(super) fn reconciled_until(&self) -> u64 {
         self.invoices
             .values()
             .filter(|it| it.is_open())
@@ -376,7 +416,7 @@ impl Reconciler {
     }
 
     /// Whether the wallet calls unpaid invoices paid. A lookup then cannot find a payment that its list has dropped.
-    pub(super) fn has_failed_test(&self) -> bool {
-        self.test.lookup_is_true == Some(false)
+    pub(super) fn has_failed_probe(&self) -> bool {
+        self.probe.is_lookup_reliable == Some(false)
     }
 }

@@ -23,22 +23,23 @@ use serde_json::{Value, json};
 use warpline_http::shown;
 use warpline_till::Claim;
 
-use self::session::{Session, short, text};
+use self::session::{Session, error_text, sanitize};
 use crate::chain::now;
 
 /// The time for a connection, and for an answer.
-const PATIENCE: Duration = Duration::from_secs(10);
-const PAYMENT_PATIENCE: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const PAYMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time after which a waiting thread checks whether it is still needed.
-const SLICE: Duration = Duration::from_secs(1);
-/// A relay that has failed gets only payments for this time, if another one works.
-const REST: Duration = Duration::from_secs(30);
-const MAX_IDLE: usize = 4;
-const INFO: u16 = 13_194;
-const RESPONSE: u16 = 23_195;
-const NOTIFICATIONS: [u16; 2] = [23_196, 23_197];
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// For this long after a failure, a relay gets only payment requests, unless all relays have
+/// failed.
+const FAILURE_COOLDOWN: Duration = Duration::from_secs(30);
+const MAX_IDLE_SESSIONS: usize = 4;
+const INFO_KIND: u16 = 13_194;
+const RESPONSE_KIND: u16 = 23_195;
+const NOTIFICATION_KINDS: [u16; 2] = [23_196, 23_197];
 
-/// The string that a wallet gives out. It has a secret, so it cannot be printed.
+/// The NWC connection URI. It contains a secret, so it has no `Debug` or `Display`.
 #[derive(Clone)]
 pub struct WalletAddress(NostrWalletConnectUri);
 
@@ -60,10 +61,10 @@ impl FromStr for WalletAddress {
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CallError {
-    /// The wallet cannot have the request.
+    /// The request was certainly not sent.
     #[error("{0}")]
     Unsent(String),
-    /// No relay has taken the request, by their own word.
+    /// All relays claim to have rejected the request. One could still have forwarded it.
     #[error("{0}")]
     Rejected(String),
     #[error("the wallet does not answer ({0}). Check that it runs, and that both clocks are right")]
@@ -99,9 +100,10 @@ struct Pool {
 struct Request {
     text: String,
     is_payment: bool,
-    /// All relays get the same event, so that the wallet can drop the copies. The first connection tells the encryption.
+    /// All relays get the same event, so that the wallet can deduplicate it. It is signed after the
+    /// first connection, which reveals the supported encryption.
     event: OnceLock<Result<Event, String>>,
-    /// After an answer, a slow relay no longer gets the event.
+    /// Set by the first response, so that slower relays do not get the event.
     is_answered: AtomicBool,
 }
 
@@ -135,17 +137,19 @@ impl Relays {
             event: OnceLock::new(),
             is_answered: false.into(),
         });
-        let rests = Vec::from_iter(
-            self.pools.iter().map(|it| it.lock().failed_at.is_some_and(|it| it.elapsed() < REST)),
+        let in_cooldown = Vec::from_iter(
+            self.pools
+                .iter()
+                .map(|it| it.lock().failed_at.is_some_and(|it| it.elapsed() < FAILURE_COOLDOWN)),
         );
         let (sender, results) = mpsc::channel();
-        for relay in
-            (0..self.count()).filter(|it| is_payment || !rests[*it] || !rests.contains(&false))
+        for relay in (0..self.count())
+            .filter(|it| is_payment || !in_cooldown[*it] || !in_cooldown.contains(&false))
         {
             let (relays, request, sender) =
                 (Arc::clone(self), Arc::clone(&request), sender.clone());
             // Sending fails only after another relay has brought the answer.
-            thread::spawn(move || sender.send(relays.ask(relay, &request)).is_ok());
+            thread::spawn(move || sender.send(relays.call_relay(relay, &request)).is_ok());
         }
         drop(sender);
         let mut failures = Vec::new();
@@ -153,7 +157,7 @@ impl Relays {
             match result {
                 Ok(Some(answer)) => {
                     request.is_answered.store(true, Relaxed);
-                    return self.read(&answer);
+                    return self.parse_response(&answer);
                 }
                 other => failures.extend(other.err()),
             }
@@ -170,12 +174,12 @@ impl Relays {
         })
     }
 
-    fn read(&self, event: &Event) -> Result<(Value, u64), CallError> {
+    fn parse_response(&self, event: &Event) -> Result<(Value, u64), CallError> {
         let mut answer = self.decrypt(event).map_err(CallError::Unanswered)?;
         match &answer["error"] {
             error if error["code"].is_string() => Err(CallError::Refused {
-                code: short(&error["code"]),
-                message: short(&error["message"]),
+                code: sanitize(&error["code"]),
+                message: sanitize(&error["message"]),
             }),
             _ if answer["result"].is_object() => {
                 Ok((answer["result"].take(), event.created_at.as_secs()))
@@ -185,14 +189,14 @@ impl Relays {
     }
 
     /// Sends a request through one relay, at most once. `None` if another relay has brought the answer.
-    fn ask(&self, relay: usize, request: &Request) -> Result<Option<Event>, CallError> {
+    fn call_relay(&self, relay: usize, request: &Request) -> Result<Option<Event>, CallError> {
         let url = shown(self.uri.relays[relay].as_str());
         let prepare = |mut session: Session| {
             let event = request.event.get_or_init(|| self.sign(request)).clone()?;
             self.subscribe(
                 &mut session,
                 &event.id.to_hex(),
-                json!({"kinds": [RESPONSE], "#e": [event.id]}),
+                json!({"kinds": [RESPONSE_KIND], "#e": [event.id]}),
             )?;
             Ok::<_, String>((session, event))
         };
@@ -204,12 +208,12 @@ impl Relays {
             .map_err(|cause| CallError::Unsent(format!("the relay {url} fails ({cause})")))
             .and_then(|(mut session, event)| {
                 let answer = self.exchange(&mut session, &event, request)?;
-                session.allow(PATIENCE);
+                session.set_timeout(REQUEST_TIMEOUT);
                 // The next use notices a broken connection.
                 let _ = session.send(&json!(["CLOSE", event.id]));
                 let idle = &mut self.pools[relay].lock().idle;
                 idle.push(session);
-                idle.truncate(MAX_IDLE);
+                idle.truncate(MAX_IDLE_SESSIONS);
                 Ok(answer)
             });
         self.pools[relay].lock().failed_at = result.is_err().then(Instant::now);
@@ -217,10 +221,10 @@ impl Relays {
     }
 
     fn open(&self, relay: usize) -> Result<Session, String> {
-        let mut session = Session::open(self.uri.relays[relay].as_str(), PATIENCE)?;
+        let mut session = Session::open(self.uri.relays[relay].as_str(), REQUEST_TIMEOUT)?;
         if let Some(info) = self
-            .subscribe(&mut session, "info", json!({"kinds": [INFO], "limit": 1}))?
-            .filter(|it| it.kind.as_u16() == INFO)
+            .subscribe(&mut session, "info", json!({"kinds": [INFO_KIND], "limit": 1}))?
+            .filter(|it| it.kind.as_u16() == INFO_KIND)
         {
             let has_nip44 = info.tags.iter().any(|it| matches!(it.as_slice(), [name, all, ..] if name == "encryption" && all.contains("nip44_v2")));
             self.has_nip44.store(has_nip44, Relaxed);
@@ -230,14 +234,14 @@ impl Relays {
         Ok(session)
     }
 
-    /// Returns the last stored event. Afterwards, the relay misses no new one.
+    /// Subscribes, and waits for `EOSE`. Returns the last stored event.
     fn subscribe(
         &self,
         session: &mut Session,
         name: &str,
         mut filter: Value,
     ) -> Result<Option<Event>, String> {
-        session.allow(PATIENCE);
+        session.set_timeout(REQUEST_TIMEOUT);
         filter["authors"] = json!([self.uri.public_key]);
         session.send(&json!(["REQ", name, filter]))?;
         let mut stored = None;
@@ -246,7 +250,7 @@ impl Relays {
             if message[0] == "EOSE" {
                 return Ok(stored);
             }
-            stored = self.event_in(&message).or(stored);
+            stored = self.verified_event(&message).or(stored);
         }
     }
 
@@ -257,20 +261,20 @@ impl Relays {
             true => nip44::encrypt(secret, public_key, &request.text, nip44::Version::V2),
             false => nip04::encrypt(secret, public_key, &request.text),
         };
-        let mut event = EventBuilder::new(Kind::WalletConnectRequest, content.map_err(text)?)
+        let mut event = EventBuilder::new(Kind::WalletConnectRequest, content.map_err(error_text)?)
             .tag(Tag::public_key(*public_key));
         // A relay must not deliver a payment days later (NIP-40).
-        let end = (now() + Claim::REQUEST_LIFETIME_S).to_string();
+        let expiration = (now() + Claim::REQUEST_LIFETIME_S).to_string();
         for tag in [
-            request.is_payment.then_some(["expiration", &end]),
+            request.is_payment.then_some(["expiration", &expiration]),
             has_nip44.then_some(["encryption", "nip44_v2"]),
         ]
         .into_iter()
         .flatten()
         {
-            event = event.tag(Tag::parse(tag).map_err(text)?);
+            event = event.tag(Tag::parse(tag).map_err(error_text)?);
         }
-        event.finalize(&self.keys).map_err(text)
+        event.finalize(&self.keys).map_err(error_text)
     }
 
     fn exchange(
@@ -280,7 +284,7 @@ impl Relays {
         request: &Request,
     ) -> Result<Option<Event>, CallError> {
         let deadline =
-            Instant::now() + if request.is_payment { PAYMENT_PATIENCE } else { PATIENCE };
+            Instant::now() + if request.is_payment { PAYMENT_TIMEOUT } else { REQUEST_TIMEOUT };
         if !request.is_answered.load(Relaxed) {
             session.send(&json!(["EVENT", event])).map_err(CallError::Unanswered)?;
         }
@@ -288,7 +292,7 @@ impl Relays {
             if Instant::now() > deadline {
                 return Err(CallError::Unanswered("timed out".to_owned()));
             }
-            session.allow(SLICE);
+            session.set_timeout(READ_TIMEOUT);
             let message = session
                 .receive(&event.id.to_hex())
                 .map_err(CallError::Unanswered)?
@@ -296,13 +300,13 @@ impl Relays {
             if message[0] == "OK" {
                 return Err(CallError::Rejected(format!(
                     "the relay refuses: {}",
-                    short(&message[3])
+                    sanitize(&message[3])
                 )));
             }
             let is_answer = |it: &Event| {
-                it.kind.as_u16() == RESPONSE && it.tags.event_ids().any(|id| id == event.id)
+                it.kind.as_u16() == RESPONSE_KIND && it.tags.event_ids().any(|id| id == event.id)
             };
-            if let Some(answer) = self.event_in(&message).filter(is_answer) {
+            if let Some(answer) = self.verified_event(&message).filter(is_answer) {
                 return Ok(Some(answer));
             }
         }
@@ -310,7 +314,7 @@ impl Relays {
     }
 
     /// The event in a message, if the wallet has signed it.
-    fn event_in(&self, message: &Value) -> Option<Event> {
+    fn verified_event(&self, message: &Value) -> Option<Event> {
         Event::deserialize(&message[2])
             .ok()
             .filter(|it| it.pubkey == self.uri.public_key && it.verify().is_ok())
@@ -322,7 +326,7 @@ impl Relays {
             true => nip04::decrypt(secret, public_key, &event.content),
             false => nip44::decrypt(secret, public_key, &event.content),
         };
-        serde_json::from_str(&plain.map_err(text)?).map_err(text)
+        serde_json::from_str(&plain.map_err(error_text)?).map_err(error_text)
     }
 
     /// A connection for [`notification`](Self::notification).
@@ -331,7 +335,7 @@ impl Relays {
         self.subscribe(
             &mut session,
             "news",
-            json!({"kinds": NOTIFICATIONS, "#p": [self.keys.public_key()]}),
+            json!({"kinds": NOTIFICATION_KINDS, "#p": [self.keys.public_key()]}),
         )
         .ok()?;
         Some(session)
@@ -339,7 +343,7 @@ impl Relays {
 
     /// Waits a second for the next notification.
     pub(super) fn notification(&self, session: &mut Session) -> Result<Option<Value>, String> {
-        session.allow(SLICE);
-        Ok(session.receive("news")?.and_then(|it| self.decrypt(&self.event_in(&it)?).ok()))
+        session.set_timeout(READ_TIMEOUT);
+        Ok(session.receive("news")?.and_then(|it| self.decrypt(&self.verified_event(&it)?).ok()))
     }
 }

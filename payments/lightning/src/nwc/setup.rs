@@ -9,7 +9,7 @@ use warpline_money::Msat;
 
 use super::{
     CallError, Relays, WalletAddress,
-    reconciling::{Says, hash_of, says, test_invoice},
+    reconciling::{ReportedState, hash_of, probe_invoice_params, reported_state},
 };
 
 impl WalletAddress {
@@ -20,18 +20,19 @@ impl WalletAddress {
     #[doc(hidden)]
     pub fn test(self, network: Network) -> Result<Option<String>, String> {
         let relays = Arc::new(Relays::new(self));
-        judge(network, |method, params| Ok(relays.call(method, &params)?.0)).unwrap_or_else(|error| {
+        probe_wallet(network, |method, params| Ok(relays.call(method, &params)?.0)).unwrap_or_else(|error| {
             Ok(Some(format!("the wallet is untested, because {error}. Look at the shop's concerns after its start")))
         })
     }
 }
 
-fn judge(
+/// The outer error is a failed call, and the inner one an unusable wallet. `Some` is a warning.
+fn probe_wallet(
     network: Network,
     call: impl Fn(&str, Value) -> Result<Value, CallError>,
 ) -> Result<Result<Option<String>, String>, CallError> {
-    let made = call("make_invoice", test_invoice(Msat::from_sat(1_000)))?;
-    let invoice = match made["invoice"].as_str().unwrap_or_default().parse::<Bolt11Invoice>() {
+    let created = call("make_invoice", probe_invoice_params(Msat::from_sat(1_000)))?;
+    let invoice = match created["invoice"].as_str().unwrap_or_default().parse::<Bolt11Invoice>() {
         Ok(it) if it.currency() == network.into() => it,
         Ok(it) => {
             return Ok(Err(format!(
@@ -51,7 +52,7 @@ fn judge(
         .unwrap_or_default();
     let entries = list["transactions"].as_array();
     let listed = entries.into_iter().flatten().filter(|it| hash_of(it) == Some(hash));
-    if listed.chain([&found]).any(|it| says(it) != Says::Unpaid) {
+    if listed.chain([&found]).any(|it| reported_state(it) != ReportedState::Unpaid) {
         return Ok(Err("the wallet reports an unpaid test invoice as paid, so the shop cannot trust it. Use another wallet: see docs/shop/own-wallet.md".to_owned()));
     }
     let warning = "this connection cannot list transactions, so you may have to confirm each payment by hand. Allow `list_transactions`, which LNbits calls \"history\"";

@@ -1,4 +1,4 @@
-//! Runs the rules against imitations of wallets, second by second.
+//! Runs the reconciler against mock wallets, second by second.
 
 mod orders;
 
@@ -8,7 +8,7 @@ use bitcoin::hashes::{Hash as _, sha256::Hash};
 use serde::Deserialize as _;
 
 use super::{
-    awaited::KEPT_S,
+    awaited::RETENTION_S,
     reconciling::{Change, Time, hash_of},
     *,
 };
@@ -42,28 +42,28 @@ struct Invoice {
     is_cancelled: bool,
 }
 
-struct World {
+struct Simulation {
     model: Model,
     wallet: Vec<Invoice>,
-    rules: Reconciler,
+    reconciler: Reconciler,
     now: u64,
     requests: Vec<u64>,
     booked: BTreeSet<Hash>,
-    doubts: BTreeSet<Hash>,
+    needs_review: BTreeSet<Hash>,
 }
 
-impl World {
+impl Simulation {
     fn new(model: Model, has_list: bool) -> Self {
-        let mut rules = Reconciler::default();
-        rules.lacks_list = !has_list;
+        let mut reconciler = Reconciler::default();
+        reconciler.lacks_list = !has_list;
         Self {
             model,
             wallet: Vec::new(),
-            rules,
+            reconciler,
             now: START,
             requests: Vec::new(),
             booked: BTreeSet::new(),
-            doubts: BTreeSet::new(),
+            needs_review: BTreeSet::new(),
         }
     }
 
@@ -134,9 +134,9 @@ impl World {
             hash_of(&self.call("make_invoice", &Value::Null).unwrap()).unwrap(),
             self.now + VALID_S,
         );
-        // 0.2.0 has stored these members.
+        // The stored format of release 0.2.0.
         let stored = json!({"amount": Msat::new(5_000), "made_at": self.now, "wanted_until": end, "valid_for_s": VALID_S, "expires_at": end});
-        self.rules.invoices.insert(hash, Awaited::deserialize(stored).unwrap());
+        self.reconciler.invoices.insert(hash, PendingInvoice::deserialize(stored).unwrap());
         hash
     }
 
@@ -147,10 +147,10 @@ impl World {
     fn run(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.now += 1;
-            let time = Time { unix: self.now, steady: self.now - START };
-            let Some((question, method, params)) = self.rules.next(time) else { continue };
+            let time = Time { unix: self.now, monotonic: self.now - START };
+            let Some((query, method, params)) = self.reconciler.next(time) else { continue };
             let answer = self.call(method, &params).map(|it| (it, self.now));
-            for (hash, change) in self.rules.answer(question, &answer, time) {
+            for (hash, change) in self.reconciler.answer(query, &answer, time) {
                 if matches!(change, Change::Paid(_)) {
                     assert!(
                         self.wallet.iter().any(|it| it.hash == hash && it.paid_at.is_some()),
@@ -160,43 +160,43 @@ impl World {
                     self.booked.insert(hash);
                 }
                 match change {
-                    Change::Doubted => self.doubts.insert(hash),
-                    Change::Paid(_) | Change::Cleared => self.doubts.remove(&hash),
+                    Change::NeedsReview => self.needs_review.insert(hash),
+                    Change::Paid(_) | Change::Unpaid => self.needs_review.remove(&hash),
                     _ => false,
                 };
-                self.rules.apply(hash, &change);
+                self.reconciler.apply(hash, &change);
             }
         }
     }
 
     fn restart_after(&mut self, seconds: u64) {
-        let invoices = serde_json::from_value(json!(self.rules.invoices)).unwrap();
-        self.rules.lacks_list =
-            std::mem::replace(&mut self.rules, Reconciler::new(invoices)).lacks_list;
+        let invoices = serde_json::from_value(json!(self.reconciler.invoices)).unwrap();
+        self.reconciler.lacks_list =
+            std::mem::replace(&mut self.reconciler, Reconciler::new(invoices)).lacks_list;
         self.now += seconds;
     }
 }
 
-const REAL: [Model; 5] =
+const REAL_WALLETS: [Model; 5] =
     [Model::AlbyHub, Model::Coinos, Model::Lnbits, Model::Minibits, Model::Zeus];
 
 #[test]
 fn twenty_checkouts_settle_if_paid_and_expire_if_not() {
-    for model in REAL {
-        let mut world = World::new(model, true);
-        let all = [(); 20].map(|()| world.sell());
-        world.run(70);
-        all[..12].iter().for_each(|it| world.pay(*it));
-        world.run(if model == Model::Zeus { 90 } else { 20 });
+    for model in REAL_WALLETS {
+        let mut simulation = Simulation::new(model, true);
+        let all = [(); 20].map(|()| simulation.sell());
+        simulation.run(70);
+        all[..12].iter().for_each(|it| simulation.pay(*it));
+        simulation.run(if model == Model::Zeus { 90 } else { 20 });
         assert_eq!(
-            (world.booked.len(), world.rules.seen_until()),
+            (simulation.booked.len(), simulation.reconciler.reconciled_until()),
             (if model == Model::Minibits { 10 } else { 12 }, START + VALID_S),
             "{model:?}"
         );
-        assert_eq!(world.rules.has_failed_test(), model == Model::Minibits);
-        world.run(VALID_S + 30);
+        assert_eq!(simulation.reconciler.has_failed_probe(), model == Model::Minibits);
+        simulation.run(VALID_S + 30);
         assert_eq!(
-            (world.rules.seen_until(), world.doubts.len()),
+            (simulation.reconciler.reconciled_until(), simulation.needs_review.len()),
             (u64::MAX, if model == Model::Minibits { 10 } else { 0 }),
             "{model:?}"
         );
@@ -205,39 +205,46 @@ fn twenty_checkouts_settle_if_paid_and_expire_if_not() {
 
 #[test]
 fn late_money_is_booked_and_old_invoices_go() {
-    for model in REAL {
-        let mut world = World::new(model, true);
-        let [late, later, _] = [(); 3].map(|()| world.sell());
-        world.run(VALID_S + 200);
-        world.pay(late);
-        world.run(200);
-        assert_eq!(world.booked.len(), 1, "{model:?}");
-        world.pay(later);
-        world.restart_after(KEPT_S - 2_000);
-        world.run(100_000);
-        assert_eq!((world.booked.len(), world.rules.invoices.len()), (2, 0), "{model:?}");
+    for model in REAL_WALLETS {
+        let mut simulation = Simulation::new(model, true);
+        let [late, later, _] = [(); 3].map(|()| simulation.sell());
+        simulation.run(VALID_S + 200);
+        simulation.pay(late);
+        simulation.run(200);
+        assert_eq!(simulation.booked.len(), 1, "{model:?}");
+        simulation.pay(later);
+        simulation.restart_after(RETENTION_S - 2_000);
+        simulation.run(100_000);
+        assert_eq!(
+            (simulation.booked.len(), simulation.reconciler.invoices.len()),
+            (2, 0),
+            "{model:?}"
+        );
     }
 }
 
 #[test]
 fn a_payment_during_a_stop_is_booked_or_in_doubt() {
-    for (model, has_list) in
-        REAL.into_iter().chain([Model::Older, Model::Liar]).flat_map(|it| [(it, true), (it, false)])
+    for (model, has_list) in REAL_WALLETS
+        .into_iter()
+        .chain([Model::Older, Model::Liar])
+        .flat_map(|it| [(it, true), (it, false)])
     {
-        let (mut world, mut paid) = (World::new(model, has_list), Vec::new());
+        let (mut simulation, mut paid) = (Simulation::new(model, has_list), Vec::new());
         for index in 0..60 {
-            paid.extend(Some(world.sell()).filter(|_| index % 4 != 0));
-            world.run(4);
+            paid.extend(Some(simulation.sell()).filter(|_| index % 4 != 0));
+            simulation.run(4);
         }
-        paid.iter().for_each(|it| world.pay(*it));
-        world.restart_after(2 * KEPT_S);
-        world.run(600);
+        paid.iter().for_each(|it| simulation.pay(*it));
+        simulation.restart_after(2 * RETENTION_S);
+        simulation.run(600);
         let has_proof = ![Model::Liar, Model::Minibits].contains(&model)
             && (has_list || model != Model::Lnbits);
-        let is_known =
-            |hash: &Hash| world.booked.contains(hash) || !has_proof && world.doubts.contains(hash);
+        let is_known = |hash: &Hash| {
+            simulation.booked.contains(hash) || !has_proof && simulation.needs_review.contains(hash)
+        };
         assert!(
-            paid.iter().all(is_known) && world.rules.seen_until() == u64::MAX,
+            paid.iter().all(is_known) && simulation.reconciler.reconciled_until() == u64::MAX,
             "{model:?} {has_list}"
         );
     }
@@ -245,16 +252,20 @@ fn a_payment_during_a_stop_is_booked_or_in_doubt() {
 
 #[test]
 fn a_cancelled_invoice_is_not_paid_and_a_lost_one_holds_up_no_other() {
-    for (has_list, booked, doubts) in [(true, 1, 0), (false, 0, 3)] {
-        let mut world = World::new(Model::Lnbits, has_list);
-        let [paid, ..] = [(); 3].map(|()| world.sell());
-        world.wallet.pop();
-        world.wallet[1].is_cancelled = true;
-        world.pay(paid);
-        world.run(VALID_S + 100);
+    for (has_list, booked, needs_review) in [(true, 1, 0), (false, 0, 3)] {
+        let mut simulation = Simulation::new(Model::Lnbits, has_list);
+        let [paid, ..] = [(); 3].map(|()| simulation.sell());
+        simulation.wallet.pop();
+        simulation.wallet[1].is_cancelled = true;
+        simulation.pay(paid);
+        simulation.run(VALID_S + 100);
         assert_eq!(
-            (world.booked.len(), world.rules.seen_until(), world.doubts.len()),
-            (booked, u64::MAX, doubts)
+            (
+                simulation.booked.len(),
+                simulation.reconciler.reconciled_until(),
+                simulation.needs_review.len()
+            ),
+            (booked, u64::MAX, needs_review)
         );
     }
 }

@@ -1,4 +1,5 @@
-//! Sends the questions of [`reconciling`](super::reconciling) to the wallet, and books the proven payments.
+//! Sends the queries of [`reconciling`](super::reconciling) to the NWC wallet, and books the proven
+//! payments.
 
 use std::{
     collections::BTreeMap,
@@ -19,34 +20,37 @@ use warpline_till::{
 
 use super::{
     CallError, ConnectedWallet,
-    awaited::{Awaited, Watch},
-    detached,
-    reconciling::{Change, Question, Time},
+    awaited::{PendingInvoice, PollState},
+    reconciling::{Change, Query, Time},
+    run_on_detached_thread,
 };
 use crate::{chain::now, invoices};
 
-const NAME: &str = "invoices of the connected wallet";
-const AWAITED: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
-/// The time between two checks for a due question.
-const TICK: Duration = Duration::from_millis(250);
-const REFRESH: Duration = Duration::from_secs(30);
-const RETRY: Duration = Duration::from_secs(3);
-/// A silent connection for notifications may be dead.
-const RECONNECT: Duration = Duration::from_secs(300);
-/// With more open invoices, strangers get none.
-pub(super) const MAX_FOR_STRANGERS: usize = 200;
+const TABLE_NAME: &str = "invoices of the connected wallet";
+const PENDING_INVOICES: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(TABLE_NAME);
+/// How often to check whether a query is due.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(3);
+/// The subscription to notifications is renewed this often, because a dead connection gives no
+/// error.
+const RESUBSCRIBE_INTERVAL: Duration = Duration::from_secs(300);
+/// With this many open invoices, anonymous clients get no further one.
+pub(super) const MAX_ANONYMOUS_INVOICES: usize = 200;
 
-pub(super) async fn load(store: &Store) -> Result<BTreeMap<sha256::Hash, Awaited>, StoreError> {
+pub(super) async fn load(
+    store: &Store,
+) -> Result<BTreeMap<sha256::Hash, PendingInvoice>, StoreError> {
     store
         .write(|transaction| {
-            let table = transaction.open_table(AWAITED)?;
+            let table = transaction.open_table(PENDING_INVOICES)?;
             table
                 .iter()?
                 .map(|entry| {
-                    let (hash, awaited) = entry?;
+                    let (hash, pending) = entry?;
                     Ok((
                         sha256::Hash::from_byte_array(hash.value()),
-                        store::decode(awaited.value(), NAME)?,
+                        store::decode(pending.value(), TABLE_NAME)?,
                     ))
                 })
                 .collect()
@@ -63,102 +67,112 @@ impl ConnectedWallet {
     ) -> Result<(), StoreError> {
         let (hash, amount) =
             (*invoice.payment_hash(), Msat::new(invoice.amount_milli_satoshis().unwrap_or(0)));
-        let (valid_for_s, expires_at) = (invoice.expiry_time().as_secs(), invoices::end(invoice));
-        let awaited = Awaited {
+        let (valid_for_s, expires_at) =
+            (invoice.expiry_time().as_secs(), invoices::expires_at(invoice));
+        let pending = PendingInvoice {
             amount,
             made_at: now(),
             wanted_until,
             valid_for_s,
             expires_at,
             is_closed: false,
-            watch: Watch { due: self.time().steady + RETRY.as_secs(), ..Watch::default() },
+            watch: PollState {
+                due: self.time().monotonic + INITIAL_BACKOFF.as_secs(),
+                ..PollState::default()
+            },
         };
-        self.save(hash, awaited).await
+        self.save(hash, pending).await
     }
 
     /// Reports payments to `shop`, until the task is cancelled.
     pub async fn report_to(&self, shop: Shop) {
-        let look = async {
+        let poll = async {
             loop {
                 if let Err(error) = self.reconcile(&shop).await {
                     tracing::error!(%error, "cannot record a Lightning payment: trying again");
                 }
-                sleep(TICK).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         let refresh = async {
-            let mut pause = RETRY;
+            let mut backoff = INITIAL_BACKOFF;
             loop {
                 self.refresh().await;
-                let is_absent = self.0.status.lock().absence.is_some();
-                sleep(if is_absent { pause } else { REFRESH }).await;
-                pause = if is_absent { (pause * 2).min(REFRESH) } else { RETRY };
+                let is_unreachable = self.0.status.lock().connection_error.is_some();
+                sleep(if is_unreachable { backoff } else { REFRESH_INTERVAL }).await;
+                backoff = if is_unreachable {
+                    (backoff * 2).min(REFRESH_INTERVAL)
+                } else {
+                    INITIAL_BACKOFF
+                };
             }
         };
         // The set ends its tasks when it is dropped.
         let _listeners =
             JoinSet::from_iter((0..self.0.relays.count()).map(|it| self.clone().listen(it)));
-        let ((), ()) = tokio::join!(look, refresh);
+        let ((), ()) = tokio::join!(poll, refresh);
     }
 
     async fn listen(self, relay: usize) {
         loop {
             let (wallet, since) = (self.clone(), Instant::now());
-            let mut session = detached(move || wallet.0.relays.listen(relay)).await.flatten();
-            while let Some(mut open) = session.filter(|_| since.elapsed() < RECONNECT) {
+            let mut session =
+                run_on_detached_thread(move || wallet.0.relays.listen(relay)).await.flatten();
+            while let Some(mut open) = session.filter(|_| since.elapsed() < RESUBSCRIBE_INTERVAL) {
                 let wallet = self.clone();
-                session = detached(move || {
-                    let news = wallet.0.relays.notification(&mut open).ok()?.unwrap_or_default();
+                session = run_on_detached_thread(move || {
+                    let notification =
+                        wallet.0.relays.notification(&mut open).ok()?.unwrap_or_default();
                     if let Ok(hash) =
-                        sha256::Hash::deserialize(&news["notification"]["payment_hash"])
+                        sha256::Hash::deserialize(&notification["notification"]["payment_hash"])
                     {
-                        wallet.0.reconciler.lock().hurry(hash);
+                        wallet.0.reconciler.lock().prioritize(hash);
                     }
                     Some(open)
                 })
                 .await
                 .flatten();
             }
-            sleep(REFRESH.saturating_sub(since.elapsed())).await;
+            sleep(REFRESH_INTERVAL.saturating_sub(since.elapsed())).await;
         }
     }
 
     fn time(&self) -> Time {
-        Time { unix: now(), steady: self.0.started.elapsed().as_secs() }
+        Time { unix: now(), monotonic: self.0.started.elapsed().as_secs() }
     }
 
-    /// Asks the question that is due, and lets the shop's invoices expire.
+    /// Sends the query that is due, and tells the shop up to which time its invoices may expire.
     async fn reconcile(&self, shop: &Shop) -> Result<(), StoreError> {
-        let (time, is_absent) = (self.time(), self.0.status.lock().absence.is_some());
-        let due = if is_absent { None } else { self.0.reconciler.lock().next(time) };
-        if let Some((question, method, params)) = due {
+        let (time, is_unreachable) = (self.time(), self.0.status.lock().connection_error.is_some());
+        let due = if is_unreachable { None } else { self.0.reconciler.lock().next(time) };
+        if let Some((query, method, params)) = due {
             let answer = self.call(method, params).await;
-            let silence = answer.as_ref().err().filter(|it| {
+            let outage = answer.as_ref().err().filter(|it| {
                 !matches!(it, CallError::Refused { .. }) || it.is(&["UNAUTHORIZED", "RATE_LIMITED"])
             });
-            if matches!(question, Question::LookUp(_)) {
-                self.0.status.lock().blindness = silence.map(ToString::to_string);
+            if matches!(query, Query::LookUp(_)) {
+                self.0.status.lock().lookup_error = outage.map(ToString::to_string);
             }
-            self.take_answer(shop, question, &answer, time).await?;
-            if silence.is_some_and(|it| !it.is(&["RATE_LIMITED"])) {
+            self.handle_response(shop, query, &answer, time).await?;
+            if outage.is_some_and(|it| !it.is(&["RATE_LIMITED"])) {
                 self.refresh().await;
             }
         }
-        let seen_until = self.0.reconciler.lock().seen_until();
-        if seen_until == u64::MAX {
-            self.0.status.lock().blindness = None;
+        let reconciled_until = self.0.reconciler.lock().reconciled_until();
+        if reconciled_until == u64::MAX {
+            self.0.status.lock().lookup_error = None;
         }
-        shop.saw_lightning(seen_until.min(time.unix)).await
+        shop.saw_lightning(reconciled_until.min(time.unix)).await
     }
 
-    pub(super) async fn take_answer(
+    pub(super) async fn handle_response(
         &self,
         shop: &Shop,
-        question: Question,
+        query: Query,
         answer: &Result<(Value, u64), CallError>,
         time: Time,
     ) -> Result<(), StoreError> {
-        let changes = self.0.reconciler.lock().answer(question, answer, time);
+        let changes = self.0.reconciler.lock().answer(query, answer, time);
         for (hash, change) in changes {
             self.record(shop, hash, &change).await?;
             self.0.reconciler.lock().apply(hash, &change);
@@ -166,37 +180,43 @@ impl ConnectedWallet {
         Ok(())
     }
 
-    /// Books a payment before it forgets the invoice. After a crash between both, the shop ignores the second booking.
+    /// Stores a change. A payment is booked before its invoice is deleted, so a crash in between
+    /// loses nothing: booking is idempotent.
     async fn record(
         &self,
         shop: &Shop,
         payment_hash: sha256::Hash,
         change: &Change,
     ) -> Result<(), StoreError> {
-        let Some(awaited) = self.0.reconciler.lock().invoices.get(&payment_hash).copied() else {
+        let Some(pending) = self.0.reconciler.lock().invoices.get(&payment_hash).copied() else {
             return Ok(());
         };
         match change {
-            Change::Doubted => return shop.doubt_payment(payment_hash, awaited.amount).await,
-            Change::Cleared => return shop.dismiss_doubt(payment_hash).await,
+            Change::NeedsReview => return shop.doubt_payment(payment_hash, pending.amount).await,
+            Change::Unpaid => return shop.dismiss_doubt(payment_hash).await,
             Change::Closed => {
-                return self.save(payment_hash, Awaited { is_closed: true, ..awaited }).await;
+                return self
+                    .save(payment_hash, PendingInvoice { is_closed: true, ..pending })
+                    .await;
             }
             Change::Paid(found) => {
-                let amount = awaited.amount.max(Msat::new(found["amount"].as_u64().unwrap_or(0)));
+                let amount = pending.amount.max(Msat::new(found["amount"].as_u64().unwrap_or(0)));
                 let fee = amount.min(Msat::new(found["fees_paid"].as_u64().unwrap_or(0)));
                 shop.receive_at(
                     LightningPayment { payment_hash, amount, fee },
-                    awaited.paid_at(found),
+                    pending.paid_at(found),
                 )
                 .await?;
             }
-            Change::Forgotten => {}
+            Change::Pruned => {}
         }
         self.0
             .store
             .write(move |it| {
-                Ok(it.open_table(AWAITED)?.remove(payment_hash.to_byte_array()).map(drop)?)
+                Ok(it
+                    .open_table(PENDING_INVOICES)?
+                    .remove(payment_hash.to_byte_array())
+                    .map(drop)?)
             })
             .await
     }
@@ -204,15 +224,20 @@ impl ConnectedWallet {
     pub(super) async fn save(
         &self,
         hash: sha256::Hash,
-        awaited: Awaited,
+        pending: PendingInvoice,
     ) -> Result<(), StoreError> {
         self.0
             .store
             .write(move |it| {
-                store::put(&mut it.open_table(AWAITED)?, NAME, hash.to_byte_array(), &awaited)
+                store::put(
+                    &mut it.open_table(PENDING_INVOICES)?,
+                    TABLE_NAME,
+                    hash.to_byte_array(),
+                    &pending,
+                )
             })
             .await?;
-        self.0.reconciler.lock().invoices.insert(hash, awaited);
+        self.0.reconciler.lock().invoices.insert(hash, pending);
         Ok(())
     }
 }

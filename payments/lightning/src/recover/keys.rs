@@ -22,12 +22,12 @@ use serde::{Deserialize, Serialize};
 /// The child of LDK's master key below which the keys of `to_remote` outputs are.
 const TO_REMOTE: u32 = 8;
 /// The largest witness of an input: a signature, and a key or the script of an anchor channel.
-const WITNESS: Weight = Weight::from_wu(1 + 74 + 38);
+const MAX_WITNESS_WEIGHT: Weight = Weight::from_wu(1 + 74 + 38);
 
-/// The key of an output.
+/// The kind of an output, with the derivation index of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Owner {
+pub(super) enum KeyPath {
     /// The `to_remote` output of a channel without anchors (BOLT 3).
     Channel(u32),
     /// The same with anchors. It can be spent after one block.
@@ -38,7 +38,7 @@ pub(super) enum Owner {
     Change(u32),
 }
 
-impl Owner {
+impl KeyPath {
     /// All outputs to which a peer can close a channel by force.
     pub(super) fn of_channels() -> impl Iterator<Item = Self> {
         let indexes = 0..u32::from(STATIC_PAYMENT_KEY_COUNT);
@@ -52,16 +52,16 @@ impl Owner {
 
 /// An unspent output of the node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Coin {
+pub(super) struct Utxo {
     pub(super) outpoint: OutPoint,
     pub(super) amount: Amount,
     /// The height of its block.
     pub(super) height: Option<u32>,
-    pub(super) owner: Owner,
+    pub(super) owner: KeyPath,
 }
 
 pub(super) struct Keys {
-    curve: Secp256k1<All>,
+    secp: Secp256k1<All>,
     /// The seed of LDK's `KeysManager`.
     pub(super) ldk_seed: [u8; 32],
     to_remote: Xpriv,
@@ -71,34 +71,34 @@ pub(super) struct Keys {
 
 impl Keys {
     pub(super) fn new(seed: &[u8; 64], network: Network) -> Result<Self, bip32::Error> {
-        let (curve, master) = (Secp256k1::new(), Xpriv::new_master(network, seed)?);
+        let (secp, master) = (Secp256k1::new(), Xpriv::new_master(network, seed)?);
         let hardened = |index| ChildNumber::Hardened { index };
         let ldk_seed = master.private_key.secret_bytes();
         let to_remote =
-            Xpriv::new_master(network, &ldk_seed)?.derive_priv(&curve, &[hardened(TO_REMOTE)])?;
+            Xpriv::new_master(network, &ldk_seed)?.derive_priv(&secp, &[hardened(TO_REMOTE)])?;
         let coin_type = u32::from(network != Network::Bitcoin);
-        let account = master.derive_priv(&curve, &[84, coin_type, 0].map(hardened))?;
-        let branch = |index| account.derive_priv(&curve, &[ChildNumber::Normal { index }]);
+        let account = master.derive_priv(&secp, &[84, coin_type, 0].map(hardened))?;
+        let branch = |index| account.derive_priv(&secp, &[ChildNumber::Normal { index }]);
         let (addresses, change) = (branch(0)?, branch(1)?);
-        Ok(Self { curve, ldk_seed, to_remote, addresses, change })
+        Ok(Self { secp, ldk_seed, to_remote, addresses, change })
     }
 
-    fn key(&self, owner: Owner) -> Result<(SecretKey, PublicKey), bip32::Error> {
+    fn key(&self, owner: KeyPath) -> Result<(SecretKey, PublicKey), bip32::Error> {
         let (parent, child) = match owner {
-            Owner::Channel(index) | Owner::AnchorChannel(index) => {
+            KeyPath::Channel(index) | KeyPath::AnchorChannel(index) => {
                 (self.to_remote, ChildNumber::from_hardened_idx(index)?)
             }
-            Owner::Address(index) => (self.addresses, ChildNumber::from_normal_idx(index)?),
-            Owner::Change(index) => (self.change, ChildNumber::from_normal_idx(index)?),
+            KeyPath::Address(index) => (self.addresses, ChildNumber::from_normal_idx(index)?),
+            KeyPath::Change(index) => (self.change, ChildNumber::from_normal_idx(index)?),
         };
-        let secret = parent.derive_priv(&self.curve, &[child])?.private_key;
-        Ok((secret, secret.public_key(&self.curve)))
+        let secret = parent.derive_priv(&self.secp, &[child])?.private_key;
+        Ok((secret, secret.public_key(&self.secp)))
     }
 
-    pub(super) fn script(&self, owner: Owner) -> Result<ScriptBuf, bip32::Error> {
+    pub(super) fn script(&self, owner: KeyPath) -> Result<ScriptBuf, bip32::Error> {
         let (_, key) = self.key(owner)?;
         Ok(match owner {
-            Owner::AnchorChannel(_) => anchor_script(&key).to_p2wsh(),
+            KeyPath::AnchorChannel(_) => anchor_script(&key).to_p2wsh(),
             _ => ScriptBuf::new_p2wpkh(&CompressedPublicKey(key).wpubkey_hash()),
         })
     }
@@ -107,19 +107,21 @@ impl Keys {
     /// their fee. `None` if nothing would arrive.
     pub(super) fn sweep(
         &self,
-        coins: &[Coin],
+        coins: &[Utxo],
         to: ScriptBuf,
         rate: FeeRate,
     ) -> Result<Option<Transaction>, bip32::Error> {
-        let input = |coin: &Coin| TxIn {
+        let input = |coin: &Utxo| TxIn {
             previous_output: coin.outpoint,
-            // This satisfies the delay of an anchor channel, and allows a replacement.
+            // This satisfies the `1 OP_CSV` of an anchor channel's `to_remote` output, and signals
+            // RBF.
             sequence: Sequence::from_height(1),
             ..TxIn::default()
         };
         let fee = |weight| rate.fee_wu(weight).unwrap_or(Amount::MAX);
-        let is_worth = |coin: &&Coin| coin.amount > fee(input(coin).legacy_weight() + WITNESS);
-        let coins: Vec<_> = coins.iter().filter(is_worth).collect();
+        let is_economical =
+            |coin: &&Utxo| coin.amount > fee(input(coin).legacy_weight() + MAX_WITNESS_WEIGHT);
+        let coins: Vec<_> = coins.iter().filter(is_economical).collect();
         let dust = to.minimal_non_dust();
         let mut transaction = Transaction {
             version: Version::TWO,
@@ -128,7 +130,8 @@ impl Keys {
             output: vec![TxOut { value: Amount::ZERO, script_pubkey: to }],
         };
         // The marker of SegWit has 2 units, and nodes round up to whole virtual bytes.
-        let weight = transaction.weight() + WITNESS * coins.len() as u64 + Weight::from_wu(2 + 3);
+        let weight =
+            transaction.weight() + MAX_WITNESS_WEIGHT * coins.len() as u64 + Weight::from_wu(2 + 3);
         let value = coins.iter().map(|coin| coin.amount).sum::<Amount>().checked_sub(fee(weight));
         let Some(value) = value.filter(|value| *value >= dust) else { return Ok(None) };
         transaction.output[0].value = value;
@@ -137,19 +140,25 @@ impl Keys {
         for (index, coin) in coins.into_iter().enumerate() {
             let (secret, key) = self.key(coin.owner)?;
             // BIP 143 signs the script of P2PKH for a P2WPKH output.
-            let (code, last) = match coin.owner {
-                Owner::AnchorChannel(_) => (anchor_script(&key), anchor_script(&key).into_bytes()),
+            let (script_code, key_or_script) = match coin.owner {
+                KeyPath::AnchorChannel(_) => {
+                    (anchor_script(&key), anchor_script(&key).into_bytes())
+                }
                 _ => {
                     let hash = CompressedPublicKey(key).pubkey_hash();
                     (ScriptBuf::new_p2pkh(&hash), key.serialize().to_vec())
                 }
             };
-            let hash =
-                hashes.p2wsh_signature_hash(index, &code, coin.amount, EcdsaSighashType::All);
+            let hash = hashes.p2wsh_signature_hash(
+                index,
+                &script_code,
+                coin.amount,
+                EcdsaSighashType::All,
+            );
             let hash = hash.expect("each coin has an input");
-            let signature = self.curve.sign_ecdsa(&Message::from(hash), &secret);
+            let signature = self.secp.sign_ecdsa(&Message::from(hash), &secret);
             let signature = ecdsa::Signature::sighash_all(signature).to_vec();
-            transaction.input[index].witness = Witness::from_slice(&[signature, last]);
+            transaction.input[index].witness = Witness::from_slice(&[signature, key_or_script]);
         }
         Ok(Some(transaction))
     }
@@ -171,11 +180,11 @@ mod tests {
     fn the_scripts_are_those_of_ldk_and_of_bip_84() {
         let keys = keys();
         let of_ldk = KeysManager::new(&keys.ldk_seed, 0, 0, true);
-        let scripts: Vec<_> = Owner::of_channels().map(|it| keys.script(it).unwrap()).collect();
-        assert!(scripts == of_ldk.possible_v2_counterparty_closed_balance_spks(&keys.curve));
+        let scripts: Vec<_> = KeyPath::of_channels().map(|it| keys.script(it).unwrap()).collect();
+        assert!(scripts == of_ldk.possible_v2_counterparty_closed_balance_spks(&keys.secp));
         for (owner, expected) in [
-            (Owner::Address(1), "bc1qnjg0jd8228aq7egyzacy8cys3knf9xvrerkf9g"),
-            (Owner::Change(0), "bc1q8c6fshw2dlwun7ekn9qwf37cu2rn755upcp6el"),
+            (KeyPath::Address(1), "bc1qnjg0jd8228aq7egyzacy8cys3knf9xvrerkf9g"),
+            (KeyPath::Change(0), "bc1q8c6fshw2dlwun7ekn9qwf37cu2rn755upcp6el"),
         ] {
             let address = Address::from_script(&keys.script(owner).unwrap(), Network::Bitcoin);
             assert_eq!(address.unwrap().to_string(), expected);
@@ -185,18 +194,18 @@ mod tests {
     #[test]
     fn a_sweep_pays_its_rate_and_leaves_dust() {
         let (keys, rate) = (keys(), FeeRate::from_sat_per_kwu(2_500));
-        let coin = |vout, sat, owner| Coin {
+        let coin = |vout, sat, owner| Utxo {
             outpoint: OutPoint::new(Txid::all_zeros(), vout),
             amount: Amount::from_sat(sat),
             height: Some(1),
             owner,
         };
         let coins = [
-            coin(0, 600, Owner::Change(0)),
-            coin(1, 50_000, Owner::AnchorChannel(7)),
-            coin(2, 30_000, Owner::Channel(8)),
+            coin(0, 600, KeyPath::Change(0)),
+            coin(1, 50_000, KeyPath::AnchorChannel(7)),
+            coin(2, 30_000, KeyPath::Channel(8)),
         ];
-        let to = keys.script(Owner::Address(0)).unwrap();
+        let to = keys.script(KeyPath::Address(0)).unwrap();
         let sweep = keys.sweep(&coins, to.clone(), rate).unwrap().unwrap();
         assert_eq!(sweep.input.len(), 2);
         let (fee, least) = (80_000 - sweep.output[0].value.to_sat(), 10 * sweep.vsize() as u64);

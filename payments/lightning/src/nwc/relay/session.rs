@@ -16,32 +16,32 @@ pub(in crate::nwc) struct Session {
 }
 
 impl Session {
-    pub(super) fn open(relay: &str, patience: Duration) -> Result<Self, String> {
-        let url = url::Url::parse(relay).map_err(text)?;
+    pub(super) fn open(relay: &str, timeout: Duration) -> Result<Self, String> {
+        let url = url::Url::parse(relay).map_err(error_text)?;
         let scheme = if url.scheme() == "ws" { "tcp" } else { "ssl" };
         let server = format!(
             "{scheme}://{}:{}",
             url.host_str().unwrap_or_default(),
             url.port_or_known_default().unwrap_or_default()
         );
-        let stream =
-            Connection::open(&server, Instant::now() + patience).map_err(|it| text(it.failure))?;
+        let stream = Connection::open(&server, Instant::now() + timeout)
+            .map_err(|it| error_text(it.failure))?;
         let limits = WebSocketConfig::default()
             .max_message_size(Some(MAX_MESSAGE_BYTES))
             .max_frame_size(Some(MAX_MESSAGE_BYTES));
         let (socket, _) =
             tungstenite::client::client_with_config(url.as_str(), stream, Some(limits))
-                .map_err(text)?;
+                .map_err(error_text)?;
         Ok(Self { socket })
     }
 
     /// Sets the deadline of the next calls.
-    pub(super) fn allow(&self, time: Duration) {
+    pub(super) fn set_timeout(&self, time: Duration) {
         self.socket.get_ref().set_deadline(Instant::now() + time);
     }
 
     pub(super) fn send(&mut self, message: &Value) -> Result<(), String> {
-        self.socket.send(Message::text(message.to_string())).map_err(text)
+        self.socket.send(Message::text(message.to_string())).map_err(error_text)
     }
 
     /// The next message about a subscription, or the rejection of the event of that name; `None` at the deadline.
@@ -53,12 +53,13 @@ impl Session {
                 {
                     return Ok(None);
                 }
-                message => {
-                    serde_json::from_slice(&message.map_err(text)?.into_data()).unwrap_or_default()
-                }
+                message => serde_json::from_slice(&message.map_err(error_text)?.into_data())
+                    .unwrap_or_default(),
             };
             match message[0].as_str().filter(|_| message[1] == name) {
-                Some("CLOSED") => return Err(format!("the relay refuses: {}", short(&message[2]))),
+                Some("CLOSED") => {
+                    return Err(format!("the relay refuses: {}", sanitize(&message[2])));
+                }
                 Some("OK") if message[2] == false => return Ok(Some(message)),
                 Some("EVENT" | "EOSE") => return Ok(Some(message)),
                 _ => {}
@@ -67,11 +68,11 @@ impl Session {
     }
 }
 
-pub(super) fn text(error: impl ToString) -> String {
+pub(super) fn error_text(error: impl ToString) -> String {
     error.to_string()
 }
 
-/// A server's words, for logs and pages.
-pub(super) fn short(words: &Value) -> String {
-    words.as_str().unwrap_or_default().chars().filter(|it| !it.is_control()).take(200).collect()
+/// Untrusted text for logs and pages: without control characters, and truncated.
+pub(super) fn sanitize(value: &Value) -> String {
+    value.as_str().unwrap_or_default().chars().filter(|it| !it.is_control()).take(200).collect()
 }

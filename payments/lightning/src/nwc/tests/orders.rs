@@ -20,15 +20,19 @@ use super::*;
 
 const ORDERS: usize = 25;
 
-/// Gives out the wallet's newest invoice.
+/// Returns the mock wallet's latest invoice.
 #[derive(Default)]
-struct Newest(Mutex<Option<Hash>>);
+struct MockLightning(Mutex<Option<Hash>>);
 
-impl Lightning for Newest {
-    fn request(&self, wish: LightningWish) -> Requested {
+impl Lightning for MockLightning {
+    fn request(&self, invoice_params: LightningWish) -> Requested {
         let payment_hash = self.0.lock().unwrap();
         Box::pin(async move {
-            Ok(LightningRequest { bolt11: String::new(), payment_hash, amount: wish.amount })
+            Ok(LightningRequest {
+                bolt11: String::new(),
+                payment_hash,
+                amount: invoice_params.amount,
+            })
         })
     }
 
@@ -41,22 +45,23 @@ impl Lightning for Newest {
     }
 }
 
-struct Running {
+struct RunningShop {
     shop: Shop,
     wallet: ConnectedWallet,
-    newest: Arc<Newest>,
+    newest: Arc<MockLightning>,
     clock: Arc<AtomicU64>,
 }
 
-impl Running {
-    async fn open(store: Store, world: &World) -> Self {
+impl RunningShop {
+    async fn open(store: Store, simulation: &Simulation) -> Self {
         let key = "79be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798";
         let address = format!("nostr+walletconnect://{key}?relay=ws://127.0.0.1:1&secret={key}")
             .parse()
             .unwrap();
         let wallet = ConnectedWallet::open(address, Network::Regtest, store.clone()).await.unwrap();
-        wallet.0.reconciler.lock().lacks_list = world.rules.lacks_list;
-        let (newest, clock) = (Arc::<Newest>::default(), Arc::new(AtomicU64::new(world.now)));
+        wallet.0.reconciler.lock().lacks_list = simulation.reconciler.lacks_list;
+        let (newest, clock) =
+            (Arc::<MockLightning>::default(), Arc::new(AtomicU64::new(simulation.now)));
         let (config, time) =
             (ShopConfig::new(Network::Regtest, "https://shop.example"), Arc::clone(&clock));
         let shop = Shop::open(
@@ -69,57 +74,63 @@ impl Running {
         Self { shop: shop.await.unwrap(), wallet, newest, clock }
     }
 
-    async fn sell(&self, world: &mut World) -> (InvoiceId, Hash) {
-        let hash = *self.newest.0.lock().insert(world.sell());
-        self.wallet.save(hash, world.rules.invoices[&hash]).await.unwrap();
+    async fn sell(&self, simulation: &mut Simulation) -> (InvoiceId, Hash) {
+        let hash = *self.newest.0.lock().insert(simulation.sell());
+        self.wallet.save(hash, simulation.reconciler.invoices[&hash]).await.unwrap();
         let id = self.shop.create(NewInvoice::new("5 sat".parse().unwrap())).await.unwrap().id;
         self.shop.get_with_lightning(id).await.unwrap();
         (id, hash)
     }
 
-    /// The relay hangs up after the share `loss` of the requests.
-    async fn run(&self, world: &mut World, seconds: u64, loss: f64, random: &mut StdRng) {
+    /// The fraction `loss` of the responses gets lost.
+    async fn run(&self, simulation: &mut Simulation, seconds: u64, loss: f64, random: &mut StdRng) {
         for _ in 0..seconds {
-            world.now += 1;
-            self.clock.store(world.now, Relaxed);
-            let time = Time { unix: world.now, steady: world.now - START };
-            let Some((question, method, params)) = self.wallet.0.reconciler.lock().next(time)
-            else {
+            simulation.now += 1;
+            self.clock.store(simulation.now, Relaxed);
+            let time = Time { unix: simulation.now, monotonic: simulation.now - START };
+            let Some((query, method, params)) = self.wallet.0.reconciler.lock().next(time) else {
                 continue;
             };
-            let answer = world.call(method, &params).map(|it| (it, world.now));
+            let answer = simulation.call(method, &params).map(|it| (it, simulation.now));
             let answer = if random.random_bool(loss) {
                 Err(CallError::Unanswered(String::new()))
             } else {
                 answer
             };
-            self.wallet.take_answer(&self.shop, question, &answer, time).await.unwrap();
+            self.wallet.handle_response(&self.shop, query, &answer, time).await.unwrap();
         }
-        let seen_until = self.wallet.0.reconciler.lock().seen_until();
-        self.shop.saw_lightning(seen_until).await.unwrap();
+        let reconciled_until = self.wallet.0.reconciler.lock().reconciled_until();
+        self.shop.saw_lightning(reconciled_until).await.unwrap();
     }
 
-    /// Flips a bit near a stored payment hash. If the shop refuses the file, the disk gets repaired.
-    async fn restart(self, path: &Path, world: &World, hash: Hash, random: &mut StdRng) -> Self {
+    /// Flips a bit near a stored payment hash, checks that the store refuses the file, and restarts
+    /// with the intact one.
+    async fn restart(
+        self,
+        path: &Path,
+        simulation: &Simulation,
+        hash: Hash,
+        random: &mut StdRng,
+    ) -> Self {
         let store = self.wallet.0.store.clone();
         drop(self);
         store.close().await;
-        let whole = fs::read(path).unwrap();
+        let intact = fs::read(path).unwrap();
         let (text, mut damaged, offset, bit) = (
             hash.to_string(),
-            whole.clone(),
+            intact.clone(),
             random.random_range(0..300),
             random.random_range(0..8),
         );
-        for at in (300..whole.len()).filter(|at| {
-            whole[*at] == text.as_bytes()[0] && whole[*at..].starts_with(text.as_bytes())
+        for at in (300..intact.len()).filter(|at| {
+            intact[*at] == text.as_bytes()[0] && intact[*at..].starts_with(text.as_bytes())
         }) {
             damaged[at - offset] ^= 1 << bit;
         }
         fs::write(path, damaged).unwrap();
         assert!(Store::open(path).unwrap_err().is_damage());
-        fs::write(path, whole).unwrap();
-        Self::open(Store::open(path).unwrap(), world).await
+        fs::write(path, intact).unwrap();
+        Self::open(Store::open(path).unwrap(), simulation).await
     }
 
     async fn get(&self, path: &str) -> String {
@@ -147,38 +158,42 @@ impl Running {
 }
 
 async fn history(seed: usize) {
-    let model = [&REAL[..], &[Model::Older, Model::Liar]].concat()[seed % 7];
-    let (mut world, mut random) =
-        (World::new(model, seed / 7 % 3 != 1), StdRng::seed_from_u64(seed as u64));
+    let model = [&REAL_WALLETS[..], &[Model::Older, Model::Liar]].concat()[seed % 7];
+    let (mut simulation, mut random) =
+        (Simulation::new(model, seed / 7 % 3 != 1), StdRng::seed_from_u64(seed as u64));
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("till.redb");
     let (mut running, mut orders) =
-        (Running::open(Store::open(&path).unwrap(), &world).await, Vec::new());
-    let is_paid =
-        |world: &World, hash| world.wallet.iter().any(|it| it.hash == hash && it.paid_at.is_some());
+        (RunningShop::open(Store::open(&path).unwrap(), &simulation).await, Vec::new());
+    let is_paid = |simulation: &Simulation, hash| {
+        simulation.wallet.iter().any(|it| it.hash == hash && it.paid_at.is_some())
+    };
     for _ in 0..ORDERS {
-        orders.push(running.sell(&mut world).await);
-        running.run(&mut world, [4, 4, 30, 300][random.random_range(0..4)], 0.2, &mut random).await;
+        orders.push(running.sell(&mut simulation).await);
+        running
+            .run(&mut simulation, [4, 4, 30, 300][random.random_range(0..4)], 0.2, &mut random)
+            .await;
         // A payment of an older order comes late.
         let (_, hash) = orders[orders.len() - 1 - random.random_range(0..orders.len().min(8))];
-        if !is_paid(&world, hash) {
-            world.pay(hash);
+        if !is_paid(&simulation, hash) {
+            simulation.pay(hash);
         }
         if random.random_ratio(1, 8) {
-            world.now += [0, 1_000, 50_000][random.random_range(0..3)];
-            running = running.restart(&path, &world, hash, &mut random).await;
+            simulation.now += [0, 1_000, 50_000][random.random_range(0..3)];
+            running = running.restart(&path, &simulation, hash, &mut random).await;
         }
     }
-    running.run(&mut world, 100_000, 0.0, &mut random).await;
+    running.run(&mut simulation, 100_000, 0.0, &mut random).await;
     let (books, concerns) = (running.get("books.csv").await, running.get("concerns").await);
-    let has_proof = ![Model::Liar, Model::Minibits].contains(&model) && !world.rules.lacks_list;
+    let has_proof =
+        ![Model::Liar, Model::Minibits].contains(&model) && !simulation.reconciler.lacks_list;
     for (id, hash) in orders {
         let status = running.shop.summary(&running.shop.get(id).unwrap().unwrap()).status;
         let found =
             (status, books.matches(&id.to_string()).count(), concerns.contains(&id.to_string()));
         let is_right = match found {
-            (Status::Settled, 1, false) => is_paid(&world, hash),
-            (Status::Expired, 0, false) => !is_paid(&world, hash),
+            (Status::Settled, 1, false) => is_paid(&simulation, hash),
+            (Status::Expired, 0, false) => !is_paid(&simulation, hash),
             (Status::Expired, 0, true) => !has_proof,
             _ => false,
         };
