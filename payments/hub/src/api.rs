@@ -1,4 +1,4 @@
-//! What shops and hubs say to each other, as JSON over HTTP.
+//! The JSON messages between shops and hubs.
 
 use alloy_primitives::{Address, B256};
 use serde::{Deserialize, Serialize};
@@ -6,19 +6,19 @@ use warpline_money::Msat;
 
 use crate::swap::Terms;
 
-/// The terms of a hub.
+/// The fees and limits of a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Info {
-    /// The number of the chain.
+    /// The chain id.
     pub chain_id: u64,
     /// The hub's account on the chain.
     pub account: Address,
     /// The hub's fee for each payment, in millionths of the amount.
     pub fee_ppm: u32,
-    /// What the hub asks in addition, because it pays for a transaction.
+    /// A fixed fee, which covers the gas of the hub's transaction.
     pub base_fee: Msat,
-    /// What the hub asks in addition for a payment to an account without coins. The account gets them for
-    /// the gas of its first claim.
+    /// An extra fee for a payment to an account without coins. The hub funds the gas of that
+    /// account's first claim with it.
     pub first_fee: Msat,
     /// The limit for a payment, and for all open payments to one account.
     pub max: Msat,
@@ -33,7 +33,7 @@ impl Info {
     }
 }
 
-/// The wish for a Lightning invoice whose payment becomes coins on the chain.
+/// The request for a Lightning invoice whose payment becomes coins on the chain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wish {
     /// The hash of a preimage that only the account's owner knows.
@@ -42,13 +42,13 @@ pub struct Wish {
     pub account: Address,
     /// The amount of the invoice.
     pub amount: Msat,
-    /// What the account gets.
+    /// The net amount for the account, after the hub's fee.
     pub share: Msat,
-    /// A note with which the owner finds the preimage again.
+    /// The salt from which the owner derives the preimage.
     pub salt: B256,
-    /// What the payer's wallet shows.
+    /// The description of the invoice.
     pub text: String,
-    /// The hash of a text that the payer's wallet has already. It takes the place of `text`.
+    /// The description hash of the invoice (BOLT 11). It replaces `text`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text_hash: Option<B256>,
     /// How long the payer can pay, in seconds.
@@ -62,12 +62,12 @@ pub struct Bolt11 {
     pub bolt11: String,
 }
 
-/// Coins that the hub has locked for an account, or will lock in the next block.
+/// An on-chain HTLC that the hub has funded for an account, or will fund in the next block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promise {
     /// The terms of the lock.
     pub terms: Terms,
-    /// The note in the [`Wish`].
+    /// The salt in the [`Wish`].
     pub salt: B256,
     /// The amount in the [`Wish`].
     pub amount: Msat,
@@ -75,7 +75,7 @@ pub struct Promise {
     pub share: Msat,
 }
 
-/// The wish to pay a Lightning invoice with locked coins.
+/// The request to pay a Lightning invoice with locked coins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
     /// The invoice.
@@ -84,7 +84,7 @@ pub struct Order {
     pub terms: Terms,
 }
 
-/// Why the hub refuses a wish.
+/// The body of an error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
     /// A sentence for the user.

@@ -1,4 +1,4 @@
-//! The payments of a hub, in memory and on the disk.
+//! The open swaps of a hub, in memory and on the disk.
 
 use std::collections::{HashMap, HashSet};
 
@@ -7,7 +7,7 @@ use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use serde::{Serialize, de::DeserializeOwned};
 use warpline_till::store::{self, Store, StoreError};
 
-use crate::{Receive, ReceiveState, Send, api::Promise};
+use crate::{Receive as IncomingSwap, ReceiveState, Send as OutgoingSwap, api::Promise};
 
 type Table = TableDefinition<'static, [u8; 32], &'static [u8]>;
 
@@ -16,9 +16,9 @@ const SENDS: Table = TableDefinition::new("sends");
 
 /// All payments that have not ended, by payment hash. Changes are on the disk after [`save`](Self::save).
 #[derive(Debug)]
-pub(crate) struct Book {
-    pub(crate) receives: Records<Receive>,
-    pub(crate) sends: Records<Send>,
+pub(crate) struct SwapStore {
+    pub(crate) receives: Records<IncomingSwap>,
+    pub(crate) sends: Records<OutgoingSwap>,
     store: Store,
 }
 
@@ -52,7 +52,7 @@ impl<T> Records<T> {
         self.changed.insert(*hash);
     }
 
-    /// The encoded changes since the last call. `None` stands for a removed record.
+    /// The changes since the last call. `None` stands for a removed record.
     fn take_changes(&mut self) -> Vec<(B256, Option<T>)>
     where
         T: Clone,
@@ -61,7 +61,7 @@ impl<T> Records<T> {
     }
 }
 
-impl Book {
+impl SwapStore {
     pub(crate) fn open(store: Store) -> Result<Self, StoreError> {
         store.write_blocking(|transaction| {
             transaction.open_table(RECEIVES)?;
@@ -86,9 +86,9 @@ impl Book {
 
     /// The locked coins that an account can claim.
     pub(crate) fn promises(&self, account: Address) -> Vec<Promise> {
-        let promise = |it: &Receive| match &it.state {
+        let promise = |it: &IncomingSwap| match &it.state {
             ReceiveState::Locked(_, terms) if it.account == account => {
-                let Receive { salt, amount, share, .. } = *it;
+                let IncomingSwap { salt, amount, share, .. } = *it;
                 Some(Promise { terms: terms.clone(), salt, amount, share })
             }
             _ => None,

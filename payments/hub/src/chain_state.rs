@@ -1,6 +1,8 @@
-//! Which block and which clock each decision of the hub follows, since finality can pause while deadlines run.
+//! Chooses the block and the clock for each decision of the hub. Finality can stall while timelocks
+//! keep running.
 //!
-//! The hub gives money up only for a final block. It takes a preimage from any block, and measures the time that is left by the latest clock.
+//! The hub releases funds only on the basis of a finalized block. It takes a preimage from any
+//! block, and measures the remaining time by the latest clock.
 
 use std::collections::HashMap;
 
@@ -8,15 +10,16 @@ use alloy_primitives::B256;
 use warpline_coin::Tips;
 
 use crate::{
-    Receive, ReceiveState, Send, SendState,
-    receive::{Duty, Facts, MIN_BLOCKS},
+    Receive as IncomingSwap, ReceiveState, Send as OutgoingSwap, SendState,
+    receive::{Duty, Facts, MIN_HTLC_BLOCKS_LEFT},
     send::SendDuty,
     swap::Lock,
 };
 
 pub(crate) struct ChainState {
     pub(crate) tips: Tips,
-    /// The locks after the final block, and after the newest one.
+    /// The states of the on-chain HTLCs in the finalized block. `latest` has those in the latest
+    /// block.
     pub(crate) locks: HashMap<B256, Lock>,
     pub(crate) latest: HashMap<B256, Lock>,
     /// The height of the newest bitcoin block.
@@ -29,13 +32,14 @@ impl ChainState {
         Facts { time: self.tips.finalized.timestamp.to(), lock, height: self.height }
     }
 
-    /// Whether a block has changed the lock, and only waits for its certificate.
-    fn is_changing(&self, id: B256) -> bool {
+    /// Whether a block that is not finalized has changed the lock.
+    fn has_unfinalized_change(&self, id: B256) -> bool {
         self.locks.get(&id) != self.latest.get(&id)
     }
 
-    /// The payer's HTLC can expire before a claim is final.
-    pub(crate) fn for_receive(&self, receive: &Receive) -> Facts {
+    /// Uses a preimage from the latest block, because the payer's Lightning HTLC can expire before
+    /// the claim is finalized.
+    pub(crate) fn incoming_facts(&self, receive: &IncomingSwap) -> Facts {
         let facts = self.finalized(receive.lock());
         match receive.lock().and_then(|id| self.latest.get(&id)) {
             Some(&lock @ Lock::Claimed(_)) => Facts { lock, ..facts },
@@ -43,30 +47,32 @@ impl ChainState {
         }
     }
 
-    pub(crate) fn duty_to_receive(&self, receive: &Receive) -> Option<Duty> {
-        match (receive.duty(&self.for_receive(receive))?, &receive.state) {
-            (_, ReceiveState::Locked(_, terms)) if self.is_changing(terms.id()) => None,
-            // A lost lock is sent again, but bitcoin blocks may have used up the HTLC meanwhile.
+    pub(crate) fn incoming_action(&self, receive: &IncomingSwap) -> Option<Duty> {
+        match (receive.duty(&self.incoming_facts(receive))?, &receive.state) {
+            (_, ReceiveState::Locked(_, terms)) if self.has_unfinalized_change(terms.id()) => None,
+            // Do not resend a dropped lock transaction if the Lightning HTLC is close to its
+            // expiry. The hub could lose both amounts.
             (Duty::Lock(_), ReceiveState::Locked(held, _))
-                if self.tips.is_paused || held.until < self.height + MIN_BLOCKS / 2 =>
+                if self.tips.is_paused || held.until < self.height + MIN_HTLC_BLOCKS_LEFT / 2 =>
             {
                 None
             }
-            (duty, _) => Some(duty),
+            (action, _) => Some(action),
         }
     }
 
     /// The payer can take the coins back at the real deadline, however old the final block is.
-    fn for_send(&self, send: &Send) -> Facts {
+    fn outgoing_facts(&self, send: &OutgoingSwap) -> Facts {
         Facts { time: self.tips.now, ..self.finalized(Some(send.terms.id())) }
     }
 
-    pub(crate) fn next_of_send(&self, send: &Send) -> Option<SendState> {
-        send.next(&self.for_send(send)).filter(|_| !self.tips.is_paused)
+    pub(crate) fn next_outgoing_state(&self, send: &OutgoingSwap) -> Option<SendState> {
+        send.next(&self.outgoing_facts(send)).filter(|_| !self.tips.is_paused)
     }
 
-    pub(crate) fn duty_to_send(&self, send: &Send) -> Option<SendDuty> {
-        send.duty(&self.for_send(send)).filter(|_| !self.is_changing(send.terms.id()))
+    pub(crate) fn outgoing_action(&self, send: &OutgoingSwap) -> Option<SendDuty> {
+        send.duty(&self.outgoing_facts(send))
+            .filter(|_| !self.has_unfinalized_change(send.terms.id()))
     }
 }
 
@@ -113,7 +119,7 @@ mod tests {
     #[test]
     fn any_block_gives_a_preimage_and_only_a_final_one_returns_the_payment() {
         let (held, zero) = (Held { amount: Msat::ZERO, until: 100 }, Msat::ZERO);
-        let receive = Receive {
+        let receive = IncomingSwap {
             hash: B256::ZERO,
             account: Address::ZERO,
             amount: zero,
@@ -124,7 +130,7 @@ mod tests {
         };
         let next = |states| {
             receive.next(
-                &chain(states, 2 * LOCK_S, true).for_receive(&receive),
+                &chain(states, 2 * LOCK_S, true).incoming_facts(&receive),
                 &Offer { hub: Address::ZERO, max: zero },
             )
         };
@@ -137,7 +143,7 @@ mod tests {
         }
         let locks = |(is_paused, height)| {
             ChainState { height, ..chain([Lock::Unknown; 2], 0, is_paused) }
-                .duty_to_receive(&receive)
+                .incoming_action(&receive)
                 .is_some()
         };
         assert_eq!([(false, 0), (true, 0), (false, 90)].map(locks), [true, false, false]);
@@ -145,7 +151,7 @@ mod tests {
 
     #[test]
     fn the_hub_pays_only_for_a_final_lock_with_real_time_left() {
-        let send = Send {
+        let send = OutgoingSwap {
             terms: TERMS,
             bolt11: String::new(),
             amount: Msat::ZERO,
@@ -160,7 +166,7 @@ mod tests {
             (Lock::Locked, LOCK_S - 3_600, false, Some(SendState::Refunding)),
         ] {
             assert_eq!(
-                chain([finalized, Lock::Locked], now, is_paused).next_of_send(&send),
+                chain([finalized, Lock::Locked], now, is_paused).next_outgoing_state(&send),
                 expected
             );
         }

@@ -1,7 +1,7 @@
-//! The shop's side: Lightning payments that arrive as coins of the chain.
+//! The shop's side of the swaps: Lightning payments that arrive as coins of the chain.
 //!
-//! The shop shows a preimage only for coins that its own node of the chain has seen locked. It writes that down
-//! before, so it completes the payment after a crash.
+//! The shop reveals a preimage only for an HTLC that its own node of the chain has seen. It stores
+//! the claim first, so it completes the payment after a crash.
 
 mod claims;
 mod orders;
@@ -33,12 +33,13 @@ use crate::{
     swap,
 };
 
-/// The highest accepted fee of a hub, as a part of the amount.
+/// The highest accepted proportional fee is the amount divided by this.
 const MAX_FEE_DIVISOR: u64 = 50;
 /// The highest accepted fee for gas.
 const MAX_BASE_FEE: Msat = Msat::from_sat(100);
-/// The time between two questions if the hub repeats its last answer, or does not answer.
-const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
+/// The delay before the next long poll, if the hub has returned only known locks.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why a hub cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -62,9 +63,9 @@ pub enum HubClientError {
     /// The hub is on another chain.
     #[error("the hub is on the chain {hub}, and the shop on {shop}")]
     OtherChain {
-        /// The number of the hub's chain.
+        /// The id of the hub's chain.
         hub: u64,
-        /// The number of the chain according to the shop's node.
+        /// The id of the chain according to the shop's node.
         shop: u64,
     },
     /// The hub wants too much for its service.
@@ -96,10 +97,10 @@ struct Inner {
     network: Network,
     node: ChainNode,
     key: Key,
-    /// All preimages follow from it.
+    /// The HMAC key from which all preimages are derived.
     secret: [u8; 32],
     info: Mutex<Option<Info>>,
-    /// Why the last question for payments got no answer.
+    /// The error of the last poll.
     failure: Mutex<Option<String>>,
     claims: Claims,
     orders: Orders,
@@ -140,53 +141,56 @@ impl HubClient {
 
     /// Takes the payments that arrive, and reports them to `shop`, until the task is cancelled.
     pub async fn report_to(&self, shop: Shop) {
-        let listen = async {
+        let poll_locks = async {
             let mut was_failing = false;
             loop {
                 let client = self.clone();
-                let listened = spawn_blocking(move || client.listen()).await;
-                let failure = listened.as_ref().ok().and_then(|it| it.as_ref().err());
+                let polled = spawn_blocking(move || client.poll_locks()).await;
+                let failure = polled.as_ref().ok().and_then(|it| it.as_ref().err());
                 *self.inner.failure.lock() = failure.map(ToString::to_string);
-                let pause = match listened {
+                let is_failing = failure.is_some();
+                let delay = match polled {
                     Ok(Ok(true)) => Duration::ZERO,
-                    Ok(Ok(false)) => PAUSES[0],
+                    Ok(Ok(false)) => POLL_INTERVAL,
                     Ok(Err(error)) => {
                         if !was_failing {
                             tracing::error!(%error, "Lightning payments wait");
                         }
-                        PAUSES[1]
+                        RETRY_INTERVAL
                     }
                     Err(_) => return,
                 };
-                was_failing = pause == PAUSES[1];
-                sleep(pause).await;
+                was_failing = is_failing;
+                sleep(delay).await;
             }
         };
         tokio::select! {
-            () = listen => {}
+            () = poll_locks => {}
             () = self.inner.claims.run(&shop) => {}
             () = self.follow_orders(&shop) => {}
         }
     }
 
-    /// Asks the hub for locked coins. Returns whether there are new ones.
-    fn listen(&self) -> Result<bool, HubClientError> {
+    /// Long-polls the hub for locks. Returns whether to poll again at once: after a new lock, or
+    /// after a timeout.
+    fn poll_locks(&self) -> Result<bool, HubClientError> {
         let Inner { key, claims, .. } = &*self.inner;
         let promises: Vec<Promise> = self.get(&format!("/v1/receive/{}", key.address))?;
-        let mut is_new = promises.is_empty();
+        let mut polls_again = promises.is_empty();
         for promise in promises {
             let preimage = self.preimage(promise.share, promise.salt);
             let Promise { terms, amount, share, .. } = promise;
-            // The preimage contains the share, so the hub cannot pay less than was agreed.
+            // The preimage commits to the net amount, so the hub cannot pay less than was agreed.
             let is_ours = terms.hash == hash(preimage) && terms.claimant == key.address;
             if is_ours && terms.value() >= share {
-                is_new |= claims.add(Claim { terms, preimage, fee: amount.minus(share) });
+                polls_again |= claims.add(Claim { terms, preimage, fee: amount.minus(share) });
             }
         }
-        Ok(is_new)
+        Ok(polls_again)
     }
 
-    /// The preimage of a payment. With the shop's words and the hub's notes, it can be found again.
+    /// Derives the preimage of a payment. The seed phrase and the salt, which the hub stores,
+    /// suffice to recover it.
     fn preimage(&self, share: Msat, salt: B256) -> B256 {
         let mut engine = HmacEngine::<sha256::Hash>::new(&self.inner.secret);
         engine.input(&share.get().to_be_bytes());
@@ -209,8 +213,8 @@ impl HubClient {
         Ok(info)
     }
 
-    fn invoice(&self, wish: LightningWish) -> Result<LightningRequest, HubClientError> {
-        let LightningWish { amount, description, valid_for_s, .. } = wish;
+    fn invoice(&self, params: LightningWish) -> Result<LightningRequest, HubClientError> {
+        let LightningWish { amount, description, valid_for_s, .. } = params;
         let info = self.info()?;
         let can_claim = swap::can_claim(&self.inner.node, self.inner.key.address)?;
         let first_fee = if can_claim { Msat::ZERO } else { info.first_fee };
@@ -226,21 +230,21 @@ impl HubClient {
             Description::Hash(hash) => (String::new(), Some(B256::new(hash.to_byte_array()))),
         };
         let account = self.inner.key.address;
-        let wish = Wish { hash, account, amount, share, salt, text, text_hash, valid_for_s };
-        let Bolt11 { bolt11 } = self.post("/v1/receive", &wish)?;
+        let params = Wish { hash, account, amount, share, salt, text, text_hash, valid_for_s };
+        let Bolt11 { bolt11 } = self.post("/v1/receive", &params)?;
         let invoice: Bolt11Invoice = bolt11.parse().map_err(|_| HubClientError::WrongInvoice)?;
         let payment_hash = *invoice.payment_hash();
-        let is_right = payment_hash.to_byte_array() == hash.0
+        let matches_request = payment_hash.to_byte_array() == hash.0
             && invoice.amount_milli_satoshis() == Some(amount.get())
             && invoice.network() == self.inner.network;
-        match is_right {
+        match matches_request {
             true => Ok(LightningRequest { bolt11, payment_hash, amount }),
             false => Err(HubClientError::WrongInvoice),
         }
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, HubClientError> {
-        self.ask(&Request::get(&self.inner.url).path(path))
+        self.send_request(&Request::get(&self.inner.url).path(path))
     }
 
     fn post<T: DeserializeOwned>(
@@ -250,16 +254,17 @@ impl HubClient {
     ) -> Result<T, HubClientError> {
         let format = |_| HubClientError::Format(shown(&self.inner.url));
         let body = serde_json::to_vec(body).map_err(format)?;
-        let answer = self.ask(&Request::post(&self.inner.url, body).path(path));
+        let answer = self.send_request(&Request::post(&self.inner.url, body).path(path));
         if answer.is_err() {
-            // Perhaps the hub has new terms.
+            // The hub's fees may have changed, so drop the cached ones.
             *self.inner.info.lock() = None;
         }
         answer
     }
 
-    fn ask<T: DeserializeOwned>(&self, request: &Request) -> Result<T, HubClientError> {
-        let answer = self.inner.client.send(request).map_err(|it| self.unanswered(it.failure))?;
+    fn send_request<T: DeserializeOwned>(&self, request: &Request) -> Result<T, HubClientError> {
+        let answer =
+            self.inner.client.send(request).map_err(|it| self.connection_error(it.failure))?;
         let format = || HubClientError::Format(shown(&self.inner.url));
         if answer.is_success() {
             return serde_json::from_slice(&answer.body).map_err(|_| format());
@@ -267,11 +272,11 @@ impl HubClient {
         Err(match serde_json::from_slice(&answer.body) {
             Ok(Refusal { error }) => HubClientError::Refused(request.quote(&error)),
             Err(_) if answer.status == 404 => format(),
-            Err(_) => self.unanswered(answer.refusal(request)),
+            Err(_) => self.connection_error(answer.refusal(request)),
         })
     }
 
-    fn unanswered(&self, failure: Failure) -> HubClientError {
+    fn connection_error(&self, failure: Failure) -> HubClientError {
         HubClientError::Connection { url: shown(&self.inner.url), source: compat::error(failure) }
     }
 }
@@ -281,10 +286,10 @@ fn hash(preimage: B256) -> B256 {
 }
 
 impl Lightning for HubClient {
-    fn request(&self, wish: LightningWish) -> Requested {
+    fn request(&self, params: LightningWish) -> Requested {
         let client = self.clone();
         Box::pin(async move {
-            let invoice = spawn_blocking(move || client.invoice(wish)).await;
+            let invoice = spawn_blocking(move || client.invoice(params)).await;
             let invoice = invoice.map_err(|panic| LightningError(panic.to_string()))?;
             invoice.map_err(|error| LightningError(error.to_string()))
         })

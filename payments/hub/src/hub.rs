@@ -1,7 +1,7 @@
 //! The hub: a Lightning node with an account on the chain.
 //!
 //! One thread owns all payments. It takes changes from the Lightning node and from shops, writes them to the
-//! disk together, and then does its duties on the chain and on Lightning.
+//! disk together, and then acts on the chain and on Lightning.
 
 use std::sync::mpsc;
 
@@ -25,19 +25,19 @@ use warpline_till::{
 };
 
 use crate::{
-    Receive, ReceiveState, Send, SendState,
+    Receive as IncomingSwap, ReceiveState, Send as OutgoingSwap, SendState,
     api::{Info, Order, Promise, Wish},
-    book::Book,
-    receive::{HOLD_BLOCKS, Held},
+    book::SwapStore,
+    receive::{FINAL_CLTV_DELTA, Held},
     send::{LOCK_S, MIN_LOCK_S},
     swap,
     worker::{Job, Worker},
 };
 
 /// The most open invoices of all shops.
-const MAX_OPEN: usize = 20_000;
+const MAX_OPEN_SWAPS: usize = 20_000;
 /// The most open invoices of one account.
-const MAX_OPEN_OF_ACCOUNT: usize = 1_000;
+const MAX_OPEN_SWAPS_PER_ACCOUNT: usize = 1_000;
 /// The longest time for which an invoice is valid, in seconds.
 const MAX_VALID_S: u32 = 24 * 3_600;
 
@@ -52,7 +52,7 @@ pub struct HubConfig {
     pub max: Msat,
 }
 
-/// Why a hub does not start, or refuses a wish.
+/// Why a hub does not start, or refuses a request.
 #[derive(Debug, thiserror::Error)]
 pub enum HubError {
     /// The chain's node does not answer as expected.
@@ -64,7 +64,7 @@ pub enum HubError {
     /// The Lightning node refuses.
     #[error(transparent)]
     Lightning(#[from] LightningError),
-    /// The wish does not fit the hub's terms.
+    /// The request does not fit the hub's terms.
     #[error("{0}")]
     Refused(&'static str),
     /// The payment does not cover the hub's fee.
@@ -95,7 +95,7 @@ pub struct Hub {
 
 impl Hub {
     /// Opens a hub with its payments in `store`. [`run`](Self::run) then does the work. Call it on a thread
-    /// that can wait, within a tokio runtime.
+    /// that may block, within a tokio runtime.
     ///
     /// # Errors
     /// Fails if the chain's node does not answer, if its chain has no contract for swaps, or if the
@@ -109,15 +109,15 @@ impl Hub {
         node.require(SWAP_ADDRESS)?;
         let HubConfig { key, max, .. } = config;
         let chain_id = node.chain_id()?;
-        let book = Book::open(store)?;
-        let (jobs, waiting) = mpsc::channel();
+        let swaps = SwapStore::open(store)?;
+        let (jobs, job_queue) = mpsc::channel();
         let (notify, locked) = watch::channel(());
-        let worker = Worker::new(book, lightning.clone(), node.clone(), key, max, notify);
+        let worker = Worker::new(swaps, lightning.clone(), node.clone(), key, max, notify);
         // LDK Node needs a runtime around some of its calls.
         let runtime = Handle::current();
         std::thread::spawn(move || {
             let _context = runtime.enter();
-            worker.run(&waiting);
+            worker.run(&job_queue);
         });
         Ok(Self { config, chain_id, lightning, node, jobs, locked })
     }
@@ -136,19 +136,19 @@ impl Hub {
             );
             Ok(Info { chain_id, account, fee_ppm, base_fee, first_fee, max })
         };
-        blocking(info).await
+        run_blocking(info).await
     }
 
     /// Follows the Lightning node, until the database fails. The hub must be opened again then.
     pub async fn run(&self) {
         let report = async {
             loop {
-                let news = self.lightning.next_news().await;
-                self.lightning.handled(&self.record(news).await).await;
+                let event = self.lightning.next_news().await;
+                self.lightning.handled(&self.record(event).await).await;
             }
         };
         let mut locked = self.locked.clone();
-        // The sender disappears with the worker.
+        // The worker drops the sender when it stops.
         let ended = async { while locked.changed().await.is_ok() {} };
         tokio::select! {
             () = report => {}
@@ -156,11 +156,12 @@ impl Hub {
         }
     }
 
-    async fn record(&self, news: News) -> Result<(), StoreError> {
-        match news {
+    async fn record(&self, event: News) -> Result<(), StoreError> {
+        match event {
             News::Held(HeldPayment { payment_hash, amount, until }) => {
                 let held = Held { amount, until };
-                let is_known = self.change(move |book| hold(book, payment_hash, held)).await?;
+                let is_known =
+                    self.update(move |swaps| record_held(swaps, payment_hash, held)).await?;
                 if !is_known && let Err(error) = self.lightning.give_back(payment_hash) {
                     tracing::warn!(%error, payment = %payment_hash, "an unknown payment waits");
                 }
@@ -168,22 +169,25 @@ impl Hub {
             }
             News::Received(LightningPayment { payment_hash, amount, .. }) => {
                 tracing::info!(payment = %payment_hash, %amount, "received");
-                self.change(move |book| book.receives.remove(&id(payment_hash))).await
+                self.update(move |swaps| swaps.receives.remove(&swap_key(payment_hash))).await
             }
             News::Ended { order, outcome } => {
-                self.change(move |book| end(book, id(order), &Attempt::Ended(outcome))).await
+                self.update(move |swaps| {
+                    record_outcome(swaps, swap_key(order), &Attempt::Ended(outcome))
+                })
+                .await
             }
         }
     }
 
-    /// Runs `change` on the thread that owns the payments. When this returns, the change is on the disk.
-    async fn change<T: std::marker::Send + 'static>(
+    /// Runs `change` on the worker thread. When this returns, the change is durable.
+    async fn update<T: Send + 'static>(
         &self,
-        change: impl FnOnce(&mut Book) -> T + std::marker::Send + 'static,
+        change: impl FnOnce(&mut SwapStore) -> T + Send + 'static,
     ) -> Result<T, StoreError> {
         let (reply, answer) = tokio::sync::oneshot::channel();
-        let job: Job = Box::new(move |book| {
-            let result = change(book);
+        let job: Job = Box::new(move |swaps| {
+            let result = change(swaps);
             // Sending fails only if the caller no longer waits.
             Box::new(move |saved| drop(reply.send(saved.map(|()| result))))
         });
@@ -194,9 +198,9 @@ impl Hub {
     /// Makes a Lightning invoice whose payment becomes coins on the chain.
     ///
     /// # Errors
-    /// Fails if the wish does not fit the hub's terms, or if a node does not answer.
-    pub async fn receive(&self, wish: Wish) -> Result<Bolt11Invoice, HubError> {
-        let Wish { hash, account, amount, share, salt, .. } = wish;
+    /// Fails if the request does not fit the hub's terms, or if a node does not answer.
+    pub async fn receive(&self, params: Wish) -> Result<Bolt11Invoice, HubError> {
+        let Wish { hash, account, amount, share, salt, .. } = params;
         let info = self.info().await?;
         self.check_networks().await?;
         let max = self.lightning.max_receivable().map_or(info.max, |it| it.min(info.max));
@@ -204,7 +208,7 @@ impl Hub {
             return Err(HubError::TooLarge { max });
         }
         let (node, own) = (self.node.clone(), info.account);
-        let can_claim = blocking(move || Ok(swap::can_claim(&node, account)?)).await?;
+        let can_claim = run_blocking(move || Ok(swap::can_claim(&node, account)?)).await?;
         let first_fee = if can_claim { Msat::ZERO } else { info.first_fee };
         let fee = info.fee(amount).plus(first_fee);
         if share == Msat::ZERO || share.plus(fee) > amount {
@@ -212,28 +216,35 @@ impl Hub {
         }
         let node = self.node.clone();
         let (time, coins) =
-            blocking(move || Ok((node.newest()?.timestamp, node.balance(own)?))).await?;
+            run_blocking(move || Ok((node.newest()?.timestamp, node.balance(own)?))).await?;
         if Msat::from(coins) < amount {
             return Err(HubError::TooLarge { max: coins.into() });
         }
-        let valid_for_s = wish.valid_for_s.min(MAX_VALID_S);
+        let valid_for_s = params.valid_for_s.min(MAX_VALID_S);
         let expires_at = time.to::<u64>().saturating_add(valid_for_s.into());
         let payment_hash = sha256::Hash::from_byte_array(hash.0);
         if self.lightning.ldk().payment(&PaymentId(hash.0)).is_some() {
             return Err(HubError::Refused("this payment hash was used before"));
         }
-        let receive =
-            Receive { hash, account, amount, share, salt, expires_at, state: ReceiveState::Asked };
-        if !self.change(move |book| ask(book, receive)).await? {
+        let receive = IncomingSwap {
+            hash,
+            account,
+            amount,
+            share,
+            salt,
+            expires_at,
+            state: ReceiveState::Asked,
+        };
+        if !self.update(move |swaps| insert_incoming(swaps, receive)).await? {
             return Err(HubError::Refused("there are too many open invoices: try again later"));
         }
-        let description = match wish.text_hash {
+        let description = match params.text_hash {
             Some(hash) => Description::Hash(sha256::Hash::from_byte_array(hash.0)),
-            None => Description::Text(wish.text),
+            None => Description::Text(params.text),
         };
-        let wish = LightningWish { amount, description, valid_for_s, is_public: true };
+        let params = LightningWish { amount, description, valid_for_s, is_public: true };
         let lightning = self.lightning.clone();
-        blocking(move || Ok(lightning.hold(payment_hash, wish, HOLD_BLOCKS)?)).await
+        run_blocking(move || Ok(lightning.hold(payment_hash, params, FINAL_CLTV_DELTA)?)).await
     }
 
     /// The coins that the hub has locked for an account, or will lock in the next block. Waits for some
@@ -242,13 +253,13 @@ impl Hub {
     /// # Errors
     /// Fails if the database has failed.
     pub async fn promises(&self, account: Address) -> Result<Vec<Promise>, HubError> {
-        /// Web servers end a connection if the answer takes much longer.
-        const PATIENCE: std::time::Duration = std::time::Duration::from_secs(8);
+        /// Reverse proxies close a connection if the response takes much longer.
+        const LONG_POLL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
         let mut locked = self.locked.clone();
         let find = async {
             loop {
                 locked.mark_unchanged();
-                let promises = self.change(move |book| book.promises(account)).await?;
+                let promises = self.update(move |swaps| swaps.promises(account)).await?;
                 if !promises.is_empty() {
                     return Ok(promises);
                 }
@@ -256,10 +267,10 @@ impl Hub {
                 locked.changed().await.map_err(|_| StoreError::Stopped)?;
             }
         };
-        tokio::time::timeout(PATIENCE, find).await.unwrap_or_else(|_| Ok(Vec::new()))
+        tokio::time::timeout(LONG_POLL_TIMEOUT, find).await.unwrap_or_else(|_| Ok(Vec::new()))
     }
 
-    /// Pays a Lightning invoice as soon as the promised coins are locked. Repeating the call changes nothing.
+    /// Pays a Lightning invoice as soon as the promised coins are locked. Idempotent.
     ///
     /// # Errors
     /// Fails if the order does not fit the hub's terms. Nothing needs to be locked then.
@@ -284,14 +295,15 @@ impl Hub {
             return Err(HubError::Refused("the locked coins do not cover the hub's fee"));
         }
         let node = self.node.clone();
-        let asked_at = blocking(move || Ok(node.newest()?.timestamp.to::<u64>())).await?;
+        let asked_at = run_blocking(move || Ok(node.newest()?.timestamp.to::<u64>())).await?;
         let after = |lock_s: u64| asked_at.saturating_add(lock_s + 600);
         let deadlines = after(MIN_LOCK_S)..=after(LOCK_S);
         let hash = terms.hash;
-        let send = Send { terms, bolt11, amount, max_fee, asked_at, state: SendState::Asked };
+        let send =
+            OutgoingSwap { terms, bolt11, amount, max_fee, asked_at, state: SendState::Asked };
         let is_known = {
             let send = send.clone();
-            self.change(move |book| is_same(book.sends.get(&hash), &send)).await?
+            self.update(move |swaps| is_same(swaps.sends.get(&hash), &send)).await?
         };
         if is_known {
             return Ok(());
@@ -303,7 +315,7 @@ impl Hub {
         if self.lightning.ldk().payment(&PaymentId(hash.0)).is_some() {
             return Err(HubError::Refused("this invoice was paid before, or is being paid"));
         }
-        match self.change(move |book| promise(book, send)).await? {
+        match self.update(move |swaps| insert_outgoing(swaps, send)).await? {
             true => Ok(()),
             false => Err(HubError::Refused("another payment to this invoice is under way")),
         }
@@ -312,7 +324,7 @@ impl Hub {
     /// Fails while the Lightning node may lack blocks, or the chain's finality pauses.
     async fn check_networks(&self) -> Result<(), HubError> {
         let node = self.node.clone();
-        if blocking(move || Ok(node.tips()?)).await?.is_paused {
+        if run_blocking(move || Ok(node.tips()?)).await?.is_paused {
             return Err(HubError::Refused(
                 "the chain's operators make no blocks final now: try again later",
             ));
@@ -320,8 +332,8 @@ impl Hub {
         self.lightning.problem().map_or(Ok(()), |problem| Err(LightningError(problem).into()))
     }
 
-    /// Forgets what the Lightning node knows about an unpaid invoice.
-    pub(crate) fn forget_unpaid(lightning: &LightningNode, hash: &B256) {
+    /// Removes an unpaid invoice from LDK's payment store.
+    pub(crate) fn remove_unpaid_invoice(lightning: &LightningNode, hash: &B256) {
         let id = PaymentId(hash.0);
         let is_unpaid =
             lightning.ldk().payment(&id).is_some_and(|it| it.status == PaymentStatus::Pending);
@@ -331,27 +343,27 @@ impl Hub {
     }
 }
 
-/// Runs a question that waits for a node.
-async fn blocking<T: std::marker::Send + 'static>(
-    question: impl FnOnce() -> Result<T, HubError> + std::marker::Send + 'static,
+/// Runs a blocking call to a node on tokio's blocking pool.
+async fn run_blocking<T: Send + 'static>(
+    call: impl FnOnce() -> Result<T, HubError> + Send + 'static,
 ) -> Result<T, HubError> {
-    let answer = tokio::task::spawn_blocking(question).await;
+    let answer = tokio::task::spawn_blocking(call).await;
     answer.map_err(|_| HubError::Refused("the hub stops"))?
 }
 
-fn id(hash: sha256::Hash) -> B256 {
+fn swap_key(hash: sha256::Hash) -> B256 {
     hash.to_byte_array().into()
 }
 
-/// Records a payment that Lightning holds. Returns whether the hub wants it.
-fn hold(book: &mut Book, hash: sha256::Hash, held: Held) -> bool {
-    let hash = id(hash);
-    let Some(receive) = book.receives.get(&hash) else { return false };
+/// Records the HTLC of a hold invoice. Returns `false` if the caller must fail it back.
+fn record_held(swaps: &mut SwapStore, hash: sha256::Hash, held: Held) -> bool {
+    let hash = swap_key(hash);
+    let Some(receive) = swaps.receives.get(&hash) else { return false };
     let mut receive = receive.clone();
     match receive.state {
         ReceiveState::Asked => {
             receive.state = ReceiveState::Held(held);
-            book.receives.insert(hash, receive);
+            swaps.receives.insert(hash, receive);
             true
         }
         // The worker returns the first payment, and this one with it.
@@ -361,37 +373,38 @@ fn hold(book: &mut Book, hash: sha256::Hash, held: Held) -> bool {
 }
 
 /// Records how the Lightning payment of an order has ended.
-pub(crate) fn end(book: &mut Book, hash: B256, attempt: &Attempt) {
-    let Some(send) = book.sends.get(&hash) else { return };
+pub(crate) fn record_outcome(swaps: &mut SwapStore, hash: B256, attempt: &Attempt) {
+    let Some(send) = swaps.sends.get(&hash) else { return };
     if let Some(state) = send.ended(attempt) {
-        book.sends.insert(hash, Send { state, ..send.clone() });
+        swaps.sends.insert(hash, OutgoingSwap { state, ..send.clone() });
     }
 }
 
 /// Records a new invoice, if there are not too many.
-fn ask(book: &mut Book, receive: Receive) -> bool {
-    let of_account = book.receives.values().filter(|it| it.account == receive.account).count();
-    let is_new = book.receives.get(&receive.hash).is_none();
-    let is_allowed = is_new && book.receives.len() < MAX_OPEN && of_account < MAX_OPEN_OF_ACCOUNT;
+fn insert_incoming(swaps: &mut SwapStore, receive: IncomingSwap) -> bool {
+    let of_account = swaps.receives.values().filter(|it| it.account == receive.account).count();
+    let is_new = swaps.receives.get(&receive.hash).is_none();
+    let is_allowed =
+        is_new && swaps.receives.len() < MAX_OPEN_SWAPS && of_account < MAX_OPEN_SWAPS_PER_ACCOUNT;
     if is_allowed {
-        book.receives.insert(receive.hash, receive);
+        swaps.receives.insert(receive.hash, receive);
     }
     is_allowed
 }
 
-fn is_same(known: Option<&Send>, new: &Send) -> bool {
+fn is_same(known: Option<&OutgoingSwap>, new: &OutgoingSwap) -> bool {
     known.is_some_and(|known| known.terms == new.terms && known.bolt11 == new.bolt11)
 }
 
 /// Records a new order, unless there is one for the same invoice.
-fn promise(book: &mut Book, send: Send) -> bool {
+fn insert_outgoing(swaps: &mut SwapStore, send: OutgoingSwap) -> bool {
     let hash = send.terms.hash;
-    if let Some(known) = book.sends.get(&hash) {
+    if let Some(known) = swaps.sends.get(&hash) {
         return is_same(Some(known), &send);
     }
-    let is_allowed = book.sends.len() < MAX_OPEN && book.receives.get(&hash).is_none();
+    let is_allowed = swaps.sends.len() < MAX_OPEN_SWAPS && swaps.receives.get(&hash).is_none();
     if is_allowed {
-        book.sends.insert(hash, send);
+        swaps.sends.insert(hash, send);
     }
     is_allowed
 }

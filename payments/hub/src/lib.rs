@@ -1,4 +1,4 @@
-//! Instant swaps between Lightning and the coin of a Warpline chain.
+//! Submarine swaps between Lightning and the coin of a Warpline chain.
 //!
 //! With a [`HubClient`], a shop takes and makes Lightning payments without a Lightning node. A [`Hub`] is on the
 //! other side: it has a Lightning node and coins on the chain. Neither of them must trust the other.
@@ -7,6 +7,10 @@
 //!  payer ── Lightning ──▶ hub ── coins, locked by Swap.sol ──▶ shop
 //!         the hub gets the payer's money only with the preimage with which the shop takes the coins
 //! ```
+//!
+//! A *lock* is an HTLC in the contract `Swap.sol`. Each step of a swap is a pure function of its
+//! stored state and the state of both chains (`receive`, `send`). The hub stores a decision before
+//! it acts, and each action is idempotent, so a restart can repeat it (`worker`, ADR 0041).
 
 mod api;
 mod book;

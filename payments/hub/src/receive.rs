@@ -1,4 +1,4 @@
-//! A Lightning payment that becomes coins on the chain, as the hub sees it.
+//! A reverse submarine swap, as the hub sees it: a Lightning payment becomes coins on the chain.
 //!
 //! [`Receive::next`] decides from stored state and facts alone. The hub writes its decision to the disk, and
 //! then does what [`Receive::duty`] says, as often as needed. So a crash at any moment changes nothing.
@@ -9,13 +9,17 @@ use warpline_money::Msat;
 
 use crate::swap::{Lock, Terms, in_wei};
 
-/// How long the coins stay locked, in seconds: time enough for a shop whose machine restarts.
+/// The timelock of the on-chain HTLC. It leaves a shop the time to restart its machine.
 pub(crate) const LOCK_S: u64 = 3 * 3_600;
-/// The blocks for which an invoice asks the payer to wait. LDK keeps 37 of them for itself.
-pub(crate) const HOLD_BLOCKS: u16 = 144;
-/// The fewest bitcoin blocks that must be left when the hub locks coins. They take 12 hours on average. In
-/// that time, the lock ends, and the hub takes the payment or returns it.
-pub(crate) const MIN_BLOCKS: u32 = 72;
+/// The `min_final_cltv_expiry_delta` of the hold invoice. LDK fails the HTLC back 37 blocks before
+/// its expiry.
+pub(crate) const FINAL_CLTV_DELTA: u16 = 144;
+/// The hub locks coins only if the Lightning HTLC has this many blocks left: 12 hours on average.
+pub(crate) const MIN_HTLC_BLOCKS_LEFT: u32 = 72;
+
+// The on-chain HTLC must time out before the Lightning HTLC, at 600 seconds a block. Otherwise, the
+// shop could claim the coins after the payer was refunded. A resent lock needs half of the blocks.
+const _: () = assert!(LOCK_S < MIN_HTLC_BLOCKS_LEFT as u64 / 2 * 600);
 
 /// A payment by Lightning to an account on the chain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,13 +30,13 @@ pub struct Receive {
     pub account: Address,
     /// The amount of the invoice.
     pub amount: Msat,
-    /// What the account gets.
+    /// The net amount for the account, after the hub's fee.
     pub share: Msat,
-    /// The account's note, with which its owner finds the preimage again.
+    /// The salt from which the account's owner derives the preimage.
     pub salt: B256,
-    /// The end of the invoice in Unix seconds.
+    /// The expiry of the invoice in Unix seconds.
     pub expires_at: u64,
-    /// What has happened.
+    /// The state of the swap.
     pub state: ReceiveState,
 }
 
@@ -46,11 +50,11 @@ pub struct Receive {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReceiveState {
-    /// There is an invoice.
+    /// The hold invoice is unpaid.
     Asked,
-    /// Lightning holds the payer's money.
+    /// The payer's HTLC is pending.
     Held(Held),
-    /// The hub has perhaps locked coins.
+    /// The hub has decided to lock coins. Its transaction may be unsent or unconfirmed.
     Locked(Held, Terms),
     /// The account has the coins, and the hub takes the payer's money with the preimage.
     Taking(Held, B256),
@@ -58,16 +62,16 @@ pub enum ReceiveState {
     Returning(Held),
 }
 
-/// A payment that Lightning holds.
+/// A pending HTLC for a hold invoice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
     /// What the payer has paid, which can be more than the invoice.
     pub amount: Msat,
-    /// The height of the bitcoin block with which the payment returns to the payer.
+    /// The block height at which LDK fails the HTLC back.
     pub until: u32,
 }
 
-/// What the hub knows now.
+/// The state of both chains, as the input of a decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
     /// The time of the newest final block of the chain, in Unix seconds.
@@ -78,7 +82,7 @@ pub struct Facts {
     pub height: u32,
 }
 
-/// Whether and how the hub can lock coins now.
+/// The liquidity that the hub has for a swap.
 #[derive(Clone, Copy, Debug)]
 pub struct Offer {
     /// The hub's account.
@@ -87,21 +91,21 @@ pub struct Offer {
     pub max: Msat,
 }
 
-/// What the hub must do, until the state changes.
+/// The action that the hub repeats until the state changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Duty {
     /// Lock the coins.
     Lock(Terms),
     /// Get the locked coins back.
     Refund(Terms),
-    /// Take the payer's money.
+    /// Settle the Lightning HTLC with this preimage.
     Take(B256, Msat),
-    /// Return the payer's money.
+    /// Fail the Lightning HTLC back.
     GiveBack,
 }
 
 impl Receive {
-    /// The lock that the hub has to look up.
+    /// The id of the on-chain HTLC, if there is one.
     pub fn lock(&self) -> Option<B256> {
         match &self.state {
             ReceiveState::Locked(_, terms) => Some(terms.id()),
@@ -124,7 +128,7 @@ impl Receive {
             Held(held) => {
                 // What the payer has paid too much belongs to the account.
                 let amount = self.share.plus(held.amount.minus(self.amount));
-                let has_time = held.until >= facts.height.saturating_add(MIN_BLOCKS);
+                let has_time = held.until >= facts.height.saturating_add(MIN_HTLC_BLOCKS_LEFT);
                 if !has_time || amount > offer.max || held.amount < self.amount {
                     return Some(Returning(*held));
                 }
@@ -150,7 +154,7 @@ impl Receive {
         }
     }
 
-    /// What the hub must do in this state. Doing it twice does no harm.
+    /// What the hub must do in this state. The action is idempotent.
     pub fn duty(&self, facts: &Facts) -> Option<Duty> {
         match &self.state {
             ReceiveState::Locked(_, terms) => match facts.lock {

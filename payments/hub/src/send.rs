@@ -1,6 +1,6 @@
-//! Coins on the chain that become a Lightning payment, as the hub sees it.
+//! A submarine swap, as the hub sees it: coins on the chain become a Lightning payment.
 //!
-//! It works like [`Receive`](crate::Receive): decide, write, act.
+//! As with [`Receive`](crate::Receive), the hub stores each decision before it acts.
 
 use alloy_primitives::B256;
 use serde::{Deserialize, Serialize};
@@ -12,21 +12,24 @@ use crate::{
     swap::{Lock, Terms},
 };
 
-/// How long the payer locks the coins, in seconds.
+/// The timelock of the payer's on-chain HTLC.
 pub(crate) const LOCK_S: u64 = 10 * 24 * 3_600;
-/// The lock of older shops, and the only one that older hubs take, in seconds.
+/// The timelock that older shops use. Older hubs accept no other.
 pub(crate) const SHORT_LOCK_S: u64 = 48 * 3_600;
 /// The least time that must be left when the hub pays, in seconds.
 pub(crate) const MIN_LOCK_S: u64 = 47 * 3_600;
-/// The least time that must be left when the hub tries again, because it has stopped before it could pay.
+/// The least time that must be left when the hub resumes a payment after a restart.
 const LATEST_START_S: u64 = 46 * 3_600;
-/// The most bitcoin blocks that a Lightning payment may take. This is LDK's default.
-const MAX_BLOCKS: u32 = 1_008;
-/// The time of the lock that each of these blocks needs, in seconds. A block takes 600 on average. The rest
-/// is for slow blocks, and for the claim of the coins.
-const BLOCK_S: u64 = 828;
+/// The maximum total CLTV delta of a route. This is LDK's default.
+const MAX_CLTV_DELTA: u32 = 1_008;
+/// The timelock that each block of CLTV delta needs. A block takes 600 seconds on average. The rest
+/// is a margin for slow blocks, and for the claim.
+const TIMELOCK_PER_BLOCK_S: u64 = 828;
 /// How long the hub waits for a promised lock, in seconds.
-const PATIENCE_S: u64 = 600;
+const LOCK_FUNDING_TIMEOUT_S: u64 = 600;
+
+// The hub must be able to pay each swap that it accepts, also with the short timelock.
+const _: () = assert!(LATEST_START_S < MIN_LOCK_S && MIN_LOCK_S < SHORT_LOCK_S);
 
 /// A payment from an account on the chain to a Lightning invoice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +44,7 @@ pub struct Send {
     pub max_fee: Msat,
     /// When the hub has heard of the payment, in Unix seconds.
     pub asked_at: u64,
-    /// What has happened.
+    /// The state of the swap.
     pub state: SendState,
 }
 
@@ -60,7 +63,7 @@ pub struct Send {
 pub enum SendState {
     /// The payer has promised to lock coins.
     Asked,
-    /// The Lightning node has perhaps paid the invoice.
+    /// The Lightning payment may be in flight.
     Paying,
     /// The invoice is paid. This preimage opens the lock.
     Claiming(B256),
@@ -68,7 +71,7 @@ pub enum SendState {
     Refunding,
 }
 
-/// What the hub must do, until the state changes.
+/// The action that the hub repeats until the state changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendDuty {
     /// Pay the invoice, or find out what has become of the payment.
@@ -89,7 +92,7 @@ impl Send {
         Some(if has_time { SendState::Paying } else { SendState::Refunding })
     }
 
-    /// The next state after news from the Lightning node.
+    /// The next state after a result of the Lightning payment.
     pub fn ended(&self, attempt: &Attempt) -> Option<SendState> {
         match attempt {
             Attempt::Ended(outcome) if self.state == SendState::Paying => Some(match outcome {
@@ -100,9 +103,9 @@ impl Send {
         }
     }
 
-    /// What the hub must do in this state. Doing it twice does no harm.
+    /// What the hub must do in this state. The action is idempotent.
     pub fn duty(&self, facts: &Facts) -> Option<SendDuty> {
-        // A payment that starts later could end after the lock.
+        // A later payment could settle after the timelock, when the payer has taken the coins back.
         let can_start = facts.time.saturating_add(LATEST_START_S) <= self.terms.deadline_s();
         match (self.state, facts.lock) {
             (SendState::Paying, Lock::Locked) if can_start => Some(SendDuty::Pay),
@@ -115,15 +118,15 @@ impl Send {
     /// The number of bitcoin blocks after which a Lightning payment must have ended, if it starts at `time`
     /// in Unix seconds. A longer lock allows a route with more hops.
     pub fn max_blocks(&self, time: u64) -> u32 {
-        let blocks = self.terms.deadline_s().saturating_sub(time) / BLOCK_S;
-        u32::try_from(blocks).unwrap_or(u32::MAX).min(MAX_BLOCKS)
+        let blocks = self.terms.deadline_s().saturating_sub(time) / TIMELOCK_PER_BLOCK_S;
+        u32::try_from(blocks).unwrap_or(u32::MAX).min(MAX_CLTV_DELTA)
     }
 
     /// Whether the payment has ended for the hub.
     pub fn is_over(&self, facts: &Facts) -> bool {
         match (self.state, facts.lock) {
             (SendState::Asked, Lock::Unknown) => {
-                facts.time > self.asked_at.saturating_add(PATIENCE_S)
+                facts.time > self.asked_at.saturating_add(LOCK_FUNDING_TIMEOUT_S)
             }
             (_, lock) => matches!(lock, Lock::Refunded | Lock::Claimed(_)),
         }

@@ -17,7 +17,7 @@ use crate::{
     api::{Bolt11, Info, Order, Refusal},
 };
 
-/// The routes for shops. They need no key, because they give no money to strangers.
+/// The routes for shops. They need no authentication, because the hub pays only against an HTLC.
 pub fn routes(hub: Hub) -> Router {
     Router::new()
         .route("/v1", get(info))
@@ -64,8 +64,11 @@ async fn info(State(hub): State<Hub>) -> Result<Json<Info>, HubError> {
     hub.info().await.map(Json)
 }
 
-async fn receive(State(hub): State<Hub>, Json(wish): Json<Wish>) -> Result<Json<Bolt11>, HubError> {
-    Ok(Json(Bolt11 { bolt11: hub.receive(wish).await?.to_string() }))
+async fn receive(
+    State(hub): State<Hub>,
+    Json(params): Json<Wish>,
+) -> Result<Json<Bolt11>, HubError> {
+    Ok(Json(Bolt11 { bolt11: hub.receive(params).await?.to_string() }))
 }
 
 async fn promises(

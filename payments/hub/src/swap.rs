@@ -1,4 +1,4 @@
-//! The contract `Swap.sol`: its functions, and the states of its locks.
+//! Bindings for `Swap.sol`, whose locks are on-chain HTLCs.
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use alloy_sol_types::{SolCall, SolValue, sol};
@@ -52,7 +52,7 @@ impl Terms {
         keccak256(self.abi_encode())
     }
 
-    /// What the claimant gets, without parts of a thousandth of a satoshi.
+    /// What the claimant gets, rounded down to millisatoshis.
     pub fn value(&self) -> Msat {
         in_msat(self.amount)
     }
@@ -70,12 +70,12 @@ impl Terms {
 
 const WEI_PER_MSAT: u64 = WEI_PER_SAT / 1_000;
 
-/// An amount in wei.
+/// Converts millisatoshis to wei.
 pub(crate) fn in_wei(amount: Msat) -> U256 {
     U256::from(amount.get()) * U256::from(WEI_PER_MSAT)
 }
 
-/// An amount in wei, without parts of a thousandth of a satoshi.
+/// Converts wei to millisatoshis, rounded down.
 pub(crate) fn in_msat(wei: U256) -> Msat {
     Msat::new((wei / U256::from(WEI_PER_MSAT)).saturating_to())
 }
@@ -148,14 +148,14 @@ pub(crate) fn lock_cost(node: &ChainNode) -> Result<Msat, ChainNodeError> {
     Ok(in_msat(node.cost(GasBudget::new(50_000, 150_000))?))
 }
 
-/// The coins that an account needs for a claim, in wei. It uses about 47,000 gas before Amsterdam, but nodes want the highest
-/// possible fee to be there.
+/// The balance that an account needs for a claim, in wei. A claim uses about 47,000 gas before
+/// Amsterdam, but nodes require a balance for the maximum fee.
 pub(crate) fn claim_cost(node: &ChainNode) -> Result<U256, ChainNodeError> {
     node.cost(GasBudget::new(150_000, 300_000))
 }
 
 /// Whether an account can pay for a claim itself.
 pub(crate) fn can_claim(node: &ChainNode, account: Address) -> Result<bool, ChainNodeError> {
-    // With less than this, the next claim could fail.
+    // `claim_cost` has a wide margin, so half of it suffices.
     Ok(node.funds(account)? * U256::from(2) >= claim_cost(node)?)
 }

@@ -16,34 +16,32 @@ use warpline_primitives::Key;
 use warpline_till::{Lightning as _, Order, store::StoreError};
 
 use crate::{
-    Hub, HubError, Receive, ReceiveState, Send, SendState,
-    book::Book,
+    Hub, HubError, Receive as IncomingSwap, ReceiveState, Send as OutgoingSwap, SendState,
+    book::SwapStore,
     chain_state::ChainState,
-    hub::end,
+    hub::record_outcome,
     receive::{Duty, Offer},
     send::SendDuty,
     swap::{self, Lock},
 };
 
 /// Tells a caller whether its change is on the disk.
-pub(crate) type Reply = Box<dyn FnOnce(Result<(), StoreError>) + std::marker::Send>;
+pub(crate) type Reply = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 /// A change of the payments.
-pub(crate) type Job = Box<dyn FnOnce(&mut Book) -> Reply + std::marker::Send>;
+pub(crate) type Job = Box<dyn FnOnce(&mut SwapStore) -> Reply + Send>;
 
-/// The time between two looks at the chain while payments are under way.
-const LOOK: Duration = Duration::from_millis(50);
-/// The time between two looks for expired invoices.
-const TICK: Duration = Duration::from_secs(60);
-/// The hub repeats a duty after this time, in case a transaction was lost.
-const REPEAT: Duration = Duration::from_secs(30);
-/// The time between a failure and the next attempt.
-const RETRY: Duration = Duration::from_secs(1);
-/// The most changes that share one write.
-const MAX_GROUP: usize = 1_000;
-/// Expired invoices are kept for this time in seconds, because a payment can be under way.
-const KEEP_S: u64 = 3_600;
+/// The time between two polls of the chain while payments are in flight.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
+/// The hub repeats an action after this time, in case a transaction was dropped.
+const RESEND_INTERVAL: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The most jobs in one group commit.
+const MAX_JOBS_PER_COMMIT: usize = 1_000;
+/// Expired invoices are kept for this time in seconds, because a payment can be in flight.
+const RETENTION_S: u64 = 3_600;
 
-/// A duty for a payment in either direction.
+/// The action for a swap in either direction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Task {
     Receive(Duty),
@@ -51,31 +49,41 @@ enum Task {
 }
 
 pub(crate) struct Worker {
-    book: Book,
+    swaps: SwapStore,
     lightning: LightningNode,
     node: ChainNode,
     key: Key,
     /// The limit for all open payments to one account.
-    max: Msat,
+    max_per_account: Msat,
     locked: watch::Sender<()>,
-    /// The last duty for each payment, and when to do it again.
-    done: HashMap<B256, (Task, Instant)>,
-    /// The orders that the Lightning node has not got yet.
-    new: HashSet<B256>,
-    ticked: Instant,
+    /// The last action of each swap, and when to repeat it.
+    last_actions: HashMap<B256, (Task, Instant)>,
+    /// The outgoing payments that were certainly not given to the Lightning node. The set is empty
+    /// after a restart, so the hub looks a payment up before it pays again.
+    unsent: HashSet<B256>,
+    cleaned_at: Instant,
 }
 
 impl Worker {
     pub(crate) fn new(
-        book: Book,
+        swaps: SwapStore,
         lightning: LightningNode,
         node: ChainNode,
         key: Key,
-        max: Msat,
+        max_per_account: Msat,
         locked: watch::Sender<()>,
     ) -> Self {
-        let (done, new) = Default::default();
-        Self { book, lightning, node, key, max, locked, done, new, ticked: Instant::now() }
+        Self {
+            swaps,
+            lightning,
+            node,
+            key,
+            max_per_account,
+            locked,
+            last_actions: HashMap::new(),
+            unsent: HashSet::new(),
+            cleaned_at: Instant::now(),
+        }
     }
 
     /// Works until all senders of `jobs` are gone, or until the database fails.
@@ -83,23 +91,24 @@ impl Worker {
         let mut was_failing = false;
         loop {
             let wait = match self.is_busy() {
-                true if was_failing => RETRY,
-                true => LOOK,
-                false => TICK,
+                true if was_failing => RETRY_INTERVAL,
+                true => POLL_INTERVAL,
+                false => CLEANUP_INTERVAL,
             };
             let first = match jobs.recv_timeout(wait) {
                 Ok(job) => Some(job),
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
-            let group = first.into_iter().chain(jobs.try_iter()).take(MAX_GROUP);
-            let replies: Vec<Reply> = group.map(|job| job(&mut self.book)).collect();
-            let saved = self.book.save();
+            let group = first.into_iter().chain(jobs.try_iter()).take(MAX_JOBS_PER_COMMIT);
+            let replies: Vec<Reply> = group.map(|job| job(&mut self.swaps)).collect();
+            let saved = self.swaps.save();
             replies.into_iter().for_each(|reply| reply(saved.clone()));
-            let looked = saved.map_err(HubError::from).and_then(|()| self.look());
-            match looked {
+            let polled = saved.map_err(HubError::from).and_then(|()| self.poll());
+            match polled {
                 Ok(()) => was_failing = false,
-                // What is in memory is no longer what is on the disk.
+                // The memory is ahead of the disk. Acting on an unsaved decision could lose money
+                // after a restart.
                 Err(HubError::Store(error)) => {
                     tracing::error!(%error, "the hub stops");
                     return;
@@ -115,23 +124,23 @@ impl Worker {
     }
 
     fn is_busy(&self) -> bool {
-        let mut receives = self.book.receives.values();
-        self.book.sends.len() > 0 || receives.any(|it| it.state != ReceiveState::Asked)
+        let mut receives = self.swaps.receives.values();
+        self.swaps.sends.len() > 0 || receives.any(|it| it.state != ReceiveState::Asked)
     }
 
-    /// Looks at the chain, decides, writes the decisions, and acts.
-    fn look(&mut self) -> Result<(), HubError> {
-        if self.ticked.elapsed() >= TICK {
-            self.ticked = Instant::now();
-            self.forget_expired()?;
+    /// Reads the chain, advances the swaps, stores them, and performs their actions.
+    fn poll(&mut self) -> Result<(), HubError> {
+        if self.cleaned_at.elapsed() >= CLEANUP_INTERVAL {
+            self.cleaned_at = Instant::now();
+            self.remove_expired()?;
         }
         if !self.is_busy() {
             return Ok(());
         }
         let tips = self.node.tips()?;
-        let active = self.book.receives.values().filter(|it| it.state != ReceiveState::Asked);
-        let receives: Vec<Receive> = active.cloned().collect();
-        let sends: Vec<Send> = self.book.sends.values().cloned().collect();
+        let active = self.swaps.receives.values().filter(|it| it.state != ReceiveState::Asked);
+        let receives: Vec<IncomingSwap> = active.cloned().collect();
+        let sends: Vec<OutgoingSwap> = self.swaps.sends.values().cloned().collect();
         let locks = self.locks(&tips.finalized, &receives, &sends)?;
         let latest = if tips.latest == tips.finalized {
             locks.clone()
@@ -142,35 +151,39 @@ impl Worker {
         let chain = ChainState { tips, locks, latest, height };
         self.decide_receives(&receives, &chain)?;
         self.decide_sends(&sends, &chain);
-        self.book.save()?;
+        // Store the decisions before acting (ADR 0041). Otherwise, a restart could lock coins for
+        // one payment twice, with different deadlines.
+        self.swaps.save()?;
 
-        for Receive { hash, .. } in receives {
-            if let Some(receive) = self.book.receives.get(&hash).cloned()
-                && let Some(duty) = chain.duty_to_receive(&receive)
+        for IncomingSwap { hash, .. } in receives {
+            if let Some(receive) = self.swaps.receives.get(&hash).cloned()
+                && let Some(action) = chain.incoming_action(&receive)
             {
-                let task = Task::Receive(duty.clone());
-                self.act(hash, task, |worker| worker.do_receive(&receive, duty));
+                let task = Task::Receive(action.clone());
+                self.perform_if_due(hash, task, |worker| worker.perform_incoming(&receive, action));
             }
         }
-        for Send { terms, .. } in sends {
-            if let Some(send) = self.book.sends.get(&terms.hash).cloned()
-                && let Some(duty) = chain.duty_to_send(&send)
+        for OutgoingSwap { terms, .. } in sends {
+            if let Some(send) = self.swaps.sends.get(&terms.hash).cloned()
+                && let Some(action) = chain.outgoing_action(&send)
             {
-                let task = Task::Send(duty.clone());
-                self.act(terms.hash, task, |worker| worker.do_send(&send, duty, tips.now));
+                let task = Task::Send(action.clone());
+                self.perform_if_due(terms.hash, task, |worker| {
+                    worker.perform_outgoing(&send, action, tips.now)
+                });
             }
         }
-        Ok(self.book.save()?)
+        Ok(self.swaps.save()?)
     }
 
     /// The states of all locks after a block.
     fn locks(
         &self,
         block: &Block,
-        receives: &[Receive],
-        sends: &[Send],
+        receives: &[IncomingSwap],
+        sends: &[OutgoingSwap],
     ) -> Result<HashMap<B256, Lock>, ChainNodeError> {
-        let of_receives = receives.iter().filter_map(Receive::lock);
+        let of_receives = receives.iter().filter_map(IncomingSwap::lock);
         let ids: Vec<B256> = of_receives.chain(sends.iter().map(|it| it.terms.id())).collect();
         let found = swap::states(&self.node, ids.clone(), block.hash)?;
         Ok(ids.into_iter().zip(found).collect())
@@ -178,12 +191,13 @@ impl Worker {
 
     fn decide_receives(
         &mut self,
-        receives: &[Receive],
+        receives: &[IncomingSwap],
         chain: &ChainState,
     ) -> Result<(), HubError> {
         let has_new = receives.iter().any(|it| matches!(it.state, ReceiveState::Held(_)));
         let mut free = U256::ZERO;
-        // With an old block, the hub cannot know how long Lightning holds a payment. It locks nothing then, nor while finality pauses.
+        // Offer no liquidity while finality stalls or the Lightning node is behind. With a stale
+        // height, the time left for an HTLC is unknown.
         if has_new && !chain.tips.is_paused && self.lightning.problem().is_none() {
             let reserved = receives.iter().map(|it| it.reserved(chain.finalized(it.lock()).lock));
             let reserved = reserved.fold(U256::ZERO, U256::saturating_add);
@@ -195,26 +209,26 @@ impl Worker {
                 .saturating_sub(kept);
         }
         for receive in receives {
-            let facts = chain.for_receive(receive);
+            let facts = chain.incoming_facts(receive);
             if receive.is_over(facts.height) {
-                self.book.receives.remove(&receive.hash);
+                self.swaps.receives.remove(&receive.hash);
                 continue;
             }
-            let left = self.max.minus(self.in_flight(receive.account));
+            let left = self.max_per_account.minus(self.in_flight(receive.account));
             let offer = Offer { hub: self.key.address, max: left.min(swap::in_msat(free)) };
             let Some(state) = receive.next(&facts, &offer) else { continue };
             if let ReceiveState::Locked(_, terms) = &state {
                 free = free.saturating_sub(terms.amount);
             }
             tracing::debug!(payment = %receive.hash, ?state, "receiving");
-            self.book.receives.insert(receive.hash, Receive { state, ..receive.clone() });
+            self.swaps.receives.insert(receive.hash, IncomingSwap { state, ..receive.clone() });
         }
         Ok(())
     }
 
     /// The coins that are locked for an account.
     fn in_flight(&self, account: Address) -> Msat {
-        let of_account = self.book.receives.values().filter(|it| it.account == account);
+        let of_account = self.swaps.receives.values().filter(|it| it.account == account);
         let locked = of_account.map(|it| match &it.state {
             ReceiveState::Locked(_, terms) => terms.value(),
             _ => Msat::ZERO,
@@ -222,46 +236,50 @@ impl Worker {
         locked.sum()
     }
 
-    fn decide_sends(&mut self, sends: &[Send], chain: &ChainState) {
+    fn decide_sends(&mut self, sends: &[OutgoingSwap], chain: &ChainState) {
         for send in sends {
             let (hash, facts) = (send.terms.hash, chain.finalized(Some(send.terms.id())));
             if send.is_over(&facts) {
                 if facts.lock == Lock::Refunded && matches!(send.state, SendState::Claiming(_)) {
                     tracing::error!(payment = %hash, "paid too late: the payer has the coins back");
                 }
-                self.book.sends.remove(&hash);
-            } else if let Some(state) = chain.next_of_send(send) {
+                self.swaps.sends.remove(&hash);
+            } else if let Some(state) = chain.next_outgoing_state(send) {
                 if state == SendState::Paying {
-                    self.new.insert(hash);
+                    self.unsent.insert(hash);
                 }
-                self.book.sends.insert(hash, Send { state, ..send.clone() });
+                self.swaps.sends.insert(hash, OutgoingSwap { state, ..send.clone() });
             }
         }
     }
 
-    /// Does a duty, unless that happened a moment ago.
-    fn act(
+    /// Performs an action, unless it is too early to repeat it.
+    fn perform_if_due(
         &mut self,
         hash: B256,
         task: Task,
-        duty: impl FnOnce(&mut Self) -> Result<(), HubError>,
+        action: impl FnOnce(&mut Self) -> Result<(), HubError>,
     ) {
         let now = Instant::now();
-        if self.done.get(&hash).is_some_and(|(last, again)| *last == task && *again > now) {
+        if self
+            .last_actions
+            .get(&hash)
+            .is_some_and(|(last, repeat_at)| *last == task && *repeat_at > now)
+        {
             return;
         }
-        let pause = match duty(self) {
-            Ok(()) => REPEAT,
+        let delay = match action(self) {
+            Ok(()) => RESEND_INTERVAL,
             Err(error) => {
                 tracing::warn!(%error, payment = %hash, "the hub tries again");
-                RETRY
+                RETRY_INTERVAL
             }
         };
-        self.done.insert(hash, (task, now + pause));
+        self.last_actions.insert(hash, (task, now + delay));
     }
 
-    fn do_receive(&self, receive: &Receive, duty: Duty) -> Result<(), HubError> {
-        match duty {
+    fn perform_incoming(&self, receive: &IncomingSwap, action: Duty) -> Result<(), HubError> {
+        match action {
             Duty::Lock(terms) => {
                 // A new shop has no coins to pay for its first claim.
                 if !swap::can_claim(&self.node, receive.account)? {
@@ -280,17 +298,22 @@ impl Worker {
         Ok(())
     }
 
-    fn do_send(&mut self, send: &Send, duty: SendDuty, time: u64) -> Result<(), HubError> {
-        let Send { terms, bolt11, amount, max_fee, .. } = send;
-        match duty {
+    fn perform_outgoing(
+        &mut self,
+        send: &OutgoingSwap,
+        action: SendDuty,
+        time: u64,
+    ) -> Result<(), HubError> {
+        let OutgoingSwap { terms, bolt11, amount, max_fee, .. } = send;
+        match action {
             SendDuty::Pay => {
                 let id = terms.payment_hash();
                 let order = Order { id, request: bolt11.clone(), amount: *amount };
                 let limits =
                     SendLimits { max_fee: *max_fee, max_blocks: Some(send.max_blocks(time)) };
-                let is_new = self.new.remove(&terms.hash);
+                let is_new = self.unsent.remove(&terms.hash);
                 let attempt = self.lightning.pay_within(&order, limits, is_new);
-                end(&mut self.book, terms.hash, &attempt);
+                record_outcome(&mut self.swaps, terms.hash, &attempt);
             }
             SendDuty::Claim(preimage) => {
                 swap::send_claim(&self.node, &self.key, terms, preimage.0)?;
@@ -300,17 +323,17 @@ impl Worker {
         Ok(())
     }
 
-    fn forget_expired(&mut self) -> Result<(), HubError> {
-        self.done.retain(|_, (_, again)| *again > Instant::now());
+    fn remove_expired(&mut self) -> Result<(), HubError> {
+        self.last_actions.retain(|_, (_, repeat_at)| *repeat_at > Instant::now());
         let now: u64 = self.node.newest()?.timestamp.to();
-        let is_expired = |it: &&Receive| {
-            it.state == ReceiveState::Asked && it.expires_at.saturating_add(KEEP_S) < now
+        let is_expired = |it: &&IncomingSwap| {
+            it.state == ReceiveState::Asked && it.expires_at.saturating_add(RETENTION_S) < now
         };
-        let expired = self.book.receives.values().filter(is_expired).map(|it| it.hash);
+        let expired = self.swaps.receives.values().filter(is_expired).map(|it| it.hash);
         for hash in expired.collect::<Vec<_>>() {
-            Hub::forget_unpaid(&self.lightning, &hash);
-            self.book.receives.remove(&hash);
+            Hub::remove_unpaid_invoice(&self.lightning, &hash);
+            self.swaps.receives.remove(&hash);
         }
-        Ok(self.book.save()?)
+        Ok(self.swaps.save()?)
     }
 }

@@ -1,4 +1,4 @@
-//! Claims the coins that hubs lock for the shop.
+//! Claims the on-chain HTLCs that a hub funds for the shop.
 
 use std::{
     collections::HashMap,
@@ -25,22 +25,22 @@ use warpline_till::{
 use super::HubClientError;
 use crate::swap::{self, Lock, Terms};
 
-/// The claims whose preimage the chain's nodes may know, by payment hash.
+/// The claims whose preimage may have been revealed, by payment hash.
 const CLAIMS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new("claims of locked coins");
 
-/// The least time that must be left to claim, in seconds. Otherwise the payer gets the money back.
-const MIN_LEFT_S: u64 = 600;
-/// The most that the shop claims at the same time. Operators of the chain who work with the hub could hold
-/// claims back until the hub has its coins back, and has the preimages for the payers' money.
+/// The shop reveals a preimage only if the HTLC has this much time left. Otherwise, the payer is
+/// refunded.
+const MIN_TIME_LEFT_S: u64 = 600;
+/// The limit for all unconfirmed claims. Operators who collude with the hub could censor claims
+/// until the HTLCs time out, while the hub settles the Lightning payments with the revealed
+/// preimages.
 pub(crate) const MAX_AT_RISK: Msat = Msat::from_sat(1_000_000);
-/// The time between two looks at the chain while coins are claimed.
-const LOOK: Duration = Duration::from_millis(50);
-/// The time between two looks at other moments.
-const IDLE: Duration = Duration::from_secs(30);
+/// The poll interval while claims are open.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// A claim is sent again after this time.
-const REPEAT: Duration = Duration::from_secs(10);
-/// The time between a failure and the next attempt.
-const RETRY: Duration = Duration::from_secs(1);
+const RESEND_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Coins that a hub has locked for the shop.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,30 +58,30 @@ pub struct Claim {
 pub enum ClaimStep {
     /// Wait for a block, or for the end of other claims.
     Wait,
-    /// Show the preimage to the chain.
+    /// Send the claim, which reveals the preimage.
     Claim,
     /// The shop has the coins.
     Paid,
-    /// The payer gets the money back. Nothing was shown.
+    /// The payer gets the money back. The preimage was not revealed.
     Forget,
-    /// The hub has its coins back, although the preimage was shown.
+    /// The hub has its coins back, although the preimage was revealed.
     Lost,
 }
 
 impl Claim {
-    /// What to do if the lock has the state `lock` after a final block with the time `now`. `is_shown` says whether
-    /// the preimage was shown before, and `at_risk` what other claims have at risk.
-    pub fn next(&self, lock: Lock, now: u64, is_shown: bool, at_risk: Msat) -> ClaimStep {
+    /// What to do if the lock has the state `lock` after a final block with the time `now`. `is_revealed` says whether
+    /// the preimage was revealed before, and `at_risk` what other claims have at risk.
+    pub fn next(&self, lock: Lock, now: u64, is_revealed: bool, at_risk: Msat) -> ClaimStep {
         let deadline = self.terms.deadline_s();
-        let has_time = is_shown || now.saturating_add(MIN_LEFT_S) <= deadline;
+        let has_time = is_revealed || now.saturating_add(MIN_TIME_LEFT_S) <= deadline;
         match lock {
             Lock::Claimed(_) => ClaimStep::Paid,
-            Lock::Refunded if is_shown => ClaimStep::Lost,
+            Lock::Refunded if is_revealed => ClaimStep::Lost,
             Lock::Refunded => ClaimStep::Forget,
             // The coins return to the hub, unless a claim came in time.
-            Lock::Locked if is_shown && now >= deadline => ClaimStep::Wait,
+            Lock::Locked if is_revealed && now >= deadline => ClaimStep::Wait,
             _ if now >= deadline || !has_time => ClaimStep::Forget,
-            Lock::Locked if is_shown || at_risk.plus(self.terms.value()) <= MAX_AT_RISK => {
+            Lock::Locked if is_revealed || at_risk.plus(self.terms.value()) <= MAX_AT_RISK => {
                 ClaimStep::Claim
             }
             Lock::Locked | Lock::Unknown => ClaimStep::Wait,
@@ -94,16 +94,16 @@ pub(super) struct Claims {
     node: ChainNode,
     key: Key,
     store: Store,
-    open: Mutex<HashMap<B256, Open>>,
-    new: Notify,
+    open: Mutex<HashMap<B256, OpenClaim>>,
+    wakeup: Notify,
 }
 
 #[derive(Clone)]
-struct Open {
+struct OpenClaim {
     claim: Claim,
-    /// Whether the claim is on the disk. Only then, the preimage may be shown.
-    is_shown: bool,
-    again: Instant,
+    /// Whether the claim is on the disk. Only then, the preimage may be revealed.
+    is_revealed: bool,
+    resend_at: Instant,
 }
 
 impl Claims {
@@ -116,10 +116,10 @@ impl Claims {
         for entry in store.read()?.open_table(CLAIMS)?.iter()? {
             let (hash, claim) = entry?;
             let claim = store::decode(claim.value(), "claims")?;
-            let claim = Open { claim, is_shown: true, again: Instant::now() };
+            let claim = OpenClaim { claim, is_revealed: true, resend_at: Instant::now() };
             open.insert(hash.value().into(), claim);
         }
-        Ok(Self { node, key, store, open: Mutex::new(open), new: Notify::new() })
+        Ok(Self { node, key, store, open: Mutex::new(open), wakeup: Notify::new() })
     }
 
     /// Adds a claim. Returns whether it is new.
@@ -128,8 +128,8 @@ impl Claims {
         let hash = claim.terms.hash;
         let is_new = !open.contains_key(&hash);
         if is_new {
-            open.insert(hash, Open { claim, is_shown: false, again: Instant::now() });
-            self.new.notify_one();
+            open.insert(hash, OpenClaim { claim, is_revealed: false, resend_at: Instant::now() });
+            self.wakeup.notify_one();
         }
         is_new
     }
@@ -137,75 +137,83 @@ impl Claims {
     /// Claims coins, and reports them to `shop`, until the task is cancelled.
     pub(super) async fn run(&self, shop: &Shop) {
         loop {
-            let pause = match self.look(shop).await {
-                Ok(()) if self.open.lock().is_empty() => IDLE,
-                Ok(()) => LOOK,
+            let interval = match self.poll(shop).await {
+                Ok(()) if self.open.lock().is_empty() => IDLE_POLL_INTERVAL,
+                Ok(()) => POLL_INTERVAL,
                 Err(error) => {
                     tracing::error!(%error, "coins wait to be claimed");
-                    RETRY
+                    RETRY_INTERVAL
                 }
             };
-            // New claims end the pause.
-            _ = timeout(pause, self.new.notified()).await;
+            // A new claim ends the wait.
+            _ = timeout(interval, self.wakeup.notified()).await;
         }
     }
 
-    async fn look(&self, shop: &Shop) -> Result<(), HubClientError> {
-        let open: Vec<Open> = self.open.lock().values().cloned().collect();
+    async fn poll(&self, shop: &Shop) -> Result<(), HubClientError> {
+        let open: Vec<OpenClaim> = self.open.lock().values().cloned().collect();
         if open.is_empty() {
             return Ok(());
         }
         let node = self.node.clone();
         let ids = open.iter().map(|it| it.claim.terms.id()).collect();
-        let (tips, locks) = blocking(move || {
+        let (tips, locks) = run_blocking(move || {
             let tips = node.tips()?;
             Ok((tips, swap::states(&node, ids, tips.finalized.hash)?))
         })
         .await?;
-        let value = |it: &Open| it.claim.terms.value();
-        let mut at_risk: Msat = open.iter().filter(|it| it.is_shown).map(value).sum();
+        let value = |it: &OpenClaim| it.claim.terms.value();
+        let mut at_risk: Msat = open.iter().filter(|it| it.is_revealed).map(value).sum();
         let mut due = Vec::new();
-        for (Open { claim, is_shown, again }, lock) in open.into_iter().zip(locks) {
+        for (OpenClaim { claim, is_revealed, resend_at }, lock) in open.into_iter().zip(locks) {
             let hash = claim.terms.payment_hash();
-            // A claim that comes too late gives the preimage away for nothing. After it is shown, only a final block ends the claim.
-            let now = if is_shown { tips.finalized.timestamp.to() } else { tips.now };
-            match claim.next(lock, now, is_shown, at_risk) {
+            // A late claim reveals the preimage for nothing, so a new claim uses the current time.
+            // After the reveal, only a finalized block ends the claim.
+            let now = if is_revealed { tips.finalized.timestamp.to() } else { tips.now };
+            match claim.next(lock, now, is_revealed, at_risk) {
                 ClaimStep::Wait => {}
-                ClaimStep::Claim if again > Instant::now() || tips.is_paused && !is_shown => {}
+                ClaimStep::Claim
+                    if resend_at > Instant::now() || tips.is_paused && !is_revealed => {}
                 ClaimStep::Claim => {
-                    at_risk = if is_shown { at_risk } else { at_risk.plus(claim.terms.value()) };
-                    due.push((claim, is_shown));
+                    at_risk = if is_revealed { at_risk } else { at_risk.plus(claim.terms.value()) };
+                    due.push((claim, is_revealed));
                 }
                 ClaimStep::Paid => {
                     let (amount, fee) = (claim.terms.value().plus(claim.fee), claim.fee);
+                    // Book before removing the claim. After a crash in between, the second booking
+                    // changes nothing.
                     shop.receive(LightningPayment { payment_hash: hash, amount, fee }).await?;
-                    self.forget(claim.terms.hash).await?;
+                    self.remove(claim.terms.hash).await?;
                 }
-                ClaimStep::Forget => self.forget(claim.terms.hash).await?,
+                ClaimStep::Forget => self.remove(claim.terms.hash).await?,
                 ClaimStep::Lost => {
                     let amount = claim.terms.value();
                     tracing::error!(payment = %hash, %amount, "the chain has not taken a claim in time");
-                    self.forget(claim.terms.hash).await?;
+                    self.remove(claim.terms.hash).await?;
                 }
             }
         }
         self.claim(due).await
     }
 
-    /// Writes claims down, and then sends them.
+    /// Stores claims, and then sends them. In the other order, a crash could leave a received
+    /// payment unbooked.
     async fn claim(&self, due: Vec<(Claim, bool)>) -> Result<(), HubClientError> {
         if due.is_empty() {
             return Ok(());
         }
         let (node, key) = (self.node.clone(), self.key);
-        // Asking for the price of a claim must not show the preimage.
-        if !blocking(move || Ok(swap::can_claim(&node, key.address)?)).await? {
+        // Check the balance without `eth_estimateGas`, which would reveal the preimage.
+        if !run_blocking(move || Ok(swap::can_claim(&node, key.address)?)).await? {
             tracing::warn!(account = %key.address, "the account has no coins to pay for a claim");
-            sleep(RETRY).await;
+            sleep(RETRY_INTERVAL).await;
             return Ok(());
         }
-        let new: Vec<Claim> =
-            due.iter().filter(|(_, is_shown)| !is_shown).map(|(claim, _)| claim.clone()).collect();
+        let new: Vec<Claim> = due
+            .iter()
+            .filter(|(_, is_revealed)| !is_revealed)
+            .map(|(claim, _)| claim.clone())
+            .collect();
         if !new.is_empty() {
             let write = move |transaction: &redb::WriteTransaction| {
                 let mut table = transaction.open_table(CLAIMS)?;
@@ -216,15 +224,15 @@ impl Claims {
         for (claim, _) in due {
             let (node, hash) = (self.node.clone(), claim.terms.hash);
             if let Some(open) = self.open.lock().get_mut(&hash) {
-                (open.is_shown, open.again) = (true, Instant::now() + REPEAT);
+                (open.is_revealed, open.resend_at) = (true, Instant::now() + RESEND_INTERVAL);
             }
             let Claim { terms, preimage, .. } = claim;
-            blocking(move || Ok(swap::send_claim(&node, &key, &terms, preimage.0)?)).await?;
+            run_blocking(move || Ok(swap::send_claim(&node, &key, &terms, preimage.0)?)).await?;
         }
         Ok(())
     }
 
-    async fn forget(&self, hash: B256) -> Result<(), StoreError> {
+    async fn remove(&self, hash: B256) -> Result<(), StoreError> {
         let remove = move |transaction: &redb::WriteTransaction| {
             transaction.open_table(CLAIMS)?.remove(hash.0)?;
             Ok(())
@@ -235,10 +243,10 @@ impl Claims {
     }
 }
 
-/// Runs a question that waits for a node.
-async fn blocking<T: Send + 'static>(
-    question: impl FnOnce() -> Result<T, HubClientError> + Send + 'static,
+/// Runs a blocking call to a node on tokio's blocking pool.
+async fn run_blocking<T: Send + 'static>(
+    call: impl FnOnce() -> Result<T, HubClientError> + Send + 'static,
 ) -> Result<T, HubClientError> {
-    let answer = spawn_blocking(question).await;
+    let answer = spawn_blocking(call).await;
     answer.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
 }

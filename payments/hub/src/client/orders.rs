@@ -1,6 +1,8 @@
-//! Sends the shop's coins: to Lightning invoices by the hub, and to accounts on the chain.
+//! Outgoing payments of the shop: to Lightning invoices through the hub, and directly to accounts
+//! on the chain.
 //!
-//! The shop writes down what it will send before it sends it. So an order is paid at most once.
+//! The shop stores the transaction or the swap before it sends anything. So a restart cannot pay an
+//! order twice.
 
 use std::{
     collections::HashSet,
@@ -28,16 +30,14 @@ use crate::{
     swap::{self, Lock, Terms, in_msat, in_wei},
 };
 
-const NAME: &str = "orders by the hub";
+const TABLE_NAME: &str = "orders by the hub";
 /// How the shop pays its orders.
-const PLANS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
-/// The time between two looks at orders under way.
-const LOOK: Duration = Duration::from_millis(100);
-/// The time between two looks at the shop's coins.
-const BALANCE: Duration = Duration::from_secs(2);
+const PLANS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(TABLE_NAME);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const BALANCE_REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// The time after which a transaction without a block is sent again.
-const REPEAT: Duration = Duration::from_secs(10);
-/// The answer of an older hub to a long lock.
+const RESEND_INTERVAL: Duration = Duration::from_secs(10);
+/// The error with which older hubs reject a longer timelock.
 const ONLY_SHORT_LOCKS: &str = "must be locked for 48 hours";
 
 /// How the shop pays an order.
@@ -53,7 +53,7 @@ enum Plan {
 /// The orders of a shop.
 pub(super) struct Orders {
     store: Store,
-    /// The orders under way.
+    /// The orders in flight.
     open: Mutex<HashSet<sha256::Hash>>,
     balance: Mutex<Balance>,
 }
@@ -68,13 +68,13 @@ impl Orders {
     }
 
     fn plan(&self, id: sha256::Hash) -> Result<Option<Plan>, StoreError> {
-        store::get(&self.store.read()?.open_table(PLANS)?, NAME, id.to_byte_array())
+        store::get(&self.store.read()?.open_table(PLANS)?, TABLE_NAME, id.to_byte_array())
     }
 
     /// Whether another order has this transaction.
-    fn has(&self, transaction: &SignedTransaction) -> Result<bool, StoreError> {
+    fn contains_transaction(&self, transaction: &SignedTransaction) -> Result<bool, StoreError> {
         for entry in self.store.read()?.open_table(PLANS)?.iter()? {
-            if let Ok(Plan::Direct(known)) = store::decode(entry?.1.value(), NAME)
+            if let Ok(Plan::Direct(known)) = store::decode(entry?.1.value(), TABLE_NAME)
                 && known.hash == transaction.hash
             {
                 return Ok(true);
@@ -83,12 +83,12 @@ impl Orders {
         Ok(false)
     }
 
-    /// Writes a plan down, or removes it.
+    /// Stores a plan durably, or removes it.
     fn set(&self, id: sha256::Hash, plan: Option<Plan>) -> Result<(), StoreError> {
         self.store.write_blocking(move |transaction| {
             let mut table = transaction.open_table(PLANS)?;
             match plan {
-                Some(plan) => store::put(&mut table, NAME, id.to_byte_array(), &plan),
+                Some(plan) => store::put(&mut table, TABLE_NAME, id.to_byte_array(), &plan),
                 None => {
                     table.remove(id.to_byte_array())?;
                     Ok(())
@@ -99,22 +99,22 @@ impl Orders {
 }
 
 impl HubClient {
-    /// Reports the ends of orders to `shop`, until the task is cancelled.
+    /// Reports the outcomes of outgoing payments to `shop`, until the task is cancelled.
     pub(super) async fn follow_orders(&self, shop: &Shop) {
-        let (mut sent_at, mut looked_at) = (Instant::now(), None::<Instant>);
+        let (mut sent_at, mut refreshed_at) = (Instant::now(), None::<Instant>);
         loop {
-            if looked_at.is_none_or(|it| it.elapsed() >= BALANCE) {
-                looked_at = Some(Instant::now());
+            if refreshed_at.is_none_or(|it| it.elapsed() >= BALANCE_REFRESH_INTERVAL) {
+                refreshed_at = Some(Instant::now());
                 self.refresh().await;
             }
             let open: Vec<_> = self.inner.orders.open.lock().iter().copied().collect();
-            let is_late = !open.is_empty() && sent_at.elapsed() >= REPEAT;
-            if is_late {
+            let should_resend = !open.is_empty() && sent_at.elapsed() >= RESEND_INTERVAL;
+            if should_resend {
                 sent_at = Instant::now();
             }
             for id in open {
                 let client = self.clone();
-                let attempt = spawn_blocking(move || client.follow(id, is_late)).await;
+                let attempt = spawn_blocking(move || client.poll_order(id, should_resend)).await;
                 match attempt {
                     Ok(Ok(Attempt::Ended(outcome))) => {
                         if let Err(error) = shop.finish(id, outcome).await {
@@ -128,14 +128,14 @@ impl HubClient {
                     Err(panic) => tracing::error!(%panic, order = %id, "a payment waits"),
                 }
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Looks at the shop's coins.
+    /// Updates the cached balance.
     pub async fn refresh(&self) {
         let client = self.clone();
-        let look = move || {
+        let poll = move || {
             let funds = client.inner.node.funds(client.inner.key.address)?;
             let total = in_msat(funds);
             let fee = client.info().map_or(Msat::ZERO, |info| info.fee(total));
@@ -145,7 +145,7 @@ impl HubClient {
             *client.inner.orders.balance.lock() = Balance { total, sendable };
             Ok::<_, ChainNodeError>(())
         };
-        if let Ok(Err(error)) = spawn_blocking(look).await {
+        if let Ok(Err(error)) = spawn_blocking(poll).await {
             tracing::debug!(%error, "the shop's coins are unknown");
         }
     }
@@ -168,10 +168,10 @@ impl HubClient {
             if fee > max_fee {
                 return failed(format!("The chain asks for a fee of {fee}."));
             }
-            let note = |transaction: &SignedTransaction| {
+            let persist = |transaction: &SignedTransaction| {
                 // If the transaction of an equal order was lost, this one gets the same nonce and hash, and
                 // one receipt would end both orders. The other order goes first, and this one starts again.
-                if orders.has(transaction)? {
+                if orders.contains_transaction(transaction)? {
                     node.submit(transaction)?;
                     let message = "an equal payment goes first".to_owned();
                     return Err(HubClientError::Refused(message));
@@ -179,7 +179,7 @@ impl HubClient {
                 orders.set(order.id, Some(Plan::Direct(transaction.clone())))?;
                 Ok::<_, HubClientError>(())
             };
-            let sent = node.send_after(key, to, in_wei(order.amount), Bytes::new(), note);
+            let sent = node.send_after(key, to, in_wei(order.amount), Bytes::new(), persist);
             return match sent {
                 Err(HubClientError::Chain(ChainNodeError::Refused {
                     method: "eth_estimateGas",
@@ -204,18 +204,18 @@ impl HubClient {
             tip: U256::ZERO,
             deadline: deadline(LOCK_S),
         };
-        let mut promise = api::Order { bolt11: order.request.clone(), terms };
-        let mut answer = self.post::<()>("/v1/send", &promise);
+        let mut swap_request = api::Order { bolt11: order.request.clone(), terms };
+        let mut answer = self.post::<()>("/v1/send", &swap_request);
         if matches!(&answer, Err(HubClientError::Refused(it)) if it.contains(ONLY_SHORT_LOCKS)) {
-            promise.terms.deadline = deadline(SHORT_LOCK_S);
-            answer = self.post("/v1/send", &promise);
+            swap_request.terms.deadline = deadline(SHORT_LOCK_S);
+            answer = self.post("/v1/send", &swap_request);
         }
         match answer {
             Err(HubClientError::Refused(problem)) => return failed(problem),
             answer => answer?,
         }
-        orders.set(order.id, Some(Plan::Hub(promise.clone())))?;
-        match swap::send_lock(node, key, &promise.terms) {
+        orders.set(order.id, Some(Plan::Hub(swap_request.clone())))?;
+        match swap::send_lock(node, key, &swap_request.terms) {
             // Nothing was sent.
             Err(ChainNodeError::Refused { method: "eth_estimateGas", message, .. }) => {
                 orders.set(order.id, None)?;
@@ -228,26 +228,27 @@ impl HubClient {
         }
     }
 
-    /// Finds out what has become of an order. If `is_late`, a transaction without a block is sent again.
-    fn follow(&self, id: sha256::Hash, is_late: bool) -> Result<Attempt, HubClientError> {
+    /// Checks the status of an order. With `should_resend`, an unconfirmed transaction is sent again.
+    fn poll_order(&self, id: sha256::Hash, should_resend: bool) -> Result<Attempt, HubClientError> {
         let Inner { node, key, orders, .. } = &*self.inner;
         match orders.plan(id)? {
             None => Ok(Attempt::Pending),
             Some(Plan::Direct(transaction)) => {
-                // The order of these questions matters: the transaction can get into a block in between.
-                let sent = node.transactions_of(key.address, node.settled_tag()?)?;
+                // Read the nonce before the receipt. In the other order, a transaction that is
+                // mined in between would count as replaced, and be paid again.
+                let next_nonce = node.transactions_of(key.address, node.settled_tag()?)?;
                 let Some(receipt) = node.receipt(transaction.hash)? else {
-                    if sent > transaction.nonce {
-                        // Another transaction has its number, so this one is void.
+                    if next_nonce > transaction.nonce {
+                        // Another transaction has used its nonce.
                         let problem = "The payment was not sent. Try again.".to_owned();
                         return Ok(Attempt::Ended(Outcome::Failed { problem }));
                     }
-                    if is_late {
+                    if should_resend {
                         node.submit(&transaction)?;
                     }
                     return Ok(Attempt::Pending);
                 };
-                if sent <= transaction.nonce {
+                if next_nonce <= transaction.nonce {
                     return Ok(Attempt::Pending);
                 }
                 Ok(Attempt::Ended(match receipt.has_succeeded() {
@@ -258,15 +259,19 @@ impl HubClient {
                     false => Outcome::Failed { problem: "The account refuses coins.".to_owned() },
                 }))
             }
-            Some(Plan::Hub(promise)) => self.follow_swap(&promise, is_late),
+            Some(Plan::Hub(swap_request)) => self.poll_swap(&swap_request, should_resend),
         }
     }
 
-    fn follow_swap(&self, promise: &api::Order, is_late: bool) -> Result<Attempt, HubClientError> {
+    fn poll_swap(
+        &self,
+        swap_request: &api::Order,
+        should_resend: bool,
+    ) -> Result<Attempt, HubClientError> {
         let Inner { node, key, .. } = &*self.inner;
-        let terms = &promise.terms;
+        let terms = &swap_request.terms;
         let block = node.newest()?;
-        let is_over = block.timestamp.to::<u64>() >= terms.deadline_s();
+        let has_timed_out = block.timestamp.to::<u64>() >= terms.deadline_s();
         let failed = || {
             let problem = "The payment did not reach the wallet. Try again with a new invoice.";
             Attempt::Ended(Outcome::Failed { problem: problem.to_owned() })
@@ -274,19 +279,19 @@ impl HubClient {
         let lock = swap::states(node, vec![terms.id()], block.hash)?.pop();
         Ok(match lock.unwrap_or(Lock::Unknown) {
             Lock::Claimed(preimage) => {
-                let invoice = promise.bolt11.parse::<Bolt11Invoice>().ok();
+                let invoice = swap_request.bolt11.parse::<Bolt11Invoice>().ok();
                 let amount = invoice.and_then(|it| it.amount_milli_satoshis()).unwrap_or_default();
                 let fee = terms.value().minus(Msat::new(amount));
                 Attempt::Ended(Outcome::Paid { fee, preimage })
             }
             Lock::Refunded => failed(),
-            Lock::Unknown if is_over => failed(),
-            Lock::Locked if is_over && is_late => {
+            Lock::Unknown if has_timed_out => failed(),
+            Lock::Locked if has_timed_out && should_resend => {
                 swap::send_refund(node, key, terms)?;
                 Attempt::Pending
             }
-            Lock::Unknown if is_late => {
-                self.post::<()>("/v1/send", promise)?;
+            Lock::Unknown if should_resend => {
+                self.post::<()>("/v1/send", swap_request)?;
                 swap::send_lock(node, key, terms)?;
                 Attempt::Pending
             }
@@ -343,8 +348,8 @@ impl Wallet for HubClient {
         Box::pin(async move {
             let id = order.id;
             let pay = move || match client.inner.orders.plan(order.id)? {
-                Some(_) => client.follow(order.id, false),
-                // The plan comes first, so nothing was sent.
+                Some(_) => client.poll_order(order.id, false),
+                // The plan is stored before anything is sent, so nothing was sent.
                 None => client.start(&order, max_fee),
             };
             let attempt = spawn_blocking(pay).await;
