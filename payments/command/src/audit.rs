@@ -11,7 +11,7 @@ use warpline_till::{Seal, check_audit_log};
 use crate::{
     block_on,
     client::{call, period, print_file, send},
-    config::Access,
+    config::ApiCredentials,
     folder::check_json,
     serve::with_records,
 };
@@ -88,14 +88,14 @@ impl AuditCommand {
     }
 }
 
-fn check(args: &CheckArgs, access: &Access) -> anyhow::Result<()> {
+fn check(args: &CheckArgs, access: &ApiCredentials) -> anyhow::Result<()> {
     let noted = args.seal.map(|seal| format!("?noted={seal}")).unwrap_or_default();
     let log = call(access, &format!("/stores/till/audit{noted}"), None)?;
     report(log["seal"].as_str().unwrap_or_default().parse()?, args.seal);
     Ok(())
 }
 
-/// Prints the seal `end` of a log that agrees with a `noted` one.
+/// Prints the newest hash `end` of a log that was verified against an earlier hash, `noted`.
 fn report(end: Seal, noted: Option<Seal>) {
     match noted {
         Some(noted) => anstream::println!("The first {} entries are unchanged.", noted.entries),
@@ -106,7 +106,7 @@ fn report(end: Seal, noted: Option<Seal>) {
     anstream::println!("{} entries now, with this seal:\n{end}", end.entries);
 }
 
-fn export(args: &ExportArgs, access: &Access) -> anyhow::Result<()> {
+fn export(args: &ExportArgs, access: &ApiCredentials) -> anyhow::Result<()> {
     let mut query = period(args.since, args.until)?;
     if let Some(about) = &args.about {
         query.append_pair("about", about);
@@ -114,8 +114,8 @@ fn export(args: &ExportArgs, access: &Access) -> anyhow::Result<()> {
     let path = format!("/stores/till/audit.{}?{}", args.format, query.finish());
     let file = send(access, "GET", &path, None, None)?;
     // A table always has a line with the names of its columns, and the other format has two seals.
-    let empty = if args.format == "csv" { 1 } else { 2 };
-    if file.lines().count() <= empty {
+    let overhead_lines = if args.format == "csv" { 1 } else { 2 };
+    if file.lines().count() <= overhead_lines {
         anstream::eprintln!("No entry fits, so the file is empty.");
     }
     print_file(&file)

@@ -20,13 +20,13 @@ use warpline_till::{Clock, store};
 use zip::{CompressionMethod, ZipArchive, ZipWriter, write::SimpleFileOptions};
 
 use crate::{
+    admin::{self, AdminRequest, BACKUP_TEMP_PREFIX},
     config::Settings,
-    errands::{self, COPY, Errand},
-    folder::{API, NEW_WORDS, WORDS},
+    folder::{API_FILE, SEED_PHRASE_FILE, UNUSED_SEED_FILE},
 };
 
-const ABOUT: &str = "backup.json";
-const RECORDS: &str = "records.redb";
+const MANIFEST_FILE: &str = "backup.json";
+const RECORDS_FILE: &str = "records.redb";
 const VERSION: u32 = 1;
 
 /// The arguments of `till backup`.
@@ -40,9 +40,9 @@ pub(crate) struct BackupArgs {
     directory: PathBuf,
 }
 
-/// The content of [`ABOUT`].
+/// The content of [`MANIFEST_FILE`].
 #[derive(Serialize, Deserialize)]
-struct About {
+struct Manifest {
     version: u32,
     /// The time of the backup in Unix seconds.
     time: u64,
@@ -63,23 +63,26 @@ pub(crate) async fn run(args: BackupArgs) -> anyhow::Result<()> {
         !file.exists() || is_backup(file),
         "{shown} exists, and is no backup: choose another name"
     );
-    let about = About { version: VERSION, time: Clock::system().now() };
-    // Temporary files are private.
-    let records = Builder::new().prefix(COPY).tempfile_in(directory)?;
+    let manifest = Manifest { version: VERSION, time: Clock::system().now() };
+    // Only the owner can read a temporary file, which matters because it contains secrets.
+    let records = Builder::new().prefix(BACKUP_TEMP_PREFIX).tempfile_in(directory)?;
     let name = records.path().file_name().unwrap_or_default().to_string_lossy().into_owned();
-    errands::with_records(directory, Errand::Copy(name)).await?;
+    admin::with_records(directory, AdminRequest::Copy(name)).await?;
     let write = || {
-        let mut new = Builder::new().prefix(COPY).tempfile_in(&folder)?;
-        pack(new.as_file_mut(), &about, records.path(), directory)?;
+        let mut new = Builder::new().prefix(BACKUP_TEMP_PREFIX).tempfile_in(&folder)?;
+        pack(new.as_file_mut(), &manifest, records.path(), directory)?;
+        // Fsync before the rename. Otherwise, a power failure could replace a good backup by an
+        // empty file.
         new.as_file().sync_all()?;
         new.persist(file)?;
         sync_folder(&folder)?;
         anyhow::Ok(())
     };
     write().with_context(|| format!("cannot write {shown}"))?;
-    // The note belongs to the replaced backup. If it stays, a restore skips more addresses.
-    let _ = fs::remove_file(restore::note_of(file));
-    if let Err(error) = errands::with_records(directory, Errand::BackedUp).await {
+    // The marker belongs to the replaced backup. A leftover one only makes a restore skip more
+    // addresses.
+    let _ = fs::remove_file(restore::restore_marker_path(file));
+    if let Err(error) = admin::with_records(directory, AdminRequest::BackedUp).await {
         anstream::eprintln!("warning: the back office will not know of this backup: {error:#}");
     }
     anstream::println!("The backup is in {shown}. Keep it private: it contains the seed phrase.");
@@ -88,30 +91,41 @@ pub(crate) async fn run(args: BackupArgs) -> anyhow::Result<()> {
 
 fn is_backup(path: &Path) -> bool {
     let archive = File::open(path).ok().and_then(|file| ZipArchive::new(file).ok());
-    archive.is_some_and(|it| it.index_for_name(ABOUT).is_some())
+    archive.is_some_and(|it| it.index_for_name(MANIFEST_FILE).is_some())
 }
 
 /// Whether a file of the shop's folder belongs into a backup.
-fn is_kept(name: &str) -> bool {
+fn belongs_in_backup(name: &str) -> bool {
     let is_database = name.starts_with(store::FILE) || name.starts_with("till.age");
     let is_plain = !name.is_empty() && !name.starts_with('.') && !name.contains(['/', '\\', ':']);
     let is_log = Path::new(name).extension().is_some_and(|it| it == "log");
-    is_plain && !is_database && !is_log && ![API, NEW_WORDS, ABOUT, RECORDS].contains(&name)
+    is_plain
+        && !is_database
+        && !is_log
+        && ![API_FILE, UNUSED_SEED_FILE, MANIFEST_FILE, RECORDS_FILE].contains(&name)
 }
 
-fn pack(to: &mut File, about: &About, records: &Path, directory: &Path) -> anyhow::Result<()> {
+fn pack(
+    to: &mut File,
+    manifest: &Manifest,
+    records: &Path,
+    directory: &Path,
+) -> anyhow::Result<()> {
     let options = SimpleFileOptions::default().compression_method(CompressionMethod::Stored);
     let options = options.large_file(true).unix_permissions(0o600);
     let mut zip = ZipWriter::new(io::BufWriter::new(to));
-    zip.start_file(ABOUT, options)?;
-    serde_json::to_writer(&mut zip, about)?;
-    zip.start_file(RECORDS, options)?;
+    zip.start_file(MANIFEST_FILE, options)?;
+    serde_json::to_writer(&mut zip, manifest)?;
+    zip.start_file(RECORDS_FILE, options)?;
     io::copy(&mut File::open(records)?, &mut zip)?;
-    ensure!(directory.join(WORDS).is_file(), "the shop's folder has no file `{WORDS}`");
-    // The merchant's policy and its lists are in the folder, too.
+    ensure!(
+        directory.join(SEED_PHRASE_FILE).is_file(),
+        "the shop's folder has no file `{SEED_PHRASE_FILE}`"
+    );
+    // Include unknown files, such as the merchant's AML policy and its lists.
     for entry in fs::read_dir(directory)? {
         let (path, name) = entry.map(|it| (it.path(), it.file_name()))?;
-        let Some(name) = name.to_str().filter(|name| is_kept(name)) else { continue };
+        let Some(name) = name.to_str().filter(|name| belongs_in_backup(name)) else { continue };
         if path.is_dir() {
             anstream::eprintln!("warning: the backup lacks the folder {}", path.display());
         }

@@ -17,10 +17,10 @@ use warpline_bank::{
 };
 use warpline_limits::FileLimit;
 
-use self::terminal::{plain, warn};
+use self::terminal::{sanitize, warn};
 use crate::{
     client::{print_file, send},
-    config::Access,
+    config::ApiCredentials,
 };
 
 /// What to do with payments to bank accounts.
@@ -109,10 +109,10 @@ impl PaymentArgs {
             ListError::Row { problem: RowError::Currency { .. }, .. } => {
                 anyhow!(
                     "{}. Make one list for each currency, and name it with --currency",
-                    plain(&error)
+                    sanitize(&error)
                 )
             }
-            _ => anyhow!(plain(&error)),
+            _ => anyhow!(sanitize(&error)),
         });
         let list = list.with_context(name)?;
         for column in &list.unused_columns {
@@ -147,7 +147,7 @@ pub(crate) fn run(command: &BankCommand) -> anyhow::Result<()> {
     match command {
         BankCommand::Pay { payments, again, iban, name, bic, on, address } => {
             let Some(list) = payments.list()? else {
-                let access = Access::read(&payments.directory)?;
+                let access = ApiCredentials::read(&payments.directory)?;
                 let mut query = form_urlencoded::Serializer::new(String::new());
                 query.append_pair("currency", payments.currency.as_deref().unwrap_or_default());
                 query.append_pair("again", again.as_deref().unwrap_or_default());
@@ -157,7 +157,10 @@ pub(crate) fn run(command: &BankCommand) -> anyhow::Result<()> {
             let iban = iban.as_deref().context("--iban: which account pays?")?;
             let name = name.as_deref().context("--name: what is the name of your account?")?;
             let from = BankAccount::new(name, iban, bic.as_deref())?;
-            let from = address.read()?.into_iter().fold(from, BankAccount::with_address);
+            let from = match address.read()? {
+                Some(address) => from.with_address(address),
+                None => from,
+            };
             print_order(&list, &from, *on)
         }
         BankCommand::Check { payments, statements } => match payments.list()? {
@@ -166,7 +169,7 @@ pub(crate) fn run(command: &BankCommand) -> anyhow::Result<()> {
                 if payments.currency.is_some() {
                     warn("--currency is for lists. The shop checks the payouts of all partners");
                 }
-                payouts::check(&Access::read(&payments.directory)?, statements)
+                payouts::check(&ApiCredentials::read(&payments.directory)?, statements)
             }
         },
     }
@@ -189,7 +192,8 @@ fn print_order(list: &BankTransfers, from: &BankAccount, on: Option<Date>) -> an
             "--on {on} is in the past: the bank can refuse the order, or pay it at once. Check the date"
         ));
     }
-    // Without a date, the order of tomorrow is the same one, so that the bank finds the repetition.
+    // Without `--on`, the message id does not depend on the day. So the bank detects a duplicate
+    // that is sent later.
     let (id, on) = (list.order_id(from, on), on.unwrap_or(today));
     let mut order = Vec::new();
     list.write_as(&id, from, Timestamp::now(), on, &mut order)?;

@@ -6,25 +6,25 @@ use tokio::task::spawn_blocking;
 use warpline_lightning::{LightningNode, ldk_node::NodeError};
 use warpline_till::Sources;
 
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Public servers allow only some hundred requests in an hour.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Asks for the height, less often the longer it stays the same.
-pub(crate) struct Blocks {
+/// Polls the block height, less often the longer it stays the same.
+pub(crate) struct TipPoller {
     sources: Sources,
     height: Option<u32>,
     changed_at: Instant,
     next: Instant,
 }
 
-impl Blocks {
+impl TipPoller {
     pub(crate) fn new(sources: Sources) -> Self {
         Self { sources, height: None, changed_at: Instant::now(), next: Instant::now() }
     }
 
     /// The height, if it has changed since the last call. A failure goes to the log.
-    pub(crate) async fn news(&mut self) -> anyhow::Result<Option<u32>> {
+    pub(crate) async fn poll(&mut self) -> anyhow::Result<Option<u32>> {
         if Instant::now() < self.next {
             return Ok(None);
         }
@@ -35,14 +35,14 @@ impl Blocks {
         if new.is_some() {
             (self.height, self.changed_at) = (new, Instant::now());
         }
-        self.next =
-            Instant::now() + (self.changed_at.elapsed() / 4).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+        self.next = Instant::now()
+            + (self.changed_at.elapsed() / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         Ok(new)
     }
 
-    /// Reports the height again after a pause, because the work for this block has failed.
-    pub(crate) fn repeat(&mut self) {
-        (self.height, self.next) = (None, Instant::now() + 10 * FIRST_PAUSE);
+    /// Makes a later poll return the current height again, so that the caller retries its work.
+    pub(crate) fn retry_later(&mut self) {
+        (self.height, self.next) = (None, Instant::now() + 10 * MIN_POLL_INTERVAL);
     }
 }
 

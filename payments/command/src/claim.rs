@@ -1,6 +1,6 @@
 //! `till claim`: claims vouchers from a shop's database, or from a copy of its file with claims.
 //!
-//! A running shop has its database for itself, so it claims on the command's behalf.
+//! A running shop locks its database, so it claims on the command's behalf.
 
 use std::{
     path::{Path, PathBuf},
@@ -28,14 +28,14 @@ use warpline_till::{
 use warpline_voucher::{Chain, Claimed, Claims, Vouchers};
 
 use crate::{
-    client::{Refusal, call},
-    config::{Access, write_secret},
-    folder::{CLAIMS, WORDS, check_versions},
+    client::{ApiError, call},
+    config::{ApiCredentials, write_secret},
+    folder::{CLAIMS_FILE, SEED_PHRASE_FILE, check_versions},
     vouchers::{self, connect, show_funds},
 };
 
-/// The time between two looks for payers who want to withdraw.
-const LOOK: Duration = Duration::from_secs(60);
+/// How often `--watch` checks for pending withdrawals.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const ROUTE: &str = "/commands/claim";
 
 /// The arguments of `till claim`.
@@ -59,8 +59,8 @@ pub(crate) async fn run(args: ClaimArgs) -> anyhow::Result<()> {
     Claims::check_version(&args.claims)?;
     check_versions(directory)?;
     let is_shop = directory.join(store::FILE).exists();
-    if (args.watch || !is_shop) && !directory.join(WORDS).exists() {
-        write_secret(&directory.join(WORDS), &Mnemonic::generate(12)?.to_string())?;
+    if (args.watch || !is_shop) && !directory.join(SEED_PHRASE_FILE).exists() {
+        write_secret(&directory.join(SEED_PHRASE_FILE), &Mnemonic::generate(12)?.to_string())?;
     }
     let chain = connect(ChainNode::new(&args.chain), directory).await.context("--chain")?;
     show_funds(chain.clone()).await?;
@@ -69,11 +69,11 @@ pub(crate) async fn run(args: ClaimArgs) -> anyhow::Result<()> {
             if let Err(error) = claim_file(&args, &chain).await {
                 tracing::error!("{error:#}. This is tried again");
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     if is_shop
-        && args.claims.ends_with(CLAIMS)
+        && args.claims.ends_with(CLAIMS_FILE)
         && let Some(claimed) = claim_shop(&args, directory, &chain).await?
     {
         show(&claimed);
@@ -106,17 +106,19 @@ async fn claim_file(args: &ClaimArgs, chain: &Chain) -> anyhow::Result<usize> {
     Ok(receipts.len())
 }
 
-/// Returns `None` if the database is out of reach. The file can still save most vouchers then.
+/// Returns `None` if the database is unavailable. The caller then falls back to the file.
 async fn claim_shop(
     args: &ClaimArgs,
     directory: &Path,
     chain: &Chain,
 ) -> anyhow::Result<Option<Claimed>> {
-    let problem = if let Some(access) = Access::read(directory).ok().filter(Access::answers) {
+    let problem = if let Some(access) =
+        ApiCredentials::read(directory).ok().filter(ApiCredentials::is_reachable)
+    {
         let url = json!(args.chain);
         match spawn_blocking(move || call(&access, ROUTE, Some(&url))).await? {
             Err(error)
-                if error.downcast_ref::<Refusal>().is_some_and(|it| it.code == "not-found") =>
+                if error.downcast_ref::<ApiError>().is_some_and(|it| it.code == "not-found") =>
             {
                 "the running shop is an older release".to_owned()
             }
@@ -131,7 +133,7 @@ async fn claim_shop(
             Err(error) => error.to_string(),
         }
     };
-    anstream::eprintln!("warning: claiming only the vouchers in {CLAIMS}: {problem}");
+    anstream::eprintln!("warning: claiming only the vouchers in {CLAIMS_FILE}: {problem}");
     Ok(None)
 }
 
@@ -157,22 +159,24 @@ pub(crate) fn show(claimed: &Claimed) {
 }
 
 /// The running shop's side of the command.
-pub(crate) struct Claimer {
+pub(crate) struct ClaimHandler {
     pub(crate) directory: PathBuf,
     pub(crate) store: Store,
     pub(crate) node: Option<ChainNode>,
-    /// The vouchers of the gate, if it runs. Nothing else may write them then.
+    /// The vouchers of the running paywall, which must be their only writer.
     pub(crate) gate: Option<Vouchers>,
 }
 
-impl Claimer {
-    /// The route of the command. Only the key in `access` opens it, because the caller chooses the node.
-    pub(crate) fn route(self, access: &Access) -> Router {
-        let (claimer, login) =
+impl ClaimHandler {
+    /// Only the CLI's own key may call this route, because the caller chooses the URL that the shop
+    /// connects to.
+    pub(crate) fn route(self, access: &ApiCredentials) -> Router {
+        let (claimer, authorization_hash) =
             (Arc::new(self), sha256::Hash::hash(format!("token {}", access.key).as_bytes()));
         let answer = move |headers: HeaderMap, body: String| async move {
             let refusal = |status, message: &str| (status, Json(json!({ "message": message })));
-            if headers.get(AUTHORIZATION).map(|it| sha256::Hash::hash(it.as_bytes())) != Some(login)
+            if headers.get(AUTHORIZATION).map(|it| sha256::Hash::hash(it.as_bytes()))
+                != Some(authorization_hash)
             {
                 return Err(refusal(StatusCode::FORBIDDEN, "only `till claim` can claim vouchers"));
             }

@@ -17,13 +17,13 @@ use warpline_http::{Client, Failure, Header, Request, Settings};
 use warpline_money::{Price, Unit};
 use warpline_till::Links;
 
-use crate::{config::Access, old_folder};
+use crate::{config::ApiCredentials, legacy_input};
 
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a command waits for the Lightning node.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LIGHTNING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a command waits for an answer of the shop, which can contain all its books.
-const DEADLINE: Duration = Duration::from_secs(600);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The arguments of `till invoice`.
 #[derive(Args, Debug)]
@@ -40,8 +40,8 @@ pub struct InvoiceArgs {
 }
 
 pub(crate) fn invoice(args: &InvoiceArgs) -> anyhow::Result<()> {
-    let price = old_folder::price(&args.price.join(" "), &args.directory)?;
-    let access = Access::read(&args.directory)?;
+    let price = legacy_input::price(&args.price.join(" "), &args.directory)?;
+    let access = ApiCredentials::read(&args.directory)?;
     let body = json!({
         "amount": price.amount().to_string(),
         "currency": price.unit().code(),
@@ -50,9 +50,10 @@ pub(crate) fn invoice(args: &InvoiceArgs) -> anyhow::Result<()> {
     let invoice = call(&access, "/stores/till/invoices", Some(&body))?;
     let link = invoice["checkoutLink"].as_str().unwrap_or_default();
     let id = invoice["id"].as_str().unwrap_or_default();
-    if let Some(payment) = payment_link(&access, &format!("/stores/till/invoices/{id}"), PATIENCE)?
+    if let Some(payment) =
+        payment_link(&access, &format!("/stores/till/invoices/{id}"), LIGHTNING_TIMEOUT)?
     {
-        show_code(&payment);
+        print_qr_code(&payment);
     }
     anstream::println!("{price}  {link}");
     Ok(())
@@ -61,12 +62,12 @@ pub(crate) fn invoice(args: &InvoiceArgs) -> anyhow::Result<()> {
 /// The link with which a wallet pays the invoice at `path`. A Lightning node that has just started
 /// needs some seconds to make its part of the link.
 pub(crate) fn payment_link(
-    access: &Access,
+    access: &ApiCredentials,
     path: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> anyhow::Result<Option<String>> {
-    let ways = call(access, "/stores/till/payment-methods", None)?;
-    let ways = ways.as_array().map_or(0, Vec::len);
+    let enabled = call(access, "/stores/till/payment-methods", None)?;
+    let method_count = enabled.as_array().map_or(0, Vec::len);
     let start = Instant::now();
     loop {
         let methods = call(access, &format!("{path}/payment-methods"), None)?;
@@ -85,16 +86,16 @@ pub(crate) fn payment_link(
                 .filter_map(|method| method["paymentLink"].as_str().map(str::to_owned))
                 .collect(),
         };
-        let is_complete = links.lightning.is_some() || (ways == 1 && links.any().is_some());
-        if is_complete || start.elapsed() >= patience {
+        let is_complete = links.lightning.is_some() || (method_count == 1 && links.any().is_some());
+        if is_complete || start.elapsed() >= timeout {
             return Ok(links.any());
         }
-        sleep(LOOK);
+        sleep(POLL_INTERVAL);
     }
 }
 
 /// Prints a QR code.
-pub(crate) fn show_code(text: &str) {
+pub(crate) fn print_qr_code(text: &str) {
     if let Ok(code) = QrCode::with_error_correction_level(text, EcLevel::L) {
         // Terminals are dark, and scanners need dark dots on a light ground.
         let mut picture = code.render::<Dense1x2>();
@@ -151,7 +152,7 @@ pub struct KeyArgs {
     pub(crate) directory: PathBuf,
 }
 
-pub(crate) fn key(args: &KeyArgs, access: &Access) -> anyhow::Result<()> {
+pub(crate) fn key(args: &KeyArgs, access: &ApiCredentials) -> anyhow::Result<()> {
     match (&args.label, args.set_generation) {
         (None, _) => list_keys(&args.directory, access),
         (Some(name), Some(generation)) => set_generation(name, generation, access),
@@ -168,7 +169,7 @@ pub(crate) fn warn_of_unknown_origin(id: &str, label: &str, directory: &Path) {
     );
 }
 
-fn list_keys(directory: &Path, access: &Access) -> anyhow::Result<()> {
+fn list_keys(directory: &Path, access: &ApiCredentials) -> anyhow::Result<()> {
     let newest = &call(access, "/api-keys/current", None)?["generation"];
     for key in call(access, "/api-keys", None)?.as_array().into_iter().flatten() {
         let allows = key["allows"].as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -187,7 +188,7 @@ fn list_keys(directory: &Path, access: &Access) -> anyhow::Result<()> {
 }
 
 /// The path and the label of the key with this name or identifier.
-fn find_key(name: &str, access: &Access) -> anyhow::Result<(String, Value)> {
+fn find_key(name: &str, access: &ApiCredentials) -> anyhow::Result<(String, Value)> {
     let keys = call(access, "/api-keys", None)?;
     let is_named = |key: &&Value| key["label"] == name || key["id"] == name;
     let mut named = keys.as_array().into_iter().flatten().filter(is_named);
@@ -205,21 +206,21 @@ fn find_key(name: &str, access: &Access) -> anyhow::Result<(String, Value)> {
     Ok((path, key["label"].clone()))
 }
 
-fn revoke_key(name: &str, access: &Access) -> anyhow::Result<()> {
+fn revoke_key(name: &str, access: &ApiCredentials) -> anyhow::Result<()> {
     let (path, label) = find_key(name, access)?;
     send(access, "DELETE", &path, None, None)?;
     anstream::println!("The key {label} is revoked.");
     Ok(())
 }
 
-fn set_generation(name: &str, generation: u32, access: &Access) -> anyhow::Result<()> {
+fn set_generation(name: &str, generation: u32, access: &ApiCredentials) -> anyhow::Result<()> {
     let (path, label) = find_key(name, access)?;
     send(access, "PUT", &path, Some(&json!({ "generation": generation })), None)?;
     anstream::println!("The key {label} has API generation {generation}.");
     Ok(())
 }
 
-fn make_key(args: &KeyArgs, access: &Access) -> anyhow::Result<()> {
+fn make_key(args: &KeyArgs, access: &ApiCredentials) -> anyhow::Result<()> {
     let body = json!({
         "label": args.label,
         "permissions": args.allow,
@@ -281,14 +282,14 @@ pub struct BooksArgs {
     pub(crate) directory: PathBuf,
 }
 
-pub(crate) fn books(args: &BooksArgs, access: &Access) -> anyhow::Result<()> {
+pub(crate) fn books(args: &BooksArgs, access: &ApiCredentials) -> anyhow::Result<()> {
     let mut query = period(args.since, args.until)?;
     if let Some(currency) = &args.currency {
         query.append_pair("currency", currency);
     }
     if let Some((rate, currency)) = args.rate.as_ref().zip(args.currency.as_ref()) {
         let read = read_rate(rate, currency).map(Price::amount);
-        let rate = read.or_else(|refusal| old_folder::amount(rate, &args.directory, refusal))?;
+        let rate = read.or_else(|error| legacy_input::amount(rate, &args.directory, error))?;
         query.append_pair("rate", &rate.to_string());
     }
     if let Some(token) = args.token {
@@ -321,7 +322,7 @@ fn read_rate(text: &str, currency: &str) -> anyhow::Result<Price> {
     Ok(rate)
 }
 
-/// The query for a period, whose last day belongs to it.
+/// The query parameters for a range of days, inclusive.
 pub(crate) fn period(
     since: Option<Date>,
     until: Option<Date>,
@@ -341,10 +342,10 @@ pub(crate) fn period(
     Ok(query)
 }
 
-/// The shop refuses a request.
+/// An error response of the shop's API.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct Refusal {
+pub(crate) struct ApiError {
     pub(crate) code: String,
     message: String,
 }
@@ -352,62 +353,66 @@ pub(crate) struct Refusal {
 /// No shop answers, perhaps because it has just stopped.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the shop does not answer: start it with `till serve`")]
-pub(crate) struct NoAnswer;
+pub(crate) struct ShopUnreachable;
 
 /// Sends a request to the running shop: a POST if there is a `body`.
-pub(crate) fn call(access: &Access, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
+pub(crate) fn call(
+    access: &ApiCredentials,
+    path: &str,
+    body: Option<&Value>,
+) -> anyhow::Result<Value> {
     let method = if body.is_some() { "POST" } else { "GET" };
     request(access, method, path, body, None)
 }
 
-/// Sends a request. The shop carries it out only once for each key in `once`.
+/// Sends a request. The shop executes it at most once for each `idempotency_key`.
 pub(crate) fn request(
-    access: &Access,
+    access: &ApiCredentials,
     method: &str,
     path: &str,
     body: Option<&Value>,
-    once: Option<&str>,
+    idempotency_key: Option<&str>,
 ) -> anyhow::Result<Value> {
-    Ok(serde_json::from_str(&send(access, method, path, body, once)?)?)
+    Ok(serde_json::from_str(&send(access, method, path, body, idempotency_key)?)?)
 }
 
 /// Sends a file to the running shop.
-pub(crate) fn post_file(access: &Access, path: &str, file: &[u8]) -> anyhow::Result<Value> {
+pub(crate) fn post_file(access: &ApiCredentials, path: &str, file: &[u8]) -> anyhow::Result<Value> {
     Ok(serde_json::from_str(&send_bytes(access, "POST", path, file.to_vec(), None)?)?)
 }
 
 /// Sends a request, and returns the text of the answer.
 pub(crate) fn send(
-    access: &Access,
+    access: &ApiCredentials,
     method: &str,
     path: &str,
     body: Option<&Value>,
-    once: Option<&str>,
+    idempotency_key: Option<&str>,
 ) -> anyhow::Result<String> {
     let body = body.map(Value::to_string).unwrap_or_default();
-    send_bytes(access, method, path, body.into_bytes(), once)
+    send_bytes(access, method, path, body.into_bytes(), idempotency_key)
 }
 
 fn send_bytes(
-    access: &Access,
+    access: &ApiCredentials,
     method: &str,
     path: &str,
     body: Vec<u8>,
-    once: Option<&str>,
+    idempotency_key: Option<&str>,
 ) -> anyhow::Result<String> {
-    let client = Client::new(Settings { max_bytes: u64::MAX, ..Settings::within(DEADLINE) });
+    let client = Client::new(Settings { max_bytes: u64::MAX, ..Settings::within(REQUEST_TIMEOUT) });
     let mut request = Request::new(method, &access.url)
         .path(&format!("/api/v1{path}"))
         .header(Header::new("authorization", &format!("token {}", access.key)))
         .body(body);
-    if let Some(once) = once {
-        request = request.header(Header::new("idempotency-key", once));
+    if let Some(idempotency_key) = idempotency_key {
+        request = request.header(Header::new("idempotency-key", idempotency_key));
     }
     let answer = client.send(&request).map_err(|error| match error.failure {
         Failure::Url | Failure::Header => {
             anyhow!("an argument has characters that HTTP does not allow")
         }
-        _ => anyhow!(error).context(NoAnswer),
+        _ => anyhow!(error).context(ShopUnreachable),
     })?;
     if answer.is_success() {
         return Ok(String::from_utf8(answer.body)?);
@@ -415,7 +420,7 @@ fn send_bytes(
     let answer: Value = serde_json::from_slice(&answer.body)
         .map_err(|_| anyhow!("the shop answers with {}", answer.refusal(&request)))?;
     let message = answer["message"].as_str().or_else(|| answer[0]["message"].as_str());
-    Err(Refusal {
+    Err(ApiError {
         code: answer["code"].as_str().unwrap_or_default().to_owned(),
         message: message.unwrap_or("the shop refuses the request").to_owned(),
     }

@@ -6,7 +6,7 @@
 //! till.redb   invoices, payments and channels
 //! api.json    how other commands reach the running shop
 //! claims.json signed claims of vouchers, for other machines
-//! send-*.json a payment whose end `till send` has not reported yet
+//! send-*.json a payment whose result `till send` has not reported yet
 //! ```
 
 mod lightning;
@@ -38,9 +38,9 @@ use warpline_till::{IssuedMoney, Partner, RemittanceConfig};
 pub(crate) use self::{
     lightning::{LightningSettings, provider},
     rates::SourceSettings,
-    sources::{NodeSettings, Server, Urls},
+    sources::{NodeSettings, OneOrMany, Server},
 };
-use crate::folder::{API, API_VERSION, SETTINGS, WORDS, check_versions};
+use crate::folder::{API_FILE, API_VERSION, SEED_PHRASE_FILE, SETTINGS_FILE, check_versions};
 
 /// The settings of a shop.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -63,12 +63,12 @@ pub(crate) struct Settings {
     /// The file with the string of Nostr Wallet Connect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lightning_wallet: Option<String>,
-    /// Esplora servers that tell about the bitcoin network, if there is no `node`.
+    /// The Esplora servers to use if there is no `node`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) esplora: Option<Urls>,
+    pub(crate) esplora: Option<OneOrMany>,
     /// Electrum servers for the same purpose.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) electrum: Option<Urls>,
+    pub(crate) electrum: Option<OneOrMany>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<NodeSettings>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -86,7 +86,7 @@ pub(crate) struct Settings {
     pub(crate) rates: Vec<SourceSettings>,
 }
 
-/// How the shop sends the money of customers on.
+/// The fees and the payout partners for remittances.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RemittanceSettings {
@@ -133,14 +133,17 @@ struct AddressSettings {
 impl RemittanceSettings {
     pub(crate) fn read(&self) -> anyhow::Result<RemittanceConfig> {
         let margin = Margin::new(self.fee.try_into()?, self.spread.try_into()?);
-        let context = || format!("{SETTINGS}: [remittance]");
+        let context = || format!("{SETTINGS_FILE}: [remittance]");
         let partner = |it: &PartnerSettings| {
             let account = BankAccount::new(&it.name, &it.account, it.bic.as_deref());
             let AddressSettings { street, building, postcode, town, country } =
                 it.address.clone().unwrap_or_default();
             let address = PostalAddress::from_parts(&street, &building, &postcode, &town, &country);
-            let address = address.with_context(context)?.into_iter();
-            let account = address.fold(account.with_context(context)?, BankAccount::with_address);
+            let address = address.with_context(context)?;
+            let mut account = account.with_context(context)?;
+            if let Some(address) = address {
+                account = account.with_address(address);
+            }
             ensure!(it.fee >= 0.0, "{}: a fee cannot be negative", context());
             let fee = it.fee.try_into()?;
             let max = it.max.map(Decimal::try_from).transpose()?;
@@ -158,19 +161,19 @@ impl RemittanceSettings {
     }
 }
 
-/// What decides about payments before they leave.
+/// The AML screening of outgoing payments.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PolicySettings {
     /// A command, or an address that starts with `http://` or `https://`.
     pub(crate) ask: String,
     /// After this time, the shop holds the payment.
-    #[serde(default = "PolicySettings::usual_limit_s")]
+    #[serde(default = "PolicySettings::default_time_limit_s")]
     pub(crate) time_limit_s: u64,
 }
 
 impl PolicySettings {
-    const fn usual_limit_s() -> u64 {
+    const fn default_time_limit_s() -> u64 {
         10
     }
 }
@@ -181,27 +184,27 @@ impl PolicySettings {
 pub(crate) struct ChainSettings {
     /// The JSON-RPC of a node.
     pub(crate) node: String,
-    /// The number of the chain.
+    /// The chain id.
     pub(crate) id: u64,
     /// Whether the coins of the chain are bitcoin, and the shop takes them.
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     pub(crate) coins: bool,
     /// The highest fee that the peg's operators can take from a withdrawal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_withdrawal_fee_sat: Option<u64>,
-    /// What the shop spends in a day on the fees of its payers.
+    /// The daily budget for sponsoring the gas of payers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) daily_fee_budget_sat: Option<u32>,
-    /// The issued money that the shop takes.
+    /// The stablecoins that the shop takes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) tokens: Vec<TokenSettings>,
 }
 
-const fn yes() -> bool {
+const fn default_true() -> bool {
     true
 }
 
-/// Issued money on the chain.
+/// A stablecoin on the chain.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TokenSettings {
@@ -230,13 +233,13 @@ impl ChainSettings {
             let node = warpline_http::shown(node);
             ensure!(
                 id == *expected,
-                "{SETTINGS}: [chain] has `id = {expected}`, but {node} has the chain {id}"
+                "{SETTINGS_FILE}: [chain] has `id = {expected}`, but {node} has the chain {id}"
             );
         }
         Ok(())
     }
 
-    /// The issued money that the shop takes.
+    /// The stablecoins that the shop takes.
     pub(crate) fn issued(&self) -> Vec<IssuedMoney> {
         let money = |&TokenSettings { address, currency, receiver, .. }: &TokenSettings| {
             IssuedMoney { token: address, chain_id: self.id, currency, receiver }
@@ -278,7 +281,7 @@ impl Settings {
 
     pub(crate) fn read(directory: &Path) -> anyhow::Result<Self> {
         check_versions(directory)?;
-        let path = directory.join(SETTINGS);
+        let path = directory.join(SETTINGS_FILE);
         let text = match FileLimit::CONFIG.read_text(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 bail!(
@@ -288,39 +291,40 @@ impl Settings {
             }
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        wallet::refuse_pasted(&text)?;
+        wallet::reject_inline_connection(&text)?;
         let settings: Self = warpline_limits::parse_toml(&text)
             .with_context(|| format!("cannot read {}", path.display()))?;
-        if settings.is_of_420feae() {
-            // That release trusted only this list, so the shop's system may lack an authority that it needs.
+        if settings.is_legacy_shop() {
+            // That release trusted only Mozilla's root certificates, so the system's store may lack
+            // one that the shop needs.
             warpline_http::also_trust_mozilla();
         }
         Ok(settings)
     }
 
     /// Whether release 420feae has set up the shop. Each later `till init` writes the version.
-    pub(crate) const fn is_of_420feae(&self) -> bool {
+    pub(crate) const fn is_legacy_shop(&self) -> bool {
         self.version.is_none()
     }
 
     /// The node of the chain whose coins the shop takes.
     pub(crate) fn chain(&self) -> anyhow::Result<ChainNode> {
         let chain = self.chain.as_ref();
-        let chain = chain.with_context(|| format!("{SETTINGS}: add [chain] with `node`"))?;
+        let chain = chain.with_context(|| format!("{SETTINGS_FILE}: add [chain] with `node`"))?;
         Ok(ChainNode::new(&chain.node))
     }
 }
 
 /// How other commands reach the running shop.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Access {
+pub(crate) struct ApiCredentials {
     pub(crate) url: String,
     pub(crate) key: String,
 }
 
-impl Access {
+impl ApiCredentials {
     pub(crate) fn write(&self, directory: &Path) -> anyhow::Result<()> {
-        let path = directory.join(API);
+        let path = directory.join(API_FILE);
         // The file of the last run has another key.
         let _ = fs::remove_file(&path);
         let mut file = serde_json::to_value(self)?;
@@ -330,21 +334,21 @@ impl Access {
 
     pub(crate) fn read(directory: &Path) -> anyhow::Result<Self> {
         check_versions(directory)?;
-        let text = FileLimit::KEY.read_text(directory.join(API)).with_context(|| {
+        let text = FileLimit::KEY.read_text(directory.join(API_FILE)).with_context(|| {
             format!("no shop runs in {}: start it with `till serve`", directory.display())
         })?;
         Ok(serde_json::from_str(&text)?)
     }
 
     /// Whether the shop runs. After a crash, the file remains.
-    pub(crate) fn answers(&self) -> bool {
+    pub(crate) fn is_reachable(&self) -> bool {
         crate::client::call(self, "/server/info", None).is_ok()
     }
 }
 
-/// Reads the secret of a shop, from which its keys follow.
+/// Reads the seed phrase of a shop, and returns its BIP 39 seed.
 pub(crate) fn seed(directory: &Path) -> anyhow::Result<[u8; 64]> {
-    let path = directory.join(WORDS);
+    let path = directory.join(SEED_PHRASE_FILE);
     let words = FileLimit::KEY
         .read_text(&path)
         .with_context(|| format!("cannot read {}", path.display()))?;

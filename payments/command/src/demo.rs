@@ -12,7 +12,7 @@ use std::{
 use bitcoin::Network;
 use clap::Args;
 use rust_decimal::Decimal;
-use tokio::{net::TcpListener, time::sleep};
+use tokio::time::sleep;
 use warpline_bank::{BankAccount, Currency};
 use warpline_lightning::{LocalNetwork, StopOnDrop};
 use warpline_money::{Margin, Status};
@@ -21,11 +21,11 @@ use warpline_till::{
     Rates, RemittanceConfig, Shop, ShopConfig, api, office, open_store, pages, watch,
 };
 
-use crate::config::Access;
+use crate::{config::ApiCredentials, serve::listen};
 
 /// The price of one bitcoin in the demonstration, in every currency.
 const RATE: u32 = 90_000;
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The arguments of `till demo`.
 #[derive(Args, Debug)]
@@ -46,8 +46,10 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
     let node = network.start_shop(store.clone()).await?;
     let _stop = StopOnDrop(node.clone());
     let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let pages = TcpListener::bind(address(args.port)).await?;
-    let api = TcpListener::bind(address(if args.port == 0 { 0 } else { args.port + 1 })).await?;
+    let advice = "choose another port with --port, or a free one with --port 0";
+    let api_port = if args.port == 0 { 0 } else { args.port + 1 };
+    let pages = listen(address(args.port), "the demo's checkout server", advice).await?;
+    let api = listen(address(api_port), "the demo's API server", advice).await?;
     let config = ShopConfig {
         name: "Tea & Biscuits".to_owned(),
         currency: "EUR".parse()?,
@@ -64,17 +66,18 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
         }),
         ..ShopConfig::new(Network::Regtest, &format!("http://{}", pages.local_addr()?))
     };
-    let (past, rates) = (samples::Past::new(), Rates::fixed(Decimal::from(RATE)));
-    let shop = Shop::open(config, store, past.clock(), rates, Some(Arc::new(node.clone()))).await?;
+    let (backdated, rates) = (samples::BackdatedClock::new(), Rates::fixed(Decimal::from(RATE)));
+    let shop =
+        Shop::open(config, store, backdated.clock(), rates, Some(Arc::new(node.clone()))).await?;
     let cashier = Cashier::new(shop.clone(), Some(Arc::new(node.clone())));
     let mut reports = std::pin::pin!(node.report_to(shop.clone()));
     tokio::select! {
-        result = samples::make(&shop, &cashier, &network, &past) => result?,
+        result = samples::make(&shop, &cashier, &network, &backdated) => result?,
         () = &mut reports => return Ok(()),
     }
     let password = office::prepare_demo(&shop).await.map_err(anyhow::Error::msg)?;
     let key = shop.create_key(KeyInfo::new("demo", &Permission::ALL)).await?;
-    let access = Access { url: format!("http://{}", api.local_addr()?), key };
+    let access = ApiCredentials { url: format!("http://{}", api.local_addr()?), key };
     access.write(directory.path())?;
     let first = shop.create(NewInvoice::new("12.50 EUR".parse()?)).await?;
     let friend = network.customer().ldk().bolt12_payment().receive_variable_amount("Ana", None)?;
@@ -137,6 +140,6 @@ async fn buy(shop: &Shop, network: &LocalNetwork, after: Duration) -> anyhow::Re
             let taken = start.elapsed().as_secs_f64();
             anstream::println!("{}  paid by Lightning in {taken:.2} s", record.price);
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 use super::{
-    AuditCommand, BankCommand, BooksArgs, Choice, ClaimArgs, DemoArgs, GateArgs, HubArgs, InitArgs,
-    InvoiceArgs, KeyArgs, ReceiveArgs, RefundArgs, ReportArgs, SendArgs, TransfersArgs, withdraw,
+    AuditCommand, BankCommand, BooksArgs, ClaimArgs, Command, DemoArgs, GateArgs, HubArgs,
+    InitArgs, InvoiceArgs, KeyArgs, ReceiveArgs, RefundArgs, ReportArgs, SendArgs, TransfersArgs,
+    withdraw,
 };
 
 /// What a shop can do.
@@ -82,25 +83,25 @@ impl TillCommand {
     /// Fails with an explanation for the user.
     pub fn run(self) -> anyhow::Result<()> {
         let choice = match self {
-            Self::Demo(it) => Choice::Demo(it),
-            Self::Init(it) => Choice::Init(it),
-            Self::Gate(it) => Choice::Gate(it),
-            Self::Claim(it) => Choice::Claim(it),
-            Self::Report(it) => Choice::Report(it),
-            Self::Hub(it) => Choice::Hub(it),
-            Self::Invoice(it) => Choice::Invoice(it),
-            Self::Receive(it) => Choice::Receive(it),
-            Self::Send(it) => Choice::Send(it),
-            Self::Refund(it) => Choice::Refund(it),
-            Self::Transfers(it) => Choice::Transfers(it),
-            Self::Books(it) => Choice::Books(it),
-            Self::Audit(it) => Choice::Audit(it),
-            Self::Bank(it) => Choice::Bank(it),
-            Self::Key(it) => Choice::Key(it),
-            Self::Serve { directory } => Choice::Serve { directory },
-            Self::Contracts { issued_money } => Choice::Contracts { issued_money, set: Some(1) },
+            Self::Demo(it) => Command::Demo(it),
+            Self::Init(it) => Command::Init(it),
+            Self::Gate(it) => Command::Gate(it),
+            Self::Claim(it) => Command::Claim(it),
+            Self::Report(it) => Command::Report(it),
+            Self::Hub(it) => Command::Hub(it),
+            Self::Invoice(it) => Command::Invoice(it),
+            Self::Receive(it) => Command::Receive(it),
+            Self::Send(it) => Command::Send(it),
+            Self::Refund(it) => Command::Refund(it),
+            Self::Transfers(it) => Command::Transfers(it),
+            Self::Books(it) => Command::Books(it),
+            Self::Audit(it) => Command::Audit(it),
+            Self::Bank(it) => Command::Bank(it),
+            Self::Key(it) => Command::Key(it),
+            Self::Serve { directory } => Command::Serve { directory },
+            Self::Contracts { issued_money } => Command::Contracts { issued_money, set: Some(1) },
             Self::Withdraw { directory } => {
-                Choice::Withdraw { directory, options: withdraw::Options::default() }
+                Command::Withdraw { directory, options: withdraw::Options::default() }
             }
         };
         choice.run()

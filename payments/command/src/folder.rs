@@ -1,7 +1,7 @@
 //! The names of a shop's files, and their format versions.
 //!
-//! Each command checks the whole folder before it writes anything. The words follow BIP 39, and
-//! have no version of their own.
+//! Each command checks the whole folder before it writes anything. The seed phrase follows BIP 39, and
+//! has no version of its own.
 
 use std::{num::NonZeroU32, path::Path};
 
@@ -11,12 +11,12 @@ use warpline_limits::FileLimit;
 use warpline_till::store;
 use warpline_voucher::Claims;
 
-pub(crate) const SETTINGS: &str = "till.toml";
-pub(crate) const WORDS: &str = "words";
-/// Says that no Lightning node has used the words yet.
-pub(crate) const NEW_WORDS: &str = "words.new";
-pub(crate) const CLAIMS: &str = "claims.json";
-pub(crate) const API: &str = "api.json";
+pub(crate) const SETTINGS_FILE: &str = "till.toml";
+pub(crate) const SEED_PHRASE_FILE: &str = "words";
+/// Marks that no Lightning node has used the seed phrase yet.
+pub(crate) const UNUSED_SEED_FILE: &str = "words.new";
+pub(crate) const CLAIMS_FILE: &str = "claims.json";
+pub(crate) const API_FILE: &str = "api.json";
 
 pub(crate) const SETTINGS_VERSION: u32 = 1;
 pub(crate) const API_VERSION: u32 = 1;
@@ -31,12 +31,12 @@ struct Versioned {
 /// problems.
 pub(crate) fn check_versions(directory: &Path) -> Result<(), Newer> {
     let text = |path| FileLimit::CONFIG.read_text(path).unwrap_or_default();
-    let (settings, api) = (directory.join(SETTINGS), directory.join(API));
+    let (settings, api) = (directory.join(SETTINGS_FILE), directory.join(API_FILE));
     if let Ok(Versioned { version }) = toml::from_str(&text(&settings)) {
         Newer::check(&settings, version.get(), SETTINGS_VERSION)?;
     }
     check_json(&api, &text(&api), API_VERSION)?;
-    Claims::check_version(&directory.join(CLAIMS))?;
+    Claims::check_version(&directory.join(CLAIMS_FILE))?;
     store::check_version(&directory.join(store::FILE))
 }
 

@@ -12,10 +12,10 @@ use warpline_money::Msat;
 use warpline_till::open_store;
 
 use crate::{
+    admin::AdminHandler,
     config::{Settings, seed},
     damage,
-    errands::Errands,
-    limited::Limited,
+    limited::LimitedListener,
     loss,
     serve::{listen, node::start},
 };
@@ -42,7 +42,7 @@ pub struct HubArgs {
 }
 
 pub(crate) async fn run(args: HubArgs) -> anyhow::Result<()> {
-    damage::watch(&args.directory.clone(), Box::pin(serve(args))).await
+    damage::run_and_report(&args.directory.clone(), Box::pin(serve(args))).await
 }
 
 async fn serve(args: HubArgs) -> anyhow::Result<()> {
@@ -52,27 +52,32 @@ async fn serve(args: HubArgs) -> anyhow::Result<()> {
     ensure!(has_node, "a hub needs a Lightning node: see `till init --lightning-listen`");
     let chain = settings.chain()?;
     let store = open_store(&directory)?;
-    damage::forget(&directory);
+    damage::clear_marker(&directory);
     let key = Accounts::new(&seed(&directory)?).key(0);
     let mut options = settings.node_options(&directory)?;
     let has_own_reserve =
         settings.lightning.as_ref().is_some_and(|it| it.channel_reserve_sat.is_some());
-    // A hub loses a payment if its close misses a deadline. On a test network, the log only warns.
+    // A hub loses an HTLC if its force close cannot be fee-bumped in time. So on mainnet it refuses
+    // channels without an anchor reserve.
     if settings.network == Network::Bitcoin && !has_own_reserve {
         options.per_channel_reserve_sats = RESERVE_SAT;
     }
-    loss::notice(&settings, &directory, &store).await?;
+    loss::detect_data_loss(&settings, &directory, &store).await?;
     let node = start(options, store.clone(), |_| true).await?;
     let _stop = StopOnDrop(node.clone());
-    loss::follow(&settings, &directory, &store, &node).await?;
+    loss::spawn_scans(&settings, &directory, &store, &node).await?;
     let running = node.clone();
     let running = Arc::new(move || Some(running.clone()));
-    Errands { directory, settings, store: store.clone(), node: running }.serve().await?;
+    AdminHandler { directory, settings, store: store.clone(), node: running }.serve().await?;
     let config = HubConfig { key, fee_ppm, max: Msat::from_sat(max) };
-    let (opened, coins, records) = (node.clone(), chain.clone(), store.clone());
-    let hub = tokio::task::spawn_blocking(move || Hub::open(config, opened, coins, records));
+    let (lightning, chain_node, hub_store) = (node.clone(), chain.clone(), store.clone());
+    let hub =
+        tokio::task::spawn_blocking(move || Hub::open(config, lightning, chain_node, hub_store));
     let hub = hub.await??;
-    let shops = Limited::new(listen(address).await?, MAX_SHOPS);
+    let shops = LimitedListener::new(
+        listen(address, "the hub", "choose another address with --listen").await?,
+        MAX_SHOPS,
+    );
     let Info { account, chain_id, .. } = hub.info().await?;
     let coins = tokio::task::spawn_blocking(move || chain.balance(account)).await??;
     if let Some(address) = LightningNode::address(&node) {

@@ -18,10 +18,10 @@ use warpline_till::{Payout, PayoutError};
 
 use crate::{
     config::{
-        ChainSettings, LightningSettings, NodeSettings, Server, Settings, Urls, provider, wallet,
-        write_secret,
+        ChainSettings, LightningSettings, NodeSettings, OneOrMany, Server, Settings, provider,
+        wallet, write_secret,
     },
-    folder::{SETTINGS, SETTINGS_VERSION, WORDS, check_versions},
+    folder::{SEED_PHRASE_FILE, SETTINGS_FILE, SETTINGS_VERSION, check_versions},
     loss, words,
 };
 
@@ -112,7 +112,7 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
     let connection = args
         .lightning_wallet
         .as_deref()
-        .map(|it| wallet::given(it, *network))
+        .map(|it| wallet::read_connection(it, *network))
         .transpose()
         .context("--lightning-wallet")?;
     ensure!(
@@ -150,10 +150,10 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
         private_webhooks: false,
         // Payments on a chain do not depend on the bitcoin network.
         esplora: match payout.is_some() || has_node || args.lightning_hub.is_some() {
-            true => esplora(args)?.map(Urls::One),
-            false => args.esplora.clone().map(Urls::One),
+            true => esplora(args)?.map(OneOrMany::One),
+            false => args.esplora.clone().map(OneOrMany::One),
         },
-        electrum: args.electrum.clone().map(Urls::One),
+        electrum: args.electrum.clone().map(OneOrMany::One),
         node: args.node.as_deref().map(|address| node(address, args)).transpose()?,
         lightning: (has_node || args.lightning_hub.is_some()).then(|| LightningSettings {
             listen: args.lightning_listen,
@@ -179,13 +179,14 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
         .with_context(|| format!("cannot create {}", directory.display()))?;
     #[cfg(unix)]
     fs::set_permissions(directory, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
-    // The words come first and are never overwritten. After an interruption, use another folder.
-    write_secret(&directory.join(WORDS), &words.to_string())?;
+    // The seed phrase is written first, and never overwritten. So `init` cannot destroy the keys of
+    // an existing shop.
+    write_secret(&directory.join(SEED_PHRASE_FILE), &words.to_string())?;
     if args.words.is_none() {
-        loss::note_new_words(directory, &words)?;
+        loss::mark_seed_unused(directory, &words)?;
     }
     connection.iter().try_for_each(|it| write_secret(&directory.join(wallet::FILE), it))?;
-    write_secret(&directory.join(SETTINGS), &toml::to_string(&settings)?)?;
+    write_secret(&directory.join(SETTINGS_FILE), &toml::to_string(&settings)?)?;
     report(args, &settings, payout.as_ref(), has_node, &words);
     Ok(())
 }
@@ -242,7 +243,7 @@ fn report(
     }
     if args.public_url.is_none() {
         anstream::println!(
-            "Only this machine can open the shop's pages. For customers elsewhere, set `public_url` in {SETTINGS}."
+            "Only this machine can open the shop's pages. For customers elsewhere, set `public_url` in {SETTINGS_FILE}."
         );
     }
     let start = if args.words.is_some() { "After the recovery, start" } else { "Start" };
@@ -265,12 +266,13 @@ fn network(name: &str) -> anyhow::Result<Network> {
 fn payout(text: &str, network: Network) -> anyhow::Result<Payout> {
     if Path::new(text).exists() {
         let bytes = without_bom(FileLimit::CONFIG.read(text).context("cannot read the file")?);
-        // Keys are ASCII in every encoding, and labels do not matter. UTF-16 without a mark has zero bytes between.
+        // Only the ASCII keys matter. Dropping zero bytes also reads UTF-16 without a byte order
+        // mark.
         return Ok(Payout::parse(&String::from_utf8_lossy(&bytes).replace('\0', ""), network)?);
     }
-    let is_name = !text.contains(['(', '{', '[', '\n']) && text.contains(['.', '/', '\\']);
+    let looks_like_path = !text.contains(['(', '{', '[', '\n']) && text.contains(['.', '/', '\\']);
     match Payout::parse(text, network) {
-        Err(error @ PayoutError::Format(_)) if is_name => {
+        Err(error @ PayoutError::Format(_)) if looks_like_path => {
             Err(error).context("there is no file with this name")
         }
         payout => Ok(payout?),
@@ -302,9 +304,9 @@ pub(crate) fn public_url(text: &str) -> anyhow::Result<String> {
         uri.parse().is_ok_and(is_server),
         "the host or the port is not valid: expected an address {EXAMPLE}"
     );
-    let is_plain = |step: &str| {
-        !step.trim_matches('.').is_empty()
-            && step.chars().all(|it| it.is_ascii_alphanumeric() || "-._~%".contains(it))
+    let is_plain = |segment: &str| {
+        !segment.trim_matches('.').is_empty()
+            && segment.chars().all(|it| it.is_ascii_alphanumeric() || "-._~%".contains(it))
     };
     ensure!(
         path.split('/').skip(1).all(is_plain),
@@ -352,18 +354,18 @@ fn node(address: &str, args: &InitArgs) -> anyhow::Result<NodeSettings> {
         Network::Signet => "signet",
         Network::Regtest => "regtest",
     };
-    let usual = || Some(core_folder()?.join(directory).join(".cookie"));
-    let cookie = args.node_cookie.as_deref().map(std::path::absolute).transpose()?.or_else(usual);
+    let default = || Some(core_folder()?.join(directory).join(".cookie"));
+    let cookie = args.node_cookie.as_deref().map(std::path::absolute).transpose()?.or_else(default);
     Ok(NodeSettings { host, port, cookie, user: None, password: None })
 }
 
 /// The default data directory of Bitcoin Core.
 fn core_folder() -> Option<std::path::PathBuf> {
     let home = std::env::home_dir()?;
-    let (if_present, usual) = match std::env::consts::OS {
+    let (if_present, default) = match std::env::consts::OS {
         "macos" => (".bitcoin", "Library/Application Support/Bitcoin"),
         "windows" => ("AppData/Roaming/Bitcoin", "AppData/Local/Bitcoin"),
         _ => return Some(home.join(".bitcoin")),
     };
-    Some(home.join(if home.join(if_present).exists() { if_present } else { usual }))
+    Some(home.join(if home.join(if_present).exists() { if_present } else { default }))
 }

@@ -1,5 +1,10 @@
 //! The commands of a shop that takes bitcoin: `warpline till …`.
+//!
+//! Most commands are clients of the shop's HTTP API (`client`). `serve` assembles a shop from its
+//! settings (`config`), and opens it temporarily for a command if no server runs. Each command
+//! checks the format versions of the whole folder before it writes (`folder`).
 
+mod admin;
 mod audit;
 mod backup;
 mod bank;
@@ -10,21 +15,20 @@ mod config;
 mod damage;
 mod demo;
 mod deprecated;
-mod errands;
 mod folder;
 mod hub;
 mod init;
+mod legacy_input;
 mod limited;
 mod loss;
-mod old_folder;
 mod peg_out;
 mod recover;
 mod report;
 mod reserve;
+mod send_journal;
 mod serve;
 mod shutdown;
 mod transfers;
-mod unreported;
 mod users;
 mod vouchers;
 mod wakeups;
@@ -62,15 +66,15 @@ use self::{
     users::UserArgs,
 };
 
-const LOG: &str =
+const DEFAULT_LOG_FILTER: &str =
     "warn,warpline_till=info,warpline_lightning=info,warpline_hub=info,warpline_voucher=info";
 
 /// Whether the runtime of a command is shutting down.
-static IS_ENDING: AtomicBool = AtomicBool::new(false);
+static IS_SHUTTING_DOWN: AtomicBool = AtomicBool::new(false);
 
 /// All commands of a shop, as subcommands for clap.
 #[derive(Debug)]
-pub struct TillCommands(Choice);
+pub struct TillCommands(Command);
 
 impl TillCommands {
     /// Runs the command until it is done, or until SIGINT or SIGTERM.
@@ -84,7 +88,7 @@ impl TillCommands {
 
 impl Subcommand for TillCommands {
     fn augment_subcommands(command: clap::Command) -> clap::Command {
-        Choice::augment_subcommands(command)
+        Command::augment_subcommands(command)
     }
 
     fn augment_subcommands_for_update(command: clap::Command) -> clap::Command {
@@ -92,13 +96,13 @@ impl Subcommand for TillCommands {
     }
 
     fn has_subcommand(name: &str) -> bool {
-        Choice::has_subcommand(name)
+        Command::has_subcommand(name)
     }
 }
 
 impl FromArgMatches for TillCommands {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Choice::from_arg_matches(matches).map(Self)
+        Command::from_arg_matches(matches).map(Self)
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -109,7 +113,7 @@ impl FromArgMatches for TillCommands {
 
 /// What a shop can do.
 #[derive(Debug, Subcommand)]
-enum Choice {
+enum Command {
     /// Try a whole shop with its back office and a paying customer, on a simulated regtest network. It needs no bitcoin.
     Demo(DemoArgs),
     /// Set up a non-custodial shop: choose the network and your watch-only wallet, and create a seed phrase (BIP-39).
@@ -195,12 +199,12 @@ enum Choice {
     User(UserArgs),
 }
 
-impl Choice {
+impl Command {
     fn run(self) -> anyhow::Result<()> {
-        prepare(match self {
-            // The customer's Lightning nodes have nothing to tell.
+        init_process(match self {
+            // The logs of the simulated Lightning nodes would only be noise.
             Self::Demo(_) => "error,ldk_node=off,lightning=off",
-            _ => LOG,
+            _ => DEFAULT_LOG_FILTER,
         });
         match self {
             Self::Init(args) => init::run(&args),
@@ -244,9 +248,9 @@ impl Choice {
             Self::Backup(args) => block_on(backup::run(args)),
             Self::Restore(args) => block_on(restore::run(args)),
             Self::Recover(args) => {
-                let mut is_over = false;
-                block_on(async { recover::run(args).await.map(|()| is_over = true) })?;
-                anyhow::ensure!(is_over, "interrupted: run the command again to continue");
+                let mut is_complete = false;
+                block_on(async { recover::run(args).await.map(|()| is_complete = true) })?;
+                anyhow::ensure!(is_complete, "interrupted: run the command again to continue");
                 Ok(())
             }
             Self::NextAddress(args) => block_on(restore::next_address(args)),
@@ -256,19 +260,19 @@ impl Choice {
 }
 
 /// Sets up the log, with the filter `default` unless `WARPLINE_LOG` has one.
-fn prepare(default: &str) {
+fn init_process(default: &str) {
     // A program that embeds this command may have its own log already.
     let _ = warpline_terminal::logs::init_with("WARPLINE_LOG", default, false);
-    end_when_lightning_stops();
+    exit_on_ldk_panic();
 }
 
-/// LDK panics if going on could cost money, for example after someone has used a copy of the shop. Its node does
-/// nothing more then, and the shop must not seem to work.
-fn end_when_lightning_stops() {
+/// Exits the process if LDK panics. LDK panics when continuing could lose funds, for example with a
+/// stale channel state. The shop must not keep serving without its node.
+fn exit_on_ldk_panic() {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
         // Threads of LDK lose their runtime when the program ends.
-        if IS_ENDING.load(Ordering::Relaxed) {
+        if IS_SHUTTING_DOWN.load(Ordering::Relaxed) {
             return;
         }
         report(panic);
@@ -291,15 +295,15 @@ fn end_when_lightning_stops() {
 
 fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
-    let result = runtime.block_on(wakeups::keep(async {
+    let result = runtime.block_on(wakeups::preserve(async {
         tokio::select! {
             result = command => result,
             stopped = shutdown::wait() => stopped,
         }
     }));
     // Connections of payers would keep the program alive.
-    IS_ENDING.store(true, Ordering::Relaxed);
+    IS_SHUTTING_DOWN.store(true, Ordering::Relaxed);
     runtime.shutdown_timeout(std::time::Duration::from_secs(5));
-    IS_ENDING.store(false, Ordering::Relaxed);
+    IS_SHUTTING_DOWN.store(false, Ordering::Relaxed);
     result
 }

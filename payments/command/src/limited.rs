@@ -15,24 +15,24 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
 };
 
-/// Accepts a connection only if fewer than the limit are open. Others wait in the system's queue.
-pub(crate) struct Limited {
+/// Accepts a connection only if fewer than the limit are open. Others wait in the listen backlog.
+pub(crate) struct LimitedListener {
     listener: TcpListener,
-    free: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
-impl Limited {
+impl LimitedListener {
     pub(crate) fn new(listener: TcpListener, max: usize) -> Self {
-        Self { listener, free: Arc::new(Semaphore::new(max)) }
+        Self { listener, permits: Arc::new(Semaphore::new(max)) }
     }
 }
 
-impl Listener for Limited {
+impl Listener for LimitedListener {
     type Io = Connection;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
-        let permit = Arc::clone(&self.free).acquire_owned().await;
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
         let (stream, address) = Listener::accept(&mut self.listener).await;
         (Connection { stream, _permit: permit }, address)
@@ -43,7 +43,7 @@ impl Listener for Limited {
     }
 }
 
-/// A connection that counts until it is closed.
+/// A connection that holds a semaphore permit until it is closed.
 pub(crate) struct Connection {
     stream: TcpStream,
     _permit: OwnedSemaphorePermit,

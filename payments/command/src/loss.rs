@@ -1,7 +1,7 @@
-//! Notices that a Lightning node starts without its data, and searches for its money.
+//! Detects that a Lightning node starts without its data, and scans the chain for its funds.
 //!
-//! A new shop has no data either, and a search costs thousands of requests. So `till init` leaves
-//! a file that says that its words are new, until the node first starts.
+//! A new shop has no data either, and a scan costs thousands of requests. So `till init` writes a
+//! marker file for a new seed phrase, which the node's first start removes.
 
 use std::{
     fs,
@@ -22,19 +22,24 @@ use warpline_till::{Sources, store::Store};
 
 use crate::{
     config::{Settings, seed, write_secret},
-    folder::NEW_WORDS,
+    folder::UNUSED_SEED_FILE,
 };
 
 pub(crate) const SEARCHING: &str =
     "Searching the bitcoin network for the funds of the seed phrase. This can take an hour.";
-const LOOK: Duration = Duration::from_secs(1);
-/// Searches take at most a tenth of the time, so that the sources also answer about invoices.
-const PAUSE_FACTOR: u32 = 9;
-const AFTER_FAILURE: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// After a scan, wait this many times its duration, so that the chain sources stay available for
+/// invoices.
+const IDLE_FACTOR: u32 = 9;
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// Notes that nobody has used `words`. The note does not hold for other words in the same folder.
-pub(crate) fn note_new_words(directory: &Path, words: &Mnemonic) -> anyhow::Result<()> {
-    write_secret(&directory.join(NEW_WORDS), &sha256::Hash::hash(&words.to_seed("")).to_string())
+/// Marks the seed phrase as unused. The marker has the seed's hash, so it does not apply to another
+/// one.
+pub(crate) fn mark_seed_unused(directory: &Path, words: &Mnemonic) -> anyhow::Result<()> {
+    write_secret(
+        &directory.join(UNUSED_SEED_FILE),
+        &sha256::Hash::hash(&words.to_seed("")).to_string(),
+    )
 }
 
 pub(crate) async fn recovery(
@@ -46,15 +51,17 @@ pub(crate) async fn recovery(
     Ok(spawn_blocking(move || Recovery::new(store, &seed, network)).await??)
 }
 
-/// Begins a recovery if the words are old, but the database has no node. Call it before the node starts.
-pub(crate) async fn notice(
+/// Begins a recovery if the seed phrase was used before, but the database has no node. Call it
+/// before the node starts.
+pub(crate) async fn detect_data_loss(
     settings: &Settings,
     directory: &Path,
     store: &Store,
 ) -> anyhow::Result<()> {
-    let (recovery, note) = (recovery(settings, directory, store).await?, directory.join(NEW_WORDS));
+    let (recovery, marker) =
+        (recovery(settings, directory, store).await?, directory.join(UNUSED_SEED_FILE));
     let expected = sha256::Hash::hash(&seed(directory)?).to_string();
-    let is_new = FileLimit::KEY.read_text(&note).is_ok_and(|found| found == expected);
+    let is_new = FileLimit::KEY.read_text(&marker).is_ok_and(|found| found == expected);
     spawn_blocking(move || {
         if recovery.is_fresh()? && !is_new {
             tracing::warn!(
@@ -64,7 +71,7 @@ pub(crate) async fn notice(
 recovery.set_unrecovered(true)?;
         }
         recovery.note_start()?;
-        match fs::remove_file(note) {
+        match fs::remove_file(marker) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error.into()),
             _ => Ok(()),
         }
@@ -73,7 +80,7 @@ recovery.set_unrecovered(true)?;
 }
 
 /// Searches in the background whenever that is due, so that the balance contains the channels that peers close later.
-pub(crate) async fn follow(
+pub(crate) async fn spawn_scans(
     settings: &Settings,
     directory: &Path,
     store: &Store,
@@ -87,7 +94,7 @@ pub(crate) async fn follow(
 async fn search(recovery: Recovery, sources: Sources, node: LightningNode) {
     while recovery.is_due(u32::MAX).unwrap_or(false) {
         if !recovery.is_due(node.ldk().status().current_best_block.height).unwrap_or(false) {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             continue;
         }
         let (start, (recovery, sources, node)) =
@@ -104,9 +111,9 @@ async fn search(recovery: Recovery, sources: Sources, node: LightningNode) {
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot search for the funds of the seed phrase");
-                sleep(AFTER_FAILURE).await;
+                sleep(RETRY_DELAY).await;
             }
         }
-        sleep((PAUSE_FACTOR * start.elapsed()).max(LOOK)).await;
+        sleep((IDLE_FACTOR * start.elapsed()).max(POLL_INTERVAL)).await;
     }
 }

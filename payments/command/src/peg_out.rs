@@ -1,4 +1,4 @@
-//! The part of `till withdraw` that takes coins through the peg of their chain.
+//! The peg-out of `till withdraw`: exchanges the shop's sidechain coins for bitcoin.
 
 use alloy_primitives::Bytes;
 use anyhow::{Context as _, bail, ensure};
@@ -11,24 +11,25 @@ use warpline_till::{CoinWallet, Payout};
 
 use crate::{
     claim,
-    folder::CLAIMS,
-    serve::Opened,
+    folder::CLAIMS_FILE,
+    serve::OpenedShop,
     transfers::{allowed_receiver, describe_request},
     vouchers,
 };
 
-const USUAL_MAX_FEE_SAT: u64 = 5_000;
-/// The contract refuses a request that could pay less.
+const DEFAULT_MAX_FEE_SAT: u64 = 5_000;
+/// The dust limit. The contract refuses a request that could pay less.
 const MIN_PAYMENT_SAT: u64 = 546;
-/// Operators can pay so much on every day. A larger request may wait for ever.
+/// The peg's daily limit always allows this amount. A larger request may never be accepted.
 const MAX_REQUEST_SAT: u64 = 100_000_000;
-/// The gas for the request, for taking it back at a higher price, and for a hub's next payment.
-const KEPT_GAS: GasBudget = GasBudget::new(1_000_000, 4_000_000);
-/// The same for a gate, which must also be able to claim vouchers and to take deposits.
-const KEPT_GAS_OF_GATE: GasBudget = GasBudget::new(10_000_000, 20_000_000);
+/// The gas reserved for the request, for cancelling it at a higher gas price, and for the next swap
+/// with a hub.
+const GAS_RESERVE: GasBudget = GasBudget::new(1_000_000, 4_000_000);
+/// The same for a paywall, which must also be able to claim vouchers and to submit deposits.
+const PAYWALL_GAS_RESERVE: GasBudget = GasBudget::new(10_000_000, 20_000_000);
 
 pub(crate) async fn run(
-    opened: &Opened,
+    opened: &OpenedShop,
     coins: &CoinWallet,
     payout: &Payout,
 ) -> anyhow::Result<()> {
@@ -42,19 +43,19 @@ pub(crate) async fn run(
         anstream::println!("An earlier withdrawal still waits, so the shop makes no new one.");
         return show(coins);
     }
-    let is_gate = opened.directory.join(CLAIMS).exists();
-    collect(opened, coins, is_gate.then(|| node.clone())).await?;
-    let kept_gas = if is_gate { KEPT_GAS_OF_GATE } else { KEPT_GAS };
-    let kept_gas = spawn_blocking(move || node.gas(kept_gas)).await??;
-    let available_sat = coins.available(kept_gas).await?.get() / 1_000;
+    let has_paywall = opened.directory.join(CLAIMS_FILE).exists();
+    collect(opened, coins, has_paywall.then(|| node.clone())).await?;
+    let gas_reserve = if has_paywall { PAYWALL_GAS_RESERVE } else { GAS_RESERVE };
+    let gas_reserve = spawn_blocking(move || node.gas(gas_reserve)).await??;
+    let available_sat = coins.available(gas_reserve).await?.get() / 1_000;
     let max_fee_sat = opened.settings.chain.as_ref().and_then(|it| it.max_withdrawal_fee_sat);
-    let max_fee_sat = max_fee_sat.unwrap_or(USUAL_MAX_FEE_SAT);
-    let (amount_sat, least_sat) =
+    let max_fee_sat = max_fee_sat.unwrap_or(DEFAULT_MAX_FEE_SAT);
+    let (amount_sat, min_sat) =
         (available_sat.min(MAX_REQUEST_SAT), max_fee_sat.saturating_add(MIN_PAYMENT_SAT));
-    if amount_sat < least_sat {
+    if amount_sat < min_sat {
         ensure!(
             !earlier.is_empty(),
-            "the shop can withdraw {amount_sat} sat, but the peg needs at least {least_sat} sat: {MIN_PAYMENT_SAT} sat \
+            "the shop can withdraw {amount_sat} sat, but the peg needs at least {min_sat} sat: {MIN_PAYMENT_SAT} sat \
              and the highest fee, which is `max_withdrawal_fee_sat` under [chain] in till.toml"
         );
         anstream::println!("The shop has too few coins for another withdrawal.");
@@ -103,13 +104,13 @@ async fn check_contract(node: ChainNode) -> anyhow::Result<()> {
 
 /// Brings all money into the shop's first account, and makes the books agree with it.
 async fn collect(
-    opened: &Opened,
+    opened: &OpenedShop,
     coins: &CoinWallet,
-    of_gate: Option<ChainNode>,
+    paywall_node: Option<ChainNode>,
 ) -> anyhow::Result<()> {
     // These coins pay the gas of the claims.
     coins.collect().await?;
-    if let Some(node) = of_gate {
+    if let Some(node) = paywall_node {
         let chain = vouchers::connect(node, &opened.directory).await?;
         let vouchers = vouchers::open(chain, &opened.directory, opened.store.clone()).await?;
         claim::show(&vouchers.claim_all().await.context("cannot claim the vouchers")?);

@@ -1,4 +1,4 @@
-//! `till recover`: brings back the money of a shop from its words.
+//! `till recover`: recovers the funds of a shop from its seed phrase.
 //!
 //! The command asks the peers to close the lost channels, and searches for their outputs. It also
 //! searches the accounts on a chain. Then it continues as `till withdraw`.
@@ -21,17 +21,17 @@ use tokio::{
 use warpline_lightning::{Closer, Found, Recovery, RecoveryError};
 use warpline_till::{SourceError, Sources, open_store};
 
-use crate::{blocks::Blocks, config::Settings, loss, serve::Opened, withdraw};
+use crate::{blocks::TipPoller, config::Settings, loss, serve::OpenedShop, withdraw};
 
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which the command asks its peers again.
-const ASK_AGAIN: Duration = Duration::from_secs(300);
-/// The pauses between failed searches double up to this one.
-const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+const PEER_RETRY_INTERVAL: Duration = Duration::from_secs(300);
+/// The backoff after a failed search doubles. At this value, the command gives up.
+const MAX_BACKOFF: Duration = Duration::from_secs(600);
 /// The number of blocks that the command waits for more channels, once it has found money.
-const MORE_BLOCKS: u32 = 6;
+const WAIT_BLOCKS_WITH_FUNDS: u32 = 6;
 /// The same if it has found none: a day.
-const MAX_BLOCKS: u32 = 144;
+const WAIT_BLOCKS_WITHOUT_FUNDS: u32 = 144;
 
 /// The arguments of `till recover`.
 #[derive(Args, Debug)]
@@ -79,19 +79,20 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
          `provider` or `listen`"
     );
     ensure!(settings.payout.is_some() || !has_node, withdraw::NO_PAYOUT);
-    let Searched { has_money, missing } = match has_node {
+    let SearchResult { has_money, missing } = match has_node {
         true => close_channels(&args, &settings).await?,
-        false => Searched::default(),
+        false => SearchResult::default(),
     };
-    let nothing = "the seed phrase has no funds on the bitcoin network, and no peer has closed a channel. Unless an earlier \
+    let no_funds_error = "the seed phrase has no funds on the bitcoin network, and no peer has closed a channel. Unless an earlier \
                    run has recovered all, check the seed phrase, and name each peer with --peer. If a peer connects to the \
                    shop, or its close still needs a block, add --wait";
-    let opened = Opened::new(&args.directory).await?;
-    let has_money = has_money || opened.lightning.as_ref().is_some_and(withdraw::is_under_way);
-    ensure!(has_money || opened.coins.is_some(), nothing);
+    let opened = OpenedShop::new(&args.directory).await?;
+    let has_money =
+        has_money || opened.lightning.as_ref().is_some_and(withdraw::has_pending_withdrawal);
+    ensure!(has_money || opened.coins.is_some(), no_funds_error);
     if opened.coins.is_some() {
         match accounts::collect(&opened, args.gap_limit).await {
-            // A chain that is away must not lock the money of the channels.
+            // An unreachable sidechain must not block the recovery of the channels.
             Err(error) if has_money => {
                 anstream::eprintln!("warning: the coins of the chain: {error:#}")
             }
@@ -109,30 +110,30 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
 
 /// The result of the search on the bitcoin network.
 #[derive(Default)]
-struct Searched {
-    /// Whether the words have money, or a withdrawal of it is unfinished.
+struct SearchResult {
+    /// Whether the seed phrase has funds, or their withdrawal is unfinished.
     has_money: bool,
     /// Why channels may be missing.
     missing: Vec<String>,
 }
 
 /// Lets the peers close their channels, and finds the money. The node does not run meanwhile.
-async fn close_channels(args: &RecoverArgs, settings: &Settings) -> anyhow::Result<Searched> {
+async fn close_channels(args: &RecoverArgs, settings: &Settings) -> anyhow::Result<SearchResult> {
     let lightning = settings.lightning.as_ref().context("the shop has no Lightning node")?;
     let provider = lightning.provider.as_deref().map(peer).transpose().context("`provider`")?;
     let peers: Vec<_> = provider.into_iter().chain(args.peer.iter().cloned()).collect();
     let (sources, store) = (settings.sources()?, open_store(&args.directory)?);
     let recovery = loss::recovery(settings, &args.directory, &store).await?;
-    // The start of the node would ask for another search.
+    // Record a start, so that the node's real start does not trigger a second scan.
     recovery.begin().and_then(|()| recovery.note_start())?;
     let mut closer = recovery.closer()?;
     if let Some(address) = lightning.listen {
-        closer.listen(address).with_context(|| format!("cannot listen at {address}"))?;
+        closer.listen(address).with_context(|| format!("the Lightning node cannot listen at {address}: free the port, or change `listen` under [lightning]"))?;
         anstream::println!(
             "Peers can connect to {address}, and are then asked to close their channels."
         );
     }
-    // The close for which an interrupted run has waited is spent already.
+    // Ignore `--wait` after an interrupted withdrawal, which has swept the awaited output already.
     let is_unfinished = recovery.is_unfinished()?;
     let (waits, closer) = (args.wait && !is_unfinished, Arc::new(closer));
     let search = Search {
@@ -155,7 +156,7 @@ async fn close_channels(args: &RecoverArgs, settings: &Settings) -> anyhow::Resu
             sum.to_sat()
         );
     }
-    Ok(Searched { has_money: sum > Amount::ZERO || is_unfinished, missing })
+    Ok(SearchResult { has_money: sum > Amount::ZERO || is_unfinished, missing })
 }
 
 struct Search {
@@ -174,35 +175,40 @@ impl Search {
     async fn run(self) -> anyhow::Result<(Vec<Found>, Vec<String>)> {
         let sources = self.sources.clone();
         let mut height = spawn_blocking(move || sources.height()).await??;
-        let (first_height, mut blocks) = (height, Blocks::new(self.sources.clone()));
+        let (first_height, mut blocks) = (height, TipPoller::new(self.sources.clone()));
         let mut missing = self.ask_peers().await?;
         anstream::println!("{}", loss::SEARCHING);
         let (mut asked, mut asked_at, mut asked_height) = (None, Instant::now(), height);
         loop {
-            let named = self.closer.asked();
-            if asked.replace(named) != Some(named) {
-                // The next blocks are the likely ones again.
+            let requested_closes = self.closer.asked();
+            if asked.replace(requested_closes) != Some(requested_closes) {
+                // Reset the scan backoff, because a new close probably confirms within the next
+                // blocks.
                 self.recovery.begin()?;
                 asked_height = height;
-                if named > 0 || self.waits {
+                if requested_closes > 0 || self.waits {
                     anstream::println!(
-                        "Waiting for closes in bitcoin blocks. Channels that peers were asked to close: {named}. You \
+                        "Waiting for closes in bitcoin blocks. Channels that peers were asked to close: {requested_closes}. You \
                          can interrupt this, and continue with `till recover --wait`."
                     );
                 }
             }
-            height = blocks.news().await?.unwrap_or(height);
+            height = blocks.poll().await?.unwrap_or(height);
             if self.recovery.is_due(height)? {
                 let found = self.search().await?;
                 let is_new = |it: &&Found| it.height.is_none_or(|it| it > first_height);
                 let closed = found.iter().filter(|it| it.is_channel);
-                let is_complete = match named {
+                let is_complete = match requested_closes {
                     0 => !self.waits || closed.count() > 0,
-                    _ => closed.filter(is_new).count() >= named,
+                    _ => closed.filter(is_new).count() >= requested_closes,
                 };
-                let patience = if found.is_empty() { MAX_BLOCKS } else { MORE_BLOCKS };
+                let timeout_blocks = if found.is_empty() {
+                    WAIT_BLOCKS_WITHOUT_FUNDS
+                } else {
+                    WAIT_BLOCKS_WITH_FUNDS
+                };
                 let can_give_up = !(found.is_empty() && self.waits);
-                if is_complete || (can_give_up && height >= asked_height + patience) {
+                if is_complete || (can_give_up && height >= asked_height + timeout_blocks) {
                     let open = "a peer has not closed its channel yet, or the channel has no money of yours";
                     missing.extend((!is_complete).then(|| open.to_owned()));
                     return Ok((found, missing));
@@ -211,41 +217,41 @@ impl Search {
                     self.recovery.begin()?;
                 }
             }
-            if asked_at.elapsed() >= ASK_AGAIN {
+            if asked_at.elapsed() >= PEER_RETRY_INTERVAL {
                 missing = self.ask_peers().await?;
                 asked_at = Instant::now();
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Bitcoin Core refuses a scan during another one, for example that of an interrupted command.
     async fn search(&self) -> anyhow::Result<Vec<Found>> {
-        let mut pause = LOOK;
+        let mut backoff = POLL_INTERVAL;
         loop {
             let (recovery, sources) = (self.recovery.clone(), self.sources.clone());
             let gap_limit = self.gap_limit;
             match spawn_blocking(move || recovery.search(&sources, gap_limit, None)).await? {
                 Err(RecoveryError::Source(SourceError::OtherNetwork(other))) => bail!(other),
-                Err(error @ RecoveryError::Source(_)) if pause < LONGEST_PAUSE => {
+                Err(error @ RecoveryError::Source(_)) if backoff < MAX_BACKOFF => {
                     anstream::eprintln!("warning: the search has failed, and is repeated: {error}");
                 }
                 found => return found.context("the search has failed: run the command again"),
             }
-            sleep(pause).await;
-            pause *= 2;
+            sleep(backoff).await;
+            backoff *= 2;
         }
     }
 
-    /// Returns a clause for each peer that does not answer.
+    /// Asks all peers to force-close. Returns a message for each unreachable one.
     async fn ask_peers(&self) -> anyhow::Result<Vec<String>> {
-        let mut questions = JoinSet::new();
+        let mut requests = JoinSet::new();
         for Peer { key, host } in self.peers.clone() {
             let closer = Arc::clone(&self.closer);
-            questions.spawn_blocking(move || (format!("{key}@{host}"), closer.ask(key, &host)));
+            requests.spawn_blocking(move || (format!("{key}@{host}"), closer.ask(key, &host)));
         }
-        let mut silent = Vec::new();
-        while let Some(answered) = questions.join_next().await {
+        let mut unreachable_peers = Vec::new();
+        while let Some(answered) = requests.join_next().await {
             match answered? {
                 (peer, Ok(0)) => anstream::println!("{peer} names no further open channel."),
                 (peer, Ok(count)) => {
@@ -255,10 +261,11 @@ impl Search {
                     anstream::eprintln!(
                         "warning: cannot reach {peer}: {error}. Its channels come back only when it closes them"
                     );
-                    silent.push(format!("{peer} does not answer, and may still have a channel"));
+                    unreachable_peers
+                        .push(format!("{peer} does not answer, and may still have a channel"));
                 }
             }
         }
-        Ok(silent)
+        Ok(unreachable_peers)
     }
 }

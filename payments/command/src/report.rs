@@ -1,4 +1,4 @@
-//! `till report`: what a regulator asks about issued money.
+//! `till report`: the events and balances of a stablecoin, for its regulator.
 
 use std::{collections::BTreeSet, io};
 
@@ -12,7 +12,7 @@ use warpline_coin::{
     issued::{IssuedMoney, IssuedMoneyEvents as Event, Log, tag},
 };
 
-/// The most blocks in one question.
+/// The most blocks in one `eth_getLogs` request.
 const MAX_BLOCKS: u64 = 1_000;
 
 /// The arguments of `till report`.
@@ -32,8 +32,8 @@ pub struct ReportArgs {
     balances: bool,
 }
 
-/// Money at the end of a report.
-struct Money {
+/// A token contract, and the last block of the report.
+struct TokenReport {
     node: ChainNode,
     token: Address,
     decimals: u8,
@@ -48,12 +48,12 @@ pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<()> {
         None => node.newest()?,
     };
     let decimals = node.view(token, &IssuedMoney::decimalsCall {}, last.hash)?;
-    let money = Money { node, token, decimals, last };
-    if args.balances { money.print_balances() } else { money.print_events() }
+    let report = TokenReport { node, token, decimals, last };
+    if args.balances { report.print_balances() } else { report.print_events() }
 }
 
 alloy_sol_types::sol! {
-    interface Later {
+    interface Extensions {
         event AuthorizationCanceled(address indexed authorizer, bytes32 indexed nonce);
         event RoleChanged(address indexed account, uint8 role, bool hasIt);
         event MinterConfigured(address indexed minter, uint256 allowance);
@@ -65,7 +65,7 @@ alloy_sol_types::sol! {
 type Row = (&'static str, Address, Option<Address>, Option<U256>);
 
 fn row(log: &Log) -> anyhow::Result<Row> {
-    use Later::LaterEvents as Event;
+    use Extensions::ExtensionsEvents as Event;
     const ROLES: [[&str; 2]; 4] = [
         ["remove lister", "add lister"],
         ["remove freezer", "add freezer"],
@@ -110,17 +110,17 @@ fn describe(event: Event) -> Row {
     }
 }
 
-impl Money {
-    /// Calls `see` with each event up to the last block.
+impl TokenReport {
+    /// Calls `visit` with each event up to the last block.
     fn events(
         &self,
-        mut see: impl FnMut(u64, B256, Row) -> anyhow::Result<()>,
+        mut visit: impl FnMut(u64, B256, Row) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let last = self.last.number.to::<u64>();
         for start in (0..=last).step_by(usize::try_from(MAX_BLOCKS)?) {
             let blocks = start..=last.min(start + MAX_BLOCKS - 1);
             for log in self.node.logs(self.token, &json!([]), blocks)? {
-                see(log.block_number.to(), log.transaction_hash, row(&log)?)?;
+                visit(log.block_number.to(), log.transaction_hash, row(&log)?)?;
             }
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! `till reserve`: shows the coins with which a Lightning node raises the fee of a close.
+//! `till reserve`: shows the anchor reserve, with which a Lightning node bumps the fee of a force
+//! close.
 
 use std::path::Path;
 
@@ -6,9 +7,9 @@ use anyhow::Context as _;
 use warpline_lightning::RESERVE_SAT;
 
 use crate::{
-    client::show_code,
+    admin::{self, AdminRequest, Reserve},
+    client::print_qr_code,
     config::Settings,
-    errands::{self, Errand, Reserve},
     serve,
 };
 
@@ -16,17 +17,17 @@ pub(crate) async fn run(directory: &Path) -> anyhow::Result<()> {
     let lightning = Settings::read(directory)?.lightning.filter(|it| it.hub.is_none());
     let lightning =
         lightning.context("this shop has no Lightning node of its own, so it needs no reserve")?;
-    let each = lightning.channel_reserve_sat.unwrap_or(0).max(RESERVE_SAT);
+    let per_channel_sat = lightning.channel_reserve_sat.unwrap_or(0).max(RESERVE_SAT);
     let start = async |settings: &Settings, store| {
         Ok(Some(serve::lightning(settings, directory, store).await?))
     };
-    let reserve = errands::run(directory, Errand::Reserve, start).await?;
+    let reserve = admin::run(directory, AdminRequest::Reserve, start).await?;
     let Reserve { address, sat, channels } = serde_json::from_value(reserve)?;
-    let advised = each.saturating_mul(channels.max(1));
-    show_code(&format!("bitcoin:{address}"));
+    let advised = per_channel_sat.saturating_mul(channels.max(1));
+    print_qr_code(&format!("bitcoin:{address}"));
     anstream::println!("address   {address}");
     anstream::println!("reserve   {sat} sat");
-    anstream::println!("advised   {advised} sat, which is {each} sat for each channel");
+    anstream::println!("advised   {advised} sat, which is {per_channel_sat} sat for each channel");
     if sat < advised {
         anstream::println!(
             "Pay {} sat to this address. Without them, a forced close can get no block while fees are high.",

@@ -28,27 +28,29 @@ use warpline_till::{
 };
 use warpline_voucher::Vouchers;
 
-use self::node::Owner;
+use self::node::NodeGuard;
 use crate::{
-    claim::Claimer,
-    config::{Access, ChainSettings, RemittanceSettings, Settings, seed},
+    admin::AdminHandler,
+    claim::ClaimHandler,
+    config::{ApiCredentials, ChainSettings, RemittanceSettings, Settings, seed},
     damage,
-    errands::Errands,
     init::public_url,
-    limited::Limited,
-    loss, old_folder, users,
+    legacy_input,
+    limited::LimitedListener,
+    loss, users,
     vouchers::{self, VoucherArgs},
     withdrawals,
 };
 
 /// The label of the key for the commands on this machine.
-const OWN_KEY: &str = "till commands";
+const CLI_KEY_LABEL: &str = "till commands";
 
-/// The most connections to the pages at the same time. Systems usually allow 1,024 files.
-const MAX_VISITORS: usize = 500;
+/// The most connections to the checkout pages. The usual limit of a process is 1,024 file
+/// descriptors.
+const MAX_PAGE_CONNECTIONS: usize = 500;
 
 /// How long the shop waits for its channels or its coins before it opens.
-const FIRST_LOOK: Duration = Duration::from_secs(10);
+const STARTUP_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The arguments of `till gate`.
 #[derive(Args, Clone, Debug)]
@@ -76,7 +78,7 @@ pub struct GateArgs {
 }
 
 /// An open shop without its pages and API.
-pub(crate) struct Opened {
+pub(crate) struct OpenedShop {
     pub(crate) directory: PathBuf,
     pub(crate) settings: Settings,
     pub(crate) shop: Shop,
@@ -84,14 +86,15 @@ pub(crate) struct Opened {
     node: Option<ChainNode>,
     pub(crate) coins: Option<CoinWallet>,
     pub(crate) cashier: Cashier,
-    /// The Lightning node, if it ran when the shop opened. After [`new`](Self::new), it does.
+    /// The Lightning node, if it had started when the shop opened. [`new`](Self::new) waits for
+    /// that.
     pub(crate) lightning: Option<LightningNode>,
     hub: Option<HubClient>,
-    connected: Option<ConnectedWallet>,
-    owner: Option<Owner>,
+    nwc_wallet: Option<ConnectedWallet>,
+    node_guard: Option<NodeGuard>,
 }
 
-impl Opened {
+impl OpenedShop {
     /// Opens a shop for a command. Fails if its Lightning node does not start.
     pub(crate) async fn new(directory: &Path) -> anyhow::Result<Self> {
         Self::open(directory, false).await
@@ -101,9 +104,9 @@ impl Opened {
     async fn open(directory: &Path, serves: bool) -> anyhow::Result<Self> {
         let settings = Settings::read(directory)?;
         let store = open_store(directory)?;
-        let connected = settings.connected_wallet(directory, &store).await?;
-        let owner = own_node(&settings, directory, &store, serves).await?;
-        let slot = owner.as_ref().map(|owner| &owner.slot);
+        let nwc_wallet = settings.connected_wallet(directory, &store).await?;
+        let node_guard = start_node(&settings, directory, &store, serves).await?;
+        let slot = node_guard.as_ref().map(|node_guard| &node_guard.slot);
         let chain = match &settings.chain {
             Some(chain) => {
                 let node = settings.chain()?;
@@ -118,7 +121,7 @@ impl Opened {
         let receiver = match (slot, &hub) {
             (Some(slot), _) => Some(Arc::clone(slot) as Arc<dyn Lightning>),
             (None, Some(hub)) => Some(Arc::new(hub.clone()) as Arc<dyn Lightning>),
-            (None, None) => connected.clone().map(|it| Arc::new(it) as _),
+            (None, None) => nwc_wallet.clone().map(|it| Arc::new(it) as _),
         };
         let (clock, rates) = (Clock::system(), settings.rates());
         let (sponsor, view_keys) =
@@ -136,11 +139,11 @@ impl Opened {
         let wallet = match (slot, &hub) {
             (Some(slot), _) => Some(Arc::clone(slot) as Arc<dyn Wallet>),
             (None, Some(hub)) => Some(Arc::new(hub.clone()) as Arc<dyn Wallet>),
-            (None, None) => connected.clone().map(|it| Arc::new(it) as _),
+            (None, None) => nwc_wallet.clone().map(|it| Arc::new(it) as _),
         };
-        if let Some(wallet) = &connected {
-            // Until this answer, the balance is zero.
-            let _ = timeout(FIRST_LOOK, wallet.refresh()).await;
+        if let Some(wallet) = &nwc_wallet {
+            // The cached balance is zero until the first refresh.
+            let _ = timeout(STARTUP_SYNC_TIMEOUT, wallet.refresh()).await;
         }
         let (mut cashier, mut coins) = (Cashier::new(shop.clone(), wallet), None);
         // These tasks end with the program.
@@ -169,53 +172,53 @@ impl Opened {
             cashier,
             lightning,
             hub,
-            connected,
-            owner,
+            nwc_wallet,
+            node_guard,
         })
     }
 
     /// Searches for the money of a lost database, and books withdrawals. Returns only after a failure.
     async fn follow_wallet(&self) -> anyhow::Result<()> {
-        if let Some(owner) = &self.owner {
-            let node = owner.slot.started().await?;
-            loss::follow(&self.settings, &self.directory, &self.store, node).await?;
+        if let Some(node_guard) = &self.node_guard {
+            let node = node_guard.slot.started().await?;
+            loss::spawn_scans(&self.settings, &self.directory, &self.store, node).await?;
             withdrawals::follow(self.shop.clone(), node.clone()).await;
         }
         std::future::pending().await
     }
 
-    /// Does the work of a shop, and serves its API and `more` routes, until something fails.
-    async fn work(
+    /// Runs the shop's tasks, and serves its API and `extra_routes`, until something fails.
+    async fn run_with_api(
         &self,
         api: TcpListener,
-        access: &Access,
+        access: &ApiCredentials,
         gate: Option<Vouchers>,
-        more: Router,
+        extra_routes: Router,
     ) -> anyhow::Result<()> {
         let (directory, store, node) =
             (self.directory.clone(), self.store.clone(), self.node.clone());
-        let slot = self.owner.as_ref().map(|owner| Arc::clone(&owner.slot));
-        let errands = Errands {
+        let slot = self.node_guard.as_ref().map(|node_guard| Arc::clone(&node_guard.slot));
+        let admin = AdminHandler {
             directory: directory.clone(),
             settings: self.settings.clone(),
             store: store.clone(),
             node: Arc::new(move || slot.as_ref()?.node().cloned()),
         };
         let routes = api::routes(self.cashier.clone())
-            .merge(more)
-            .merge(errands.route(access))
-            .merge(Claimer { directory, store, node, gate }.route(access));
+            .merge(extra_routes)
+            .merge(admin.route(access))
+            .merge(ClaimHandler { directory, store, node, gate }.route(access));
         let report = async {
-            match (&self.owner, &self.hub) {
-                (Some(owner), _) => {
-                    let node = owner.slot.started().await?;
+            match (&self.node_guard, &self.hub) {
+                (Some(node_guard), _) => {
+                    let node = node_guard.slot.started().await?;
                     if let Some(address) = node.address().filter(|_| self.lightning.is_none()) {
                         anstream::println!("node   {address}");
                     }
                     node.report_to(self.shop.clone()).await;
                 }
                 (None, Some(hub)) => hub.report_to(self.shop.clone()).await,
-                (None, None) => match &self.connected {
+                (None, None) => match &self.nwc_wallet {
                     Some(wallet) => wallet.report_to(self.shop.clone()).await,
                     None => std::future::pending().await,
                 },
@@ -233,20 +236,23 @@ impl Opened {
 }
 
 /// Starts the shop's Lightning node, if it has one.
-async fn own_node(
+async fn start_node(
     settings: &Settings,
     directory: &Path,
     store: &Store,
-    can_be_late: bool,
-) -> anyhow::Result<Option<Owner>> {
+    starts_in_background: bool,
+) -> anyhow::Result<Option<NodeGuard>> {
     Ok(match &settings.lightning {
         None => None,
         Some(it) if it.hub.is_some() => it.check().map(|()| None)?,
-        Some(_) if can_be_late => {
-            loss::notice(settings, directory, store).await?;
-            Some(Owner::keep_trying(settings.node_options(directory)?, store.clone()).await?)
+        Some(_) if starts_in_background => {
+            loss::detect_data_loss(settings, directory, store).await?;
+            Some(
+                NodeGuard::start_in_background(settings.node_options(directory)?, store.clone())
+                    .await?,
+            )
         }
-        Some(_) => Some(Owner::of(lightning(settings, directory, store.clone()).await?)),
+        Some(_) => Some(NodeGuard::of(lightning(settings, directory, store.clone()).await?)),
     })
 }
 
@@ -291,25 +297,29 @@ fn config(settings: &Settings, directory: &Path) -> anyhow::Result<ShopConfig> {
     })
 }
 
-/// Lets the other commands reach the API at `address`. They keep their key until the next `till serve`, because the
-/// audit log records each new one.
-async fn admit(shop: &Shop, directory: &Path, address: SocketAddr) -> anyhow::Result<Access> {
-    let last = Access::read(directory).map(|access| access.key).unwrap_or_default();
+/// Writes `api.json`, with which other commands reach the API at `address`. A valid key is reused,
+/// because the audit log records each new one.
+async fn write_credentials(
+    shop: &Shop,
+    directory: &Path,
+    address: SocketAddr,
+) -> anyhow::Result<ApiCredentials> {
+    let last = ApiCredentials::read(directory).map(|access| access.key).unwrap_or_default();
     let key = match shop.check_key(&last)? {
-        Some(info) if info.label == OWN_KEY => last,
+        Some(info) if info.label == CLI_KEY_LABEL => last,
         _ => {
-            shop.remove_keys(OWN_KEY.to_owned()).await?;
-            shop.create_key(KeyInfo::new(OWN_KEY, &Permission::ALL)).await?
+            shop.remove_keys(CLI_KEY_LABEL.to_owned()).await?;
+            shop.create_key(KeyInfo::new(CLI_KEY_LABEL, &Permission::ALL)).await?
         }
     };
     shop.mark_own_key(&key).await?;
-    let access = Access { url: format!("http://{address}"), key };
+    let access = ApiCredentials { url: format!("http://{address}"), key };
     access.write(directory)?;
     Ok(access)
 }
 
 pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()> {
-    damage::watch(&directory, Box::pin(serve(directory.clone(), gate))).await
+    damage::run_and_report(&directory, Box::pin(serve(directory.clone(), gate))).await
 }
 
 async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()> {
@@ -317,19 +327,25 @@ async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()>
     checked_url(&settings.public_url, "till.toml: `public_url`", &settings)?;
     let gate = gate.map(|args| gate_config(&args, &settings).map(|it| (args, it))).transpose()?;
     let mailer = settings.mail.as_ref().map(|it| it.read()).transpose()?;
-    let opened = Opened::open(&directory, true).await?;
-    let Opened { settings, shop, .. } = &opened;
-    damage::forget(&directory);
+    let opened = OpenedShop::open(&directory, true).await?;
+    let OpenedShop { settings, shop, .. } = &opened;
+    damage::clear_marker(&directory);
     shop.first_look().await?;
     if let Some(hub) = &opened.hub {
-        // Until this look, the balance is zero, and the cashier would refuse each payout.
-        let _ = timeout(FIRST_LOOK, hub.refresh()).await;
+        // The cached balance is zero until the first refresh, so each payout would be refused.
+        let _ = timeout(STARTUP_SYNC_TIMEOUT, hub.refresh()).await;
     }
-    let is_first = shop.keys()?.iter().all(|key| key.label == OWN_KEY);
-    let pages = listen(settings.pages).await?;
-    let api = listen(settings.api).await?;
-    shop.remove_keys(OWN_KEY.to_owned()).await?;
-    let access = admit(shop, &directory, settings.api).await?;
+    let is_first = shop.keys()?.iter().all(|key| key.label == CLI_KEY_LABEL);
+    let pages = listen(
+        settings.pages,
+        "the checkout server",
+        "free the port, or change `pages` in till.toml",
+    )
+    .await?;
+    let api = listen(settings.api, "the API server", "free the port, or change `api` in till.toml")
+        .await?;
+    shop.remove_keys(CLI_KEY_LABEL.to_owned()).await?;
+    let access = write_credentials(shop, &directory, settings.api).await?;
     for (id, label) in shop.keys_of_unknown_origin()? {
         crate::client::warn_of_unknown_origin(&id, &label, &directory);
     }
@@ -355,12 +371,12 @@ async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()>
         Some((args, config)) => Some(open_gate(&opened, args, config).await?),
         None => None,
     };
-    vouchers::pay_fees(shop, gate.is_some());
+    vouchers::spawn_sponsor(shop, gate.is_some());
     if let Some(mailer) = mailer {
         tokio::spawn(mailer.run(shop.clone()));
     }
     let vouchers = gate.as_ref().and_then(|(.., vouchers)| vouchers.clone());
-    let sell = async {
+    let paywall = async {
         match gate {
             Some((listener, routes, vouchers)) => {
                 let claim = async {
@@ -370,7 +386,7 @@ async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()>
                     }
                 };
                 tokio::select! {
-                    result = async { axum::serve(listener, crate::shutdown::delay_for(routes)).await } => result,
+                    result = async { axum::serve(listener, crate::shutdown::track_requests(routes)).await } => result,
                     () = claim => Ok(()),
                 }
             }
@@ -378,12 +394,12 @@ async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()>
         }
     };
     // The API stays reachable if visitors open all connections that the pages accept.
-    let pages = Limited::new(pages, MAX_VISITORS);
+    let pages = LimitedListener::new(pages, MAX_PAGE_CONNECTIONS);
     tokio::select! {
         result = async { axum::serve(pages, pages::routes(shop.clone())).await } => result?,
-        result = sell => result?,
+        result = paywall => result?,
         result = opened.follow_wallet() => result?,
-        result = opened.work(api, &access, vouchers, office::routes(opened.cashier.clone())) => result?,
+        result = opened.run_with_api(api, &access, vouchers, office::routes(opened.cashier.clone())) => result?,
     }
     Ok(())
 }
@@ -392,29 +408,30 @@ async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()>
 /// ends.
 pub(crate) async fn with_shop(
     directory: PathBuf,
-    command: impl FnOnce(&Access) -> anyhow::Result<()> + Send + 'static,
+    command: impl FnOnce(&ApiCredentials) -> anyhow::Result<()> + Send + 'static,
 ) -> anyhow::Result<()> {
-    if let Some(access) = Access::read(&directory).ok().filter(Access::answers) {
+    if let Some(access) = ApiCredentials::read(&directory).ok().filter(ApiCredentials::is_reachable)
+    {
         return tokio::task::spawn_blocking(move || command(&access)).await?;
     }
-    let opened = Opened::new(&directory).await?;
+    let opened = OpenedShop::new(&directory).await?;
     if let Some(node) = &opened.lightning {
         // Payments need the channels. The log explains why a provider does not answer.
-        let _ = timeout(FIRST_LOOK, node.reconnected()).await;
+        let _ = timeout(STARTUP_SYNC_TIMEOUT, node.reconnected()).await;
     }
     if let Some(hub) = &opened.hub {
         hub.refresh().await;
     }
     if let Some(coins) = &opened.coins {
-        // The cashier repeats a look that fails, and logs the reason.
-        let _ = timeout(FIRST_LOOK, coins.refresh()).await;
+        // The cashier retries a failed refresh, and logs the reason.
+        let _ = timeout(STARTUP_SYNC_TIMEOUT, coins.refresh()).await;
     }
-    let api = listen((Ipv4Addr::LOCALHOST, 0).into()).await?;
-    let access = admit(&opened.shop, &directory, api.local_addr()?).await?;
-    let of_command = access.clone();
+    let api = listen_on_free_port().await?;
+    let access = write_credentials(&opened.shop, &directory, api.local_addr()?).await?;
+    let command_access = access.clone();
     tokio::select! {
-        result = tokio::task::spawn_blocking(move || command(&of_command)) => result?,
-        result = opened.work(api, &access, None, Router::new()) => result,
+        result = tokio::task::spawn_blocking(move || command(&command_access)) => result?,
+        result = opened.run_with_api(api, &access, None, Router::new()) => result,
     }
 }
 
@@ -422,9 +439,10 @@ pub(crate) async fn with_shop(
 /// Lightning node.
 pub(crate) async fn with_records(
     directory: PathBuf,
-    command: impl FnOnce(&Access) -> anyhow::Result<()> + Send + 'static,
+    command: impl FnOnce(&ApiCredentials) -> anyhow::Result<()> + Send + 'static,
 ) -> anyhow::Result<()> {
-    if let Some(access) = Access::read(&directory).ok().filter(Access::answers) {
+    if let Some(access) = ApiCredentials::read(&directory).ok().filter(ApiCredentials::is_reachable)
+    {
         return tokio::task::spawn_blocking(move || command(&access)).await?;
     }
     let settings = Settings::read(&directory)?;
@@ -444,8 +462,8 @@ pub(crate) async fn with_records(
         view_keys: Vec::new(),
     })
     .await?;
-    let api = listen((Ipv4Addr::LOCALHOST, 0).into()).await?;
-    let access = admit(&shop, &directory, api.local_addr()?).await?;
+    let api = listen_on_free_port().await?;
+    let access = write_credentials(&shop, &directory, api.local_addr()?).await?;
     let routes = api::routes(Cashier::new(shop, None));
     tokio::select! {
         result = tokio::task::spawn_blocking(move || command(&access)) => result?,
@@ -454,7 +472,7 @@ pub(crate) async fn with_records(
 }
 
 fn checked_url(text: &str, name: &'static str, settings: &Settings) -> anyhow::Result<String> {
-    public_url(text).context(name).or_else(|refusal| old_folder::url(text, settings, refusal))
+    public_url(text).context(name).or_else(|error| legacy_input::url(text, settings, error))
 }
 
 fn gate_config(args: &GateArgs, settings: &Settings) -> anyhow::Result<GateSetup> {
@@ -465,7 +483,8 @@ fn gate_config(args: &GateArgs, settings: &Settings) -> anyhow::Result<GateSetup
     Ok(GateSetup {
         price: FinePrice::read(&args.price)
             .or_else(|it| {
-                old_folder::amount::<Price>(&args.price, &args.directory, it.into()).map(Into::into)
+                legacy_input::amount::<Price>(&args.price, &args.directory, it.into())
+                    .map(Into::into)
             })
             .context("--price")?,
         open_for_s: args.open_for.saturating_mul(60),
@@ -475,11 +494,11 @@ fn gate_config(args: &GateArgs, settings: &Settings) -> anyhow::Result<GateSetup
 }
 
 async fn open_gate(
-    opened: &Opened,
+    opened: &OpenedShop,
     args: GateArgs,
     config: GateSetup,
-) -> anyhow::Result<(Limited, Router, Option<Vouchers>)> {
-    let Opened { shop, store, .. } = opened;
+) -> anyhow::Result<(LimitedListener, Router, Option<Vouchers>)> {
+    let OpenedShop { shop, store, .. } = opened;
     ensure!(
         args.upstream.scheme_str() == Some("http"),
         "--upstream must start with http://, because the gate expects the service on this machine"
@@ -488,7 +507,8 @@ async fn open_gate(
         shop.has_lightning() || args.vouchers.chain.is_some(),
         "programs pay by Lightning or with vouchers, but this shop has no Lightning node: add --chain"
     );
-    let listener = Limited::new(listen(args.listen).await?, MAX_VISITORS / 2);
+    let listener = listen(args.listen, "the paywall", "choose another address with --listen");
+    let listener = LimitedListener::new(listener.await?, MAX_PAGE_CONNECTIONS / 2);
     let vouchers =
         args.vouchers.open(&args.directory, store.clone(), opened.node.as_ref(), shop).await?;
     let upstream = warpline_http::shown(&args.upstream.to_string());
@@ -497,8 +517,18 @@ async fn open_gate(
     Ok((listener, gate::routes_with(shop.clone(), config, attached), vouchers))
 }
 
-pub(crate) async fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address).await.with_context(|| format!("cannot listen at {address}"))
+/// Binds `address`. An error names the `server`, and gives the `advice`.
+pub(crate) async fn listen(
+    address: SocketAddr,
+    server: &str,
+    advice: &str,
+) -> anyhow::Result<TcpListener> {
+    let listener = TcpListener::bind(address).await;
+    listener.with_context(|| format!("{server} cannot listen at {address}: {advice}"))
+}
+
+async fn listen_on_free_port() -> anyhow::Result<TcpListener> {
+    listen((Ipv4Addr::LOCALHOST, 0).into(), "the API server", "check the loopback interface").await
 }
 
 /// Starts the Lightning node for a command.
@@ -507,6 +537,6 @@ pub(crate) async fn lightning(
     directory: &Path,
     store: Store,
 ) -> anyhow::Result<LightningNode> {
-    loss::notice(settings, directory, &store).await?;
-    node::start_soon(settings.node_options(directory)?, store).await
+    loss::detect_data_loss(settings, directory, &store).await?;
+    node::start_with_few_retries(settings.node_options(directory)?, store).await
 }

@@ -1,4 +1,5 @@
-//! Lets the gate finish its sales before it stops, so that a restart makes none of them uncertain.
+//! Graceful shutdown: the paywall drains its requests, so that no payment is left with an unknown
+//! outcome.
 
 use std::time::Duration;
 
@@ -13,15 +14,15 @@ use tokio::{
 };
 
 /// Docker kills a process ten seconds after SIGTERM.
-const GRACE: Duration = Duration::from_secs(8);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
 /// The time in which the last answers reach their sockets.
-const FLUSH: Duration = Duration::from_millis(200);
+const FLUSH_DELAY: Duration = Duration::from_millis(200);
 
 /// Each open request holds this for reading. No request starts while a writer waits.
 static REQUESTS: RwLock<()> = RwLock::const_new(());
 
 /// Lets [`wait`] wait for the requests to these routes.
-pub(crate) fn delay_for(routes: Router) -> Router {
+pub(crate) fn track_requests(routes: Router) -> Router {
     routes.layer(middleware::from_fn(async |request: Request, next: Next| {
         let _open = REQUESTS.read().await;
         next.run(request).await
@@ -32,9 +33,9 @@ pub(crate) fn delay_for(routes: Router) -> Router {
 pub(crate) async fn wait() -> anyhow::Result<()> {
     warpline_terminal::signals::wait().await?;
     if REQUESTS.try_write().is_err()
-        && let Ok(_closed) = timeout(GRACE, REQUESTS.write()).await
+        && let Ok(_closed) = timeout(DRAIN_TIMEOUT, REQUESTS.write()).await
     {
-        sleep(FLUSH).await;
+        sleep(FLUSH_DELAY).await;
     }
     Ok(())
 }

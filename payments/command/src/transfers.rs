@@ -16,15 +16,15 @@ use warpline_money::{Msat, Price, TransferState, Unit};
 use warpline_till::{InvoiceId, PegRequest, Transfer};
 
 use crate::{
-    client::{NoAnswer, Refusal, call, payment_link, request, show_code},
-    config::Access,
-    old_folder,
-    unreported::{Ordered, Unreported},
+    client::{ApiError, ShopUnreachable, call, payment_link, print_qr_code, request},
+    config::ApiCredentials,
+    legacy_input,
+    send_journal::{JournalEntry, SendJournal},
 };
 
-const LOOK: Duration = Duration::from_millis(200);
-/// How long the commands wait for a Lightning invoice, and for the end of a payment.
-const PATIENCE: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the commands wait for a Lightning invoice, and for the result of a payment.
+const PAYMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The arguments of `till send`.
 #[derive(Args, Clone, Debug)]
@@ -41,46 +41,50 @@ pub struct SendArgs {
     pub(crate) directory: PathBuf,
 }
 
-pub(crate) fn send(args: &SendArgs, access: &Access) -> anyhow::Result<()> {
+pub(crate) fn send(args: &SendArgs, access: &ApiCredentials) -> anyhow::Result<()> {
     let (to, price) = args.payment.split_last().context("expected an amount and a receiver")?;
-    let price = (!price.is_empty()).then(|| old_folder::price(&price.join(" "), &args.directory));
+    let price = (!price.is_empty()).then(|| legacy_input::price(&price.join(" "), &args.directory));
     let price = price.transpose()?;
     let account = to.trim().parse::<alloy_primitives::Address>().ok();
     let description = account.zip(price).map(|(account, price)| format!("{price} {account}"));
-    let file = description.map(|it| Unreported::open(&args.directory, &it)).transpose()?;
-    let interrupted = file.as_ref().map(Unreported::read).transpose()?.flatten();
-    let is_old = interrupted.is_some() && file.as_ref().is_some_and(Unreported::is_old);
-    let Ordered { once, body } = if let Some(ordered) = interrupted {
+    let journal = description.map(|it| SendJournal::open(&args.directory, &it)).transpose()?;
+    let interrupted = journal.as_ref().map(SendJournal::read).transpose()?.flatten();
+    let is_old = interrupted.is_some() && journal.as_ref().is_some_and(SendJournal::is_old);
+    let JournalEntry { idempotency_key, body } = if let Some(entry) = interrupted {
         anstream::println!(
             "The same command was interrupted. This completes its payment, and makes no second one."
         );
-        ordered
+        entry
     } else {
         let preview = confirm(args, access, to, price)?;
         let mut body = json!({ "destination": to, "amount": preview["amount"], "approved": true });
         if account.is_some() {
-            body["maxFee"] = (bitcoin(&preview["maxFee"])?.get() / 1_000).into();
+            body["maxFee"] = (parse_btc(&preview["maxFee"])?.get() / 1_000).into();
         }
-        let ordered = Ordered { once: InvoiceId::random().to_string(), body };
-        file.iter().try_for_each(|it| it.write(&ordered))?;
-        ordered
+        let entry = JournalEntry { idempotency_key: InvoiceId::random().to_string(), body };
+        // Store the idempotency key before the request. Otherwise, a rerun after a kill would pay
+        // again.
+        journal.iter().try_for_each(|it| it.write(&entry))?;
+        entry
     };
-    // If the answer gets lost, the repeated request finds the same payment.
-    let pay = || request(access, "POST", "/stores/till/payouts", Some(&body), Some(&once));
+    // A retry after a lost response is safe, because it has the same idempotency key.
+    let pay =
+        || request(access, "POST", "/stores/till/payouts", Some(&body), Some(&idempotency_key));
     let payment = pay().or_else(|_| pay());
-    let refusal = payment.as_ref().err().and_then(|it| it.downcast_ref::<Refusal>());
-    if refusal.is_some_and(|it| it.code == "not-paid") {
-        file.iter().try_for_each(Unreported::clear)?;
+    let api_error = payment.as_ref().err().and_then(|it| it.downcast_ref::<ApiError>());
+    if api_error.is_some_and(|it| it.code == "not-paid") {
+        journal.iter().try_for_each(SendJournal::clear)?;
     }
-    let payment = payment.and_then(|it| end(access, it["id"].as_str().unwrap_or_default()));
-    let payment = payment.map_err(|error| match error.is::<NoAnswer>() {
+    let payment =
+        payment.and_then(|it| wait_for_outcome(access, it["id"].as_str().unwrap_or_default()));
+    let payment = payment.map_err(|error| match error.is::<ShopUnreachable>() {
         true => error.context(
             "the payment can still leave. Look at `till transfers` before you send it again",
         ),
         false => error,
     })?;
     let reported = report(&payment);
-    file.iter().try_for_each(Unreported::clear)?;
+    journal.iter().try_for_each(SendJournal::clear)?;
     reported?;
     ensure!(
         !is_old,
@@ -93,17 +97,17 @@ pub(crate) fn send(args: &SendArgs, access: &Access) -> anyhow::Result<()> {
 /// Shows what a payment costs, and asks the user. Returns the shop's preview.
 fn confirm(
     args: &SendArgs,
-    access: &Access,
+    access: &ApiCredentials,
     to: &str,
     price: Option<Price>,
 ) -> anyhow::Result<Value> {
-    let wish = json!({
+    let params = json!({
         "destination": to,
         "amount": price.map(|price| price.amount().to_string()),
         "currency": price.map(|price| price.unit().code()),
     });
-    let preview = call(access, "/stores/till/payouts/preview", Some(&wish))?;
-    let (amount, max_fee) = (bitcoin(&preview["amount"])?, bitcoin(&preview["maxFee"])?);
+    let preview = call(access, "/stores/till/payouts/preview", Some(&params))?;
+    let (amount, max_fee) = (parse_btc(&preview["amount"])?, parse_btc(&preview["maxFee"])?);
     anstream::println!("{amount} to {to}, with a fee of at most {max_fee}");
     if let (Some(price), Some(rate)) = (price, preview["rate"]["perBitcoin"].as_str()) {
         let sources = preview["rate"]["sources"].as_array().map_or(0, Vec::len);
@@ -125,7 +129,7 @@ fn report(payment: &Value) -> anyhow::Result<()> {
     let problem = payment["problem"].as_str().unwrap_or("it has failed");
     match payment["state"].as_str() {
         Some("Completed") => {
-            anstream::println!("Sent. The fee was {}.", bitcoin(&payment["fee"])?);
+            anstream::println!("Sent. The fee was {}.", parse_btc(&payment["fee"])?);
             Ok(())
         }
         Some("AwaitingApproval") => bail!(
@@ -135,8 +139,8 @@ fn report(payment: &Value) -> anyhow::Result<()> {
     }
 }
 
-/// Waits until a transfer has ended, or until it needs a person.
-fn end(access: &Access, id: &str) -> anyhow::Result<Value> {
+/// Polls a transfer until it has ended or needs a manual decision.
+fn wait_for_outcome(access: &ApiCredentials, id: &str) -> anyhow::Result<Value> {
     let path = format!("/stores/till/payouts/{id}");
     let start = Instant::now();
     loop {
@@ -145,10 +149,10 @@ fn end(access: &Access, id: &str) -> anyhow::Result<Value> {
             return Ok(transfer);
         }
         ensure!(
-            start.elapsed() < PATIENCE,
+            start.elapsed() < PAYMENT_TIMEOUT,
             "the payment has not ended yet. Do not send it again. `till transfers` will show its state"
         );
-        sleep(LOOK);
+        sleep(POLL_INTERVAL);
     }
 }
 
@@ -183,7 +187,7 @@ pub(crate) fn describe_request(request: PegRequest, id: &str) -> String {
 }
 
 /// An amount that the API gives in bitcoin.
-fn bitcoin(amount: &Value) -> anyhow::Result<Msat> {
+fn parse_btc(amount: &Value) -> anyhow::Result<Msat> {
     let amount: Decimal = amount.as_str().context("the shop names no amount")?.parse()?;
     if amount.is_zero() {
         return Ok(Msat::ZERO);
@@ -202,14 +206,14 @@ pub struct ReceiveArgs {
     pub(crate) directory: PathBuf,
 }
 
-pub(crate) fn receive(args: &ReceiveArgs, access: &Access) -> anyhow::Result<()> {
-    let price = old_folder::price(&args.amount.join(" "), &args.directory)?;
+pub(crate) fn receive(args: &ReceiveArgs, access: &ApiCredentials) -> anyhow::Result<()> {
+    let price = legacy_input::price(&args.amount.join(" "), &args.directory)?;
     let body = json!({ "amount": price.amount().to_string(), "currency": price.unit().code() });
     let invoice = call(access, "/stores/till/invoices", Some(&body))?;
     let path = format!("/stores/till/invoices/{}", invoice["id"].as_str().unwrap_or_default());
-    let link = payment_link(access, &path, PATIENCE)?;
+    let link = payment_link(access, &path, PAYMENT_TIMEOUT)?;
     let link = link.context("the shop cannot take this payment: see the log")?;
-    show_code(&link);
+    print_qr_code(&link);
     anstream::println!("{price}\n{link}\nWaiting for the payment. Ctrl-C ends this command.");
     let mut shown = json!("New");
     loop {
@@ -225,7 +229,7 @@ pub(crate) fn receive(args: &ReceiveArgs, access: &Access) -> anyhow::Result<()>
                     "The payment has arrived. It is final after the next bitcoin block."
                 );
             }
-            _ => sleep(LOOK),
+            _ => sleep(POLL_INTERVAL),
         }
         shown = status;
     }
@@ -245,7 +249,7 @@ pub struct RefundArgs {
 }
 
 pub(crate) fn refund(args: &RefundArgs) -> anyhow::Result<()> {
-    let access = Access::read(&args.directory)?;
+    let access = ApiCredentials::read(&args.directory)?;
     let invoice = if args.invoice.parse::<InvoiceId>().is_ok() {
         args.invoice.clone()
     } else {
@@ -265,7 +269,7 @@ pub(crate) fn refund(args: &RefundArgs) -> anyhow::Result<()> {
     let body = if args.amount.is_empty() {
         json!({ "refundVariant": "RateThen" })
     } else {
-        let price = old_folder::price(&args.amount.join(" "), &args.directory)?;
+        let price = legacy_input::price(&args.amount.join(" "), &args.directory)?;
         json!({
             "refundVariant": "Custom",
             "customAmount": price.amount().to_string(),
@@ -274,10 +278,10 @@ pub(crate) fn refund(args: &RefundArgs) -> anyhow::Result<()> {
     };
     let refund = call(&access, &format!("/stores/till/invoices/{invoice}/refund"), Some(&body));
     let refund = match refund {
-        Err(error) => match error.downcast_ref::<Refusal>() {
-            // Nothing is wrong, but the merchant has to pay.
-            Some(refusal) if refusal.code == "return-issued-money" => {
-                anstream::println!("{refusal}");
+        Err(error) => match error.downcast_ref::<ApiError>() {
+            // This is no failure: the merchant must refund stablecoins from an external wallet.
+            Some(api_error) if api_error.code == "return-issued-money" => {
+                anstream::println!("{api_error}");
                 return Ok(());
             }
             _ => return Err(error),
@@ -285,8 +289,11 @@ pub(crate) fn refund(args: &RefundArgs) -> anyhow::Result<()> {
         Ok(refund) => refund,
     };
     let link = refund["viewLink"].as_str().unwrap_or_default();
-    show_code(link);
-    anstream::println!("{}\nSend this link to your customer: {link}", bitcoin(&refund["amount"])?);
+    print_qr_code(link);
+    anstream::println!(
+        "{}\nSend this link to your customer: {link}",
+        parse_btc(&refund["amount"])?
+    );
     if let Some(returns) = refund["issuedMoney"].as_str() {
         anstream::println!("The customer has paid a part with issued money: {returns}");
     }
@@ -321,7 +328,7 @@ pub struct TransfersArgs {
     pub(crate) directory: PathBuf,
 }
 
-pub(crate) fn transfers(args: &TransfersArgs, access: &Access) -> anyhow::Result<()> {
+pub(crate) fn transfers(args: &TransfersArgs, access: &ApiCredentials) -> anyhow::Result<()> {
     let path = "/stores/till/payouts";
     let decision =
         json!({ "name": args.name, "reason": args.reason, "bankRefused": args.bank_refused });
@@ -335,7 +342,7 @@ pub(crate) fn transfers(args: &TransfersArgs, access: &Access) -> anyhow::Result
     }
     if let Some(id) = &args.release {
         call(access, &format!("{path}/{id}/release"), Some(&decision))?;
-        transfers = Some(end(access, id)?);
+        transfers = Some(wait_for_outcome(access, id)?);
     }
     let transfers = match transfers {
         Some(changed) => json!([changed]),
@@ -345,7 +352,7 @@ pub(crate) fn transfers(args: &TransfersArgs, access: &Access) -> anyhow::Result
     let uncertain = call(access, "/stores/till/uncertain-payments", None).unwrap_or_default();
     for transfer in transfers.as_array().into_iter().flatten() {
         let text = |name: &str| transfer[name].as_str().unwrap_or_default().to_owned();
-        let (amount, to) = (bitcoin(&transfer["payoutAmount"])?, text("destination"));
+        let (amount, to) = (parse_btc(&transfer["payoutAmount"])?, text("destination"));
         let state = match text("state").as_str() {
             "AwaitingDestination" => {
                 format!("the customer can take it at {}. {}", text("viewLink"), text("problem"))
@@ -373,7 +380,7 @@ pub(crate) fn transfers(args: &TransfersArgs, access: &Access) -> anyhow::Result
         };
         let invoice = transfer["metadata"]["invoiceId"].as_str();
         let invoice = invoice.map(|id| format!("  for invoice {id}")).unwrap_or_default();
-        // A web shop has written the name, so it must not control the terminal.
+        // The name is untrusted, so its control characters are escaped.
         let name = transfer["name"].as_str().map(|name| format!("  {name:?}")).unwrap_or_default();
         anstream::println!("{}  {amount}{invoice}{name}  {}", text("id"), state.trim_end());
         for payment in

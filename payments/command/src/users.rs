@@ -6,8 +6,8 @@ use clap::Args;
 use warpline_till::{Role, office};
 
 use crate::{
+    admin::{self, AdminRequest, UserRequest},
     config::Settings,
-    errands::{self, Errand, UserErrand},
 };
 
 /// The arguments of `till user`.
@@ -31,9 +31,10 @@ pub(crate) struct UserArgs {
 }
 
 pub(crate) async fn run(args: UserArgs) -> anyhow::Result<()> {
-    let ask = async |errand| errands::with_records(&args.directory, Errand::User(errand)).await;
+    let ask =
+        async |request| admin::with_records(&args.directory, AdminRequest::User(request)).await;
     let Some(name) = args.name else {
-        let users: Vec<(String, Role)> = serde_json::from_value(ask(UserErrand::List).await?)?;
+        let users: Vec<(String, Role)> = serde_json::from_value(ask(UserRequest::List).await?)?;
         if users.is_empty() {
             anstream::println!("The shop has no users. `till user NAME` invites one.");
         }
@@ -41,14 +42,14 @@ pub(crate) async fn run(args: UserArgs) -> anyhow::Result<()> {
         return Ok(());
     };
     if args.remove {
-        ask(UserErrand::Remove(name.clone())).await?;
+        ask(UserRequest::Remove(name.clone())).await?;
         anstream::println!("The user {name} is removed.");
         return Ok(());
     }
     let role = args
         .role
         .map(|it| if it.eq_ignore_ascii_case("staff") { Role::Staff } else { Role::Owner });
-    let invited = ask(UserErrand::Invite(name.clone(), role)).await?;
+    let invited = ask(UserRequest::Invite(name.clone(), role)).await?;
     let (secret, role): (String, Role) = serde_json::from_value(invited)?;
     anstream::println!(
         "This link sets the password of {name} ({role}). It works once, within a day, while the shop runs."

@@ -13,11 +13,11 @@ use warpline_voucher::{Chain, ChainError, Vouchers, VouchersConfig};
 
 use crate::{
     config::{Settings, seed},
-    folder::CLAIMS,
+    folder::CLAIMS_FILE,
 };
 
-/// How long payers wait until their deposit comes back without the seller's help, in seconds.
-const DELAY_S: u64 = 24 * 3_600;
+/// The delay of a payer's unilateral withdrawal from a channel.
+const WITHDRAW_DELAY_S: u64 = 24 * 3_600;
 
 /// How a gate takes vouchers.
 #[derive(Args, Clone, Debug)]
@@ -33,23 +33,23 @@ pub(crate) struct VoucherArgs {
 }
 
 impl VoucherArgs {
-    /// Connects the shop in `directory` to the chain, if the arguments name one. `own` is the shop's node.
+    /// Connects the shop in `directory` to the chain, if the arguments name one.
     pub(crate) async fn open(
         self,
         directory: &Path,
         store: Store,
-        own: Option<&ChainNode>,
+        shop_node: Option<&ChainNode>,
         shop: &Shop,
     ) -> anyhow::Result<Option<Vouchers>> {
         let Some(url) = self.chain else { return Ok(None) };
-        let (node, key) = (node(&url, own), Accounts::new(&seed(directory)?).key(0));
-        let reach = move || match Chain::with_node(node.clone(), key) {
-            Err(lack @ ChainError::Node(ChainNodeError::NoContract(_))) => {
-                Chain::without_channels(node, key).map(|it| (it, Some(lack)))
+        let (node, key) = (node(&url, shop_node), Accounts::new(&seed(directory)?).key(0));
+        let connect_chain = move || match Chain::with_node(node.clone(), key) {
+            Err(missing_contract @ ChainError::Node(ChainNodeError::NoContract(_))) => {
+                Chain::without_channels(node, key).map(|it| (it, Some(missing_contract)))
             }
             chain => chain.map(|it| (it, None)),
         };
-        let (chain, lack) = spawn_blocking(reach).await?.context("--chain")?;
+        let (chain, missing_contract) = spawn_blocking(connect_chain).await?.context("--chain")?;
         let settings = Settings::read(directory)?;
         let mut takes_bitcoin = self.receiver.is_some()
             || settings.chain.as_ref().is_some_and(|it| it.coins && it.id == chain.id());
@@ -61,9 +61,9 @@ impl VoucherArgs {
             ensure!(takes_bitcoin, "till.toml: {rule}. To take bitcoin, add --receiver");
             anstream::eprintln!("note: {rule}");
         }
-        if let Some(lack) = lack {
+        if let Some(missing_contract) = missing_contract {
             if !takes_tokens || self.receiver.is_some() {
-                return Err(lack).context("--chain");
+                return Err(missing_contract).context("--chain");
             }
             anstream::eprintln!(
                 "note: this chain lacks the contracts for vouchers, so programs pay only with signed transfers of issued money"
@@ -86,7 +86,7 @@ impl VoucherArgs {
     }
 }
 
-/// The shop's first account, if it has a budget for the fees of payers.
+/// The gas sponsor, which pays from the shop's first account. `None` without a fee budget.
 pub(crate) fn sponsor(
     settings: &Settings,
     chain: Option<&(ChainNode, Accounts)>,
@@ -102,8 +102,8 @@ pub(crate) fn sponsor(
     ))
 }
 
-/// Starts the shop's sponsor. A gate has named its account already.
-pub(crate) fn pay_fees(shop: &Shop, has_gate: bool) {
+/// Starts the gas sponsor. A paywall has printed its account already.
+pub(crate) fn spawn_sponsor(shop: &Shop, has_gate: bool) {
     let Some(sponsor) = shop.sponsor().cloned() else { return };
     if !has_gate && sponsor.has_budget() && !shop.config().issued.is_empty() {
         anstream::println!("fees   {} pays them for payers without coins", sponsor.account());
@@ -114,8 +114,8 @@ pub(crate) fn pay_fees(shop: &Shop, has_gate: bool) {
 fn config(chain: &Chain, receiver: Option<Address>, directory: &Path) -> VouchersConfig {
     VouchersConfig {
         receiver: receiver.unwrap_or(chain.key().address),
-        delay_s: DELAY_S,
-        claims: directory.join(CLAIMS),
+        delay_s: WITHDRAW_DELAY_S,
+        claims: directory.join(CLAIMS_FILE),
     }
 }
 
@@ -125,11 +125,11 @@ pub(crate) async fn open(chain: Chain, directory: &Path, store: Store) -> anyhow
 }
 
 /// The node at `url`. Claims and the shop's payments use one account, so they share a connection if they can.
-pub(crate) fn node(url: &str, own: Option<&ChainNode>) -> ChainNode {
-    own.filter(|it| it.url() == url).cloned().unwrap_or_else(|| ChainNode::new(url))
+pub(crate) fn node(url: &str, shop_node: Option<&ChainNode>) -> ChainNode {
+    shop_node.filter(|it| it.url() == url).cloned().unwrap_or_else(|| ChainNode::new(url))
 }
 
-/// Connects to a chain. The first account of the words in `directory` pays the fees.
+/// Connects to a chain. The first account of the seed phrase in `directory` pays the fees.
 pub(crate) async fn connect(node: ChainNode, directory: &Path) -> anyhow::Result<Chain> {
     let key = Accounts::new(&seed(directory)?).key(0);
     Ok(spawn_blocking(move || Chain::with_node(node, key)).await??)
@@ -149,7 +149,7 @@ pub(crate) async fn show_funds(chain: Chain) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the accounts that a chain needs for vouchers, or the code that creates issued money.
+/// Prints the accounts that a chain needs for vouchers, or the code that deploys a stablecoin.
 pub(crate) fn contracts(is_issued_money: bool, set: Option<u8>) {
     if is_issued_money {
         anstream::println!("{}", ISSUED_MONEY.bytecode);

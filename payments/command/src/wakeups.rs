@@ -1,7 +1,7 @@
-//! Keeps the main thread from sleeping through a wake-up.
+//! Prevents lost wake-ups on the main thread.
 //!
-//! Methods of LDK Node call Tokio's `block_on` within ours. Both calls wait for the same signal of the thread, so
-//! the inner one can use up a wake-up of the command. The command would then wait for ever.
+//! LDK Node calls Tokio's `block_on` inside ours. Both calls park the same thread, so the inner one
+//! can consume a wake-up for the outer future, which then hangs.
 
 use std::{
     future::poll_fn,
@@ -14,12 +14,12 @@ use std::{
 };
 
 /// Passes wake-ups on, and remembers them.
-struct Noting {
+struct RecordingWaker {
     is_woken: AtomicBool,
     thread: Waker,
 }
 
-impl Wake for Noting {
+impl Wake for RecordingWaker {
     fn wake(self: Arc<Self>) {
         self.is_woken.store(true, Ordering::SeqCst);
         self.thread.wake_by_ref();
@@ -28,16 +28,19 @@ impl Wake for Noting {
 
 /// Runs `command`, and repeats each wake-up that comes while it is polled. All polls must have the same waker, as
 /// in `block_on`.
-pub(crate) async fn keep<T>(command: impl Future<Output = T>) -> T {
-    let (mut command, mut noting) = (pin!(command), None);
+pub(crate) async fn preserve<T>(command: impl Future<Output = T>) -> T {
+    let (mut command, mut recorder) = (pin!(command), None);
     poll_fn(|outer| {
-        let noting = noting.get_or_insert_with(|| {
-            Arc::new(Noting { is_woken: AtomicBool::new(false), thread: outer.waker().clone() })
+        let recorder = recorder.get_or_insert_with(|| {
+            Arc::new(RecordingWaker {
+                is_woken: AtomicBool::new(false),
+                thread: outer.waker().clone(),
+            })
         });
-        noting.is_woken.store(false, Ordering::SeqCst);
-        let waker = Waker::from(Arc::clone(noting));
+        recorder.is_woken.store(false, Ordering::SeqCst);
+        let waker = Waker::from(Arc::clone(recorder));
         let polled = command.as_mut().poll(&mut Context::from_waker(&waker));
-        if noting.is_woken.load(Ordering::SeqCst) {
+        if recorder.is_woken.load(Ordering::SeqCst) {
             outer.waker().wake_by_ref();
         }
         polled

@@ -21,17 +21,17 @@ use warpline_lightning::{
 use warpline_money::Msat;
 use warpline_till::{Payout, Shop, Sources, Wallet as _};
 
-use self::channels::Closing;
+use self::channels::ChannelCloser;
 use crate::{
-    blocks::{self, Blocks},
+    blocks::{self, TipPoller},
     loss, peg_out,
-    serve::Opened,
+    serve::OpenedShop,
     transfers::allowed_receiver,
-    withdrawals::{self, Sending},
+    withdrawals::{self, Sweeper},
 };
 
-const LOOK: Duration = Duration::from_secs(1);
-const AFTER_FAILURE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 const NO_MONEY: &str = "there is no money in the Lightning node. After the loss of its database, `till recover` \
                         searches for its channels";
 pub(crate) const NO_PAYOUT: &str = "set `payout` in till.toml first: the public key (xpub) of the wallet that gets the \
@@ -50,7 +50,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) async fn run(directory: &Path, options: Options) -> anyhow::Result<()> {
-    let opened = Opened::new(directory).await?;
+    let opened = OpenedShop::new(directory).await?;
     ensure!(opened.shop.config().payout.is_some(), NO_PAYOUT);
     if let Some(node) = opened.lightning.clone() {
         let sources = opened.settings.sources()?;
@@ -62,7 +62,7 @@ pub(crate) async fn run(directory: &Path, options: Options) -> anyhow::Result<()
             }
             anyhow::Ok(())
         };
-        // The known money must not depend on the search.
+        // A failed scan must not block the withdrawal of the known funds.
         if let Err(error) = spawn_blocking(search).await? {
             anstream::eprintln!(
                 "warning: cannot search for the money of a lost database: {error:#}"
@@ -73,12 +73,12 @@ pub(crate) async fn run(directory: &Path, options: Options) -> anyhow::Result<()
 }
 
 /// Whether the last withdrawal of `node` still needs blocks.
-pub(crate) fn is_under_way(node: &LightningNode) -> bool {
+pub(crate) fn has_pending_withdrawal(node: &LightningNode) -> bool {
     withdrawals::is_waiting(&withdrawals::list(node.ldk()))
 }
 
 /// Sends the money to the merchant's wallet.
-pub(crate) async fn withdraw(opened: &Opened, options: Options) -> anyhow::Result<()> {
+pub(crate) async fn withdraw(opened: &OpenedShop, options: Options) -> anyhow::Result<()> {
     let payout = opened.shop.config().payout.as_ref().context(NO_PAYOUT)?;
     let Some(node) = &opened.lightning else {
         ensure!(
@@ -91,7 +91,7 @@ pub(crate) async fn withdraw(opened: &Opened, options: Options) -> anyhow::Resul
             .context("this shop has no Lightning node, and no coins of a chain")?;
         ensure!(!options.force, "--force closes Lightning channels, but this shop has none");
         peg_out::run(opened, coins, payout).await?;
-        return show_promised(&opened.shop);
+        return print_open_transfers(&opened.shop);
     };
     let sources = opened.settings.sources()?;
     let recovery = loss::recovery(&opened.settings, &opened.directory, &opened.store).await?;
@@ -102,7 +102,7 @@ pub(crate) async fn withdraw(opened: &Opened, options: Options) -> anyhow::Resul
     }
 }
 
-fn show_promised(shop: &Shop) -> anyhow::Result<()> {
+fn print_open_transfers(shop: &Shop) -> anyhow::Result<()> {
     let promised = shop.promised()?;
     if promised > Msat::ZERO {
         anstream::println!(
@@ -115,7 +115,7 @@ fn show_promised(shop: &Shop) -> anyhow::Result<()> {
 
 /// The withdrawal of a shop with a Lightning node.
 struct Withdrawal<'a> {
-    opened: &'a Opened,
+    opened: &'a OpenedShop,
     node: &'a LightningNode,
     payout: &'a Payout,
     sources: Sources,
@@ -125,15 +125,16 @@ struct Withdrawal<'a> {
 impl Withdrawal<'_> {
     async fn run(&self, options: Options) -> anyhow::Result<()> {
         let Self { opened, node, payout, .. } = *self;
-        let is_current = self.sync().await?;
+        let is_synced = self.sync().await?;
         // The last run may have been interrupted before it recorded its transaction.
         withdrawals::book(&opened.shop, node, &withdrawals::list(node.ldk())).await?;
-        let is_empty = || is_current && node.balance().total == Msat::ZERO && !is_under_way(node);
+        let is_empty =
+            || is_synced && node.balance().total == Msat::ZERO && !has_pending_withdrawal(node);
         if let Some(coins) = opened.coins.as_ref().filter(|_| !options.keep_coins) {
             match peg_out::run(opened, coins, payout).await {
                 Ok(()) if is_empty() => return Ok(()),
                 Ok(()) => {}
-                // A chain that is away must not lock the money in the channels.
+                // An unreachable sidechain must not block the withdrawal from the channels.
                 Err(error) => anstream::eprintln!("warning: the coins of the chain: {error:#}"),
             }
         }
@@ -143,10 +144,10 @@ impl Withdrawal<'_> {
         ensure!(!is_empty(), NO_MONEY);
         let total = node.balance().total;
         let plan = if total > Msat::ZERO { Some(self.plan(total).await?) } else { None };
-        show_promised(&opened.shop)?;
+        print_open_transfers(&opened.shop)?;
         let height = node.ldk().status().current_best_block.height;
         self.recovery.set_unfinished(true)?;
-        self.empty(Closing::new(options.force, height), plan).await
+        self.drain(ChannelCloser::new(options.force, height), plan).await
     }
 
     fn finish(&self) -> anyhow::Result<()> {
@@ -163,37 +164,38 @@ impl Withdrawal<'_> {
 
     /// Asks the policy whether `amount` can leave, and returns it with the address to which it goes.
     async fn plan(&self, amount: Msat) -> anyhow::Result<(Msat, Address)> {
-        let Opened { shop, cashier, .. } = self.opened;
+        let OpenedShop { shop, cashier, .. } = self.opened;
         let to = self.payout.unused_address(shop).await?;
         let planned = cashier.plan_withdrawal(amount, &to).await?;
         Ok((planned.amount, allowed_receiver(&planned, shop.config().network)?))
     }
 
-    /// Returns whether the node knows the newest block now. A failure ends with a pause.
+    /// Syncs the node, and returns whether that has succeeded. Sleeps after a failure.
     async fn sync(&self) -> anyhow::Result<bool> {
         let node = self.node.clone();
         let Err(error) = spawn_blocking(move || blocks::sync(&node)).await? else {
             return Ok(true);
         };
         tracing::warn!(%error, "the Lightning node does not know the newest block yet");
-        sleep(AFTER_FAILURE).await;
+        sleep(RETRY_DELAY).await;
         Ok(false)
     }
 
-    /// Works until the last transaction is final.
-    async fn empty(
+    /// Closes the channels and sweeps the wallet, until the last transaction is final.
+    async fn drain(
         &self,
-        mut closing: Closing,
+        mut closer: ChannelCloser,
         mut plan: Option<(Msat, Address)>,
     ) -> anyhow::Result<()> {
         let (shop, ldk) = (&self.opened.shop, self.node.ldk());
-        let (mut blocks, mut sending) = (Blocks::new(self.sources.clone()), Sending::new());
-        // `None` while it is unknown.
+        let (mut blocks, mut sweeper) = (TipPoller::new(self.sources.clone()), Sweeper::new());
+        // `collecting` is the recovered amount that has not reached the wallet; `None` while
+        // unknown.
         let (mut collecting, mut shown, mut booked) = (None, String::new(), Vec::new());
         let mut was_empty = false;
         loop {
-            closing.step(ldk)?;
-            if blocks.news().await?.is_some() {
+            closer.step(ldk)?;
+            if blocks.poll().await?.is_some() {
                 self.sync().await?;
                 if collecting != Some(Amount::ZERO) {
                     collecting = self.collect(&mut blocks).await?;
@@ -206,42 +208,42 @@ impl Withdrawal<'_> {
             }
             let balances = ldk.list_balances();
             let waiting = waiting_sat(&balances, collecting.unwrap_or(Amount::ZERO));
-            let news = if waiting > 0 || collecting.is_none() || !ldk.list_channels().is_empty() {
+            let status = if waiting > 0 || collecting.is_none() || !ldk.list_channels().is_empty() {
                 format!("Closing the channels. {waiting} sat wait for bitcoin blocks.")
             } else if balances.spendable_onchain_balance_sats > 0 {
-                if sending.is_due() {
-                    self.send(&mut sending, &mut plan).await?;
+                if sweeper.is_due() {
+                    self.send(&mut sweeper, &mut plan).await?;
                 }
                 shown.clone()
             } else if withdrawals::is_waiting(&booked) {
                 "Waiting for 6 bitcoin blocks with this transaction.".to_owned()
-            } else if sending.is_unlisted(&booked) {
+            } else if sweeper.is_unlisted(&booked) {
                 "The transaction waits for a block.".to_owned()
             } else if !was_empty {
-                // For a moment, the output of a close is in none of the node's sums.
-                sleep(LOOK).await;
+                // Check twice, because the output of a close is briefly in none of LDK's balances.
+                sleep(POLL_INTERVAL).await;
                 was_empty = self.sync().await?;
                 continue;
             } else {
                 if booked.is_empty() {
                     self.recovery.set_unfinished(false)?;
-                    bail!(withdrawals::TOO_LITTLE);
+                    bail!(withdrawals::BELOW_FEE_ERROR);
                 }
                 return self.finish();
             };
             was_empty = false;
-            if news != shown {
-                anstream::println!("{news} You can interrupt this and start it again.");
-                shown = news;
+            if status != shown {
+                anstream::println!("{status} You can interrupt this and start it again.");
+                shown = status;
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Sends the coins of the wallet. The policy decides again if they are more than it has allowed.
     async fn send(
         &self,
-        sending: &mut Sending,
+        sweeper: &mut Sweeper,
         plan: &mut Option<(Msat, Address)>,
     ) -> anyhow::Result<()> {
         // The wallet may not have seen the last transaction yet.
@@ -254,18 +256,18 @@ impl Withdrawal<'_> {
             Some(allowed) => plan.insert(allowed),
             None => plan.insert(self.plan(amount).await?),
         };
-        sending.send(self.node.ldk(), amount, to)
+        sweeper.send(self.node.ldk(), amount, to)
     }
 
     /// Returns the recovered money that is not in the node's wallet yet; `None` after a failure.
-    async fn collect(&self, blocks: &mut Blocks) -> anyhow::Result<Option<Amount>> {
+    async fn collect(&self, blocks: &mut TipPoller) -> anyhow::Result<Option<Amount>> {
         let (recovery, sources, node) =
             (self.recovery.clone(), self.sources.clone(), self.node.clone());
         match spawn_blocking(move || recovery.collect(&sources, node.ldk())).await? {
             Ok(amount) => Ok(Some(amount)),
             Err(error) => {
                 tracing::warn!(%error, "cannot move the recovered money: trying again");
-                blocks.repeat();
+                blocks.retry_later();
                 Ok(None)
             }
         }
@@ -284,7 +286,7 @@ fn waiting_sat(balances: &BalanceDetails, collecting: Amount) -> u64 {
     });
     let unconfirmed =
         balances.total_onchain_balance_sats.saturating_sub(balances.spendable_onchain_balance_sats);
-    // The wallet sees the transactions of the other sums before these sums end.
+    // Take the maximum, because an unconfirmed close or sweep is in both sums.
     unconfirmed
         .max(balances.total_lightning_balance_sats + closed.sum::<u64>() + collecting.to_sat())
 }

@@ -1,4 +1,4 @@
-//! Reads the words of an earlier shop. No message contains them.
+//! Reads an existing seed phrase. No error message contains it.
 
 use std::{
     io::{self, IsTerminal as _},

@@ -17,17 +17,17 @@ use warpline_till::{
 };
 use zip::{CompressionMethod, ZipArchive};
 
-use super::{ABOUT, About, RECORDS, VERSION, is_kept};
+use super::{MANIFEST_FILE, Manifest, RECORDS_FILE, VERSION, belongs_in_backup};
 use crate::{
+    admin::{self, AdminRequest},
     config::Settings,
-    errands::{self, Errand},
-    folder::{SETTINGS, check_json},
+    folder::{SETTINGS_FILE, check_json},
 };
 
 /// Higher indexes are hardened (BIP 32). The rest is left for later invoices.
 const MAX_INDEX: u32 = 2_000_000_000;
-/// The unpaid invoices in a row for which a wallet's gap limit should have room.
-const UNPAID: u32 = 500;
+/// The margin in the advised gap limit, for consecutive unpaid invoices.
+const GAP_LIMIT_MARGIN: u32 = 500;
 
 /// The arguments of `till restore`.
 #[derive(Args, Debug)]
@@ -51,15 +51,16 @@ pub(crate) struct NextAddressArgs {
     directory: PathBuf,
 }
 
-/// Where the last shop from a backup has started. A second restore must not start there again.
+/// The derivation indexes at which the last restore of a backup has started. A second restore must
+/// skip them, or it would reuse addresses.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
-struct Start {
+struct RestoreMarker {
     address: u32,
     account: u32,
 }
 
-/// The file with the [`Start`] of a backup.
-pub(super) fn note_of(backup: &Path) -> PathBuf {
+/// The file with the [`RestoreMarker`] of a backup.
+pub(super) fn restore_marker_path(backup: &Path) -> PathBuf {
     backup.with_added_extension("restored")
 }
 
@@ -68,10 +69,10 @@ pub(crate) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
     let archive = File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
     let damaged = || format!("{} is damaged, or no file of `till backup`", file.display());
     let mut archive = ZipArchive::new(archive).with_context(damaged)?;
-    let about = FileLimit::KEY.read_from(archive.by_name(ABOUT).with_context(damaged)?);
-    let about = String::from_utf8(about.with_context(damaged)?).with_context(damaged)?;
-    check_json(file, &about, VERSION)?;
-    let about: About = serde_json::from_str(&about).with_context(damaged)?;
+    let manifest = FileLimit::KEY.read_from(archive.by_name(MANIFEST_FILE).with_context(damaged)?);
+    let manifest = String::from_utf8(manifest.with_context(damaged)?).with_context(damaged)?;
+    check_json(file, &manifest, VERSION)?;
+    let manifest: Manifest = serde_json::from_str(&manifest).with_context(damaged)?;
     let shown = directory.display();
     fs::create_dir_all(directory).with_context(|| format!("cannot create {shown}"))?;
     ensure!(
@@ -81,54 +82,55 @@ pub(crate) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
     );
     #[cfg(unix)]
     fs::set_permissions(directory, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
-    let work = tempfile::tempdir_in(directory)?;
-    unpack(&mut archive, work.path()).with_context(damaged)?;
-    let settings = Settings::read(work.path())?;
-    forget_channels(&work.path().join(store::FILE))?;
-    let store = open_store(work.path())?;
-    let restored = store.mark_restored(about.time, Clock::system().now()).await?;
-    let (old, note) = (store.skip_to(0, 0).await?, note_of(file));
-    let last = FileLimit::KEY.read(&note).ok().and_then(|it| serde_json::from_slice(&it).ok());
-    let last: Start = last.unwrap_or_default();
+    let staging = tempfile::tempdir_in(directory)?;
+    unpack(&mut archive, staging.path()).with_context(damaged)?;
+    let settings = Settings::read(staging.path())?;
+    forget_channels(&staging.path().join(store::FILE))?;
+    let store = open_store(staging.path())?;
+    let restored = store.mark_restored(manifest.time, Clock::system().now()).await?;
+    let (old, marker_path) = (store.skip_to(0, 0).await?, restore_marker_path(file));
+    let last =
+        FileLimit::KEY.read(&marker_path).ok().and_then(|it| serde_json::from_slice(&it).ok());
+    let last: RestoreMarker = last.unwrap_or_default();
     let skip = |index: u32| index.saturating_add(restored.unknown_addresses).min(MAX_INDEX);
     let next =
         store.skip_to(skip(old.address.max(last.address)), skip(old.account.max(last.account)));
     let next = next.await?;
     store.close().await;
-    let start = Start { address: next.address, account: next.account };
-    if let Err(error) = fs::write(&note, serde_json::to_vec(&start)?) {
+    let start = RestoreMarker { address: next.address, account: next.account };
+    if let Err(error) = fs::write(&marker_path, serde_json::to_vec(&start)?) {
         anstream::eprintln!(
             "warning: cannot write {}: {error}. A second restore of this backup would give out the same addresses",
-            note.display()
+            marker_path.display()
         );
     }
-    // Without its settings, an interrupted restore is no shop.
+    // Move the settings last, so that an interrupted restore cannot be started as a shop.
     let mut names: Vec<_> =
-        fs::read_dir(work.path())?.map(|it| Ok(it?.file_name())).collect::<io::Result<_>>()?;
-    names.sort_by_key(|name| name == SETTINGS);
+        fs::read_dir(staging.path())?.map(|it| Ok(it?.file_name())).collect::<io::Result<_>>()?;
+    names.sort_by_key(|name| name == SETTINGS_FILE);
     for name in names {
-        fs::rename(work.path().join(&name), directory.join(name))?;
+        fs::rename(staging.path().join(&name), directory.join(name))?;
         sync_folder(directory)?;
     }
-    let time = jiff::Timestamp::from_second(about.time.try_into()?)?;
+    let time = jiff::Timestamp::from_second(manifest.time.try_into()?)?;
     anstream::println!("The shop of {time} is in {shown}. Invoices in it: {}.", restored.invoices);
-    advise(&settings, &restored, (old.address, next.address), directory);
+    print_next_steps(&settings, &restored, (old.address, next.address), directory);
     Ok(())
 }
 
 fn unpack(archive: &mut ZipArchive<File>, to: &Path) -> anyhow::Result<()> {
-    ensure!(archive.index_for_name(RECORDS).is_some(), "it has no {RECORDS}");
+    ensure!(archive.index_for_name(RECORDS_FILE).is_some(), "it has no {RECORDS_FILE}");
     for index in 0..archive.len() {
         let mut entry = archive.by_index(index)?;
         let name = match entry.name() {
-            ABOUT => continue,
-            RECORDS => store::FILE,
+            MANIFEST_FILE => continue,
+            RECORDS_FILE => store::FILE,
             name => name,
         };
-        // Without compression, the files are no larger than the backup.
+        // Refusing compressed entries rules out ZIP bombs.
         let is_stored = entry.compression() == CompressionMethod::Stored;
         ensure!(is_stored, "another program has packed {name:?}");
-        ensure!(entry.name() == RECORDS || is_kept(name), "it contains {name:?}");
+        ensure!(entry.name() == RECORDS_FILE || belongs_in_backup(name), "it contains {name:?}");
         let mut options = File::options();
         options.write(true).create_new(true);
         #[cfg(unix)]
@@ -144,7 +146,12 @@ fn unpack(archive: &mut ZipArchive<File>, to: &Path) -> anyhow::Result<()> {
 }
 
 /// Tells the merchant what is left to do.
-fn advise(settings: &Settings, restored: &Restored, (old, next): (u32, u32), directory: &Path) {
+fn print_next_steps(
+    settings: &Settings,
+    restored: &Restored,
+    (old, next): (u32, u32),
+    directory: &Path,
+) {
     anstream::println!(
         "Later invoices and payments are missing, and keys that you have revoked since work again."
     );
@@ -152,7 +159,7 @@ fn advise(settings: &Settings, restored: &Restored, (old, next): (u32, u32), dir
         anstream::println!(
             "The next address has the index {next} instead of {old}. Set the gap limit of your wallet to at least {}. \
              If the lost shop may have come further, raise the index with `till next-address`.",
-            (next - old).saturating_add(UNPAID)
+            (next - old).saturating_add(GAP_LIMIT_MARGIN)
         );
     }
     if restored.open_transfers > 0 {
@@ -181,8 +188,8 @@ pub(crate) async fn next_address(args: NextAddressArgs) -> anyhow::Result<()> {
     let payout =
         settings.payout.as_deref().context("this shop has no `payout`, and so no addresses")?;
     let payout = Payout::parse(payout, settings.network)?;
-    let errand = Errand::NextAddress(args.index.unwrap_or(0));
-    let next: u32 = serde_json::from_value(errands::with_records(&args.directory, errand).await?)?;
+    let request = AdminRequest::NextAddress(args.index.unwrap_or(0));
+    let next: u32 = serde_json::from_value(admin::with_records(&args.directory, request).await?)?;
     if let Some(index) = args.index {
         ensure!(
             next == index,

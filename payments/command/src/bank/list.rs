@@ -7,7 +7,7 @@ use rust_decimal::Decimal;
 use warpline_bank::{BankFiles, BankTransfers, Finding, Movement, Note, Ordered, Outcome};
 use warpline_limits::FileLimit;
 
-use super::terminal::{plain, say, warn};
+use super::terminal::{print_line, sanitize, warn};
 
 /// Prints all movements, and fails unless each transfer has arrived once.
 pub(super) fn check(transfers: &BankTransfers, paths: &[PathBuf]) -> anyhow::Result<()> {
@@ -15,11 +15,12 @@ pub(super) fn check(transfers: &BankTransfers, paths: &[PathBuf]) -> anyhow::Res
     for path in paths {
         let name = || path.display().to_string();
         let file = FileLimit::BANK.read(path).with_context(name)?;
-        let file = BankFiles::read(&file).map_err(|it| anyhow!(plain(it))).with_context(name)?;
+        let file = BankFiles::read(&file).map_err(|it| anyhow!(sanitize(it))).with_context(name)?;
         for skipped in file.skipped() {
             warn(format_args!("{}: `{skipped}` is no XML file, and was not read", name()));
         }
-        problems.extend(file.defects().map(|defect| plain(format_args!("{}: {defect}", name()))));
+        problems
+            .extend(file.defects().map(|defect| sanitize(format_args!("{}: {defect}", name()))));
         files.add(file);
     }
     let ordered = transfers.ordered();
@@ -47,18 +48,22 @@ pub(super) fn check(transfers: &BankTransfers, paths: &[PathBuf]) -> anyhow::Res
     }
     for (payment, finding) in ordered.iter().zip(&findings.payments) {
         if finding.note == Some(Note::Settled) {
-            say(format_args!("{}: paid, according to a status report of the bank", payment.id));
+            print_line(format_args!(
+                "{}: paid, according to a status report of the bank",
+                payment.id
+            ));
         }
         if let Some(other) = &finding.other_account {
-            problems.push(plain(format_args!(
+            problems.push(sanitize(format_args!(
                 "{}: PAID TO ANOTHER ACCOUNT: the bank has paid to {other}, but the list has {}. Ask the bank before you pay again",
                 payment.id, payment.account
             )));
         }
-        problems.extend(problem(payment, finding).map(|it| plain(format!("{}: {it}", payment.id))));
+        problems
+            .extend(problem(payment, finding).map(|it| sanitize(format!("{}: {it}", payment.id))));
     }
     ensure!(problems.is_empty(), "some transfers need your attention:\n{}", problems.join("\n"));
-    say("All transfers have arrived.");
+    print_line("All transfers have arrived.");
     Ok(())
 }
 
@@ -67,19 +72,19 @@ fn print_movement(movement: &Movement, outcome: &str) {
     let id = movement.payment.as_deref().unwrap_or("-");
     let (amount, text) = (movement.amount, &movement.text);
     let reason = movement.reason.as_deref().unwrap_or_default();
-    say(format_args!("{day:10} {outcome:13} {amount:>12} {id} {reason} {text}"));
+    print_line(format_args!("{day:10} {outcome:13} {amount:>12} {id} {reason} {text}"));
 }
 
 /// What the payer must know about a transfer; `None` if it has arrived.
 fn problem(payment: &Ordered, finding: &Finding) -> Option<String> {
-    // The statement with the payment of a returned transfer can be missing.
-    let open = payment.amount.min(payment.amount + finding.change);
-    let money = format!("{} {}", open.abs(), payment.currency.code());
+    // Cap the amount, because the files can contain a return without its debit.
+    let outstanding = payment.amount.min(payment.amount + finding.change);
+    let money = format!("{} {}", outstanding.abs(), payment.currency.code());
     let because =
         |reason: &str| if reason.is_empty() { String::new() } else { format!(" ({reason})") };
     Some(match &finding.note {
-        _ if open < Decimal::ZERO => format!("{money} too much were paid"),
-        None if open.is_zero() => return None,
+        _ if outstanding < Decimal::ZERO => format!("{money} too much were paid"),
+        None if outstanding.is_zero() => return None,
         None => format!("{money} are open"),
         Some(Note::Settled) => return None,
         Some(Note::Refused { reason }) => {

@@ -9,36 +9,36 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use warpline_limits::FileLimit;
 
-use super::terminal::{plain, say};
-use crate::{client::post_file, config::Access};
+use super::terminal::{print_line, sanitize};
+use crate::{client::post_file, config::ApiCredentials};
 
 /// Reads all files, also after one has failed. Fails if a payout needs the merchant's attention.
-pub(super) fn check(access: &Access, paths: &[PathBuf]) -> anyhow::Result<()> {
+pub(super) fn check(access: &ApiCredentials, paths: &[PathBuf]) -> anyhow::Result<()> {
     let mut answers: Vec<_> = paths.iter().map(|path| post(access, path)).collect();
-    // A later file can explain a sum in an earlier one, or book what was pending. So files with loose ends
-    // are read a second time, which counts nothing twice.
+    // A later file can itemise a batch in an earlier one, or book a pending entry. So files with
+    // unresolved payouts are uploaded again, which is idempotent.
     for (path, answer) in paths.iter().zip(&mut answers).filter(|_| paths.len() > 1) {
-        if answer.as_ref().is_ok_and(|news| news.iter().all(is_booked)) {
+        if answer.as_ref().is_ok_and(|updates| updates.iter().all(is_booked)) {
             continue;
         }
         let booked = answer.iter().flatten().filter(|it| is_booked(it)).cloned();
         match post(access, path) {
-            Ok(news) => *answer = Ok(booked.chain(news).collect()),
+            Ok(updates) => *answer = Ok(booked.chain(updates).collect()),
             Err(error) if answer.is_err() => *answer = Err(error),
-            // The news of the first reading name the problem too.
+            // Keep the result of the first upload, which reports the problem too.
             Err(_) => {}
         }
     }
     let (mut printed, mut problems) = (BTreeSet::new(), BTreeSet::new());
     for (path, answer) in paths.iter().zip(&answers) {
-        problems.extend(answer.as_ref().err().map(|error| plain(format_args!("{error:#}"))));
+        problems.extend(answer.as_ref().err().map(|error| sanitize(format_args!("{error:#}"))));
         if answer.as_ref().is_ok_and(Vec::is_empty) {
-            say(format_args!("{}: nothing new about remittances", path.display()));
+            print_line(format_args!("{}: nothing new about remittances", path.display()));
         }
         for (line, problem) in answer.iter().flatten().map(describe) {
             problems.extend(problem.map(str::to_owned));
             if printed.insert(line.clone()) {
-                say(line);
+                print_line(line);
             }
         }
     }
@@ -46,12 +46,12 @@ pub(super) fn check(access: &Access, paths: &[PathBuf]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn post(access: &Access, path: &Path) -> anyhow::Result<Vec<Value>> {
+fn post(access: &ApiCredentials, path: &Path) -> anyhow::Result<Vec<Value>> {
     let name = || path.display().to_string();
     let file = FileLimit::BANK.read(path).with_context(name)?;
-    let news =
+    let updates =
         post_file(access, "/stores/till/payouts/bank-statement", &file).with_context(name)?;
-    Ok(serde_json::from_value(news)?)
+    Ok(serde_json::from_value(updates)?)
 }
 
 /// Whether the state of a payout follows from its bookings.

@@ -3,14 +3,14 @@
 use std::fmt::Display;
 
 /// A text without control characters, which could change what a terminal shows.
-pub(super) fn plain(text: impl Display) -> String {
+pub(super) fn sanitize(text: impl Display) -> String {
     text.to_string().replace(char::is_control, " ")
 }
 
-pub(super) fn say(text: impl Display) {
-    anstream::println!("{}", plain(text));
+pub(super) fn print_line(text: impl Display) {
+    anstream::println!("{}", sanitize(text));
 }
 
 pub(super) fn warn(text: impl Display) {
-    anstream::eprintln!("warning: {}", plain(text));
+    anstream::eprintln!("warning: {}", sanitize(text));
 }

@@ -10,7 +10,7 @@ use warpline_lightning::{
 };
 
 use super::{Server, Settings, seed};
-use crate::folder::SETTINGS;
+use crate::folder::SETTINGS_FILE;
 
 /// How the shop takes Lightning payments.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -26,13 +26,13 @@ pub(crate) struct LightningSettings {
     /// The highest fee for a channel, in percent of the payment that opens it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_provider_fee_percent: Option<f64>,
-    /// A server that sends snapshots of the Lightning network.
+    /// The URL of a Rapid Gossip Sync server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rapid_gossip_sync: Option<String>,
-    /// The coins that the node's wallet must have for each channel.
+    /// The on-chain anchor reserve for each channel.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) channel_reserve_sat: Option<u64>,
-    /// A hub that takes the place of an own Lightning node.
+    /// The URL of a swap hub, which replaces the shop's Lightning node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hub: Option<String>,
 }
@@ -56,18 +56,18 @@ impl LightningSettings {
         let has_terms = self.provider_token.is_some() || self.max_provider_fee_percent.is_some();
         ensure!(
             !has_terms || self.provider.is_some(),
-            "{SETTINGS}: `provider_token` and `max_provider_fee_percent` need `provider`"
+            "{SETTINGS_FILE}: `provider_token` and `max_provider_fee_percent` need `provider`"
         );
         let is_for_node =
             has_terms || self.rapid_gossip_sync.is_some() || self.channel_reserve_sat.is_some();
         ensure!(
             !is_for_node || self.hub.is_none(),
-            "{SETTINGS}: a shop with `hub` has no Lightning node: remove the other lines of [lightning]"
+            "{SETTINGS_FILE}: a shop with `hub` has no Lightning node: remove the other lines of [lightning]"
         );
         let is_url = |it: &String| it.starts_with("https://") || it.starts_with("http://");
         ensure!(
             self.rapid_gossip_sync.as_ref().is_none_or(is_url),
-            "{SETTINGS}: `rapid_gossip_sync` must start with https:// or http://"
+            "{SETTINGS_FILE}: `rapid_gossip_sync` must start with https:// or http://"
         );
         Ok(())
     }
@@ -81,7 +81,7 @@ impl LightningSettings {
             let exact = Decimal::try_from(percent).ok().filter(|_| (0.0..100.0).contains(&percent));
             let ppm = exact.and_then(|it| (it * Decimal::from(10_000)).to_u32());
             provider.max_fee_ppm = Some(ppm.with_context(|| {
-                format!("{SETTINGS}: `max_provider_fee_percent` must be at least 0 and below 100, but is {percent}")
+                format!("{SETTINGS_FILE}: `max_provider_fee_percent` must be at least 0 and below 100, but is {percent}")
             })?);
         }
         Ok(Some(provider))
@@ -103,7 +103,7 @@ impl Settings {
         Ok(options)
     }
 
-    /// Where the Lightning node learns about the bitcoin network, in the order in which it tries them.
+    /// The chain sources of the Lightning node, in the order in which it tries them.
     fn chain_sources(&self) -> anyhow::Result<Vec<ChainSource>> {
         if let Some(node) = &self.node {
             let login = match &node.cookie {

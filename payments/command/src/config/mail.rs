@@ -1,4 +1,4 @@
-//! Sends the shop's concerns to its owner by SMTP.
+//! Sends the shop's alerts to its owner by SMTP.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use serde::{Deserialize, Serialize};
 use url::Url;
 use warpline_till::Shop;
 
-use super::Urls;
-use crate::folder::SETTINGS;
+use super::OneOrMany;
+use crate::folder::SETTINGS_FILE;
 
-const PATIENCE: Duration = Duration::from_secs(15);
-const FORM: &str =
+const SMTP_TIMEOUT: Duration = Duration::from_secs(15);
+const SERVER_FORMAT_ERROR: &str =
     "`server` must be smtps://HOST, or smtp://HOST for STARTTLS, with an optional port";
 
 /// The section `[mail]`.
@@ -31,7 +31,7 @@ pub(crate) struct MailSettings {
     user: Option<String>,
     password: Option<String>,
     from: String,
-    to: Urls,
+    to: OneOrMany,
 }
 
 #[derive(Clone)]
@@ -50,8 +50,8 @@ impl MailSettings {
         };
         let read = || {
             let to = match &self.to {
-                Urls::One(one) => std::slice::from_ref(one),
-                Urls::Several(all) => all,
+                OneOrMany::One(one) => std::slice::from_ref(one),
+                OneOrMany::Several(all) => all,
             };
             ensure!(!to.is_empty(), "`to` needs an address");
             let from = mailbox(&self.from)?;
@@ -61,7 +61,7 @@ impl MailSettings {
                 to: to.iter().map(mailbox).collect::<anyhow::Result<_>>()?,
             })
         };
-        read().with_context(|| format!("{SETTINGS}: [mail]"))
+        read().with_context(|| format!("{SETTINGS_FILE}: [mail]"))
     }
 
     fn transport(&self, domain: &str) -> anyhow::Result<SmtpTransport> {
@@ -71,8 +71,8 @@ impl MailSettings {
                 && it.path().len() < 2
                 && it.query().is_none()
         };
-        let url = Url::parse(&self.server).ok().filter(is_bare).context(FORM)?;
-        let host = url.host_str().context(FORM)?.trim_matches(['[', ']']);
+        let url = Url::parse(&self.server).ok().filter(is_bare).context(SERVER_FORMAT_ERROR)?;
+        let host = url.host_str().context(SERVER_FORMAT_ERROR)?.trim_matches(['[', ']']);
         let is_local = host == "localhost"
             || host.parse::<std::net::IpAddr>().is_ok_and(|it| it.is_loopback());
         let mut server = match url.scheme() {
@@ -85,7 +85,7 @@ impl MailSettings {
                 SmtpTransport::builder_dangerous(host).tls(Tls::Opportunistic(tls.build()?))
             }
             "smtp" => SmtpTransport::starttls_relay(host)?,
-            _ => bail!(FORM),
+            _ => bail!(SERVER_FORMAT_ERROR),
         };
         ensure!(
             self.user.is_some() == self.password.is_some(),
@@ -98,12 +98,10 @@ impl MailSettings {
         if let Ok(url::Host::Domain(name)) = url::Host::parse(domain) {
             server = server.hello_name(ClientId::Domain(name));
         }
-        Ok(url
-            .port()
-            .into_iter()
-            .fold(server, |it, port| it.port(port))
-            .timeout(Some(PATIENCE))
-            .build())
+        if let Some(port) = url.port() {
+            server = server.port(port);
+        }
+        Ok(server.timeout(Some(SMTP_TIMEOUT)).build())
     }
 }
 
@@ -116,7 +114,7 @@ impl Mailer {
             async {
                 sent.await.unwrap_or_else(|panic| Err(panic.into())).map_err(|it| {
                     format!(
-                        "{it}. Check the scheme, the port and the login of [mail] in {SETTINGS}"
+                        "{it}. Check the scheme, the port and the login of [mail] in {SETTINGS_FILE}"
                     )
                 })
             }

@@ -42,7 +42,7 @@ impl TryFrom<Written> for SourceSettings {
                     })?
                     .1
             }
-            // The texts are needed as long as the program runs.
+            // Leaking is fine, because the strings are needed until the program ends.
             Written { name: None, url: Some(url), path: Some(path), time, .. } => {
                 let mut feed = RateFeed::from(RateSource { url: url.leak(), path: path.leak() });
                 feed.time_path = time.map(|it| &*it.leak());

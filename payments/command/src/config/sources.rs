@@ -1,4 +1,4 @@
-//! The settings for news about the bitcoin network.
+//! The settings for chain sources: Bitcoin Core, Esplora and Electrum.
 
 use std::path::PathBuf;
 
@@ -8,17 +8,17 @@ use warpline_limits::FileLimit;
 use warpline_till::{BitcoinNode, BitcoinSource, Sources};
 
 use super::Settings;
-use crate::folder::SETTINGS;
+use crate::folder::SETTINGS_FILE;
 
-/// The address of a server, or several addresses in the order in which the shop tries them.
+/// A string or a list of strings, such as the URLs of servers in the order of preference.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged, expecting = "expected an address in quotes, or a list of addresses")]
-pub(crate) enum Urls {
+pub(crate) enum OneOrMany {
     One(String),
     Several(Vec<String>),
 }
 
-/// A server that tells about the bitcoin network.
+/// A server that provides blocks and transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Server {
     /// `https://…` or `http://…`.
@@ -53,7 +53,7 @@ fn with_scheme(server: String) -> String {
     }
 }
 
-/// The bitcoin node that the shop asks.
+/// The RPC connection to Bitcoin Core.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NodeSettings {
@@ -79,7 +79,7 @@ impl NodeSettings {
         }
         match (&self.user, &self.password) {
             (Some(user), Some(password)) => Ok((user.clone(), password.clone())),
-            _ => bail!("{SETTINGS}: [node] needs `cookie`, or `user` and `password`"),
+            _ => bail!("{SETTINGS_FILE}: [node] needs `cookie`, or `user` and `password`"),
         }
     }
 }
@@ -88,26 +88,26 @@ impl Settings {
     /// The servers in the order in which the shop tries them. Electrum servers come first, because
     /// they need no polling.
     pub(crate) fn servers(&self) -> Vec<Server> {
-        let list = |urls: &Option<Urls>| match urls.clone() {
+        let list = |urls: &Option<OneOrMany>| match urls.clone() {
             None => Vec::new(),
-            Some(Urls::One(url)) => vec![url],
-            Some(Urls::Several(urls)) => urls,
+            Some(OneOrMany::One(url)) => vec![url],
+            Some(OneOrMany::Several(urls)) => urls,
         };
         let electrum = list(&self.electrum).into_iter().map(with_scheme).map(Server::Electrum);
         electrum.chain(list(&self.esplora).into_iter().map(Server::Esplora)).collect()
     }
 
-    /// The sources of news about the bitcoin network.
+    /// The configured chain sources.
     pub(crate) fn sources(&self) -> anyhow::Result<Sources> {
         let servers = self.servers();
         let Some(node) = &self.node else {
-            ensure!(!servers.is_empty(), "{SETTINGS}: add `esplora`, `electrum` or [node]");
+            ensure!(!servers.is_empty(), "{SETTINGS_FILE}: add `esplora`, `electrum` or [node]");
             let urls = servers.iter().map(Server::url).collect::<anyhow::Result<Vec<_>>>()?;
-            return Sources::servers(&urls).context(SETTINGS);
+            return Sources::servers(&urls).context(SETTINGS_FILE);
         };
         if !servers.is_empty() {
             tracing::warn!(
-                "{SETTINGS}: with [node], the shop asks no `esplora` or `electrum` server"
+                "{SETTINGS_FILE}: with [node], the shop asks no `esplora` or `electrum` server"
             );
         }
         let url = format!("http://{}:{}", node.host, node.port);

@@ -11,12 +11,12 @@ use warpline_limits::FileLimit;
 use warpline_till::store::Store;
 
 use super::Settings;
-use crate::folder::SETTINGS;
+use crate::folder::SETTINGS_FILE;
 
 pub(crate) const FILE: &str = "wallet-connect";
 
 /// Checks the value of `--lightning-wallet`, tests the wallet, and returns the connection. No error shows the value.
-pub(crate) fn given(value: &str, network: bitcoin::Network) -> anyhow::Result<String> {
+pub(crate) fn read_connection(value: &str, network: bitcoin::Network) -> anyhow::Result<String> {
     let text = match value {
         "-" if io::stdin().is_terminal() => {
             anstream::eprintln!("Paste the connection from your wallet:");
@@ -38,13 +38,14 @@ pub(crate) fn given(value: &str, network: bitcoin::Network) -> anyhow::Result<St
     Ok(text)
 }
 
-/// Refuses settings with a connection, whose secret another error could quote.
-pub(super) fn refuse_pasted(settings: &str) -> anyhow::Result<()> {
+/// Refuses settings that contain an NWC connection URI. A TOML error could otherwise print its
+/// secret.
+pub(super) fn reject_inline_connection(settings: &str) -> anyhow::Result<()> {
     ensure!(
         !settings
             .lines()
             .any(|line| line.split('#').next().is_some_and(|it| it.contains("walletconnect:"))),
-        "{SETTINGS} has a wallet's connection. Move it to the file `{FILE}` beside it, and write `lightning_wallet = \"{FILE}\"` above the first section"
+        "{SETTINGS_FILE} has a wallet's connection. Move it to the file `{FILE}` beside it, and write `lightning_wallet = \"{FILE}\"` above the first section"
     );
     Ok(())
 }
@@ -58,7 +59,7 @@ impl Settings {
         let Some(name) = &self.lightning_wallet else { return Ok(None) };
         ensure!(
             self.lightning.is_none(),
-            "{SETTINGS} has both `lightning_wallet` and [lightning]: keep one. Run `till withdraw` before you remove a node"
+            "{SETTINGS_FILE} has both `lightning_wallet` and [lightning]: keep one. Run `till withdraw` before you remove a node"
         );
         let read = || {
             let text = FileLimit::KEY.read_text(directory.join(name)).map_err(|it| {
@@ -66,7 +67,7 @@ impl Settings {
             })?;
             text.parse().map_err(|it| anyhow!("in the file {name}: {it}"))
         };
-        let address = read().with_context(|| format!("{SETTINGS}: `lightning_wallet`"))?;
+        let address = read().with_context(|| format!("{SETTINGS_FILE}: `lightning_wallet`"))?;
         Ok(Some(ConnectedWallet::open(address, self.network, store.clone()).await?))
     }
 }

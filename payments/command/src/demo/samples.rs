@@ -17,8 +17,7 @@ use warpline_money::RefundWish;
 use warpline_till::{Cashier, Clock, InvoiceId, KeyInfo, NewInvoice, Permission, Shop};
 
 const DAY_S: u64 = 24 * 3_600;
-/// The age of the shop in days.
-const AGE: u64 = 40;
+const SHOP_AGE_DAYS: u64 = 40;
 const GOODS: [(&str, &str); 7] = [
     ("Darjeeling, 250 g", "14.90"),
     ("Shortbread tin", "9.50"),
@@ -31,12 +30,12 @@ const GOODS: [(&str, &str); 7] = [
 
 /// A clock that can be some seconds behind.
 #[derive(Clone)]
-pub(super) struct Past(Arc<AtomicU64>);
+pub(super) struct BackdatedClock(Arc<AtomicU64>);
 
-impl Past {
+impl BackdatedClock {
     /// Starts on the shop's first day.
     pub(super) fn new() -> Self {
-        Self(Arc::new(AtomicU64::new(AGE * DAY_S)))
+        Self(Arc::new(AtomicU64::new(SHOP_AGE_DAYS * DAY_S)))
     }
 
     pub(super) fn clock(&self) -> Clock {
@@ -54,7 +53,7 @@ pub(super) async fn make(
     shop: &Shop,
     cashier: &Cashier,
     network: &LocalNetwork,
-    past: &Past,
+    backdated: &BackdatedClock,
 ) -> anyhow::Result<()> {
     let mut orders = 1_001..;
     let mut invoice = async |(title, price): (&str, &str)| {
@@ -76,14 +75,14 @@ pub(super) async fn make(
         }
         anyhow::Ok(id)
     };
-    // The provider opens a channel with room for all others.
+    // A large first payment makes the LSP open a channel with enough liquidity for all others.
     pay(invoice(("Tea for a wedding", "2800.00")).await?).await?;
     let mut goods = GOODS.into_iter().cycle();
     for day in (0..30).rev() {
         // Weekends are busier.
         let sales = [2, 1, 1, 2, 1, 3, 2][usize::try_from(day % 7)?];
         for (sale, goods) in (0..sales).rev().zip(&mut goods) {
-            past.set(day * DAY_S + sale * 2_300 + 4_000);
+            backdated.set(day * DAY_S + sale * 2_300 + 4_000);
             let id = pay(invoice(goods).await?).await?;
             if (day, sale) == (2, 0) {
                 let by = KeyInfo::new("demo", &Permission::ALL);
@@ -91,10 +90,10 @@ pub(super) async fn make(
             }
         }
     }
-    past.set(3_000);
+    backdated.set(3_000);
     let late = invoice(GOODS[2]).await?;
-    past.set(600);
+    backdated.set(600);
     pay(late).await?;
-    past.set(0);
+    backdated.set(0);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Starts the Lightning node, again and again if necessary. A shop sells by bitcoin meanwhile.
+//! Starts the Lightning node, with retries. Meanwhile, the shop takes on-chain payments.
 
 use std::{
     future::ready,
@@ -19,50 +19,51 @@ use warpline_till::{
     Order, Problem, Requested, Wallet, store::Store,
 };
 
-/// The pause after the first failed start. It doubles up to [`MAX_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const MAX_PAUSE: Duration = Duration::from_secs(300);
+/// The backoff after the first failed start. It doubles with each further failure.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
 /// How long a shop waits for the first attempt before it opens without Lightning.
-const FIRST_ATTEMPT: Duration = Duration::from_secs(15);
+const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The attempts of a command that needs the node.
 const ATTEMPTS: usize = 3;
 
 /// Starts a node for a command, which should not wait for long.
-pub(crate) async fn start_soon(
+pub(crate) async fn start_with_few_retries(
     options: NodeOptions,
     store: Store,
 ) -> anyhow::Result<LightningNode> {
     let mut failures = 0;
-    let goes_on = |_: &str| {
+    let should_retry = |_: &str| {
         failures += 1;
         failures < ATTEMPTS
     };
-    start(options, store, goes_on).await
+    start(options, store, should_retry).await
 }
 
-/// Starts a node. After each temporary failure, `goes_on` gets the cause and decides about another attempt.
+/// Starts a node. After each temporary failure, `should_retry` gets the cause and decides about another attempt.
 pub(crate) async fn start(
     options: NodeOptions,
     store: Store,
-    mut goes_on: impl FnMut(&str) -> bool,
+    mut should_retry: impl FnMut(&str) -> bool,
 ) -> anyhow::Result<LightningNode> {
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = INITIAL_BACKOFF;
     loop {
         let (options, store) = (options.clone(), store.clone());
         match spawn_blocking(move || LightningNode::open(&options, &store)).await? {
-            Err(error) if error.is_temporary() && goes_on(&error.to_string()) => {
-                tracing::warn!("{error}. Trying again in {} s", pause.as_secs());
+            Err(error) if error.is_temporary() && should_retry(&error.to_string()) => {
+                tracing::warn!("{error}. Trying again in {} s", backoff.as_secs());
             }
             // The messages contain their causes.
             result => return result.map_err(|error| anyhow::anyhow!("{error}")),
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(MAX_PAUSE);
+        sleep(backoff).await;
+        backoff = (backoff * 2).min(MAX_BACKOFF);
     }
 }
 
-/// The place of a shop's Lightning node, which can be empty at first.
-pub(super) struct Slot {
+/// Delegates to the shop's Lightning node once that has started. Until then, it reports Lightning
+/// as unavailable.
+pub(super) struct NodeSlot {
     node: OnceLock<LightningNode>,
     state: watch::Sender<State>,
 }
@@ -80,56 +81,61 @@ enum State {
     Failed(String),
 }
 
-/// Owns the node in a [`Slot`]. Dropping it stops the node, or the attempts to start it.
-pub(super) struct Owner {
-    pub(super) slot: Arc<Slot>,
+/// Owns the node in a [`NodeSlot`]. Dropping it stops the node, or the attempts to start it.
+pub(super) struct NodeGuard {
+    pub(super) slot: Arc<NodeSlot>,
     attempts: Option<JoinHandle<()>>,
 }
 
-impl Owner {
+impl NodeGuard {
     /// Owns a node that runs.
     pub(super) fn of(node: LightningNode) -> Self {
-        let slot = Slot { node: node.into(), state: watch::Sender::new(State::Running) };
+        let slot = NodeSlot { node: node.into(), state: watch::Sender::new(State::Running) };
         Self { slot: Arc::new(slot), attempts: None }
     }
 
     /// Makes a first attempt to start a node. If that fails, the attempts go on in the background.
-    pub(super) async fn keep_trying(options: NodeOptions, store: Store) -> anyhow::Result<Self> {
-        let slot =
-            Arc::new(Slot { node: OnceLock::new(), state: watch::Sender::new(State::Starting) });
-        let (filled, mut state) = (Arc::clone(&slot), slot.state.subscribe());
+    pub(super) async fn start_in_background(
+        options: NodeOptions,
+        store: Store,
+    ) -> anyhow::Result<Self> {
+        let slot = Arc::new(NodeSlot {
+            node: OnceLock::new(),
+            state: watch::Sender::new(State::Starting),
+        });
+        let (task_slot, mut state) = (Arc::clone(&slot), slot.state.subscribe());
         let attempts = tokio::spawn(async move {
-            let note = |cause: &str| {
-                filled.state.send_replace(State::Retrying(cause.to_owned()));
+            let record_failure = |cause: &str| {
+                task_slot.state.send_replace(State::Retrying(cause.to_owned()));
                 true
             };
-            let end = match start(options, store, note).await {
+            let end = match start(options, store, record_failure).await {
                 Ok(node) => {
-                    filled.node.get_or_init(|| node);
+                    task_slot.node.get_or_init(|| node);
                     State::Running
                 }
                 Err(error) => State::Failed(error.to_string()),
             };
-            filled.state.send_replace(end);
+            task_slot.state.send_replace(end);
         });
-        let owner = Self { slot, attempts: Some(attempts) };
+        let node_guard = Self { slot, attempts: Some(attempts) };
         // A server that hangs must not keep the shop closed.
-        let _ = timeout(FIRST_ATTEMPT, state.changed()).await;
+        let _ = timeout(FIRST_ATTEMPT_TIMEOUT, state.changed()).await;
         if let State::Failed(cause) = &*state.borrow() {
             anyhow::bail!("{cause}");
         }
-        Ok(owner)
+        Ok(node_guard)
     }
 }
 
-impl Drop for Owner {
+impl Drop for NodeGuard {
     fn drop(&mut self) {
         self.attempts.iter().for_each(JoinHandle::abort);
         drop(self.slot.node().cloned().map(StopOnDrop));
     }
 }
 
-impl Slot {
+impl NodeSlot {
     /// The node, if it runs.
     pub(super) fn node(&self) -> Option<&LightningNode> {
         self.node.get()
@@ -148,7 +154,7 @@ impl Slot {
         }
     }
 
-    fn absence(&self) -> String {
+    fn unavailable_reason(&self) -> String {
         match &*self.state.borrow() {
             State::Retrying(cause) | State::Failed(cause) => {
                 format!("The shop takes no Lightning payments, because {cause}.")
@@ -158,11 +164,11 @@ impl Slot {
     }
 }
 
-impl Lightning for Slot {
-    fn request(&self, wish: LightningWish) -> Requested {
+impl Lightning for NodeSlot {
+    fn request(&self, params: LightningWish) -> Requested {
         match self.node() {
-            Some(node) => node.request(wish),
-            None => Box::pin(ready(Err(LightningError(self.absence())))),
+            Some(node) => node.request(params),
+            None => Box::pin(ready(Err(LightningError(self.unavailable_reason())))),
         }
     }
 
@@ -175,7 +181,7 @@ impl Lightning for Slot {
     }
 
     fn problem(&self) -> Option<String> {
-        self.node().map_or_else(|| Some(self.absence()), Lightning::problem)
+        self.node().map_or_else(|| Some(self.unavailable_reason()), Lightning::problem)
     }
 
     fn warnings(&self) -> Vec<String> {
@@ -187,7 +193,7 @@ impl Lightning for Slot {
     }
 }
 
-impl Wallet for Slot {
+impl Wallet for NodeSlot {
     fn balance(&self) -> Balance {
         self.node().map(Wallet::balance).unwrap_or_default()
     }
@@ -227,7 +233,8 @@ impl Wallet for Slot {
         let failed = Err(NoProof::Failed(Problem::NodeUnavailable));
         match self.node() {
             Some(node) => node.pay_coded(order, max_fee, is_new),
-            // Only the node knows what has become of an order from before the last start.
+            // An earlier payment may be in flight. Reporting a failure could make the shop pay
+            // twice.
             None => Box::pin(ready(if is_new { failed } else { Ok(Attempt::Pending) })),
         }
     }
@@ -253,8 +260,11 @@ mod tests {
         let (host, login) = ("127.0.0.1".to_owned(), Login::Cookie(cookie.clone()));
         let sources = vec![ChainSource::BitcoinCore { host, port, login }];
         let options = NodeOptions::new(Network::Regtest, folder.path().into(), [9; 64], sources);
-        let owner = Owner::keep_trying(options, open_store(folder.path()).unwrap()).await.unwrap();
-        let slot = &owner.slot;
+        let node_guard =
+            NodeGuard::start_in_background(options, open_store(folder.path()).unwrap())
+                .await
+                .unwrap();
+        let slot = &node_guard.slot;
         assert!(slot.problem().is_some() && slot.receivable().is_empty());
         let order =
             Order { id: sha256::Hash::all_zeros(), request: String::new(), amount: Msat::ZERO };

@@ -1,7 +1,7 @@
-//! Closes the channels of a node: by agreement if the peer answers, and otherwise by force.
+//! Closes the channels of a node: cooperatively if the peer answers, and otherwise by force.
 //!
-//! A forced close costs more, and the peer's delay holds its money back. So it needs `--force`, or a
-//! week of waiting.
+//! A force close costs more, and locks the funds for `to_self_delay` blocks. So it needs `--force`,
+//! or a week of waiting.
 
 use std::{
     collections::HashSet,
@@ -12,25 +12,29 @@ use bitcoin::secp256k1::PublicKey;
 use warpline_lightning::ldk_node::{ChannelDetails, Node};
 
 /// The time that a peer gets to connect after the start of the node.
-const RECONNECTION: Duration = Duration::from_secs(15);
-/// The time that a connected peer gets to agree.
-const AGREEMENT: Duration = Duration::from_secs(120);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+const COOPERATIVE_CLOSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of blocks after which the command waits no longer for a peer: a week.
 const MAX_WAIT_BLOCKS: u32 = 1_008;
 
 /// The closing of all channels, from the start of the command.
-pub(super) struct Closing {
+pub(super) struct ChannelCloser {
     is_forced: bool,
     started_at: Instant,
     first_height: u32,
-    /// The peers about which the merchant knows.
-    named: HashSet<PublicKey>,
+    /// The unresponsive peers that were reported to the merchant already.
+    reported: HashSet<PublicKey>,
 }
 
-impl Closing {
+impl ChannelCloser {
     /// `height` is that of the newest block.
     pub(super) fn new(is_forced: bool, height: u32) -> Self {
-        Self { is_forced, started_at: Instant::now(), first_height: height, named: HashSet::new() }
+        Self {
+            is_forced,
+            started_at: Instant::now(),
+            first_height: height,
+            reported: HashSet::new(),
+        }
     }
 
     /// Takes the next step for each channel.
@@ -40,22 +44,23 @@ impl Closing {
         for channel in node.list_channels() {
             let (id, peer) = (channel.user_channel_id, channel.counterparty_node_id);
             if channel.is_usable {
-                // LDK refuses while it writes the channel, and the next step asks again.
+                // LDK refuses while it persists the channel. The next step retries.
                 let _ = node.close_channel(&id, peer);
             }
             let is_connected = peers.iter().any(|it| it.node_id == peer && it.is_connected);
-            let (patience, cause) = match is_connected {
-                true => (AGREEMENT, "has not agreed to close its channel"),
-                false => {
-                    (RECONNECTION, "is not connected, so its channel cannot be closed by agreement")
-                }
+            let (timeout, cause) = match is_connected {
+                true => (COOPERATIVE_CLOSE_TIMEOUT, "has not agreed to close its channel"),
+                false => (
+                    RECONNECT_TIMEOUT,
+                    "is not connected, so its channel cannot be closed by agreement",
+                ),
             };
-            if self.started_at.elapsed() < patience {
+            if self.started_at.elapsed() < timeout {
                 continue;
             }
             if self.is_forced || blocks >= MAX_WAIT_BLOCKS {
-                force(node, &channel, cause)?;
-            } else if self.named.insert(peer) {
+                force_close(node, &channel, cause)?;
+            } else if self.reported.insert(peer) {
                 anstream::println!(
                     "The peer {peer} {cause}. `till withdraw --force` closes it without the peer. Otherwise, this \
                      command waits for {MAX_WAIT_BLOCKS} blocks, about a week, before it does the same."
@@ -66,7 +71,7 @@ impl Closing {
     }
 }
 
-fn force(node: &Node, channel: &ChannelDetails, cause: &str) -> anyhow::Result<()> {
+fn force_close(node: &Node, channel: &ChannelDetails, cause: &str) -> anyhow::Result<()> {
     let peer = channel.counterparty_node_id;
     let reason = "the merchant withdraws all money".to_owned();
     node.force_close_channel(&channel.user_channel_id, peer, Some(reason))?;

@@ -1,4 +1,4 @@
-//! Remembers a payment until `till send` has reported its end.
+//! Keeps a payment on disk until `till send` has reported its result.
 //!
 //! A Lightning invoice can be paid only once, but an account any number of times. So the same command after a kill
 //! must find the first payment. It repeats the first request with the same idempotency key.
@@ -21,19 +21,19 @@ const REPEAT_WITHIN: Duration = Duration::from_hours(1);
 
 /// A request for a payment.
 #[derive(Deserialize, Serialize)]
-pub(crate) struct Ordered {
-    /// The idempotency key.
-    pub(crate) once: String,
+pub(crate) struct JournalEntry {
+    #[serde(rename = "once")]
+    pub(crate) idempotency_key: String,
     pub(crate) body: Value,
 }
 
 /// The file of a payment. Its command holds a lock on it.
-pub(crate) struct Unreported {
+pub(crate) struct SendJournal {
     path: PathBuf,
     file: File,
 }
 
-impl Unreported {
+impl SendJournal {
     /// Opens the file for the payment with this `description`. Equal commands that run at the same time get one each.
     pub(crate) fn open(directory: &Path, description: &str) -> anyhow::Result<Self> {
         let name = hex::encode(&keccak256(description)[..8]);
@@ -51,9 +51,11 @@ impl Unreported {
         anyhow::bail!("too many equal payments are under way")
     }
 
-    /// The request of an interrupted command. An incomplete one has never left.
-    pub(crate) fn read(&self) -> anyhow::Result<Option<Ordered>> {
-        // The name may belong to another command by now, and Windows lets only this handle read a locked file.
+    /// The request of an interrupted command. A torn entry counts as none, because its request was
+    /// never sent.
+    pub(crate) fn read(&self) -> anyhow::Result<Option<JournalEntry>> {
+        // Read through the locked handle. The path may name another command's file, and Windows
+        // lets no other handle read a locked file.
         (&self.file).rewind()?;
         Ok(serde_json::from_slice(&FileLimit::CONFIG.read_from(&self.file)?).ok())
     }
@@ -64,9 +66,9 @@ impl Unreported {
         written.is_ok_and(|it| it.elapsed().is_ok_and(|age| age > REPEAT_WITHIN))
     }
 
-    pub(crate) fn write(&self, ordered: &Ordered) -> anyhow::Result<()> {
+    pub(crate) fn write(&self, entry: &JournalEntry) -> anyhow::Result<()> {
         self.clear()?;
-        (&self.file).write_all(&serde_json::to_vec(ordered)?)?;
+        (&self.file).write_all(&serde_json::to_vec(entry)?)?;
         Ok(self.file.sync_all()?)
     }
 
@@ -82,7 +84,7 @@ impl Unreported {
     }
 }
 
-impl Drop for Unreported {
+impl Drop for SendJournal {
     fn drop(&mut self) {
         if self.is_empty() {
             // An empty file that stays does no harm.
@@ -98,12 +100,17 @@ mod tests {
     #[test]
     fn the_next_command_finds_the_last_request() {
         let directory = tempfile::tempdir().unwrap();
-        let open = || Unreported::open(directory.path(), "rent").unwrap();
-        let key = |file: &Unreported| file.read().unwrap().map(|it| it.once);
+        let open = || SendJournal::open(directory.path(), "rent").unwrap();
+        let key = |file: &SendJournal| file.read().unwrap().map(|it| it.idempotency_key);
         let first = open();
-        for once in ["a long first key", "second"] {
-            first.write(&Ordered { once: once.to_owned(), body: Value::Null }).unwrap();
-            assert_eq!(key(&first).as_deref(), Some(once));
+        for idempotency_key in ["a long first key", "second"] {
+            first
+                .write(&JournalEntry {
+                    idempotency_key: idempotency_key.to_owned(),
+                    body: Value::Null,
+                })
+                .unwrap();
+            assert_eq!(key(&first).as_deref(), Some(idempotency_key));
         }
         assert_eq!(key(&open()), None);
         first.file.unlock().unwrap();

@@ -1,6 +1,7 @@
-//! What commands need from the database or the node of a shop or a hub, also while it runs.
+//! Administrative requests that need the database or the Lightning node of a shop or a hub.
 //!
-//! A running program has its database for itself, so it does the errand on the command's behalf.
+//! A running server locks its database, so the command sends the request to it. Otherwise, the
+//! command opens the database itself.
 
 use std::{
     net::Ipv4Addr,
@@ -23,21 +24,21 @@ use warpline_till::{InvoiceId, Role, UserError, Users, open_store, store::Store}
 
 use crate::{
     blocks,
-    client::{Refusal, call},
-    config::{Access, Settings},
+    client::{ApiError, call},
+    config::{ApiCredentials, Settings},
     loss,
 };
 
-/// The beginning of the name of a file for [`Errand::Copy`].
-pub(crate) const COPY: &str = ".backup-";
+/// The beginning of the name of a file for [`AdminRequest::Copy`].
+pub(crate) const BACKUP_TEMP_PREFIX: &str = ".backup-";
 const ROUTE: &str = "/commands/errand";
-/// The code of an errand that has failed.
-const REFUSED: &str = "errand-failed";
+/// The error code of a failed request.
+const FAILED_CODE: &str = "errand-failed";
 
 /// A request of a command.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Errand {
+pub(crate) enum AdminRequest {
     /// Copies the records into the file with this name in the shop's folder.
     Copy(String),
     /// Lets the next address have at least this index, and returns its index.
@@ -46,13 +47,13 @@ pub(crate) enum Errand {
     Reserve,
     /// Records that a backup is complete.
     BackedUp,
-    User(UserErrand),
+    User(UserRequest),
 }
 
 /// A request of `till user`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum UserErrand {
+pub(crate) enum UserRequest {
     /// Returns the names with their roles.
     List,
     /// Returns the secret of the invitation, and the role.
@@ -60,60 +61,61 @@ pub(crate) enum UserErrand {
     Remove(String),
 }
 
-impl UserErrand {
+impl UserRequest {
     async fn run(self, users: Users) -> anyhow::Result<Value> {
-        const BY: &str = "till user";
+        const AUDIT_ACTOR: &str = "till user";
         Ok(match self {
             Self::List => json!(users.list().await?),
-            Self::Invite(name, role) => match users.invite(&name, role, BY).await {
+            Self::Invite(name, role) => match users.invite(&name, role, AUDIT_ACTOR).await {
                 Err(error @ UserError::Unknown(_)) => {
                     bail!("{error}: `--list` shows the names, and `--role` adds a user")
                 }
                 invited => json!(invited?),
             },
-            Self::Remove(name) => json!(users.remove(&name, BY).await?),
+            Self::Remove(name) => json!(users.remove(&name, AUDIT_ACTOR).await?),
         })
     }
 }
 
-/// The coins that pay the fees of closes.
+/// The anchor reserve, which pays for the fee bumps of force closes.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Reserve {
     pub(crate) address: String,
-    /// All coins of the node's wallet, also those without a block.
+    /// The on-chain balance of the node, including unconfirmed outputs.
     pub(crate) sat: u64,
     pub(crate) channels: u64,
 }
 
 /// Gives the Lightning node, if it runs.
-pub(crate) type NodeNow = Arc<dyn Fn() -> Option<LightningNode> + Send + Sync>;
+pub(crate) type NodeGetter = Arc<dyn Fn() -> Option<LightningNode> + Send + Sync>;
 
-/// Does errands with an open database.
-pub(crate) struct Errands {
+/// Executes requests on an open database.
+pub(crate) struct AdminHandler {
     pub(crate) directory: PathBuf,
     pub(crate) settings: Settings,
     pub(crate) store: Store,
-    pub(crate) node: NodeNow,
+    pub(crate) node: NodeGetter,
 }
 
-impl Errands {
-    /// The route of the commands. Only the key in `access` opens it.
-    pub(crate) fn route(self, access: &Access) -> Router {
-        let (errands, login) =
+impl AdminHandler {
+    /// The HTTP route for these requests. It accepts only the key in `access`.
+    pub(crate) fn route(self, access: &ApiCredentials) -> Router {
+        let (admin, authorization_hash) =
             (Arc::new(self), sha256::Hash::hash(format!("token {}", access.key).as_bytes()));
         let answer = move |headers: HeaderMap, body: String| async move {
-            if headers.get(AUTHORIZATION).map(|it| sha256::Hash::hash(it.as_bytes())) != Some(login)
+            if headers.get(AUTHORIZATION).map(|it| sha256::Hash::hash(it.as_bytes()))
+                != Some(authorization_hash)
             {
                 return Err((
                     StatusCode::FORBIDDEN,
                     Json(json!({ "message": "only the commands can do this" })),
                 ));
             }
-            let done = async { errands.run(serde_json::from_str(&body)?).await }.await;
+            let done = async { admin.run(serde_json::from_str(&body)?).await }.await;
             done.map(Json).map_err(|error| {
                 (
                     StatusCode::BAD_REQUEST,
-                    Json(json!({ "code": REFUSED, "message": format!("{error:#}") })),
+                    Json(json!({ "code": FAILED_CODE, "message": format!("{error:#}") })),
                 )
             })
         };
@@ -122,27 +124,32 @@ impl Errands {
 
     /// Serves the route on a port of its own until the program ends, for a hub.
     pub(crate) async fn serve(self) -> anyhow::Result<()> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.context(
+            "the hub's admin API cannot listen at 127.0.0.1:0: check the loopback interface",
+        )?;
         let url = format!("http://{}", listener.local_addr()?);
-        let access = Access { url, key: InvoiceId::random().to_string() };
+        let access = ApiCredentials { url, key: InvoiceId::random().to_string() };
         access.write(&self.directory)?;
         tokio::spawn(axum::serve(listener, self.route(&access)).into_future());
         Ok(())
     }
 
-    async fn run(&self, errand: Errand) -> anyhow::Result<Value> {
+    async fn run(&self, request: AdminRequest) -> anyhow::Result<Value> {
         let Self { directory, settings, store, node } = self;
-        match errand {
-            Errand::Copy(name) => {
-                ensure!(name.starts_with(COPY) && !name.contains(['/', '\\']), "this is no copy");
+        match request {
+            AdminRequest::Copy(name) => {
+                ensure!(
+                    name.starts_with(BACKUP_TEMP_PREFIX) && !name.contains(['/', '\\']),
+                    "this is no copy"
+                );
                 let (store, path) = (store.clone(), directory.join(name));
                 spawn_blocking(move || store.copy_records(&path)).await??;
                 Ok(Value::Null)
             }
-            Errand::NextAddress(index) => Ok(store.skip_to(index, 0).await?.address.into()),
-            Errand::BackedUp => Ok(json!(store.note_backup().await?)),
-            Errand::User(errand) => errand.run(Users::of(store.clone())).await,
-            Errand::Reserve => {
+            AdminRequest::NextAddress(index) => Ok(store.skip_to(index, 0).await?.address.into()),
+            AdminRequest::BackedUp => Ok(json!(store.note_backup().await?)),
+            AdminRequest::User(request) => request.run(Users::of(store.clone())).await,
+            AdminRequest::Reserve => {
                 let node = node().context("the Lightning node does not run yet: see the log")?;
                 let recovery = loss::recovery(settings, directory, store).await?;
                 let reserve = spawn_blocking(move || {
@@ -159,21 +166,22 @@ impl Errands {
     }
 }
 
-/// Lets the running shop or hub do the errand, or opens its database. `start` starts its Lightning node.
+/// Sends the request to the running shop or hub, or else executes it locally. In that case, `start`
+/// starts the Lightning node.
 pub(crate) async fn run(
     directory: &Path,
-    errand: Errand,
+    request: AdminRequest,
     start: impl AsyncFnOnce(&Settings, Store) -> anyhow::Result<Option<LightningNode>>,
 ) -> anyhow::Result<Value> {
     let settings = Settings::read(directory)?;
-    if let Ok(access) = Access::read(directory) {
-        let body = serde_json::to_value(&errand)?;
+    if let Ok(access) = ApiCredentials::read(directory) {
+        let body = serde_json::to_value(&request)?;
         match spawn_blocking(move || call(&access, ROUTE, Some(&body))).await? {
             Ok(answer) => return Ok(answer),
-            Err(error) => match error.downcast_ref::<Refusal>().map(|it| it.code.as_str()) {
-                Some(REFUSED) => return Err(error),
+            Err(error) => match error.downcast_ref::<ApiError>().map(|it| it.code.as_str()) {
+                Some(FAILED_CODE) => return Err(error),
                 Some("not-found") => bail!("the running shop is an older release: stop it first"),
-                // The file is that of an earlier run.
+                // `api.json` is left over from an earlier run.
                 _ => {}
             },
         }
@@ -185,14 +193,14 @@ pub(crate) async fn run(
     let to_close = node.is_none().then(|| store.clone());
     let node = Arc::new(move || node.clone());
     let answer =
-        Errands { directory: directory.to_owned(), settings, store, node }.run(errand).await;
+        AdminHandler { directory: directory.to_owned(), settings, store, node }.run(request).await;
     if let Some(store) = to_close {
         store.close().await;
     }
     answer
 }
 
-/// The same for an errand that needs no Lightning node.
-pub(crate) async fn with_records(directory: &Path, errand: Errand) -> anyhow::Result<Value> {
-    run(directory, errand, async |_, _| Ok(None)).await
+/// As [`run`], for a request that needs no Lightning node.
+pub(crate) async fn with_records(directory: &Path, request: AdminRequest) -> anyhow::Result<Value> {
+    run(directory, request, async |_, _| Ok(None)).await
 }
