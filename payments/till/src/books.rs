@@ -24,7 +24,7 @@ use crate::{
     store::StoreError,
 };
 
-/// How long the rate of a customer's payment values other entries.
+/// How long the rate of a customer's payment serves as the fallback rate for later entries.
 const DAY_S: u64 = 24 * 3_600;
 
 /// How to value bitcoin.
@@ -39,7 +39,7 @@ pub(crate) struct Valuation {
 impl Valuation {
     /// The rate of an entry that has none in the currency: that of the `last` customer's payment, if
     /// it is at most a day old at the time `at`, or the chosen one.
-    fn other_rate(self, at: u64, last: Option<(u64, Rate)>) -> Option<Rate> {
+    fn fallback_rate(self, at: u64, last: Option<(u64, Rate)>) -> Option<Rate> {
         let Self { currency, per_bitcoin } = self;
         let recent = last.filter(|(then, _)| at - then <= DAY_S).map(|(_, rate)| rate);
         recent.or(per_bitcoin.map(|per_bitcoin| Rate { currency, per_bitcoin }))
@@ -49,8 +49,8 @@ impl Valuation {
 /// The books of the bitcoin in a ledger.
 pub(crate) struct Books<'a> {
     pub(crate) ledger: &'a Ledger,
-    /// Where the money of Lightning payments is.
-    pub(crate) own: Account,
+    /// The account that receives Lightning payments: the node, or the sidechain account with a hub.
+    pub(crate) lightning_account: Account,
 }
 
 impl Books<'_> {
@@ -66,15 +66,16 @@ impl Books<'_> {
         self.each_in(&self.view()?, period, valuation, visit)
     }
 
-    /// What the accounts on the chain must have according to the books, in thousandths of a satoshi.
+    /// What the accounts on the chain must have according to the books, in millisatoshis.
     pub(crate) fn expected_in_coins(&self) -> Result<i128, StoreError> {
-        self.view()?.balance(Account::Coins, self.own)
+        self.view()?.balance(Account::Coins, self.lightning_account)
     }
 
-    /// What the Lightning node, or the account on the chain, must have according to the books, in thousandths of
-    /// a satoshi. It has less after a channel was closed, because the bitcoin network takes a fee.
+    /// What the Lightning node, or the account on the chain, must have according to the books, in
+    /// millisatoshis. It has less after a channel was closed, because the bitcoin network takes a
+    /// fee.
     pub(crate) fn expected_in_lightning(&self) -> Result<i128, StoreError> {
-        self.view()?.balance(self.own, self.own)
+        self.view()?.balance(self.lightning_account, self.lightning_account)
     }
 
     fn view(&self) -> Result<View, StoreError> {
@@ -103,7 +104,7 @@ impl Books<'_> {
                 if let Some(valuation) = valuation {
                     let is_wanted = |rate: &Rate| rate.currency == valuation.currency;
                     last = entry.market_rate().filter(is_wanted).map(|rate| (at, rate)).or(last);
-                    rate = rate.filter(is_wanted).or_else(|| valuation.other_rate(at, last));
+                    rate = rate.filter(is_wanted).or_else(|| valuation.fallback_rate(at, last));
                 }
                 visit(entry, rate, paid.as_ref());
             }
@@ -119,26 +120,30 @@ impl Books<'_> {
         tip: u32,
     ) -> Result<(Vec<Entry>, Option<Record>), StoreError> {
         let invoice =
-            |id: Option<_>| id.map_or(Ok(None), |id| record::readable(record::get(read, id)));
+            |id: Option<_>| id.map_or(Ok(None), |id| record::skip_damaged(record::get(read, id)));
         let mut entries = Vec::new();
         match source {
             Source::Invoice { id, .. } => {
                 let Some(record) = invoice(Some(id))? else { return Ok((entries, None)) };
                 let payments = record.final_payments(tip);
-                entries.extend(payments.flat_map(|it| bookings::received(&record, &it, self.own)));
+                entries.extend(
+                    payments
+                        .flat_map(|it| bookings::received(&record, &it, self.lightning_account)),
+                );
                 return Ok((entries, Some(record)));
             }
             Source::Transfer { id, .. } => {
                 if let Some(transfer) = transfers::get(read, id)? {
                     let invoice = invoice(transfer.invoice())?;
                     let pull = TransferOptions::read(read, id)?.pull;
-                    entries = bookings::sent(&transfer, invoice.as_ref(), &pull, self.own);
+                    entries =
+                        bookings::sent(&transfer, invoice.as_ref(), &pull, self.lightning_account);
                 }
             }
             Source::Journal(key) => {
                 if let Some(line) = journal::get(read, key)? {
                     let invoice = invoice(line.document.parse().ok())?;
-                    entries.push(bookings::noted(key, &line, invoice.as_ref()));
+                    entries.push(bookings::from_journal(key, &line, invoice.as_ref()));
                 }
             }
         }

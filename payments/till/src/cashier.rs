@@ -28,13 +28,13 @@ use crate::{
     Background, Balance, CashierError, KeyInfo, MarketRate, Once, Payee, Problem, Shop, Transfer,
     TransferId, TransferKind, Wallet,
     destination::Destination,
-    ledger::{Cause, Seen, TransferOptions, balance, once, transfers},
+    ledger::{Cause, KeyStatus, TransferOptions, balance, idempotency, transfers},
     shop::MIN_OUTPUT,
     store::StoreError,
 };
 
-/// The time between two questions about a payment that has not ended.
-const LOOK: Duration = Duration::from_secs(30);
+/// The interval between status queries for a pending payment.
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 const DAY_S: u64 = 24 * 3_600;
 
 /// Sends the money of a shop. Cheap to clone.
@@ -43,8 +43,9 @@ pub struct Cashier {
     shop: Shop,
     wallet: Option<Arc<dyn Wallet>>,
     coins: Option<CoinWallet>,
-    /// The orders that the wallet has not got yet. All others may have been sent before.
-    new: Arc<Mutex<HashSet<sha256::Hash>>>,
+    /// The orders that this process has stored but not yet passed to the wallet. Any other order
+    /// may have been sent before a crash.
+    unsent_orders: Arc<Mutex<HashSet<sha256::Hash>>>,
 }
 
 /// What a payment would cost.
@@ -63,7 +64,7 @@ pub struct Preview {
 pub(crate) struct PaymentOptions {
     /// The highest fee; `None` for the [usual limit](fee_limit).
     pub(crate) max_fee: Option<Msat>,
-    /// What the shop's software tells the policy.
+    /// What the API client tells the policy.
     pub(crate) metadata: Map<String, Value>,
     /// Whether the payment waits for [`Cashier::approve`].
     pub(crate) awaits_approval: bool,
@@ -93,7 +94,7 @@ impl Cashier {
                 })
             });
         }
-        Self { shop, wallet, coins: None, new: Arc::default() }
+        Self { shop, wallet, coins: None, unsent_orders: Arc::default() }
     }
 
     pub(crate) const fn shop(&self) -> &Shop {
@@ -133,21 +134,26 @@ impl Cashier {
         Ok((Some(amount), Some(market)))
     }
 
-    /// The transfer that an earlier request with the same key has made.
-    fn repeated(&self, once: Once) -> Result<Option<Transfer>, CashierError> {
-        let known = self.shop.store().read()?.open_table(once::ONCE).map_err(StoreError::from)?;
-        match once::find(&known, once, self.shop.now().time)? {
-            Seen::New => Ok(None),
-            Seen::Repeated(id) => {
+    /// The transfer that an earlier request with the same idempotency key has created.
+    fn find_repeated(&self, once: Once) -> Result<Option<Transfer>, CashierError> {
+        let known = self
+            .shop
+            .store()
+            .read()?
+            .open_table(idempotency::IDEMPOTENCY_KEYS)
+            .map_err(StoreError::from)?;
+        match idempotency::find(&known, once, self.shop.now().time)? {
+            KeyStatus::New => Ok(None),
+            KeyStatus::Repeated(id) => {
                 self.shop.transfer(TransferId(id))?.ok_or(CashierError::Reused).map(Some)
             }
-            Seen::Reused => Err(CashierError::Reused),
+            KeyStatus::Reused => Err(CashierError::Reused),
         }
     }
 
-    /// Pays `amount` to a Lightning invoice, an offer, an account, or an address such as `ana@example.org`. The
-    /// amount can be missing if `to` names one. Returns when the payment is on the disk, before it
-    /// has arrived.
+    /// Pays `amount` to a Lightning invoice, an offer, an account, or an address such as
+    /// `ana@example.org`. The amount can be missing if `to` names one. Returns when the payment is
+    /// durable, before it has arrived.
     ///
     /// # Errors
     /// Fails if the destination cannot be paid, or if the wallet or the key `by` can send less.
@@ -174,8 +180,9 @@ impl Cashier {
         once: Once,
     ) -> Result<Transfer, CashierError> {
         let now = self.shop.now().time;
-        // The wallet may be empty after the first request, and the address may no longer answer.
-        if let Some(first) = self.repeated(once)? {
+        // Check idempotency first: the first request may have emptied the wallet, and the
+        // receiver's server may be offline.
+        if let Some(first) = self.find_repeated(once)? {
             return Ok(first);
         }
         let (receiver, amount) = receiver(to, amount)?;
@@ -207,7 +214,7 @@ impl Cashier {
         };
         let (id, by) = (transfer.id, by.clone());
         let plan = move |transaction: &WriteTransaction| {
-            if let Some(first) = first(transaction, Some(once), now)? {
+            if let Some(first) = find_repeated_in(transaction, Some(once), now)? {
                 return Ok(first);
             }
             let options = TransferOptions { awaits_approval, ..TransferOptions::default() };
@@ -232,27 +239,32 @@ impl Cashier {
             return Ok(paid);
         }
         let paid = move |transaction: &WriteTransaction| {
-            transfers::cover::admit_paid(transaction, id)?;
+            transfers::cover::allow_paid_by_hand(transaction, id)?;
             transfers::step_by(transaction, id, at, TransferStep::PaidByHand { at }, cause)
         };
-        self.changed(id, self.shop.store().write(paid).await?)
+        self.step_result(id, self.shop.store().write(paid).await?)
     }
 
-    /// The result of a step. It is `None` if the step was impossible.
-    fn changed(&self, id: TransferId, changed: Option<Transfer>) -> Result<Transfer, CashierError> {
+    /// Wakes the subscribers after a state transition. If `changed` is `None`, returns the reason
+    /// why the transition was invalid.
+    fn step_result(
+        &self,
+        id: TransferId,
+        changed: Option<Transfer>,
+    ) -> Result<Transfer, CashierError> {
         if let Some(transfer) = changed {
             self.shop.ledger().transfer_changed(id);
             return Ok(transfer);
         }
         let transfer =
             self.shop.transfer(id)?.ok_or(CashierError::NotFound("refund or payment"))?;
-        Err(CashierError::WrongState(explain(&transfer.state)))
+        Err(CashierError::WrongState(describe_state(&transfer.state)))
     }
 
     /// Pays the transfers whose destination is known, until the task is cancelled. After a restart,
     /// it finds out what has become of the payments that were under way.
     pub async fn run(&self) {
-        let ((), ()) = tokio::join!(self.pay_active(), self.follow_decided());
+        let ((), ()) = tokio::join!(self.pay_active(), self.poll_decided());
     }
 
     async fn pay_active(&self) {
@@ -267,7 +279,7 @@ impl Cashier {
                             let id = transfer.id;
                             if let Err(error) = cashier.handle(transfer).await {
                                 tracing::error!(%error, transfer = %id, "a payment waits");
-                                sleep(LOOK).await;
+                                sleep(POLL_INTERVAL).await;
                             }
                             id
                         });
@@ -277,7 +289,7 @@ impl Cashier {
             }
             tokio::select! {
                 () = self.shop.ledger().transfers_changed() => {}
-                () = sleep(LOOK) => {}
+                () = sleep(POLL_INTERVAL) => {}
                 Some(done) = tasks.join_next() => match done {
                     Ok(id) => _ = busy.remove(&id),
                     Err(error) => tracing::error!(%error, "a payment waits for the next start"),
@@ -286,14 +298,15 @@ impl Cashier {
         }
     }
 
-    /// Forgets a new order if its transfer was refused. The order may be that of another transfer.
+    /// Removes an order from `unsent_orders` unless its transfer has become `Sending`. A refused
+    /// order may belong to another transfer, and must not count as unsent there.
     fn forget_refused(&self, new: sha256::Hash, transfer: Option<&Transfer>) {
         let is_sent = |transfer: &Transfer| match transfer.state {
             TransferState::Sending { order, .. } => order == new,
             _ => false,
         };
         if !transfer.is_some_and(is_sent) {
-            self.new.lock().remove(&new);
+            self.unsent_orders.lock().remove(&new);
         }
     }
 
@@ -333,7 +346,7 @@ impl Cashier {
             TransferState::Named { to } if amount < MIN_OUTPUT && self.is_bitcoin(&to) => {
                 self.refuse(id, Problem::TooLittle).await?;
             }
-            TransferState::Named { .. } => _ = self.judge(&transfer).await?,
+            TransferState::Named { .. } => _ = self.screen(&transfer).await?,
             TransferState::Allowed { to }
                 if matches!(kind, TransferKind::Remittance { is_bank: true, .. }) =>
             {
@@ -346,10 +359,13 @@ impl Cashier {
                 };
                 let step = match order {
                     Ok(order) => {
+                        // `Sending` is committed before the wallet gets the order. After a crash, the
+                        // cashier then queries this order and does not resolve a second invoice.
                         let new = order.id;
-                        self.new.lock().insert(new);
-                        let send =
-                            move |it: &WriteTransaction| transfers::order(it, id, now, &order);
+                        self.unsent_orders.lock().insert(new);
+                        let send = move |it: &WriteTransaction| {
+                            transfers::start_sending(it, id, now, &order)
+                        };
                         self.forget_refused(new, self.shop.store().write(send).await?.as_ref());
                         self.shop.ledger().transfer_changed(id);
                         return Ok(());
@@ -361,14 +377,14 @@ impl Cashier {
                 };
                 self.change(id, step).await?;
             }
-            TransferState::Sending { .. } => self.follow(transfer).await?,
+            TransferState::Sending { .. } => self.send_or_poll(transfer).await?,
             _ => {}
         }
         Ok(())
     }
 }
 
-/// The receiver in a text, and the amount: the `wanted` one, or that of a link.
+/// Parses a destination. The amount is `wanted`, or else that of a BIP 21 URI.
 fn receiver(text: &str, wanted: Option<Msat>) -> Result<(String, Option<Msat>), CashierError> {
     let refuse = |error: Problem| CashierError::Destination(error.to_string());
     let destination = Destination::read(text, true).map_err(refuse)?;
@@ -376,24 +392,28 @@ fn receiver(text: &str, wanted: Option<Msat>) -> Result<(String, Option<Msat>), 
     Ok((destination.to, amount))
 }
 
-/// The first transfer of a repeated request.
-fn first(
+/// The result of an earlier request with the same idempotency key; `None` if the key is new.
+fn find_repeated_in(
     transaction: &WriteTransaction,
     once: Option<Once>,
     now: u64,
 ) -> Result<Option<Result<Transfer, CashierError>>, StoreError> {
     let Some(once) = once else { return Ok(None) };
-    Ok(match once::find(&transaction.open_table(once::ONCE)?, once, now)? {
-        Seen::New => None,
-        Seen::Repeated(first) => {
-            let first = transfers::get_in(transaction, TransferId(first))?;
-            Some(first.ok_or(CashierError::Reused))
-        }
-        Seen::Reused => Some(Err(CashierError::Reused)),
-    })
+    Ok(
+        match idempotency::find(&transaction.open_table(idempotency::IDEMPOTENCY_KEYS)?, once, now)?
+        {
+            KeyStatus::New => None,
+            KeyStatus::Repeated(first) => {
+                let first = transfers::get_in(transaction, TransferId(first))?;
+                Some(first.ok_or(CashierError::Reused))
+            }
+            KeyStatus::Reused => Some(Err(CashierError::Reused)),
+        },
+    )
 }
 
-/// Writes a new transfer, if the key `by` can order it. A request that was refused can be repeated.
+/// Stores a new transfer, if it fits the daily limit of the API key `by`. A rejected request does
+/// not use up its idempotency key.
 fn insert(
     transaction: &WriteTransaction,
     transfer: Transfer,
@@ -409,19 +429,19 @@ fn insert(
         }
     }
     if let Some(once) = once {
-        once::remember(transaction, once, transfer.id.0, once::FOREVER)?;
+        idempotency::remember(transaction, once, transfer.id.0, idempotency::FOREVER)?;
     }
     let mut options = options.clone();
     options.pull.is_within_limit = options.pull.needs_approval && by.max_per_day.is_some();
     options.put(transaction, transfer.id)?;
-    options.pull.watch(transaction, transfer.id)?;
+    options.pull.schedule_expiry(transaction, transfer.id)?;
     transfers::insert(transaction, &transfer)?;
-    balance::follow_transfer(transaction, &transfer, transfer.created_at)?;
+    balance::on_transfer_changed(transaction, &transfer, transfer.created_at)?;
     Ok(Ok(transfer))
 }
 
 /// Explains a state to the merchant.
-const fn explain(state: &TransferState) -> &'static str {
+const fn describe_state(state: &TransferState) -> &'static str {
     match state {
         TransferState::Open { .. } => "the customer has not chosen a destination",
         TransferState::Held { .. } => "the payment waits for a decision",

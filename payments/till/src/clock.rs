@@ -8,18 +8,18 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// Smaller differences to the machine's time do not matter.
+/// The clock ignores a drift from the system time up to this size.
 const TOLERANCE_S: u64 = 5;
 /// How long a larger difference must last before the clock follows.
-const PATIENCE_S: u64 = 60;
+const JUMP_DELAY_S: u64 = 60;
 
-/// The time of day, and a steady time for durations.
+/// Wall-clock time, and a monotonic time for durations.
 #[derive(Clone)]
 pub struct Clock {
     source: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// Whether the clock goes back with its source, or waits for it.
     takes_corrections: bool,
-    /// The last time of day, and the sum of its steps back.
+    /// The last wall-clock time, and the sum of all backward corrections.
     latest: Arc<Mutex<(u64, u64)>>,
 }
 
@@ -42,7 +42,7 @@ impl Clock {
                 *differs_since = None;
                 return elapsed;
             }
-            if differs_since.get_or_insert_with(Instant::now).elapsed().as_secs() < PATIENCE_S {
+            if differs_since.get_or_insert_with(Instant::now).elapsed().as_secs() < JUMP_DELAY_S {
                 return elapsed;
             }
             (*agreed, *time, *differs_since) = (Instant::now(), machine, None);
@@ -56,8 +56,8 @@ impl Clock {
         self.read().0
     }
 
-    /// Seconds for pauses and ages within this process. A correction neither stops them nor takes them back. They include
-    /// steps forward, because a machine that has slept sees only such a step.
+    /// Monotonic seconds, for timeouts and ages within this process. They ignore backward
+    /// corrections. They include forward jumps, because a suspend looks like one.
     #[doc(hidden)]
     pub fn steady(&self) -> u64 {
         let (now, corrections) = self.read();

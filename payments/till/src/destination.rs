@@ -1,8 +1,8 @@
-//! The receiver of a payment, as people write it.
+//! Parses and normalises payment destinations.
 //!
-//! A link can contain several receivers, and an address can be written in several ways. The shop chooses one receiver
-//! when it reads the text. So the policy decides about the receiver that gets the money, and its list needs each
-//! address only once.
+//! A BIP 21 URI can contain several receivers, and an address has several spellings. The parser
+//! picks one receiver and normalises it. So the policy screens the receiver that gets the money,
+//! and a blocklist needs only one spelling.
 
 mod check;
 mod expiry;
@@ -21,24 +21,24 @@ pub(crate) use self::{
 };
 use crate::{Problem, options::Method};
 
-/// The longest text in bytes. Offers are long.
+/// The maximum length of a destination in bytes. BOLT 12 offers are long.
 pub(crate) const MAX_LENGTH: usize = 4_096;
 
-/// Stands for a text that is no receiver. No wallet pays it.
+/// The placeholder for an unparsable destination. No wallet pays it.
 pub(crate) const UNREADABLE: &str = "unreadable";
 
 /// The receiver that the shop has chosen in a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Destination {
-    /// The usual form: small letters without a scheme, except for old bitcoin addresses.
+    /// The normalised form: no scheme, and lower case except for Base58 addresses.
     pub(crate) to: String,
-    /// The amount that a link asks for.
+    /// The amount in a BIP 21 URI.
     asked: Option<Msat>,
 }
 
 impl Destination {
-    /// Reads a text. In a link with a bitcoin address and a way to pay by Lightning, `has_lightning`
-    /// decides.
+    /// Parses a destination. If a URI offers both on-chain and Lightning, `has_lightning` selects
+    /// Lightning.
     pub(crate) fn read(text: &str, has_lightning: bool) -> Result<Self, Problem> {
         if text.len() > MAX_LENGTH {
             return Ok(Self { to: UNREADABLE.to_owned(), asked: None });
@@ -59,8 +59,10 @@ impl Destination {
         if others.iter().any(|scheme| without_scheme(&text, scheme).is_some()) {
             return Err(Problem::NotForPayments);
         }
-        let to = usual(&without_scheme(&text, "lnurlp://").and_then(code).unwrap_or(text));
-        // The link's amount is for its address, and may include a fee of the receiver for that way.
+        let to =
+            normalize(&without_scheme(&text, "lnurlp://").and_then(encode_lnurl).unwrap_or(text));
+        // An amount in the BOLT 11 invoice wins. The URI's amount may include a surcharge for
+        // paying on-chain.
         Ok(Self { asked: asked.filter(|_| !is_invoice_with_amount(&to)), to })
     }
 
@@ -74,12 +76,14 @@ impl Destination {
         }
     }
 
-    /// The way in which this receiver is paid.
+    /// The payment method that reaches this receiver.
     pub(crate) fn method(&self) -> Method {
-        match () {
-            () if Address::<NetworkUnchecked>::from_str(&self.to).is_ok() => Method::Bitcoin,
-            () if self.to.parse::<alloy_primitives::Address>().is_ok() => Method::Coins,
-            () => Method::Lightning,
+        if Address::<NetworkUnchecked>::from_str(&self.to).is_ok() {
+            Method::Bitcoin
+        } else if self.to.parse::<alloy_primitives::Address>().is_ok() {
+            Method::Coins
+        } else {
+            Method::Lightning
         }
     }
 }
@@ -96,15 +100,15 @@ fn is_invoice_with_amount(to: &str) -> bool {
 }
 
 /// The LNURL code of the text after `lnurlp://` (LUD-17). Its path keeps its case.
-fn code(url: &str) -> Option<String> {
+fn encode_lnurl(url: &str) -> Option<String> {
     let host = url.split(['/', '?', '#', ':']).next()?.to_ascii_lowercase();
-    let is_plain = host.ends_with(".onion") || ["localhost", "127.0.0.1"].contains(&&*host);
-    let url = format!("{}://{url}", if is_plain { "http" } else { "https" });
+    let is_http = host.ends_with(".onion") || ["localhost", "127.0.0.1"].contains(&&*host);
+    let url = format!("{}://{url}", if is_http { "http" } else { "https" });
     bech32::encode::<Bech32>(Hrp::parse("lnurl").ok()?, url.as_bytes()).ok()
 }
 
-/// The usual form of a receiver without a scheme.
-fn usual(text: &str) -> String {
+/// Normalises a receiver that has no scheme.
+fn normalize(text: &str) -> String {
     if let Ok(address) = Address::<NetworkUnchecked>::from_str(text) {
         return address.assume_checked().to_string();
     }
@@ -117,15 +121,17 @@ fn usual(text: &str) -> String {
             false => UNREADABLE.to_owned(),
         };
     }
-    // BOLT 12 allows to divide offers.
+    // BOLT 12 allows an offer to be split with `+`.
     text.retain(|it| it != '+');
-    // This code can be a part of a web address (LUD-01).
+    // An LNURL can be embedded in a URL (LUD-01).
     let code = text.rfind("lnurl1").and_then(|start| text[start..].split(['&', '#']).next());
     let text = code.unwrap_or(&text);
     if !text.bytes().all(|it| it.is_ascii_alphanumeric()) {
         return UNREADABLE.to_owned();
     }
-    name_in(text).or_else(|| without_spare_bits(text)).unwrap_or_else(|| text.to_owned())
+    lightning_address_in(text)
+        .or_else(|| clear_padding_bits(text))
+        .unwrap_or_else(|| text.to_owned())
 }
 
 fn is_name(text: &str) -> bool {
@@ -133,26 +139,26 @@ fn is_name(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(is_allowed)
 }
 
-/// The address such as `ana@example.org` whose server is in an LNURL code (LUD-16).
-fn name_in(code: &str) -> Option<String> {
+/// The Lightning address, such as `ana@example.org`, that an LNURL encodes (LUD-16).
+fn lightning_address_in(code: &str) -> Option<String> {
     let (_, url) = bech32::decode(code).ok().filter(|_| code.starts_with("lnurl1"))?;
     let url = String::from_utf8(url).ok()?.to_lowercase();
     let (domain, user) = url.strip_prefix("https://")?.split_once("/.well-known/lnurlp/")?;
     (is_name(user) && is_name(domain)).then(|| format!("{user}@{domain}"))
 }
 
-/// The usual form of an offer. Its letters have 5 bits, and its bytes 8. So the last letter can have bits without a
-/// meaning.
-fn without_spare_bits(offer: &str) -> Option<String> {
-    const LETTERS: &str = "qpzry9x8gf2tvdw0s3jn54khce6mua7l";
+/// Normalises a BOLT 12 offer. A bech32 character has 5 bits, so the last one can contain padding,
+/// which gives one offer several spellings.
+fn clear_padding_bits(offer: &str) -> Option<String> {
+    const BECH32_CHARSET: &str = "qpzry9x8gf2tvdw0s3jn54khce6mua7l";
     let mut data = offer.strip_prefix("lno1")?;
     while data.len() * 5 % 8 >= 5 {
         data = &data[..data.len() - 1];
     }
     let (data, last) = data.split_at_checked(data.len().checked_sub(1)?)?;
     let spare = (data.len() + 1) * 5 % 8;
-    let last = LETTERS.find(last)? >> spare << spare;
-    Some(format!("lno1{data}{}", &LETTERS[last..=last]))
+    let last = BECH32_CHARSET.find(last)? >> spare << spare;
+    Some(format!("lno1{data}{}", &BECH32_CHARSET[last..=last]))
 }
 
 fn without_scheme<'t>(text: &'t str, scheme: &str) -> Option<&'t str> {

@@ -1,5 +1,5 @@
-//! Requests to servers that other people name, for example those of webhooks and of
-//! Lightning addresses.
+//! HTTP clients for untrusted URLs, such as those of webhooks and Lightning addresses. They guard
+//! against SSRF.
 
 use std::time::Duration;
 
@@ -15,14 +15,14 @@ pub const fn settings(is_private_allowed: bool) -> Settings {
     Settings { reach, retries: 0, ..Settings::within(TIMEOUT) }
 }
 
-pub(crate) fn for_strangers(is_private_allowed: bool) -> Client {
+pub(crate) fn untrusted_url_client(is_private_allowed: bool) -> Client {
     Client::new(settings(is_private_allowed))
 }
 
 /// Creates an agent of ureq with these [`settings`].
 #[deprecated(note = "use `warpline_http::Client::new` with `http::settings`")]
 pub fn client(is_private_allowed: bool) -> compat::Agent {
-    compat::agent(for_strangers(is_private_allowed))
+    compat::agent(untrusted_url_client(is_private_allowed))
 }
 
 #[cfg(test)]
@@ -33,13 +33,12 @@ mod tests {
 
     use super::*;
 
-    /// Webhooks, sources of rates and Esplora servers usually have such addresses.
     #[test]
     fn https_starts_with_a_tls_handshake() {
         warpline_testkit::set_deadline();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let request = Request::get(&format!("https://{}/", listener.local_addr().unwrap()));
-        let request = thread::spawn(move || for_strangers(true).send(&request).is_err());
+        let request = thread::spawn(move || untrusted_url_client(true).send(&request).is_err());
         let mut first = [0];
         listener.accept().unwrap().0.read_exact(&mut first).unwrap();
         assert_eq!(first, [22], "the type of a handshake record (RFC 8446)");
@@ -51,7 +50,7 @@ mod tests {
     fn names_of_private_servers_are_refused() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://localhost:{}/", listener.local_addr().unwrap().port());
-        let error = for_strangers(false).send(&Request::get(&url)).unwrap_err().to_string();
+        let error = untrusted_url_client(false).send(&Request::get(&url)).unwrap_err().to_string();
         assert!(error.contains("private address"), "{error}");
         let error = client(false).get(&url).call().unwrap_err().to_string();
         assert!(error.contains("private address"), "{error}");

@@ -67,14 +67,14 @@ id! {
 }
 
 id! {
-    /// The secret in the address of a refund's page. The page sends money, so its address does not
-    /// contain the identifier of the transfer, which accountants and other software may see.
+    /// The secret in the URL of a refund's page. The page sends money, so its URL does not contain
+    /// the identifier of the transfer, which accountants and other software may see.
     RefundKey
 }
 
 id! {
-    /// The secret in the address of a remittance's page. The page can return money, so its address does
-    /// not contain the identifier of the invoice.
+    /// The secret in the URL of a remittance's page. The page can return money, so its URL does not
+    /// contain the identifier of the invoice.
     QuoteId
 }
 

@@ -1,22 +1,42 @@
 //! The records of a shop, and the rules for changing them. It imports only the store and the helpers.
 //!
-//! [`record`], [`transfers`], [`uncertain`], [`remittances`], [`audit`], [`webhooks`] and [`index`] import each other,
-//! because one transaction contains a change and all that follows from it. Other layers use a [`Ledger`].
+//! [`record`], [`transfers`], [`uncertain`], [`remittances`], [`audit`], [`webhooks`] and [`index`]
+//! import each other, because one transaction contains a change and all that follows from it. Other
+//! layers use a [`Ledger`].
+//!
+//! # Invariants
+//!
+//! 1. An invoice has no stored status. The status follows from its terms, its payments and the
+//!    time, so pages, API and webhooks cannot disagree.
+//! 2. Recording a payment is idempotent. Its outpoint, payment hash or chain position identifies
+//!    it. An invoice never loses a payment: a double-spent one becomes `Gone`.
+//! 3. An invoice expires only after each of its watchers has polled past its expiry ([`expiries`]).
+//! 4. A change commits atomically with its audit entry, its webhook events and its index rows.
+//! 5. Each received satoshi is a sale, a refund, or unassigned ([`balance`]).
+//! 6. Money leaves only from the state `Allowed`, and to the screened receiver. The policy or a
+//!    person leads to that state. An approval covers one destination.
+//! 7. An invoice's transfers are held while its final payments do not cover them
+//!    ([`transfers::cover`]).
+//! 8. A paid remittance commits with the transfer that forwards or refunds it (ADR 0044).
+//! 9. A payment whose outcome has no proof is recorded in [`uncertain`] (ADR 0083).
+//! 10. The audit log is append-only (ADR 0045).
+//!
+//! [`invariants`] asserts the rules that a single write can break.
 
-pub(crate) mod answers;
 pub(crate) mod audit;
 pub(crate) mod balance;
 pub(crate) mod bookings;
-pub(crate) mod ends;
+pub(crate) mod errors;
+pub(crate) mod expiries;
+pub(crate) mod idempotency;
 pub(crate) mod index;
 mod invariants;
 pub mod journal;
 pub(crate) mod offers;
-pub(crate) mod once;
 pub(crate) mod payments;
 pub(crate) mod record;
-pub(crate) mod refusals;
 pub(crate) mod remittances;
+pub(crate) mod responses;
 pub(crate) mod settings;
 pub(crate) mod statement;
 pub(crate) mod top_up;
@@ -31,9 +51,9 @@ use tokio::sync::Notify;
 
 pub(crate) use self::{
     audit::Cause,
-    once::Seen,
+    idempotency::KeyStatus,
     record::Now,
-    transfers::{Outgoing, TransferOptions, pulls::Pull},
+    transfers::{Outgoing, TransferOptions, pulls::PullTerms},
 };
 use crate::{
     Clock, InvoiceId, Record, TransferId,
@@ -41,7 +61,7 @@ use crate::{
     waiting::Waiting,
 };
 
-/// The database of a shop with its time, and the wake-ups that follow a change.
+/// The shop's database and clock, with the notifiers that wake tasks after a commit.
 pub(crate) struct Ledger {
     pub(crate) store: Store,
     pub(crate) waiting: Waiting,
@@ -53,17 +73,23 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// `tip` is the stored height of the newest bitcoin block.
+    /// `tip` is the stored bitcoin tip height.
     pub(crate) fn new(store: Store, clock: Clock, tip: u32) -> Self {
-        let (waiting, new_deliveries, transfers) = Default::default();
-        Self { store, waiting, clock, tip: tip.into(), new_deliveries, transfers }
+        Self {
+            store,
+            waiting: Waiting::default(),
+            clock,
+            tip: tip.into(),
+            new_deliveries: Notify::new(),
+            transfers: Notify::new(),
+        }
     }
 
     pub(crate) fn height(&self) -> u32 {
         self.tip.load(Ordering::Relaxed)
     }
 
-    /// The time in Unix seconds, and the height of the newest bitcoin block.
+    /// The time in Unix seconds, and the bitcoin tip height.
     pub(crate) fn now(&self) -> Now {
         Now { time: self.clock.now(), tip: self.height() }
     }
@@ -77,8 +103,8 @@ impl Ledger {
         record::get(&self.store.read()?, id)
     }
 
-    /// Runs `change` in a transaction. The height comes from the transaction, because another change in it
-    /// may have brought a block.
+    /// Runs `change` in a transaction. It reads the tip height there, because an earlier change in
+    /// the same group commit may have advanced it.
     pub(crate) async fn write<T: Send + 'static>(
         &self,
         change: impl FnOnce(&WriteTransaction, Now) -> Result<T, StoreError> + Send + 'static,
@@ -95,24 +121,24 @@ impl Ledger {
         change: impl FnOnce(&mut Record) + Send + 'static,
     ) -> Result<Option<Record>, StoreError> {
         let updated = self.write(move |it, now| record::update(it, id, now, change)).await?;
-        self.announce(&[id]);
+        self.invoices_changed(&[id]);
         Ok(updated)
     }
 
-    /// Runs `change` in a transaction. `change` returns the invoices that it has changed.
-    pub(crate) async fn follow_coins(
+    /// Runs `change` in a transaction, and wakes the subscribers of the invoices that it returns.
+    pub(crate) async fn write_and_notify(
         &self,
         change: impl FnOnce(&WriteTransaction, Now) -> Result<Vec<InvoiceId>, StoreError>
         + Send
         + 'static,
     ) -> Result<(), StoreError> {
-        self.announce(&self.write(change).await?);
+        self.invoices_changed(&self.write(change).await?);
         Ok(())
     }
 
-    /// Runs `change` in a transaction with the bitcoin block at the height `tip`, which becomes the
-    /// newest one. `change` returns the invoices that it has changed.
-    pub(crate) async fn follow_bitcoin(
+    /// Runs `change` and sets the bitcoin tip height in one transaction. Then wakes the subscribers
+    /// of the invoices that `change` returns, or whose confirmations have changed.
+    pub(crate) async fn write_at_tip(
         &self,
         tip: u32,
         change: impl FnOnce(&WriteTransaction, Now) -> Result<Vec<InvoiceId>, StoreError>
@@ -130,18 +156,19 @@ impl Ledger {
             Ok(changed)
         });
         let changed = changed.await?;
+        // Only after the commit, so that readers count no confirmation that is not stored.
         self.tip.store(tip, Ordering::Relaxed);
-        self.announce(&changed);
+        self.invoices_changed(&changed);
         Ok(())
     }
 
-    /// Tells pages and the courier about changed invoices.
-    pub(crate) fn announce(&self, changed: &[InvoiceId]) {
+    /// Tells pages and the webhook dispatcher about changed invoices.
+    pub(crate) fn invoices_changed(&self, changed: &[InvoiceId]) {
         changed.iter().for_each(|&id| self.waiting.notify(id.0));
         if !changed.is_empty() {
-            // A paid remittance is sent on.
+            // A paid remittance has created a transfer for the cashier.
             self.transfers.notify_one();
-            self.deliver_soon();
+            self.wake_dispatcher();
         }
     }
 
@@ -153,7 +180,7 @@ impl Ledger {
             self.waiting.notify(invoice.0);
         }
         self.transfers.notify_one();
-        self.deliver_soon();
+        self.wake_dispatcher();
     }
 
     /// Waits until a transfer changes.
@@ -161,8 +188,8 @@ impl Ledger {
         self.transfers.notified().await;
     }
 
-    /// Lets the courier look for new notifications.
-    pub(crate) fn deliver_soon(&self) {
+    /// Makes the webhook dispatcher scan the outbox.
+    pub(crate) fn wake_dispatcher(&self) {
         self.new_deliveries.notify_one();
     }
 }

@@ -1,12 +1,47 @@
 //! A shop that takes bitcoin.
 //!
-//! [`Shop`] makes invoices and records payments. Payers see [`pages::routes`], and the shop's
-//! software uses [`api::routes`]. The merchant logs in to [`office::routes`]. [`watch`] reports payments on the bitcoin network, and a
-//! [`Lightning`] node reports its own. [`watch_coins`] reports payments on a Warpline chain, and
-//! [`follow_issued`] those with issued money.
+//! [`Shop`] makes invoices and records payments. Payers see [`pages::routes`], and the API client
+//! uses [`api::routes`]. The merchant logs in to [`office::routes`]. [`watch`] reports payments on
+//! the bitcoin network, and a [`Lightning`] node reports its own. [`watch_coins`] reports payments
+//! on a Warpline chain, and [`follow_issued`] those with stablecoins.
 //!
 //! Bitcoin payments go to the merchant's own wallet, of which the shop knows only the public key. A
-//! [`Cashier`] sends refunds and payments from a Lightning [`Wallet`], and coins from a [`CoinWallet`].
+//! [`Cashier`] sends refunds and payments from a Lightning [`Wallet`], and coins from a
+//! [`CoinWallet`].
+//!
+//! # Layers
+//!
+//! Each row imports only the rows below it. The layers below `shop` take the `Ledger`, a handle for
+//! the store, the clock and the notifiers, and never the [`Shop`].
+//!
+//! | Module | Task |
+//! |---|---|
+//! | `web` | HTTP: `pages` for payers, `api` for programs, `office` for the merchant, the paywall `gate` |
+//! | `cashier` | sends refunds and payouts |
+//! | `shop` | settings, new invoices, search, API keys, users, health; starts the watchers |
+//! | `books`, `sponsor` | bookings and statements; gas for the transfers that payers sign |
+//! | `receive` | the payment methods: `bitcoin`, `lightning`, `coins`, and stablecoins in `issued` |
+//! | `ledger` | invoices, transfers, remittances, the audit log, webhooks and indexes |
+//! | `store`, others | the database; clock, identifiers, rates, bitcoin sources, the screening policy |
+//!
+//! # Rules
+//!
+//! [`store`] lists the invariants of the database, and `ledger.rs` those of invoices and transfers.
+//!
+//! - **Watchers only report.** `receive/bitcoin/rules.rs` applies the same rules to all bitcoin
+//!   sources.
+//! - **Only the cashier sends refunds and payouts,** from the Lightning wallet or the shop's
+//!   sidechain account. The payers' pages have no access to it (ADR 0037).
+//! - **A guard precedes each back-office page.** A new page joins the routes of its role in
+//!   `web/office.rs` (ADR 0063).
+//! - **Everything that needs the owner** joins the list in `shop/concerns.rs`.
+//! - **The first timely payment of an invoice without an amount becomes its price**
+//!   (`ledger/top_up.rs`).
+//! - **The indexes follow from the records.** No key depends on the clock or the chain tip
+//!   (`ledger/index.rs`).
+//! - **Stablecoins have their own books.** They follow from the chain's logs, and their sum must
+//!   equal the balance on the chain (ADR 0046).
+//! - **Errors for payers have codes** (`problem.rs`), which the pages translate.
 
 mod books;
 mod cashier;
@@ -33,11 +68,11 @@ pub use cashier::{Cashier, CoinError, CoinWallet, Preview};
 pub use clock::Clock;
 pub use id::{InvalidId, InvoiceId, QuoteId, RefundKey, TransferId};
 pub use ledger::audit::{AuditError, InvalidSeal, Seal, check as check_audit_log};
+pub use ledger::errors::{CashierError, CreateError, Returns};
+pub use ledger::idempotency::Once;
 pub use ledger::journal;
 pub use ledger::offers::{Account as CoinAccount, IssuedOffer, LightningRequest};
-pub use ledger::once::Once;
 pub use ledger::record::Record;
-pub use ledger::refusals::{CashierError, CreateError, Returns};
 pub use ledger::remittances::{
     BankPayout, BankReceiver, Fee, Partner, Quote, QuoteError, Receiver, Remittance,
     RemittanceConfig,
@@ -56,7 +91,7 @@ pub use receive::issued::IssuedMoney;
 pub use receive::lightning::{
     Description, Lightning, LightningError, LightningPayment, LightningWish, Requested,
 };
-pub use receive::sight::Health;
+pub use receive::watcher_status::Health;
 #[doc(hidden)]
 pub use shop::ShopSetup;
 pub use shop::keys::{KeyInfo, Permission, UnknownPermission};

@@ -1,4 +1,4 @@
-//! What a shop's software has chosen for one invoice, beside its price.
+//! The options that an API client can set for one invoice.
 
 use std::{fmt, str::FromStr};
 
@@ -6,7 +6,7 @@ use rust_decimal::{Decimal, prelude::ToPrimitive as _};
 use serde::{Deserialize, Serialize};
 use warpline_money::{Currency, Msat, Terms};
 
-/// A way to pay, or to be paid.
+/// A payment method, for incoming or outgoing payments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Method {
@@ -15,13 +15,14 @@ pub(crate) enum Method {
     Lightning,
     /// The coins of a Warpline chain.
     Coins,
-    /// Issued money in a currency.
+    /// A stablecoin in a currency.
     Issued(Currency),
-    /// The same in a confidential pool.
+    /// A stablecoin in a confidential pool.
     Confidential(Currency),
 }
 
-/// Writes the name of BTCPay Server 2. The names with `WARPLINE` and `CONFIDENTIAL` are ours.
+/// Writes the identifier that BTCPay Server 2 uses. Those with `WARPLINE` and `CONFIDENTIAL` are
+/// extensions.
 impl fmt::Display for Method {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -80,13 +81,13 @@ pub(crate) struct InvoiceOptions {
     /// The part of the amount that can be missing, in percent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tolerance_percent: Option<Decimal>,
-    /// The only ways to pay. An empty list allows all.
+    /// The allowed payment methods. An empty list allows all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) methods: Vec<Method>,
-    /// The way to pay that the payer's page shows first.
+    /// The payment method that the payer's page shows first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) first_method: Option<Method>,
-    /// How long after its end the invoice must still be watched, in seconds.
+    /// How long after its expiry the invoice must still be watched, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) monitoring_s: Option<u64>,
     /// What the payer's receipt shows.
@@ -133,7 +134,6 @@ impl ReceiptOptions {
 }
 
 impl InvoiceOptions {
-    /// Whether the payer may pay in this way.
     pub(crate) fn allows(&self, method: Method) -> bool {
         self.methods.is_empty() || self.methods.contains(&method)
     }

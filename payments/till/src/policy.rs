@@ -1,4 +1,4 @@
-//! Asks the merchant's policy whether money can leave.
+//! AML screening: asks the merchant's policy whether a transfer may leave.
 //!
 //! The policy is a command or a server of the merchant. It can hang, crash or print nonsense. Each of
 //! these holds the payment, and nothing else waits for the answer.
@@ -15,10 +15,10 @@ use tokio::{
 use warpline_http::{Client, Request, Secrets, Settings, shown};
 use warpline_money::Verdict;
 
-/// The most questions at the same time. More commands could use up the memory of the machine.
-const MAX_QUESTIONS: usize = 4;
+/// Bounds the concurrent policy processes, and so their memory.
+const MAX_CONCURRENT_REQUESTS: usize = 4;
 /// The longest answer in bytes.
-const MAX_ANSWER: u64 = 4_096;
+const MAX_RESPONSE_BYTES: u64 = 4_096;
 /// The longest reason in characters.
 const MAX_REASON: usize = 500;
 
@@ -28,7 +28,7 @@ pub struct Policy {
     ask: String,
     directory: PathBuf,
     time_limit: Duration,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl fmt::Debug for Policy {
@@ -48,7 +48,7 @@ enum PolicyError {
     Http(#[from] warpline_http::Error),
     #[error("the policy has failed with {status}: {output}")]
     Failed { status: String, output: String },
-    #[error("the policy has printed more than {MAX_ANSWER} bytes")]
+    #[error("the policy has printed more than {MAX_RESPONSE_BYTES} bytes")]
     TooLong,
     #[error("expected `allow`, `hold` or `refuse` from the policy, and found `{0}`")]
     Unreadable(String),
@@ -58,16 +58,16 @@ impl Policy {
     /// Creates a policy. `ask` is an address that starts with `http://` or `https://`, or a command
     /// for the shell, which runs in `directory`.
     pub fn new(ask: &str, directory: PathBuf, time_limit: Duration) -> Self {
-        let turns = Arc::new(Semaphore::new(MAX_QUESTIONS));
-        Self { ask: ask.to_owned(), directory, time_limit, turns }
+        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS));
+        Self { ask: ask.to_owned(), directory, time_limit, permits }
     }
 
-    /// The command or the address.
+    /// The command or the URL.
     pub fn source(&self) -> &str {
         &self.ask
     }
 
-    /// The command, or the address without its secrets.
+    /// The command, or the URL without its secrets.
     pub(crate) fn shown(&self) -> String {
         if self.is_server() { shown(&self.ask) } else { self.ask.clone() }
     }
@@ -77,21 +77,21 @@ impl Policy {
     }
 
     /// Asks for a verdict. Without a readable answer in time, the verdict is [`Verdict::Hold`].
-    pub(crate) async fn judge(&self, question: &impl Serialize) -> Verdict {
+    pub(crate) async fn judge(&self, payload: &impl Serialize) -> Verdict {
         let answer = async {
-            let question = serde_json::to_string(question).map_err(io::Error::from)?;
-            // The time limit starts when it is the question's turn.
-            let turn = Arc::clone(&self.turns).acquire_owned().await;
+            let payload = serde_json::to_string(payload).map_err(io::Error::from)?;
+            // The timeout starts after the semaphore permit is acquired.
+            let permit = Arc::clone(&self.permits).acquire_owned().await;
             let late = |_| PolicyError::TimeLimit(self.time_limit);
             if !self.is_server() {
                 return verdict(
-                    &timeout(self.time_limit, self.run(&question)).await.map_err(late)??,
+                    &timeout(self.time_limit, self.run(&payload)).await.map_err(late)??,
                 );
             }
             let (url, limit) = (self.ask.clone(), self.time_limit);
             let request = tokio::task::spawn_blocking(move || {
-                let _turn = turn;
-                post(&url, &question, limit)
+                let _permit = permit;
+                post(&url, &payload, limit)
             });
             let answer = timeout(self.time_limit, request).await.map_err(late)?;
             verdict(&answer.map_err(io::Error::from)??)
@@ -102,21 +102,21 @@ impl Policy {
         })
     }
 
-    /// Runs the command with the question as its input, and returns its output.
-    async fn run(&self, question: &str) -> Result<String, PolicyError> {
+    /// Runs the command with `payload` on stdin, and returns its stdout.
+    async fn run(&self, payload: &str) -> Result<String, PolicyError> {
         let mut command = Command::new("sh");
         command.arg("-c").arg(&self.ask).current_dir(&self.directory);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         #[cfg(unix)]
         command.process_group(0);
-        let mut running = Running(command.kill_on_drop(true).spawn()?);
+        let mut running = KillOnDrop(command.kill_on_drop(true).spawn()?);
         let child = &mut running.0;
         let (input, output, errors) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take());
         let write = async {
             if let Some(mut input) = input {
-                // A command can answer without reading the question.
-                let _ = input.write_all(question.as_bytes()).await;
+                // A command can answer without reading stdin.
+                let _ = input.write_all(payload.as_bytes()).await;
             }
             Ok(())
         };
@@ -129,12 +129,12 @@ impl Policy {
     }
 }
 
-/// A command that is killed with its own commands if the shop stops waiting for it.
-struct Running(Child);
+/// Kills the command's process group if the shop stops waiting for it.
+struct KillOnDrop(Child);
 
-impl Drop for Running {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        // There is no identifier after the end, when another process could have the same one.
+        // `id` is `None` once the child is reaped, so a reused PID is never killed.
         #[cfg(unix)]
         if let Some(group) = self.0.id().and_then(|id| i32::try_from(id).ok()) {
             use rustix::process::{Pid, Signal, kill_process_group};
@@ -146,20 +146,20 @@ impl Drop for Running {
 async fn read(from: Option<impl AsyncRead + Unpin>) -> Result<String, PolicyError> {
     let mut bytes = Vec::new();
     if let Some(from) = from {
-        from.take(MAX_ANSWER + 1).read_to_end(&mut bytes).await?;
+        from.take(MAX_RESPONSE_BYTES + 1).read_to_end(&mut bytes).await?;
     }
-    match bytes.len() as u64 > MAX_ANSWER {
+    match bytes.len() as u64 > MAX_RESPONSE_BYTES {
         true => Err(PolicyError::TooLong),
         false => Ok(String::from_utf8_lossy(&bytes).into_owned()),
     }
 }
 
-fn post(url: &str, question: &str, limit: Duration) -> Result<String, PolicyError> {
+fn post(url: &str, payload: &str, limit: Duration) -> Result<String, PolicyError> {
     // The merchant has chosen this server, which may be on the same machine.
-    let client = Client::new(Settings { max_bytes: MAX_ANSWER, ..Settings::within(limit) });
-    let answer = client.fetch(&Request::post(url, question))?;
+    let client = Client::new(Settings { max_bytes: MAX_RESPONSE_BYTES, ..Settings::within(limit) });
+    let answer = client.fetch(&Request::post(url, payload))?;
     let text = answer.text();
-    // The path of the URL may contain the word of the verdict.
+    // Redact only the reason: the URL's secret path may contain the verdict's word.
     let word = ["allow", "hold", "refuse"].into_iter().find(|it| text.trim().starts_with(it));
     let (word, reason) = text.trim().split_at(word.map_or(0, str::len));
     Ok(format!("{word}{}", Secrets::of(url).hide(reason)))
@@ -182,7 +182,7 @@ fn verdict(answer: &str) -> Result<Verdict, PolicyError> {
     }
 }
 
-/// A text that changes nothing else in a terminal or a table.
+/// Replaces control characters and truncates, so that the text is safe in a terminal or a table.
 fn one_line(text: &str) -> String {
     let plain = |it: char| if it.is_control() { ' ' } else { it };
     text.trim().chars().map(plain).take(MAX_REASON).collect()
@@ -225,7 +225,7 @@ mod tests {
         held("http://127.0.0.1:1/", "cannot be asked").await;
     }
 
-    /// Otherwise each question would leave processes behind.
+    /// Otherwise each timeout would leak processes.
     #[cfg(unix)]
     #[tokio::test]
     async fn a_command_that_hangs_is_killed_with_its_own_commands() {

@@ -1,7 +1,8 @@
 //! Prices of bitcoin in currencies, from several public sources.
 //!
-//! The shop remembers the last answer of each source for each currency, and computes the rate from these answers. Each
-//! request runs on its own thread. So a source that hangs delays no other source and no other currency.
+//! The shop remembers the last response of each source for each currency, and computes the rate
+//! from these responses. Each request runs on its own thread. So a source that hangs delays no
+//! other source and no other currency.
 
 mod source;
 
@@ -20,18 +21,18 @@ use self::source::SourceError;
 pub use self::source::{RateFeed, RateSource};
 
 /// The age in seconds at which a source is asked again, while its old price is still used.
-const FRESH_S: u64 = 20;
-/// The age in seconds at which an answer is no longer used.
+const REFRESH_AFTER_S: u64 = 20;
+/// The age in seconds at which a response is no longer used.
 const MAX_AGE_S: u64 = 60;
-/// The pause in seconds after the first failure of a source. It doubles with each further one.
-const FIRST_PAUSE_S: u64 = 5;
-const MAX_PAUSE_S: u64 = 60;
-/// The longest pause in seconds that a source can ask for with `Retry-After`.
-const MAX_ASKED_PAUSE_S: u64 = 600;
+/// The backoff after the first failure of a source. It doubles with each further one.
+const INITIAL_BACKOFF_S: u64 = 5;
+const MAX_BACKOFF_S: u64 = 60;
+/// The cap on a source's `Retry-After`.
+const MAX_RETRY_AFTER_S: u64 = 600;
 /// How long a new rate waits for more sources. Otherwise the fastest three would always decide.
 const GRACE: Duration = Duration::from_millis(250);
-/// The longest answer of a source.
-const MAX_ANSWER: u64 = 1 << 20;
+/// The longest response of a source.
+const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
 /// A rate with the names of the sources that it comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +53,7 @@ pub struct RatesError {
     pub source: RateError,
 }
 
-/// Gives rates. Cheap to clone.
+/// A cache of exchange rates. Cheap to clone.
 #[derive(Clone)]
 pub struct Rates {
     inner: Arc<Inner>,
@@ -68,8 +69,9 @@ struct Public {
     feeds: Vec<RateFeed>,
     /// The state of each feed, in the order of `feeds`.
     markets: Mutex<HashMap<Currency, Market>>,
-    /// When each feed that limits its clients was asked, and for how many seconds it gets no request in any currency.
-    pauses: Arc<Mutex<HashMap<usize, (u64, u64)>>>,
+    /// For each rate-limited feed, by index: the time of the rejected request, and the backoff in
+    /// seconds. It covers all currencies.
+    rate_limits: Arc<Mutex<HashMap<usize, (u64, u64)>>>,
 }
 
 type Market = watch::Sender<Vec<FeedState>>;
@@ -79,10 +81,10 @@ type Market = watch::Sender<Vec<FeedState>>;
 struct FeedState {
     price: Option<SourcePrice>,
     /// When the last request started, in Unix seconds.
-    asked_at: u64,
-    /// The time from `asked_at` to the next request.
-    pause_s: u64,
-    is_asking: bool,
+    requested_at: u64,
+    /// The time from `requested_at` to the next request.
+    delay_s: u64,
+    is_in_flight: bool,
     /// The failures since the last price.
     failures: u32,
 }
@@ -116,11 +118,12 @@ impl Rates {
     pub fn from_feeds(feeds: Vec<RateFeed>) -> Self {
         let client = Client::new(Settings {
             retries: 1,
-            max_bytes: MAX_ANSWER,
+            max_bytes: MAX_RESPONSE_BYTES,
             reach: Reach::Redirected,
             ..Settings::within(Duration::from_secs(5))
         });
-        let public = Public { client, feeds, markets: Mutex::default(), pauses: Arc::default() };
+        let public =
+            Public { client, feeds, markets: Mutex::default(), rate_limits: Arc::default() };
         Self { inner: Arc::new(Inner::Public(Box::new(public))) }
     }
 
@@ -148,7 +151,7 @@ impl Public {
         let market = self.markets.lock().entry(currency).or_insert_with(new).clone();
         let mut answers = market.subscribe();
         let known = self.rate(&answers.borrow(), currency, now);
-        self.ask_due(&market, currency, now);
+        self.refresh_due(&market, currency, now);
         if known.is_ok() {
             return known;
         }
@@ -156,10 +159,11 @@ impl Public {
         // Each request ends within the client's time limit, and its source is not due again at this `now`.
         loop {
             answers.mark_unchanged();
-            // An answer can belong to a request that started long before `now`.
-            let states = self.ask_due(&market, currency, now);
+            // A response can belong to a request that started long before `now`.
+            let states = self.refresh_due(&market, currency, now);
             let rate = self.rate(&states, currency, now);
-            let is_awaited = |it: &FeedState| it.is_asking && (it.failures == 0 || rate.is_err());
+            let is_awaited =
+                |it: &FeedState| it.is_in_flight && (it.failures == 0 || rate.is_err());
             if !states.iter().any(is_awaited) {
                 return rate;
             }
@@ -190,7 +194,8 @@ impl Public {
             Err(error) => {
                 let (feed, price) =
                     recent.clone().find(|(feed, _)| feed.is_trusted).ok_or(error)?;
-                // `median` also refuses a price that is too large to compute with.
+                // Three copies meet the quorum of `median`, which also rejects a price that would
+                // overflow.
                 (median(&[price; 3], now)?, vec![feed.source.host()])
             }
         };
@@ -198,59 +203,72 @@ impl Public {
         Ok(MarketRate { rate: Rate { currency, per_bitcoin }, sources: sources.into() })
     }
 
-    /// Starts a request to each source whose pause is over, and returns the states of that moment.
+    /// Starts a request to each source that is due, and returns a snapshot of the states.
     ///
-    /// If the caller read the states later, it could find an outdated answer and no new request to that source.
-    fn ask_due(&self, market: &Market, currency: Currency, now: u64) -> Vec<FeedState> {
+    /// If the caller read the states later, it could find an outdated response and no new request
+    /// to that source.
+    fn refresh_due(&self, market: &Market, currency: Currency, now: u64) -> Vec<FeedState> {
         let mut seen = Vec::new();
         market.send_if_modified(|states| {
             for (index, (state, &feed)) in states.iter_mut().zip(&self.feeds).enumerate() {
-                let shared = self.pauses.lock().get(&index).copied().unwrap_or_default();
-// The clock can also be set back.
-if state.is_asking || [(state.asked_at, state.pause_s), shared].iter().any(|(at, pause_s)| now.abs_diff(*at) < *pause_s) {
+                let shared = self.rate_limits.lock().get(&index).copied().unwrap_or_default();
+                // The clock can also be set back.
+                if state.is_in_flight
+                    || [(state.requested_at, state.delay_s), shared]
+                        .iter()
+                        .any(|(at, delay_s)| now.abs_diff(*at) < *delay_s)
+                {
                     continue;
                 }
-                let (client, market, pauses) = (self.client.clone(), market.clone(), Arc::clone(&self.pauses));
+                let (client, market, rate_limits) =
+                    (self.client.clone(), market.clone(), Arc::clone(&self.rate_limits));
                 // A task of `spawn_blocking` would keep a finished command alive while its source hangs.
                 let request = thread::Builder::new().spawn(move || {
-                    let answer = feed.ask(&client, currency, now);
+                    let answer = feed.fetch_price(&client, currency, now);
                     if let Err(error) = &answer
                         && market.borrow()[index].failures == 0
                     {
                         let (source, currency) = (feed.source.host(), currency.code());
                         tracing::warn!(source, currency, %error, "a source gives no rate");
                     }
-                    let is_limited = matches!(&answer, Err(SourceError::Http(it)) if matches!(it.failure, Failure::Status { status: 418 | 429 | 503, .. }));
-market.send_modify(|states| {
-states[index].record(answer);
-pauses.lock().extend(is_limited.then_some((index, (now, states[index].pause_s))));
-});
+                    let is_limited = answer.as_ref().is_err_and(is_rate_limit);
+                    market.send_modify(|states| {
+                        states[index].record(answer);
+                        if is_limited {
+                            rate_limits.lock().insert(index, (now, states[index].delay_s));
+                        }
+                    });
                 });
-                (state.asked_at, state.is_asking) = (now, request.is_ok());
+                (state.requested_at, state.is_in_flight) = (now, request.is_ok());
             }
             seen.clone_from(states);
-            // Only answers wake the callers.
+            // Only responses wake the callers.
             false
         });
         seen
     }
 }
 
+const fn is_rate_limit(error: &SourceError) -> bool {
+    let SourceError::Http(error) = error else { return false };
+    matches!(error.failure, Failure::Status { status: 418 | 429 | 503, .. })
+}
+
 impl FeedState {
     fn record(&mut self, answer: Result<Decimal, SourceError>) {
-        self.is_asking = false;
+        self.is_in_flight = false;
         match answer {
             Ok(per_bitcoin) => {
-                self.price = Some(SourcePrice { per_bitcoin, quoted_at: self.asked_at });
-                (self.failures, self.pause_s) = (0, FRESH_S);
+                self.price = Some(SourcePrice { per_bitcoin, quoted_at: self.requested_at });
+                (self.failures, self.delay_s) = (0, REFRESH_AFTER_S);
             }
             Err(error) => {
-                self.pause_s = MAX_PAUSE_S.min(FIRST_PAUSE_S << self.failures.min(8));
+                self.delay_s = MAX_BACKOFF_S.min(INITIAL_BACKOFF_S << self.failures.min(8));
                 self.failures = self.failures.saturating_add(1);
                 if let SourceError::Http(error) = error
                     && let Failure::Status { retry_after: Some(asked), .. } = error.failure
                 {
-                    self.pause_s = asked.as_secs().clamp(self.pause_s, MAX_ASKED_PAUSE_S);
+                    self.delay_s = asked.as_secs().clamp(self.delay_s, MAX_RETRY_AFTER_S);
                 }
             }
         }

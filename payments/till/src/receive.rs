@@ -8,4 +8,4 @@ pub(crate) mod coins;
 pub(crate) mod issued;
 mod lag;
 pub(crate) mod lightning;
-pub(crate) mod sight;
+pub(crate) mod watcher_status;

@@ -1,6 +1,8 @@
 //! Makes invoices, and records what happens to them. [`Shop`] owns the ledger and the settings, and
-//! lends them to the books and the ways to pay. It imports neither the cashier nor the web layer.
+//! lends them to the books and the payment methods. It imports neither the cashier nor the web
+//! layer.
 
+mod alerts;
 pub(crate) mod attention;
 mod claims;
 pub(crate) mod concerns;
@@ -9,7 +11,6 @@ mod create;
 mod health;
 pub(crate) mod keys;
 mod links;
-mod notices;
 pub(crate) mod payment_links;
 pub(crate) mod preferences;
 mod receiving;
@@ -37,10 +38,10 @@ use crate::{
     books::Books,
     http, id,
     ledger::{
-        Ledger, Now, answers, audit, ends, index, journal, once, record, remittances,
+        Ledger, Now, audit, expiries, idempotency, index, journal, record, remittances, responses,
         settings::height_in, transfers, uncertain, webhooks,
     },
-    receive::{bitcoin, coins, issued, sight::Sight},
+    receive::{bitcoin, coins, issued, watcher_status::WatcherStatus},
     sponsor::Sponsor,
     store::{Store, StoreError},
 };
@@ -51,15 +52,17 @@ pub use restore::{NextNumbers, Restored};
 pub use top_ups::AmountRefusal;
 pub use watchers::{follow_issued, watch, watch_coins};
 
-/// The time between two looks for expired invoices.
+/// The interval between checks for expired invoices.
 const TICK: Duration = Duration::from_secs(1);
-/// The number of ticks after which a copy of the database counts as old.
+/// The ticks between two calls of [`Store::outdate_copies`].
 const COPY_TICKS: u64 = 60;
-/// The number of ticks between two looks for old notifications.
+/// The ticks between two calls of [`prune_old_records`].
 const PRUNE_TICKS: u64 = 3_600;
-/// How long notifications are kept, in seconds.
-const KEEP_S: u64 = 30 * 24 * 3_600;
-/// The most invoices that expire in one transaction.
+/// How long webhook deliveries, idempotency keys and decided uncertain payments are kept.
+const RETENTION_S: u64 = 30 * 24 * 3_600;
+// Pruning an idempotency key within its lifetime would let a retry create a second invoice.
+const _: () = assert!(RETENTION_S >= idempotency::KEY_TTL_S);
+/// The maximum number of invoices that expire in one transaction.
 const MAX_WAKEUPS: usize = 1_000;
 
 /// A shop. Cheap to clone.
@@ -76,8 +79,8 @@ struct Inner {
     sponsor: Option<Sponsor>,
     view_keys: issued::ViewKeys,
     quotes: remittances::Quotes,
-    issued_looks: issued::LastLooks,
-    sight: Sight,
+    issued_polls: issued::LastPolls,
+    watcher_status: WatcherStatus,
     /// The currencies in which the shop sells, with the failure of the last request for their rate.
     markets: Mutex<BTreeMap<&'static str, Option<RatesError>>>,
     preferences: Mutex<Arc<Preferences>>,
@@ -129,7 +132,7 @@ impl Shop {
             record::create_tables(transaction)?;
             webhooks::create_tables(transaction)?;
             transaction.open_table(keys::KEYS)?;
-            transaction.open_table(keys::FORMER)?;
+            transaction.open_table(keys::REMOVED_KEYS)?;
             bitcoin::create_tables(transaction)?;
             transaction.open_table(coins::WATCHED)?;
             transaction.open_table(journal::JOURNAL)?;
@@ -137,32 +140,30 @@ impl Shop {
             transfers::create_tables(transaction)?;
             audit::create_table(transaction)?;
             remittances::create_tables(transaction)?;
-            transaction.open_table(once::ONCE)?;
+            transaction.open_table(idempotency::IDEMPOTENCY_KEYS)?;
             transaction.open_table(uncertain::UNCERTAIN)?;
-            answers::create_tables(transaction)?;
+            responses::create_tables(transaction)?;
             transaction.open_table(payment_links::LINKS)?;
             Ok((height_in(transaction)?, Preferences::stored(transaction)?))
         });
         let (tip, preferences) = opened.await?;
         index::complete(&store).await?;
         let preferences = Mutex::new(Arc::new(preferences));
-        let (ledger, (quotes, issued_looks, sight)) =
-            (Ledger::new(store, clock, tip), Default::default());
         let inner = Inner {
             config,
-            ledger,
+            ledger: Ledger::new(store, clock, tip),
             rates,
             lightning,
-            quotes,
-            issued_looks,
-            sight,
+            quotes: remittances::Quotes::default(),
+            issued_polls: issued::LastPolls::default(),
+            watcher_status: WatcherStatus::default(),
             sponsor,
             view_keys,
             markets: Mutex::default(),
             preferences,
         };
         let shop = Self { inner: Arc::new(inner) };
-        shop.note_settings().await?;
+        shop.audit_settings_change().await?;
         Ok(shop)
     }
 
@@ -170,8 +171,9 @@ impl Shop {
     /// The shop must be opened again then.
     pub async fn run(&self) {
         let Inner { config, ledger, quotes, .. } = &*self.inner;
-        let (store, client) = (&ledger.store, http::for_strangers(config.has_private_webhooks));
-        let courier = webhooks::Courier { ledger, client };
+        let (store, client) =
+            (&ledger.store, http::untrusted_url_client(config.has_private_webhooks));
+        let dispatcher = webhooks::Dispatcher { ledger, client };
         let expire = async {
             let has_wallet = self.lightning().is_some_and(Lightning::is_remote);
             let watchers = create::watchers(
@@ -179,24 +181,24 @@ impl Shop {
                 has_wallet,
                 config.issued.iter().map(|it| it.token),
             );
-            if let Err(error) = ledger.keep_watchers(&watchers).await {
+            if let Err(error) = ledger.retain_watchers(&watchers).await {
                 tracing::error!(%error, "invoices wait for a removed payment method");
             }
             let mut ticks = 0_u64;
             loop {
-                match ledger.write(|it, now| record::wake_up(it, now, MAX_WAKEUPS)).await {
+                match ledger.write(|it, now| record::expire_due(it, now, MAX_WAKEUPS)).await {
                     Ok(changed) if changed.len() == MAX_WAKEUPS => {
-                        ledger.announce(&changed);
+                        ledger.invoices_changed(&changed);
                         continue;
                     }
-                    Ok(changed) => ledger.announce(&changed),
+                    Ok(changed) => ledger.invoices_changed(&changed),
                     Err(error) => tracing::error!(%error, "cannot let invoices expire"),
                 }
                 if let Err(error) = self.expire_refunds().await {
                     tracing::error!(%error, "cannot let refunds expire");
                 }
-                ledger.waiting.forget_closed();
-                quotes.forget_old(self.now().time);
+                ledger.waiting.prune_unused();
+                quotes.prune_expired(self.now().time);
                 ticks += 1;
                 if ticks.is_multiple_of(COPY_TICKS)
                     && let Err(error) = store.outdate_copies().await
@@ -204,13 +206,13 @@ impl Shop {
                     tracing::error!(%error, "old copies of the database will not be noticed");
                 }
                 if ticks.is_multiple_of(COPY_TICKS)
-                    && let Err(error) = ledger.write(|it, now| answers::prune(it, now.time)).await
+                    && let Err(error) = ledger.write(|it, now| responses::prune(it, now.time)).await
                 {
                     tracing::error!(%error, "cannot forget old answers of the paywall");
                 }
                 if ticks.is_multiple_of(PRUNE_TICKS) {
-                    let old = self.now().time.saturating_sub(KEEP_S);
-                    if let Err(error) = store.write(move |it| forget(it, old)).await {
+                    let old = self.now().time.saturating_sub(RETENTION_S);
+                    if let Err(error) = store.write(move |it| prune_old_records(it, old)).await {
                         tracing::error!(%error, "cannot forget old notifications");
                     }
                 }
@@ -219,18 +221,18 @@ impl Shop {
         };
         tokio::select! {
             () = expire => {}
-            () = courier.run() => {}
+            () = dispatcher.run() => {}
             () = self.retry_rates() => {}
             () = store.failed() => {}
         }
     }
 
-    /// How the shop sells.
+    /// The settings of a shop.
     pub fn config(&self) -> &ShopConfig {
         &self.inner.config
     }
 
-    /// The height of the newest bitcoin block that the shop has seen.
+    /// The bitcoin tip height that the shop has seen.
     pub fn height(&self) -> u32 {
         self.ledger().height()
     }
@@ -261,7 +263,8 @@ impl Shop {
     pub(crate) async fn market_rate(&self, currency: Currency) -> Result<MarketRate, RatesError> {
         let rate = self.inner.rates.get(currency, self.now().time).await;
         let mut markets = self.inner.markets.lock();
-        // A request in a currency that no source knows says nothing about the shop.
+        // Track only currencies that the shop uses, so that a request for an unsupported one is no
+        // outage.
         if rate.is_ok()
             || self.config().currency == Unit::Currency(currency)
             || markets.contains_key(currency.code())
@@ -272,13 +275,13 @@ impl Shop {
     }
 
     pub(crate) fn books(&self) -> Books<'_> {
-        let own = self.lightning().map_or(Account::Lightning, Lightning::account);
-        Books { ledger: self.ledger(), own: internal::Account::of(own) }
+        let lightning_account = self.lightning().map_or(Account::Lightning, Lightning::account);
+        Books { ledger: self.ledger(), lightning_account: internal::Account::of(lightning_account) }
     }
 
     pub(crate) fn issued(&self) -> issued::Issued<'_> {
-        let Inner { config, ledger, rates, issued_looks: looks, view_keys, .. } = &*self.inner;
-        issued::Issued { ledger, rates, taken: &config.issued, looks, view_keys }
+        let Inner { config, ledger, rates, issued_polls: polls, view_keys, .. } = &*self.inner;
+        issued::Issued { ledger, rates, accepted: &config.issued, polls, view_keys }
     }
 
     pub(crate) fn remittances(&self) -> remittances::Remittances<'_> {
@@ -347,13 +350,13 @@ impl Shop {
         let decide = move |transaction: &WriteTransaction, now: Now| {
             let decide = |record: &mut Record| {
                 record.invoice.decision = Some(decision);
-                record.unseen_by.retain(|it| it != ends::OWNER);
+                record.unseen_by.retain(|it| it != expiries::OWNER);
                 match decision {
                     Decision::Settled => record.accept(),
                     Decision::Invalid => record.assigned.accepted = Msat::ZERO,
                 }
             };
-            uncertain::follow_mark(transaction, id, decision, now, &by)?;
+            uncertain::on_invoice_marked(transaction, id, decision, now, &by)?;
             let decided = record::update(transaction, id, now, decide)?;
             if let Some(record) = &decided {
                 audit::decided(transaction, now.time, record, decision, &by)?;
@@ -361,11 +364,11 @@ impl Shop {
             Ok(decided)
         };
         let decided = self.ledger().write(decide).await?;
-        self.ledger().announce(&[id]);
+        self.ledger().invoices_changed(&[id]);
         Ok(decided)
     }
 
-    /// Replaces what the shop's software has added to an invoice. `None` if there is no such invoice.
+    /// Replaces what the API client has added to an invoice. `None` if there is no such invoice.
     ///
     /// # Errors
     /// Fails if the database fails.
@@ -415,12 +418,13 @@ impl Shop {
     }
 }
 
-/// Removes notifications, request keys and outcomes from before a time in Unix seconds.
-fn forget(transaction: &WriteTransaction, time: u64) -> Result<(), StoreError> {
-    once::prune(transaction, time)?;
+/// Removes webhook deliveries, idempotency keys and decided uncertain payments from before a Unix
+/// time.
+fn prune_old_records(transaction: &WriteTransaction, time: u64) -> Result<(), StoreError> {
+    idempotency::prune(transaction, time)?;
     uncertain::prune(transaction, time)?;
     webhooks::prune(transaction, time)
 }
 
-/// The smallest amount that every wallet can send.
+/// The smallest on-chain amount. It is above the dust limit, so that every wallet can send it.
 pub(crate) const MIN_OUTPUT: Msat = Msat::from_sat(1_000);

@@ -1,10 +1,10 @@
-//! The sources of news about the bitcoin network: a node, or Esplora and Electrum servers.
+//! The sources of bitcoin chain data: a node, or Esplora and Electrum servers.
 //!
 //! A server sees the shop's addresses, and can hide or invent payments. All calls block.
 
 mod electrum;
 mod esplora;
-mod pause;
+mod retry_after;
 mod server;
 
 use std::{thread, time::Duration};
@@ -13,11 +13,11 @@ use bitcoin::{BlockHash, FeeRate, Network, OutPoint, ScriptBuf, Transaction, TxO
 pub use warpline_bitcoind::{BitcoinNode, BitcoinNodeError};
 use warpline_http::{Failure, shown};
 
-pub(crate) use self::server::{Listed, Server};
+pub(crate) use self::server::{HistoryTx, Server};
 pub use self::{
     electrum::Electrum,
     esplora::{Esplora, EsploraError},
-    pause::ServerPause,
+    retry_after::ServerPause,
 };
 
 /// How often [`Sources::unspent`] asks the servers about the same scripts.
@@ -25,7 +25,7 @@ const ATTEMPTS: u32 = 8;
 /// The scripts for which [`Sources::unspent`] asks one server before it may change to another.
 const SCRIPTS_AT_ONCE: usize = 10;
 
-/// The source of news about the bitcoin network.
+/// A source of bitcoin chain data.
 #[derive(Clone, Debug)]
 pub enum BitcoinSource {
     /// A bitcoin node.
@@ -34,7 +34,7 @@ pub enum BitcoinSource {
     Esplora(Esplora),
 }
 
-/// A bitcoin node, or servers that stand in for each other. Cheap to clone.
+/// A bitcoin node, or a list of servers with failover. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Sources(pub(crate) Kind);
 
@@ -45,11 +45,11 @@ pub(crate) enum Kind {
     Servers(Vec<Server>),
 }
 
-/// An output that no transaction spends.
+/// A UTXO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Unspent {
-    /// The transaction, and the number of the output.
+    /// The txid and the output index.
     pub outpoint: OutPoint,
     /// The amount and the script.
     pub output: TxOut,
@@ -108,7 +108,7 @@ pub enum SourceError {
         /// The server's explanation.
         reason: String,
     },
-    /// The answer of a server does not follow its protocol.
+    /// The response of a server does not follow its protocol.
     #[error(
         "the answer of {url} does not follow its protocol: check the address. That of an Esplora server often ends with /api"
     )]
@@ -136,7 +136,7 @@ pub enum SourceError {
         /// The height of the newest block that the shop or the source knows of.
         newest: u32,
     },
-    /// A server has asked for a pause, which has not ended.
+    /// The server's `Retry-After` has not elapsed.
     #[error("{url} limits its clients, and has asked for a pause")]
     #[non_exhaustive]
     Paused {
@@ -148,7 +148,7 @@ pub enum SourceError {
 }
 
 impl SourceError {
-    /// The pause that the server asks for.
+    /// The remaining `Retry-After` of the server.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Paused { rest, .. } => Some(*rest),
@@ -217,7 +217,7 @@ impl Sources {
     /// # Errors
     /// Fails if no source answers.
     pub fn height(&self) -> Result<u32, SourceError> {
-        self.ask(|node| Ok(node.best_block()?.0), Server::height)
+        self.query(|node| Ok(node.best_block()?.0), Server::height)
     }
 
     /// The fee rate for a confirmation within `blocks`, and at least 1 sat/vB.
@@ -225,7 +225,7 @@ impl Sources {
     /// # Errors
     /// Fails if no source answers.
     pub fn fee_rate(&self, blocks: u32) -> Result<FeeRate, SourceError> {
-        let rate = self.ask(|node| Ok(node.fee_rates(blocks)?.1), |it| it.fee_rate(blocks))?;
+        let rate = self.query(|node| Ok(node.fee_rates(blocks)?.1), |it| it.fee_rate(blocks))?;
         Ok(rate.max(FeeRate::from_sat_per_vb_u32(1)))
     }
 
@@ -234,7 +234,7 @@ impl Sources {
     /// # Errors
     /// Fails if no source takes it. Sources also refuse a transaction that is in a block already.
     pub fn broadcast(&self, transaction: &Transaction) -> Result<Txid, SourceError> {
-        self.ask(|node| node.send(transaction).map(drop), |it| it.broadcast(transaction))?;
+        self.query(|node| node.send(transaction).map(drop), |it| it.broadcast(transaction))?;
         Ok(transaction.compute_txid())
     }
 
@@ -258,21 +258,23 @@ impl Sources {
                 return Ok(unspent);
             }
         };
-        let (mut unspent, mut turn) = (Vec::new(), 0);
+        let (mut unspent, mut server_index) = (Vec::new(), 0);
         for scripts in scripts.chunks(SCRIPTS_AT_ONCE) {
             let mut failures = 0;
             unspent.extend(loop {
-                let error = match servers[turn % servers.len()].unspent(scripts) {
+                let error = match servers[server_index % servers.len()].unspent(scripts) {
                     Ok(found) => break found,
                     Err(error) => error,
                 };
-                (failures, turn) = (failures + 1, turn + 1);
+                (failures, server_index) = (failures + 1, server_index + 1);
                 if failures == ATTEMPTS {
                     return Err(error);
                 }
                 tracing::warn!(%error, "trying again");
-                let pause = Duration::from_secs(1 << failures);
-                thread::sleep(pause.max(error.retry_after().unwrap_or_default().min(pause * 10)));
+                let backoff = Duration::from_secs(1 << failures);
+                thread::sleep(
+                    backoff.max(error.retry_after().unwrap_or_default().min(backoff * 10)),
+                );
             });
         }
         Ok(unspent)
@@ -280,11 +282,11 @@ impl Sources {
 
     /// Whether a source knows this block. An Electrum server knows only the first and the recent ones.
     pub(crate) fn has_block(&self, hash: BlockHash) -> Result<bool, SourceError> {
-        self.ask(|node| Ok(node.header(hash)?.is_some()), |it| it.has_block(hash))
+        self.query(|node| Ok(node.header(hash)?.is_some()), |it| it.has_block(hash))
     }
 
     /// Asks the node, or the servers until one answers. The error is that of the first server.
-    pub(crate) fn ask<T>(
+    pub(crate) fn query<T>(
         &self,
         of_node: impl FnOnce(&BitcoinNode) -> Result<T, BitcoinNodeError>,
         of_server: impl Fn(&Server) -> Result<T, SourceError>,

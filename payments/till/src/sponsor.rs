@@ -41,10 +41,11 @@ use crate::{
 /// A mempool takes 64 transactions of one sender. The rest is for claims and payouts.
 const MAX_PENDING: usize = 56;
 /// How long a transaction can wait for its block.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// A contract wallet could burn any amount in its check of a signature.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// Caps the gas of one call, because a contract wallet's signature check could burn any amount.
 const MAX_GAS: GasBudget = GasBudget::new(1_000_000, 2_000_000);
-/// The gas for claims from about 80 channels. A stranger who used it up could withdraw a deposit that is owed.
+/// The gas that stays reserved for claims from about 80 channels. A payer who drained it could
+/// withdraw a deposit that is owed to the shop.
 const RESERVED_GAS: GasBudget = GasBudget::new(5_000_000, 7_000_000);
 
 /// The shop's account for fees. Cheap to clone.
@@ -61,13 +62,13 @@ struct Inner {
     queue: Arc<Semaphore>,
     /// The calls that a request is working on, with their checked transfers.
     open: Mutex<BTreeMap<B256, Option<SignedTransfer>>>,
-    /// Why the shop has refused the last fee, and its gas.
+    /// The reason and the gas of the last call that the shop could not afford.
     shortage: Mutex<Option<(String, u64)>>,
     /// The fee that a waiting transaction needs, if the shop cannot pay it.
     unaffordable: Mutex<Option<Msat>>,
 }
 
-/// A call that no other request can make while this value lives.
+/// A guard that gives one request exclusive use of a contract call.
 struct Call {
     sponsor: Sponsor,
     id: B256,
@@ -90,8 +91,6 @@ impl Sponsor {
         key: Key,
         budget: Option<Msat>,
     ) -> Self {
-        let (queue, (open, shortage, unaffordable)) =
-            (Arc::new(Semaphore::new(MAX_PENDING)), Default::default());
         Self(Arc::new(Inner {
             store,
             clock,
@@ -99,16 +98,16 @@ impl Sponsor {
             chain_id,
             key,
             budget,
-            queue,
-            open,
-            shortage,
-            unaffordable,
+            queue: Arc::new(Semaphore::new(MAX_PENDING)),
+            open: Mutex::default(),
+            shortage: Mutex::default(),
+            unaffordable: Mutex::default(),
         }))
     }
 
     /// Whether the owner has agreed to pay for single transfers.
     pub fn has_budget(&self) -> bool {
-        self.0.budget > Some(Msat::ZERO)
+        self.0.budget.is_some_and(|it| it > Msat::ZERO)
     }
 
     pub fn chain_id(&self) -> u64 {
@@ -125,15 +124,16 @@ impl Sponsor {
         Some(format!("The shop cannot pay the fees of its payers: {cause}"))
     }
 
-    /// Calls a contract, and returns the transaction when it is final. A request that repeats an unanswered one gets its result.
+    /// Calls a contract, and returns the transaction hash when it is final. A retry of an
+    /// unanswered request gets the first one's result.
     pub async fn send(
         &self,
         to: Address,
         input: Bytes,
         purpose: Purpose,
     ) -> Result<B256, Declined> {
-        let call = self.claim(keccak256(&input), to, input)?;
-        self.queued(move || {
+        let call = self.lock_call(keccak256(&input), to, input)?;
+        self.with_permit(move || {
             let sent = call.submit(purpose)?;
             call.forget().map(|()| sent)
         })
@@ -145,34 +145,35 @@ impl Sponsor {
         loop {
             let sponsor = self.clone();
             // The log has the cause of a failure.
-            let pause_s = if blocking(move || sponsor.tidy()).await.is_ok() { 2 } else { 30 };
-            tokio::time::sleep(Duration::from_secs(pause_s)).await;
+            let delay_s =
+                if blocking(move || sponsor.process_pending()).await.is_ok() { 2 } else { 30 };
+            tokio::time::sleep(Duration::from_secs(delay_s)).await;
         }
     }
 
-    fn tidy(&self) -> Result<(), Declined> {
+    fn process_pending(&self) -> Result<(), Declined> {
         let (now, mut unaffordable) = (self.0.clock.now(), None);
         for (id, mut entry) in entries::of_chain(&self.0.store, self.0.chain_id)? {
             // A later nonce waits for an earlier one, so the budget goes to the earliest first.
             if !entry.is_done && entry.is_late(now) && unaffordable.is_none() {
-                unaffordable = self.outbid(id, &mut entry)?;
+                unaffordable = self.bump_fee(id, &mut entry)?;
                 *self.0.unaffordable.lock() = unaffordable;
             }
             if self.0.open.lock().contains_key(&id) {
                 continue;
             }
             if !entry.is_done {
-                self.conclude(id, &entry)?;
+                self.finalize(id, &entry)?;
             } else if entry.is_old(now) {
                 self.0.store.write_blocking(move |it| entries::remove(it, id))?;
             }
         }
         *self.0.unaffordable.lock() = unaffordable;
         let refused = self.0.shortage.lock().as_ref().map(|(_, gas)| *gas);
-        refused.map_or(Ok(()), |gas| self.afford(gas))
+        refused.map_or(Ok(()), |gas| self.check_affordable(gas))
     }
 
-    fn claim(&self, id: B256, to: Address, input: Bytes) -> Result<Call, Declined> {
+    fn lock_call(&self, id: B256, to: Address, input: Bytes) -> Result<Call, Declined> {
         let mut open = self.0.open.lock();
         if open.contains_key(&id) {
             return Err(Declined::Busy);
@@ -182,17 +183,18 @@ impl Sponsor {
     }
 
     /// The blocking thread holds the permit, because it runs on after a client disconnects.
-    async fn queued<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let place = Arc::clone(&self.0.queue).acquire_owned().await;
+    async fn with_permit<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let permit = Arc::clone(&self.0.queue).acquire_owned().await;
         blocking(move || {
-            let _place = place;
+            let _permit = permit;
             work()
         })
         .await
     }
 
-    /// Checks the coins and the budget. [`entries::insert`] decides about the latter.
-    fn afford(&self, gas: u64) -> Result<(), Declined> {
+    /// Checks the account's balance and the budget. Only [`entries::insert`] checks the budget
+    /// atomically.
+    fn check_affordable(&self, gas: u64) -> Result<(), Declined> {
         let Inner { store, clock, node, key, budget, shortage, .. } = &*self.0;
         let (price, spent) = (node.gas_price()?, entries::spent(store, clock.now(), None)?);
         let cost = |gas: u64| in_msat(price.saturating_mul(U256::from(gas)));
@@ -214,7 +216,7 @@ impl Sponsor {
     }
 
     /// Books a stored transaction if it is final. Returns whether it is.
-    fn conclude(&self, id: B256, entry: &Entry) -> Result<bool, Declined> {
+    fn finalize(&self, id: B256, entry: &Entry) -> Result<bool, Declined> {
         let Inner { store, clock, node, key, .. } = &*self.0;
         let receipt = match node.fate_of_any(
             key.address,
@@ -232,13 +234,13 @@ impl Sponsor {
             }
         };
         let (hash, now) = (entry.newest().hash, clock.now());
-        store.write_blocking(move |it| entries::conclude(it, id, hash, receipt, now))?;
+        store.write_blocking(move |it| entries::finalize(it, id, hash, receipt, now))?;
         Ok(true)
     }
 
-    /// Stores a version of a waiting transaction at today's price, which [`conclude`](Self::conclude) sends. Returns the
-    /// needed fee if the shop cannot afford it.
-    fn outbid(&self, id: B256, entry: &mut Entry) -> Result<Option<Msat>, Declined> {
+    /// Stores a replacement at the current gas price, which [`finalize`](Self::finalize)
+    /// broadcasts. Returns the needed fee if the shop cannot afford it.
+    fn bump_fee(&self, id: B256, entry: &mut Entry) -> Result<Option<Msat>, Declined> {
         let Inner { store, clock, node, key, budget, .. } = &*self.0;
         let (hash, budget, now) = (entry.newest().hash, *budget, clock.now());
         let spent = entries::spent(store, now, Some(entry))?;
@@ -274,19 +276,19 @@ impl Call {
     }
 
     fn simulate(&self) -> Result<(), Declined> {
-        let most = U64::from(self.sponsor.0.node.gas(MAX_GAS)?);
-        let call = json!({ "from": self.sponsor.account(), "to": self.to, "input": self.input, "gas": most });
-        self.sponsor.afford(self.sponsor.0.node.estimate(&call)?.to())
+        let gas_limit = U64::from(self.sponsor.0.node.gas(MAX_GAS)?);
+        let call = json!({ "from": self.sponsor.account(), "to": self.to, "input": self.input, "gas": gas_limit });
+        self.sponsor.check_affordable(self.sponsor.0.node.estimate(&call)?.to())
     }
 
     /// Sends the transaction unless it is stored, and waits until it is final.
     fn submit(&self, purpose: Purpose) -> Result<B256, Declined> {
         let mut entry = self.stored()?.map_or_else(|| self.start(purpose), Ok)?;
-        let (start, mut pause) = (Instant::now(), Duration::from_millis(5));
-        while !entry.is_done && start.elapsed() < PATIENCE {
-            if !self.sponsor.conclude(self.id, &entry).map_err(|_| Declined::Pending)? {
-                std::thread::sleep(pause);
-                pause = (pause * 3 / 2).min(Duration::from_millis(400));
+        let (start, mut backoff) = (Instant::now(), Duration::from_millis(5));
+        while !entry.is_done && start.elapsed() < CONFIRMATION_TIMEOUT {
+            if !self.sponsor.finalize(self.id, &entry).map_err(|_| Declined::Pending)? {
+                std::thread::sleep(backoff);
+                backoff = (backoff * 3 / 2).min(Duration::from_millis(400));
             }
             // The entry may have a replacement now. A failed transaction has no entry.
             let stored = self.stored().map_err(|_| Declined::Pending)?;
@@ -298,20 +300,21 @@ impl Call {
     fn start(&self, purpose: Purpose) -> Result<Entry, Declined> {
         let Inner { store, clock, node, chain_id, key, budget, .. } = &*self.sponsor.0;
         self.simulate()?;
-        let mut noted = None;
-        let note = |signed: &SignedTransaction| {
+        let mut persisted = None;
+        let persist = |signed: &SignedTransaction| {
             let entry =
                 Entry::new(*chain_id, signed.clone(), keccak256(&self.input), purpose, clock.now());
             let (id, budget) = (self.id, *budget);
-            noted = Some(
+            persisted = Some(
                 store
                     .write_blocking(move |it| entries::insert(it, id, entry, budget))?
                     .ok_or(Declined::Fees)?,
             );
             Ok(())
         };
-        let failure = node.send_after(key, self.to, U256::ZERO, self.input.clone(), note).err();
-        // After the note, only the chain tells whether the transaction has left.
-        noted.ok_or_else(|| failure.unwrap_or(Declined::Unavailable))
+        let failure = node.send_after(key, self.to, U256::ZERO, self.input.clone(), persist).err();
+        // Once the entry is stored, a failed broadcast proves nothing: only the chain shows whether
+        // the transaction has left.
+        persisted.ok_or_else(|| failure.unwrap_or(Declined::Unavailable))
     }
 }

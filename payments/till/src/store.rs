@@ -1,7 +1,23 @@
 //! The database of a shop: one file with one writer.
 //!
-//! All changes run on one thread, which puts waiting changes into one transaction. So many payments
-//! share one wait for the disk, and changes cannot interfere.
+//! One thread runs all changes, and batches the queued ones into one transaction (group commit). So
+//! many payments share one commit.
+//!
+//! # Invariants
+//!
+//! 1. Changes run one at a time, in the order of their submission. A change must not wait for
+//!    another write, which would deadlock.
+//! 2. A write returns `Ok` only after its commit is durable.
+//! 3. A group commits atomically. If a change fails, the earlier changes of its group fail with
+//!    [`StoreError::Aborted`].
+//! 4. After a failed commit or a panic in a change, the writer stops until the file is reopened.
+//! 5. Pages are checked against checksums when they are read from the file. After a mismatch, all
+//!    new transactions fail (ADR 0082).
+//! 6. A database that is older than its sidecar file `till.age` does not open, because a revoked
+//!    channel state can lose the channel's funds. For the same reason, no backup contains channels
+//!    (ADR 0059).
+//! 7. A file with a newer format is rejected. An older format is migrated before the first change
+//!    runs (ADR 0048).
 
 mod age;
 mod copy;
@@ -28,11 +44,11 @@ pub use self::{
 /// The name of the database in the folder of a shop.
 pub const FILE: &str = "till.redb";
 
-/// The most changes in one transaction. Later ones wait for the next.
+/// The maximum number of changes in one transaction. Later ones wait for the next.
 const MAX_GROUP: usize = 1_024;
 
-/// The most bytes of the file that stay in memory. With redb's default of 1 GiB, one pass over all
-/// invoices would keep the whole file there.
+/// The maximum number of bytes of the file that stay in memory. With redb's default of 1 GiB, one
+/// pass over all invoices would keep the whole file there.
 const CACHE_BYTES: usize = 16 << 20;
 
 fn builder() -> redb::Builder {
@@ -129,7 +145,7 @@ macro_rules! from_redb {
 
 from_redb!(CommitError, StorageError, TableError, TransactionError);
 
-/// Tells the caller whether the transaction is on the disk.
+/// Tells the caller whether the transaction is durable.
 type Reply = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// Runs a change in a transaction, if there is one. `Err` contains the reply of a change that has
@@ -144,7 +160,7 @@ pub struct Store {
     jobs: mpsc::Sender<Job>,
     /// Closed when the writer ends.
     ended: watch::Receiver<()>,
-    alarm: verified::Alarm,
+    damage_signal: verified::DamageSignal,
 }
 
 impl Store {
@@ -154,33 +170,36 @@ impl Store {
     /// Fails if the file is damaged, cannot be written, is in use by another process, is an old
     /// copy, or has a newer format.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
-        let alarm = verified::Alarm::default();
-        let database = Arc::new(version::open(path, version::STEPS, &alarm)?);
+        let damage_signal = verified::DamageSignal::default();
+        let database = Arc::new(version::open(path, version::STEPS, &damage_signal)?);
         let (jobs, waiting) = mpsc::channel();
         let (running, ended) = watch::channel(());
         let writer = Arc::clone(&database);
-        // Without a handle, the thread ends with the last `Store`.
+        // The thread is detached. It ends when the last `Store` drops its sender.
         thread::spawn(move || {
             write_groups(&writer, &waiting);
-            // The file is free when `close` returns.
+            // Drop the database first, so that the file lock is released when `close` returns.
             drop(writer);
             drop(running);
         });
-        let store = Self { database, path: path.into(), jobs, ended, alarm };
+        let store = Self { database, path: path.into(), jobs, ended, damage_signal };
         let file = Arc::clone(&store.path);
-        let age = store.write_blocking(move |transaction| age::grow(transaction, &file))?;
-        age::note(path, age.ok_or_else(|| StoreError::OldCopy { path: path.to_owned() })?);
+        let age = store.write_blocking(move |transaction| age::increment(transaction, &file))?;
+        // Only after the commit: a sidecar that is ahead after a crash would reject this database.
+        age::write_sidecar(path, age.ok_or_else(|| StoreError::OldCopy { path: path.to_owned() })?);
         Ok(store)
     }
 
-    /// Makes sure that a copy of the database from before this moment is recognised.
+    /// Advances the rollback counter, so that [`open`](Self::open) rejects any earlier copy of the
+    /// database.
     ///
     /// # Errors
     /// Fails if the database fails.
     pub async fn outdate_copies(&self) -> Result<(), StoreError> {
         let path = Arc::clone(&self.path);
-        if let Some(age) = self.write(move |transaction| age::grow(transaction, &path)).await? {
-            age::note(&self.path, age);
+        if let Some(age) = self.write(move |transaction| age::increment(transaction, &path)).await?
+        {
+            age::write_sidecar(&self.path, age);
         }
         Ok(())
     }
@@ -188,11 +207,11 @@ impl Store {
     /// Waits until the database takes no more changes, because it is damaged, or the disk has failed or is full. It
     /// must be opened again then.
     pub async fn failed(&self) {
-        let (mut ended, mut alarm) = (self.ended.clone(), self.alarm.subscribe());
+        let (mut ended, mut damage_signal) = (self.ended.clone(), self.damage_signal.subscribe());
         tokio::select! {
             // Nothing is sent on this channel, so it can only close.
             _ = ended.changed() => {}
-            _ = alarm.wait_for(Option::is_some) => {}
+            _ = damage_signal.wait_for(Option::is_some) => {}
         }
     }
 
@@ -203,20 +222,20 @@ impl Store {
         while ended.changed().await.is_ok() {}
     }
 
-    /// Starts to read. The view does not change.
+    /// Starts a read transaction on a snapshot.
     ///
     /// # Errors
     /// Fails if the file cannot be read, or has shown damage.
     pub fn read(&self) -> Result<ReadTransaction, StoreError> {
-        verified::check(&self.alarm).map_err(|it| StoreError::Redb(Arc::new(it.into())))?;
+        verified::check(&self.damage_signal).map_err(|it| StoreError::Redb(Arc::new(it.into())))?;
         Ok(self.database.begin_read()?)
     }
 
-    /// Runs `change`, and returns its result when it is on the disk. Changes have the order of these
+    /// Runs `change`, and returns its result when it is durable. Changes have the order of these
     /// calls, and run also if the caller drops the future.
     ///
-    /// If `change` fails, the whole transaction is rolled back, with the changes of other callers. So
-    /// return a refusal as `Ok`.
+    /// If `change` fails, the whole transaction is rolled back, with the changes of other callers.
+    /// So return an expected rejection inside `Ok`.
     ///
     /// # Errors
     /// The error of `change`, or that of the disk.
@@ -233,7 +252,7 @@ impl Store {
         }
     }
 
-    /// The same as [`write`](Self::write) for threads. It blocks until the change is on the disk.
+    /// The same as [`write`](Self::write) for threads. It blocks until the change is durable.
     ///
     /// # Errors
     /// The errors of [`write`](Self::write).
@@ -264,6 +283,7 @@ fn write_groups(database: &redb::Database, jobs: &mpsc::Receiver<Job>) {
         let group = std::iter::once(first).chain(jobs.try_iter()).take(MAX_GROUP);
         let mut replies = Vec::new();
         let written = write_group(database, group, &mut replies);
+        // Reply only after the commit: a caller may acknowledge a payment or broadcast a transaction.
         replies.into_iter().for_each(|reply| reply(written.clone()));
         // redb accepts no changes after a failure of the disk until it is opened again.
         if let Err(error @ StoreError::Redb(_)) = written {
@@ -288,7 +308,8 @@ fn write_group(
             return Err(error);
         }
     };
-    // With one phase, a start would take damage in the last commit for a torn write, and drop that commit.
+    // With a one-phase commit, recovery would mistake corruption in the last commit for a torn
+    // write, and silently roll it back (ADR 0082).
     transaction.set_two_phase_commit(true);
     for job in group {
         match job(Ok(&transaction)) {

@@ -1,14 +1,14 @@
-//! What waits: pages for a change, threads for an answer, and watchers for their next look.
+//! Async helpers: blocking calls, poll intervals, and subscriptions and locks by identifier.
 
 use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Mutex as Turn, OwnedMutexGuard, watch},
+    sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch},
     task::JoinError,
 };
 
-/// Runs a function on a thread that can wait.
+/// Runs a function on a blocking thread.
 pub(crate) async fn blocking<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(run).await.map_err(JoinError::try_into_panic) {
         Ok(result) => result,
@@ -19,71 +19,71 @@ pub(crate) async fn blocking<T: Send + 'static>(run: impl FnOnce() -> T + Send +
 }
 
 /// The time between a failure and the next attempt.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Repeated looks at a network. The log contains only the first failure in a row, and its end.
+/// Paces a polling loop. It logs only the first of consecutive failures, and the recovery.
 #[derive(Debug)]
-pub(crate) struct Looks {
+pub(crate) struct Poller {
     what: &'static str,
     interval: Duration,
     is_failing: bool,
 }
 
-impl Looks {
-    /// Looks for `what` after each `interval`.
+impl Poller {
+    /// `what` names the polled subject in the log.
     pub(crate) const fn new(what: &'static str, interval: Duration) -> Self {
         Self { what, interval, is_failing: false }
     }
 
-    /// The time until the next look, after the result of the last one.
-    pub(crate) fn pause(&mut self, looked: &Result<(), impl fmt::Display>) -> Duration {
+    /// The time until the next poll, after the result of the last one.
+    pub(crate) fn next_delay(&mut self, outcome: &Result<(), impl fmt::Display>) -> Duration {
         let what = self.what;
-        match looked {
+        match outcome {
             Err(error) if !self.is_failing => {
                 tracing::error!(%error, "cannot see {what}: trying again");
             }
             Ok(()) if self.is_failing => tracing::info!("{what} are visible again"),
             _ => {}
         }
-        self.is_failing = looked.is_err();
-        if self.is_failing { RETRY } else { self.interval }
+        self.is_failing = outcome.is_err();
+        if self.is_failing { RETRY_DELAY } else { self.interval }
     }
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
-    pages: Mutex<HashMap<u128, watch::Sender<()>>>,
-    turns: Mutex<HashMap<u128, Arc<Turn<()>>>>,
+    subscribers: Mutex<HashMap<u128, watch::Sender<()>>>,
+    locks: Mutex<HashMap<u128, Arc<AsyncMutex<()>>>>,
 }
 
 impl Waiting {
     /// Returns a receiver that notices every later change of the invoice or transfer `id`.
     pub(crate) fn subscribe(&self, id: u128) -> watch::Receiver<()> {
-        self.pages.lock().entry(id).or_insert_with(|| watch::Sender::new(())).subscribe()
+        self.subscribers.lock().entry(id).or_insert_with(|| watch::Sender::new(())).subscribe()
     }
 
     /// Tells the pages of an invoice or transfer that it has changed.
     pub(crate) fn notify(&self, id: u128) {
-        if let Some(sender) = self.pages.lock().get(&id) {
+        if let Some(sender) = self.subscribers.lock().get(&id) {
             sender.send_replace(());
         }
     }
 
-    /// The invoices and transfers that a page shows.
-    pub(crate) fn shown(&self) -> Vec<u128> {
-        self.pages.lock().keys().copied().collect()
+    /// The invoices and transfers that have subscribers.
+    pub(crate) fn subscribed_ids(&self) -> Vec<u128> {
+        self.subscribers.lock().keys().copied().collect()
     }
 
-    /// Forgets what no page shows any more.
-    pub(crate) fn forget_closed(&self) {
-        self.pages.lock().retain(|_, sender| sender.receiver_count() > 0);
-        self.turns.lock().retain(|_, turn| Arc::strong_count(turn) > 1);
+    /// Removes the channels without subscribers, and the unused locks.
+    pub(crate) fn prune_unused(&self) {
+        self.subscribers.lock().retain(|_, sender| sender.receiver_count() > 0);
+        self.locks.lock().retain(|_, mutex| Arc::strong_count(mutex) > 1);
     }
 
-    /// Waits until no other task has the turn of the invoice.
-    pub(crate) async fn turn(&self, id: u128) -> OwnedMutexGuard<()> {
-        let turn = Arc::clone(self.turns.lock().entry(id).or_default());
-        turn.lock_owned().await
+    /// Acquires the lock of the invoice, transfer or other object `id`.
+    pub(crate) async fn lock_id(&self, id: u128) -> OwnedMutexGuard<()> {
+        let mutex = Arc::clone(self.locks.lock().entry(id).or_default());
+        mutex.lock_owned().await
     }
 }
 

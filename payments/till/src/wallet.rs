@@ -8,7 +8,7 @@ use warpline_money::Msat;
 
 use crate::Problem;
 
-/// The future of an operation of a [`Wallet`].
+/// A boxed future.
 pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A Lightning wallet that sends money. Only the [`Cashier`](crate::Cashier) has one.
@@ -29,9 +29,9 @@ pub trait Wallet: Send + Sync + 'static {
         Box::pin(async { None })
     }
 
-    /// Starts to pay an order. If it is not new, an earlier call may have started the payment,
-    /// perhaps before a crash: then this finds out what has become of it. An order is paid at most
-    /// once. The wallet reports the end with [`Shop::finish`](crate::Shop::finish).
+    /// Starts to pay an order. If `is_new` is false, an earlier call may have started it, perhaps
+    /// before a crash, and this call queries its status. An order is paid at most once. The wallet
+    /// reports the result with [`Shop::finish`](crate::Shop::finish).
     fn pay<'a>(&'a self, order: &'a Order, max_fee: Msat, is_new: bool) -> Later<'a, Attempt>;
 
     /// Does [`resolve`](Self::resolve), with a problem that pages can translate.
@@ -111,7 +111,7 @@ pub struct Order {
     pub amount: Msat,
 }
 
-/// What has become of an order.
+/// The status of an order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Attempt {
     /// The payment is under way, or the wallet does not know. It must not be replaced by another one.
@@ -120,7 +120,7 @@ pub enum Attempt {
     Ended(Outcome),
 }
 
-/// The end of a payment.
+/// The final result of a payment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The receiver has the money.

@@ -1,4 +1,4 @@
-//! The tax and the tip of a sale, as the shop's software has named them.
+//! The tax and the tip of a sale, as the API client has named them.
 
 use rust_decimal::Decimal;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use warpline_money::{
 
 use crate::{
     Record,
-    ledger::{Now, audit::harmless},
+    ledger::{Now, audit::escape_formula},
 };
 
 /// A settled invoice. The books show it once, so that a sum of the taxes is right.
@@ -19,7 +19,7 @@ pub(crate) struct Sale {
     pub(crate) price: Price,
     /// The tax in the price, in its unit. It is empty if the invoice names none.
     pub(crate) tax: String,
-    /// The same for the tip.
+    /// The tip in the price, in its unit. It is empty if the invoice names none.
     pub(crate) tip: String,
 }
 
@@ -44,19 +44,19 @@ impl Sale {
         Some(Self {
             payment: present.find(completes).unwrap_or(last).source,
             price: record.price,
-            tax: cell(record.metadata.get("taxIncluded")),
-            tip: cell(pos_data.as_ref().and_then(|it| it.get("tip"))),
+            tax: csv_number(record.metadata.get("taxIncluded")),
+            tip: csv_number(pos_data.as_ref().and_then(|it| it.get("tip"))),
         })
     }
 }
 
 /// A number without an exponent. Another value stays text, so that the accountant sees it.
-fn cell(value: Option<&Value>) -> String {
+fn csv_number(value: Option<&Value>) -> String {
     let text = match value {
         None | Some(Value::Null) => return String::new(),
         Some(Value::String(text)) => text.trim().to_owned(),
         Some(other) => other.to_string(),
     };
     let number = Decimal::from_str_exact(&text).or_else(|_| Decimal::from_scientific(&text));
-    number.map_or_else(|_| harmless(&text), |number| number.to_string())
+    number.map_or_else(|_| escape_formula(&text), |number| number.to_string())
 }

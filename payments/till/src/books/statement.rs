@@ -49,7 +49,7 @@ impl Books<'_> {
         let (view, start) = (self.view()?, period.since.unwrap_or(0));
         let (mut unpriced, mut lines, mut first) = (Unpriced::default(), Vec::new(), None);
         let opening = opening(&view, start, valuation, &mut unpriced)?;
-        // All entries of the period are in the calendar then.
+        // If the end is a valid timestamp, so are the times of all entries.
         let end = time(until)?;
         self.each_in(&view, start..=until, Some(valuation), |entry, rate, _| {
             let at = entry.booking.at;
@@ -82,7 +82,7 @@ fn opening(
     let mut balance = view.sum_before(valuation.currency, since)?;
     view.each_other_before(valuation.currency, since, |position, change| {
         let last = view.last_rate(valuation.currency, position)?;
-        match valuation.other_rate(position.at, last) {
+        match valuation.fallback_rate(position.at, last) {
             Some(rate) => balance = balance.saturating_add(change.at(rate)),
             None => unpriced.add(position.at),
         }

@@ -39,7 +39,8 @@ impl Cashier {
         self.approve_for(id, revision, Cause::key(&by.label)).await
     }
 
-    /// A payment counts only for the limit of the key that has ordered it. Keys can share a label.
+    /// A key with a daily limit may approve only its own payments, because only those count towards
+    /// its limit. Keys can share a label, so a claim must also have passed a limit check.
     pub(super) fn check_approver(&self, id: TransferId, by: &KeyInfo) -> Result<(), CashierError> {
         let transfer = self.shop.transfer(id)?.ok_or(CashierError::NotFound("payout"))?;
         let pull = self.shop.pull(id)?;
@@ -91,6 +92,6 @@ impl Cashier {
             webhooks::enqueue_transfer(transaction, &transfer, now)?;
             Ok(Ok(Some(transfer)))
         };
-        self.changed(id, self.shop.store().write(approve).await??)
+        self.step_result(id, self.shop.store().write(approve).await??)
     }
 }

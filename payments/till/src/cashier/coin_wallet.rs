@@ -25,9 +25,9 @@ use crate::{
 };
 
 /// How long the wallet waits for a block.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// The time between two looks for a block.
-const LOOK: Duration = Duration::from_millis(200);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval between polls while the wallet waits for a block.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The keys of a shop's accounts on a chain. Cheap to clone.
 #[derive(Clone)]
@@ -39,7 +39,8 @@ pub struct CoinWallet {
     account: Address,
     token: Address,
     bitcoin: Option<Sources>,
-    /// Held from the look at the balance until the block, so that two payments do not count on the same coins.
+    /// Held from the balance check until inclusion, so that two payments cannot spend the same
+    /// coins.
     spending: Arc<Mutex<()>>,
 }
 
@@ -47,7 +48,7 @@ pub struct CoinWallet {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CoinError {
-    /// The node has the chain with this number.
+    /// The node has this chain ID, which is not the shop's.
     #[error("the node has the chain {0}, which is not the shop's: correct `node` in till.toml")]
     OtherChain(u64),
     /// The shop's source does not confirm that the coins are bitcoin of the shop's network.
@@ -142,7 +143,7 @@ impl CoinWallet {
         self.account
     }
 
-    /// Runs `work` on a thread that can wait, if the node has the shop's chain.
+    /// Runs `work` on a blocking thread, if the node has the shop's chain.
     async fn on_chain<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> Result<T, CoinError> + Send + 'static,

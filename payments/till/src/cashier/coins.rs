@@ -4,7 +4,7 @@ use alloy_primitives::Address;
 use tokio::time::sleep;
 use warpline_money::{Msat, TransferState, TransferStep};
 
-use super::{Cashier, CashierError, LOOK};
+use super::{Cashier, CashierError, POLL_INTERVAL};
 use crate::{
     CoinError, CoinWallet, Transfer, TransferKind,
     destination::destination,
@@ -37,21 +37,22 @@ impl Cashier {
             };
         };
         let amount = amount.ok_or_else(|| refuse("Say how much to send."))?;
-        Ok(Some((amount, coins.quote(to, account, amount).await.map_err(refusal)?)))
+        Ok(Some((amount, coins.quote(to, account, amount).await.map_err(to_cashier_error)?)))
     }
 
     /// Takes the next step of a transfer. Returns `false` if it is no transfer of coins.
     pub(super) async fn handle_coins(&self, transfer: &Transfer) -> Result<bool, StoreError> {
         let id = transfer.id;
-        // No other wallet may get this order, even if the shop no longer takes coins.
+        // A transfer with a signed transaction must never reach the Lightning wallet, even if the
+        // chain was removed from the settings.
         if Outgoing::of(self.shop.store(), transfer)?.is_some() {
-            let pause = match &self.coins {
-                Some(coins) => coins.follow(id).await,
+            let delay = match &self.coins {
+                Some(coins) => coins.poll_transfer(id).await,
                 None => Err(CoinError::WrongState("till.toml names no chain with coins")),
             };
-            let pause = pause
+            let delay = delay
                 .inspect_err(|error| tracing::warn!(%error, transfer = %id, "a payment waits"));
-            sleep(pause.unwrap_or(LOOK)).await;
+            sleep(delay.unwrap_or(POLL_INTERVAL)).await;
             return Ok(true);
         }
         let (Some(coins), TransferKind::Payment, TransferState::Allowed { to }) =
@@ -61,7 +62,8 @@ impl Cashier {
         };
         let Ok(to) = to.parse() else { return Ok(false) };
         if let Err(error) = coins.pay(transfer.clone(), to).await {
-            // This step cannot end a transfer that has a signed transaction.
+            // `Refuse` does not apply to `Sending`, so it cannot fail a transfer whose transaction
+            // is signed.
             self.change(id, TransferStep::Refuse { problem: error.to_string() }).await?;
         }
         Ok(true)
@@ -76,12 +78,12 @@ impl Cashier {
         let coins = self.coins.as_ref().filter(|_| transfer.is_peg_out());
         let coins = coins
             .ok_or(CashierError::WrongState("the transaction is signed, and could still arrive"))?;
-        coins.take_back(transfer.id, cause).await.map_err(refusal)?;
-        self.changed(transfer.id, self.shop.transfer(transfer.id)?)
+        coins.cancel_peg_out(transfer.id, cause).await.map_err(to_cashier_error)?;
+        self.step_result(transfer.id, self.shop.transfer(transfer.id)?)
     }
 }
 
-fn refusal(error: CoinError) -> CashierError {
+fn to_cashier_error(error: CoinError) -> CashierError {
     match error {
         CoinError::Store(error) => CashierError::Store(error),
         CoinError::WrongState(state) => CashierError::WrongState(state),

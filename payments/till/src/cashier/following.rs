@@ -1,11 +1,12 @@
-//! Follows each Lightning payment to its end, and keeps what the wallet says about an [uncertain](crate::ledger::uncertain) one.
+//! Tracks each outgoing Lightning payment until it resolves, and stores the wallet's evidence about
+//! an [uncertain](crate::ledger::uncertain) one.
 
 use alloy_primitives::Address;
 use redb::WriteTransaction;
 use tokio::time::{sleep, timeout};
 use warpline_money::{MAX_FLIGHT_S, Msat, TransferState, TransferStep};
 
-use super::{Cashier, LOOK};
+use super::{Cashier, POLL_INTERVAL};
 use crate::{
     Attempt, CashierError, Claim, Lightning, NoProof, Order, Outcome, Transfer, TransferId,
     TransferKind,
@@ -20,13 +21,13 @@ const HOUR_S: u64 = 3_600;
 
 impl Cashier {
     /// Gives the order of a transfer to the wallet if it is new, and otherwise asks about it.
-    pub(super) async fn follow(&self, transfer: Transfer) -> Result<(), StoreError> {
+    pub(super) async fn send_or_poll(&self, transfer: Transfer) -> Result<(), StoreError> {
         let TransferState::Sending { order, request, since, .. } = transfer.state.clone() else {
             return Ok(());
         };
         let (id, now, ledger) = (transfer.id, self.shop.now().time, self.shop.ledger());
-        // The shop gives up a lost remittance by itself, and returns the money to the customer. A
-        // payment on a chain can arrive at any time.
+        // After `MAX_FLIGHT_S`, the shop cancels a Lightning remittance and refunds the customer. A
+        // payment to an account has no such timeout.
         let is_lost = matches!(transfer.kind(), TransferKind::Remittance { .. })
             && request.parse::<Address>().is_err()
             && now >= since.saturating_add(MAX_FLIGHT_S);
@@ -34,33 +35,40 @@ impl Cashier {
         let mut changes = ledger.waiting.subscribe(id.0);
         let attempt = match &self.wallet {
             Some(wallet) => {
-                let is_new = self.new.lock().remove(&order.id);
+                let is_new = self.unsent_orders.lock().remove(&order.id);
                 wallet.pay_coded(&order, transfer.max_fee, is_new).await
             }
             None => Err(NoProof::Claimed(Claim::Unknown)),
         };
         match (attempt, ledger.uncertain(uncertain::outgoing(order.id))?.map(|it| it.evidence)) {
             (Ok(Attempt::Ended(outcome)), _) => return self.shop.finish(order.id, outcome).await,
-            // Only a proof or the owner overrules a reported success. Silence overrules nothing.
+            // Only a proven result or the owner overrides a reported success. `Unknown` overrides
+            // no earlier report.
             (_, Some(Evidence::Claimed(Claim::Paid)))
             | (Err(NoProof::Claimed(Claim::Unknown)), Some(Evidence::Claimed(_))) => {}
             (Err(NoProof::Failed(problem)), _) => return self.shop.fail(order.id, problem).await,
             (Err(NoProof::Claimed(claim)), _) => {
-                self.note(transfer, Evidence::Claimed(claim)).await?
+                self.record_evidence(transfer, Evidence::Claimed(claim)).await?
             }
             (Ok(Attempt::Pending), _) if is_lost => {
                 return self.change(id, TransferStep::Cancel { at: now }).await;
             }
-            (Ok(Attempt::Pending), Some(_)) => self.note(transfer, Evidence::InFlight).await?,
+            (Ok(Attempt::Pending), Some(_)) => {
+                self.record_evidence(transfer, Evidence::InFlight).await?
+            }
             (Ok(Attempt::Pending), None) => {}
         }
-        // The wallet reports the end. It is asked again in case the report gets lost.
-        _ = timeout(LOOK, changes.changed()).await;
+        // The wallet pushes the result. The timeout polls it again in case that event is lost.
+        _ = timeout(POLL_INTERVAL, changes.changed()).await;
         Ok(())
     }
 
     /// Stores evidence, unless the transfer has ended meanwhile.
-    async fn note(&self, transfer: Transfer, evidence: Evidence) -> Result<(), StoreError> {
+    async fn record_evidence(
+        &self,
+        transfer: Transfer,
+        evidence: Evidence,
+    ) -> Result<(), StoreError> {
         let note = move |transaction: &WriteTransaction| {
             let same = transfers::get_in(transaction, transfer.id)?
                 .filter(|it| it.state == transfer.state);
@@ -97,23 +105,26 @@ impl Cashier {
         Ok(ledger.transfer(id)?)
     }
 
-    /// Asks a connected wallet about payments that the owner has decided, until the task is cancelled. Other wallets report by themselves,
-    /// and could take the question for an order.
-    pub(super) async fn follow_decided(&self) {
+    /// Polls a remote wallet about payments whose outcome the owner has recorded, until the task is
+    /// cancelled. Other wallets push their results, and could treat the query as an order to pay.
+    pub(super) async fn poll_decided(&self) {
         if !self.shop.lightning().is_some_and(Lightning::is_remote) {
             return;
         }
         for round in 0_u64.. {
-            let max_age_s =
-                if round.is_multiple_of(HOUR_S / LOOK.as_secs()) { MAX_FLIGHT_S } else { HOUR_S };
-            if let Err(error) = self.ask_about_decided(max_age_s).await {
+            let max_age_s = if round.is_multiple_of(HOUR_S / POLL_INTERVAL.as_secs()) {
+                MAX_FLIGHT_S
+            } else {
+                HOUR_S
+            };
+            if let Err(error) = self.poll_decided_once(max_age_s).await {
                 tracing::error!(%error, "cannot follow decided payments");
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn ask_about_decided(&self, max_age_s: u64) -> Result<(), StoreError> {
+    async fn poll_decided_once(&self, max_age_s: u64) -> Result<(), StoreError> {
         for payment in self.shop.ledger().all_uncertain()? {
             let (
                 Some(wallet),

@@ -7,7 +7,7 @@ use redb::WriteTransaction;
 use serde_json::json;
 use warpline_money::{Msat, Price, RefundError, TransferState, TransferStep};
 
-use super::{Cashier, CashierError, RefundOptions, first, insert};
+use super::{Cashier, CashierError, RefundOptions, find_repeated_in, insert};
 use crate::{
     Background, KeyInfo, Once, RefundKey, Transfer, TransferId, TransferKind,
     ledger::{
@@ -18,7 +18,8 @@ use crate::{
     shop::MIN_OUTPUT,
 };
 
-/// An archive would hide that these transfers need a decision, or were perhaps paid by hand.
+/// Why a pull payment cannot be archived. Archiving would hide a payout that needs a decision, or
+/// that the merchant may have paid.
 const IS_HELD: &str = "its payout is held: release or cancel the payout";
 const IS_BY_HAND: &str =
     "you have to pay it from your own wallet: mark its payout as paid, or cancel it";
@@ -34,7 +35,7 @@ impl Cashier {
         once: Option<Once>,
     ) -> Result<Transfer, CashierError> {
         // A repeated request gets its answer even if there is no rate now.
-        if let Some(first) = once.map(|once| self.repeated(once)).transpose()?.flatten() {
+        if let Some(first) = once.map(|once| self.find_repeated(once)).transpose()?.flatten() {
             return Ok(first);
         }
         let (amount, market) = self.convert(Some(price)).await?;
@@ -59,28 +60,29 @@ impl Cashier {
             ordered_by: by.label.clone(),
             background: Background { metadata, ..Background::default() },
         };
-        let plan = move |transaction: &WriteTransaction| match first(transaction, once, now)? {
-            Some(first) => Ok(first),
-            None => insert(transaction, refund, &options, &by, once),
-        };
+        let plan =
+            move |transaction: &WriteTransaction| match find_repeated_in(transaction, once, now)? {
+                Some(first) => Ok(first),
+                None => insert(transaction, refund, &options, &by, once),
+            };
         let refund = self.shop.store().write(plan).await??;
         self.shop.ledger().transfer_changed(refund.id);
         Ok(refund)
     }
 
-    /// Checks that a wallet could take `amount`.
+    /// Checks that an allowed payment method can carry `amount`.
     fn check_claimable(&self, amount: Msat, options: &TransferOptions) -> Result<(), CashierError> {
-        let takes_little = (self.wallet.is_some() && options.allows(Method::Lightning))
+        let can_pay_small_amounts = (self.wallet.is_some() && options.allows(Method::Lightning))
             || (self.shop.config().coins.is_some() && options.allows(Method::Coins));
-        let problem = match () {
-            () if amount != Msat::from_sat(amount.sat_ceil()) => {
-                format!("wallets take only whole satoshis, and not {amount}")
-            }
-            () if amount < MIN_OUTPUT && !takes_little => format!(
+        let problem = if amount != Msat::from_sat(amount.sat_ceil()) {
+            format!("wallets take only whole satoshis, and not {amount}")
+        } else if amount < MIN_OUTPUT && !can_pay_small_amounts {
+            format!(
                 "{amount} is too little for a bitcoin address, which needs {MIN_OUTPUT}, and the \
                  refund cannot use Lightning"
-            ),
-            () => return Ok(()),
+            )
+        } else {
+            return Ok(());
         };
         Err(CashierError::Destination(problem))
     }
@@ -96,7 +98,7 @@ impl Cashier {
         if rejected.is_none() && self.shop.transfer(id)?.is_some() {
             return Err(CashierError::WrongState("no claim of a customer waits for an approval"));
         }
-        self.changed(id, rejected)
+        self.step_result(id, rejected)
     }
 
     /// Closes the link of a refund, and cancels a claim whose payment has not started.

@@ -5,10 +5,10 @@ use rust_decimal::{Decimal, prelude::ToPrimitive as _};
 use serde_json::{Map, Value};
 use warpline_money::{Msat, Rate, Refund, RefundError, RefundWish, Status, TransferState, Unit};
 
-use super::{Background, Cashier, CashierError, first, insert};
+use super::{Background, Cashier, CashierError, find_repeated_in, insert};
 use crate::{
     InvoiceId, KeyInfo, Once, Record, RefundKey, Transfer, TransferId, TransferKind,
-    ledger::{Pull, TransferOptions, record, transfers},
+    ledger::{PullTerms, TransferOptions, record, transfers},
     options::Method,
     shop::MIN_OUTPUT,
 };
@@ -18,12 +18,12 @@ use crate::{
 pub(crate) struct RefundOptions {
     /// The part of the amount that the shop keeps, from 0 to 100 percent.
     pub(crate) kept_percent: Decimal,
-    /// The only ways in which the customer may take it. An empty list allows all.
+    /// The payment methods that the receiver may choose. An empty list allows all.
     pub(crate) methods: Vec<Method>,
-    /// What the shop's software tells the policy.
+    /// What the API client tells the policy.
     pub(crate) metadata: Map<String, Value>,
     /// The terms on which the customer takes it.
-    pub(crate) pull: Pull,
+    pub(crate) pull: PullTerms,
 }
 
 impl Cashier {
@@ -55,7 +55,8 @@ impl Cashier {
     ) -> Result<Transfer, CashierError> {
         let record = self.shop.get(invoice)?.ok_or(CashierError::NotFound("invoice"))?;
         if matches!(self.shop.summary(&record).status, Status::New | Status::Processing) {
-            // The customer could still pay the rest, and would get everything for it.
+            // After a refund, the customer could pay the remainder and settle the invoice for less
+            // than its price.
             let open = "the customer's payment is not complete. Wait until the invoice is settled or has expired, or mark \
                         it as `Invalid`";
             return Err(CashierError::WrongState(open));
@@ -65,35 +66,36 @@ impl Cashier {
         {
             return Err(CashierError::Issued(returns));
         }
-        let today = self.rate_for(wish, &record).await?;
+        let current_rate = self.rate_for(wish, &record).await?;
         let (now, shop, by) = (self.shop.now(), self.shop.clone(), by.clone());
-        let takes_little =
+        let can_pay_small_amounts =
             self.wallet.is_some() || shop.has_lightning() || shop.config().coins.is_some();
         let plan = move |transaction: &WriteTransaction| {
-            if let Some(first) = first(transaction, once, now.time)? {
+            if let Some(first) = find_repeated_in(transaction, once, now.time)? {
                 return Ok(first);
             }
             // Read again, because another refund may have been made meanwhile.
             let Some(record) = record::get_in(transaction, invoice)? else {
                 return Ok(Err(CashierError::NotFound("invoice")));
             };
-            let returned = transfers::returned(transaction, invoice)?.max(record.assigned.refunded);
+            let returned =
+                transfers::committed_amount(transaction, invoice)?.max(record.assigned.refunded);
             let refund = match record.whole_invoice().refund(
                 wish,
                 returned,
                 shop.height(),
                 record.rate,
-                today,
+                current_rate,
             ) {
                 Ok(refund) => refund,
                 Err(error) => return Ok(Err(error.into())),
             };
-            let Some(refund) = reduced(refund, kept_percent) else {
+            let Some(refund) = deduct_percent(refund, kept_percent) else {
                 return Ok(Err(CashierError::WrongState(
                     "the percentage leaves nothing to return",
                 )));
             };
-            if refund.amount < MIN_OUTPUT && !takes_little {
+            if refund.amount < MIN_OUTPUT && !can_pay_small_amounts {
                 return Ok(Err(CashierError::Destination(format!(
                     "{} is too little for a bitcoin address, which needs {MIN_OUTPUT}, and the shop has no Lightning node",
                     refund.amount
@@ -128,7 +130,7 @@ impl Cashier {
         Ok(refund)
     }
 
-    /// The rate of today, if the refund needs one.
+    /// The current exchange rate, if the refund needs one.
     async fn rate_for(
         &self,
         wish: RefundWish,
@@ -150,7 +152,7 @@ impl Cashier {
 }
 
 /// A refund without the part that the shop keeps, in whole satoshis. `None` if nothing is left.
-fn reduced(refund: Refund, kept_percent: Decimal) -> Option<Refund> {
+fn deduct_percent(refund: Refund, kept_percent: Decimal) -> Option<Refund> {
     let part = Decimal::ONE - kept_percent / Decimal::ONE_HUNDRED;
     let amount = Msat::from_sat((Decimal::from(refund.amount.sat_ceil()) * part).floor().to_u64()?);
     let share = u128::from(refund.share.get()) * u128::from(amount.get());

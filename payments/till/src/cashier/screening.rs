@@ -1,7 +1,7 @@
 //! Decisions about money before it leaves.
 //!
 //! All transfers come here between their order and their payment. The shop's policy decides, and a
-//! person decides about those that the policy holds. Each decision is on the disk before it has an
+//! person decides about those that the policy holds. Each decision is durable before it has an
 //! effect.
 
 use bitcoin::Address;
@@ -19,25 +19,26 @@ use crate::{
 impl Cashier {
     /// Asks the policy about a transfer in the state [`Named`](TransferState::Named). Without a
     /// policy, all money can leave. Returns the transfer; `None` if it has changed meanwhile.
-    pub(super) async fn judge(&self, transfer: &Transfer) -> Result<Option<Transfer>, StoreError> {
+    pub(super) async fn screen(&self, transfer: &Transfer) -> Result<Option<Transfer>, StoreError> {
         let TransferState::Named { to } = &transfer.state else { return Ok(None) };
         let (verdict, by) = match &self.shop.config().policy {
             Some(policy) => {
-                let question = self.question(transfer, to).await?;
-                (policy.judge(&question).await, Some("policy".to_owned()))
+                let policy_request = self.policy_request(transfer, to).await?;
+                (policy.judge(&policy_request).await, Some("policy".to_owned()))
             }
             None => (Verdict::Allow, None),
         };
-        let of_policy = verdict.clone();
+        let policy_verdict = verdict.clone();
         let (verdict, by) = self.shop.hold_if_restored(transfer, verdict, by)?;
-        let is_restored = verdict != of_policy;
+        let is_restored = verdict != policy_verdict;
         let (id, now) = (transfer.id, self.shop.now().time);
         let step = TransferStep::Judge { to: to.clone(), verdict };
         let cause = Cause { by, ..Cause::default() };
         let decide = move |it: &WriteTransaction| {
             let decided = transfers::step_by(it, id, now, step, cause)?;
             if is_restored && decided.is_some() {
-                // The lost shop may have paid it, and the owner must be able to record that.
+                // The shop may have paid it after the backup, so the owner must be able to mark it
+                // as paid.
                 TransferOptions { was_by_hand: true, ..TransferOptions::of(it, id)? }
                     .put(it, id)?;
             }
@@ -48,8 +49,8 @@ impl Cashier {
         Ok(decided)
     }
 
-    /// What the policy learns about a transfer.
-    async fn question(&self, transfer: &Transfer, to: &str) -> Result<Value, StoreError> {
+    /// The JSON document that the policy receives about a transfer.
+    async fn policy_request(&self, transfer: &Transfer, to: &str) -> Result<Value, StoreError> {
         let rate = match self.shop.config().currency {
             Unit::Currency(currency) => {
                 self.shop.market_rate(currency).await.ok().map(|it| it.rate)
@@ -103,16 +104,17 @@ impl Cashier {
             return self.approve_for(id, 0, cause).await;
         }
         let release = move |transaction: &WriteTransaction| {
-            // A claim that has just come must not get around the policy.
+            // Check again in the transaction: releasing a claim that has just arrived would bypass
+            // the policy.
             if TransferOptions::of(transaction, id)?.awaits_approval {
                 return Ok(Ok(None));
             }
-            if transfers::cover::must_stay(transaction, id)? {
-                return Ok(Err(CashierError::WrongState(transfers::cover::OBJECTION)));
+            if transfers::cover::is_held_and_uncovered(transaction, id)? {
+                return Ok(Err(CashierError::WrongState(transfers::cover::RELEASE_ERROR)));
             }
             transfers::step_by(transaction, id, now, TransferStep::Release, cause).map(Ok)
         };
-        self.changed(id, self.shop.store().write(release).await??)
+        self.step_result(id, self.shop.store().write(release).await??)
     }
 
     /// Decides that the money of a transfer does not leave. `name` and `reason` can be empty. After an
@@ -138,8 +140,8 @@ impl Cashier {
             return Ok(cancelled);
         }
         let cancel = move |transaction: &WriteTransaction| {
-            if let Some(objection) = bank::objection(transaction, id, is_refused)? {
-                return Ok(Err(CashierError::WrongState(objection)));
+            if let Some(rejection) = bank::rejection(transaction, id, is_refused)? {
+                return Ok(Err(CashierError::WrongState(rejection)));
             }
             if is_refused && let Some(ended) = bank::end_with_part(transaction, id, now, &cause)? {
                 return Ok(Ok(Some(ended)));
@@ -147,7 +149,7 @@ impl Cashier {
             let step = TransferStep::Cancel { at: now };
             transfers::step_by(transaction, id, now, step, cause).map(Ok)
         };
-        self.changed(id, self.shop.store().write(cancel).await??)
+        self.step_result(id, self.shop.store().write(cancel).await??)
     }
 
     /// Plans to send `amount`, which is all money of the Lightning node, to the merchant's own wallet.
@@ -201,7 +203,7 @@ impl Cashier {
             Ok(new)
         };
         let planned = self.shop.store().write(plan).await?;
-        Ok(self.judge(&planned).await?.unwrap_or(planned))
+        Ok(self.screen(&planned).await?.unwrap_or(planned))
     }
 }
 

@@ -30,16 +30,16 @@ impl Payable {
         ];
         let payees: Vec<_> = payees.into_iter().flatten().collect();
         let only = Problem::ShopPaysOnly(payees.clone());
-        match () {
-            () if to.starts_with("ln") || to.contains('@') => {
-                self.has_lightning.then_some(()).ok_or(only)
-            }
-            () if to.starts_with("0x") && !self.has_accounts => Err(only),
-            () if to.starts_with("0x") => {
-                is_account(text.trim(), to).then_some(()).ok_or(Problem::MistypedAccount)
-            }
-            () if resembles_address(to) => Err(Problem::MistypedAddress),
-            () => Err(Problem::Unreadable(payees)),
+        if to.starts_with("ln") || to.contains('@') {
+            self.has_lightning.then_some(()).ok_or(only)
+        } else if to.starts_with("0x") && !self.has_accounts {
+            Err(only)
+        } else if to.starts_with("0x") {
+            is_account(text.trim(), to).then_some(()).ok_or(Problem::MistypedAccount)
+        } else if resembles_address(to) {
+            Err(Problem::MistypedAddress)
+        } else {
+            Err(Problem::Unreadable(payees))
         }
     }
 }
@@ -52,7 +52,7 @@ fn is_account(text: &str, to: &str) -> bool {
     !is_mixed || account.to_checksum(None) == text
 }
 
-/// Whether a text in small letters starts like a SegWit address, or has the form of an older one.
+/// Whether a text in lower case starts like a SegWit address, or has the form of an older one.
 fn resembles_address(to: &str) -> bool {
     ["bc1", "tb1", "bcrt1"].iter().any(|start| to.starts_with(start))
         || (to.starts_with(['1', '2', '3', 'm', 'n']) && (25..=36).contains(&to.len()))

@@ -1,4 +1,4 @@
-//! Reads the amount and the end of a Lightning invoice (BOLT 11). The wallet that pays it checks the rest.
+//! Reads the amount and the expiry of a BOLT 11 invoice. The paying wallet validates the rest.
 
 use bech32::Fe32;
 
@@ -6,16 +6,16 @@ use bech32::Fe32;
 const TIMESTAMP: usize = 7;
 const SIGNATURE_AND_CHECKSUM: usize = 110;
 /// How long an invoice without the field `x` is valid.
-const DEFAULT_S: u64 = 3_600;
+const DEFAULT_EXPIRY_S: u64 = 3_600;
 
-/// The end of `invoice` in Unix seconds; `None` for other receivers.
+/// The expiry of `invoice` in Unix seconds; `None` for other receivers.
 pub(crate) fn expires_at(invoice: &str) -> Option<u64> {
     let is_invoice = |prefix: &str| prefix.starts_with("lnbc") || prefix.starts_with("lntb");
     let (_, data) = invoice.rsplit_once('1').filter(|(prefix, _)| is_invoice(prefix))?;
     let data: Vec<_> = data.chars().map(|it| Fe32::from_char(it).ok()).collect::<Option<_>>()?;
     let signed = &data[..data.len().checked_sub(SIGNATURE_AND_CHECKSUM)?];
     let (timestamp, mut fields) = signed.split_at_checked(TIMESTAMP)?;
-    let mut valid_s = DEFAULT_S;
+    let mut valid_s = DEFAULT_EXPIRY_S;
     while let [kind, high, low, rest @ ..] = fields {
         let length = usize::try_from(number(&[*high, *low])).ok()?;
         let (value, rest) = rest.split_at_checked(length)?;
@@ -33,10 +33,15 @@ pub(crate) fn amount_of(invoice: &str) -> Option<warpline_money::Msat> {
     expires_at(invoice)?;
     let amount = invoice.rsplit_once('1')?.0.trim_start_matches(char::is_alphabetic);
     let (digits, unit) = amount.split_at(amount.find(char::is_alphabetic).unwrap_or(amount.len()));
-    let (_, pico) = ["p", "n", "u", "m", ""]
-        .into_iter()
-        .zip([1, 1_000, 1_000_000, 1_000_000_000, 1_000_000_000_000])
-        .find(|it| it.0 == unit)?;
+    let pico = match unit {
+        "p" => 1,
+        "n" => 1_000,
+        "u" => 1_000_000,
+        "m" => 1_000_000_000,
+        "" => 1_000_000_000_000,
+        _ => return None,
+    };
+    // The multiplier gives pico-bitcoin, of which ten are one millisatoshi.
     Some(warpline_money::Msat::new(digits.parse::<u64>().ok()?.saturating_mul(pico) / 10))
 }
 

@@ -1,4 +1,4 @@
-//! Reads links that start with `bitcoin:` (BIP 321).
+//! Parses `bitcoin:` URIs (BIP 321).
 
 use std::str::FromStr as _;
 
@@ -48,7 +48,7 @@ impl Link {
         Ok(Self { address, lightning, amount: amount.filter(|amount| *amount > Msat::ZERO) })
     }
 
-    /// Chooses a receiver. Lightning wins if the shop can pay in this way.
+    /// Chooses a receiver, and prefers Lightning if the shop has it.
     pub(super) fn choose(self, has_lightning: bool) -> String {
         let Self { address, lightning, .. } = self;
         if has_lightning { lightning.or(address) } else { address.or(lightning) }

@@ -1,8 +1,8 @@
 //! The audit log: what the shop, its policy and its people have decided and done with money.
 //!
-//! Each entry is a line of JSON, written in the same transaction as its event. A [`Seal`] follows from all
-//! entries before it. The owner of the machine can write the whole log again, but then the log no
-//! longer agrees with the seals that other people have noted.
+//! Each entry is a line of JSON, written in the same transaction as its event. A [`Seal`] is the
+//! head of a hash chain over all earlier entries. The machine's owner can rewrite the log, but it
+//! then contradicts the seals that auditors have kept (ADR 0045).
 
 mod check;
 mod export;
@@ -16,18 +16,18 @@ use serde_json::{Map, Value, json};
 use warpline_money::{Decision, Msat, TransferState, TransferStep, Verdict, internal::Change};
 
 pub use self::check::{AuditError, check};
-pub(crate) use self::export::{Format, Selection, harmless};
-use super::{Pull, TransferOptions, payments::payment_id, record};
+pub(crate) use self::export::{Format, Selection, escape_formula};
+use super::{PullTerms, TransferOptions, payments::payment_id, record};
 use crate::{Background, Problem, Record, Transfer, store::StoreError};
 
 /// The hash of the seal after an entry, and the entry.
 type Stored = ([u8; 32], &'static [u8]);
 const ENTRIES: TableDefinition<'_, u64, Stored> = TableDefinition::new("audit log");
 
-/// The number of entries in the audit log, and a hash that follows from all of them.
+/// The length of the audit log, and the head of its hash chain.
 ///
-/// The text is the number, a hyphen, and the hash. The hash of an empty log consists of zeros. Each
-/// entry adds its own SHA-256 hash to that text's hash, and the hash of both is the next one.
+/// The text form is `LENGTH-HASH`. An empty log has the zero hash. The next hash is the SHA-256 of
+/// two concatenated hex strings: the previous hash, and the entry's SHA-256.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seal {
     /// The number of entries.
@@ -77,7 +77,7 @@ pub(crate) struct Cause {
     /// The label of the key in the request.
     pub(crate) key: Option<String>,
     pub(crate) reason: Option<String>,
-    /// The code of the sentence in a failing step.
+    /// The translatable form of a failing step's message.
     pub(crate) problem: Option<Problem>,
 }
 
@@ -110,7 +110,8 @@ pub(crate) fn append(
     }
     let line = Value::Object(line).to_string();
     let seal = seal.after(sha256::Hash::hash(line.as_bytes()));
-    entries.insert(seal.entries, (seal.hash.to_byte_array(), line.as_bytes()))?;
+    let replaced = entries.insert(seal.entries, (seal.hash.to_byte_array(), line.as_bytes()))?;
+    assert!(replaced.is_none(), "the audit log is append-only");
     Ok(())
 }
 
@@ -158,11 +159,11 @@ pub(crate) fn transfer(
     };
     let Background { metadata, receiver, .. } = &transfer.background;
     let is_new = step.is_none();
-    let Pull { name, price, needs_approval, .. } = match is_new {
+    let PullTerms { name, price, needs_approval, .. } = match is_new {
         true => TransferOptions::of(transaction, transfer.id)?.pull,
-        false => Pull::default(),
+        false => PullTerms::default(),
     };
-    let is_told =
+    let has_receiver_details =
         matches!(step, Some(TransferStep::Name { .. })) || (is_new && !receiver.is_empty());
     let details = json!({
         "by": cause.by,
@@ -175,18 +176,18 @@ pub(crate) fn transfer(
         "order": invoice.as_ref().and_then(Record::order_id),
         "price": price,
         "proof": proof,
-        "receiver": is_told.then_some(receiver),
+        "receiver": has_receiver_details.then_some(receiver),
         "reason": cause.reason.as_ref().or(reason),
         "satoshis": satoshis(transfer.amount),
         "to": to,
         "transfer": transfer.id,
     });
-    let event = format!("{} {}", transfer.kind().name(), step.map_or("ordered", past));
+    let event = format!("{} {}", transfer.kind().name(), step.map_or("ordered", event_verb));
     append(transaction, now, &event, details)
 }
 
-/// What has happened with a step.
-const fn past(step: &TransferStep) -> &'static str {
+/// The verb that names a step in the audit log.
+const fn event_verb(step: &TransferStep) -> &'static str {
     match step {
         TransferStep::Name { .. } => "claimed",
         TransferStep::Judge { verdict: Verdict::Allow, .. } => "allowed",

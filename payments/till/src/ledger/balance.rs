@@ -1,6 +1,7 @@
 //! The balance of an order: what has arrived, less its refunds, less the accepted price.
 //!
-//! Each satoshi is a sale, a refund, or open. Open money waits for the merchant's decision.
+//! Each satoshi is a sale, a refund, or unassigned. Unassigned money waits for the merchant's
+//! decision.
 
 use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
@@ -9,11 +10,12 @@ use warpline_money::{Msat, Payment, PaymentState, Status};
 use super::{Now, TransferOptions, record, settings, transfers};
 use crate::{InvoiceId, Record, Transfer, TransferId, store::StoreError};
 
-/// The pull payments that name an order: the invoice and the transfer, and its share in millisatoshis.
-pub(super) const NAMED: TableDefinition<'_, (u128, u128), u64> =
+/// The pull payments whose title names an order. Maps (invoice, transfer) to the refunded share in
+/// millisatoshis.
+pub(super) const PULL_PAYMENTS_BY_INVOICE: TableDefinition<'_, (u128, u128), u64> =
     TableDefinition::new("refunds by name");
 
-/// What has become of an invoice's money.
+/// The parts of an invoice's payments that are refunded or explicitly accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Assigned {
     /// The shares of all transfers that have left or can still leave.
@@ -29,30 +31,33 @@ impl Assigned {
 }
 
 impl Record {
-    /// The sum of all present payments, also of late and unconfirmed ones.
-    pub(crate) fn arrived(&self) -> Msat {
+    /// The sum of all payments that are not `Gone`, including late and unconfirmed ones.
+    pub(crate) fn total_received(&self) -> Msat {
         self.payments().filter(|it| it.state != PaymentState::Gone).map(|it| it.amount).sum()
     }
 
     /// Takes all money that is not refunded as the price.
     pub(crate) fn accept(&mut self) {
-        self.assigned.accepted = self.arrived().minus(self.assigned.refunded);
+        self.assigned.accepted = self.total_received().minus(self.assigned.refunded);
     }
 
     /// The money that the owner has accepted, and that the shop still has.
-    pub(crate) fn kept(&self) -> Msat {
-        self.assigned.accepted.min(self.arrived().minus(self.assigned.refunded))
+    pub(crate) fn kept_amount(&self) -> Msat {
+        self.assigned.accepted.min(self.total_received().minus(self.assigned.refunded))
     }
 
-    /// The money that waits for a decision. A sale tolerates as much excess as shortfall, and a remittance refunds by itself.
-    pub(crate) fn open_money(&self, now: Now) -> Option<Msat> {
+    /// The money that waits for the merchant's decision. An overpayment within the invoice's
+    /// tolerance does not count. Remittances have none, because they refund automatically.
+    pub(crate) fn unassigned_amount(&self, now: Now) -> Option<Msat> {
         let (price, tolerance) = match self.summary(now).status {
             Status::New | Status::Processing => return None,
             Status::Settled => (self.invoice.terms.amount, self.invoice.terms.max_shortfall),
             Status::Expired | Status::Invalid => (Msat::ZERO, Msat::ZERO),
         };
-        let open =
-            self.arrived().minus(self.assigned.refunded).minus(price.max(self.assigned.accepted));
+        let open = self
+            .total_received()
+            .minus(self.assigned.refunded)
+            .minus(price.max(self.assigned.accepted));
         (open > tolerance && open >= Msat::from_sat(1) && self.remittance.is_none()).then_some(open)
     }
 }
@@ -61,8 +66,11 @@ pub(super) fn refunded(
     transaction: &WriteTransaction,
     invoice: InvoiceId,
 ) -> Result<Msat, StoreError> {
-    let mut sum = transfers::returned(transaction, invoice)?;
-    for entry in transaction.open_table(NAMED)?.range((invoice.0, 0)..=(invoice.0, u128::MAX))? {
+    let mut sum = transfers::committed_amount(transaction, invoice)?;
+    for entry in transaction
+        .open_table(PULL_PAYMENTS_BY_INVOICE)?
+        .range((invoice.0, 0)..=(invoice.0, u128::MAX))?
+    {
         let (key, share) = entry?;
         if transfers::get_in(transaction, TransferId(key.value().1))?
             .is_some_and(|it| it.state.is_promised())
@@ -73,8 +81,8 @@ pub(super) fn refunded(
     Ok(sum)
 }
 
-/// Completes a change of an invoice.
-pub(super) fn follow(
+/// Recomputes the refunded amount after a change of an invoice.
+pub(super) fn on_invoice_changed(
     transaction: &WriteTransaction,
     before: &Record,
     record: &mut Record,
@@ -83,7 +91,8 @@ pub(super) fn follow(
     if record.has_payments() {
         record.assigned.refunded = refunded(transaction, record.id)?;
     }
-    // After a corrected clock or a reorganisation, a payment can look timely. It must not complete refunded money.
+    // After a clock correction or a reorg, a new payment can look timely. Mark it as late if it
+    // would settle the invoice only together with money that was refunded.
     if record.assigned.refunded > Msat::ZERO
         && matches!(before.summary(now).status, Status::Expired | Status::Invalid)
     {
@@ -105,14 +114,16 @@ pub(super) fn follow(
 }
 
 /// Updates the invoice of a new or changed transfer, at a time in Unix seconds.
-pub(crate) fn follow_transfer(
+pub(crate) fn on_transfer_changed(
     transaction: &WriteTransaction,
     transfer: &Transfer,
     time: u64,
 ) -> Result<(), StoreError> {
     let named = TransferOptions::of(transaction, transfer.id)?.pull.order;
     if let Some((invoice, share)) = named {
-        transaction.open_table(NAMED)?.insert((invoice.0, transfer.id.0), share.get())?;
+        transaction
+            .open_table(PULL_PAYMENTS_BY_INVOICE)?
+            .insert((invoice.0, transfer.id.0), share.get())?;
     }
     if let Some(invoice) = transfer.invoice().or(named.map(|it| it.0)) {
         record::update(

@@ -1,7 +1,6 @@
 //! The bookings that follow from a payment, a transfer or a line of the journal.
 //!
-//! `own` is the account that has the money of Lightning payments. An entry can have the amount zero,
-//! and the books leave it out then.
+//! `lightning_account` receives Lightning payments. The books omit entries with a zero amount.
 
 use alloy_primitives::{Address, B256};
 use bitcoin::{
@@ -18,7 +17,7 @@ use warpline_money::{
 use super::{
     journal,
     payments::payment_id,
-    transfers::{is_on_chain, pulls::Pull},
+    transfers::{is_on_chain, pulls::PullTerms},
 };
 use crate::{Record, Remittance, Transfer, TransferKind};
 
@@ -29,13 +28,14 @@ pub(crate) struct Entry {
     pub(crate) booking: Booking,
     /// The identifier of the invoice or the transfer.
     pub(crate) document: String,
-    /// The order number or another reference of the shop's software.
+    /// The order number or another reference of the API client.
     pub(crate) order: Option<String>,
-    /// What identifies the payment in its network.
+    /// The identifier of the payment in its network, such as an outpoint or a payment hash.
     pub(crate) payment: String,
     /// The price of bitcoin, if the shop has looked it up for this document.
     pub(crate) rate: Option<Rate>,
-    /// The part of the payment that the entry before this one contains.
+    /// The part of the same payment that earlier entries cover. Rounding the running total keeps
+    /// the sum of the values exact.
     pub(crate) before: Msat,
 }
 
@@ -45,9 +45,9 @@ impl Entry {
         value(rate, self.before, self.booking.amount)
     }
 
-    /// The entry's lines in a bank statement. Money that moves between the shop's accounts has none. A
-    /// booking between others has two, which add up to zero: for example, a provider keeps a part of
-    /// what the customer has paid.
+    /// The entry's lines in a bank statement. Money that moves between the shop's accounts has
+    /// none. A booking between others has two, which add up to zero: for example, an LSP keeps a
+    /// part of what the customer has paid.
     pub(crate) const fn kinds(&self) -> [Option<Kind>; 2] {
         match [self.booking.from, self.booking.to] {
             // A partner has paid a customer's receiver, or got the money back.
@@ -56,8 +56,8 @@ impl Entry {
         }
     }
 
-    /// The rate that this entry lends to later ones. Refunds lend none, because they have the old rate
-    /// of their invoice.
+    /// The rate that later entries can use as a fallback. A refund provides none, because it has
+    /// the old rate of its invoice.
     pub(crate) fn market_rate(&self) -> Option<Rate> {
         self.rate.filter(|_| credit(self.booking.from).is_some())
     }
@@ -68,7 +68,7 @@ pub(crate) fn value(rate: Rate, before: Msat, amount: Msat) -> Decimal {
     rate.value(before.plus(amount)) - rate.value(before)
 }
 
-/// What money from an account means for the shop's bitcoin; `None` if it was there before.
+/// The kind of statement line for money from this account; `None` if it is no inflow.
 const fn credit(from: Account) -> Option<Kind> {
     match from {
         Account::Customers => Some(Kind::Income),
@@ -77,7 +77,7 @@ const fn credit(from: Account) -> Option<Kind> {
     }
 }
 
-/// What money to an account means for the shop's bitcoin; `None` if it is still there.
+/// The kind of statement line for money to this account; `None` if it is no outflow.
 const fn debit(to: Account) -> Option<Kind> {
     match to {
         Account::Customers => Some(Kind::Refund),
@@ -97,7 +97,11 @@ const fn customer(record: &Record) -> Account {
 }
 
 /// The entry of a journal's line with this `key`. Gas has the order number and the rate of its invoice.
-pub(crate) fn noted(key: journal::Key, line: &journal::Line, invoice: Option<&Record>) -> Entry {
+pub(crate) fn from_journal(
+    key: journal::Key,
+    line: &journal::Line,
+    invoice: Option<&Record>,
+) -> Entry {
     Entry {
         booking: line.booking(),
         document: line.document.clone(),
@@ -109,10 +113,14 @@ pub(crate) fn noted(key: journal::Key, line: &journal::Line, invoice: Option<&Re
 }
 
 /// The entries of a payment to an invoice.
-pub(crate) fn received(record: &Record, payment: &Payment, own: Account) -> [Entry; 2] {
+pub(crate) fn received(
+    record: &Record,
+    payment: &Payment,
+    lightning_account: Account,
+) -> [Entry; 2] {
     let account = match payment.source {
         PaymentSource::Bitcoin(_) => Account::Wallet,
-        PaymentSource::Lightning(_) => own,
+        PaymentSource::Lightning(_) => lightning_account,
         PaymentSource::Coins { .. } => Account::Coins,
         PaymentSource::Issued { .. } => Account::Issued,
     };
@@ -133,8 +141,8 @@ pub(crate) fn received(record: &Record, payment: &Payment, own: Account) -> [Ent
 pub(crate) fn sent(
     transfer: &Transfer,
     invoice: Option<&Record>,
-    pull: &Pull,
-    own: Account,
+    pull: &PullTerms,
+    lightning_account: Account,
 ) -> Vec<Entry> {
     let (destination, at, fee, preimage) = match &transfer.state {
         TransferState::Sent { to, at, fee, preimage } => (to, *at, *fee, preimage.as_ref()),
@@ -155,14 +163,14 @@ pub(crate) fn sent(
         TransferKind::Remittance { is_bank: true, .. } => (Account::Others, customer),
         TransferKind::Refund { .. }
         | TransferKind::PullPayment { .. }
-        | TransferKind::Remittance { .. } => (own, customer),
+        | TransferKind::Remittance { .. } => (lightning_account, customer),
         TransferKind::Payment if destination.parse::<Address>().is_ok() => {
             (Account::Coins, Account::Others)
         }
-        // The journal has each of its steps.
+        // The journal books the steps of a peg-out.
         TransferKind::Withdrawal if transfer.is_peg_out() => return Vec::new(),
-        TransferKind::Payment => (own, Account::Others),
-        TransferKind::Withdrawal => (own, Account::Wallet),
+        TransferKind::Payment => (lightning_account, Account::Others),
+        TransferKind::Withdrawal => (lightning_account, Account::Wallet),
     };
     let payment = match preimage {
         // A payment of coins has the hash of its transaction instead of a preimage.
@@ -190,10 +198,12 @@ pub(crate) fn sent(
         vec![entry((from, to), Msat::ZERO, amount), entry((from, Account::Fees), amount, fee)];
     let remittance = invoice.and_then(|invoice| invoice.remittance.as_ref());
     if let Some(Remittance { split, .. }) = remittance {
-        entries.extend(earned(transfer, split).map(|(name, accounts, before, amount)| Entry {
-            payment: name.to_owned(),
-            ..entry(accounts, before, amount)
-        }));
+        entries.extend(remittance_earnings(transfer, split).map(
+            |(name, accounts, before, amount)| Entry {
+                payment: name.to_owned(),
+                ..entry(accounts, before, amount)
+            },
+        ));
     }
     if let TransferState::Returned { returned_at, .. } = transfer.state {
         let back = entries.clone().into_iter().map(|mut entry| {
@@ -208,7 +218,7 @@ pub(crate) fn sent(
 
 /// What the shop keeps from a customer's money that has left. It earns its part of a remittance when the
 /// money has arrived. After a refund, it keeps or pays the difference to what the customer had paid.
-fn earned(
+fn remittance_earnings(
     transfer: &Transfer,
     split: &Split,
 ) -> impl Iterator<Item = (&'static str, (Account, Account), Msat, Msat)> {

@@ -23,7 +23,7 @@ const COMPLETE: TableDefinition<'_, (), ()> = TableDefinition::new("index: compl
 /// [`complete`] holds records of about this size in memory, and indexes them in one transaction.
 const BATCH_BYTES: usize = 2 << 20;
 
-/// Indexes a new invoice, or one that was `before` a change.
+/// Indexes an invoice. `before` is its previous version, or `None` for a new one.
 pub(super) fn invoice(
     transaction: &WriteTransaction,
     before: Option<&Record>,
@@ -56,7 +56,8 @@ pub(crate) async fn complete(store: &Store) -> Result<(), StoreError> {
             // A damaged transfer is left out below, too.
             let refunded =
                 balance::refunded(transaction, record.id).unwrap_or(record.assigned.refunded);
-            if std::mem::replace(&mut record.assigned.refunded, refunded) != refunded {
+            if record.assigned.refunded != refunded {
+                record.assigned.refunded = refunded;
                 store::put(
                     &mut transaction.open_table(record::INVOICES)?,
                     "invoices",

@@ -1,6 +1,7 @@
-//! What no change of the ledger may do. Release builds assert it too.
+//! The invariants of each write to the ledger. Release builds assert them too.
 //!
-//! A failure ends the writer before its commit, so the shop stops with its last good state.
+//! A violation panics the writer thread before its commit, so the shop stops with its last good
+//! state.
 
 use std::collections::HashSet;
 
@@ -8,7 +9,8 @@ use warpline_money::{Msat, TransferState};
 
 use crate::{Record, Transfer, TransferKind};
 
-pub(super) fn of_invoice(old: &Record, new: &Record) {
+/// An invoice keeps its identifier, its address and all its payments, and counts each payment once.
+pub(super) fn check_invoice_update(old: &Record, new: &Record) {
     let (id, sources) = (old.id, new.payments().map(|it| it.source).collect::<HashSet<_>>());
     assert_eq!(id, new.id, "an invoice keeps its identifier");
     assert!(
@@ -22,11 +24,22 @@ pub(super) fn of_invoice(old: &Record, new: &Record) {
     );
 }
 
-pub(super) fn of_transfer(old: &Transfer, new: &Transfer) {
+/// A transfer that started as `Allowed`, `Sending` or `ByHand` would bypass the policy.
+pub(super) fn check_new_transfer(transfer: &Transfer) {
+    use warpline_money::TransferState::{Allowed, ByHand, Sending};
+    assert!(
+        !matches!(transfer.state, Allowed { .. } | Sending { .. } | ByHand { .. }),
+        "transfer {} bypasses the policy",
+        transfer.id
+    );
+}
+
+/// Money leaves only from `Allowed`, to the screened receiver, and `Sent` is never reopened.
+pub(super) fn check_transfer_update(old: &Transfer, new: &Transfer) {
     use TransferState::{Allowed, Returned, Sending, Sent};
     let id = old.id;
     assert_eq!(old.invoice(), new.invoice(), "transfer {id} keeps its invoice");
-    // A withdrawal takes all that there is, and a bank can pay a part.
+    // A withdrawal sweeps the balance at the time of sending, and a bank can pay in part.
     let can_vary = matches!(
         old.kind(),
         TransferKind::Withdrawal | TransferKind::Remittance { is_bank: true, .. }
@@ -48,7 +61,7 @@ pub(super) fn of_transfer(old: &Transfer, new: &Transfer) {
 }
 
 /// `booked` is the sum of the rows that the books have for the invoice.
-pub(super) fn of_books(record: &Record, booked: Msat) {
+pub(super) fn check_bookings(record: &Record, booked: Msat) {
     let arrived: Msat = record.final_payments(u32::MAX).map(|it| it.amount.max(it.fee)).sum();
     assert_eq!(booked, arrived, "the books have each satoshi of invoice {} once", record.id);
 }
@@ -86,7 +99,10 @@ mod tests {
             (TransferState::Named { to: "a".into() }, false),
             (TransferState::Sent { to: "a".into(), at: 0, fee: Msat::ZERO, preimage: None }, false),
         ] {
-            assert_eq!(catch_unwind(|| of_transfer(&transfer(before), &sending)).is_ok(), is_right);
+            assert_eq!(
+                catch_unwind(|| check_transfer_update(&transfer(before), &sending)).is_ok(),
+                is_right
+            );
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Bookings on a Warpline chain that follow from no invoice's payment: gas, claimed vouchers and withdrawals.
 //!
-//! The key of a booking is its cause on the chain. So recording a cause again changes nothing.
+//! The key of a booking is its transaction or channel on the chain, so recording is idempotent.
 
 use alloy_primitives::{B256, U256};
 use redb::{ReadTransaction, ReadableTable as _, Table, TableDefinition, WriteTransaction};
@@ -44,7 +44,7 @@ pub(crate) struct Line {
     pub(crate) amount: Msat,
     /// The time in Unix seconds.
     pub(crate) at: u64,
-    /// The identifier of the invoice or the transfer, or a word.
+    /// The identifier of the invoice or transfer, or a label such as `vouchers`.
     pub(crate) document: String,
 }
 

@@ -1,4 +1,4 @@
-//! Where a payer pays: what an invoice stores for each way to pay, beside a bitcoin address.
+//! Where a payer pays: what an invoice stores for each payment method, beside a bitcoin address.
 
 use alloy_primitives::{Address, B256, U256};
 use bitcoin::hashes::sha256;
@@ -13,7 +13,7 @@ use crate::options::Method;
 pub struct LightningRequest {
     /// The encoded invoice, which starts with `ln`.
     pub bolt11: String,
-    /// What identifies the payment.
+    /// The payment hash.
     pub payment_hash: sha256::Hash,
     /// The amount to pay.
     pub amount: Msat,
@@ -24,28 +24,28 @@ pub struct LightningRequest {
 pub struct Account {
     /// The address.
     pub address: Address,
-    /// The number of the chain.
+    /// The chain ID (EIP-155).
     pub chain_id: u64,
-    /// Its number among the shop's accounts.
+    /// The BIP 32 index among the shop's accounts.
     pub(crate) index: u32,
 }
 
 impl Account {
-    /// A link with which wallets pay `amount`, or one that the payer types (EIP-681).
+    /// The EIP-681 URI that pays `amount`. With `None`, the payer enters the amount.
     pub(crate) fn link(&self, amount: Option<Msat>) -> String {
         let value = amount.map(|amount| format!("?value={}", in_wei(amount)));
         format!("ethereum:{}@{}{}", self.address, self.chain_id, value.unwrap_or_default())
     }
 }
 
-/// How a payer can pay an invoice with issued money.
+/// How a payer can pay an invoice with stablecoins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IssuedOffer {
     /// The name that the issuer has chosen.
     pub name: String,
     /// The address of the contract.
     pub token: Address,
-    /// The number of its chain.
+    /// The chain ID (EIP-155).
     pub chain_id: u64,
     /// The sub-address of the merchant's account for this invoice. In a confidential pool, it is the account itself.
     pub address: Address,
@@ -59,9 +59,9 @@ pub struct IssuedOffer {
 /// The part of an offer whose contract is a confidential pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Confidential {
-    /// Names the invoice in a payment.
+    /// The tag that links a confidential payment to the invoice.
     pub(crate) tag: B256,
-    /// The transactions and events of the payments through this pool.
+    /// The transaction hash and log index of each payment through this pool.
     pub(crate) payments: Vec<(B256, u64)>,
 }
 
@@ -74,17 +74,18 @@ pub(crate) fn units(amount: rust_decimal::Decimal, decimals: u8) -> U256 {
 }
 
 impl IssuedOffer {
-    /// What the missing part of an invoice costs.
+    /// The outstanding amount `due`, converted to this token.
     pub(crate) fn due(&self, terms: &Terms, due: Msat) -> IssuedAmount {
         terms.price_of(due, self.price)
     }
 
-    /// A link with which wallets pay an amount (EIP-681).
+    /// The EIP-681 URI that pays `due`.
     pub(crate) fn link(&self, due: IssuedAmount) -> String {
         let Self { token, chain_id, address, decimals, .. } = self;
         let units = units(due.amount, *decimals);
         match &self.confidential {
-            // The pool has no such function, so a wallet without proofs cannot send it.
+            // The pool has no function `pay`, so a wallet that cannot build proofs cannot send
+            // money with this URI.
             Some(Confidential { tag, .. }) => format!(
                 "ethereum:{token}@{chain_id}/pay?address={address}&bytes32={tag}&uint256={units}"
             ),

@@ -9,7 +9,7 @@ use warpline_money::{
 
 use crate::{Record, options::Method};
 
-/// The way in which a payment was made.
+/// The payment method of a payment.
 pub(crate) fn method(record: &Record, source: &PaymentSource) -> Method {
     match source {
         PaymentSource::Bitcoin(_) => Method::Bitcoin,
@@ -46,7 +46,7 @@ pub(crate) fn in_bitcoin(amount: Msat) -> String {
     amount.in_bitcoin().to_string()
 }
 
-/// What identifies a payment in its network.
+/// The identifier of the payment in its network, such as an outpoint or a payment hash.
 pub(crate) fn payment_id(source: &PaymentSource) -> String {
     match source {
         PaymentSource::Bitcoin(output) => format!("{}-{}", output.txid, output.vout),

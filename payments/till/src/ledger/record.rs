@@ -1,8 +1,8 @@
 //! Invoices in the database.
 //!
-//! Every change of an invoice goes through [`update`]. It compares the invoice before and
-//! after, and writes the notifications for the shop's software in the same transaction. So none is
-//! lost and none is sent for a change that did not happen.
+//! Every change of an invoice goes through [`update`]. It compares the invoice before and after,
+//! and writes the notifications for the API client in the same transaction. So none is lost and
+//! none is sent for a change that did not happen.
 
 use bitcoin::{
     Address,
@@ -19,7 +19,7 @@ use warpline_money::{
 use super::{
     audit,
     balance::{self, Assigned},
-    ends, index, invariants,
+    expiries, index, invariants,
     offers::{Account, IssuedOffer, LightningRequest},
     remittances, top_up, webhooks,
 };
@@ -35,12 +35,12 @@ const NAME: &str = "invoices";
 pub(crate) const INVOICES: Table = TableDefinition::new(NAME);
 /// The invoices in the order of their creation, by Unix time.
 pub(super) const TIMELINE: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("timeline");
-/// When the time alone changes an invoice.
+/// The expiry queue: the Unix time at which each invoice expires, and the invoice.
 const WAKEUPS: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("wakeups");
 /// The invoices that change with the next bitcoin block.
 const CONFIRMING: TableDefinition<'_, u128, ()> = TableDefinition::new("confirming");
-/// The invoices whose address the shop has not looked at since their end, by their last second.
-const UNSEEN_ENDS: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("unseen ends");
+/// The invoices whose address still needs a poll after their expiry, by their last payable second.
+const UNPOLLED_EXPIRIES: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("unseen ends");
 const PAYMENT_HASHES: TableDefinition<'_, [u8; 32], u128> = TableDefinition::new("payment hashes");
 
 /// An invoice with all that the shop knows about it.
@@ -60,38 +60,40 @@ pub struct Record {
     /// The account of this invoice on a Warpline chain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<Account>,
-    /// The ways to pay with issued money.
+    /// The stablecoins with which the payer can pay.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offers: Vec<IssuedOffer>,
     /// Lightning invoices, the newest last. There are several if the payer pays in parts.
     pub requests: Vec<LightningRequest>,
-    /// What the shop's software has added, for example `orderId`.
+    /// What the API client has added, for example `orderId`.
     pub metadata: serde_json::Map<String, serde_json::Value>,
     /// Where the payer goes after paying.
     pub redirect_url: Option<String>,
     /// What happens to the money, if the shop sends it on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remittance: Option<Remittance>,
-    /// The hash of the text that the payer's wallet shows, if the wallet has that text already.
+    /// The BOLT 11 description hash, if the payer's wallet already has the description, as with
+    /// LNURL.
     #[serde(default)]
     pub(crate) description_hash: Option<sha256::Hash>,
-    /// Whether a stranger has asked for the invoice.
+    /// Whether an anonymous client has asked for the invoice.
     #[serde(default)]
     pub(crate) is_public: bool,
-    /// What the shop's software has chosen for this invoice.
+    /// What the API client has chosen for this invoice.
     #[serde(default, skip_serializing_if = "InvoiceOptions::is_default")]
     pub(crate) options: InvoiceOptions,
-    /// The height of the newest bitcoin block when the invoice was made. Payments in earlier blocks
-    /// belong to something else.
+    /// The bitcoin tip height when the invoice was made. Payments in earlier blocks belong to
+    /// something else.
     pub(crate) created_tip: u32,
-    /// Whether the invoice has an address that the shop has not looked at since its end. It cannot
-    /// expire then, because a timely payment may be waiting.
+    /// Whether the invoice's address still needs a poll after the expiry time. Until then the
+    /// invoice cannot expire, because a timely payment may be undetected.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_end_unseen: bool,
-    /// The other watchers that have [not looked](ends) since its end.
+    /// The other watchers that [must poll](expiries) after the expiry time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) unseen_by: Vec<String>,
-    /// Whether the shop has reported a moment after the end. A corrected clock does not open the invoice again.
+    /// Whether an update has run after the expiry. A clock that is set back cannot reopen the
+    /// invoice then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_ended: bool,
     #[serde(default, skip_serializing_if = "Assigned::is_empty")]
@@ -127,14 +129,13 @@ impl Record {
         }
     }
 
-    /// The time in Unix seconds and the height of the newest bitcoin block to which the last
-    /// notifications belong.
+    /// The time in Unix seconds and the bitcoin tip height to which the last notifications belong.
     pub(crate) const fn reported(&self) -> (u64, u32) {
         self.reported
     }
 
-    /// The payments of all methods. Only a method's own watcher uses the field that stores them: `invoice` is
-    /// frozen, so a new method gets another field, which this function adds.
+    /// The payments of all methods. Only a method's own watcher reads the underlying field. The
+    /// public type of `invoice` cannot change, so a new method adds a field and chains it here.
     pub(crate) fn payments(&self) -> impl DoubleEndedIterator<Item = Payment> + Clone {
         self.invoice.payments.iter().map(Payment::of)
     }
@@ -154,17 +155,20 @@ impl Record {
         internal::Invoice { terms, payments: self.payments().collect(), decision }
     }
 
-    /// The invoice's own time, which stands still at an unseen end.
+    /// The time at which to evaluate the invoice. It stops at the last payable second until all
+    /// watchers have polled, and never falls back after the expiry.
     pub(crate) fn time_at(&self, time: u64) -> u64 {
         let end = self.invoice.terms.last_second();
-        match () {
-            () if self.is_unseen() => time.min(end),
-            () if self.has_ended || self.reported.0 > end => time.max(end.saturating_add(1)),
-            () => time,
+        if self.awaits_final_poll() {
+            time.min(end)
+        } else if self.has_ended || self.reported.0 > end {
+            time.max(end.saturating_add(1))
+        } else {
+            time
         }
     }
 
-    pub(crate) const fn is_unseen(&self) -> bool {
+    pub(crate) const fn awaits_final_poll(&self) -> bool {
         self.is_end_unseen || !self.unseen_by.is_empty()
     }
 
@@ -173,8 +177,8 @@ impl Record {
         self.whole_invoice().summary(self.time_at(now.time), now.tip)
     }
 
-    /// Whether the price has a value in bitcoin. Otherwise, only issued money can pay it, and the amounts of the
-    /// invoice have no other meaning than their part of the price.
+    /// Whether the price has a value in bitcoin. Otherwise, only a stablecoin can pay it, and the
+    /// amounts of the invoice have no other meaning than their part of the price.
     pub fn has_bitcoin_price(&self) -> bool {
         self.rate.is_some() || !matches!(self.price.unit(), Unit::Currency(_))
     }
@@ -184,13 +188,13 @@ impl Record {
         self.has_bitcoin_price() && self.options.allows(Method::Lightning)
     }
 
-    /// The order number or another reference of the shop's software, if it is a JSON string.
+    /// The order number or another reference of the API client, if it is a JSON string.
     /// [`order_id`](Self::order_id) also reads JSON numbers.
     pub fn order(&self) -> Option<&str> {
         self.metadata.get("orderId")?.as_str()
     }
 
-    /// The order number or another reference of the shop's software, as text.
+    /// The order number or another reference of the API client, as text.
     pub fn order_id(&self) -> Option<String> {
         match self.metadata.get("orderId")? {
             serde_json::Value::Number(number) => Some(number.to_string()),
@@ -225,7 +229,7 @@ impl Record {
 pub(crate) struct Now {
     /// Unix seconds.
     pub(crate) time: u64,
-    /// The height of the newest bitcoin block.
+    /// The bitcoin tip height.
     pub(crate) tip: u32,
 }
 
@@ -233,11 +237,12 @@ pub(crate) struct Now {
 pub(crate) fn insert(transaction: &WriteTransaction, record: &Record) -> Result<(), StoreError> {
     let terms = &record.invoice.terms;
     let id = record.id.0;
+    debug_assert!(!record.has_payments(), "only `update` audits and reports payments");
     let mut stored = record.clone();
     watch_address(transaction, &mut stored)?;
     store::put(&mut transaction.open_table(INVOICES)?, NAME, id, &stored)?;
     index::invoice(transaction, None, &stored)?;
-    ends::index(transaction, &[], &stored)?;
+    expiries::index(transaction, &[], &stored)?;
     transaction.open_table(TIMELINE)?.insert((terms.created_at, id), ())?;
     transaction.open_table(WAKEUPS)?.insert((terms.last_second().saturating_add(1), id), ())?;
     for request in &record.requests {
@@ -251,7 +256,9 @@ fn watch_address(transaction: &WriteTransaction, record: &mut Record) -> Result<
     let Some(address) = &record.address else { return Ok(()) };
     let (script, id) = (address.assume_checked_ref().script_pubkey(), record.id.0);
     transaction.open_table(SCRIPTS)?.insert(script.as_bytes(), id)?;
-    transaction.open_table(UNSEEN_ENDS)?.insert((record.invoice.terms.last_second(), id), ())?;
+    transaction
+        .open_table(UNPOLLED_EXPIRIES)?
+        .insert((record.invoice.terms.last_second(), id), ())?;
     record.is_end_unseen = true;
     Ok(())
 }
@@ -291,16 +298,16 @@ pub(crate) fn update(
 ) -> Result<Option<Record>, StoreError> {
     let mut invoices = transaction.open_table(INVOICES)?;
     // A damaged invoice must not stop the changes of others in the same transaction.
-    let Some(before) = readable(store::get::<_, Record>(&invoices, NAME, id.0))? else {
+    let Some(before) = skip_damaged(store::get::<_, Record>(&invoices, NAME, id.0))? else {
         return Ok(None);
     };
     let mut record = before.clone();
     change(&mut record);
-    balance::follow(transaction, &before, &mut record, now)?;
-    top_up::follow(&mut record);
-    invariants::of_invoice(&before, &record);
+    balance::on_invoice_changed(transaction, &before, &mut record, now)?;
+    top_up::set_price_from_payments(&mut record);
+    invariants::check_invoice_update(&before, &record);
     if record.unseen_by != before.unseen_by {
-        ends::index(transaction, &before.unseen_by, &record)?;
+        expiries::index(transaction, &before.unseen_by, &record)?;
     }
     let is_changed = record != before;
     for request in record.requests.iter().filter(|it| !before.requests.contains(it)) {
@@ -322,11 +329,13 @@ pub(crate) fn update(
         webhooks::enqueue(transaction, &record, Some(change))?;
     }
     let mut confirming = transaction.open_table(CONFIRMING)?;
-    match new.is_final(now.tip) {
-        true => drop(confirming.remove(id.0)?),
-        false => drop(confirming.insert(id.0, ())?),
+    if new.is_final(now.tip) {
+        confirming.remove(id.0)?;
+    } else {
+        confirming.insert(id.0, ())?;
     }
-    // Nothing to write: the next update compares with the stored moment again.
+    // Skipping the write is safe if nothing has changed: the next update compares with the stored
+    // `reported` again.
     if is_changed || !happened.is_empty() {
         store::put(&mut invoices, NAME, id.0, &record)?;
     }
@@ -334,12 +343,12 @@ pub(crate) fn update(
     if is_changed {
         index::invoice(transaction, Some(&before), &record)?;
     }
-    remittances::follow(transaction, &record, now)?;
+    remittances::advance(transaction, &record, now)?;
     Ok(Some(record))
 }
 
 /// Reports a damaged record in the log, and continues without it.
-pub(crate) fn readable(
+pub(crate) fn skip_damaged(
     record: Result<Option<Record>, StoreError>,
 ) -> Result<Option<Record>, StoreError> {
     match record {
@@ -352,7 +361,7 @@ pub(crate) fn readable(
 }
 
 /// Updates the invoices whose time is over, at most `max` of them. Returns their identifiers.
-pub(crate) fn wake_up(
+pub(crate) fn expire_due(
     transaction: &WriteTransaction,
     now: Now,
     max: usize,
@@ -368,41 +377,47 @@ pub(crate) fn wake_up(
     Ok(due.into_iter().map(|(_, id)| InvoiceId(id)).collect())
 }
 
-/// Lets an invoice expire, because the shop has looked at its address after its end.
-pub(crate) fn see_end(
+/// Lets an invoice expire, because its address was polled after the expiry time.
+pub(crate) fn mark_expiry_polled(
     transaction: &WriteTransaction,
     id: InvoiceId,
     now: Now,
 ) -> Result<(), StoreError> {
     if let Some(record) = update(transaction, id, now, |record| record.is_end_unseen = false)? {
-        transaction.open_table(UNSEEN_ENDS)?.remove((record.invoice.terms.last_second(), id.0))?;
+        transaction
+            .open_table(UNPOLLED_EXPIRIES)?
+            .remove((record.invoice.terms.last_second(), id.0))?;
     }
     Ok(())
 }
 
-/// The same for all invoices whose last second was before `time`. Returns their identifiers.
-pub(crate) fn see_ends(
+/// Does [`mark_expiry_polled`] for all invoices whose last second is before `time`. Returns their
+/// identifiers.
+pub(crate) fn mark_polled_until(
     transaction: &WriteTransaction,
     time: u64,
     now: Now,
 ) -> Result<Vec<InvoiceId>, StoreError> {
-    let mut unseen = transaction.open_table(UNSEEN_ENDS)?;
-    let ids = unseen.extract_from_if(..(time, 0), |_, ()| true)?;
+    let mut unpolled = transaction.open_table(UNPOLLED_EXPIRIES)?;
+    let ids = unpolled.extract_from_if(..(time, 0), |_, ()| true)?;
     let ids = ids.map(|entry| Ok(InvoiceId(entry?.0.value().1)));
     let ids = ids.collect::<Result<Vec<_>, redb::StorageError>>()?;
-    drop(unseen);
-    ids.iter().try_for_each(|&id| see_end(transaction, id, now))?;
+    drop(unpolled);
+    ids.iter().try_for_each(|&id| mark_expiry_polled(transaction, id, now))?;
     Ok(ids)
 }
 
-/// The earliest last second of the invoices whose end the shop has not seen.
-pub(crate) fn first_unseen_end(read: &ReadTransaction) -> Result<Option<u64>, StoreError> {
-    Ok(read.open_table(UNSEEN_ENDS)?.first()?.map(|(key, _)| key.value().0))
+/// The earliest time in [`UNPOLLED_EXPIRIES`].
+pub(crate) fn first_unpolled_expiry(read: &ReadTransaction) -> Result<Option<u64>, StoreError> {
+    Ok(read.open_table(UNPOLLED_EXPIRIES)?.first()?.map(|(key, _)| key.value().0))
 }
 
-/// The invoices whose end the shop has not seen.
-pub(crate) fn unseen(read: &ReadTransaction) -> Result<Vec<InvoiceId>, StoreError> {
-    read.open_table(UNSEEN_ENDS)?.iter()?.map(|entry| Ok(InvoiceId(entry?.0.value().1))).collect()
+/// The invoices whose address still needs a poll after their expiry.
+pub(crate) fn unpolled(read: &ReadTransaction) -> Result<Vec<InvoiceId>, StoreError> {
+    read.open_table(UNPOLLED_EXPIRIES)?
+        .iter()?
+        .map(|entry| Ok(InvoiceId(entry?.0.value().1)))
+        .collect()
 }
 
 /// Updates the invoices that wait for confirmations. Returns their identifiers.
@@ -449,7 +464,7 @@ pub(crate) fn get_by_payment_hash(
     id.map_or(Ok(None), |id| get(read, InvoiceId(id)))
 }
 
-/// Reads an invoice while others are changed.
+/// Reads an invoice within a write transaction.
 pub(crate) fn get_in(
     transaction: &WriteTransaction,
     id: InvoiceId,
@@ -457,7 +472,6 @@ pub(crate) fn get_in(
     store::get(&transaction.open_table(INVOICES)?, NAME, id.0)
 }
 
-/// Reads an invoice.
 pub(crate) fn get(read: &ReadTransaction, id: InvoiceId) -> Result<Option<Record>, StoreError> {
     store::get(&read.open_table(INVOICES)?, NAME, id.0)
 }
@@ -471,7 +485,9 @@ pub(crate) fn each_since(
     let invoices = read.open_table(INVOICES)?;
     for entry in read.open_table(TIMELINE)?.range((time, 0)..)? {
         let (_, id) = entry?.0.value();
-        readable(store::get(&invoices, NAME, id))?.into_iter().for_each(&mut visit);
+        if let Some(record) = skip_damaged(store::get(&invoices, NAME, id))? {
+            visit(record);
+        }
     }
     Ok(())
 }
@@ -497,7 +513,7 @@ pub(crate) fn list(
             break;
         }
         let (_, id) = entry?.0.value();
-        let Some(record) = readable(store::get(&invoices, NAME, id))? else { continue };
+        let Some(record) = skip_damaged(store::get(&invoices, NAME, id))? else { continue };
         if !is_wanted(&record) {
             continue;
         }
@@ -515,9 +531,9 @@ pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreE
     transaction.open_table(INVOICES)?;
     transaction.open_table(TIMELINE)?;
     transaction.open_table(SCRIPTS)?;
-    transaction.open_table(UNSEEN_ENDS)?;
+    transaction.open_table(UNPOLLED_EXPIRIES)?;
     transaction.open_table(PAYMENT_HASHES)?;
-    transaction.open_table(ends::ENDS)?;
-    transaction.open_table(balance::NAMED)?;
+    transaction.open_table(expiries::EXPIRIES)?;
+    transaction.open_table(balance::PULL_PAYMENTS_BY_INVOICE)?;
     Ok(())
 }

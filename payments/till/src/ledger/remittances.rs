@@ -8,7 +8,7 @@
 //!               └── too late or too little ──▶ refund ◀── it cannot be sent
 //! ```
 //!
-//! [`follow`] decides about the next step, in the transaction that changes the invoice or a transfer.
+//! [`advance`] decides about the next step, in the transaction that changes the invoice or a transfer.
 //! So a crash can neither repeat a step nor lose one.
 
 pub(crate) mod bank;
@@ -33,13 +33,13 @@ use crate::{
     store::StoreError,
 };
 
-/// The invoices by the key of the customer's page. A quote is taken if it is here.
-const TAKEN: TableDefinition<'_, u128, u128> = TableDefinition::new("remittances");
+/// Maps each accepted quote to its invoice.
+const ACCEPTED_QUOTES: TableDefinition<'_, u128, u128> = TableDefinition::new("remittances");
 
 /// The smallest refund.
 const MIN_REFUND: Msat = Msat::from_sat(1);
 
-/// How a shop sends money on.
+/// The settings for remittances.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RemittanceConfig {
     /// What the shop keeps.
@@ -69,8 +69,9 @@ impl Remittance {
     }
 }
 
-/// Decides what the shop does with the money of an invoice that has changed, and orders it.
-pub(crate) fn follow(
+/// Creates the next transfer of a remittance after its invoice has changed: the payout, or a
+/// refund. For any invoice, it first holds the uncovered transfers.
+pub(crate) fn advance(
     transaction: &WriteTransaction,
     record: &Record,
     now: Now,
@@ -84,7 +85,7 @@ pub(crate) fn follow(
     if matches!(status, Status::New | Status::Processing) {
         return Ok(());
     }
-    let known = transfers::of(transaction, record.id)?;
+    let known = transfers::of_invoice(transaction, record.id)?;
     let received: Msat = invoice.final_payments(now.tip).map(|it| it.amount).sum();
     let order = |amount, state, kind: TransferKind, receiver| {
         let transfer = Transfer {
@@ -102,7 +103,7 @@ pub(crate) fn follow(
     };
     if status == Status::Settled && known.is_empty() {
         let Remittance { to, split, bank, .. } = remittance;
-        // No wallet could take back a part of a satoshi.
+        // An excess below one satoshi cannot be refunded, so it joins the share.
         let excess = received.minus(split.paid());
         let share = split.paid().plus(if excess < MIN_REFUND { excess } else { Msat::ZERO });
         let is_bank = bank.is_some();
@@ -120,17 +121,18 @@ pub(crate) fn follow(
             (TransferKind::Remittance { .. }, TransferState::Sent { .. })
         )
     });
-    let returned = transfers::returned(transaction, record.id)?;
+    let returned = transfers::committed_amount(transaction, record.id)?;
     if has_arrived && returned > received {
         for refund in known.iter().filter(|it| matches!(it.state, TransferState::Open { .. })) {
-            // A merchant's `Cancel` would hold for ever, but a bank can still return the money.
+            // Use `Withdraw`, not `Cancel`: a cancelled refund is never offered again, but the bank
+            // can still return the payout.
             let problem = "The money has arrived after all.".to_owned();
             let withdraw = TransferStep::Withdraw { problem };
             transfers::step(transaction, refund.id, now.time, withdraw)?;
         }
         return Ok(());
     }
-    // Everything else comes back, unless the merchant has cancelled that.
+    // Refund the remainder, except for refunds that the merchant has cancelled.
     let cancelled = known.iter().filter(|it| it.state == TransferState::Cancelled);
     let cancelled = cancelled.filter_map(|it| match it.kind() {
         TransferKind::Refund { share, .. } => Some(share),
@@ -151,7 +153,7 @@ pub(crate) fn take(
     key: QuoteId,
     invoice: InvoiceId,
 ) -> Result<bool, StoreError> {
-    let mut taken = transaction.open_table(TAKEN)?;
+    let mut taken = transaction.open_table(ACCEPTED_QUOTES)?;
     let is_new = taken.get(key.0)?.is_none();
     if is_new {
         taken.insert(key.0, invoice.0)?;
@@ -161,7 +163,7 @@ pub(crate) fn take(
 
 /// Creates the tables, so that readers find them.
 pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreError> {
-    transaction.open_table(TAKEN)?;
+    transaction.open_table(ACCEPTED_QUOTES)?;
     transaction.open_table(bank::PAYOUTS)?;
     Ok(())
 }
@@ -181,7 +183,7 @@ impl Remittances<'_> {
 
     pub(crate) fn invoice(&self, key: QuoteId) -> Result<Option<Record>, StoreError> {
         let read = self.ledger.store.read()?;
-        let id = read.open_table(TAKEN)?.get(key.0)?.map(|id| InvoiceId(id.value()));
+        let id = read.open_table(ACCEPTED_QUOTES)?.get(key.0)?.map(|id| InvoiceId(id.value()));
         id.map_or(Ok(None), |id| record::get(&read, id))
     }
 }

@@ -1,4 +1,4 @@
-//! Values that a shop remembers.
+//! A key-value table for the shop's counters and settings.
 
 use redb::{ReadTransaction, TableDefinition, WriteTransaction};
 
@@ -10,14 +10,15 @@ pub(crate) const HEIGHT: &str = "height of the newest bitcoin block";
 pub(crate) const NEXT_ADDRESS: &str = "next address";
 pub(crate) const NEXT_ACCOUNT: &str = "next account";
 
-/// Reserves the number of an address.
+/// Reserves the next BIP 32 index. It commits with the caller's transaction, so no address is
+/// handed out twice.
 pub(crate) fn next_address(transaction: &WriteTransaction) -> Result<u32, StoreError> {
     let index: u32 = get(transaction, NEXT_ADDRESS)?.unwrap_or_default();
     set(transaction, NEXT_ADDRESS, &(index + 1))?;
     Ok(index)
 }
 
-/// The height of the newest bitcoin block.
+/// The bitcoin tip height.
 pub(crate) fn height_in(transaction: &WriteTransaction) -> Result<u32, StoreError> {
     Ok(get(transaction, HEIGHT)?.unwrap_or_default())
 }

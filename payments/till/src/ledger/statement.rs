@@ -1,4 +1,5 @@
-//! The frame of a bank statement. The books of bitcoin and those of issued money give the lines.
+//! The period and balances of a bank statement. The bitcoin books and the stablecoin books supply
+//! the lines.
 
 use jiff::Timestamp;
 use rust_decimal::Decimal;
@@ -43,7 +44,8 @@ pub(crate) enum StatementError {
     Store(#[from] StoreError),
 }
 
-/// A statement from `since` until `until`, which exists `now`. `lines` also contains everything before.
+/// Builds the statement for `since..=until`, created at `now`. Lines before `since` form the
+/// opening balance.
 pub(crate) fn compose(
     account: String,
     currency: Currency,

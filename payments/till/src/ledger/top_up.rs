@@ -22,7 +22,7 @@ impl Record {
 
     /// What bitcoin is worth in the unit of the price, at the invoice's rate. It is rounded down, so that a
     /// shop credits no more than has arrived.
-    pub(crate) fn worth(&self, amount: Msat) -> Price {
+    pub(crate) fn value_of(&self, amount: Msat) -> Price {
         let unit = self.price.unit();
         let value = match (unit, self.rate) {
             (Unit::Satoshi, _) => Price::from(amount).amount(),
@@ -39,8 +39,8 @@ impl Record {
     }
 }
 
-/// Gives an invoice that awaits its amount the terms that fit its payments.
-pub(super) fn follow(record: &mut Record) {
+/// Sets the price and terms of a top-up invoice from its payments so far.
+pub(super) fn set_price_from_payments(record: &mut Record) {
     if !record.awaits_amount() {
         return;
     }
@@ -50,11 +50,11 @@ pub(super) fn follow(record: &mut Record) {
         present().filter(|it| !old.is_late_at(it.received_at)).map(|it| it.amount).sum();
     // Late money sets no price, but needs the confirmations of its size, too.
     let confirmations = Terms::new(present().map(|it| it.amount).sum(), 0, 0).confirmations;
-    let usual = Terms::new(timely.max(ANY_AMOUNT), old.created_at, 0);
+    let default_terms = Terms::new(timely.max(ANY_AMOUNT), old.created_at, 0);
     record.invoice.terms =
-        record.options.choose(Terms { expires_at: old.expires_at, confirmations, ..usual });
+        record.options.choose(Terms { expires_at: old.expires_at, confirmations, ..default_terms });
     if timely > Msat::ZERO {
-        record.price = record.worth(timely);
+        record.price = record.value_of(timely);
         record.options.top_up = Some(TopUp::Priced);
     }
 }

@@ -38,18 +38,18 @@ const NAME: &str = "transfers";
 pub(crate) const TRANSFERS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
 /// The transfers in the order of their creation, by Unix time.
 const TIMELINE: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("transfers by time");
-/// The transfers that the cashier must look at.
+/// The transfers that the cashier must process.
 const ACTIVE: TableDefinition<'_, u128, ()> = TableDefinition::new("active transfers");
-/// The transfers of the money of invoices: the invoice and the transfer.
+/// The refunds and remittances of each invoice, as (invoice, transfer).
 const OF_INVOICES: TableDefinition<'_, (u128, u128), ()> = TableDefinition::new("refunds");
 /// The refunds by the key of their page.
 const KEYS: TableDefinition<'_, u128, u128> = TableDefinition::new("refund keys");
 /// The transfers by the identifier of each order that the wallet got.
 const ORDERS: TableDefinition<'_, [u8; 32], u128> = TableDefinition::new("orders");
 
-/// The label of withdrawals, which no key orders.
+/// The `ordered_by` of a withdrawal from the Lightning node. No API key orders it.
 pub(crate) const WITHDRAW: &str = "till withdraw";
-/// The same for withdrawals through the peg of a chain.
+/// The `ordered_by` of a peg-out.
 pub(crate) const WITHDRAW_COINS: &str = "till withdraw (coins)";
 
 /// The fee for a payment is at most 1%, or this amount if that is more.
@@ -66,21 +66,21 @@ pub struct Transfer {
     pub max_fee: Msat,
     /// When the shop has decided to pay, in Unix seconds.
     pub created_at: u64,
-    /// What has become of it.
+    /// The current state.
     pub state: TransferState,
     /// The stored form of the [`kind`](Self::kind).
     pub purpose: kind::Stored,
     /// The label of the key that has ordered the transfer.
     pub ordered_by: String,
-    /// What people and software have said about it.
+    /// The context for AML screening.
     #[serde(default)]
     pub background: Background,
 }
 
-/// What people and software have said about a transfer. The policy gets it as it is.
+/// The context of a transfer for AML screening. The policy receives it unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Background {
-    /// What the shop's software has attached, for example the names that the travel rule asks for.
+    /// What the API client has attached, for example the names that the travel rule asks for.
     pub metadata: Map<String, Value>,
     /// What the customer has written on the page of a refund, except the destination.
     pub receiver: Map<String, Value>,
@@ -114,7 +114,7 @@ impl Transfer {
     }
 }
 
-/// What BTCPay Server calls a state. `AwaitingDestination` is ours.
+/// The name of a state in BTCPay Server's API. `AwaitingDestination` is an extension.
 pub(crate) const fn state_name(state: &TransferState) -> &'static str {
     match state {
         TransferState::Open { .. } => "AwaitingDestination",
@@ -141,6 +141,7 @@ pub(crate) fn insert(
     transaction: &WriteTransaction,
     transfer: &Transfer,
 ) -> Result<(), StoreError> {
+    invariants::check_new_transfer(transfer);
     let id = transfer.id.0;
     transaction.open_table(TIMELINE)?.insert((transfer.created_at, id), ())?;
     if let Some(invoice) = transfer.invoice() {
@@ -157,7 +158,7 @@ pub(crate) fn insert(
 pub(crate) fn put(transaction: &WriteTransaction, transfer: &Transfer) -> Result<(), StoreError> {
     let id = transfer.id.0;
     if let Some(old) = get_in(transaction, transfer.id)? {
-        invariants::of_transfer(&old, transfer);
+        invariants::check_transfer_update(&old, transfer);
         if let TransferState::Sending { order, .. } = old.state
             && old.state != transfer.state
         {
@@ -167,22 +168,21 @@ pub(crate) fn put(transaction: &WriteTransaction, transfer: &Transfer) -> Result
     let mut active = transaction.open_table(ACTIVE)?;
     // Only `till withdraw` starts a withdrawal.
     let is_started = matches!(transfer.state, TransferState::Sending { .. });
-    match transfer.state.is_under_way()
-        && (transfer.kind() != TransferKind::Withdrawal || is_started)
+    if transfer.state.is_under_way() && (transfer.kind() != TransferKind::Withdrawal || is_started)
     {
-        true => drop(active.insert(id, ())?),
-        false => drop(active.remove(id)?),
+        active.insert(id, ())?;
+    } else {
+        active.remove(id)?;
     }
     index(transaction, transfer)?;
     store::put(&mut transaction.open_table(TRANSFERS)?, NAME, id, transfer)
 }
 
-/// Reads a transfer.
 pub(crate) fn get(read: &ReadTransaction, id: TransferId) -> Result<Option<Transfer>, StoreError> {
     store::get(&read.open_table(TRANSFERS)?, NAME, id.0)
 }
 
-/// Reads a transfer while others are changed.
+/// Reads a transfer within a write transaction.
 pub(crate) fn get_in(
     transaction: &WriteTransaction,
     id: TransferId,
@@ -230,8 +230,8 @@ pub(crate) fn step_by(
     change(transaction, &old, transfer, now, step, cause)
 }
 
-/// Records that a partner has paid exactly a `part` of a payout, which is at most 1. The rest goes back to the
-/// customer. Returns `None` if that is known.
+/// Records that a partner has paid the fraction `part` of a payout. The customer is refunded the
+/// rest. Returns `None` if that is already recorded.
 pub(crate) fn pay_part(
     transaction: &WriteTransaction,
     id: TransferId,
@@ -278,17 +278,18 @@ fn change(
     if state_name(old) != state_name(&transfer.state) {
         webhooks::enqueue_transfer(transaction, &transfer, now)?;
     }
-    // The end of a remittance can mean that the customer gets the money back.
-    balance::follow_transfer(transaction, &transfer, now)?;
-    // The refund can have ended while its claim was under way.
+    // A failed remittance creates its refund here, in the same transaction.
+    balance::on_transfer_changed(transaction, &transfer, now)?;
+    // The refund may have expired or been archived while its claim was in flight.
     if matches!(transfer.state, TransferState::Open { .. }) {
         return Ok(pulls::close(transaction, transfer.id, now)?.or(Some(transfer)));
     }
     Ok(Some(transfer))
 }
 
-/// Gives a transfer the end that the owner or a late proof names, which no [`step`] reaches. The audit log shows `step`.
-pub(super) fn end(
+/// Sets a final state outside the state machine, after the owner's decision or a late preimage. The
+/// audit log shows `step`.
+pub(super) fn force_state(
     transaction: &WriteTransaction,
     id: TransferId,
     state: TransferState,
@@ -307,15 +308,15 @@ pub(crate) fn is_on_chain(to: &str) -> bool {
 
 /// Allows the wallet to pay `order`. Returns the transfer, or `None` if the transfer has changed
 /// meanwhile.
-pub(crate) fn order(
+pub(crate) fn start_sending(
     transaction: &WriteTransaction,
     id: TransferId,
     now: u64,
     order: &Order,
 ) -> Result<Option<Transfer>, StoreError> {
     let mut orders = transaction.open_table(ORDERS)?;
-    // A wallet pays a Lightning invoice once. So two receivers would count on the same payment, and
-    // a late report about the first attempt could be taken for one about the second.
+    // A payment hash is used once. Otherwise one payment would settle two transfers, or a late
+    // result of the first attempt would be applied to the second.
     if orders.get(order.id.to_byte_array())?.is_some() {
         return refuse(transaction, id, now, Problem::Used);
     }
@@ -329,7 +330,7 @@ pub(crate) fn order(
 }
 
 /// The transfers of an invoice's money: its refunds, and the one to the receiver of a remittance.
-pub(crate) fn of(
+pub(crate) fn of_invoice(
     transaction: &WriteTransaction,
     invoice: InvoiceId,
 ) -> Result<Vec<Transfer>, StoreError> {
@@ -350,11 +351,12 @@ fn select(
 }
 
 /// The part of an invoice's money that has left the shop, or can still leave.
-pub(crate) fn returned(
+pub(crate) fn committed_amount(
     transaction: &WriteTransaction,
     invoice: InvoiceId,
 ) -> Result<Msat, StoreError> {
-    let transfers = of(transaction, invoice)?.into_iter().filter(|it| it.state.is_promised());
+    let transfers =
+        of_invoice(transaction, invoice)?.into_iter().filter(|it| it.state.is_promised());
     Ok(transfers
         .map(|transfer| match transfer.kind() {
             TransferKind::Refund { share, .. } | TransferKind::Remittance { share, .. } => share,
@@ -365,7 +367,8 @@ pub(crate) fn returned(
         .sum())
 }
 
-/// What a key has ordered since a time in Unix seconds, with the highest fees.
+/// The total that the API key labelled `key` has ordered since a Unix time, including the maximum
+/// fees.
 pub(crate) fn ordered_since(
     transaction: &WriteTransaction,
     key: &str,
@@ -385,7 +388,7 @@ pub(crate) fn ordered_since(
     Ok(sum)
 }
 
-/// The transfers that the cashier must look at.
+/// The transfers that the cashier must process.
 pub(crate) fn active(read: &ReadTransaction) -> Result<Vec<Transfer>, StoreError> {
     let (active, transfers) = (read.open_table(ACTIVE)?, read.open_table(TRANSFERS)?);
     let mut found = Vec::new();
@@ -403,7 +406,7 @@ pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreE
     transaction.open_table(KEYS)?;
     transaction.open_table(OF_INVOICES)?;
     transaction.open_table(options::OPTIONS)?;
-    transaction.open_table(pulls::ENDS)?;
+    transaction.open_table(pulls::EXPIRIES)?;
     transaction.open_table(lists::UNFINISHED)?;
     transaction.open_table(lists::WITHDRAWALS)?;
     Ok(())
@@ -458,7 +461,7 @@ impl Ledger {
                 .is_none()
                 && let Some(transfer) = get_in(transaction, id)?
             {
-                uncertain::follow_proof(transaction, transfer, order, end)?;
+                uncertain::on_late_result(transaction, transfer, order, end)?;
             }
             Ok(Some(id))
         };

@@ -16,7 +16,7 @@ use warpline_money::{Msat, TransferState};
 
 pub(crate) use self::{
     evidence::Evidence,
-    outcome::{follow_mark, follow_proof},
+    outcome::{on_invoice_marked, on_late_result},
 };
 use super::Ledger;
 use crate::{
@@ -55,7 +55,8 @@ pub(crate) enum Subject {
         to: String,
         request: String,
     },
-    /// An action behind the paywall. `request` has its method and path. `transfer` is a header that the gate can still collect.
+    /// A paywall request with side effects. `request` is its method and path. `transfer` is the
+    /// header with a signed transfer that the gate can still submit.
     Sale {
         id: B256,
         request: String,
@@ -77,7 +78,7 @@ impl Uncertain {
         Self { subject, evidence, since, outcome: None }
     }
 
-    /// `None` unless a wallet has the transfer's order.
+    /// `None` unless the transfer is `Sending`.
     pub(crate) fn of(transfer: &Transfer, evidence: Evidence) -> Option<Self> {
         let TransferState::Sending { to, order, request, since } = transfer.state.clone() else {
             return None;
@@ -147,7 +148,8 @@ impl Ledger {
         all(&self.store.read()?.open_table(UNCERTAIN)?)
     }
 
-    /// The uncertainty of a transfer that a wallet has. A transfer in flight is its own record.
+    /// The uncertain payment of a `Sending` transfer: the stored record, or a derived one if the
+    /// transfer is older than [`STUCK_S`].
     pub(crate) fn uncertain_transfer(
         &self,
         transfer: &Transfer,

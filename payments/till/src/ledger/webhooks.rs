@@ -1,11 +1,11 @@
-//! Notifications for the shop's software.
+//! Webhooks, and their transactional outbox.
 //!
-//! A change of an invoice writes its notifications in the same transaction (the outbox). The
-//! [`Courier`] sends them until the server accepts them. The notifications of one invoice arrive in
-//! order, unless the server refuses one of them three times. An overtaken status is dropped. A server
-//! that is down delays only its own.
+//! A change of an invoice writes its notifications in the same transaction. The [`Dispatcher`]
+//! retries them until the server accepts them. The notifications of one invoice arrive in order,
+//! unless the server rejects one three times. A superseded status is dropped. An offline server
+//! delays only its own notifications.
 
-mod courier;
+mod dispatcher;
 
 use base64::Engine as _;
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
@@ -22,7 +22,7 @@ use crate::{
     store::{self, StoreError},
 };
 
-pub(crate) use courier::Courier;
+pub(crate) use dispatcher::Dispatcher;
 
 /// The name of the shop in the API. BTCPay Server can have several shops, and its clients name one in
 /// each request.
@@ -53,14 +53,13 @@ pub(crate) const TYPES: [&str; 10] = [
 const PAID_LATE: &str = "InvoicePaidAfterExpiration";
 const PAID_PARTLY: &str = "InvoiceExpiredPaidPartial";
 
-/// A server that wants to know about invoices.
+/// A webhook subscription.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Webhook {
-    /// The identifier.
     pub(crate) id: String,
     /// Where the notifications go.
     pub(crate) url: String,
-    /// The key that signs them.
+    /// The HMAC key that signs them.
     pub(crate) secret: String,
     /// Whether notifications are sent.
     pub(crate) is_enabled: bool,
@@ -70,12 +69,11 @@ pub(crate) struct Webhook {
     pub(crate) types: Option<Vec<String>>,
 }
 
-/// A notification and its way to the server.
+/// A notification with its delivery state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Delivery {
     /// The identifier: 32 hexadecimal digits, in the order of the events.
     pub(crate) id: String,
-    /// The webhook.
     pub(crate) webhook: String,
     /// The bytes that are sent.
     pub(crate) body: String,
@@ -318,6 +316,7 @@ pub(crate) fn failing(read: &ReadTransaction) -> Result<Vec<Webhook>, StoreError
 
 /// The delivery with an identifier.
 pub(crate) fn delivery(read: &ReadTransaction, id: &str) -> Result<Option<Delivery>, StoreError> {
+    // Delivery identifiers have the text format of invoice identifiers.
     let Ok(key) = id.parse::<InvoiceId>() else { return Ok(None) };
     store::get(&read.open_table(DELIVERIES)?, DELIVERIES_NAME, key.0)
 }

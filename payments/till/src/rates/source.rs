@@ -15,12 +15,12 @@ const MAX_UNIX_S: u64 = 100_000_000_000;
 
 /// Where a rate comes from.
 ///
-/// `{CODE}` and `{code}` in the address and the path stand for the currency, for example `EUR` and
+/// `{CODE}` and `{code}` in the URL and the path stand for the currency, for example `EUR` and
 /// `eur`. The path leads to the price in a JSON document. `*` stands for the first field, whatever
 /// its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct RateSource {
-    /// The address.
+    /// The URL.
     pub url: &'static str,
     /// The names of the fields, separated by dots.
     pub path: &'static str,
@@ -50,14 +50,15 @@ impl fmt::Debug for RateSource {
 pub struct RateFeed {
     /// The server.
     pub source: RateSource,
-    /// The path to the time of the price: Unix seconds, Unix milliseconds or RFC 3339. A price that is older than ten
-    /// minutes does not count. Without this path, each answer counts as new.
+    /// The path to the time of the price: Unix seconds, Unix milliseconds or RFC 3339. A price that
+    /// is older than ten minutes does not count. Without this path, each response counts as new.
     pub time_path: Option<&'static str>,
     /// Whether the price of this source is enough while no three sources agree.
     pub is_trusted: bool,
 }
 
-/// Sources that need no account. Columns: the name, the address, and the paths to the price and to its time.
+/// Sources that need no account. Columns: the name, the URL, and the paths to the price and to its
+/// time.
 const PUBLIC: [(&str, &str, &str, Option<&str>); 8] = [
     ("coinbase", "https://api.coinbase.com/v2/prices/BTC-{CODE}/spot", "data.amount", None),
     ("kraken", "https://api.kraken.com/0/public/Ticker?pair=XBT{CODE}", "result.*.c.0", None),
@@ -103,7 +104,7 @@ impl RateFeed {
     }
 
     /// The price of one bitcoin. This blocks until the server answers.
-    pub(super) fn ask(
+    pub(super) fn fetch_price(
         self,
         client: &Client,
         currency: Currency,

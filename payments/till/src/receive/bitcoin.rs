@@ -22,7 +22,7 @@ use redb::WriteTransaction;
 use warpline_money::Account;
 
 pub use self::payout::{Payout, PayoutError};
-use super::sight::Sight;
+use super::watcher_status::WatcherStatus;
 use crate::{
     BitcoinNodeError, SourceError, Sources,
     ledger::{Ledger, settings},
@@ -32,8 +32,8 @@ use crate::{
 
 /// On the main network, a source without a new block for this many seconds has lost its peers. A real
 /// gap of this length has a chance of one in 65 million.
-const MAX_GAP_S: u64 = 3 * 3_600;
-/// A source may lack this many blocks, because they need time to spread.
+const MAX_BLOCK_INTERVAL_S: u64 = 3 * 3_600;
+/// A source may lag by this many blocks, because blocks take time to propagate.
 const MAX_LAG: u32 = 2;
 
 /// Why a watcher does not see the network.
@@ -53,21 +53,26 @@ impl From<BitcoinNodeError> for WatchError {
     }
 }
 
-/// Notices a source whose chain does not grow.
+/// Detects a source whose tip has stopped advancing.
 #[derive(Clone, Copy, Debug, Default)]
-struct Growth {
+struct StallDetector {
     height: u32,
-    /// When the source first had this height, in steady seconds.
+    /// When the source first had this height, in monotonic seconds.
     since: u64,
 }
 
-impl Growth {
-    fn check(&mut self, watch: Watch<'_>, name: &str, height: u32) -> Result<(), WatchError> {
+impl StallDetector {
+    fn check(
+        &mut self,
+        watch: WatchContext<'_>,
+        name: &str,
+        height: u32,
+    ) -> Result<(), WatchError> {
         let now = watch.ledger.steady();
         if height != self.height || self.since == 0 {
             *self = Self { height, since: now };
         }
-        match watch.network == Network::Bitcoin && now - self.since > MAX_GAP_S {
+        match watch.network == Network::Bitcoin && now - self.since > MAX_BLOCK_INTERVAL_S {
             true => Err(WatchError::Stalled(name.to_owned())),
             false => Ok(()),
         }
@@ -76,14 +81,14 @@ impl Growth {
 
 /// What the watchers need from a shop.
 #[derive(Clone, Copy)]
-pub(crate) struct Watch<'a> {
+pub(crate) struct WatchContext<'a> {
     pub(crate) ledger: &'a Ledger,
-    pub(crate) sight: &'a Sight,
+    pub(crate) watcher_status: &'a WatcherStatus,
     pub(crate) network: Network,
     pub(crate) payout: Option<&'a Payout>,
 }
 
-impl Watch<'_> {
+impl WatchContext<'_> {
     /// Watches until the task is cancelled. Lightning payments arrive in the account `lightning`.
     pub(crate) async fn run(self, sources: Sources, lightning: Option<Account>) {
         match sources.0 {
@@ -92,18 +97,18 @@ impl Watch<'_> {
         }
     }
 
-    /// Records the result of a look for the shop's health.
-    fn note(self, looked: Result<(), &WatchError>) {
-        match looked {
-            Ok(()) => self.sight.saw(self.ledger.steady()),
+    /// Records the result of a poll for the shop's health.
+    fn record_poll(self, outcome: Result<(), &WatchError>) {
+        match outcome {
+            Ok(()) => self.watcher_status.record_success(self.ledger.steady()),
             Err(WatchError::Source(SourceError::OtherNetwork(other))) => {
-                self.sight.failed(other.to_string(), Some(other.clone()));
+                self.watcher_status.record_failure(other.to_string(), Some(other.clone()));
             }
-            Err(error) => self.sight.failed(error.to_string(), None),
+            Err(error) => self.watcher_status.record_failure(error.to_string(), None),
         }
     }
 
-    /// The number of the address that the next invoice gets.
+    /// The BIP 32 index of the next invoice's address.
     fn next_address_index(self) -> Result<u32, StoreError> {
         Ok(settings::read(&self.ledger.store.read()?, settings::NEXT_ADDRESS)?.unwrap_or_default())
     }
@@ -116,7 +121,7 @@ impl Watch<'_> {
             Ok(next <= index)
         });
         if skip.await? {
-            self.sight.warn(
+            self.watcher_status.warn(
                 "The wallet has payments to addresses that this database has not given out. The shop skips \
                  them. If this folder is an old copy, read docs/shop/backup.md. Two shops must not share one account."
                     .to_owned(),

@@ -1,7 +1,7 @@
 //! Payments with the coin of a Warpline chain.
 //!
-//! Each invoice has an account of its own. The shop compares its coins after each final block with what it has
-//! recorded. So it misses no payment, whatever the payer's wallet does, and needs no old blocks.
+//! Each invoice has its own account. After each final block, the shop compares the account's
+//! balance with the recorded one. So it also detects internal transfers, and needs no old blocks.
 //!
 //! ```text
 //!  invoice's account ── after its payment ──▶ the shop's first account
@@ -18,27 +18,28 @@ use warpline_coin::{
 };
 use warpline_money::{Msat, Payment, PaymentSource, PaymentState};
 
-use super::{lag::Lag, sight::Sight};
+use super::{lag::SyncCheck, watcher_status::WatcherStatus};
 use crate::{
     InvoiceId, Record,
-    ledger::{Ledger, Now, ends, journal, offers::Account, record},
+    ledger::{Ledger, Now, expiries, journal, offers::Account, record},
     store::{self, StoreError},
-    waiting::{Looks, blocking},
+    waiting::{Poller, blocking},
 };
 
-/// The time between two looks at the chain.
-const INTERVAL: Duration = Duration::from_millis(100);
-/// The number of looks after which the shop also looks at the accounts of closed invoices.
-const ALL_LOOKS: u32 = 300;
-/// How long the shop watches the account of an invoice after its end, in seconds.
+/// The interval between polls of the chain.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// One in this many polls is a full scan, which includes the accounts of expired invoices.
+const FULL_SCAN_POLLS: u32 = 300;
+/// How long the shop watches the account of an invoice after its expiry, in seconds.
 const WATCHED_S: u64 = 7 * 24 * 3_600;
-/// The shop moves coins by itself only if the fee is at most this part of them.
+/// The shop sweeps automatically only if the balance exceeds this multiple of the fee.
 const MAX_FEE_DIVISOR: u64 = 30;
-/// The turn that a look at the accounts needs. Invoices have turns with random numbers.
-const TURN: u128 = 0;
+/// The identifier of the lock that serialises polls. It cannot collide with the random identifiers
+/// of invoices in practice.
+const POLL_LOCK_ID: u128 = 0;
 
 const NAME: &str = "accounts";
-/// The accounts of invoices by the end of their invoice, in Unix seconds.
+/// The accounts of invoices by their expiry, in Unix seconds.
 pub(crate) const WATCHED: TableDefinition<'_, (u64, u128), &[u8]> = TableDefinition::new(NAME);
 
 /// Where the coins of a chain go.
@@ -46,7 +47,7 @@ pub(crate) const WATCHED: TableDefinition<'_, (u64, u128), &[u8]> = TableDefinit
 pub struct CoinPayout {
     /// The shop's accounts.
     pub addresses: Addresses,
-    /// The number of the chain.
+    /// The chain ID (EIP-155).
     pub chain_id: u64,
 }
 
@@ -65,9 +66,9 @@ struct Watched {
     /// The block up to which all payments are recorded.
     #[serde(default)]
     since: u64,
-    /// The transaction that moves them to the shop's first account, and the moved amount in wei.
+    /// The hash of the pending sweep to the shop's first account, and its value in wei.
     moved: Option<(B256, U256)>,
-    /// That transaction, which is stored before it leaves. Version 1 has only its hash.
+    /// The signed sweep, stored before its broadcast. Format version 1 has only the hash.
     #[serde(default)]
     sweep: Option<SignedTransaction>,
 }
@@ -94,13 +95,18 @@ pub(crate) fn watch_account(
     store::put(&mut transaction.open_table(WATCHED)?, NAME, key, &watched)
 }
 
-pub(crate) async fn watch(ledger: &Ledger, sight: &Sight, node: ChainNode, accounts: Accounts) {
-    let (mut watcher, mut lag) = (Watcher::new(ledger, node, accounts), Lag::default());
-    let mut looks = Looks::new("payments on the chain", INTERVAL);
+pub(crate) async fn watch(
+    ledger: &Ledger,
+    watcher_status: &WatcherStatus,
+    node: ChainNode,
+    accounts: Accounts,
+) {
+    let (mut watcher, mut lag) = (Watcher::new(ledger, node, accounts), SyncCheck::default());
+    let mut poller = Poller::new("payments on the chain", POLL_INTERVAL);
     loop {
-        let looked = watcher.look_and_see_ends(&mut lag).await;
-        sight.looked_for("payments on the chain", &looked);
-        sleep(looks.pause(&looked)).await;
+        let outcome = watcher.poll_and_allow_expiry(&mut lag).await;
+        watcher_status.record_poll("payments on the chain", &outcome);
+        sleep(poller.next_delay(&outcome)).await;
     }
 }
 
@@ -108,28 +114,28 @@ pub(crate) struct Watcher<'a> {
     ledger: &'a Ledger,
     node: ChainNode,
     accounts: Accounts,
-    /// The last block at which the watcher has looked at all open invoices.
+    /// The last block at which all open invoices were polled.
     last: Option<Block>,
-    looks: u32,
+    polls: u32,
 }
 
 impl<'a> Watcher<'a> {
     pub(crate) const fn new(ledger: &'a Ledger, node: ChainNode, accounts: Accounts) -> Self {
-        Self { ledger, node, accounts, last: None, looks: 0 }
+        Self { ledger, node, accounts, last: None, polls: 0 }
     }
 
-    /// Starts to move all coins that are worth the fee, also those of open invoices. Returns the transactions that
-    /// wait for a block.
+    /// Sweeps all balances that exceed the fee, including those of open invoices. Returns the
+    /// pending transactions.
     pub(crate) async fn collect(&mut self) -> Result<Vec<B256>, WatchError> {
-        self.look(true).await?;
+        self.poll(true).await?;
         Ok(self.read(0)?.values().filter_map(|it| Some(it.moved?.0)).collect())
     }
 
-    /// Whether the shop has recorded all payments and moves up to `block`, and no later ones.
+    /// Whether the recorded balances equal those at `block`, and no sweep is pending.
     pub(crate) async fn agrees_with(&self, block: Block) -> Result<bool, WatchError> {
         let (node, watched) = (self.node.clone(), self.read(0)?);
         let addresses: Vec<_> = watched.values().map(|it| it.account.address).collect();
-        let funds = ask(move || node.funds_of(&addresses, block.hash)).await?;
+        let funds = query_node(move || node.funds_of(&addresses, block.hash)).await?;
         Ok(watched
             .values()
             .zip(funds)
@@ -139,13 +145,13 @@ impl<'a> Watcher<'a> {
     /// The coins in the accounts of all invoices after `block`, in wei. The shop watches a forgotten account with
     /// coins again, but these coins do not count as a payment.
     pub(crate) async fn rediscover(&self, block: Block) -> Result<U256, WatchError> {
-        let _turn = self.ledger.waiting.turn(TURN).await;
+        let _guard = self.ledger.waiting.lock_id(POLL_LOCK_ID).await;
         let account = |it: &Record| Some(((it.invoice.terms.last_second(), it.id.0), it.account?));
         let mut accounts = Vec::new();
         record::each_since(&self.ledger.store.read()?, 0, |it| accounts.extend(account(&it)))?;
         let addresses: Vec<_> = accounts.iter().map(|(_, it)| it.address).collect();
         let (node, known) = (self.node.clone(), self.read(0)?);
-        let funds = ask(move || node.funds_of(&addresses, block.hash)).await?;
+        let funds = query_node(move || node.funds_of(&addresses, block.hash)).await?;
         for (&(key, account), &recorded) in accounts.iter().zip(&funds) {
             if !recorded.is_zero() && !known.contains_key(&key) {
                 let since = block.number.to();
@@ -156,40 +162,41 @@ impl<'a> Watcher<'a> {
         Ok(funds.into_iter().sum())
     }
 
-    async fn look_and_see_ends(
+    async fn poll_and_allow_expiry(
         &mut self,
-        lag: &mut Lag,
+        lag: &mut SyncCheck,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        let seen_until = lag.check::<WatchError>(self.ledger, &self.node, ends::COINS).await?;
-        self.look(false).await?;
-        Ok(self.ledger.see_ends(ends::COINS, seen_until?).await?)
+        let synced_until =
+            lag.check::<WatchError>(self.ledger, &self.node, expiries::COINS).await?;
+        self.poll(false).await?;
+        Ok(self.ledger.mark_polled_until(expiries::COINS, synced_until?).await?)
     }
 
-    async fn look(&mut self, takes_all: bool) -> Result<(), WatchError> {
-        let _turn = self.ledger.waiting.turn(TURN).await;
-        let is_complete = takes_all || self.looks.is_multiple_of(ALL_LOOKS);
+    async fn poll(&mut self, sweeps_all: bool) -> Result<(), WatchError> {
+        let _guard = self.ledger.waiting.lock_id(POLL_LOCK_ID).await;
+        let is_full_scan = sweeps_all || self.polls.is_multiple_of(FULL_SCAN_POLLS);
         let now = self.ledger.now().time;
-        let first = if is_complete {
+        let first = if is_full_scan {
             0
         } else {
-            self.ledger.unseen_by(ends::COINS, now)?.first().map_or(now, |it| it.0)
+            self.ledger.awaiting_poll_by(expiries::COINS, now)?.first().map_or(now, |it| it.0)
         };
         let watched = self.read(first)?;
         if watched.is_empty() {
-            self.looks += 1;
+            self.polls += 1;
             return Ok(());
         }
         let node = self.node.clone();
-        let block = ask(move || node.newest()).await?;
-        if self.last == Some(block) && !is_complete {
-            self.looks += 1;
+        let block = query_node(move || node.newest()).await?;
+        if self.last == Some(block) && !is_full_scan {
+            self.polls += 1;
             return Ok(());
         }
         let node = self.node.clone();
         let addresses: Vec<_> = watched.values().map(|it| it.account.address).collect();
-        let own = is_complete.then(|| self.accounts.key(0).address);
-        let (funds, fee) = ask(move || {
-            // Only a complete look moves coins.
+        let own = is_full_scan.then(|| self.accounts.key(0).address);
+        let (funds, fee) = query_node(move || {
+            // Only a full scan sweeps.
             let fee = match own {
                 Some(own) => node.gas_price()? * U256::from(node.payment_gas(own)?),
                 None => U256::ZERO,
@@ -197,31 +204,34 @@ impl<'a> Watcher<'a> {
             Ok((node.funds_of(&addresses, block.hash)?, fee))
         })
         .await?;
-        // The last look has seen all open invoices, and perhaps not the others.
-        let last = self.last.filter(|_| !is_complete).map_or(0, |it| it.number.to());
+        // The previous poll covered only open invoices for certain, so a full scan cannot start at
+        // its block.
+        let last = self.last.filter(|_| !is_full_scan).map_or(0, |it| it.number.to());
         for ((key, mut watched), funds) in watched.into_iter().zip(funds) {
-            // A node that lags behind still shows coins that have moved. They are no new payment.
+            // A lagging node still shows the balance before a sweep, which would count as a new
+            // payment.
             if block.number.to::<u64>() < watched.since {
                 continue;
             }
-            watched = self.settle_move(key, watched, block, is_complete).await?;
+            watched = self.settle_sweep(key, watched, block, is_full_scan).await?;
             while funds > watched.recorded {
                 let (node, account) = (self.node.clone(), watched.account.address);
-                // The block that has moved the coins can also contain a payment.
+                // The block with the sweep can also contain a payment.
                 let (above, since) = (watched.recorded, watched.since.saturating_sub(1).max(last));
                 let newest = block.number.to();
-                let first = ask(move || first_above(&node, account, above, since, newest)).await?;
+                let first =
+                    query_node(move || first_above(&node, account, above, since, newest)).await?;
                 watched = self.record(key, watched, first).await?;
             }
-            if is_complete
+            if is_full_scan
                 && watched.moved.is_none()
-                && (takes_all || key.0 < self.ledger.now().time)
+                && (sweeps_all || key.0 < self.ledger.now().time)
             {
-                let least = fee * U256::from(if takes_all { 1 } else { MAX_FEE_DIVISOR });
-                self.close(key, watched, (block, funds), least).await?;
+                let min_wei = fee * U256::from(if sweeps_all { 1 } else { MAX_FEE_DIVISOR });
+                self.sweep_or_forget(key, watched, (block, funds), min_wei).await?;
             }
         }
-        (self.last, self.looks) = (Some(block), self.looks + 1);
+        (self.last, self.polls) = (Some(block), self.polls + 1);
         Ok(())
     }
 
@@ -265,36 +275,39 @@ impl<'a> Watcher<'a> {
             store::put(&mut transaction.open_table(WATCHED)?, NAME, key, &new)?;
             Ok(vec![id])
         };
-        self.ledger.follow_coins(change).await?;
+        self.ledger.write_and_notify(change).await?;
         Ok(watched)
     }
 
-    /// Moves the coins of an invoice if they exceed `least` wei, and forgets its account after a week.
-    async fn close(
+    /// Sweeps an invoice's account if its balance exceeds `min_wei`. Otherwise stops watching it a
+    /// week after the expiry.
+    async fn sweep_or_forget(
         &self,
         key: Key,
         old: Watched,
         (block, funds): (Block, U256),
-        least: U256,
+        min_wei: U256,
     ) -> Result<(), WatchError> {
         // There are fewer coins than before if the owner has moved some with another wallet.
         let mut watched = Watched { recorded: funds, ..old.clone() };
-        if funds > least {
+        if funds > min_wei {
             let (node, from) = (self.node.clone(), self.accounts.key(old.account.index));
             let (to, chain_id) = (self.accounts.key(0).address, old.account.chain_id);
-            let signed = ask(move || node.sign_sweep(&from, to, chain_id, &block)).await?;
+            let signed = query_node(move || node.sign_sweep(&from, to, chain_id, &block)).await?;
             watched.moved = signed.as_ref().map(|(sweep, moved)| (sweep.hash, *moved));
             watched.sweep = signed.map(|(sweep, _)| sweep);
         } else if key.0.saturating_add(WATCHED_S) < self.ledger.now().time {
             return self.write(key, None).await;
         }
+        // Store the sweep before the broadcast. Otherwise a crash would leave `recorded` above the
+        // balance, which hides the next payment.
         if watched != old {
             self.write(key, Some(watched.clone())).await?;
         }
         if let Some(sweep) = watched.sweep {
             let node = self.node.clone();
             match blocking(move || node.submit(&sweep)).await {
-                // One account must not hide the payments to all others.
+                // One rejected sweep must not stop the poll of the other accounts.
                 Err(error @ ChainNodeError::Refused { .. }) => {
                     tracing::warn!(%error, account = %old.account.address, "coins stay in an invoice's account");
                 }
@@ -304,9 +317,9 @@ impl<'a> Watcher<'a> {
         Ok(())
     }
 
-    /// Looks whether coins have left an account up to `block`, and books the fee. If `is_late`, the shop gives up
-    /// a transaction that the node does not have.
-    async fn settle_move(
+    /// Checks whether the pending sweep is included up to `block`, and books its fee. If `is_late`,
+    /// it abandons a sweep that was replaced or rejected.
+    async fn settle_sweep(
         &self,
         key: Key,
         mut watched: Watched,
@@ -316,7 +329,7 @@ impl<'a> Watcher<'a> {
         let Some((hash, moved)) = watched.moved else { return Ok(watched) };
         let (node, sweep, from) =
             (self.node.clone(), watched.sweep.clone(), watched.account.address);
-        let fate = ask(move || match sweep {
+        let fate = query_node(move || match sweep {
             Some(sweep) => node.fate(from, &sweep, &block),
             None => Ok(node.receipt(hash)?.map_or(Fate::Refused(String::new()), Fate::Included)),
         });
@@ -357,8 +370,8 @@ impl<'a> Watcher<'a> {
     }
 }
 
-/// Finds the first block after `last` with which an account has more than `above` wei, and what it has then.
-/// It has that at the block `newest`, and no coins leave it in between.
+/// Bisects for the first block after `last` at which the balance exceeds `above` wei, and returns
+/// that balance too. The balance must exceed it at `newest`, and must not fall in between.
 fn first_above(
     node: &ChainNode,
     account: Address,
@@ -366,18 +379,18 @@ fn first_above(
     last: u64,
     newest: u64,
 ) -> Result<(Block, U256), ChainNodeError> {
-    let look = |number| {
+    let balance_at = |number| {
         let block = node.block(number)?.ok_or(ChainNodeError::Format("eth_getBlockByNumber"))?;
         Ok::<_, ChainNodeError>((block, node.funds_at(account, block.hash)?))
     };
     let (mut low, mut high) = (last, newest);
-    let mut found = look(newest)?;
+    let mut found = balance_at(newest)?;
     while low + 1 < high {
         let middle = low + (high - low) / 2;
-        match look(middle) {
+        match balance_at(middle) {
             Ok(it) if it.1 > above => (found, high) = (it, middle),
             Ok(_) => low = middle,
-            // Some nodes know no old states.
+            // A pruned node lacks old states.
             Err(ChainNodeError::Refused { .. }) => low = middle,
             Err(error) => return Err(error),
         }
@@ -385,9 +398,9 @@ fn first_above(
     Ok(found)
 }
 
-/// Runs a question to the node on a thread that can wait.
-async fn ask<T: Send + 'static>(
-    question: impl FnOnce() -> Result<T, ChainNodeError> + Send + 'static,
+/// Runs an RPC call on a blocking thread.
+async fn query_node<T: Send + 'static>(
+    query: impl FnOnce() -> Result<T, ChainNodeError> + Send + 'static,
 ) -> Result<T, WatchError> {
-    Ok(blocking(question).await?)
+    Ok(blocking(query).await?)
 }

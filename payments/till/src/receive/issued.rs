@@ -1,4 +1,4 @@
-//! Payments with issued money: tokens of a contract like `IssuedMoney.sol`.
+//! Payments with stablecoins ("issued money"): tokens of a contract like `IssuedMoney.sol`.
 //!
 //! The money goes to the merchant's own account. Each invoice has a sub-address of that account, which follows from
 //! the identifier of the invoice. So the shop needs no key and no transaction.
@@ -8,8 +8,8 @@
 
 mod books;
 mod follow;
-mod looks;
-mod questions;
+mod polls;
+mod queries;
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,8 +23,8 @@ use warpline_money::{Currency, IssuedAmount, Msat, Price, Unit, internal::FinePr
 
 pub(crate) use self::{
     books::IssuedEntry,
-    follow::{announce, follow},
-    looks::LastLooks,
+    follow::{follow, register_watcher},
+    polls::LastPolls,
 };
 use crate::{
     InvoiceId, IssuedOffer, Rates, Record,
@@ -38,14 +38,14 @@ use crate::{
 };
 
 /// How long a new invoice in another currency waits for a rate.
-const PATIENCE: Duration = Duration::from_secs(1);
+const RATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The tag of the sub-address for a paywall's sales, which have no invoice.
-const SALES: [u8; 6] = [0; 6];
+const PAYWALL_TAG: [u8; 6] = [0; 6];
 
 pub(crate) type ViewKeys = Vec<(IssuedMoney, Arc<ViewKey>)>;
 
-/// What a request costs in issued money. Amounts are in the token's smallest unit.
+/// What a request costs in stablecoins. Amounts are in the token's smallest unit.
 #[derive(Clone, Debug)]
 #[doc(hidden)]
 pub struct IssuedCost {
@@ -64,20 +64,20 @@ type Key = ([u8; 20], [u8; 20]);
 const ACCOUNTS_NAME: &str = "issued money";
 const ACCOUNTS: TableDefinition<'_, Key, &[u8]> = TableDefinition::new(ACCOUNTS_NAME);
 const MOVEMENTS_NAME: &str = "movements of issued money";
-/// The account, the number of the block, and the number of the event in the block.
-type Place = (Key, u64, u64);
-const MOVEMENTS: TableDefinition<'_, Place, &[u8]> = TableDefinition::new(MOVEMENTS_NAME);
-/// The account, the payer, and the amount without zeros at its end.
+/// The account, the block number and the log index.
+type MovementKey = (Key, u64, u64);
+const MOVEMENTS: TableDefinition<'_, MovementKey, &[u8]> = TableDefinition::new(MOVEMENTS_NAME);
+/// The account, the payer and the normalised amount.
 type Refund = (Key, [u8; 20], [u8; 16]);
-/// The invoices whose refunds the merchant has asked for last.
+/// Maps an expected refund to the invoice for which the merchant last requested it.
 const REFUNDS: TableDefinition<'_, Refund, u128> = TableDefinition::new("refunds of issued money");
 
-/// Issued money that a shop takes.
+/// A stablecoin that a shop accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IssuedMoney {
     /// The address of the contract.
     pub token: Address,
-    /// The number of its chain.
+    /// The chain ID (EIP-155).
     pub chain_id: u64,
     /// The currency of which a token has the value 1.
     pub currency: Currency,
@@ -100,7 +100,7 @@ impl IssuedMoney {
 struct Account {
     name: String,
     decimals: u8,
-    /// The number of the account on the issuer's list.
+    /// The account's number in the issuer's allowlist.
     number: u32,
     /// The last block whose movements are recorded, with its hash.
     read: (u64, B256),
@@ -109,7 +109,7 @@ struct Account {
     balance: Decimal,
 }
 
-/// Money that has moved on the merchant's account.
+/// A token transfer to or from the merchant's account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Movement {
     /// The time of its block in Unix seconds.
@@ -119,14 +119,15 @@ pub(crate) struct Movement {
     pub(crate) amount: Decimal,
     /// The payer or the receiver.
     pub(crate) other: Address,
-    /// The hash of the transaction. It is zero for the balance at the first look.
+    /// The hash of the transaction. It is zero for the balance at the first poll.
     pub(crate) transaction: B256,
     /// The invoice that was paid, or whose refund the merchant has asked for.
     pub(crate) invoice: Option<InvoiceId>,
     /// Whether it has paid for requests to the paywall.
     #[serde(default)]
     is_sale: bool,
-    /// Whether the merchant has paid a list or an invoice in a pool. That is never a refund.
+    /// Whether the merchant has paid a batch or an invoice in a confidential pool. Such a transfer
+    /// is never a refund.
     #[serde(default)]
     is_expense: bool,
     /// The hash of the block.
@@ -134,8 +135,8 @@ pub(crate) struct Movement {
 }
 
 impl Movement {
-    /// Whether this is the balance at the first look.
-    pub(crate) fn is_first(&self) -> bool {
+    /// Whether this is the balance at the first poll.
+    pub(crate) fn is_opening_balance(&self) -> bool {
         self.transaction.is_zero()
     }
 }
@@ -150,7 +151,8 @@ pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreE
 
 /// The tag of an invoice in its sub-addresses: the first 6 bytes of its identifier.
 fn tag(invoice: InvoiceId) -> [u8; 6] {
-    let [tag @ .., _, _, _, _, _, _, _, _, _, _] = invoice.0.to_be_bytes();
+    let mut tag = [0; 6];
+    tag.copy_from_slice(&invoice.0.to_be_bytes()[..6]);
     tag
 }
 
@@ -174,19 +176,20 @@ fn get(
     store::get(accounts, ACCOUNTS_NAME, money.key())
 }
 
-/// The amount of an invoice that only issued money can pay. The smallest unit of the currency counts as a satoshi.
-pub(crate) fn measure(price: Price) -> Option<Msat> {
+/// The amount of an invoice that only a stablecoin can pay. The smallest unit of the currency
+/// counts as a satoshi.
+pub(crate) fn nominal_amount(price: Price) -> Option<Msat> {
     let units = price.amount().mantissa().checked_mul(1_000)?;
     u64::try_from(units).ok().map(Msat::new)
 }
 
-/// What payments with issued money need from a shop.
+/// What payments with stablecoins need from a shop.
 pub(crate) struct Issued<'a> {
     pub(crate) ledger: &'a Ledger,
     pub(crate) rates: &'a Rates,
     /// The money that the shop takes.
-    pub(crate) taken: &'a [IssuedMoney],
-    pub(crate) looks: &'a LastLooks,
+    pub(crate) accepted: &'a [IssuedMoney],
+    pub(crate) polls: &'a LastPolls,
     pub(crate) view_keys: &'a ViewKeys,
 }
 
@@ -208,8 +211,10 @@ impl Issued<'_> {
         tolerance_percent: u64,
     ) -> Result<Vec<IssuedCost>, StoreError> {
         let mut costs = Vec::new();
-        for money in
-            self.taken.iter().filter(|it| self.looks.is_good(it) && self.view_key(it).is_none())
+        for money in self
+            .accepted
+            .iter()
+            .filter(|it| self.polls.is_healthy(it) && self.view_key(it).is_none())
         {
             let account = get(&self.ledger.store.read()?.open_table(ACCOUNTS)?, money)?;
             let Some(Account { name, decimals, number, .. }) = account else { continue };
@@ -218,7 +223,7 @@ impl Issued<'_> {
                 if price.unit == Unit::Currency(money.currency) { 0 } else { tolerance_percent };
             let price: u128 = units(amount, decimals).saturating_to();
             let (least, receiver) =
-                (price - price / 100 * u128::from(tolerance), sub_address(number, SALES));
+                (price - price / 100 * u128::from(tolerance), sub_address(number, PAYWALL_TAG));
             costs.push(IssuedCost {
                 chain_id: money.chain_id,
                 token: money.token,
@@ -232,10 +237,13 @@ impl Issued<'_> {
     }
 
     /// The name and the decimals of each token in the currency of `price` whose unit is too large for it.
-    pub(crate) fn too_coarse(&self, price: FinePrice) -> Result<Vec<(String, u8)>, StoreError> {
+    pub(crate) fn tokens_with_too_few_decimals(
+        &self,
+        price: FinePrice,
+    ) -> Result<Vec<(String, u8)>, StoreError> {
         let accounts = self.ledger.store.read()?.open_table(ACCOUNTS)?;
         let mut found = Vec::new();
-        for money in self.taken.iter().filter(|it| price.unit == Unit::Currency(it.currency)) {
+        for money in self.accepted.iter().filter(|it| price.unit == Unit::Currency(it.currency)) {
             found.extend(
                 get(&accounts, money)?
                     .filter(|it| price.amount.normalize().scale() > it.decimals.into())
@@ -245,13 +253,14 @@ impl Issued<'_> {
         Ok(found)
     }
 
-    /// The ways to pay a new invoice with issued money.
+    /// The stablecoin offers for a new invoice.
     pub(crate) async fn offers(&self, record: &Record) -> Result<Vec<IssuedOffer>, StoreError> {
         let mut offers = Vec::new();
         // The shop sends bitcoin to the receiver of a remittance, so the customer pays with bitcoin.
-        let issued = self.taken.iter().filter(|_| record.remittance.is_none());
-        // On another chain, the address could belong to another merchant.
-        let issued = issued.filter(|money| self.looks.is_good(money));
+        let issued = self.accepted.iter().filter(|_| record.remittance.is_none());
+        // Offer only tokens whose last poll has succeeded. If the node had another chain, the
+        // sub-address could belong to another merchant.
+        let issued = issued.filter(|money| self.polls.is_healthy(money));
         for money in issued {
             let account = get(&self.ledger.store.read()?.open_table(ACCOUNTS)?, money)?;
             // The shop has not reached the chain yet, or the issuer has not allowed the account.
@@ -291,7 +300,7 @@ impl Issued<'_> {
         Ok(offers)
     }
 
-    /// An unrounded price in issued money; `None` if there is no rate.
+    /// An unrounded price in stablecoins; `None` if there is no rate.
     async fn price(
         &self,
         price: FinePrice,
@@ -305,7 +314,7 @@ impl Issued<'_> {
         // A separate task, so that the next invoice finds the rate if this one does not wait for it.
         let (rates, now) = (self.rates.clone(), self.ledger.now().time);
         let rate = tokio::spawn(async move { rates.get(currency, now).await });
-        let rate = timeout(PATIENCE, rate).await.ok()?.ok()?.ok()?.rate;
+        let rate = timeout(RATE_TIMEOUT, rate).await.ok()?.ok()?.ok()?.rate;
         bitcoin.in_bitcoin().checked_mul(rate.per_bitcoin)
     }
 }

@@ -5,19 +5,19 @@ use warpline_coin::{ChainNode, ChainNodeError};
 
 use crate::{ledger::Ledger, store::StoreError, waiting::blocking};
 
-/// An answer holds for this many seconds, unless an invoice ends.
+/// The result of `eth_syncing` is cached this long, unless an invoice is due to expire.
 const VALID_S: u64 = 10;
 
-/// When the node last had all blocks, in steady seconds.
+/// When the node was last in sync, in monotonic seconds.
 #[derive(Default)]
-pub(super) struct Lag(Option<u64>);
+pub(super) struct SyncCheck(Option<u64>);
 
 #[derive(Debug, thiserror::Error)]
 #[error("the chain's node lacks blocks. Look at its log, and at the node that it follows")]
 pub(crate) struct Behind;
 
-impl Lag {
-    /// Returns the Unix time up to which `watcher` sees all payments in its next look.
+impl SyncCheck {
+    /// Returns the Unix time up to which `watcher` sees all payments in its next poll.
     pub(super) async fn check<E: From<StoreError> + From<ChainNodeError>>(
         &mut self,
         ledger: &Ledger,
@@ -26,7 +26,7 @@ impl Lag {
     ) -> Result<Result<u64, Behind>, E> {
         let (time, steady, node) = (ledger.now().time, ledger.steady(), node.clone());
         if self.0.is_none_or(|it| steady >= it + VALID_S)
-            || !ledger.unseen_by(watcher, time)?.is_empty()
+            || !ledger.awaiting_poll_by(watcher, time)?.is_empty()
         {
             self.0 = match blocking(move || node.ask::<Value>("eth_syncing", json!([]))).await {
                 Ok(progress) if progress.is_object() => None,

@@ -28,7 +28,8 @@ pub trait Lightning: Send + Sync + 'static {
     /// node cannot receive yet.
     fn offer(&self) -> Option<String>;
 
-    /// The amounts for which a stranger gets an invoice now. The range is empty if there are none.
+    /// The amounts for which an anonymous client gets an invoice now. The range is empty if there
+    /// are none.
     fn receivable(&self) -> RangeInclusive<Msat> {
         Msat::new(1)..=Msat::MAX_MONEY
     }
@@ -55,14 +56,15 @@ pub trait Lightning: Send + Sync + 'static {
         false
     }
 
-    /// When one of its Lightning invoices ends, in Unix seconds. That can be earlier than the shop has
-    /// wished, and the shop then asks for another one. `None` if the node always follows the wish.
+    /// When one of its Lightning invoices expires, in Unix seconds. If that is earlier than
+    /// requested, the shop requests another one. `None` if the node always uses the requested
+    /// expiry.
     fn expires_at(&self, _request: &LightningRequest) -> Option<u64> {
         None
     }
 }
 
-/// The wishes for a Lightning invoice.
+/// The parameters of a new Lightning invoice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LightningWish {
     /// The amount to pay.
@@ -71,7 +73,8 @@ pub struct LightningWish {
     pub description: Description,
     /// How long the payer can pay, in seconds.
     pub valid_for_s: u32,
-    /// Whether a stranger has asked for it. Such invoices must not use up what the merchant needs.
+    /// Whether an anonymous client has requested it. Such invoices must not exhaust the node's
+    /// capacity for the merchant's own sales.
     pub is_public: bool,
 }
 
@@ -92,10 +95,10 @@ pub struct LightningError(pub String);
 /// A payment that a Lightning node has received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LightningPayment {
-    /// What identifies the payment.
+    /// The payment hash.
     pub payment_hash: sha256::Hash,
     /// What the payer has paid.
     pub amount: Msat,
-    /// The part of the amount that a provider kept for opening a channel.
+    /// The part of the amount that an LSP kept for opening a channel.
     pub fee: Msat,
 }

@@ -29,7 +29,7 @@ impl Shop {
         settings::read(&self.store().read()?, BACKUP)
     }
 
-    /// The most addresses in a row that the newest invoices have got, and nobody has paid to.
+    /// The longest run of unpaid addresses among the newest invoices.
     pub(crate) fn longest_gap(&self) -> Result<u32, StoreError> {
         let (mut gap, mut longest) = (0, 0);
         for record in self.search(&Filter::default(), 0, GAP_INVOICES)? {

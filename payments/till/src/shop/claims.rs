@@ -1,4 +1,4 @@
-//! Refunds and payments: wallets report their ends, and a customer says where a refund should go.
+//! Records the results of outgoing payments, and customers' claims of refunds.
 
 use bitcoin::{Address, address::NetworkUnchecked, hashes::sha256};
 use redb::WriteTransaction;
@@ -11,15 +11,15 @@ use crate::{
     TransferKind,
     destination::{self, Destination, Payable, UNREADABLE},
     ledger::{
-        Pull, TransferOptions,
+        PullTerms, TransferOptions,
         transfers::{self, pulls},
     },
     options::Method,
     store::StoreError,
 };
 
-/// The most destinations that a receiver can name for a refund. Each of them adds to the audit log, which
-/// keeps everything.
+/// The maximum number of destinations that a receiver can name for a refund. Each of them adds to
+/// the audit log, which keeps everything.
 const MAX_ATTEMPTS: u32 = 50;
 const DAY_S: u64 = 24 * 3_600;
 
@@ -41,7 +41,7 @@ impl Shop {
     }
 
     /// The terms of a refund. Other transfers have the default.
-    pub(crate) fn pull(&self, id: TransferId) -> Result<Pull, StoreError> {
+    pub(crate) fn pull(&self, id: TransferId) -> Result<PullTerms, StoreError> {
         Ok(TransferOptions::read(&self.store().read()?, id)?.pull)
     }
 
@@ -82,16 +82,15 @@ impl Shop {
             .sum())
     }
 
-    /// Records the end of a payment. When this returns, it is on the disk. Reporting it again changes
-    /// nothing.
+    /// Records the result of an outgoing payment durably. It is idempotent.
     ///
     /// # Errors
-    /// Fails if the database fails. Report the end again then.
+    /// Fails if the database fails. The caller must then report the result again.
     pub async fn finish(&self, order: sha256::Hash, outcome: Outcome) -> Result<(), StoreError> {
         self.ledger().finish(order, outcome, None).await
     }
 
-    /// Does [`finish`](Self::finish) for a failure with a code.
+    /// Does [`finish`](Self::finish) for a failure that pages can translate.
     #[doc(hidden)]
     pub async fn fail(&self, order: sha256::Hash, problem: Problem) -> Result<(), StoreError> {
         self.ledger().finish(order, Outcome::failed(&problem), Some(problem)).await
@@ -161,9 +160,9 @@ impl Shop {
 }
 
 /// Refuses a receiver that could not be paid after the approval, while the customer is still on the page.
-fn check(to: String, refund: &Transfer, pull: &Pull, now: u64) -> Result<String, Problem> {
-    let least = now.saturating_add(u64::from(pull.min_valid_days) * DAY_S);
-    if pull.min_valid_days > 0 && destination::expires_at(&to).is_some_and(|end| end < least) {
+fn check(to: String, refund: &Transfer, pull: &PullTerms, now: u64) -> Result<String, Problem> {
+    let min_expiry = now.saturating_add(u64::from(pull.min_valid_days) * DAY_S);
+    if pull.min_valid_days > 0 && destination::expires_at(&to).is_some_and(|end| end < min_expiry) {
         return Err(Problem::ExpiresSoon);
     }
     if let Some(asked) =
@@ -178,8 +177,8 @@ fn check(to: String, refund: &Transfer, pull: &Pull, now: u64) -> Result<String,
     Ok(to)
 }
 
-/// The receiver in a customer's `text`, or why the refund cannot go there.
-/// The customer has seen the amount of the refund, so that of a link does not count.
+/// Parses and validates the customer's destination. It ignores the amount of a BIP 21 URI, because
+/// the refund's amount is fixed.
 fn choose(
     text: &str,
     has_lightning: bool,
@@ -194,10 +193,10 @@ fn choose(
     if options.allows(destination.method()) {
         return Ok(destination.to);
     }
-    let ways = options.methods.iter().map(|method| match method {
+    let payees = options.methods.iter().map(|method| match method {
         Method::Bitcoin => Payee::Address,
         Method::Lightning => Payee::Wallet,
         Method::Coins | Method::Issued(_) | Method::Confidential(_) => Payee::Account,
     });
-    Err(Problem::RefundGoesOnly(ways.collect()))
+    Err(Problem::RefundGoesOnly(payees.collect()))
 }

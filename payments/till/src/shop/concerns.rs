@@ -1,4 +1,5 @@
-//! All that needs the owner. The overview, the API, the metrics and the mails read this list, and the health its first part.
+//! Concerns: the alerts that need the owner's attention. The dashboard, the API, the metrics and
+//! the e-mails all read this list.
 
 use std::collections::BTreeSet;
 
@@ -6,14 +7,14 @@ use warpline_money::{Status, TransferState};
 
 use super::{Shop, attention::USUAL_GAP_LIMIT, search::Filter};
 use crate::{
-    ledger::{TransferOptions, ends, record, webhooks},
+    ledger::{TransferOptions, expiries, record, webhooks},
     store::StoreError,
 };
 
 const DAY_S: u64 = 24 * 3_600;
 /// A backup counts as old after this many days.
 const OLD_BACKUP_DAYS: u64 = 7;
-/// The list counts only this many of the newest invoices with open money.
+/// The list counts only this many of the newest invoices with unassigned money.
 const MAX_UNDECIDED: usize = 500;
 
 /// The kinds of concerns, as the API and the metrics name them.
@@ -27,7 +28,7 @@ const UPKEEP: &str = "upkeep";
 #[derive(Clone, Debug)]
 pub(crate) struct Concern {
     pub(crate) kind: &'static str,
-    /// What stays the same while the concern lasts.
+    /// The deduplication key, which is stable while the concern lasts.
     pub(crate) id: String,
     pub(crate) text: String,
     /// The identifiers of its invoices or payouts.
@@ -37,7 +38,8 @@ pub(crate) struct Concern {
 }
 
 impl Concern {
-    /// A changed figure or cause makes no new concern.
+    /// The identifier omits digits and the cause after `: `, so that a changed detail raises no new
+    /// alert.
     fn new(kind: &'static str, text: &str) -> Self {
         let id = text
             .split(": ")
@@ -53,7 +55,9 @@ impl Concern {
         }
     }
 
-    /// `None` without subjects. `page` shows one of them, or all with the `query`.
+    /// A concern about invoices or payouts; `None` without `subjects`. The text is their count,
+    /// `one` or `many`, and `rest`. The link leads to the only subject on `page`, or to the list
+    /// with `query`.
     fn about(
         subjects: impl IntoIterator<Item = impl ToString>,
         [one, many, rest]: [&str; 3],
@@ -73,7 +77,7 @@ impl Concern {
         })
     }
 
-    fn at(self, path: impl Into<String>, name: &'static str) -> Self {
+    fn with_link(self, path: impl Into<String>, name: &'static str) -> Self {
         Self { link: Some((path.into(), name)), ..self }
     }
 
@@ -82,8 +86,8 @@ impl Concern {
         self.kind == OUTAGE
     }
 
-    /// Whether an outside service can end it within seconds.
-    pub(super) fn can_pass(&self) -> bool {
+    /// Whether it depends on an external service, and so can clear within seconds.
+    pub(super) fn can_be_transient(&self) -> bool {
         [OUTAGE, WARNING].contains(&self.kind)
     }
 }
@@ -91,22 +95,22 @@ impl Concern {
 impl Shop {
     /// The most urgent concern comes first.
     pub(crate) fn concerns(&self) -> Result<Vec<Concern>, StoreError> {
-        let health = self.services();
+        let health = self.service_health();
         let mut all = Vec::from_iter(health.problems.iter().map(|it| Concern::new(OUTAGE, it)));
         all.extend(health.warnings.iter().map(|it| Concern::new(WARNING, it)));
-        all.extend(self.of_invoices()?.into_iter().chain(self.of_payouts()?).flatten());
-        all.extend(self.of_uncertain()?);
-        all.extend(self.of_webhooks()?);
-        all.extend(self.of_upkeep()?.into_iter().flatten());
+        all.extend(self.invoice_concerns()?.into_iter().chain(self.payout_concerns()?).flatten());
+        all.extend(self.uncertain_concern()?);
+        all.extend(self.webhook_concerns()?);
+        all.extend(self.upkeep_concerns()?.into_iter().flatten());
         Ok(all)
     }
 
-    fn of_invoices(&self) -> Result<[Option<Concern>; 2], StoreError> {
+    fn invoice_concerns(&self) -> Result<[Option<Concern>; 2], StoreError> {
         let undecided = self.undecided(&Filter::default(), 0, MAX_UNDECIDED)?;
         let mut unknown = Vec::new();
-        for (_, id) in self.ledger().unseen_by(ends::OWNER, u64::MAX)? {
+        for (_, id) in self.ledger().awaiting_poll_by(expiries::OWNER, u64::MAX)? {
             unknown.extend(
-                record::readable(self.get(id))?
+                record::skip_damaged(self.get(id))?
                     .filter(|it| self.summary(it).status == Status::New)
                     .map(|_| id),
             );
@@ -128,9 +132,9 @@ impl Shop {
         ])
     }
 
-    fn of_payouts(&self) -> Result<[Option<Concern>; 3], StoreError> {
-        let (read, [mut held, mut by_hand, mut seen]) =
-            (self.store().read()?, [const { Vec::new() }; 3]);
+    fn payout_concerns(&self) -> Result<[Option<Concern>; 3], StoreError> {
+        let read = self.store().read()?;
+        let (mut held, mut by_hand, mut seen) = (Vec::new(), Vec::new(), Vec::new());
         for it in self.ledger().unfinished_transfers()? {
             match it.state {
                 TransferState::Held { .. } => held.push(it.id),
@@ -153,7 +157,7 @@ impl Shop {
         }))
     }
 
-    fn of_uncertain(&self) -> Result<Option<Concern>, StoreError> {
+    fn uncertain_concern(&self) -> Result<Option<Concern>, StoreError> {
         let all = self.ledger().undecided_payments()?;
         let newest = all.iter().rev().take(MAX_UNDECIDED).map(|it| it.subject.name().1);
         let text = [
@@ -161,11 +165,12 @@ impl Shop {
             "payments are",
             "uncertain. Pay nothing again until you have checked, and have recorded the outcome in the back office.",
         ];
-        Ok(Concern::about(newest, text, ["", ""]).map(|it| it.at("/office/uncertain", "Decide")))
+        Ok(Concern::about(newest, text, ["", ""])
+            .map(|it| it.with_link("/office/uncertain", "Decide")))
     }
 
     /// Paid orders stay unpaid in a web shop that refuses its notifications.
-    fn of_webhooks(&self) -> Result<Vec<Concern>, StoreError> {
+    fn webhook_concerns(&self) -> Result<Vec<Concern>, StoreError> {
         let failing = webhooks::failing(&self.store().read()?)?.into_iter().map(|it| {
             Concern {
                 id: it.id.clone(),
@@ -174,12 +179,12 @@ impl Shop {
                     &format!("Webhooks to {} fail.", warpline_http::shown(&it.url)),
                 )
             }
-            .at(format!("/office/webhooks/{}", it.id), "See why")
+            .with_link(format!("/office/webhooks/{}", it.id), "See why")
         });
         Ok(failing.collect())
     }
 
-    fn of_upkeep(&self) -> Result<[Option<Concern>; 3], StoreError> {
+    fn upkeep_concerns(&self) -> Result<[Option<Concern>; 3], StoreError> {
         let keys = match self.keys_of_unknown_origin()?.len() {
             0 => None,
             1 => Some("1 API key comes".to_owned()),
@@ -201,8 +206,8 @@ impl Shop {
                 None => Some("The shop has no backup.".to_owned()),
             };
         Ok([
-            keys.map(|it| Concern::new(UPKEEP, &it).at("/office/keys", "Choose")),
-            gap.map(|it| Concern::new(UPKEEP, &it).at("/office/settings", "Settings")),
+            keys.map(|it| Concern::new(UPKEEP, &it).with_link("/office/keys", "Choose")),
+            gap.map(|it| Concern::new(UPKEEP, &it).with_link("/office/settings", "Settings")),
             backup.map(|it| {
                 Concern::new(
                     UPKEEP,

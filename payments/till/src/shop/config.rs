@@ -1,4 +1,4 @@
-//! How a shop sells, and the wishes for an invoice.
+//! The settings of a shop, and the parameters of a new invoice.
 
 use std::sync::Arc;
 
@@ -14,9 +14,9 @@ use crate::{
     store::{Store, StoreError},
 };
 
-const NOTED: &str = "settings in the audit log";
+const AUDITED_SETTINGS: &str = "settings in the audit log";
 
-/// How a shop sells.
+/// The settings of a shop.
 #[derive(Clone, Debug)]
 pub struct ShopConfig {
     /// The name that payers see.
@@ -31,9 +31,9 @@ pub struct ShopConfig {
     pub payout: Option<Payout>,
     /// Where the coins of a Warpline chain go; `None` for a shop that does not take them.
     pub coins: Option<CoinPayout>,
-    /// The issued money that the shop takes.
+    /// The stablecoins that the shop accepts.
     pub issued: Vec<IssuedMoney>,
-    /// How the shop sends money of customers on; `None` if it does not.
+    /// The settings for remittances; `None` disables them.
     pub remittances: Option<RemittanceConfig>,
     /// How long an invoice is valid if its request does not say so, in seconds.
     pub valid_for_s: u64,
@@ -96,15 +96,15 @@ impl ShopConfig {
 
 impl Shop {
     /// Records the settings in the audit log, if they have changed since the last start.
-    pub(super) async fn note_settings(&self) -> Result<(), StoreError> {
+    pub(super) async fn audit_settings_change(&self) -> Result<(), StoreError> {
         let (mut settings, now) = (self.config().describe(), self.now().time);
         let policy = self.config().policy.as_ref().map(Policy::shown);
         let note = move |transaction: &WriteTransaction| {
-            let old: Option<Value> = settings::get(transaction, NOTED)?;
+            let old: Option<Value> = settings::get(transaction, AUDITED_SETTINGS)?;
             if old.as_ref() == Some(&settings) {
                 return Ok(());
             }
-            settings::set(transaction, NOTED, &settings)?;
+            settings::set(transaction, AUDITED_SETTINGS, &settings)?;
             let is_other = |name| old.as_ref().is_some_and(|old| old[name] != settings[name]);
             // A planned withdrawal would go to the old wallet, and the new policy has not decided about it.
             for label in [transfers::WITHDRAW, transfers::WITHDRAW_COINS] {
@@ -122,30 +122,31 @@ impl Shop {
     }
 }
 
-/// The wishes for a new invoice.
+/// The parameters of a new invoice.
 #[derive(Clone, Debug)]
 pub struct NewInvoice {
     /// The price.
     pub price: Price,
     /// How long the payer can pay it, in seconds; `None` for the shop's default.
     pub valid_for_s: Option<u64>,
-    /// What the shop's software adds, for example `orderId`.
+    /// What the API client adds, for example `orderId`.
     pub metadata: Map<String, Value>,
     /// Where the payer goes after paying.
     pub redirect_url: Option<String>,
-    /// Whether a stranger has asked for the invoice. It can only be paid by Lightning, so that
-    /// strangers do not use up the addresses of the merchant's wallet.
+    /// Whether an anonymous client has asked for the invoice. It can only be paid by Lightning, so
+    /// that anonymous clients do not use up the addresses of the merchant's wallet.
     pub is_public: bool,
-    /// The hash of the text that the payer's wallet shows, if the wallet has that text already.
+    /// The BOLT 11 description hash, if the payer's wallet already has the description, as with
+    /// LNURL.
     pub description_hash: Option<sha256::Hash>,
     /// The quote that the customer has taken. Its amount and its rate count.
     pub quote: Option<Quote>,
-    /// Identifies the request. If it is repeated, there is still only one invoice.
+    /// The idempotency key. A retry returns the first invoice.
     pub once: Option<Once>,
 }
 
 impl NewInvoice {
-    /// An invoice without special wishes.
+    /// An invoice with default options.
     pub fn new(price: Price) -> Self {
         Self {
             price,

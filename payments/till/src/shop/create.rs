@@ -1,4 +1,4 @@
-//! Makes an invoice, with each way to pay that the shop can offer now.
+//! Makes an invoice, with each payment method that the shop can offer now.
 
 use std::time::Duration;
 
@@ -8,18 +8,21 @@ use warpline_money::{Invoice, Msat, Price, Rate, Status, Terms, Unit, internal::
 use super::{CreateError, MIN_OUTPUT, NewInvoice, Shop};
 use crate::{
     CoinPayout, InvoiceId, IssuedMoney, Once, Payout, Quote, QuoteError, QuoteId, Receiver, Record,
-    ledger::{Now, Seen, ends, once, record, remittances, settings, top_up::ANY_AMOUNT, webhooks},
+    ledger::{
+        KeyStatus, Now, expiries, idempotency, record, remittances, settings, top_up::ANY_AMOUNT,
+        webhooks,
+    },
     options::{InvoiceOptions, Method},
     receive::{coins, issued},
     store::StoreError,
 };
 
-/// The account before belongs to the shop itself.
+/// Account 0 is the shop's own.
 const FIRST_ACCOUNT: u32 = 1;
 /// How long a new invoice waits for the Lightning node. A later answer is added to it.
-const PATIENCE: Duration = Duration::from_millis(15);
+const LIGHTNING_TIMEOUT: Duration = Duration::from_millis(15);
 /// How long the invoice keeps the rate of its quote, in seconds.
-const INVOICE_S: u64 = 900;
+const QUOTE_INVOICE_VALID_S: u64 = 900;
 
 impl Shop {
     /// Makes an invoice. It does not wait for a Lightning node that hangs.
@@ -30,7 +33,7 @@ impl Shop {
         self.create_with(new, InvoiceOptions::default()).await
     }
 
-    /// The ways to pay that the shop is set up for.
+    /// The payment methods that the shop is set up for.
     pub(crate) fn methods(&self) -> Vec<Method> {
         let config = self.config();
         let own = [
@@ -42,19 +45,20 @@ impl Shop {
         own.into_iter().flatten().chain(issued).collect()
     }
 
-    /// The same as [`create`](Self::create), with other terms or fewer ways to pay.
+    /// The same as [`create`](Self::create), with other terms or fewer payment methods.
     pub(crate) async fn create_with(
         &self,
         new: NewInvoice,
         mut options: InvoiceOptions,
     ) -> Result<Record, CreateError> {
-        // The money of a remittance leaves again for good, so it keeps the confirmations for its amount.
+        // A remittance is forwarded irreversibly, so the merchant's preferences must not lower its
+        // confirmations.
         if new.quote.is_none() {
             self.preferences().complete(&mut options);
         }
         let config = self.config();
         let has_network = config.payout.is_some() && !new.is_public && self.sees_bitcoin().await;
-        self.inner.issued_looks.first().await;
+        self.inner.issued_polls.wait_for_first().await;
         let Now { time, tip } = self.now();
         let (amount, rate) = match &new.quote {
             Some(quote) => {
@@ -67,7 +71,7 @@ impl Shop {
         let valid_for_s = new.valid_for_s.unwrap_or_else(|| self.valid_for_s());
         let mut terms = options.choose(Terms::new(amount, time, valid_for_s));
         if new.quote.is_some() {
-            // The receiver gets all of it.
+            // No tolerance: the shop forwards the full quoted amount.
             terms.max_shortfall = Msat::ZERO;
         }
         let mut record = Record::new(new.price, rate, Invoice::new(terms), tip);
@@ -78,7 +82,7 @@ impl Shop {
         if amount == Msat::ZERO {
             let free = self.store().write(move |it| insert(it, record, new.once, None, None));
             let free = free.await?.ok_or(CreateError::Reused)?;
-            self.ledger().deliver_soon();
+            self.ledger().wake_dispatcher();
             return Ok(free);
         }
         let has_lightning = self.has_lightning() && record.takes_lightning();
@@ -89,14 +93,16 @@ impl Shop {
         let takes = |it| !new.is_public && record.has_bitcoin_price() && record.options.allows(it);
         let payout = payout.filter(|_| takes(Method::Bitcoin));
         let coins = config.coins.clone().filter(|_| takes(Method::Coins));
-        // Issued money counts as a part of the price, so it needs one.
+        // A stablecoin payment counts as a fraction of the price, so a top-up invoice cannot take
+        // one.
         if !record.awaits_amount() {
             record.offers = self.issued().offers(&record).await?;
         }
         record.offers.retain(|it| record.options.allows(it.method()));
-        let is_away = self.lightning().is_some_and(|it| it.is_remote() && it.problem().is_some());
+        let is_wallet_offline =
+            self.lightning().is_some_and(|it| it.is_remote() && it.problem().is_some());
         if payout.is_none()
-            && (!has_lightning || is_away)
+            && (!has_lightning || is_wallet_offline)
             && coins.is_none()
             && record.offers.is_empty()
         {
@@ -109,16 +115,16 @@ impl Shop {
         let is_remote = has_lightning && self.lightning().is_some_and(|it| it.is_remote());
         record.unseen_by =
             watchers(coins.is_some(), is_remote, record.offers.iter().map(|it| it.token));
-        let asked = self.request_first(&mut record, new.once, PATIENCE).await?;
+        let pending = self.request_first(&mut record, new.once, LIGHTNING_TIMEOUT).await?;
         let created = self.store().write(move |it| insert(it, record, new.once, payout, coins));
         let record = created.await?.ok_or(CreateError::Reused)?;
-        self.keep_later(asked);
-        self.ledger().deliver_soon();
+        self.store_in_background(pending);
+        self.ledger().wake_dispatcher();
         Ok(record)
     }
 
-    /// The amount of an invoice, with the rate if its price is in a currency. There is no rate if only issued money
-    /// can pay the invoice.
+    /// The amount of an invoice, with the rate if its price is in a currency. There is no rate if
+    /// only a stablecoin can pay the invoice.
     ///
     /// # Errors
     /// Fails if the price has no value in bitcoin, and the shop takes no issued money in its currency.
@@ -138,24 +144,26 @@ impl Shop {
                 result => return result,
             }
         }
-        Ok((issued::measure(price).ok_or(CreateError::TooLarge)?, None))
+        Ok((issued::nominal_amount(price).ok_or(CreateError::TooLarge)?, None))
     }
 
-    /// Why there is no way to pay an invoice.
+    /// Why no payment method is available for an invoice.
     fn why_unpayable(&self, record: &Record) -> CreateError {
-        let (looks, amount) = (&self.inner.issued_looks, record.invoice.terms.amount);
-        let sees_issued = self.config().issued.iter().any(|money| looks.is_good(money));
+        let (polls, amount) = (&self.inner.issued_polls, record.invoice.terms.amount);
+        let sees_issued = self.config().issued.iter().any(|money| polls.is_healthy(money));
         let no_rate = sees_issued.then(|| "it has no rate for this currency".to_owned());
         let no_network =
-            looks.problem().or(no_rate).map_or(CreateError::NoNetwork, CreateError::Issued);
-        match () {
-            () if record.awaits_amount() => CreateError::NoNetwork,
-            () if !record.has_bitcoin_price() => no_network,
-            () if record.is_public => CreateError::NoLightning,
-            () if amount < MIN_OUTPUT && record.options.allows(Method::Bitcoin) => {
-                CreateError::TooSmall(amount)
-            }
-            () => no_network,
+            polls.problem().or(no_rate).map_or(CreateError::NoNetwork, CreateError::Issued);
+        if record.awaits_amount() {
+            CreateError::NoNetwork
+        } else if !record.has_bitcoin_price() {
+            no_network
+        } else if record.is_public {
+            CreateError::NoLightning
+        } else if amount < MIN_OUTPUT && record.options.allows(Method::Bitcoin) {
+            CreateError::TooSmall(amount)
+        } else {
+            no_network
         }
     }
 
@@ -197,7 +205,7 @@ impl Shop {
         if self.now().time > quote.expires_at {
             return Err(QuoteError::Late);
         }
-        let valid_for_s = Some(INVOICE_S);
+        let valid_for_s = Some(QUOTE_INVOICE_VALID_S);
         let new = NewInvoice::new(quote.price);
         let new = NewInvoice { valid_for_s, quote: Some(quote), ..new };
         self.create(new).await.map_err(|error| match error {
@@ -207,13 +215,13 @@ impl Shop {
     }
 }
 
-/// The names of the watchers whose look an invoice [needs](ends).
+/// The names of the watchers that [must poll](expiries) before an invoice can expire.
 pub(super) fn watchers(
     has_coins: bool,
     has_wallet: bool,
     tokens: impl Iterator<Item = alloy_primitives::Address>,
 ) -> Vec<String> {
-    let own = [has_coins.then_some(ends::COINS), has_wallet.then_some(ends::WALLET)];
+    let own = [has_coins.then_some(expiries::COINS), has_wallet.then_some(expiries::WALLET)];
     own.into_iter().flatten().map(str::to_owned).chain(tokens.map(|it| it.to_string())).collect()
 }
 
@@ -228,10 +236,10 @@ fn insert(
 ) -> Result<Option<Record>, StoreError> {
     let terms = record.invoice.terms;
     if let Some(once) = once {
-        match once::remember(transaction, once, record.id.0, terms.created_at)? {
-            Seen::New => {}
-            Seen::Repeated(first) => return record::get_in(transaction, InvoiceId(first)),
-            Seen::Reused => return Ok(None),
+        match idempotency::remember(transaction, once, record.id.0, terms.created_at)? {
+            KeyStatus::New => {}
+            KeyStatus::Repeated(first) => return record::get_in(transaction, InvoiceId(first)),
+            KeyStatus::Reused => return Ok(None),
         }
     }
     if let Some(remittance) = &record.remittance
@@ -251,7 +259,7 @@ fn insert(
         coins::watch_account(transaction, &record)?;
     }
     record::insert(transaction, &record)?;
-    // A free invoice is settled from its start, so no change of it would tell the shop's software.
+    // A free invoice is settled from its start, so no change of it would tell the API client.
     if terms.amount == Msat::ZERO {
         for status in [Status::Processing, Status::Settled] {
             webhooks::enqueue(transaction, &record, Some(&Change::Status(status)))?;

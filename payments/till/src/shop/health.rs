@@ -1,4 +1,4 @@
-//! Whether the shop's ways to pay work.
+//! Whether the shop's payment methods work.
 
 use super::Shop;
 use crate::{Health, OtherNetwork};
@@ -6,8 +6,8 @@ use crate::{Health, OtherNetwork};
 impl Shop {
     /// What keeps the shop from working now.
     pub fn health(&self) -> Health {
-        self.inner.sight.note_monitor(self.ledger().steady());
-        self.services()
+        self.inner.watcher_status.record_health_request(self.ledger().steady());
+        self.service_health()
     }
 
     /// Asks again for the rates that have failed, so that their problem ends without a sale.
@@ -22,8 +22,8 @@ impl Shop {
     }
 
     /// The [concerns](Self::concerns) about outside services. They need no database.
-    pub(super) fn services(&self) -> Health {
-        let mut health = self.inner.sight.health(self.ledger().steady());
+    pub(super) fn service_health(&self) -> Health {
+        let mut health = self.inner.watcher_status.health(self.ledger().steady());
         health.problems.extend(self.inner.markets.lock().values().flatten().map(|it| {
             format!(
                 "The shop has no price of bitcoin in {}: {}. Check its sources of rates",
@@ -39,23 +39,24 @@ impl Shop {
         health
     }
 
-    /// Waits for the results of the first looks at the [bitcoin network](crate::Sources::watch) and at
-    /// [issued money](crate::follow_issued), for at most 15 seconds. Without such a watcher, it returns at once.
+    /// Waits for the first polls of the [bitcoin network](crate::Sources::watch) and of each
+    /// [stablecoin](crate::follow_issued), for at most 15 seconds. Without such a watcher, it
+    /// returns at once.
     ///
     /// # Errors
     /// Fails if all sources follow another network. [`health`](Self::health) names other failures.
     pub async fn first_look(&self) -> Result<(), OtherNetwork> {
-        self.inner.sight.first_look().await?;
-        self.inner.issued_looks.first().await;
+        self.inner.watcher_status.first_poll().await?;
+        self.inner.issued_polls.wait_for_first().await;
         Ok(())
     }
 
     /// Whether the shop would notice a payment to a new bitcoin address.
     pub(super) async fn sees_bitcoin(&self) -> bool {
-        self.inner.sight.first_look().await.is_ok()
+        self.inner.watcher_status.first_poll().await.is_ok()
             && self
                 .inner
-                .sight
+                .watcher_status
                 .allows_sales(self.ledger().steady())
                 .unwrap_or_else(|| self.height() > 0)
     }

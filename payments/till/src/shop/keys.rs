@@ -26,7 +26,8 @@ const NAME: &str = "keys";
 /// The keys by their hash. The database does not contain the keys themselves.
 pub(super) const KEYS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
 /// The last removed key with each label, by the hash of the label.
-pub(super) const FORMER: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new("former keys");
+pub(super) const REMOVED_KEYS: TableDefinition<'_, [u8; 32], &[u8]> =
+    TableDefinition::new("former keys");
 
 /// What a key allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -145,10 +146,12 @@ impl Shop {
     /// The generation for a new key. Keys with the same label serve the same software, so the new key takes the
     /// generation of such a key, also of a revoked one. `None` if the shop does not know that generation.
     pub(crate) fn default_generation(&self, label: &str) -> Result<Option<Generation>, StoreError> {
-        let namesakes = self.keys_with_ids()?.into_iter().filter(|(_, it)| it.info.label == label);
-        let newest = namesakes.map(|(_, key)| key).max_by_key(|key| (key.speaks(), key.generation));
+        let same_label = self.keys_with_ids()?.into_iter().filter(|(_, it)| it.info.label == label);
+        let newest = same_label
+            .map(|(_, key)| key)
+            .max_by_key(|key| (key.effective_generation(), key.generation));
         let former: Option<Key> =
-            store::get(&self.store().read()?.open_table(FORMER)?, NAME, hash(label))?;
+            store::get(&self.store().read()?.open_table(REMOVED_KEYS)?, NAME, hash(label))?;
         Ok(newest.or(former).map_or(Some(Generation::NEWEST), |key| key.generation))
     }
 
@@ -163,7 +166,8 @@ impl Shop {
         let now = self.now().time;
         let set = self.store().write(move |transaction| {
             let mut keys = transaction.open_table(KEYS)?;
-            let found = all(&keys)?.into_iter().find(|(hash, it)| short(hash) == id && !it.is_own);
+            let found =
+                all(&keys)?.into_iter().find(|(hash, it)| id_of_hash(hash) == id && !it.is_own);
             let Some((hash, old)) = found else { return Ok(None) };
             let mut key = old.clone();
             key.generation = Some(generation);
@@ -199,9 +203,9 @@ impl Shop {
         let now = self.now().time;
         let revoked = self.store().write(move |transaction| {
             let mut keys = transaction.open_table(KEYS)?;
-            for (hash, info) in all(&keys)?.into_iter().filter(|(hash, _)| short(hash) == id) {
+            for (hash, info) in all(&keys)?.into_iter().filter(|(hash, _)| id_of_hash(hash) == id) {
                 keys.remove(hash)?;
-                remember(transaction, &info)?;
+                record_removed(transaction, &info)?;
                 audit::append(
                     transaction,
                     now,
@@ -231,7 +235,7 @@ impl Shop {
                 }
                 key => key.is_ok(),
             })?;
-            former.map_or(Ok(()), |key| remember(transaction, &key))?;
+            former.map_or(Ok(()), |key| record_removed(transaction, &key))?;
             let removed = before - keys.len()?;
             if removed > 0 {
                 let details = json!({ "key": label, "number": removed });
@@ -253,7 +257,7 @@ impl Shop {
     /// Lists the keys with their [identifiers](key_id).
     pub(crate) fn keys_with_ids(&self) -> Result<Vec<(String, Key)>, StoreError> {
         let keys = all(&self.store().read()?.open_table(KEYS)?)?;
-        Ok(keys.into_iter().map(|(hash, info)| (short(&hash), info)).collect())
+        Ok(keys.into_iter().map(|(hash, info)| (id_of_hash(&hash), info)).collect())
     }
 
     /// What `key` allows; `None` if there is no such key.
@@ -264,15 +268,15 @@ impl Shop {
         Ok(self.find_key(key)?.map(|key| key.info))
     }
 
-    /// The same, with the rights that are only a part of a permission.
+    /// Like [`check_key`](Self::check_key), but includes the fine-grained rights.
     pub(crate) fn find_key(&self, key: &str) -> Result<Option<Key>, StoreError> {
-        // The time of this search depends on the hash, so an attacker learns nothing about keys.
+        // The lookup is by hash, so its timing reveals nothing about stored keys.
         store::get(&self.store().read()?.open_table(KEYS)?, NAME, hash(key))
     }
 }
 
-fn remember(transaction: &redb::WriteTransaction, removed: &Key) -> Result<(), StoreError> {
-    store::put(&mut transaction.open_table(FORMER)?, NAME, hash(&removed.info.label), removed)
+fn record_removed(transaction: &redb::WriteTransaction, removed: &Key) -> Result<(), StoreError> {
+    store::put(&mut transaction.open_table(REMOVED_KEYS)?, NAME, hash(&removed.info.label), removed)
 }
 
 /// All keys with their hashes.
@@ -289,10 +293,10 @@ fn all(
 
 /// Names a key without revealing it: the first 16 digits of its hash.
 pub(crate) fn key_id(key: &str) -> String {
-    short(&hash(key))
+    id_of_hash(&hash(key))
 }
 
-fn short(hash: &[u8; 32]) -> String {
+fn id_of_hash(hash: &[u8; 32]) -> String {
     hash[..8].to_lower_hex_string()
 }
 

@@ -1,11 +1,11 @@
-//! Links that wallets understand.
+//! Payment URIs for wallets, and the URLs of the payers' pages.
 
 use bitcoin::{Amount, Denomination, address::NetworkChecked};
 use warpline_money::Msat;
 
 use crate::{InvoiceId, QuoteId, Record, RefundKey, Shop};
 
-/// The ways to pay what an invoice still needs.
+/// The payment URIs for the outstanding amount of an invoice.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Links {
     /// A link for payments on the bitcoin network (BIP 21).
@@ -32,7 +32,8 @@ impl Links {
         }
     }
 
-    /// The [unified](Self::unified) link, or one for a Warpline chain if there is no other way to pay.
+    /// The [unified](Self::unified) link, or one for a Warpline chain if there is no other payment
+    /// method.
     pub fn any(&self) -> Option<String> {
         self.unified().or_else(|| self.coins.clone()).or_else(|| self.issued.first().cloned())
     }
@@ -41,7 +42,7 @@ impl Links {
 const LIGHTNING: &str = "lightning:";
 
 impl Shop {
-    /// The address of an invoice's page.
+    /// The URL of an invoice's page.
     pub fn link(&self, id: InvoiceId) -> String {
         format!("{}/i/{id}", self.config().public_url)
     }
@@ -56,13 +57,13 @@ impl Shop {
         if path.chars().all(is_plain) && !path.contains("//") { path } else { "" }
     }
 
-    /// The address of the page on which a customer takes a refund.
+    /// The URL of the page on which a customer takes a refund.
     pub fn refund_link(&self, key: RefundKey) -> String {
         format!("{}/refund/{key}", self.config().public_url)
     }
 
-    /// The ways to pay an invoice now. There are none if nothing is missing or the time is over. If the payer chooses
-    /// the amount, only a Lightning invoice names one.
+    /// The payment URIs of an invoice. A paid or expired invoice has none. For a top-up, only the
+    /// Lightning invoice has an amount.
     pub fn links(&self, record: &Record) -> Links {
         let summary = self.summary(record);
         if summary.due == Msat::ZERO || self.now().time >= record.invoice.terms.expires_at {
@@ -76,7 +77,7 @@ impl Shop {
                 let amount = Amount::from_sat(due.sat_ceil());
                 format!("?amount={}", amount.to_string_in(Denomination::Bitcoin))
             });
-            // In capital letters, a QR code needs fewer dots.
+            // Upper case allows the compact alphanumeric mode of QR codes.
             let address = address.to_qr_uri();
             let address = address.trim_start_matches("bitcoin:");
             format!("bitcoin:{address}{}", amount.unwrap_or_default())

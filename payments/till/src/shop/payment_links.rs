@@ -13,12 +13,13 @@ use crate::{
 
 const NAME: &str = "payment links";
 pub(super) const LINKS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
-/// A link remembers this many invoices, and all with money. A late payment to an older one is still a concern.
+/// A link keeps this many invoices, and all that have received money. A late payment to a dropped
+/// one still alerts the owner.
 const MAX_INVOICES: usize = 100;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PaymentLink {
-    /// The secret in its address.
+    /// The secret in its URL.
     pub(crate) id: InvoiceId,
     pub(crate) price: Price,
     pub(crate) order: String,
@@ -48,7 +49,7 @@ impl Shop {
     }
 
     pub(crate) async fn remove_link(&self, id: InvoiceId) -> Result<(), StoreError> {
-        let _turn = self.ledger().waiting.turn(id.0).await;
+        let _guard = self.ledger().waiting.lock_id(id.0).await;
         self.store().write(move |it| Ok(it.open_table(LINKS)?.remove(id.0).map(drop)?)).await
     }
 
@@ -67,8 +68,8 @@ impl Shop {
         let rank = |it: &Record| match self.summary(it).status {
             Status::Settled | Status::Processing => Some(2),
             Status::New => Some(0),
-            Status::Expired | Status::Invalid => (it.open_money(self.now()).is_some()
-                || is_covered && it.kept() > Msat::ZERO)
+            Status::Expired | Status::Invalid => (it.unassigned_amount(self.now()).is_some()
+                || is_covered && it.kept_amount() > Msat::ZERO)
                 .then_some(1),
         };
         Ok(all.into_iter().filter(|it| rank(it).is_some()).max_by_key(rank))
@@ -79,7 +80,7 @@ impl Shop {
         if self.payment_link(id)?.is_none() {
             return Ok(None);
         }
-        let _turn = self.ledger().waiting.turn(id.0).await;
+        let _guard = self.ledger().waiting.lock_id(id.0).await;
         let Some(mut link) = self.payment_link(id)? else { return Ok(None) };
         if let Some(record) = self.invoice_of(&link)? {
             return Ok(Some(record.id));
@@ -96,8 +97,9 @@ impl Shop {
                 ..NewInvoice::new(price)
             })
             .await?;
-        let remembered =
-            (1..).zip(&earlier).filter(|(at, it)| *at < MAX_INVOICES || it.arrived() > Msat::ZERO);
+        let remembered = (1..)
+            .zip(&earlier)
+            .filter(|(at, it)| *at < MAX_INVOICES || it.total_received() > Msat::ZERO);
         link.invoices = [record.id].into_iter().chain(remembered.map(|it| it.1.id)).collect();
         self.save_link(link).await?;
         Ok(Some(record.id))
@@ -108,7 +110,8 @@ impl Shop {
 fn balance(price: Price, earlier: &[Record]) -> Option<Price> {
     let worth = |it: &Record| {
         let asked = it.invoice.terms.amount;
-        let share = Decimal::from(it.kept().min(asked).get()).checked_div(asked.get().into())?;
+        let share =
+            Decimal::from(it.kept_amount().min(asked).get()).checked_div(asked.get().into())?;
         Some(share * it.price.amount())
     };
     let covered: Decimal = earlier.iter().filter_map(worth).sum();

@@ -51,7 +51,7 @@ pub(crate) struct Preferences {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Item {
     pub(crate) title: String,
-    /// With tax, and with its currency, because `till.toml` can get another one.
+    /// Includes tax. It has its own currency, because the one in `till.toml` can change.
     pub(crate) price: warpline_money::Price,
     /// The included tax in percent, if it differs from the shop's.
     pub(crate) tax_percent: Option<Decimal>,
@@ -93,7 +93,7 @@ impl Shop {
     }
 
     /// Changes the preferences. `by` names the user for the audit log.
-    pub(crate) async fn prefer(
+    pub(crate) async fn update_preferences(
         &self,
         by: String,
         change: impl FnOnce(&mut Preferences) + Send + 'static,
@@ -105,15 +105,15 @@ impl Shop {
             change(&mut preferences);
             settings::set(transaction, NAME, &preferences)?;
             let mut changed = json!(preferences);
-            changed
-                .as_object_mut()
-                .into_iter()
-                .for_each(|it| it.retain(|name, new| old[name] != *new));
+            if let Some(fields) = changed.as_object_mut() {
+                fields.retain(|name, new| old[name] != *new);
+            }
             let details = json!({ "key": by, "preferences": changed });
             audit::append(transaction, now, "preferences changed", details)
         });
         write.await?;
-        // Of two changes at once, the one that finishes last must not bring back older values.
+        // Reload under the lock, so that the slower of two concurrent updates cannot cache stale
+        // values.
         let mut current = self.inner.preferences.lock();
         *current = Arc::new(settings::read(&self.store().read()?, NAME)?.unwrap_or_default());
         Ok(())

@@ -8,14 +8,14 @@ use super::Shop;
 use crate::{
     LightningPayment,
     ledger::{
-        ends, record,
+        expiries, record,
         uncertain::{self, Evidence, Subject, Uncertain},
     },
     store::StoreError,
 };
 
 impl Shop {
-    /// Records a Lightning payment. When it returns, the payment is on the disk. Reporting it again
+    /// Records a Lightning payment. When it returns, the payment is durable. Reporting it again
     /// changes nothing. A payment without an invoice, for example to an offer, gets a new one.
     ///
     /// # Errors
@@ -28,7 +28,7 @@ impl Shop {
     /// from before `time`, in Unix seconds.
     #[doc(hidden)]
     pub async fn saw_lightning(&self, time: u64) -> Result<(), StoreError> {
-        self.ledger().see_ends(ends::WALLET, time.min(self.now().time)).await
+        self.ledger().mark_polled_until(expiries::WALLET, time.min(self.now().time)).await
     }
 
     /// Does [`receive`](Self::receive) for a payment that has arrived by `time`, in Unix seconds.
@@ -54,18 +54,18 @@ impl Shop {
             Ok(id)
         };
         let id = self.ledger().write(record).await?;
-        self.ledger().announce(&[id]);
+        self.ledger().invoices_changed(&[id]);
         Ok(())
     }
 
-    /// Asks the owner about a Lightning invoice that may be paid.
+    /// Records a Lightning invoice as an uncertain payment, for the owner to check.
     #[doc(hidden)]
     pub async fn doubt_payment(
         &self,
         payment_hash: sha256::Hash,
         amount: Msat,
     ) -> Result<(), StoreError> {
-        // Without an invoice of the shop, no payer has seen it.
+        // If no record has this hash, no payer has seen the Lightning invoice.
         let Some(record) = record::get_by_payment_hash(&self.store().read()?, payment_hash)? else {
             return Ok(());
         };
@@ -80,7 +80,8 @@ impl Shop {
             .payments
             .iter()
             .any(|it| it.source == PaymentSource::Lightning(payment_hash));
-        // "Not paid" holds only until the end of an invoice that could still be paid then.
+        // A decision from before the expiry is outdated afterwards, because the payer could still
+        // pay.
         let is_outdated = |it: Uncertain| it.outcome.is_some_and(|(_, at)| at <= end && end < now);
         if is_booked || !self.ledger().uncertain(new.key())?.is_none_or(is_outdated) {
             return Ok(());

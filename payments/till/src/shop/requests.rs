@@ -1,7 +1,7 @@
-//! Lightning invoices for what payers owe.
+//! Requests BOLT 11 invoices from the Lightning node.
 //!
-//! A request can order a channel from a provider, who allows few unpaid orders. So an invoice has one
-//! request under way at a time, and a late answer is kept.
+//! A request can order a channel from an LSP, which allows few unpaid orders. So each invoice has
+//! one request in flight at a time, and a late response is still stored.
 
 use std::{future::ready, time::Duration};
 
@@ -16,25 +16,25 @@ use super::{Inner, MIN_OUTPUT, Shop, top_ups::MAX_REQUESTS};
 use crate::{
     Description, InvoiceId, LightningError, LightningRequest, LightningWish, Once, Record,
     Requested,
-    ledger::{Seen, once, record, settings::next_address},
+    ledger::{KeyStatus, idempotency, record, settings::next_address},
     options::Method,
     store::StoreError,
 };
 
 /// How long the payer's page waits for the Lightning node. After that, the next page asks again.
-const LONG_PATIENCE: Duration = Duration::from_secs(10);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the API waits for the Lightning node, if it could already answer with an address.
-const API_PATIENCE: Duration = Duration::from_secs(5);
-/// How much longer the shop waits for an answer that no page waits for.
-const LAST_PATIENCE: Duration = Duration::from_secs(60);
+const API_TIMEOUT: Duration = Duration::from_secs(5);
+/// How much longer the shop waits for a response that no page waits for.
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A request whose answer is not in the record of its invoice yet.
+/// A request whose response is not in the record of its invoice yet.
 #[must_use = "the answer is lost unless the shop keeps it"]
-pub(super) struct Asked {
+pub(super) struct PendingRequest {
     id: InvoiceId,
-    answer: Requested,
-    /// Keeps pages from asking again.
-    turn: OwnedMutexGuard<()>,
+    response: Requested,
+    /// The invoice's lock, which prevents concurrent requests.
+    guard: OwnedMutexGuard<()>,
 }
 
 impl Shop {
@@ -43,47 +43,47 @@ impl Shop {
         self.lightning().is_some_and(|it| it.receivable().contains(&amount))
     }
 
-    /// Asks for the Lightning invoice of a new record, and adds it if it comes within `patience`.
-    /// Otherwise the caller passes the result to [`keep_later`](Self::keep_later) when the record is stored.
+    /// Asks for the Lightning invoice of a new record, and adds it if it comes within `max_wait`.
+    /// Otherwise the caller passes the result to [`store_in_background`](Self::store_in_background) when the record is stored.
     pub(super) async fn request_first(
         &self,
         record: &mut Record,
         once: Option<Once>,
-        patience: Duration,
-    ) -> Result<Option<Asked>, StoreError> {
+        max_wait: Duration,
+    ) -> Result<Option<PendingRequest>, StoreError> {
         if record.awaits_amount() {
             return Ok(None);
         }
         if let Some(once) = once {
-            // A repeated request returns the first invoice, which has its order already.
-            let known = self.store().read()?.open_table(once::ONCE)?;
-            if !matches!(once::find(&known, once, self.now().time)?, Seen::New) {
+            // A retry returns the first invoice, and must not order another channel.
+            let known = self.store().read()?.open_table(idempotency::IDEMPOTENCY_KEYS)?;
+            if !matches!(idempotency::find(&known, once, self.now().time)?, KeyStatus::New) {
                 return Ok(None);
             }
         }
-        let Some(mut answer) = self.request(record, record.invoice.terms.amount) else {
+        let Some(mut response) = self.request(record, record.invoice.terms.amount) else {
             return Ok(None);
         };
-        match timeout(patience, &mut answer).await {
+        match timeout(max_wait, &mut response).await {
             Ok(Ok(request)) => {
-                self.show_expiry(record, &request);
+                self.notify_at_expiry(record, &request);
                 record.requests.push(request);
                 return Ok(None);
             }
-            Ok(Err(error)) => answer = Box::pin(ready(Err(error))),
+            Ok(Err(error)) => response = Box::pin(ready(Err(error))),
             Err(_) => {}
         }
-        Ok(Some(Asked {
+        Ok(Some(PendingRequest {
             id: record.id,
-            answer,
-            turn: self.ledger().waiting.turn(record.id.0).await,
+            response,
+            guard: self.ledger().waiting.lock_id(record.id.0).await,
         }))
     }
 
-    /// Records the answer to a request when it comes.
-    pub(super) fn keep_later(&self, asked: Option<Asked>) {
-        if let Some(asked) = asked {
-            tokio::spawn(self.clone().keep(asked));
+    /// Records the response to a request when it comes.
+    pub(super) fn store_in_background(&self, pending: Option<PendingRequest>) {
+        if let Some(pending) = pending {
+            tokio::spawn(self.clone().await_and_store(pending));
         }
     }
 
@@ -100,33 +100,39 @@ impl Shop {
         let terms = &record.invoice.terms;
         let valid_for_s = terms.expires_at.saturating_sub(self.now().time).max(1);
         let valid_for_s = u32::try_from(valid_for_s).unwrap_or(u32::MAX);
-        let wish = LightningWish { amount, description, valid_for_s, is_public: record.is_public };
+        let params =
+            LightningWish { amount, description, valid_for_s, is_public: record.is_public };
         // A separate task, so that a caller who gives up does not interrupt the node.
-        let task = tokio::spawn(lightning.request(wish));
+        let task = tokio::spawn(lightning.request(params));
         Some(Box::pin(async { task.await.map_err(|panic| LightningError(panic.to_string()))? }))
     }
 
-    /// Waits for an answer, and records it. Returns after [`LONG_PATIENCE`] at the latest.
-    async fn keep(self, Asked { id, mut answer, turn }: Asked) {
-        if let Ok(answer) = timeout(LONG_PATIENCE, &mut answer).await {
-            self.record_answer(id, answer).await;
+    /// Waits for a response, and records it. Returns after [`PAGE_TIMEOUT`] at the latest.
+    async fn await_and_store(self, PendingRequest { id, mut response, guard }: PendingRequest) {
+        if let Ok(response) = timeout(PAGE_TIMEOUT, &mut response).await {
+            self.record_response(id, response).await;
         } else {
             tracing::warn!(invoice = %id, "the Lightning node is slow to make an invoice");
             tokio::spawn(async move {
-                if let Ok(answer) = timeout(LAST_PATIENCE, answer).await {
-                    self.record_answer(id, answer).await;
+                if let Ok(response) = timeout(BACKGROUND_TIMEOUT, response).await {
+                    self.record_response(id, response).await;
                 }
             });
         }
-        drop(turn);
+        drop(guard);
     }
 
-    async fn record_answer(&self, id: InvoiceId, answer: Result<LightningRequest, LightningError>) {
-        let recorded = match answer {
+    async fn record_response(
+        &self,
+        id: InvoiceId,
+        response: Result<LightningRequest, LightningError>,
+    ) {
+        let recorded = match response {
             Ok(request) => {
                 let added = request.clone();
                 let record = self.ledger().update(id, |record| record.requests.push(added)).await;
-                record.map(|record| record.iter().for_each(|it| self.show_expiry(it, &request)))
+                record
+                    .map(|record| record.iter().for_each(|it| self.notify_at_expiry(it, &request)))
             }
             Err(error) => {
                 tracing::warn!(%error, invoice = %id, "the invoice cannot be paid by Lightning");
@@ -160,18 +166,19 @@ impl Shop {
             Ok(())
         };
         self.ledger().write(add).await?;
-        self.ledger().announce(&[id]);
+        self.ledger().invoices_changed(&[id]);
         Ok(())
     }
 
-    /// The end of a Lightning invoice in Unix seconds, if it comes before the end of the shop's invoice.
-    fn early_end(&self, record: &Record, request: &LightningRequest) -> Option<u64> {
+    /// The expiry of a Lightning invoice in Unix seconds, if it precedes that of the shop's
+    /// invoice.
+    fn early_expiry(&self, record: &Record, request: &LightningRequest) -> Option<u64> {
         self.lightning()?.expires_at(request).filter(|end| *end < record.invoice.terms.expires_at)
     }
 
     /// Lets open pages load again when a Lightning invoice ends early, so that they ask for a new one.
-    fn show_expiry(&self, record: &Record, request: &LightningRequest) {
-        if let Some(end) = self.early_end(record, request) {
+    fn notify_at_expiry(&self, record: &Record, request: &LightningRequest) {
+        if let Some(end) = self.early_expiry(record, request) {
             let (shop, id) = (self.clone(), record.id);
             tokio::spawn(async move {
                 sleep(Duration::from_secs(end.saturating_sub(shop.now().time) + 1)).await;
@@ -181,9 +188,9 @@ impl Shop {
     }
 
     /// The missing amount of an open invoice, if it has no valid Lightning invoice for it.
-    fn unrequested(&self, record: &Record) -> Option<Msat> {
+    fn amount_without_bolt11(&self, record: &Record) -> Option<Msat> {
         let (summary, now) = (self.summary(record), record.time_at(self.now().time));
-        let is_valid = |request| self.early_end(record, request).is_none_or(|end| now < end);
+        let is_valid = |request| self.early_expiry(record, request).is_none_or(|end| now < end);
         let is_open = summary.due > Msat::ZERO && now < record.invoice.terms.expires_at;
         let is_missing = is_open && !record.request_for(&summary).is_some_and(is_valid);
         let typed = record.requests.last().filter(|_| record.requests.len() < MAX_REQUESTS);
@@ -198,7 +205,7 @@ impl Shop {
     /// Fails if the database fails.
     pub async fn get_with_lightning(&self, id: InvoiceId) -> Result<Option<Record>, StoreError> {
         let Some(record) = self.get(id)? else { return Ok(None) };
-        if self.unrequested(&record).is_none() {
+        if self.amount_without_bolt11(&record).is_none() {
             return Ok(Some(record));
         }
         if record.address.is_some() && self.has_lightning() {
@@ -217,8 +224,10 @@ impl Shop {
         id: InvoiceId,
     ) -> Result<Option<Record>, StoreError> {
         match self.get(id)? {
-            Some(record) if record.address.is_some() && self.unrequested(&record).is_some() => {
-                timeout(API_PATIENCE, self.add_request(id)).await.unwrap_or_else(|_| self.get(id))
+            Some(record)
+                if record.address.is_some() && self.amount_without_bolt11(&record).is_some() =>
+            {
+                timeout(API_TIMEOUT, self.add_request(id)).await.unwrap_or_else(|_| self.get(id))
             }
             _ => self.get_with_lightning(id).await,
         }
@@ -227,23 +236,24 @@ impl Shop {
     /// Asks the Lightning node for an invoice over the missing amount, if there is none.
     pub(crate) async fn add_request(&self, id: InvoiceId) -> Result<Option<Record>, StoreError> {
         // One request is enough if many pages show the invoice.
-        let turn = self.ledger().waiting.turn(id.0).await;
+        let guard = self.ledger().waiting.lock_id(id.0).await;
         let Some(record) = self.get(id)? else { return Ok(None) };
-        let Some(due) = self.unrequested(&record) else { return Ok(Some(record)) };
-        self.ask(&record, due, turn).await
+        let Some(due) = self.amount_without_bolt11(&record) else { return Ok(Some(record)) };
+        self.request_and_store(&record, due, guard).await
     }
 
-    /// Asks for a Lightning invoice over `amount`, and returns the record after the answer.
-    pub(super) async fn ask(
+    /// Asks for a Lightning invoice over `amount`, and returns the record after the response.
+    pub(super) async fn request_and_store(
         &self,
         record: &Record,
         amount: Msat,
-        turn: OwnedMutexGuard<()>,
+        guard: OwnedMutexGuard<()>,
     ) -> Result<Option<Record>, StoreError> {
         let id = record.id;
-        let Some(answer) = self.request(record, amount) else { return Ok(Some(record.clone())) };
-        // The task keeps the answer even if the payer closes the page. The log shows a panic.
-        let _ = tokio::spawn(self.clone().keep(Asked { id, answer, turn })).await;
+        let Some(response) = self.request(record, amount) else { return Ok(Some(record.clone())) };
+        // The task keeps the response even if the payer closes the page. The log shows a panic.
+        let _ = tokio::spawn(self.clone().await_and_store(PendingRequest { id, response, guard }))
+            .await;
         self.get(id)
     }
 }

@@ -1,8 +1,8 @@
 //! Makes the records of a backup safe to use.
 //!
-//! The shop went on after the backup, and the backup does not know how far. So the restored shop
-//! skips the addresses that it may have given out. And a person decides about all money of the
-//! backup's transfers and invoices, because that money may have left already.
+//! The shop kept running after the backup. So the restored shop skips the addresses that it may
+//! have handed out. It also holds all transfers of the backup's records for a person's decision,
+//! because they may have been paid already.
 
 use redb::{ReadableTable as _, WriteTransaction};
 use serde_json::json;
@@ -11,7 +11,7 @@ use warpline_money::{Status, TransferState, TransferStep, Verdict};
 use crate::{
     Shop, Transfer, TransferKind,
     ledger::{
-        Cause, Now, Outgoing, TransferOptions, audit, ends, record, remittances, settings,
+        Cause, Now, Outgoing, TransferOptions, audit, expiries, record, remittances, settings,
         transfers, webhooks,
     },
     store::{self, Store, StoreError},
@@ -26,8 +26,8 @@ const REASON: &str =
 /// Half of the gap limit that the manual asks for.
 const MIN_SKIPPED: u32 = 500;
 const DAY_S: u64 = 24 * 3_600;
-/// The time before a backup that shows how fast the shop uses addresses.
-const PACE_S: u64 = 30 * DAY_S;
+/// The period before a backup over which the rate of address use is measured.
+const USAGE_WINDOW_S: u64 = 30 * DAY_S;
 
 /// The indexes (BIP 32) that the next invoice gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +91,10 @@ impl Store {
             // Only the lost database knows about a later payment to the shop's own node.
             if !record.requests.is_empty()
                 && record.summary(Now { time: backup_at, tip: 0 }).status == Status::New
-                && !record.unseen_by.iter().any(|it| it == ends::WALLET || it == ends::OWNER)
+                && !record
+                    .unseen_by
+                    .iter()
+                    .any(|it| it == expiries::WALLET || it == expiries::OWNER)
             {
                 unknown.push(record.id);
             }
@@ -103,7 +106,7 @@ impl Store {
         for entry in self.read()?.open_table(transfers::TRANSFERS)?.iter()? {
             let transfer: Transfer = store::decode(entry?.1.value(), "transfers")?;
             newest = newest.max(Some(transfer.created_at));
-            // A chain takes a signed transaction only once.
+            // A signed transaction needs no hold, because its nonce prevents a second payment.
             if can_leave(&transfer) && Outgoing::of(self, &transfer)?.is_none() {
                 open.push(transfer);
             }
@@ -114,13 +117,13 @@ impl Store {
             let at = Now { time: now, tip: settings::height_in(transaction)? };
             for id in unknown {
                 record::update(transaction, id, at, |it| {
-                    it.unseen_by.push(ends::OWNER.to_owned())
+                    it.unseen_by.push(expiries::OWNER.to_owned())
                 })?;
             }
             let mut held = 0;
             for transfer in open {
                 // The bank has this order already, and its statement ends the payout.
-                if remittances::bank::objection(transaction, transfer.id, false)?.is_none() {
+                if remittances::bank::rejection(transaction, transfer.id, false)?.is_none() {
                     hold(transaction, transfer, now)?;
                     held += 1;
                 }
@@ -130,7 +133,7 @@ impl Store {
         Ok(Restored {
             invoices,
             open_transfers: self.write(hold_all).await?,
-            unknown_addresses: estimate(&ages_s, now.saturating_sub(backup_at)),
+            unknown_addresses: addresses_to_skip(&ages_s, now.saturating_sub(backup_at)),
         })
     }
 }
@@ -182,7 +185,8 @@ fn hold(
         TransferState::Allowed { to }
         | TransferState::ByHand { to }
         | TransferState::Sending { to, .. } => {
-            // The lost shop may have paid it, and the owner must be able to record that.
+            // The shop may have paid it after the backup, so the owner must be able to mark it as
+            // paid.
             TransferOptions { was_by_hand: true, ..TransferOptions::of(transaction, transfer.id)? }
                 .put(transaction, transfer.id)?;
             (to, REASON.to_owned())
@@ -199,8 +203,8 @@ fn hold(
 }
 
 /// `ages_s` are the ages of the invoices at the time of the backup.
-fn estimate(ages_s: &[u64], since_s: u64) -> u32 {
-    let period_s = ages_s.iter().max().map_or(DAY_S, |&oldest| oldest.clamp(DAY_S, PACE_S));
+fn addresses_to_skip(ages_s: &[u64], since_s: u64) -> u32 {
+    let period_s = ages_s.iter().max().map_or(DAY_S, |&oldest| oldest.clamp(DAY_S, USAGE_WINDOW_S));
     let recent = ages_s.iter().filter(|&&age| age <= period_s).count() as u64;
     let expected = recent.saturating_mul(since_s) / period_s;
     u32::try_from(expected.saturating_mul(2)).unwrap_or(u32::MAX).saturating_add(MIN_SKIPPED)
@@ -213,11 +217,11 @@ mod tests {
     #[test]
     fn a_busy_shop_and_an_old_backup_skip_more_addresses() {
         let each_hour = |days: u64| (1..=24 * days).map(|hour| hour * 3_600).collect::<Vec<_>>();
-        assert_eq!(estimate(&[], 365 * DAY_S), 500);
-        assert_eq!(estimate(&each_hour(90), 0), 500);
-        assert_eq!(estimate(&each_hour(90), 10 * DAY_S), 500 + 2 * 240);
-        assert_eq!(estimate(&each_hour(2), DAY_S), 500 + 2 * 24);
-        // The first minute of a shop says little about its days.
-        assert_eq!(estimate(&[60; 10], DAY_S), 500 + 2 * 10);
+        assert_eq!(addresses_to_skip(&[], 365 * DAY_S), 500);
+        assert_eq!(addresses_to_skip(&each_hour(90), 0), 500);
+        assert_eq!(addresses_to_skip(&each_hour(90), 10 * DAY_S), 500 + 2 * 240);
+        assert_eq!(addresses_to_skip(&each_hour(2), DAY_S), 500 + 2 * 24);
+        // A burst in a new shop's first minute is averaged over a whole day.
+        assert_eq!(addresses_to_skip(&[60; 10], DAY_S), 500 + 2 * 10);
     }
 }

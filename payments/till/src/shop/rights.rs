@@ -110,11 +110,12 @@ pub(crate) enum NameError {
 /// A key as the database has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Key {
-    /// It lists only the permissions that the key has in whole, so its readers allow too little
-    /// rather than too much.
+    /// Lists only the permissions that the key has completely, so code that ignores `btcpay` fails
+    /// closed.
     #[serde(flatten)]
     pub(crate) info: KeyInfo,
-    /// The permissions of BTCPay Server that the key was made with. They can end with the store.
+    /// The BTCPay Server permissions that the key was created with. They can have the suffix
+    /// `:STORE`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     btcpay: Vec<String>,
     /// The permissions that the key has only through these names.
@@ -123,7 +124,7 @@ pub(crate) struct Key {
     /// `None` in the database if the key's origin is unknown. A new key with `None` gets the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) generation: Option<Generation>,
-    /// Whether the program's own commands use the key. They can make keys of the newest generation.
+    /// Whether the `till` commands use this key. It can create keys of the newest generation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_own: bool,
 }
@@ -136,7 +137,7 @@ impl From<KeyInfo> for Key {
 
 impl Key {
     /// The generation in which the shop reads this key's requests.
-    pub(crate) fn speaks(&self) -> Generation {
+    pub(crate) fn effective_generation(&self) -> Generation {
         if self.is_own {
             Generation::NEWEST
         } else {

@@ -55,7 +55,8 @@ impl Shop {
         self.find(filter, (skip, take), false)
     }
 
-    /// The same among the invoices with [open money](Record::open_money).
+    /// Like [`search`](Self::search), among the invoices with [unassigned
+    /// money](Record::unassigned_amount).
     pub(crate) fn undecided(
         &self,
         filter: &Filter,
@@ -80,7 +81,7 @@ impl Shop {
             .search(&filter, 0, MAX_ATTEMPTS)?
             .into_iter()
             .filter(|it| it.has_payments() && it.remittance.is_none());
-        Ok(paid.max_by_key(|it| it.arrived().minus(it.assigned.refunded)))
+        Ok(paid.max_by_key(|it| it.total_received().minus(it.assigned.refunded)))
     }
 
     fn find(
@@ -94,14 +95,14 @@ impl Shop {
         let candidates = match &text {
             _ if !filter.orders.is_empty() => Candidates::of_orders(&filter.orders),
             Some(text) => Candidates::with_text(text),
-            None if is_undecided => Candidates::with_open_money(),
+            None if is_undecided => Candidates::with_unassigned_amount(),
             None if !filter.statuses.is_empty() => Candidates::with_statuses(&filter.statuses, now),
             None => Candidates::ALL,
         };
         let mut found = Vec::new();
         candidates.each(&read, filter.from..=filter.until, |id| {
-            let record = record::readable(record::get(&read, id))?;
-            let record = record.filter(|it| !is_undecided || it.open_money(now).is_some());
+            let record = record::skip_damaged(record::get(&read, id))?;
+            let record = record.filter(|it| !is_undecided || it.unassigned_amount(now).is_some());
             match record.filter(|it| filter.accepts(it, text.as_deref(), now)) {
                 Some(_) if skip > 0 => skip -= 1,
                 record => found.extend(record.filter(|_| take > 0)),

@@ -1,14 +1,15 @@
 //! Lightning payments to an invoice without an amount: its payer types one.
 //!
-//! A Lightning invoice without an amount would not do. A hub cannot make one, and a node must know
-//! the amount to see whether it fits into a channel, or to order a channel for it.
+//! The shop uses no amountless BOLT 11 invoices. A hub cannot create one, and a node needs the
+//! amount to check its inbound liquidity or to order a channel.
 
 use warpline_money::{Msat, Price, Status, Unit};
 
 use super::Shop;
 use crate::{InvoiceId, Record, store::StoreError};
 
-/// The most Lightning invoices for one invoice. Each of them can order a channel from a provider.
+/// The maximum number of Lightning invoices for one invoice. Each of them can order a channel from
+/// an LSP.
 pub(super) const MAX_REQUESTS: usize = 10;
 const MIN: Msat = Msat::from_sat(1);
 
@@ -48,7 +49,7 @@ impl Shop {
     /// # Errors
     /// Fails if the amount cannot be chosen or received.
     pub async fn request_amount(&self, id: InvoiceId, typed: Price) -> Result<(), AmountRefusal> {
-        let turn = self.ledger().waiting.turn(id.0).await;
+        let guard = self.ledger().waiting.lock_id(id.0).await;
         let is_open = |it: &Record| {
             let is_new = self.summary(it).status == Status::New;
             it.awaits_amount() && is_new && self.now().time < it.invoice.terms.expires_at
@@ -74,7 +75,7 @@ impl Shop {
         if record.requests.len() >= MAX_REQUESTS {
             return Err(AmountRefusal::TooOften);
         }
-        let asked = self.ask(&record, amount, turn).await?;
+        let asked = self.request_and_store(&record, amount, guard).await?;
         asked.filter(has_amount).map(drop).ok_or(AmountRefusal::NoLightning)
     }
 }

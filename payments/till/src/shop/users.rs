@@ -19,7 +19,7 @@ use crate::{
 const NAME: &str = "users";
 /// How long an invitation is valid, in seconds.
 const INVITATION_S: u64 = 24 * 3_600;
-/// The most users and open invitations together.
+/// The maximum number of users and open invitations together.
 const MAX_USERS: usize = 200;
 /// The longest name in characters.
 const MAX_NAME: usize = 64;
@@ -44,7 +44,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// Why the users stay as they are.
+/// Why a change of the users was rejected.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum UserError {
@@ -101,7 +101,7 @@ pub(crate) struct Roster {
 
 impl Roster {
     pub(crate) fn user(&self, name: &str) -> Option<&User> {
-        self.users.iter().find(|user| folded(&user.name) == folded(name))
+        self.users.iter().find(|user| normalized_name(&user.name) == normalized_name(name))
     }
 
     pub(crate) fn invitation(&self, secret: &str) -> Option<&Invitation> {
@@ -112,7 +112,7 @@ impl Roster {
         self.users.iter().any(|user| user.role == Role::Owner)
     }
 
-    /// Ends the invitations that are too old at `now`, and that of the first owner once there is one.
+    /// Drops expired invitations, and the first owner's invitation once an owner exists.
     fn at(mut self, now: u64) -> Self {
         let has_owner = self.has_owner();
         self.invitations.retain(|it| now < it.expires_at && (it.name.is_some() || !has_owner));
@@ -120,15 +120,16 @@ impl Roster {
     }
 
     /// Ends the invitation for a name. Returns whether there was one.
-    fn uninvite(&mut self, name: Option<&str>) -> bool {
+    fn revoke_invitation_for(&mut self, name: Option<&str>) -> bool {
         let before = self.invitations.len();
-        self.invitations.retain(|it| it.name.as_deref().map(folded) != name.map(folded));
+        self.invitations
+            .retain(|it| it.name.as_deref().map(normalized_name) != name.map(normalized_name));
         self.invitations.len() < before
     }
 
     /// Adds an invitation in place of an earlier one for the same name. Returns its secret.
     fn invite(&mut self, name: Option<String>, role: Role, by: String, now: u64) -> String {
-        self.uninvite(name.as_deref());
+        self.revoke_invitation_for(name.as_deref());
         let secret = id::secret();
         let (hash, expires_at) = (sha256::Hash::hash(secret.as_bytes()), now + INVITATION_S);
         self.invitations.push(Invitation { secret: hash, name, role, by, expires_at });
@@ -136,15 +137,16 @@ impl Roster {
     }
 
     /// Ends the invitations that a user has made. They would let a removed owner or a thief come back.
-    fn disown(&mut self, name: &str) {
-        self.invitations.retain(|it| folded(&it.by) != folded(&label(name)));
+    fn revoke_invitations_by(&mut self, name: &str) {
+        self.invitations.retain(|it| normalized_name(&it.by) != normalized_name(&label(name)));
     }
 
     /// Takes a user out, unless the shop would lose its last owner.
     fn take(&mut self, name: &str) -> Result<Option<User>, UserError> {
-        self.disown(name);
-        let place = self.users.iter().position(|user| folded(&user.name) == folded(name));
-        match place.map(|place| self.users.remove(place)) {
+        self.revoke_invitations_by(name);
+        let index =
+            self.users.iter().position(|user| normalized_name(&user.name) == normalized_name(name));
+        match index.map(|index| self.users.remove(index)) {
             Some(user) if user.role == Role::Owner && !self.has_owner() => {
                 Err(UserError::LastOwner(user.name))
             }
@@ -153,17 +155,17 @@ impl Roster {
     }
 }
 
-/// What stands for a user where the audit log names a key.
+/// The user's label for the audit log's field `key`.
 pub(crate) fn label(name: &str) -> String {
     format!("user {name}")
 }
 
 /// The form in which names are compared.
-pub(crate) fn folded(name: &str) -> String {
+pub(crate) fn normalized_name(name: &str) -> String {
     name.trim().to_lowercase()
 }
 
-fn checked(name: &str) -> Result<String, UserError> {
+fn validated_name(name: &str) -> Result<String, UserError> {
     let name = name.trim();
     let is_plain = name.chars().all(|it| it.is_alphanumeric() || " .-_+@'".contains(it));
     let fits = (1..=MAX_NAME).contains(&name.chars().count());
@@ -211,7 +213,8 @@ impl Users {
     /// Fails if the database fails.
     pub async fn invite_first(&self) -> Result<Option<String>, StoreError> {
         let now = self.now;
-        // A shop without a back office starts often, so only the use of this link is an event.
+        // A shop without an owner creates this invitation at each start, so only its use is
+        // audited.
         let invite = move |transaction: &WriteTransaction| {
             let mut roster = stored(transaction)?.at(now);
             let secret =
@@ -233,7 +236,7 @@ impl Users {
         role: Option<Role>,
         by: &str,
     ) -> Result<(String, Role), UserError> {
-        let (name, by, now) = (checked(name)?, by.to_owned(), self.now);
+        let (name, by, now) = (validated_name(name)?, by.to_owned(), self.now);
         self.change("user invited", move |roster| {
             let known = roster.user(&name).cloned();
             let first = (!roster.has_owner()).then_some(Role::Owner);
@@ -262,14 +265,15 @@ impl Users {
     ) -> Result<User, UserError> {
         self.change("password set by invitation", move |roster| {
             let invitation = roster.invitation(&secret).cloned().ok_or(UserError::Invitation)?;
-            roster.uninvite(invitation.name.as_deref());
+            roster.revoke_invitation_for(invitation.name.as_deref());
             let name = match invitation.name {
                 Some(name) => name,
                 None if roster.user(&name).is_some() => return Err(UserError::Taken(name)),
-                None => checked(&name)?,
+                None => validated_name(&name)?,
             };
             let user = User { name, role: invitation.role, password };
-            // Added first, so that the only owner can replace the own entry.
+            // Add the new entry first, so that removing the only owner's old entry passes the
+            // last-owner check.
             let is_known = roster.user(&user.name).is_some();
             roster.users.push(user.clone());
             if is_known {
@@ -288,8 +292,8 @@ impl Users {
         password: String,
     ) -> Result<User, UserError> {
         self.change("password changed", move |roster| {
-            roster.uninvite(Some(&old.name));
-            roster.disown(&old.name);
+            roster.revoke_invitation_for(Some(&old.name));
+            roster.revoke_invitations_by(&old.name);
             let user = roster.users.iter_mut().find(|user| **user == old);
             let user = user.ok_or(UserError::Unknown(old.name))?;
             user.password = password;
@@ -305,7 +309,7 @@ impl Users {
     pub async fn remove(&self, name: &str, by: &str) -> Result<(), UserError> {
         let (name, by) = (name.trim().to_owned(), by.to_owned());
         self.change("user removed", move |roster| {
-            let was_invited = roster.uninvite(Some(&name));
+            let was_invited = roster.revoke_invitation_for(Some(&name));
             match roster.take(&name)?.is_some() || was_invited {
                 true => Ok(((), json!({ "key": by, "user": name }))),
                 false => Err(UserError::Unknown(name)),
@@ -325,7 +329,7 @@ impl Users {
             let mut roster = stored(transaction)?.at(now);
             let (result, details) = match change(&mut roster) {
                 Ok(changed) => changed,
-                Err(refusal) => return Ok(Err(refusal)),
+                Err(error) => return Ok(Err(error)),
             };
             settings::set(transaction, NAME, &roster)?;
             audit::append(transaction, now, event, details)?;

@@ -1,7 +1,7 @@
-//! Books the transactions with which a Lightning node empties itself.
+//! Books the on-chain transactions that sweep a Lightning node's funds to the merchant.
 //!
-//! The network can lose such a transaction. The node then sends the same coins with another one,
-//! and the books must contain the money once.
+//! Mempools can drop such a transaction. The node then spends the same UTXOs again, and the books
+//! must count the money once.
 
 use alloy_primitives::B256;
 use bitcoin::{Txid, hashes::Hash as _};
@@ -73,7 +73,8 @@ impl Shop {
         let state = TransferState::Sent { to: sent.to_string(), at, fee, preimage: None };
         let new = Transfer { amount, max_fee: fee, state, ..old };
         let replace = move |transaction: &WriteTransaction| {
-            // The second attempt has asked the policy again.
+            // The retry has created a second plan for the policy. Cancel it, because the first
+            // transfer is reused.
             if let Some(plan) = transfers::planned_withdrawal(transaction, transfers::WITHDRAW)? {
                 transfers::step(transaction, plan.id, at, TransferStep::Cancel { at })?;
             }

@@ -27,19 +27,20 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use warpline_http::{Connection, Request, shown};
 
-use super::{Listed, SourceError, Unspent};
+use super::{HistoryTx, SourceError, Unspent};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a call is sent to an overloaded server, and the pause that each repetition adds.
+/// How often a call is sent to an overloaded server. The backoff grows by [`RETRY_DELAY`] each
+/// time.
 const ATTEMPTS: u32 = 3;
-const RETRY: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How long the client listens for notifications in one call.
-const LISTEN: Duration = Duration::from_millis(50);
+const LISTEN_TIMEOUT: Duration = Duration::from_millis(50);
 /// The longest message in bytes. A transaction has at most 8 million hexadecimal digits.
 const MAX_LINE: u64 = 10 << 20;
-/// The most transactions of one address. No payer needs so many.
+/// The maximum number of transactions of one address. No payer needs so many.
 const MAX_HISTORY: usize = 1_000;
-/// The blocks among which [`Electrum::has_block`] searches: the most in one answer.
+/// The blocks among which [`Electrum::has_block`] searches: the most in one response.
 const RECENT_BLOCKS: u32 = 2_016;
 /// The codes with which ElectrumX tells a client to slow down.
 const OVERLOADED: [i64; 2] = [-101, -102];
@@ -59,12 +60,12 @@ struct Session {
     last_id: u64,
     /// The hashes of the scripts that the server reports on.
     subscribed: HashSet<String>,
-    news: News,
+    notifications: Notifications,
 }
 
-/// What a server has reported since the last question.
+/// The notifications that have arrived since they were last taken.
 #[derive(Debug, Default)]
-pub(crate) struct News {
+pub(crate) struct Notifications {
     /// The connection is new, so the client has missed reports, and has no subscriptions.
     pub(crate) is_new_connection: bool,
     /// The height of a new block.
@@ -81,7 +82,7 @@ struct Entry {
 }
 
 #[derive(Deserialize)]
-struct Coin {
+struct Utxo {
     tx_hash: Txid,
     tx_pos: u32,
     height: i64,
@@ -109,33 +110,36 @@ impl fmt::Debug for Electrum {
 }
 
 impl Session {
-    /// Sends calls, and repeats those that an overloaded server refuses. The answers have their order.
+    /// Sends calls, and retries those that an overloaded server rejects. The responses are in the
+    /// order of the calls.
     fn exchange(&mut self, calls: &[(&str, &Value)]) -> io::Result<Vec<Value>> {
-        let mut answers = vec![Value::Null; calls.len()];
+        let mut responses = vec![Value::Null; calls.len()];
         for attempt in 0..ATTEMPTS {
-            thread::sleep(RETRY * attempt);
-            self.send(calls, &mut answers)?;
-            for answer in &mut answers {
-                if answer["error"]["code"].as_i64().is_some_and(|it| OVERLOADED.contains(&it)) {
-                    *answer = Value::Null;
+            thread::sleep(RETRY_DELAY * attempt);
+            self.send(calls, &mut responses)?;
+            for response in &mut responses {
+                if response["error"]["code"].as_i64().is_some_and(|it| OVERLOADED.contains(&it)) {
+                    *response = Value::Null;
                 }
             }
-            if !answers.contains(&Value::Null) {
-                return Ok(answers);
+            if !responses.contains(&Value::Null) {
+                return Ok(responses);
             }
         }
         Err(io::Error::other("the server is overloaded, or limits this client"))
     }
 
-    /// Sends the calls whose answer is null, without waiting between them, and fills in their answers.
-    fn send(&mut self, calls: &[(&str, &Value)], answers: &mut [Value]) -> io::Result<()> {
+    /// Pipelines the calls whose response is still null, and fills in their responses.
+    fn send(&mut self, calls: &[(&str, &Value)], responses: &mut [Value]) -> io::Result<()> {
         let (mut open, mut text) = (HashMap::new(), String::new());
-        for ((method, params), answer) in calls.iter().zip(answers).filter(|(_, it)| it.is_null()) {
+        for ((method, params), response) in
+            calls.iter().zip(responses).filter(|(_, it)| it.is_null())
+        {
             self.last_id += 1;
             let call =
                 json!({ "jsonrpc": "2.0", "id": self.last_id, "method": method, "params": params });
             text += &format!("{call}\n");
-            open.insert(self.last_id, answer);
+            open.insert(self.last_id, response);
         }
         let connection = self.connection.get_mut();
         connection.set_deadline(Instant::now() + TIMEOUT);
@@ -143,8 +147,8 @@ impl Session {
         connection.flush()?;
         while !open.is_empty() {
             let message = self.next_message()?;
-            if let Some(answer) = message["id"].as_u64().and_then(|id| open.remove(&id)) {
-                *answer = message;
+            if let Some(response) = message["id"].as_u64().and_then(|id| open.remove(&id)) {
+                *response = message;
             }
         }
         Ok(())
@@ -167,11 +171,11 @@ impl Session {
         let subject = &message["params"][0];
         match message["method"].as_str() {
             Some("blockchain.headers.subscribe") => {
-                self.news.height = Tip::deserialize(subject).ok().map(|tip| tip.height);
+                self.notifications.height = Tip::deserialize(subject).ok().map(|tip| tip.height);
             }
             Some("blockchain.scripthash.subscribe") => {
                 let key = subject.as_str().and_then(|key| self.subscribed.get(key));
-                self.news.changed.extend(key.cloned());
+                self.notifications.changed.extend(key.cloned());
             }
             _ => {}
         }
@@ -185,7 +189,7 @@ impl Electrum {
         Self { url: url.into(), session: Arc::default(), requests: Arc::default() }
     }
 
-    /// The name of a script in the protocol: its SHA-256 hash, reversed.
+    /// The Electrum script hash: the script's SHA-256, reversed.
     pub(crate) fn key(script: &Script) -> String {
         let mut hash = sha256::Hash::hash(script.as_bytes()).to_byte_array();
         hash.reverse();
@@ -222,7 +226,10 @@ impl Electrum {
                     line: Vec::new(),
                     last_id: 0,
                     subscribed: HashSet::new(),
-                    news: News { is_new_connection: true, ..News::default() },
+                    notifications: Notifications {
+                        is_new_connection: true,
+                        ..Notifications::default()
+                    },
                 };
                 let hello = session.exchange(&[("server.version", &json!(["warpline", "1.4"]))]);
                 hello
@@ -237,17 +244,17 @@ impl Electrum {
         Ok(result)
     }
 
-    fn read<T: DeserializeOwned>(&self, mut answer: Value) -> Result<T, SourceError> {
-        let error = &answer["error"];
+    fn read<T: DeserializeOwned>(&self, mut response: Value) -> Result<T, SourceError> {
+        let error = &response["error"];
         if !error.is_null() {
             let reason = error["message"].as_str().or(error.as_str()).unwrap_or_default();
             let reason = Request::get(&self.url).quote(reason);
             return Err(SourceError::Refused { url: self.name(), reason });
         }
-        serde_json::from_value(answer["result"].take()).map_err(|_| self.incomprehensible())
+        serde_json::from_value(response["result"].take()).map_err(|_| self.format_error())
     }
 
-    fn incomprehensible(&self) -> SourceError {
+    fn format_error(&self) -> SourceError {
         SourceError::Format { url: self.name() }
     }
 
@@ -257,11 +264,12 @@ impl Electrum {
         params: &[Value],
     ) -> Result<Vec<T>, SourceError> {
         let calls: Vec<_> = params.iter().map(|params| (method, params)).collect();
-        self.send(&calls)?.into_iter().map(|answer| self.read(answer)).collect()
+        self.send(&calls)?.into_iter().map(|response| self.read(response)).collect()
     }
 
-    /// Sends calls, each a method with its parameters, and blocks. Returns the server's answers in the same
-    /// order: objects with `result` or `error`. The client has sent `server.version` already.
+    /// Sends calls, each a method with its parameters, and blocks. Returns the server's responses
+    /// in the same order: objects with `result` or `error`. The client has sent `server.version`
+    /// already.
     ///
     /// # Errors
     /// Fails if the connection fails, or if the server stays overloaded. The next call connects again.
@@ -271,21 +279,21 @@ impl Electrum {
     }
 
     fn call<T: DeserializeOwned>(&self, method: &str, params: Value) -> Result<T, SourceError> {
-        self.calls(method, &[params])?.pop().ok_or_else(|| self.incomprehensible())
+        self.calls(method, &[params])?.pop().ok_or_else(|| self.format_error())
     }
 
     fn decoded<T: Decodable>(&self, method: &str, params: Value) -> Result<T, SourceError> {
-        deserialize_hex(&self.call::<String>(method, params)?).map_err(|_| self.incomprehensible())
+        deserialize_hex(&self.call::<String>(method, params)?).map_err(|_| self.format_error())
     }
 
     /// Takes the server's notifications. It sends no request.
-    pub(crate) fn news(&self) -> Result<News, SourceError> {
+    pub(crate) fn notifications(&self) -> Result<Notifications, SourceError> {
         self.with_session(|session| {
-            session.connection.get_ref().set_deadline(Instant::now() + LISTEN);
+            session.connection.get_ref().set_deadline(Instant::now() + LISTEN_TIMEOUT);
             loop {
                 match session.next_message() {
                     Err(it) if matches!(it.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock) => {
-                        return Ok(std::mem::take(&mut session.news));
+                        return Ok(std::mem::take(&mut session.notifications));
                     }
                     message => drop(message?),
                 }
@@ -293,7 +301,7 @@ impl Electrum {
         })
     }
 
-    /// Asks the server to report changes of a script in [`news`](Self::news). Returns false if the
+    /// Asks the server to report changes of a script in [`notifications`](Self::notifications). Returns false if the
     /// script is known to have no history.
     pub(crate) fn subscribe(&self, script: &Script) -> Result<bool, SourceError> {
         let key = Self::key(script);
@@ -309,7 +317,7 @@ impl Electrum {
         Ok(status?.is_some())
     }
 
-    pub(super) fn first_block(&self) -> Result<BlockHash, SourceError> {
+    pub(super) fn genesis_hash(&self) -> Result<BlockHash, SourceError> {
         Ok(self.header(0)?.block_hash())
     }
 
@@ -317,13 +325,13 @@ impl Electrum {
         self.decoded("blockchain.block.header", json!([height]))
     }
 
-    /// It also asks the server to report new blocks in [`news`](Self::news).
+    /// The tip height. The call also subscribes to new blocks.
     pub(super) fn height(&self) -> Result<u32, SourceError> {
         Ok(self.call::<Tip>("blockchain.headers.subscribe", json!([]))?.height)
     }
 
     pub(super) fn has_block(&self, hash: BlockHash) -> Result<bool, SourceError> {
-        if self.first_block()? == hash {
+        if self.genesis_hash()? == hash {
             return Ok(true);
         }
         let first = self.height()?.saturating_sub(RECENT_BLOCKS - 1);
@@ -336,7 +344,7 @@ impl Electrum {
 
     fn transaction(&self, txid: Txid) -> Result<Transaction, SourceError> {
         let found: Transaction = self.decoded("blockchain.transaction.get", json!([txid]))?;
-        if found.compute_txid() == txid { Ok(found) } else { Err(self.incomprehensible()) }
+        if found.compute_txid() == txid { Ok(found) } else { Err(self.format_error()) }
     }
 
     fn entries(&self, script: &Script) -> Result<Vec<Entry>, SourceError> {
@@ -351,7 +359,7 @@ impl Electrum {
         &self,
         address: &Address,
         after: u32,
-    ) -> Result<Vec<Listed>, SourceError> {
+    ) -> Result<Vec<HistoryTx>, SourceError> {
         let mut entries = self.entries(&address.script_pubkey())?;
         entries.retain(|it| in_block(it.height).is_none_or(|height| height > after));
         if entries.len() > MAX_HISTORY {
@@ -361,29 +369,35 @@ impl Electrum {
         let listed = |Entry { tx_hash: txid, height }| {
             let Transaction { input, output, .. } = self.transaction(txid)?;
             let time = |height| self.header(height).map(|it| (height, it.time.into()));
-            Ok(Listed {
+            Ok(HistoryTx {
                 txid,
                 inputs: input.iter().map(|it| it.previous_output).collect(),
                 outputs: output,
                 block: in_block(height).map(time).transpose()?,
             })
         };
-        // The server has just listed these transactions, so a refusal is no fault of the address.
+        // The server has just listed these transactions, so a rejection is the server's fault and
+        // must cause a failover.
         entries.into_iter().map(listed).collect::<Result<_, _>>().map_err(|error| match error {
             SourceError::Refused { url, reason } => SourceError::Disconnected { url, reason },
             error => error,
         })
     }
 
-    /// Whether `input` is lost to the transaction `of`.
-    pub(super) fn is_taken(&self, input: OutPoint, of: Txid) -> Result<bool, SourceError> {
+    /// Whether `own_txid` can no longer spend `input`, because another transaction spends it or its
+    /// parent is gone.
+    pub(super) fn is_spent_elsewhere(
+        &self,
+        input: OutPoint,
+        own_txid: Txid,
+    ) -> Result<bool, SourceError> {
         let is_free = || {
             let parent = self.transaction(input.txid)?;
             let Some(output) = parent.output.get(input.vout as usize) else { return Ok(false) };
             let unspent = self.unspent(std::slice::from_ref(&output.script_pubkey))?;
-            // The transaction may have come back in a block since the last question.
+            // The transaction itself may have been confirmed since the last query.
             Ok(unspent.iter().any(|it| it.outpoint == input)
-                || self.entries(&output.script_pubkey)?.iter().any(|it| it.tx_hash == of))
+                || self.entries(&output.script_pubkey)?.iter().any(|it| it.tx_hash == own_txid))
         };
         match is_free() {
             // The server does not know the parent, or cannot list the history of its script.
@@ -394,9 +408,9 @@ impl Electrum {
 
     pub(super) fn unspent(&self, scripts: &[ScriptBuf]) -> Result<Vec<Unspent>, SourceError> {
         let params: Vec<_> = scripts.iter().map(|script| json!([Self::key(script)])).collect();
-        let coins: Vec<Vec<Coin>> = self.calls("blockchain.scripthash.listunspent", &params)?;
-        let unspent = scripts.iter().zip(coins).flat_map(|(script, coins)| {
-            coins.into_iter().map(|it| Unspent {
+        let utxos: Vec<Vec<Utxo>> = self.calls("blockchain.scripthash.listunspent", &params)?;
+        let unspent = scripts.iter().zip(utxos).flat_map(|(script, utxos)| {
+            utxos.into_iter().map(|it| Unspent {
                 outpoint: OutPoint::new(it.tx_hash, it.tx_pos),
                 output: TxOut { value: Amount::from_sat(it.value), script_pubkey: script.clone() },
                 height: in_block(it.height),

@@ -24,14 +24,14 @@ use serde::{
 };
 use warpline_http::{Client, Failure, Reach, Request, Settings, compat, shown};
 
-use super::{Listed, ServerPause, SourceError, Unspent};
+use super::{HistoryTx, ServerPause, SourceError, Unspent};
 
 /// The confirmed transactions on one page of a history.
 const PAGE: usize = 25;
 /// The limit for the pages of one address's history. A longer history is an error.
 const MAX_PAGES: usize = 40;
-/// The pause between two requests of a long search on a server elsewhere.
-const SEARCH_PAUSE: Duration = Duration::from_secs(1);
+/// The delay between the requests of a UTXO scan on a remote server.
+const SCAN_DELAY: Duration = Duration::from_secs(1);
 
 /// A server that speaks Esplora's protocol. Cheap to clone.
 #[derive(Clone)]
@@ -50,7 +50,7 @@ impl fmt::Debug for Esplora {
 /// An Esplora server does not answer as expected.
 #[derive(Debug, thiserror::Error)]
 pub enum EsploraError {
-    /// There is no answer, or an error.
+    /// There is no response, or an error.
     #[error("{url} does not answer: {}", compat::message(source))]
     Connection {
         /// The URL of the server, without its secrets.
@@ -60,7 +60,7 @@ pub enum EsploraError {
         #[deprecated(note = "the type belongs to ureq: use the message of the error")]
         r#source: Box<compat::Error>,
     },
-    /// The answer is not in Esplora's format.
+    /// The response is not in Esplora's format.
     #[error("the answer of {url} is not in Esplora's format: check the address")]
     Format {
         /// The URL of the server, without its secrets.
@@ -71,13 +71,13 @@ pub enum EsploraError {
 #[derive(Deserialize)]
 struct Transaction {
     txid: Txid,
-    vin: Vec<Place>,
+    vin: Vec<Input>,
     vout: Vec<Output>,
     status: Confirmation,
 }
 
 #[derive(Deserialize)]
-struct Place {
+struct Input {
     txid: Txid,
     vout: u32,
 }
@@ -101,14 +101,14 @@ struct Spender {
 }
 
 #[derive(Deserialize)]
-struct Coin {
+struct Utxo {
     txid: Txid,
     vout: u32,
     value: u64,
     status: Confirmation,
 }
 
-impl From<Transaction> for Listed {
+impl From<Transaction> for HistoryTx {
     fn from(Transaction { txid, vin, vout, status }: Transaction) -> Self {
         let output = |it: Output| TxOut {
             value: Amount::from_sat(it.value),
@@ -126,7 +126,8 @@ impl From<Transaction> for Listed {
 impl Esplora {
     /// A server at `url`, for example `https://mempool.space/signet/api`.
     pub fn new(url: &str) -> Self {
-        // One retry covers a single refusal. After two, the caller pauses or changes the server.
+        // One retry covers a transient failure. After two failures, the caller backs off or fails
+        // over.
         let settings = Settings {
             reach: Reach::Redirected,
             retries: 1,
@@ -146,9 +147,9 @@ impl Esplora {
 
     fn send(&self, request: Request, path: &str) -> Result<Vec<u8>, SourceError> {
         self.requests.fetch_add(1, Ordering::Relaxed);
-        let answer = self.client.fetch(&request.path(path));
-        answer
-            .map(|answer| answer.body)
+        let response = self.client.fetch(&request.path(path));
+        response
+            .map(|response| response.body)
             .map_err(|error| match error.failure {
                 Failure::Status { status: 400 | 413 | 422, .. } | Failure::TooLong { .. } => {
                     SourceError::Refused { url: error.url, reason: error.failure.to_string() }
@@ -175,11 +176,11 @@ impl Esplora {
             Err(SourceError::Unreachable(error)) if error.failure.status() == Some(404) => {
                 Ok(false)
             }
-            answer => answer.map(|_| true),
+            response => response.map(|_| true),
         }
     }
 
-    pub(super) fn first_block(&self) -> Result<BlockHash, SourceError> {
+    pub(super) fn genesis_hash(&self) -> Result<BlockHash, SourceError> {
         let body = self.read("/block-height/0")?;
         let hash = String::from_utf8_lossy(&body).trim().parse();
         hash.map_err(|_| SourceError::Format { url: self.name() })
@@ -201,16 +202,16 @@ impl Esplora {
         &self,
         address: &Address,
         after: u32,
-    ) -> Result<Vec<Listed>, SourceError> {
+    ) -> Result<Vec<HistoryTx>, SourceError> {
         let (mut path, mut found) = (format!("/address/{address}/txs"), Vec::new());
         for _ in 0..MAX_PAGES {
             let page: Vec<Transaction> = self.get(&path)?;
-            // The newest come first. On mempool's first page, waiting transactions take the room of
-            // confirmed ones.
+            // The newest come first. On the first page of mempool's electrs, unconfirmed
+            // transactions displace confirmed ones.
             let oldest = page.iter().rev().find_map(|it| Some((it.txid, it.status.block_height?)));
             let is_last = page.len() < PAGE || oldest.is_some_and(|(_, height)| height <= after);
-            let is_recent = |it: &Listed| it.block.is_none_or(|(height, _)| height > after);
-            found.extend(page.into_iter().map(Listed::from).filter(is_recent));
+            let is_recent = |it: &HistoryTx| it.block.is_none_or(|(height, _)| height > after);
+            found.extend(page.into_iter().map(HistoryTx::from).filter(is_recent));
             if is_last {
                 return Ok(found);
             }
@@ -221,14 +222,19 @@ impl Esplora {
         Err(SourceError::Refused { url: self.name(), reason })
     }
 
-    /// Whether `input` is lost to the transaction `of`.
+    /// Whether `own_txid` can no longer spend `input`, because another transaction spends it or its
+    /// parent is gone.
     ///
     /// The status of a transaction does not tell: it is `confirmed: false` also for an unknown one. And
     /// the server still serves a transaction of a block that a reorganisation has removed.
-    pub(super) fn is_taken(&self, input: OutPoint, of: Txid) -> Result<bool, SourceError> {
+    pub(super) fn is_spent_elsewhere(
+        &self,
+        input: OutPoint,
+        own_txid: Txid,
+    ) -> Result<bool, SourceError> {
         let OutPoint { txid: parent, vout } = input;
         match self.get(&format!("/tx/{parent}/outspend/{vout}"))? {
-            Spender { spent: true, txid } => Ok(txid != Some(of)),
+            Spender { spent: true, txid } => Ok(txid != Some(own_txid)),
             // The outputs of an unknown transaction also count as unspent.
             Spender { spent: false, .. } => Ok(!self.exists(&format!("/tx/{parent}"))?),
         }
@@ -238,14 +244,14 @@ impl Esplora {
         let mut unspent = Vec::new();
         for script in scripts {
             let hash = sha256::Hash::hash(script.as_bytes());
-            let coins: Vec<Coin> = self.get(&format!("/scripthash/{hash}/utxo"))?;
-            unspent.extend(coins.into_iter().map(|it| Unspent {
+            let utxos: Vec<Utxo> = self.get(&format!("/scripthash/{hash}/utxo"))?;
+            unspent.extend(utxos.into_iter().map(|it| Unspent {
                 outpoint: OutPoint::new(it.txid, it.vout),
                 output: TxOut { value: Amount::from_sat(it.value), script_pubkey: script.clone() },
                 height: it.status.block_height,
             }));
             if !self.is_on_this_machine() {
-                thread::sleep(SEARCH_PAUSE);
+                thread::sleep(SCAN_DELAY);
             }
         }
         Ok(unspent)

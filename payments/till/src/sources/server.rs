@@ -1,4 +1,4 @@
-//! The questions that Esplora and Electrum servers both answer.
+//! The common interface of Esplora and Electrum servers.
 
 use bitcoin::{
     Address, BlockHash, FeeRate, Network, OutPoint, ScriptBuf, Transaction, TxOut, Txid,
@@ -21,7 +21,7 @@ pub(crate) enum Server {
 
 /// A transaction in the history of an address.
 #[derive(Clone, Debug)]
-pub(crate) struct Listed {
+pub(crate) struct HistoryTx {
     pub(crate) txid: Txid,
     pub(crate) inputs: Vec<OutPoint>,
     pub(crate) outputs: Vec<TxOut>,
@@ -50,9 +50,9 @@ impl Server {
         either!(self, it => it.requests())
     }
 
-    /// Compares the server's first block with that of the network.
+    /// Compares the server's genesis hash with that of the network.
     pub(crate) fn check_network(&self, expected: Network) -> Result<(), SourceError> {
-        let first = either!(self, it => it.first_block())?;
+        let first = either!(self, it => it.genesis_hash())?;
         if first == genesis_block(expected).block_hash() {
             return Ok(());
         }
@@ -73,7 +73,7 @@ impl Server {
         &self,
         address: &Address,
         after: u32,
-    ) -> Result<Vec<Listed>, SourceError> {
+    ) -> Result<Vec<HistoryTx>, SourceError> {
         either!(self, it => it.history(address, after))
     }
 
@@ -82,15 +82,15 @@ impl Server {
         either!(self, it => it.is_used(address))
     }
 
-    /// Whether a transaction that is in no history any more cannot be confirmed, because another one
-    /// spends its coins. Otherwise the server's mempool has only dropped it, and miners may have it.
-    pub(crate) fn is_displaced(
+    /// Whether a transaction that has left the address history is double-spent. Otherwise the
+    /// server has only evicted it, and miners may still have it.
+    pub(crate) fn is_double_spent(
         &self,
         txid: Txid,
         inputs: &[OutPoint],
     ) -> Result<bool, SourceError> {
         for &input in inputs.iter().take(MAX_INPUTS) {
-            if either!(self, it => it.is_taken(input, txid))? {
+            if either!(self, it => it.is_spent_elsewhere(input, txid))? {
                 return Ok(true);
             }
         }

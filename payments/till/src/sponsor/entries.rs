@@ -13,16 +13,17 @@ use crate::{
 
 const NAME: &str = "transactions of payers";
 const ENTRIES: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
-/// When the budget's day has started, and the millisatoshis since then.
+/// The Unix time at which the budget's day has started, and the millisatoshis spent since then.
 const SPENT: TableDefinition<'_, (), (u64, u64)> = TableDefinition::new("fees of payers");
 const DAY_S: u64 = 24 * 3_600;
 
 /// What the books say about a transaction.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Purpose {
-    /// The identifier of the invoice, or a word.
+    /// The identifier of the invoice or transfer, or a label such as `vouchers`.
     pub document: String,
-    /// The bitcoin that it brings, and whether the shop has the receiver's key. The watcher of issued money books the rest.
+    /// The bitcoin that it brings, and whether the shop has the receiver's key. The watcher of
+    /// stablecoins books the rest.
     pub income: Option<(Msat, bool)>,
 }
 
@@ -47,10 +48,11 @@ pub(super) struct Entry {
     /// Later versions of it with higher fees, the newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) replacements: Vec<SignedTransaction>,
-    /// The hash of the call.
+    /// The hash of the calldata.
     pub(super) input: B256,
     purpose: Purpose,
-    /// Its own time, and the start of the day whose budget pays for it, in Unix seconds.
+    /// When the newest version was signed, in Unix seconds. `day` is the start of the budget day
+    /// that pays for it.
     at: u64,
     day: u64,
     /// Whether it has succeeded. The entry then stays until the payer has an answer.
@@ -81,7 +83,7 @@ impl Entry {
         now.abs_diff(self.at) > DAY_S
     }
 
-    /// Whether it has waited long enough for a look at its fee.
+    /// Whether it has been pending long enough to consider a fee bump.
     pub(super) const fn is_late(&self, now: u64) -> bool {
         now.abs_diff(self.at) >= 2
     }
@@ -109,7 +111,7 @@ fn today(stored: Option<(u64, u64)>, now: u64) -> (u64, u64) {
     stored.filter(|(day, _)| now.abs_diff(*day) < DAY_S).unwrap_or((now, 0))
 }
 
-/// The first transaction creates the tables.
+/// `None` for a missing table. The first sponsored transaction creates the tables.
 fn optional<T>(table: Result<T, TableError>) -> Result<Option<T>, StoreError> {
     match table {
         Err(TableError::TableDoesNotExist(_)) => Ok(None),
@@ -128,12 +130,10 @@ pub(super) fn get(store: &Store, id: B256) -> Result<Option<Entry>, StoreError> 
     optional(store.read()?.open_table(ENTRIES))?.map_or(Ok(None), |it| store::get(&it, NAME, id.0))
 }
 
-/// In the order of their nonces.
+/// The entries of a chain, in nonce order.
 pub(super) fn of_chain(store: &Store, chain_id: u64) -> Result<Vec<(B256, Entry)>, StoreError> {
-    let (Some(table), mut found) = (optional(store.read()?.open_table(ENTRIES))?, Vec::new())
-    else {
-        return Ok(Vec::new());
-    };
+    let Some(table) = optional(store.read()?.open_table(ENTRIES))? else { return Ok(Vec::new()) };
+    let mut found = Vec::new();
     for row in table.iter()? {
         let (id, entry) = row?;
         found.push((id.value().into(), store::decode::<Entry>(entry.value(), NAME)?));
@@ -143,7 +143,7 @@ pub(super) fn of_chain(store: &Store, chain_id: u64) -> Result<Vec<(B256, Entry)
     Ok(found)
 }
 
-/// `None` if the highest fee exceeds the rest of the budget.
+/// Stores an entry, and reserves its maximum fee. `None` if that exceeds the remaining budget.
 pub(super) fn insert(
     transaction: &WriteTransaction,
     id: B256,
@@ -180,8 +180,9 @@ pub(super) fn replace(
     insert(transaction, id, Entry { at: now, ..entry }, budget)
 }
 
-/// Books the entry whose newest transaction is `hash`, unless another caller has. Without a receipt, no block can contain it.
-pub(super) fn conclude(
+/// Books the entry whose newest transaction is `hash`. It is idempotent. `receipt` is `None` if
+/// another transaction has used the nonce.
+pub(super) fn finalize(
     transaction: &WriteTransaction,
     id: B256,
     hash: B256,

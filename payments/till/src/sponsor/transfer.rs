@@ -20,7 +20,8 @@ sol! {
 /// An authorisation must stay valid for this many seconds, so that a block can take it.
 const MIN_VALID_S: u64 = 6;
 
-/// The value is in the token's smallest unit, and the times are in Unix seconds.
+/// An EIP-3009 authorisation. The value is in the token's smallest unit, and the times are in Unix
+/// seconds.
 #[derive(Clone, Debug)]
 pub struct SignedTransfer {
     pub token: Address,
@@ -36,7 +37,8 @@ pub struct SignedTransfer {
 impl SignedTransfer {
     fn input(&self) -> Bytes {
         let Self { from, to, value, valid_after, valid_before, nonce, .. } = *self;
-        // Older tokens have only the first form. Some hardware wallets write `v` as 0 or 1.
+        // Older tokens have only the overload with `v`, `r` and `s`. Some hardware wallets write
+        // `v` as 0 or 1.
         let input = match (Signature::from_raw(&self.signature), self.signature.last()) {
             (Ok(it), Some(0 | 1 | 27 | 28)) => {
                 let (v, r, s) = (27 + u8::from(it.v()), it.r().into(), it.s().into());
@@ -68,7 +70,8 @@ impl SignedTransfer {
     }
 }
 
-/// A transfer that would succeed now, or that has bought nothing yet. Dropping it costs nothing.
+/// A locked transfer that has passed simulation, or that an unanswered request has already sent.
+/// Dropping it only releases the lock.
 pub struct Reserved {
     call: Call,
     transfer: SignedTransfer,
@@ -77,14 +80,14 @@ pub struct Reserved {
 }
 
 impl Sponsor {
-    /// All spellings and signatures of one authorisation have the same identifier.
+    /// The identifier of an authorisation. It does not depend on the encoding or the signature.
     pub fn id_of(&self, transfer: &SignedTransfer) -> B256 {
         keccak256((self.chain_id(), transfer.token, transfer.from, transfer.nonce).abi_encode())
     }
 
     /// Checks a transfer. The caller has checked its token, receiver and amount.
     pub async fn reserve(&self, transfer: SignedTransfer) -> Result<Reserved, Declined> {
-        let call = self.claim(self.id_of(&transfer), transfer.token, transfer.input())?;
+        let call = self.lock_call(self.id_of(&transfer), transfer.token, transfer.input())?;
         blocking(move || {
             let reserved =
                 Reserved { since: call.sponsor.0.node.newest()?.number.to(), call, transfer };
@@ -105,9 +108,10 @@ impl Reserved {
             return Err(Declined::Time);
         }
         self.call.simulate()?;
-        let question = json!([{ "to": token, "input": Bytes::from(balanceOfCall { owner: *from }.abi_encode()) }, "latest"]);
-        let balance: U256 = inner.node.ask("eth_call", question)?;
-        // Each of several requests would pass the simulation with the same tokens.
+        let params = json!([{ "to": token, "input": Bytes::from(balanceOfCall { owner: *from }.abi_encode()) }, "latest"]);
+        let balance: U256 = inner.node.ask("eth_call", params)?;
+        // Concurrent requests would each pass the simulation against the same balance, so check
+        // their sum.
         let mut open = inner.open.lock();
         let others = open.values().flatten().filter(|it| (&it.token, &it.from) == (token, from));
         if others.fold(self.transfer.value, |sum, it| sum.saturating_add(it.value)) > balance {
@@ -117,19 +121,20 @@ impl Reserved {
         Ok(())
     }
 
-    /// Sends the transfer, and returns its transaction when that is final. The same transfer gets this result again for a day, or
-    /// until a sale's record takes over.
+    /// Sends the transfer, and returns its transaction hash when it is final. A retry gets the same
+    /// result for a day, or until the caller removes the entry.
     pub async fn settle(self, purpose: Purpose) -> Result<B256, Declined> {
         let sponsor = self.call.sponsor.clone();
         let send = move || match self.call.submit(purpose.clone()) {
-            Err(Declined::Used) => self.sent_by_another(purpose),
+            Err(Declined::Used) => self.settle_front_run(purpose),
             sent => sent,
         };
-        sponsor.queued(send).await
+        sponsor.with_permit(send).await
     }
 
-    /// Anybody can copy the transfer from the mempool, and send it first. A used nonce alone proves no payment.
-    fn sent_by_another(&self, purpose: Purpose) -> Result<B256, Declined> {
+    /// Handles a transfer that a third party has copied from the mempool and sent first. A used
+    /// nonce proves no payment, so the next log must be the matching `Transfer`.
+    fn settle_front_run(&self, purpose: Purpose) -> Result<B256, Declined> {
         let (inner, SignedTransfer { token, from, to, value, nonce, .. }) =
             (&self.call.sponsor.0, self.transfer.clone());
         let blocks = self.since..=inner.node.newest()?.number.to();

@@ -1,8 +1,8 @@
-//! Notices that a database was replaced by an old copy.
+//! Rollback detection: notices that the database was replaced by an old copy.
 //!
-//! An old copy does not know the newest state of the Lightning channels. The other side of a
-//! channel could then take all its money. So a small file beside the database counts with it. If
-//! the file is ahead, the database is old.
+//! An old copy could broadcast a revoked commitment transaction, and the peer could then take the
+//! whole channel. So the database holds a counter, its *age*, and a sidecar file mirrors it. If the
+//! sidecar is ahead, the database is stale.
 
 use std::{fs, path::Path};
 
@@ -16,14 +16,17 @@ const AGE_OF_VERSION_1: TableDefinition<'_, (), u64> = TableDefinition::new("age
 /// The extension of the file beside the database.
 const EXTENSION: &str = "age";
 
-/// Counts one step in the database at `path`. Returns the new age, or `None` if the database is
-/// older than it once was.
-pub(super) fn grow(transaction: &WriteTransaction, path: &Path) -> Result<Option<u64>, StoreError> {
+/// Increments the age of the database at `path`. Returns the new age, or `None` if the sidecar is
+/// ahead.
+pub(super) fn increment(
+    transaction: &WriteTransaction,
+    path: &Path,
+) -> Result<Option<u64>, StoreError> {
     // An old copy must be recognised before its migration.
     change_type(transaction)?;
     let mut table = transaction.open_table(AGE)?;
     let age = table.get(0)?.map_or(0, |age| age.value());
-    if noted(path).is_some_and(|noted| noted > age) {
+    if read_sidecar(path).is_some_and(|recorded| recorded > age) {
         return Ok(None);
     }
     table.insert(0, age + 1)?;
@@ -43,13 +46,13 @@ pub(super) fn change_type(transaction: &WriteTransaction) -> Result<(), StoreErr
     Ok(())
 }
 
-/// The age that the database at `path` has reached once.
-pub(super) fn noted(path: &Path) -> Option<u64> {
+/// The age in the sidecar of the database at `path`; `None` if it is missing or unreadable.
+pub(super) fn read_sidecar(path: &Path) -> Option<u64> {
     fs::read_to_string(path.with_extension(EXTENSION)).ok()?.trim().parse().ok()
 }
 
-/// Writes the age of the database at `path`, when it is on the disk.
-pub(super) fn note(path: &Path, age: u64) {
+/// Writes the sidecar. The database must have committed `age` first.
+pub(super) fn write_sidecar(path: &Path, age: u64) {
     let (file, new) = (path.with_extension(EXTENSION), path.with_extension("age.new"));
     let written = fs::write(&new, age.to_string()).and_then(|()| fs::rename(&new, &file));
     if let Err(error) = written {

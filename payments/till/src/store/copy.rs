@@ -11,10 +11,10 @@ use super::{Store, StoreError, builder, verified::Damage};
 
 /// The table in which the Lightning node keeps all its data.
 const LIGHTNING: &str = "lightning";
-/// The tables with the paywall's answers, which are large and last only a day, start with this.
-const ANSWERS: &str = "answers: ";
+/// The tables with the paywall's responses, which are large and last only a day, start with this.
+const RESPONSES_PREFIX: &str = "answers: ";
 /// A table that only a hub has.
-const OF_HUB: &str = "sends";
+const HUB_TABLE: &str = "sends";
 
 /// Why a database cannot be copied.
 #[derive(Debug, thiserror::Error)]
@@ -51,9 +51,10 @@ impl Store {
             Ok(File::open(path).and_then(|mut file| io::copy(&mut file, &mut copy)))
         })??;
         let copied = forget_channels(to);
-        // The cache hides this damage until the next start, and all newer records would have no backup.
+        // Stop the shop. Otherwise the page cache would hide the corruption until the next start,
+        // and all newer records would have no backup.
         if let Err(CopyError::Copy(redb::Error::Corrupted(_))) = copied {
-            self.alarm.send_replace(Some(Damage { path: self.path.to_path_buf() }));
+            self.damage_signal.send_replace(Some(Damage { path: self.path.to_path_buf() }));
             self.read()?;
         }
         copied
@@ -69,10 +70,10 @@ pub fn forget_channels(path: &Path) -> Result<(), CopyError> {
         let mut database = builder().open(path)?;
         let transaction = database.begin_write()?;
         let tables: Vec<_> = transaction.list_tables()?.collect();
-        let is_hub = tables.iter().any(|table| table.name() == OF_HUB);
+        let is_hub = tables.iter().any(|table| table.name() == HUB_TABLE);
         for table in tables
             .into_iter()
-            .filter(|table| table.name() == LIGHTNING || table.name().starts_with(ANSWERS))
+            .filter(|table| table.name() == LIGHTNING || table.name().starts_with(RESPONSES_PREFIX))
         {
             transaction.delete_table(table)?;
         }
@@ -140,7 +141,7 @@ mod tests {
     fn a_hub_has_no_copy() {
         let folder = tempfile::tempdir().unwrap();
         let store = Store::open(&folder.path().join("till.redb")).unwrap();
-        add(&store, &[OF_HUB], 0);
+        add(&store, &[HUB_TABLE], 0);
         let copy = tempfile::NamedTempFile::new().unwrap();
         assert!(matches!(store.copy_records(copy.path()), Err(CopyError::Hub)));
     }

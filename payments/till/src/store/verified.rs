@@ -1,7 +1,8 @@
 //! A file for redb that verifies each page when it is read (ADR 0082).
 //!
-//! redb stores the checksums of all pages, but verifies them only while it opens a file. This backend
-//! remembers a CRC-32 of each page that passes it then or later. So it covers keys and indexes as well as records.
+//! redb stores checksums of all pages, but verifies them only when it opens a file. This backend
+//! records a CRC-32 of each page that is written or first read, and checks later reads against it.
+//! So it covers keys and indexes as well as records.
 
 use std::{
     fs::File,
@@ -27,23 +28,24 @@ pub(super) struct Damage {
     pub(super) path: PathBuf,
 }
 
-/// Holds the damage that a file has shown.
-pub(super) type Alarm = watch::Sender<Option<Damage>>;
+/// Set when corruption is detected, and never cleared.
+pub(super) type DamageSignal = watch::Sender<Option<Damage>>;
 
 #[derive(Debug)]
 pub(super) struct VerifiedFile {
     file: FileBackend,
     path: PathBuf,
-    /// By the number of the page. They take 2 MB for each GB of the file.
+    /// Indexed by page number. They take 2 MB for each GB of the file.
     checksums: Mutex<Vec<Option<u32>>>,
-    alarm: Alarm,
+    damage_signal: DamageSignal,
 }
 
 impl VerifiedFile {
-    /// The caller must let redb check the file's integrity, because the first read of a page is believed.
-    pub(super) fn open(path: &Path, alarm: Alarm) -> Result<Self, DatabaseError> {
+    /// The caller must let redb check the file's integrity, because the first read of a page is
+    /// trusted.
+    pub(super) fn open(path: &Path, damage_signal: DamageSignal) -> Result<Self, DatabaseError> {
         let file = FileBackend::new(File::options().read(true).write(true).open(path)?)?;
-        Ok(Self { file, path: path.to_owned(), checksums: Mutex::default(), alarm })
+        Ok(Self { file, path: path.to_owned(), checksums: Mutex::default(), damage_signal })
     }
 
     /// Calls `visit` for each page in `data` with its remembered checksum and its present one.
@@ -68,13 +70,16 @@ impl VerifiedFile {
                 visit(&mut checksums[page], checksum);
             }
         }
-        check(&self.alarm)
+        check(&self.damage_signal)
     }
 }
 
 /// Fails after any damage.
-pub(super) fn check(alarm: &Alarm) -> io::Result<()> {
-    alarm.borrow().clone().map_or(Ok(()), |it| Err(io::Error::new(io::ErrorKind::InvalidData, it)))
+pub(super) fn check(damage_signal: &DamageSignal) -> io::Result<()> {
+    damage_signal
+        .borrow()
+        .clone()
+        .map_or(Ok(()), |it| Err(io::Error::new(io::ErrorKind::InvalidData, it)))
 }
 
 macro_rules! forward_locks {
@@ -90,7 +95,7 @@ impl StorageBackend for VerifiedFile {
         self.file.read(offset, out)?;
         self.each_page(offset, out, |known, found| {
             if *known.get_or_insert(found) != found {
-                self.alarm.send_replace(Some(Damage { path: self.path.clone() }));
+                self.damage_signal.send_replace(Some(Damage { path: self.path.clone() }));
             }
         })
     }

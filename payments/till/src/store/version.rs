@@ -22,7 +22,7 @@ use warpline_format::{Newer, Step, inspect, migrate};
 
 use super::{
     StoreError, age, builder,
-    verified::{Alarm, VerifiedFile},
+    verified::{DamageSignal, VerifiedFile},
 };
 
 /// The migrations. The first step leads from version 1 to 2. Never change a released step.
@@ -46,12 +46,13 @@ use super::{
 /// Version 5 has the generations of API keys. An older program would ignore them, and bill in another currency.
 /// It also marks the held transfers that the merchant may have paid by hand.
 ///
-/// Version 6 has the balances of orders, more watchers of an invoice's end, and keys of generation 3. An older
-/// program would drop them. The shop computes the balances with its indexes. It also has payment channels in issued money,
-/// which an older program would book as bitcoin.
+/// Version 6 has the balances of orders, more watchers of an invoice's end, and keys of generation
+/// 3. An older program would drop them. The shop computes the balances with its indexes. It also
+/// has payment channels in stablecoins, which an older program would book as bitcoin.
 ///
-/// Version 7 has uncertain payments, the paywall's answers, and transactions that replace others. An older program
-/// would let an authorisation act again, and take a replaced payment for a failed one.
+/// Version 7 has uncertain payments, the paywall's responses, and transactions that replace others.
+/// An older program would let an authorisation act again, and take a replaced payment for a failed
+/// one.
 pub(super) const STEPS: &[Step<StoreError>] = &[
     age::change_type,
     |_| Ok(()),
@@ -64,8 +65,8 @@ pub(super) const STEPS: &[Step<StoreError>] = &[
 const VERSION: TableDefinition<'_, (), u32> = TableDefinition::new("version");
 
 /// How long a shop waits for other commands that are reading the version.
-const PATIENCE: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_millis(5);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 fn forget_indexes(transaction: &WriteTransaction) -> Result<(), StoreError> {
     use redb::TableHandle as _;
@@ -94,9 +95,9 @@ pub fn check_version(path: &Path) -> Result<(), Newer> {
 pub(super) fn open(
     path: &Path,
     steps: &[Step<StoreError>],
-    alarm: &Alarm,
+    damage_signal: &DamageSignal,
 ) -> Result<Database, StoreError> {
-    if !path.exists() && age::noted(path).is_some() {
+    if !path.exists() && age::read_sidecar(path).is_some() {
         return Err(StoreError::OldCopy { path: path.to_owned() });
     }
     // The file contains keys of webhooks and of Lightning channels.
@@ -107,18 +108,19 @@ pub(super) fn open(
     options.open(path).map_err(|error| failure(path, error))?;
     let view = inspect(&builder(), path).map_err(|error| failure(path, error))?;
     supported(&view, path, steps)?;
-    // The view keeps this change in memory.
-    if age::grow(&view.begin_write()?, path)?.is_none() {
+    // A dry run: the view keeps its writes in memory.
+    if age::increment(&view.begin_write()?, path)?.is_none() {
         return Err(StoreError::OldCopy { path: path.to_owned() });
     }
     drop(view);
 
-    let database = open_after_readers(path, alarm).map_err(|error| failure(path, error))?;
+    let database = open_after_readers(path, damage_signal).map_err(|error| failure(path, error))?;
     // Another program may have migrated the file while it had no lock.
     let found = match supported(&database, path, steps)? {
         Some(found) => found,
         None => mark(&database, steps)?,
     };
+    assert!(found <= newest(steps), "a newer format is never migrated or used");
     if found < newest(steps) {
         tracing::info!(from = found, to = newest(steps), "migrating the database");
     }
@@ -128,12 +130,15 @@ pub(super) fn open(
 
 /// A script may start a shop and poll it with other commands. Their [`check_version`] locks the
 /// file for a moment.
-fn open_after_readers(path: &Path, alarm: &Alarm) -> Result<Database, DatabaseError> {
+fn open_after_readers(
+    path: &Path,
+    damage_signal: &DamageSignal,
+) -> Result<Database, DatabaseError> {
     let start = Instant::now();
     loop {
-        match builder().create_with_backend(VerifiedFile::open(path, alarm.clone())?) {
-            Err(DatabaseError::DatabaseAlreadyOpen) if start.elapsed() < PATIENCE => {
-                thread::sleep(LOOK);
+        match builder().create_with_backend(VerifiedFile::open(path, damage_signal.clone())?) {
+            Err(DatabaseError::DatabaseAlreadyOpen) if start.elapsed() < LOCK_TIMEOUT => {
+                thread::sleep(LOCK_POLL_INTERVAL);
             }
             result => return result,
         }

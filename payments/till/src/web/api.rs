@@ -13,7 +13,7 @@ mod health;
 mod invoices;
 mod keys;
 mod links;
-mod members;
+mod params;
 mod payouts;
 mod period;
 mod price;
@@ -35,7 +35,7 @@ use bitcoin::hashes::{Hash as _, sha256};
 use serde_json::{Value, json};
 use warpline_money::{Price, Unit};
 
-use self::{dialect::Dialect, error::ApiError, members::Members};
+use self::{dialect::Dialect, error::ApiError, params::Params};
 use crate::{
     Balance, Cashier, KeyInfo, Once, Permission, SHOP_ID, Shop,
     ledger::audit::Format,
@@ -48,9 +48,9 @@ use crate::{
 /// The longest request in bytes.
 const MAX_REQUEST: usize = 1 << 20;
 
-type Answer = Result<Json<Value>, ApiError>;
+type ApiResult = Result<Json<Value>, ApiError>;
 
-/// The routes of the private API. Serve them only where the shop's software can reach them.
+/// The routes of the private API. Serve them only where the API client can reach them.
 pub fn routes(cashier: Cashier) -> Router {
     let store = Router::new()
         .route("/", get(store::get))
@@ -132,12 +132,12 @@ fn by_id() -> Router<Cashier> {
 async fn unsupported(uri: Uri) -> ApiError {
     let path = uri.path();
     let store = path.strip_prefix("/api/v1/stores/").and_then(|rest| rest.split('/').next());
-    ApiError::NotFound(match () {
-        () if store.is_some_and(|store| store != SHOP_ID) => "store: this one is called `till`",
-        () if path.contains("/pull-payments") => {
-            "request: pull payments have no LNURL or Bolt Card here. Send their `viewLink`"
-        }
-        () => "page",
+    ApiError::NotFound(if store.is_some_and(|store| store != SHOP_ID) {
+        "store: this one is called `till`"
+    } else if path.contains("/pull-payments") {
+        "request: pull payments have no LNURL or Bolt Card here. Send their `viewLink`"
+    } else {
+        "page"
     })
 }
 
@@ -147,7 +147,7 @@ impl FromRef<Cashier> for Shop {
     }
 }
 
-/// The key of a request. A handler that has it must still ask for a permission.
+/// The authenticated API key of a request. The handler must still check its permission.
 struct Caller {
     key: String,
     info: KeyInfo,
@@ -157,7 +157,7 @@ struct Caller {
 
 impl Caller {
     /// Checks that the key allows something.
-    fn can(&self, right: impl Into<Right>) -> Result<(), ApiError> {
+    fn require(&self, right: impl Into<Right>) -> Result<(), ApiError> {
         let right = right.into();
         match self.rights.can(right) {
             true => Ok(()),
@@ -178,15 +178,17 @@ impl FromRequestParts<Cashier> for Caller {
         });
         let key = key.ok_or(ApiError::NoKey)?;
         let rights = cashier.shop().find_key(&key)?.ok_or(ApiError::NoKey)?;
-        // Scripts borrow the key of the commands, and cannot choose its generation.
-        let generation = if rights.is_own { Generation::Second } else { rights.speaks() };
+        // Scripts reuse the key of the `till` commands and cannot choose its generation, so it is
+        // pinned.
+        let generation =
+            if rights.is_own { Generation::Second } else { rights.effective_generation() };
         let dialect = Dialect::new(generation, parts, cashier.shop());
         Ok(Self { key, info: rights.info.clone(), rights, dialect })
     }
 }
 
-/// Reads a JSON object, whatever type the client claims.
-impl FromRequest<Cashier> for Members {
+/// Reads a JSON object, regardless of `Content-Type`.
+impl FromRequest<Cashier> for Params {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, cashier: &Cashier) -> Result<Self, ApiError> {
@@ -197,9 +199,9 @@ impl FromRequest<Cashier> for Members {
     }
 }
 
-/// Reads the members with an amount and its currency, which is `BTC` if it is missing.
+/// Reads the fields with an amount and its currency, which is `BTC` if it is missing.
 fn price(
-    request: &mut Members,
+    request: &mut Params,
     amount: &'static str,
     currency: &'static str,
 ) -> Result<Option<Price>, ApiError> {
@@ -209,17 +211,17 @@ fn price(
 }
 
 /// Identifies a request whose client has sent an `Idempotency-Key`.
-fn once(headers: &HeaderMap, body: &str) -> Option<Once> {
+fn idempotency_key(headers: &HeaderMap, body: &str) -> Option<Once> {
     headers.get("idempotency-key").map(|key| Once {
         key: sha256::Hash::hash(key.as_bytes()),
         request: sha256::Hash::hash(body.as_bytes()),
     })
 }
 
-async fn balance(caller: Caller, cashier: State<Cashier>) -> Answer {
-    caller.can(Permission::View)?;
+async fn balance(caller: Caller, cashier: State<Cashier>) -> ApiResult {
+    caller.require(Permission::View)?;
     let Balance { total, sendable } = cashier.balance();
-    // BTCPay Server gives these amounts in thousandths of a satoshi. The last two fields are ours.
+    // BTCPay Server gives these amounts in millisatoshis. The last two fields are extensions.
     Ok(Json(json!({
         "offchain": { "local": sendable.get().to_string() },
         "total": total.get().to_string(),
@@ -227,7 +229,7 @@ async fn balance(caller: Caller, cashier: State<Cashier>) -> Answer {
     })))
 }
 
-/// Reads an identifier from the path. An unreadable one belongs to nothing.
+/// Parses an identifier from the path. A malformed one gives 404.
 fn id<T: std::str::FromStr>(Path(text): Path<String>, what: &'static str) -> Result<T, ApiError> {
     text.parse().map_err(|_| ApiError::NotFound(what))
 }

@@ -1,4 +1,4 @@
-//! Puts a price on an HTTP service.
+//! A paywall: a reverse proxy that charges for an HTTP service.
 //!
 //! ```text
 //! program ── GET /forecast ──▶ gate: 402, with a Lightning invoice (L402 and MPP)
@@ -11,8 +11,8 @@
 //! Lightning payment, which only the payer gets. Browsers have no preimage, so they show the identifier of their paid
 //! invoice.
 //!
-//! If the gate takes [`AttachedPayments`] too, the same answer offers both. Such a payment is for a
-//! single request.
+//! If the gate takes [`AttachedPayments`] too, the same response offers both. Such a payment is for
+//! a single request.
 
 pub(crate) mod attached;
 mod headers;
@@ -47,19 +47,20 @@ use warpline_money::{Price, Status, internal::FinePrice};
 use self::{
     l402::Proof,
     pass::{PAID, PATH, other_query},
-    sale::Means,
-    service::{Served, Service, ServiceError},
+    sale::SalePayment,
+    service::{Service, ServiceError, UpstreamInfo},
 };
 use crate::{
     AttachedPayments, Authorisation, CreateError, Held, InvoiceId, NewInvoice, Record, Shop,
-    Unpaid, options::InvoiceOptions, store::StoreError, web::limit::Limit,
+    Unpaid, options::InvoiceOptions, store::StoreError, web::limit::RateLimiter,
 };
 
-/// The most invoices in a second. Each request without a payment needs one.
+/// The maximum number of invoices in a second. Each request without a payment needs one.
 const MAX_INVOICES_PER_S: u32 = 50;
-/// The most answers in a second that offer an invoice beside an attached payment. Others offer only
-/// the latter, because its clients first send each request without a payment.
-const MAX_CHOICES_PER_S: u32 = 5;
+/// The rate limit for Lightning invoices that are offered beside an attached payment. Above it, a
+/// 402 offers only the latter. The limit is low, because x402 clients first send each request
+/// unpaid.
+const MAX_OPTIONAL_INVOICES_PER_S: u32 = 5;
 
 /// What a gate sells.
 #[derive(Clone, Debug)]
@@ -68,13 +69,13 @@ pub struct GateConfig {
     pub price: Price,
     /// How long a payment opens its path, in seconds.
     pub open_for_s: u64,
-    /// The address of the service, which starts with `http://`.
+    /// The URL of the service, which starts with `http://`.
     pub upstream: Uri,
-    /// The address at which payers reach the gate, without a slash at the end.
+    /// The URL at which payers reach the gate, without a slash at the end.
     pub public_url: String,
 }
 
-/// A [`GateConfig`] whose price can have parts of a cent.
+/// A [`GateConfig`] whose price can have fractions of a cent.
 #[doc(hidden)]
 pub struct GateSetup {
     pub price: FinePrice,
@@ -88,8 +89,8 @@ struct Gate {
     attached: Option<Arc<dyn AttachedPayments>>,
     config: GateSetup,
     service: Service,
-    invoices: Limit,
-    choices: Limit,
+    invoices: RateLimiter,
+    optional_invoices: RateLimiter,
     finisher: Once,
 }
 
@@ -110,7 +111,9 @@ pub fn routes_with(
     config: GateSetup,
     attached: Option<Arc<dyn AttachedPayments>>,
 ) -> Router {
-    for (name, decimals) in shop.issued().too_coarse(config.price).unwrap_or_default() {
+    for (name, decimals) in
+        shop.issued().tokens_with_too_few_decimals(config.price).unwrap_or_default()
+    {
         tracing::warn!(
             "{name:?} has only {decimals} decimals, so the gate rounds {} up for it",
             config.price
@@ -122,12 +125,12 @@ pub fn routes_with(
         attached,
         config,
         service,
-        invoices: Limit::new(MAX_INVOICES_PER_S),
-        choices: Limit::new(MAX_CHOICES_PER_S),
+        invoices: RateLimiter::new(MAX_INVOICES_PER_S),
+        optional_invoices: RateLimiter::new(MAX_OPTIONAL_INVOICES_PER_S),
         finisher: Once::new(),
     });
     gate.start_finisher();
-    Router::new().fallback(answer).with_state(gate)
+    Router::new().fallback(handle).with_state(gate)
 }
 
 /// Why a request is not answered.
@@ -163,18 +166,19 @@ fn refuse(Unpaid { headers, text, can_repeat }: Unpaid) -> Response {
     (status, headers, text + "\n").into_response()
 }
 
-async fn answer(State(gate): State<Arc<Gate>>, request: Request) -> Response {
+async fn handle(State(gate): State<Arc<Gate>>, request: Request) -> Response {
     let origin = request.headers().get(ORIGIN).cloned();
-    let mut answer = gate.answer(upload::linger(request)).await.into_response();
-    match answer.extensions().get::<Served>() {
-        Some(_) => headers::of_service(answer.headers_mut()),
-        None => headers::of_gate(answer.headers_mut(), origin),
+    let mut response = gate.handle(upload::linger(request)).await.into_response();
+    match response.extensions().get::<UpstreamInfo>() {
+        Some(_) => headers::adjust_upstream(response.headers_mut()),
+        None => headers::adjust_own(response.headers_mut(), origin),
     }
-    answer
+    response
 }
 
 impl Gate {
-    /// A program can make the routes outside a runtime. The first request then starts the task.
+    /// Spawns the task that finishes interrupted sales, once. If the routes are built outside a
+    /// runtime, the first request spawns it.
     fn start_finisher(self: &Arc<Self>) {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             self.finisher
@@ -182,7 +186,7 @@ impl Gate {
         }
     }
 
-    async fn answer(self: &Arc<Self>, mut request: Request) -> Result<Response, GateError> {
+    async fn handle(self: &Arc<Self>, mut request: Request) -> Result<Response, GateError> {
         self.start_finisher();
         let uri = request.uri().clone();
         let path = uri.path();
@@ -192,8 +196,9 @@ impl Gate {
             return Ok(self.service.preflight(request).await?);
         }
         if let Some(id) = self.settled_for(pass::paid_in_query(&uri), path)? {
-            // The browser comes from the page of its invoice. The address should not stay in its history.
-            // It is complete, because a path such as `//example.org` alone would lead to another server.
+            // The browser returns from the checkout. Move the invoice into a cookie, to keep it out
+            // of the history. The URL is absolute, because a path such as `//example.org` would be
+            // an open redirect.
             let clean = format!("{}{path}{}", self.config.public_url, other_query(&uri));
             let cookie = pass::cookie(id, &self.service.public_path(path));
             return Ok(
@@ -201,13 +206,13 @@ impl Gate {
             );
         }
         if let Some(credential) = mpp::take(request.headers_mut()) {
-            return self.answer_mpp(&credential, request).await;
+            return self.handle_mpp(&credential, request).await;
         }
         let proof = l402::credential(request.headers())
             .map(|(token, preimage)| l402::check(&self.shop, token, preimage))
             .transpose()?;
         let paid = match &proof {
-            Some(Proof::Paid(record)) => self.opens(record, path).then_some(record.id),
+            Some(Proof::Paid(record)) => self.grants_access(record, path).then_some(record.id),
             Some(_) => None,
             None => self.settled_for(pass::paid_in_cookies(request.headers()), path)?,
         };
@@ -215,26 +220,26 @@ impl Gate {
             request.headers_mut().remove(AUTHORIZATION);
         }
         if let Some(id) = paid {
-            let answer = self.service.forward(request).await?;
-            let next = self.follow(id, path, &answer).await?.filter(|_| proof.is_none());
+            let response = self.service.forward(request).await?;
+            let next = self.grant_redirect(id, path, &response).await?.filter(|_| proof.is_none());
             return Ok((
                 AppendHeaders(
                     next.map(|it| (SET_COOKIE, pass::cookie(id, &self.service.public_path(&it)))),
                 ),
-                answer,
+                response,
             )
                 .into_response());
         }
         let mut offers = None;
         if let Some(attached) = &self.attached {
             if let Some(authorisation) = attached.identify(request.headers()) {
-                return Ok(self.sell(Means::Attached(authorisation), None, request).await);
+                return Ok(self.sell(SalePayment::Attached(authorisation), None, request).await);
             }
             let bill = self.bill(&uri).await?;
             match attached.hold(request.headers_mut(), &bill).await {
                 Some(Held::Paid(hold)) => {
                     return Ok(self
-                        .sell(Means::Attached(Authorisation::Voucher), Some(hold), request)
+                        .sell(SalePayment::Attached(Authorisation::Voucher), Some(hold), request)
                         .await);
                 }
                 Some(Held::Done(receipt)) => return Ok((receipt, "Done.\n").into_response()),
@@ -244,13 +249,13 @@ impl Gate {
         }
         match proof {
             Some(Proof::Wrong(reason)) => {
-                Ok(self.ask_again(path, false, StatusCode::UNAUTHORIZED, reason).await)
+                Ok(self.reject_credential(path, false, StatusCode::UNAUTHORIZED, reason).await)
             }
-            _ => self.ask(&uri, request.headers(), offers).await,
+            _ => self.payment_required(&uri, request.headers(), offers).await,
         }
     }
 
-    /// The first of these invoices that is settled, and [opens](Self::opens) `path`.
+    /// The first of these invoices that is settled and grants access to `path`.
     fn settled_for(
         &self,
         ids: impl IntoIterator<Item = InvoiceId>,
@@ -258,7 +263,7 @@ impl Gate {
     ) -> Result<Option<InvoiceId>, StoreError> {
         for id in ids {
             if self.shop.get(id)?.is_some_and(|it| {
-                self.shop.summary(&it).status == Status::Settled && self.opens(&it, path)
+                self.shop.summary(&it).status == Status::Settled && self.grants_access(&it, path)
             }) {
                 return Ok(Some(id));
             }
@@ -266,31 +271,37 @@ impl Gate {
         Ok(None)
     }
 
-    fn opens(&self, record: &Record, path: &str) -> bool {
-        pass::opens(record, path, self.config.open_for_s, self.shop.now().time)
+    fn grants_access(&self, record: &Record, path: &str) -> bool {
+        pass::grants_access(record, path, self.config.open_for_s, self.shop.now().time)
     }
 
-    /// Lets an invoice open the path to which the service redirects, and returns that path.
-    fn follow(
+    /// Extends an invoice's access to the path to which the service redirects, and returns that
+    /// path.
+    fn grant_redirect(
         &self,
         id: InvoiceId,
         from: &str,
-        answer: &Response,
+        response: &Response,
     ) -> impl Future<Output = Result<Option<String>, StoreError>> {
-        let target = answer
+        let target = response
             .extensions()
-            .get::<Served>()
+            .get::<UpstreamInfo>()
             .and_then(|it| it.redirect.as_ref()?.split(['?', '#']).next());
         let step = target.map(|to| (from.to_owned(), to.to_owned()));
         async move {
             let Some((from, to)) = step.clone() else { return Ok(None) };
-            let record =
-                self.shop.ledger().update(id, move |it| pass::follow(it, &from, &to)).await?;
-            Ok(step.map(|(_, to)| to).filter(|to| record.is_some_and(|it| self.opens(&it, to))))
+            let record = self
+                .shop
+                .ledger()
+                .update(id, move |it| pass::grant_redirect(it, &from, &to))
+                .await?;
+            Ok(step
+                .map(|(_, to)| to)
+                .filter(|to| record.is_some_and(|it| self.grants_access(&it, to))))
         }
     }
 
-    async fn answer_mpp(
+    async fn handle_mpp(
         self: &Arc<Self>,
         credential: &Value,
         request: Request,
@@ -300,31 +311,31 @@ impl Gate {
         else {
             return Ok(self.refuse_mpp(&path).await);
         };
-        let answer = self.sell(Means::Invoice(record.id, receipt), None, request).await;
-        self.follow(record.id, &path, &answer).await?;
-        Ok(answer)
+        let response = self.sell(SalePayment::Invoice(record.id, receipt), None, request).await;
+        self.grant_redirect(record.id, &path, &response).await?;
+        Ok(response)
     }
 
     async fn refuse_mpp(&self, path: &str) -> Response {
         let reason = "This credential was used before, or pays no open challenge for this path.";
-        self.ask_again(path, true, StatusCode::PAYMENT_REQUIRED, reason).await
+        self.reject_credential(path, true, StatusCode::PAYMENT_REQUIRED, reason).await
     }
 
     /// Asks for a payment: with a page for people, and headers for programs.
-    async fn ask(
+    async fn payment_required(
         &self,
         uri: &Uri,
         headers: &HeaderMap,
         offers: Option<HeaderMap>,
     ) -> Result<Response, GateError> {
-        let (path, is_browser) = (uri.path(), headers::is_visit(headers));
+        let (path, is_browser) = (uri.path(), headers::is_navigation(headers));
         let wants_mpp = headers
             .get("accept-payment")
             .and_then(|it| it.to_str().ok())
             .is_some_and(|it| it.contains("lightning"));
         let text = format!("This costs {}. The headers say how to pay.\n", self.config.price);
         if let Some(offers) = offers.clone().filter(|_| !is_browser) {
-            let limit = if wants_mpp { &self.invoices } else { &self.choices };
+            let limit = if wants_mpp { &self.invoices } else { &self.optional_invoices };
             let challenges = match self.shop.has_lightning() && limit.allows() {
                 true => self.challenges(path, wants_mpp).await.ok(),
                 false => None,
@@ -358,7 +369,7 @@ impl Gate {
     }
 
     /// Refuses a credential. With a new challenge, the client can start again.
-    async fn ask_again(
+    async fn reject_credential(
         &self,
         path: &str,
         wants_mpp: bool,
@@ -381,7 +392,9 @@ impl Gate {
         let request = record.requests.last().ok_or(GateError::NoOffer)?;
         let mpp = mpp::Challenge::of(&self.shop, &self.config.public_url, &record, request);
         let mut all = [Some(l402::challenge(&root_key, request)), mpp.map(mpp::Challenge::header)];
-        all.rotate_left(wants_mpp.into());
+        if wants_mpp {
+            all.reverse();
+        }
         Ok(all.into_iter().filter_map(|it| Some((WWW_AUTHENTICATE, it?.parse().ok()?))).collect())
     }
 

@@ -1,32 +1,32 @@
-//! Limits how often strangers make invoices.
+//! Rate limiting for requests that create invoices.
 
 use std::time::Instant;
 
 use parking_lot::Mutex;
 
-/// Allows a number of actions per second on average, and as many at once.
+/// A token bucket whose burst size equals its rate per second.
 #[derive(Debug)]
-pub(crate) struct Limit {
+pub(crate) struct RateLimiter {
     per_second: f64,
-    /// The actions that are left, and when they were counted.
-    left: Mutex<(f64, Instant)>,
+    /// The available tokens, and the time of the last refill.
+    tokens: Mutex<(f64, Instant)>,
 }
 
-impl Limit {
+impl RateLimiter {
     pub(crate) fn new(per_second: u32) -> Self {
         let per_second = per_second.into();
-        Self { per_second, left: Mutex::new((per_second, Instant::now())) }
+        Self { per_second, tokens: Mutex::new((per_second, Instant::now())) }
     }
 
-    /// Counts an action. Returns `false` if there were too many.
+    /// Takes a token. Returns `false` if there is none.
     pub(crate) fn allows(&self) -> bool {
-        let (left, counted) = &mut *self.left.lock();
-        let earned = counted.elapsed().as_secs_f64() * self.per_second;
-        *left = (*left + earned).min(self.per_second);
-        *counted = Instant::now();
-        let is_allowed = *left >= 1.0;
+        let (tokens, refilled_at) = &mut *self.tokens.lock();
+        let refill = refilled_at.elapsed().as_secs_f64() * self.per_second;
+        *tokens = (*tokens + refill).min(self.per_second);
+        *refilled_at = Instant::now();
+        let is_allowed = *tokens >= 1.0;
         if is_allowed {
-            *left -= 1.0;
+            *tokens -= 1.0;
         }
         is_allowed
     }
@@ -38,7 +38,7 @@ mod tests {
 
     #[test]
     fn more_actions_than_allowed_are_refused() {
-        let limit = Limit::new(3);
+        let limit = RateLimiter::new(3);
         let start = Instant::now();
         let allowed = (0..1_000).filter(|_| limit.allows()).count();
         let most = 4.0 + start.elapsed().as_secs_f64() * 3.0;

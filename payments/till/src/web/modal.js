@@ -3,7 +3,7 @@
 (() => {
   if ("btcpay" in window) return;
 
-  /** @typedef {string | { paymentMethodId?: string }} Choice The way to pay that the page shows first. */
+  /** @typedef {string | { paymentMethodId?: string }} Choice The payment method that the page shows first. */
 
   const script = document.currentScript;
   // The shop can be below a path.

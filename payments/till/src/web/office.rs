@@ -8,6 +8,7 @@ mod attempts;
 mod authorize;
 mod books;
 mod chart;
+mod context;
 mod dashboard;
 mod demo;
 mod guard;
@@ -26,7 +27,6 @@ mod text;
 mod transfers;
 mod uncertain;
 mod users;
-mod visit;
 mod webhooks;
 
 use std::sync::Arc;
@@ -41,7 +41,7 @@ use axum::{
 };
 
 pub use self::demo::prepare_demo;
-use self::{passwords::Passwords, sessions::Sessions, visit::Refusal};
+use self::{context::OfficeError, passwords::Passwords, sessions::Sessions};
 use crate::{Cashier, Role, Shop};
 
 /// The path of the first page.
@@ -71,7 +71,7 @@ pub fn invitation_path(secret: &str) -> String {
 /// beside the [API](crate::api::routes), and to other machines only with HTTPS.
 pub fn routes(cashier: Cashier) -> Router {
     let office = Office { cashier, sessions: Arc::default(), passwords: Arc::default() };
-    let only = |role| from_fn_with_state((office.clone(), role), guard::admit);
+    let only = |role| from_fn_with_state((office.clone(), role), guard::require_role);
     let file = |kind: &'static str, text: &'static str| get(([(CONTENT_TYPE, kind)], text));
     Router::new()
         .route("/office", get(Redirect::to(PATH)))
@@ -82,7 +82,7 @@ pub fn routes(cashier: Cashier) -> Router {
         .route("/office/icon.svg", file("image/svg+xml", include_str!("icon.svg")))
         .merge(for_staff().route_layer(only(Role::Staff)))
         .merge(for_owners().route_layer(only(Role::Owner)))
-        .layer(from_fn(guard::refuse_other_sites))
+        .layer(from_fn(guard::reject_cross_site))
         .layer(DefaultBodyLimit::max(MAX_FORM))
         .layer(map_response_with_state(office.clone(), guard::finish))
         .with_state(office)
@@ -95,7 +95,7 @@ fn for_staff() -> Router<Office> {
         .route("/office/pos", get(pos::show).post(pos::sell))
         .route("/office/account", get(account::show).post(account::change_password))
         .route("/office/logout", post(account::log_out))
-        .route("/office/{*unknown}", any(async || Refusal::NotFound))
+        .route("/office/{*unknown}", any(async || OfficeError::NotFound))
 }
 
 fn for_owners() -> Router<Office> {
@@ -110,7 +110,7 @@ fn for_owners() -> Router<Office> {
         .route("/office/uncertain", get(uncertain::list).post(uncertain::decide))
         .route("/office/books", get(books::show).post(books::download))
         .route("/office/audit", get(books::audit_log))
-        .route("/office/authorize", get(authorize::ask).post(authorize::grant))
+        .route("/office/authorize", get(authorize::show_consent).post(authorize::grant))
         .route("/office/keys", get(keys::list).post(keys::create))
         .route("/office/keys/{key}/generation", post(keys::set_generation))
         .route("/office/keys/{key}/revoke", post(keys::revoke))

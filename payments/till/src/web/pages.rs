@@ -4,9 +4,11 @@
 //! from other servers.
 
 mod checkout;
+mod context;
 mod frame;
 mod language;
 mod lnurl;
+mod methods;
 mod numbers;
 mod problems;
 pub(in crate::web) mod qr;
@@ -16,8 +18,6 @@ pub(crate) mod remit;
 mod sale;
 mod signed;
 mod top_up;
-mod visit;
-mod ways;
 
 use std::{convert::Infallible, str::FromStr, sync::Arc};
 
@@ -34,20 +34,20 @@ use axum::{
 use tokio::sync::Semaphore;
 use tokio_stream::{StreamExt as _, wrappers::WatchStream};
 
+use self::context::PageContext;
 pub(crate) use self::language::languages;
-use self::visit::Visit;
-use crate::{Shop, store::StoreError, web::limit::Limit};
+use crate::{Shop, store::StoreError, web::limit::RateLimiter};
 
-/// The most pages that wait for changes at the same time. Others get no news.
+/// The maximum number of open event streams (SSE). Further pages get no live updates.
 const MAX_WAITING: usize = 10_000;
 
 /// The longest form. Each field of a refund's form becomes a JSON value.
 const MAX_FORM_BYTES: usize = 64 << 10;
 
-/// The most invoices in a second that the staff makes, and as many by strangers.
+/// The rate limit for new invoices. The staff and anonymous clients each have their own.
 const MAX_SALES_PER_S: u32 = 10;
 
-/// Browsers load nothing from elsewhere. The list of the sites that may frame a page follows.
+/// The Content-Security-Policy. [`finish`] appends the value of `frame-ancestors`.
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; \
                       img-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors";
 
@@ -56,9 +56,9 @@ pub(crate) struct Pages {
     pub(crate) shop: Shop,
     waiting: Arc<Semaphore>,
     /// Limits the invoices of the staff.
-    sales: Arc<Limit>,
-    /// Limits the invoices of strangers.
-    pub(crate) public: Arc<Limit>,
+    sales: Arc<RateLimiter>,
+    /// Limits the invoices of anonymous clients.
+    pub(crate) public: Arc<RateLimiter>,
 }
 
 /// The routes of the public pages. If the shop's `public_url` has a path, they answer with and without it, because
@@ -99,11 +99,12 @@ pub fn routes(shop: Shop) -> Router {
     let pages = Pages {
         shop,
         waiting: Arc::new(Semaphore::new(MAX_WAITING)),
-        sales: Arc::new(Limit::new(MAX_SALES_PER_S)),
-        public: Arc::new(Limit::new(MAX_SALES_PER_S)),
+        sales: Arc::new(RateLimiter::new(MAX_SALES_PER_S)),
+        public: Arc::new(RateLimiter::new(MAX_SALES_PER_S)),
     };
     routes
-        // Only here. Behind a proxy that removes the path, `/path/path/sale` would get around the staff's login.
+        // Not nested under the base path: behind a proxy that strips it, `/path/path/sale` would
+        // bypass the staff's login.
         .route("/sale", get(sale::form).post(sale::sell))
         .fallback(|| async { PageError::NotFound })
         .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
@@ -117,10 +118,10 @@ struct Message(&'static str);
 
 /// Marks the only page that other sites may frame: an invoice in the modal checkout. It cannot move money.
 #[derive(Clone, Copy)]
-struct Framed;
+struct Frameable;
 
 /// Writes the page of an error, and adds the headers that protect payers.
-async fn finish(visit: Visit, mut response: Response) -> Response {
+async fn finish(context: PageContext, mut response: Response) -> Response {
     const HEADERS: [(HeaderName, &str); 4] = [
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
@@ -131,9 +132,9 @@ async fn finish(visit: Visit, mut response: Response) -> Response {
     // axum refuses unreadable and oversized forms with an English sentence.
     let refusal = matches!(status.as_u16(), 400 | 413 | 415).then_some(Message("error.request"));
     if let Some(Message(key)) = response.extensions().get().copied().or(refusal) {
-        response = frame::error(&visit, status, key);
+        response = frame::error(&context, status, key);
     }
-    let ancestors = if response.extensions().get::<Framed>().is_some() { "*" } else { "'none'" };
+    let ancestors = if response.extensions().get::<Frameable>().is_some() { "*" } else { "'none'" };
     let policy = [(header::CONTENT_SECURITY_POLICY, format!("{POLICY} {ancestors}"))];
     (policy, HEADERS, response).into_response()
 }

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use warpline_coin::{Block, ChainNodeError, gas::GasBudget};
 use warpline_money::Msat;
 
-use super::{CoinError, CoinWallet, LOOK, PATIENCE};
+use super::{CONFIRMATION_TIMEOUT, CoinError, CoinWallet, POLL_INTERVAL};
 use crate::{
     ledger::{
         journal::{self, Kind, Line, in_msat},
@@ -82,13 +82,13 @@ impl CoinWallet {
     pub async fn collect(&self) -> Result<(), CoinError> {
         let mut watcher = self.watcher();
         watcher.rediscover(self.newest().await?).await?;
-        // The moves of later payments must not keep a busy shop waiting.
+        // Wait only for the first batch of sweeps. A busy shop always has later ones.
         let (mut awaited, start) = (watcher.collect().await?, Instant::now());
         while let Some(&first) = awaited.first() {
-            if start.elapsed() > PATIENCE {
+            if start.elapsed() > CONFIRMATION_TIMEOUT {
                 return Err(CoinError::Pending(first));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             let pending = watcher.collect().await?;
             awaited.retain(|it| pending.contains(it));
         }
@@ -102,14 +102,15 @@ impl CoinWallet {
         }
         let input = withdrawCall { amount: U256::from(tokens.get()) }.abi_encode().into();
         let sent = self.node.send(&self.accounts.key(0), self.token, U256::ZERO, input)?;
-        let receipt = self.node.wait(sent, PATIENCE)?.ok_or(CoinError::Pending(sent))?;
+        let receipt =
+            self.node.wait(sent, CONFIRMATION_TIMEOUT)?.ok_or(CoinError::Pending(sent))?;
         let (store, now) = (self.shop.store(), self.shop.now().time);
         Ok(store.write_blocking(move |it| journal::record_gas(it, &receipt, "vouchers", now))?)
     }
 
-    /// Books the difference between the shop's coins and its books, and returns it in thousandths of a satoshi.
-    /// It is positive if the chain has more. Rounding below a satoshi is not booked, and nothing is while a payment
-    /// is under way.
+    /// Books the difference between the shop's coins and its books, and returns it in
+    /// millisatoshis. It is positive if the chain has more. Rounding below a satoshi is not booked,
+    /// and nothing is while a payment is under way.
     ///
     /// # Errors
     /// The errors of [`total`](Self::total).
@@ -117,11 +118,11 @@ impl CoinWallet {
         let expected = || self.shop.books().expected_in_coins();
         let (booked, block) = (expected()?, self.newest().await?);
         let difference = i128::from(self.total_at(block).await?.get()) - booked;
-        let is_quiet = self.watcher().agrees_with(block).await?
+        let is_idle = self.watcher().agrees_with(block).await?
             && transfers::active(&self.shop.store().read()?)?.iter().all(|it| it.is_peg_out())
             && expected()? == booked;
         let amount = Msat::new(u64::try_from(difference.unsigned_abs()).unwrap_or(u64::MAX));
-        if !is_quiet || amount < Msat::from_sat(1) {
+        if !is_idle || amount < Msat::from_sat(1) {
             return Ok(0);
         }
         let kind = if difference > 0 { Kind::Surplus } else { Kind::Shortfall };

@@ -8,16 +8,16 @@ use tokio::time::sleep;
 use warpline_coin::{Bid, Fate, Receipt, SignedTransaction};
 use warpline_money::{Msat, TransferStep};
 
-use super::{CoinError, CoinWallet, LOOK, PATIENCE};
+use super::{CONFIRMATION_TIMEOUT, CoinError, CoinWallet, POLL_INTERVAL};
 use crate::{
     Transfer, TransferId,
     ledger::{Cause, Outgoing, journal, transfers},
 };
 
-/// The time between two looks at a transfer that needs more than a block.
-const SLOW_LOOK: Duration = Duration::from_secs(10);
+/// The poll interval for a transfer that waits for the peg, or whose transaction the node rejects.
+const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a look at the chain changes for a transfer. All of it reaches the disk together.
+/// The changes that one poll makes to a transfer. They are committed atomically.
 pub(super) struct Progress {
     pub(super) outgoing: Outgoing,
     pub(super) gas: Vec<Receipt>,
@@ -26,7 +26,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Ends a transfer whose coins are in the shop's account.
+    /// Fails a transfer whose coins never left the shop's account, or have returned to it.
     pub(super) fn fail(&mut self, transfer: &Transfer, problem: &str) {
         if self.outgoing.request.is_some() {
             self.bookings.push((journal::Kind::WithdrawalReturned, transfer.amount));
@@ -88,7 +88,7 @@ impl CoinWallet {
         }
         self.on_chain(move |it| {
             let sent = it.start(&transfer, to, Bytes::new(), 0)?;
-            Ok(it.node.wait(sent, PATIENCE).map(drop)?)
+            Ok(it.node.wait(sent, CONFIRMATION_TIMEOUT).map(drop)?)
         })
         .await
     }
@@ -135,7 +135,7 @@ impl CoinWallet {
         let active = transfers::active(&self.shop.store().read()?)?;
         for transfer in active {
             if Outgoing::of(self.shop.store(), &transfer)?.is_some() {
-                self.follow(transfer.id).await?;
+                self.poll_transfer(transfer.id).await?;
             }
         }
         Ok(())
@@ -153,27 +153,27 @@ impl CoinWallet {
         };
         let (sent, start) = (count("pending").await?, Instant::now());
         while count("finalized").await? < sent {
-            if start.elapsed() > PATIENCE {
+            if start.elapsed() > CONFIRMATION_TIMEOUT {
                 return Err(CoinError::WrongState(
                     "an earlier transaction of the shop waits for a block",
                 ));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         self.refresh().await
     }
 
-    /// Brings a transfer up to date. Returns the time until the next look.
-    pub(crate) async fn follow(&self, id: TransferId) -> Result<Duration, CoinError> {
-        let turn = self.shop.ledger().waiting.turn(id.0).await;
+    /// Brings a transfer up to date. Returns the time until the next poll.
+    pub(crate) async fn poll_transfer(&self, id: TransferId) -> Result<Duration, CoinError> {
+        let guard = self.shop.ledger().waiting.lock_id(id.0).await;
         self.on_chain(move |it| {
-            let _turn = turn;
+            let _guard = guard;
             it.advance(id, Cause::default())
         })
         .await
     }
 
-    pub(super) fn under_way(
+    pub(super) fn in_flight(
         &self,
         id: TransferId,
     ) -> Result<Option<(Transfer, Outgoing)>, CoinError> {
@@ -181,15 +181,16 @@ impl CoinWallet {
         Ok(Outgoing::of(self.shop.store(), &transfer)?.map(|outgoing| (transfer, outgoing)))
     }
 
-    /// The same as [`follow`](Self::follow) for a thread that has the transfer's turn.
+    /// Does [`poll_transfer`](Self::poll_transfer). The caller holds the transfer's lock.
     pub(super) fn advance(&self, id: TransferId, cause: Cause) -> Result<Duration, CoinError> {
-        let Some((transfer, old)) = self.under_way(id)? else { return Ok(Duration::ZERO) };
+        let Some((transfer, old)) = self.in_flight(id)? else { return Ok(Duration::ZERO) };
         let (block, at) = (self.node.newest()?, self.shop.now().time);
         let mut progress =
             Progress { outgoing: old.clone(), gas: Vec::new(), bookings: Vec::new(), end: None };
-        let fate = self.node.fate_of_any(self.account, &old.signed, &old.replacements, &block)?;
+        let tx_status =
+            self.node.fate_of_any(self.account, &old.signed, &old.replacements, &block)?;
         // A withdrawal takes all coins, so none are left for a higher fee.
-        if matches!(fate, Fate::Pending | Fate::Refused(_)) && !transfer.is_peg_out() {
+        if matches!(tx_status, Fate::Pending | Fate::Refused(_)) && !transfer.is_peg_out() {
             let spare =
                 self.node.funds(self.account)?.saturating_sub(journal::in_wei(transfer.amount));
             let (newest, limit) = (
@@ -200,13 +201,14 @@ impl CoinWallet {
                 progress.outgoing.replacements.push(new);
             }
         }
-        match fate {
-            // The next call sends the replacement, when it is stored.
+        match tx_status {
+            // Store the replacement first, and let the next poll broadcast it. After a crash, an
+            // unknown replacement would look like a failed payment.
             _ if progress.outgoing != old => {}
-            Fate::Pending => return Ok(LOOK),
+            Fate::Pending => return Ok(POLL_INTERVAL),
             Fate::Refused(message) => {
                 tracing::warn!(transfer = %id, reason = message, "the chain's node refuses a transaction");
-                return Ok(SLOW_LOOK);
+                return Ok(SLOW_POLL_INTERVAL);
             }
             Fate::Replaced => {
                 progress.fail(&transfer, "Another transaction took its nonce. Try again.")
@@ -217,7 +219,7 @@ impl CoinWallet {
             }
             Fate::Included(receipt) if transfer.is_peg_out() => {
                 progress.gas.push(receipt);
-                self.follow_request(&transfer, &block, &mut progress)?;
+                self.poll_peg_request(&transfer, &block, &mut progress)?;
             }
             Fate::Included(receipt) => {
                 let (order, fee) = (old.order(), journal::in_msat(receipt.fee()));
@@ -231,7 +233,7 @@ impl CoinWallet {
         }
         let Progress { outgoing, gas, bookings, end } = progress;
         if outgoing == old && end.is_none() {
-            return Ok(SLOW_LOOK);
+            return Ok(SLOW_POLL_INTERVAL);
         }
         self.shop.store().write_blocking(move |transaction: &WriteTransaction| {
             for receipt in &gas {

@@ -17,13 +17,13 @@ use warpline_coin::{
 };
 use warpline_money::{Msat, TransferState, TransferStep};
 
-use super::{CoinError, CoinWallet, PATIENCE, payment::Progress};
+use super::{CONFIRMATION_TIMEOUT, CoinError, CoinWallet, payment::Progress};
 use crate::{
     PegRequest, Sources, Transfer, TransferId,
     ledger::{Cause, Outgoing, journal::Kind, transfers},
 };
 
-/// The bitcoin blocks that each search reads again, because others may have replaced them.
+/// Each search rescans this many bitcoin blocks, in case of a reorg.
 const REREAD_BLOCKS: u32 = 6;
 const TOO_LATE: &str = "the operators have accepted the request, and will pay it";
 
@@ -90,23 +90,27 @@ impl CoinWallet {
             let input = withdrawCall { script, maxFee: max_fee_sat }.abi_encode().into();
             let transfer = Transfer { amount, max_fee, ..plan };
             let sent = it.start(&transfer, Self::PEG, input, it.bitcoin_height()?)?;
-            it.node.wait(sent, PATIENCE)?.ok_or(CoinError::Pending(sent))
+            it.node.wait(sent, CONFIRMATION_TIMEOUT)?.ok_or(CoinError::Pending(sent))
         })
         .await?;
-        self.follow(id).await.map(drop)
+        self.poll_transfer(id).await.map(drop)
     }
 
     /// Takes back the request of a withdrawal, and waits until the shop has the coins again.
-    pub(crate) async fn take_back(&self, id: TransferId, cause: Cause) -> Result<(), CoinError> {
-        let turn = self.shop.ledger().waiting.turn(id.0).await;
+    pub(crate) async fn cancel_peg_out(
+        &self,
+        id: TransferId,
+        cause: Cause,
+    ) -> Result<(), CoinError> {
+        let guard = self.shop.ledger().waiting.lock_id(id.0).await;
         self.on_chain(move |it| {
-            let _turn = turn;
+            let _guard = guard;
             it.advance(id, Cause::default())?;
-            if let Some((_, outgoing)) = it.under_way(id)? {
+            if let Some((_, outgoing)) = it.in_flight(id)? {
                 let sent = it.send_cancel(outgoing)?;
-                it.node.wait(sent, PATIENCE)?.ok_or(CoinError::Pending(sent))?;
+                it.node.wait(sent, CONFIRMATION_TIMEOUT)?.ok_or(CoinError::Pending(sent))?;
                 it.advance(id, cause)?;
-                if it.under_way(id)?.is_some_and(|(_, it)| it.cancel.is_some()) {
+                if it.in_flight(id)?.is_some_and(|(_, it)| it.cancel.is_some()) {
                     return Err(CoinError::Pending(sent));
                 }
             }
@@ -135,7 +139,7 @@ impl CoinWallet {
     }
 
     /// Reads the state of a request whose transaction has succeeded.
-    pub(super) fn follow_request(
+    pub(super) fn poll_peg_request(
         &self,
         transfer: &Transfer,
         block: &Block,
@@ -163,8 +167,8 @@ impl CoinWallet {
             progress
                 .fail(transfer, "The shop has taken the request back, and has its coins again.");
         } else if state == State::Accepted {
-            // The acceptance is news also while the bitcoin network is out of sight.
-            if let Err(error) = self.follow_payment(transfer, progress) {
+            // Record the acceptance even while the bitcoin source is unreachable.
+            if let Err(error) = self.poll_bitcoin_payment(transfer, progress) {
                 tracing::warn!(%error, transfer = %transfer.id, "cannot see whether a withdrawal is paid");
             }
         }
@@ -172,7 +176,7 @@ impl CoinWallet {
     }
 
     /// Ends a withdrawal when a bitcoin block has its payment, which shows the operators' fee.
-    fn follow_payment(
+    fn poll_bitcoin_payment(
         &self,
         transfer: &Transfer,
         progress: &mut Progress,
@@ -214,7 +218,7 @@ impl CoinWallet {
             }
             Ok(None)
         };
-        Ok(self.bitcoin()?.ask(in_blocks, |server| {
+        Ok(self.bitcoin()?.query(in_blocks, |server| {
             let mut confirmed = server.history(&to, 0)?.into_iter().filter(|it| it.block.is_some());
             Ok(confirmed.find_map(|it| Some((it.txid, paid(&it.outputs)?))))
         })?)

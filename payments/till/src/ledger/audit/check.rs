@@ -61,7 +61,7 @@ pub fn check<'l>(
     check_lines(lines.into_iter(), noted)
 }
 
-/// The same for lines that need not be in memory at once.
+/// Does [`check`] for streamed lines.
 pub(super) fn check_lines(
     lines: impl Iterator<Item = impl AsRef<str>>,
     noted: &[Seal],
@@ -72,7 +72,8 @@ pub(super) fn check_lines(
         let text = text.as_ref();
         let damaged = || AuditError::Damaged { line };
         let content: Value = serde_json::from_str(text).map_err(|_| damaged())?;
-        // An entry with a seal in it would count as unchanged.
+        // A seal line has no other field. Otherwise a forged entry with a `seal` field would escape
+        // the hash chain.
         let seal = content.as_object().filter(|line| line.len() == 1);
         let seal = seal.and_then(|line| line.get("seal"));
         is_sealed = seal.is_some();

@@ -58,7 +58,8 @@ impl Entry {
 }
 
 impl Selection {
-    /// Tells whether an entry is wanted. An entry about the same invoice or transfer belongs to them.
+    /// Returns the predicate for the selected entries. It includes all entries about a matching
+    /// invoice or transfer.
     fn filter(&self, read: &ReadTransaction) -> Result<impl Fn(&Entry) -> bool, StoreError> {
         let (since, until) = (time(self.since), time(self.until));
         let mut related = BTreeSet::new();
@@ -181,7 +182,7 @@ fn table(
         }
         let (hash, mut others) = (entry.hash(), entry.fields);
         let mut cell = |column: &str| match others.remove(column) {
-            Some(Value::String(text)) => harmless(&text),
+            Some(Value::String(text)) => escape_formula(&text),
             Some(value) => value.to_string(),
             None => String::new(),
         };
@@ -194,8 +195,9 @@ fn table(
     Ok((String::from_utf8(table.into_inner().unwrap_or_default()).unwrap_or_default(), count))
 }
 
-/// A text that spreadsheets do not take for a formula. Customers can choose some of these texts.
-pub(crate) fn harmless(text: &str) -> String {
+/// Prevents CSV injection: quotes a text that a spreadsheet would run as a formula. Customers
+/// control some of these texts.
+pub(crate) fn escape_formula(text: &str) -> String {
     match text.starts_with(['=', '+', '-', '@', '\t', '\r']) {
         true => format!("'{text}"),
         false => text.to_owned(),

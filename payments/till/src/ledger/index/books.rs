@@ -1,4 +1,5 @@
-//! What the books of a period need to know about all other times: balances, sums and earlier rates.
+//! Aggregates for the books: balances, sums and earlier rates. With them, a report need not read
+//! the records outside its period.
 //!
 //! The tables count each payment that is in a bitcoin block. Its confirmations change without a
 //! transaction for its invoice, so a [`View`] takes out the payments that are not final yet.
@@ -27,9 +28,9 @@ use crate::{
 /// A [`Source`], in the order that the books have within a second.
 type SourceKey = (u8, [u8; 32], u64);
 /// The code of the currency of an entry's rate, or zeros.
-type Code = [u8; 3];
-/// An entry's [`Code`] and [`Position`].
-type EntryKey = (Code, u64, SourceKey, u32);
+type CurrencyCode = [u8; 3];
+/// An entry's [`CurrencyCode`] and [`Position`].
+type EntryKey = (CurrencyCode, u64, SourceKey, u32);
 
 const ROWS_NAME: &str = "index: bookings";
 /// The [`Row`]s that each source has added to the other tables.
@@ -37,25 +38,27 @@ const ROWS: TableDefinition<'_, SourceKey, &[u8]> = TableDefinition::new(ROWS_NA
 /// The sources by the Unix times of their entries.
 const TIMES: TableDefinition<'_, (u64, SourceKey), ()> =
     TableDefinition::new("index: booking times");
-/// The price of one bitcoin in the entries that lend their rate.
+/// The bitcoin price of each entry that provides a fallback rate.
 const RATES: TableDefinition<'_, EntryKey, [u8; 16]> = TableDefinition::new("index: rates");
 /// The entries that have lines in a bank statement.
 const CHANGES: TableDefinition<'_, EntryKey, (i8, u64, u64)> =
     TableDefinition::new("index: changes");
-/// The sums of these at their own rates, by currency, level, and time without the level's low bits.
-const SUMS: TableDefinition<'_, (Code, u8, u64), i128> = TableDefinition::new("index: sums");
+/// The sums of [`CHANGES`] at their own rates, by currency, level, and `time >> level`.
+const SUMS: TableDefinition<'_, (CurrencyCode, u8, u64), i128> =
+    TableDefinition::new("index: sums");
 /// The sums of [`Row::accounts`].
 const BALANCES: TableDefinition<'_, (), [i128; 3]> = TableDefinition::new("index: balances");
 
-/// The levels sum up a second, four minutes, 18 hours and 194 days. So the sum before any time has fewer
-/// than 256 parts on each level.
+/// The shifts that give time buckets of a second, four minutes, 18 hours and 194 days. A prefix sum
+/// reads fewer than 256 buckets on each level.
 const LEVELS: [u8; 4] = [0, 8, 16, 24];
 /// The decimals of a sum. No currency has more.
 const SCALE: u32 = 8;
 /// A larger sum fits neither a `Decimal` nor a bank statement.
 const MAX_SUM: i128 = 10_i128.pow(28);
-/// In the index, this account has the money of Lightning payments. The settings can name another one.
-const OWN: Account = Account::Lightning;
+/// The index books Lightning payments to this account. [`View::balance`] maps it to the configured
+/// one.
+const LIGHTNING_ACCOUNT: Account = Account::Lightning;
 
 /// The record from which some entries follow.
 #[derive(Clone, Copy)]
@@ -79,13 +82,14 @@ impl Source {
         };
         match self {
             Self::Invoice { created_at, id } => (0, pair(created_at, id.0), 0),
-            // The newest transfer is first.
+            // The complement sorts the newest transfer first.
             Self::Transfer { created_at, id } => (1, pair(!created_at, !id.0), 0),
             Self::Journal((cause, number)) => (2, cause, number),
         }
     }
 
     fn read((kind, bytes, number): SourceKey) -> Self {
+        // The inverse of `key`: bytes 0..8 are the time, and bytes 16..32 the identifier.
         let time = u64::from_be_bytes(std::array::from_fn(|it| bytes[it]));
         let id = u128::from_be_bytes(std::array::from_fn(|it| bytes[16 + it]));
         match kind {
@@ -111,7 +115,7 @@ impl Position {
         Self { at, source: (0, [0; 32], 0), number: 0 }
     }
 
-    const fn key(self, code: Code) -> EntryKey {
+    const fn key(self, code: CurrencyCode) -> EntryKey {
         (code, self.at, self.source, self.number)
     }
 
@@ -120,8 +124,8 @@ impl Position {
     }
 }
 
-/// What an entry does to the balance of a bank statement: a sign, and [`Entry::before`] and the amount in
-/// thousandths of a satoshi.
+/// What an entry does to the balance of a bank statement: a sign, and [`Entry::before`] and the
+/// amount in millisatoshis.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Change((i8, u64, u64));
 
@@ -141,7 +145,8 @@ struct Row {
     rate: Option<Rate>,
     lends_rate: bool,
     change: Option<Change>,
-    /// The changes of [`OWN`], of the Lightning node and of the accounts on a chain.
+    /// The balance changes in millisatoshis of [`LIGHTNING_ACCOUNT`], the Lightning node and the
+    /// sidechain accounts.
     accounts: [i128; 3],
 }
 
@@ -166,7 +171,7 @@ impl Row {
         })
     }
 
-    fn code(&self) -> Code {
+    fn code(&self) -> CurrencyCode {
         self.rate.map_or([0; 3], |rate| code(rate.currency))
     }
 
@@ -177,24 +182,25 @@ impl Row {
     }
 }
 
-fn code(currency: Currency) -> Code {
+fn code(currency: Currency) -> CurrencyCode {
     *currency.code().as_bytes().first_chunk().unwrap_or(&[1; 3])
 }
 
 /// The rows of an invoice's payments that are final or in a block.
 fn rows(record: &Record) -> impl Iterator<Item = (Payment, Row)> {
     let payments = record.final_payments(u32::MAX);
-    let entries =
-        payments.flat_map(|it| bookings::received(record, &it, OWN).map(|entry| (it, entry)));
+    let entries = payments
+        .flat_map(|it| bookings::received(record, &it, LIGHTNING_ACCOUNT).map(|entry| (it, entry)));
     (0..).zip(entries).filter_map(|(number, (payment, entry))| {
         Some((payment, Row::new(Source::of(record), number, &entry)?))
     })
 }
 
 pub(super) fn invoice(transaction: &WriteTransaction, record: &Record) -> Result<(), StoreError> {
-    let entries =
-        record.final_payments(u32::MAX).flat_map(|it| bookings::received(record, &it, OWN));
-    crate::ledger::invariants::of_books(record, entries.map(|it| it.booking.amount).sum());
+    let entries = record
+        .final_payments(u32::MAX)
+        .flat_map(|it| bookings::received(record, &it, LIGHTNING_ACCOUNT));
+    crate::ledger::invariants::check_bookings(record, entries.map(|it| it.booking.amount).sum());
     let rows: Vec<_> = rows(record).map(|(_, row)| row).collect();
     replace(transaction, Source::of(record), &rows)
 }
@@ -208,7 +214,7 @@ pub(crate) fn transfer(
     let source = Source::Transfer { created_at: transfer.created_at, id: transfer.id };
     let invoice = read_invoice(transaction, transfer.invoice())?;
     let pull = TransferOptions::of(transaction, transfer.id)?.pull;
-    let entries = (0..).zip(bookings::sent(transfer, invoice.as_ref(), &pull, OWN));
+    let entries = (0..).zip(bookings::sent(transfer, invoice.as_ref(), &pull, LIGHTNING_ACCOUNT));
     let rows: Vec<_> = entries.filter_map(|(number, it)| Row::new(source, number, &it)).collect();
     replace(transaction, source, &rows)
 }
@@ -220,7 +226,7 @@ pub(crate) fn line(
 ) -> Result<(), StoreError> {
     let (source, invoice) =
         (Source::Journal(key), read_invoice(transaction, line.document.parse().ok())?);
-    let row = Row::new(source, 0, &bookings::noted(key, line, invoice.as_ref()));
+    let row = Row::new(source, 0, &bookings::from_journal(key, line, invoice.as_ref()));
     replace(transaction, source, row.as_slice())
 }
 
@@ -228,7 +234,7 @@ fn read_invoice(
     transaction: &WriteTransaction,
     id: Option<InvoiceId>,
 ) -> Result<Option<Record>, StoreError> {
-    id.map_or(Ok(None), |id| record::readable(record::get_in(transaction, id)))
+    id.map_or(Ok(None), |id| record::skip_damaged(record::get_in(transaction, id)))
 }
 
 /// Takes the earlier rows of a source out of all tables, and puts the `new` ones in.
@@ -283,7 +289,7 @@ pub(super) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreE
 /// The index at one moment.
 pub(crate) struct View {
     pub(crate) read: ReadTransaction,
-    /// The height of the newest bitcoin block.
+    /// The bitcoin tip height.
     pub(crate) tip: u32,
     rates: ReadOnlyTable<EntryKey, [u8; 16]>,
     /// The rows of payments that need more confirmations.
@@ -294,7 +300,7 @@ impl View {
     pub(crate) fn new(read: ReadTransaction, tip: u32) -> Result<Self, StoreError> {
         let mut pending = BTreeMap::new();
         for id in search::confirming(&read, tip)? {
-            let Some(record) = record::readable(record::get(&read, id))? else { continue };
+            let Some(record) = record::skip_damaged(record::get(&read, id))? else { continue };
             let source = Source::of(&record).key();
             for (payment, row) in rows(&record) {
                 if record.final_payments(tip).all(|it| it.source != payment.source) {
@@ -317,18 +323,23 @@ impl View {
         }))
     }
 
-    /// What `account` has in thousandths of a satoshi. It is `own`, which has the money of Lightning payments,
-    /// or that on a chain.
-    pub(crate) fn balance(&self, account: Account, own: Account) -> Result<i128, StoreError> {
+    /// The balance of `account` in millisatoshis. It must be `lightning_account` or
+    /// `Account::Coins`.
+    pub(crate) fn balance(
+        &self,
+        account: Account,
+        lightning_account: Account,
+    ) -> Result<i128, StoreError> {
         let all = self.read.open_table(BALANCES)?.get(())?.map_or([0; 3], |it| it.value());
         let part = |changes: [i128; 3]| {
-            let changes = [own, Account::Lightning, Account::Coins].into_iter().zip(changes);
+            let changes =
+                [lightning_account, Account::Lightning, Account::Coins].into_iter().zip(changes);
             changes.filter(|&(it, _)| it == account).map(|(_, change)| change).sum::<i128>()
         };
         Ok(part(all) - self.pending.values().map(|row| part(row.accounts)).sum::<i128>())
     }
 
-    /// The time and the rate of the last entry before `position` that lends a rate in a currency.
+    /// The time and the value of the last fallback rate in `currency` before `position`.
     pub(crate) fn last_rate(
         &self,
         currency: Currency,
@@ -363,7 +374,7 @@ impl View {
         Ok(Decimal::from_i128_with_scale(sum.clamp(-MAX_SUM, MAX_SUM), SCALE).normalize())
     }
 
-    /// Visits all other changes before that time, in no order.
+    /// Visits the changes before `time` that have no rate in `currency`, in no particular order.
     pub(crate) fn each_other_before(
         &self,
         currency: Currency,

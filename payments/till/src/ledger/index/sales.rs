@@ -1,4 +1,5 @@
-//! The sums of the settled invoices, by the quarter of an hour of their creation. All time zones start their days at one.
+//! The sums of settled invoices, in buckets of 15 minutes by creation time. Midnight is a bucket
+//! boundary in every time zone.
 
 use redb::{ReadTransaction, ReadableTable as _, TableDefinition, WriteTransaction};
 use rust_decimal::Decimal;
@@ -16,17 +17,17 @@ const QUARTER_S: u64 = 900;
 const SALES: TableDefinition<'_, (u64, &str), (i64, [u8; 16])> =
     TableDefinition::new("index: sales");
 
-/// The price of an invoice that is settled at the latest with more blocks, or the part that the merchant has accepted.
-/// Bitcoin is in satoshis. The money of a remittance belongs to its receiver.
+/// The sales value of an invoice that is settled or lacks only confirmations: its price, or the
+/// part that the merchant has accepted. Bitcoin is in satoshis. A remittance is no sale.
 fn value(record: &Record) -> Option<(Unit, Decimal)> {
     if record.whole_invoice().summary(u64::MAX, u32::MAX).status != Status::Settled
         || record.remittance.is_some()
     {
         return None;
     }
-    let (terms, arrived) = (&record.invoice.terms, record.arrived());
+    let (terms, arrived) = (&record.invoice.terms, record.total_received());
     // A late payment gives an invoice without an amount no price.
-    let price = if record.awaits_amount() { record.worth(arrived) } else { record.price };
+    let price = if record.awaits_amount() { record.value_of(arrived) } else { record.price };
     let part = match arrived.plus(terms.max_shortfall) >= terms.amount {
         true => Decimal::ONE,
         false => Decimal::from(arrived.get()) / Decimal::from(terms.amount.get()),
@@ -72,8 +73,8 @@ pub(super) fn clear(transaction: &WriteTransaction) -> Result<(), StoreError> {
     Ok(transaction.open_table(SALES)?.retain(|_, _| false)?)
 }
 
-/// Visits times from `since_s` on, each with a unit, a number of sales and their value. Sales that still need blocks
-/// follow with negative figures.
+/// Calls `visit` with the time, unit, count and value of each bucket since `since_s`. Sales that
+/// lack confirmations follow as negative corrections.
 pub(crate) fn each(
     read: &ReadTransaction,
     since_s: u64,
@@ -83,12 +84,12 @@ pub(crate) fn each(
     for entry in read.open_table(SALES)?.range((since_s, "")..)? {
         let (key, sums) = entry?;
         let ((time, code), (count, sum)) = (key.value(), sums.value());
-        code.parse()
-            .into_iter()
-            .for_each(|unit| visit(time, unit, count, Decimal::deserialize(sum)));
+        if let Ok(unit) = code.parse() {
+            visit(time, unit, count, Decimal::deserialize(sum));
+        }
     }
     for id in search::confirming(read, now.tip)? {
-        if let Some(record) = record::readable(record::get(read, id))?
+        if let Some(record) = record::skip_damaged(record::get(read, id))?
             && let Some((unit, value)) =
                 value(&record).filter(|_| record.summary(now).status != Status::Settled)
         {

@@ -21,7 +21,7 @@ const KEYS: TableDefinition<'_, &[u8], ()> = TableDefinition::new("index: invoic
 const KEYS_PER_INVOICE: usize = 64;
 
 /// The time at which an invoice was made, and its identifier.
-type Place = (u64, u128);
+type TimelineKey = (u64, u128);
 
 /// What the term of a key is. The numbers are stored.
 #[derive(Clone, Copy)]
@@ -32,13 +32,13 @@ enum Kind {
     Word = 1,
     /// An identifier, an address or an amount, in lower case.
     Code = 2,
-    /// The status after the invoice's end, when its payments in blocks have all confirmations.
+    /// The eventual status: after the expiry, and with all mined payments fully confirmed.
     Outcome = 3,
     /// The last second in which the invoice can be new.
-    End = 4,
+    Expiry = 4,
     /// The height of the bitcoin block from which all payments are final.
     Height = 5,
-    /// An empty term for the invoices that end with [open money](Record::open_money).
+    /// An empty term for the invoices that end with [unassigned money](Record::unassigned_amount).
     Open = 6,
 }
 
@@ -50,17 +50,17 @@ impl Kind {
         [&[self as u8], &term[..term.len().min(max)]].concat()
     }
 
-    fn key(self, term: &[u8], (time, id): Place) -> Vec<u8> {
+    fn key(self, term: &[u8], (time, id): TimelineKey) -> Vec<u8> {
         [&self.start(term)[..], &[0], &time.to_be_bytes(), &id.to_be_bytes()].concat()
     }
 }
 
-fn place(key: &[u8]) -> Place {
+fn timeline_key(key: &[u8]) -> TimelineKey {
     let (rest, id) = key.split_last_chunk().unwrap_or((&[], &[0; 16]));
     (u64::from_be_bytes(*rest.last_chunk().unwrap_or(&[0; 8])), u128::from_be_bytes(*id))
 }
 
-/// The texts by whose start a search finds an invoice, in lower case.
+/// The texts that a prefix search matches, in lower case.
 fn texts(record: &Record) -> impl Iterator<Item = (Kind, String)> {
     let email = record.metadata.get("buyerEmail").and_then(Value::as_str).map(str::to_owned);
     let words = email.into_iter().chain(record.options.search_terms.iter().cloned());
@@ -101,19 +101,19 @@ const fn outcome(status: Status) -> &'static [u8] {
 
 fn keys(record: &Record) -> BTreeSet<Vec<u8>> {
     let (invoice, terms) = (record.whole_invoice(), record.invoice.terms);
-    let place = (terms.created_at, record.id.0);
+    let timeline_key = (terms.created_at, record.id.0);
     let mut keys: BTreeSet<_> =
-        texts(record).map(|(kind, it)| kind.key(it.as_bytes(), place)).collect();
+        texts(record).map(|(kind, it)| kind.key(it.as_bytes(), timeline_key)).collect();
     let status = invoice.summary(u64::MAX, u32::MAX).status;
-    keys.insert(Kind::Outcome.key(outcome(status), place));
+    keys.insert(Kind::Outcome.key(outcome(status), timeline_key));
     if status != Status::Settled {
-        let end = if record.is_unseen() { u64::MAX } else { terms.last_second() };
-        keys.insert(Kind::End.key(&end.to_be_bytes(), place));
+        let end = if record.awaits_final_poll() { u64::MAX } else { terms.last_second() };
+        keys.insert(Kind::Expiry.key(&end.to_be_bytes(), timeline_key));
     }
     keys.extend(
         record
-            .open_money(Now { time: u64::MAX, tip: u32::MAX })
-            .map(|_| Kind::Open.key(&[], place)),
+            .unassigned_amount(Now { time: u64::MAX, tip: u32::MAX })
+            .map(|_| Kind::Open.key(&[], timeline_key)),
     );
     let final_from = |payment: &Payment| {
         let PaymentState::InBlock(height) = payment.state else { return None };
@@ -122,7 +122,7 @@ fn keys(record: &Record) -> BTreeSet<Vec<u8>> {
         Some(u64::from(height) + u64::from(needed) - 1)
     };
     let height = invoice.payments.iter().filter_map(final_from).max();
-    keys.extend(height.map(|height| Kind::Height.key(&height.to_be_bytes(), place)));
+    keys.extend(height.map(|height| Kind::Height.key(&height.to_be_bytes(), timeline_key)));
     keys
 }
 
@@ -149,81 +149,84 @@ pub(super) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreEr
     Ok(())
 }
 
-/// Some keys that follow each other.
-enum Span {
+/// A contiguous range of index keys.
+enum KeyRange {
     Term(Kind, Vec<u8>),
     /// The terms that start with a text.
-    Start(Kind, String),
+    Prefix(Kind, String),
     /// The numbers from this one on.
     From(Kind, u64),
 }
 
-impl Span {
+impl KeyRange {
     /// The invoices of these keys. Only the span of one term is in order, and within the `period`.
-    fn places(
+    fn timeline_keys(
         &self,
         read: &ReadTransaction,
         period: &RangeInclusive<u64>,
-    ) -> Result<impl DoubleEndedIterator<Item = Result<Place, StoreError>> + use<>, StoreError>
+    ) -> Result<impl DoubleEndedIterator<Item = Result<TimelineKey, StoreError>> + use<>, StoreError>
     {
         let (first, last) = match self {
             Self::Term(kind, term) => {
                 (kind.key(term, (*period.start(), 0)), kind.key(term, (*period.end(), u128::MAX)))
             }
-            // No text contains this byte.
-            Self::Start(kind, text) => {
+            // UTF-8 never contains 0xff, so this bound follows all keys with the prefix.
+            Self::Prefix(kind, text) => {
                 (kind.start(text.as_bytes()), [kind.start(text.as_bytes()), vec![0xff]].concat())
             }
             Self::From(kind, number) => (kind.start(&number.to_be_bytes()), vec![*kind as u8 + 1]),
         };
         let keys = read.open_table(KEYS)?.range(&first[..]..=&last[..])?;
-        Ok(keys.map(|entry| Ok(place(entry?.0.value()))))
+        Ok(keys.map(|entry| Ok(timeline_key(entry?.0.value()))))
     }
 }
 
 /// The invoices with a payment that is in a block, and not final at the height `tip`.
 pub(super) fn confirming(read: &ReadTransaction, tip: u32) -> Result<Vec<InvoiceId>, StoreError> {
-    let places = Span::From(Kind::Height, u64::from(tip) + 1).places(read, &(0..=u64::MAX))?;
-    places.map(|place| Ok(InvoiceId(place?.1))).collect()
+    let timeline_keys =
+        KeyRange::From(Kind::Height, u64::from(tip) + 1).timeline_keys(read, &(0..=u64::MAX))?;
+    timeline_keys.map(|timeline_key| Ok(InvoiceId(timeline_key?.1))).collect()
 }
 
 /// A set of invoices that contains all matches of a search.
-pub(crate) struct Candidates(Option<Vec<Span>>);
+pub(crate) struct Candidates(Option<Vec<KeyRange>>);
 
 impl Candidates {
     pub(crate) const ALL: Self = Self(None);
 
     pub(crate) fn of_orders(orders: &[String]) -> Self {
-        let span = |order: &String| Span::Term(Kind::Order, order.to_lowercase().into_bytes());
+        let span = |order: &String| KeyRange::Term(Kind::Order, order.to_lowercase().into_bytes());
         Self(Some(orders.iter().map(span).collect()))
     }
 
     /// `text` is in lower case.
     pub(crate) fn with_text(text: &str) -> Self {
         let spans =
-            [Kind::Order, Kind::Word, Kind::Code].map(|it| Span::Start(it, text.to_owned()));
+            [Kind::Order, Kind::Word, Kind::Code].map(|it| KeyRange::Prefix(it, text.to_owned()));
         Self(Some(spans.into()))
     }
 
-    pub(crate) fn with_open_money() -> Self {
-        Self(Some(vec![Span::Term(Kind::Open, Vec::new())]))
+    pub(crate) fn with_unassigned_amount() -> Self {
+        Self(Some(vec![KeyRange::Term(Kind::Open, Vec::new())]))
     }
 
     pub(crate) fn with_statuses(statuses: &[Status], now: Now) -> Self {
         let mut spans = Vec::new();
         for &status in statuses {
-            spans.push(Span::Term(Kind::Outcome, outcome(status).to_vec()));
+            spans.push(KeyRange::Term(Kind::Outcome, outcome(status).to_vec()));
             match status {
-                Status::New => spans.push(Span::From(Kind::End, now.time)),
-                Status::Processing => spans.push(Span::From(Kind::Height, u64::from(now.tip) + 1)),
+                Status::New => spans.push(KeyRange::From(Kind::Expiry, now.time)),
+                Status::Processing => {
+                    spans.push(KeyRange::From(Kind::Height, u64::from(now.tip) + 1))
+                }
                 Status::Settled | Status::Expired | Status::Invalid => {}
             }
         }
         Self(Some(spans))
     }
 
-    /// Visits those that were made in a period, the newest first, as long as `visit` returns `true`. It can
-    /// visit other invoices of the period too.
+    /// Visits the candidates created in `period`, the newest first, while `visit` returns `true`.
+    /// It may also visit other invoices of the period.
     pub(crate) fn each(
         &self,
         read: &ReadTransaction,
@@ -238,16 +241,18 @@ impl Candidates {
         let mut timeline = timeline.rev().map(|entry| Ok::<_, StoreError>(entry?.0.value()));
         let spans = match self.0.as_deref() {
             None => return walk(timeline, visit),
-            Some([term @ Span::Term(..)]) => return walk(term.places(read, &period)?.rev(), visit),
-            Some(spans) => spans.iter().map(|span| span.places(read, &period)),
+            Some([term @ KeyRange::Term(..)]) => {
+                return walk(term.timeline_keys(read, &period)?.rev(), visit);
+            }
+            Some(spans) => spans.iter().map(|span| span.timeline_keys(read, &period)),
         };
         // These keys are not in order, so their first match is known only after the last key. A text such as
         // `b` has as many keys as the shop has invoices, but the newest invoices match it. So the index and
         // the timeline advance side by side, and the first to finish ends the search.
         let (mut found, mut visited) = (BTreeSet::new(), None);
         let keys = spans.collect::<Result<Vec<_>, _>>()?.into_iter().flatten();
-        for (count, place) in (1_usize..).zip(keys) {
-            found.extend(Some(place?).filter(|(time, _)| period.contains(time)));
+        for (count, timeline_key) in (1_usize..).zip(keys) {
+            found.extend(Some(timeline_key?).filter(|(time, _)| period.contains(time)));
             if count.is_multiple_of(KEYS_PER_INVOICE) {
                 visited = timeline.next().transpose()?;
                 if !visited.map_or(Ok(false), |(_, id)| visit(InvoiceId(id)))? {
@@ -261,11 +266,11 @@ impl Candidates {
 }
 
 fn walk(
-    places: impl Iterator<Item = Result<Place, StoreError>>,
+    timeline_keys: impl Iterator<Item = Result<TimelineKey, StoreError>>,
     mut visit: impl FnMut(InvoiceId) -> Result<bool, StoreError>,
 ) -> Result<(), StoreError> {
-    for place in places {
-        if !visit(InvoiceId(place?.1))? {
+    for timeline_key in timeline_keys {
+        if !visit(InvoiceId(timeline_key?.1))? {
             break;
         }
     }

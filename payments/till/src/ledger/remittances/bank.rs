@@ -87,9 +87,9 @@ impl BankPayout {
     }
 }
 
-/// What the shop knows about a payout.
+/// The stored state of a bank payout.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Known {
+struct PayoutRecord {
     payout: BankPayout,
     /// The time of the order that contains it, in Unix seconds.
     order: Option<u64>,
@@ -98,7 +98,7 @@ struct Known {
     /// The movements in the partner's statements that earlier releases have recorded for it:
     /// `ACCOUNT REFERENCE DAY AMOUNT`.
     movements: BTreeSet<String>,
-    /// Its other bookings, as the bank's files have shown them.
+    /// The bank statement entries that match this payout, apart from `movements`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     sightings: Vec<Sighting>,
     /// A status report has refused it.
@@ -109,7 +109,7 @@ struct Known {
     reason: Option<String>,
 }
 
-impl Known {
+impl PayoutRecord {
     /// What the receiver has got.
     fn paid(&self) -> Decimal {
         let whole = self.payout.amount.amount();
@@ -158,9 +158,9 @@ pub(crate) enum PayoutState {
     Unclear,
 }
 
-/// Something that has happened to a payout.
+/// The status of a payout after a bank file was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PayoutNews {
+pub(crate) struct PayoutUpdate {
     pub(crate) id: TransferId,
     pub(crate) payout: BankPayout,
     pub(crate) state: PayoutState,
@@ -241,7 +241,7 @@ pub(super) fn add(
     payout: &BankPayout,
 ) -> Result<(), StoreError> {
     let open = payout.amount.amount();
-    let known = Known {
+    let stored = PayoutRecord {
         payout: payout.clone(),
         order: None,
         open,
@@ -250,15 +250,15 @@ pub(super) fn add(
         is_refused: false,
         reason: None,
     };
-    store::put(&mut transaction.open_table(PAYOUTS)?, NAME, id.0, &known)
+    store::put(&mut transaction.open_table(PAYOUTS)?, NAME, id.0, &stored)
 }
 
 /// All payouts.
-fn payouts(transaction: &WriteTransaction) -> Result<Vec<(TransferId, Known)>, StoreError> {
+fn payouts(transaction: &WriteTransaction) -> Result<Vec<(TransferId, PayoutRecord)>, StoreError> {
     let mut found = Vec::new();
     for entry in transaction.open_table(PAYOUTS)?.iter()? {
-        let (id, known) = entry?;
-        found.push((TransferId(id.value()), store::decode(known.value(), NAME)?));
+        let (id, stored) = entry?;
+        found.push((TransferId(id.value()), store::decode(stored.value(), NAME)?));
     }
     Ok(found)
 }
@@ -274,17 +274,17 @@ fn order_id(order: u64) -> String {
     format!("transfers-{order}")
 }
 
-/// Why the customer cannot have the money of a payout back; `None` for other transfers. With
-/// `is_refused`, the merchant knows that the bank will not pay.
-pub(crate) fn objection(
+/// Why a bank payout cannot be cancelled; `None` if it can, or for other transfers. With
+/// `is_refused`, the merchant confirms that the bank will not pay.
+pub(crate) fn rejection(
     transaction: &WriteTransaction,
     id: TransferId,
     is_refused: bool,
 ) -> Result<Option<&'static str>, StoreError> {
-    let known = store::get::<_, Known>(&transaction.open_table(PAYOUTS)?, NAME, id.0)?;
-    let Some(known) = known.filter(|known| known.order.is_some()) else { return Ok(None) };
+    let stored = store::get::<_, PayoutRecord>(&transaction.open_table(PAYOUTS)?, NAME, id.0)?;
+    let Some(stored) = stored.filter(|stored| stored.order.is_some()) else { return Ok(None) };
     Ok(match is_waiting(transaction, id)? {
-        true if !is_refused && !known.paid().is_zero() => Some(
+        true if !is_refused && !stored.paid().is_zero() => Some(
             "the receiver has a part of the money. If your partner cannot pay the rest, add `--bank-refused`, or \
              `bankRefused` in the API. The customer then gets the rest back",
         ),
@@ -303,26 +303,26 @@ pub(crate) fn end_with_part(
     now: u64,
     cause: &Cause,
 ) -> Result<Option<Transfer>, StoreError> {
-    let known = store::get::<_, Known>(&transaction.open_table(PAYOUTS)?, NAME, id.0)?;
-    match known.filter(|known| !known.paid().is_zero()) {
-        Some(known) => known.pay(transaction, id, now, cause.clone()),
+    let stored = store::get::<_, PayoutRecord>(&transaction.open_table(PAYOUTS)?, NAME, id.0)?;
+    match stored.filter(|stored| !stored.paid().is_zero()) {
+        Some(stored) => stored.pay(transaction, id, now, cause.clone()),
         None => Ok(None),
     }
 }
 
 impl Remittances<'_> {
-    fn known_payout(&self, id: TransferId) -> Result<Option<Known>, StoreError> {
+    fn payout_record(&self, id: TransferId) -> Result<Option<PayoutRecord>, StoreError> {
         store::get(&self.ledger.store.read()?.open_table(PAYOUTS)?, NAME, id.0)
     }
 
     /// What the receiver of a payout has got; `None` if a transfer goes to no bank.
     pub(crate) fn paid_out(&self, id: TransferId) -> Result<Option<Decimal>, StoreError> {
-        Ok(self.known_payout(id)?.map(|known| known.paid()))
+        Ok(self.payout_record(id)?.map(|stored| stored.paid()))
     }
 
     /// The identifier of the order for the bank that contains a payout.
     pub(crate) fn bank_order(&self, id: TransferId) -> Result<Option<String>, StoreError> {
-        Ok(self.known_payout(id)?.and_then(|known| known.order).map(order_id))
+        Ok(self.payout_record(id)?.and_then(|stored| stored.order).map(order_id))
     }
 
     /// Writes an order for the partner's bank (`pain.001`) with all payouts that are in none yet. A
@@ -347,11 +347,11 @@ impl Remittances<'_> {
         let now = self.ledger.now().time;
         let order = move |transaction: &WriteTransaction| {
             let mut chosen = payouts(transaction)?;
-            let newest = chosen.iter().filter_map(|(_, known)| known.order).max();
-            chosen.retain(|(_, known)| {
-                known.payout.amount.unit() == Unit::Currency(partner.currency)
+            let newest = chosen.iter().filter_map(|(_, stored)| stored.order).max();
+            chosen.retain(|(_, stored)| {
+                stored.payout.amount.unit() == Unit::Currency(partner.currency)
             });
-            let mut orders = chosen.iter().filter_map(|(_, known)| known.order);
+            let mut orders = chosen.iter().filter_map(|(_, stored)| stored.order);
             let wanted = match &again {
                 Some(id) => match orders.find(|order| order_id(*order) == *id) {
                     Some(order) => Some(order),
@@ -361,17 +361,17 @@ impl Remittances<'_> {
             };
             // Banks refuse two orders with one identifier, and a status report names no currency.
             let order = wanted.unwrap_or_else(|| newest.map_or(now, |it| now.max(it + 1)));
-            chosen.retain(|(_, known)| known.order == wanted);
+            chosen.retain(|(_, stored)| stored.order == wanted);
             if chosen
                 .iter()
-                .any(|(_, known)| !known.movements.is_empty() || !known.sightings.is_empty())
+                .any(|(_, stored)| !stored.movements.is_empty() || !stored.sightings.is_empty())
             {
                 return Ok(Err(BankError::Executed));
             }
             let (mut waiting, mut left_out) = (Vec::new(), Vec::new());
-            for (id, known) in chosen {
+            for (id, stored) in chosen {
                 let list = if is_waiting(transaction, id)? { &mut waiting } else { &mut left_out };
-                list.push((id, known));
+                list.push((id, stored));
             }
             if waiting.is_empty() {
                 return Ok(Err(BankError::Nothing));
@@ -381,11 +381,16 @@ impl Remittances<'_> {
                 Err(error) => return Ok(Err(error)),
             };
             let mut payouts = transaction.open_table(PAYOUTS)?;
-            for (id, known) in waiting {
-                store::put(&mut payouts, NAME, id.0, &Known { order: Some(order), ..known })?;
+            for (id, stored) in waiting {
+                store::put(
+                    &mut payouts,
+                    NAME,
+                    id.0,
+                    &PayoutRecord { order: Some(order), ..stored },
+                )?;
             }
-            for (id, known) in left_out {
-                store::put(&mut payouts, NAME, id.0, &Known { order: None, ..known })?;
+            for (id, stored) in left_out {
+                store::put(&mut payouts, NAME, id.0, &PayoutRecord { order: None, ..stored })?;
             }
             Ok(Ok(file))
         };
@@ -393,8 +398,12 @@ impl Remittances<'_> {
     }
 }
 
-fn write(partner: &Partner, chosen: &[(TransferId, Known)], at: u64) -> Result<Vec<u8>, BankError> {
-    let list = chosen.iter().map(|(id, known)| known.payout.transfer(id.to_string()));
+fn write(
+    partner: &Partner,
+    chosen: &[(TransferId, PayoutRecord)],
+    at: u64,
+) -> Result<Vec<u8>, BankError> {
+    let list = chosen.iter().map(|(id, stored)| stored.payout.transfer(id.to_string()));
     let list = BankTransfers::new(list, partner.currency)?;
     for missing in list.missing_addresses(&partner.account) {
         tracing::warn!(partner = partner.name, "the bank can refuse the order: {missing}");

@@ -18,13 +18,14 @@ use crate::{
 const VALID_S: u64 = 60;
 /// How long an old quote is remembered, in seconds.
 const KEPT_S: u64 = 900;
-/// The most quotes at the same time.
+/// The maximum number of quotes at the same time.
 const MAX_QUOTES: usize = 10_000;
 
-/// The longest description of a receiver. Offers are long.
+/// The maximum length of a destination in bytes. BOLT 12 offers are long.
 const MAX_TEXT: usize = 4_096;
 
-/// Finds out how a receiver can be paid. The pages can have it, because it sends nothing.
+/// Resolves a receiver and checks that the wallet could pay it. It sends nothing, so public pages
+/// may call it.
 pub(crate) type Probe =
     Box<dyn Fn(String, Option<Msat>) -> Later<'static, Result<Order, Problem>> + Send + Sync>;
 
@@ -134,39 +135,40 @@ impl From<StoreError> for QuoteError {
     }
 }
 
-/// A [`QuoteError`], with the code of its sentence about the receiver.
-pub(crate) struct NoQuote {
+/// A [`QuoteError`], with its translatable form if it concerns the receiver.
+pub(crate) struct QuoteFailure {
     pub(crate) error: QuoteError,
     pub(crate) problem: Option<Problem>,
 }
 
-impl From<QuoteError> for NoQuote {
+impl From<QuoteError> for QuoteFailure {
     fn from(error: QuoteError) -> Self {
         Self { error, problem: None }
     }
 }
 
-impl From<RatesError> for NoQuote {
+impl From<RatesError> for QuoteFailure {
     fn from(error: RatesError) -> Self {
         QuoteError::from(error).into()
     }
 }
 
-impl From<Problem> for NoQuote {
+impl From<Problem> for QuoteFailure {
     fn from(problem: Problem) -> Self {
         Self { error: QuoteError::Receiver(problem.to_string()), problem: Some(problem) }
     }
 }
 
 impl Remittances<'_> {
-    /// The shop with the `name` takes the fees. Its `currency` counts if there is no `price`.
+    /// Creates a quote. `name` is the shop's name on its fees, and `currency` applies if there is
+    /// no `price`.
     pub(crate) async fn quote(
         &self,
         to: Receiver,
         price: Option<Price>,
         currency: Unit,
         name: &str,
-    ) -> Result<Quote, NoQuote> {
+    ) -> Result<Quote, QuoteFailure> {
         let config = self.config.ok_or(QuoteError::Off)?;
         let texts = match &to {
             Receiver::Wallet(to) => [to, ""],
@@ -228,7 +230,7 @@ impl Remittances<'_> {
     }
 
     /// Finds out what arrives at a bank account.
-    async fn payout(&self, to: BankReceiver, split: &Split) -> Result<Payout, NoQuote> {
+    async fn payout(&self, to: BankReceiver, split: &Split) -> Result<Payout, QuoteFailure> {
         let BankReceiver { currency, name, account, bic } = to;
         let partner = self.partners().iter().find(|it| it.currency == currency);
         let partner = partner.ok_or(QuoteError::NoPartner(currency))?;
@@ -240,7 +242,7 @@ impl Remittances<'_> {
             return Err(QuoteError::Limit(max).into());
         }
         let bank = BankPayout { name, account, bic, amount, partner: partner.name.clone() };
-        // A mistake in the account must not wait for the partner.
+        // Validate the account before the customer pays.
         let checked = BankTransfers::new([bank.transfer("quote".to_owned())], currency);
         checked.map_err(|error| match error {
             TransferError::Account { problem, .. } => Problem::BankAccount(problem),
@@ -273,8 +275,7 @@ impl Quotes {
         Ok(())
     }
 
-    /// Forgets old quotes.
-    pub(crate) fn forget_old(&self, now: u64) {
+    pub(crate) fn prune_expired(&self, now: u64) {
         self.open.lock().retain(|_, quote| quote.expires_at + KEPT_S >= now);
     }
 }
@@ -299,7 +300,8 @@ fn fees(taker: &str, split: &Split, rate: Option<&MarketRate>) -> Vec<Fee> {
     parts.map(fee).collect()
 }
 
-/// An amount in the currency of a rate, or in satoshis if that is more exact.
+/// An amount in the rate's currency, or in satoshis if there is no rate or the value rounds to
+/// zero.
 fn in_unit(amount: Msat, rate: Option<&MarketRate>) -> Price {
     let price = rate.and_then(|market| {
         let unit = Unit::Currency(market.rate.currency);

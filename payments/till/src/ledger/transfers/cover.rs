@@ -1,8 +1,8 @@
-//! Keeps the money of an invoice in the shop while its payments do not cover it.
+//! Holds an invoice's outgoing transfers while its final payments do not cover them.
 //!
-//! A reorganisation can remove a payment that was final, and the payer can then spend its coins again.
-//! [`hold_uncovered`] runs in each transaction that changes an invoice or one of its transfers. So
-//! the cashier never sees a permission that the payments do not cover.
+//! A reorg can remove a final payment, and the payer can then double-spend it. [`hold_uncovered`]
+//! runs in each transaction that changes an invoice or one of its transfers. So the cashier never
+//! sees an uncovered transfer as `Allowed`.
 
 use redb::WriteTransaction;
 use warpline_money::{Msat, TransferState, TransferStep, Verdict};
@@ -21,7 +21,7 @@ const REASON: &str = "the invoice's final payments no longer cover it";
 const REASON_BY_HAND: &str = "the invoice's final payments no longer cover it. Do not pay it. If you have \
                               paid it already, record that with `till transfers --paid`";
 /// Why a person cannot release a transfer.
-pub(crate) const OBJECTION: &str = "the invoice's final payments no longer cover it. Wait until the \
+pub(crate) const RELEASE_ERROR: &str = "the invoice's final payments no longer cover it. Wait until the \
                                     customer's payment is final again, or cancel it";
 
 /// Holds the transfers of an invoice that could leave next, unless its payments cover them.
@@ -30,7 +30,7 @@ pub(crate) fn hold_uncovered(
     record: &Record,
     now: record::Now,
 ) -> Result<(), StoreError> {
-    for transfer in transfers::of(transaction, record.id)? {
+    for transfer in transfers::of_invoice(transaction, record.id)? {
         let (to, reason) = match &transfer.state {
             TransferState::Allowed { to } => (to.clone(), REASON.to_owned()),
             TransferState::ByHand { to } => (to.clone(), REASON_BY_HAND.to_owned()),
@@ -40,7 +40,7 @@ pub(crate) fn hold_uncovered(
         let tip = now.tip.max(settings::height_in(transaction)?);
         // If the bank has an order already, its statement ends the payout.
         if covers(transaction, record, &transfer, tip)?
-            || bank::objection(transaction, transfer.id, false)?.is_some()
+            || bank::rejection(transaction, transfer.id, false)?.is_some()
         {
             continue;
         }
@@ -59,7 +59,7 @@ pub(crate) fn hold_uncovered(
 }
 
 /// Whether a transfer is held, and the payments of its invoice do not cover it.
-pub(crate) fn must_stay(
+pub(crate) fn is_held_and_uncovered(
     transaction: &WriteTransaction,
     id: TransferId,
 ) -> Result<bool, StoreError> {
@@ -72,7 +72,10 @@ pub(crate) fn must_stay(
 }
 
 /// Prepares the step `PaidByHand` for a transfer that the merchant has paid before the shop held it.
-pub(crate) fn admit_paid(transaction: &WriteTransaction, id: TransferId) -> Result<(), StoreError> {
+pub(crate) fn allow_paid_by_hand(
+    transaction: &WriteTransaction,
+    id: TransferId,
+) -> Result<(), StoreError> {
     let Some(transfer) = transfers::get_in(transaction, id)? else { return Ok(()) };
     match transfer.state.clone() {
         TransferState::Held { to, .. } if TransferOptions::of(transaction, id)?.was_by_hand => {
@@ -99,5 +102,5 @@ fn covers(
     } else {
         invoice.final_payments(tip).map(|it| it.amount).sum()
     };
-    Ok(transfers::returned(transaction, record.id)? <= received)
+    Ok(transfers::committed_amount(transaction, record.id)? <= received)
 }

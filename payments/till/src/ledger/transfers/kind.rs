@@ -81,7 +81,7 @@ pub enum Purpose {
 }
 
 impl TransferKind {
-    /// The name in the audit log and in questions to the policy.
+    /// The name in the audit log and in requests to the policy.
     pub(crate) const fn name(&self) -> &'static str {
         match self {
             // The policies of merchants know both by this name.

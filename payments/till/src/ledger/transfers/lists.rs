@@ -1,4 +1,4 @@
-//! Lists of transfers that do not read those which ended long ago.
+//! Indexes of transfers, so that listings need not scan the finished ones.
 
 use std::collections::BTreeSet;
 
@@ -23,9 +23,10 @@ pub(crate) fn index(transaction: &WriteTransaction, transfer: &Transfer) -> Resu
     let key = (transfer.created_at, transfer.id.0);
     let is_sent = matches!(transfer.state, TransferState::Sent { .. });
     let mut unfinished = transaction.open_table(UNFINISHED)?;
-    match transfer.state.is_promised() && !is_sent {
-        true => drop(unfinished.insert(key, ())?),
-        false => drop(unfinished.remove(key)?),
+    if transfer.state.is_promised() && !is_sent {
+        unfinished.insert(key, ())?;
+    } else {
+        unfinished.remove(key)?;
     }
     if transfer.kind() == TransferKind::Withdrawal {
         transaction.open_table(WITHDRAWALS)?.insert(key, ())?;

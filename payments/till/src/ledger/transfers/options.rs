@@ -1,9 +1,9 @@
-//! What the shop's software has chosen for one refund or payment.
+//! What the API client has chosen for one refund or payment.
 
 use redb::{ReadTransaction, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
-use super::pulls::Pull;
+use super::pulls::PullTerms;
 use crate::{
     Problem, TransferId,
     options::Method,
@@ -18,16 +18,17 @@ pub(super) const OPTIONS: TableDefinition<'_, u128, &[u8]> = TableDefinition::ne
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct TransferOptions {
-    /// The only ways in which the receiver may take the money. An empty list allows all.
+    /// The payment methods that the receiver may choose. An empty list allows all.
     pub(crate) methods: Vec<Method>,
     /// Whether the transfer is held for an approval. The policy has not seen it then.
     pub(crate) awaits_approval: bool,
     /// The terms of a refund.
-    pub(crate) pull: Pull,
-    /// The code of the sentence in the transfer's state. Each step replaces it.
+    pub(crate) pull: PullTerms,
+    /// The translatable form of the message in the transfer's state. Each step replaces it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) problem: Option<Problem>,
-    /// Whether the merchant, or a shop before a restore, may have paid the transfer before it was held. Each step ends this.
+    /// Whether the transfer may have been paid before it was held: by the merchant, or after the
+    /// restored backup. Each step clears this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_by_hand: bool,
     /// A transaction that seems to be the merchant's payment by hand.

@@ -13,7 +13,7 @@ use crate::{
 };
 
 const NAME: &str = "outgoing coins";
-/// By the hash of the transaction, which is also the order of its transfer.
+/// Keyed by the transaction hash, which is also the `order` of the transfer's `Sending` state.
 const OUTGOING: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
 
 /// A request for bitcoin in the peg's contract.
@@ -35,9 +35,9 @@ pub(crate) struct Outgoing {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) replacements: Vec<SignedTransaction>,
     pub(crate) request: Option<PegRequest>,
-    /// The transaction that takes the request back, until its fate is known.
+    /// The pending transaction that cancels the peg-out request.
     pub(crate) cancel: Option<SignedTransaction>,
-    /// The height up to which bitcoin blocks lack the payment.
+    /// The bitcoin height up to which the shop has searched for the peg-out's payment.
     pub(crate) searched: u32,
 }
 
@@ -61,7 +61,8 @@ impl Outgoing {
             Err(TableError::TableDoesNotExist(_)) => None,
             table => store::get(&table?, NAME, order.to_byte_array())?,
         };
-        // A customer can write the hash of a transaction into a Lightning invoice.
+        // Compare the request too: a customer could use a transaction's hash as the payment hash of
+        // a Lightning invoice.
         Ok(found.filter(|it| it.name() == *request))
     }
 
@@ -86,6 +87,8 @@ impl Outgoing {
         if is_used || stored.is_none_or(|it| it.state != transfer.state) {
             return Ok(false);
         }
+        // From any other state, the step below would fail after these writes.
+        debug_assert!(matches!(transfer.state, TransferState::Allowed { .. }));
         transfers::put(transaction, transfer)?;
         self.put(transaction)?;
         let send = TransferStep::Send { order: self.order(), request: self.name(), at };

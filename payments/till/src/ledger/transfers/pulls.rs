@@ -7,8 +7,8 @@
 //!   └──── rejected ────┴── cannot be paid ─┘
 //! ```
 //!
-//! An approval holds for one destination. Each visitor of the link can name the next one, also the
-//! program that has made the refund and must not send money.
+//! An approval covers one destination. Any holder of the link can name the next one, including an
+//! API client that may create refunds but not send money.
 
 use redb::{ReadTransaction, ReadableTable as _, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,8 @@ use super::{Cause, Transfer, TransferOptions, change, get_in, step};
 use crate::{Problem, TransferId, store::StoreError};
 
 /// The refunds that expire, by that time in Unix seconds.
-pub(super) const ENDS: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("refund ends");
+pub(super) const EXPIRIES: TableDefinition<'_, (u64, u128), ()> =
+    TableDefinition::new("refund ends");
 
 /// Why a claim is held.
 const UNAPPROVED: &str = "the customer's claim needs your approval";
@@ -26,7 +27,7 @@ const UNAPPROVED: &str = "the customer's claim needs your approval";
 /// The terms of a refund. The default pays the first claim without an approval, at any time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Pull {
+pub(crate) struct PullTerms {
     /// A title for the merchant and the customer, such as `Refund of order 12`.
     pub(crate) name: String,
     pub(crate) description: String,
@@ -39,7 +40,7 @@ pub(crate) struct Pull {
     pub(crate) order: Option<(crate::InvoiceId, warpline_money::Msat)>,
     /// Whether the merchant must approve each claim.
     pub(crate) needs_approval: bool,
-    /// Whether the key that has ordered it had a daily limit, which the amount has fitted.
+    /// Whether the amount was checked against the daily limit of the API key that ordered it.
     pub(crate) is_within_limit: bool,
     /// From this time on, in Unix seconds, the shop takes no claim.
     pub(crate) expires_at: Option<u64>,
@@ -50,27 +51,27 @@ pub(crate) struct Pull {
     pub(crate) claims: u32,
 }
 
-impl Pull {
+impl PullTerms {
     /// The number of the newest claim that needed an approval, from 0.
     pub(crate) const fn revision(&self) -> u32 {
         self.claims.saturating_sub(1)
     }
 
     /// Why the shop takes no claim at the time `now`, in Unix seconds.
-    fn end(&self, now: u64) -> Option<&'static str> {
+    fn closed_reason(&self, now: u64) -> Option<&'static str> {
         let has_expired = self.expires_at.is_some_and(|end| now >= end);
         let archived = self.is_archived.then_some("The refund was archived.");
         archived.or(has_expired.then_some("The refund has expired."))
     }
 
     /// Lets [`expire`] find a new refund.
-    pub(crate) fn watch(
+    pub(crate) fn schedule_expiry(
         &self,
         transaction: &WriteTransaction,
         id: TransferId,
     ) -> Result<(), StoreError> {
         if let Some(end) = self.expires_at {
-            transaction.open_table(ENDS)?.insert((end, id.0), ())?;
+            transaction.open_table(EXPIRIES)?.insert((end, id.0), ())?;
         }
         Ok(())
     }
@@ -83,6 +84,8 @@ pub(crate) fn hold_claim(
     to: String,
     now: u64,
 ) -> Result<(), StoreError> {
+    // This bypasses `TransferState::after`. Holding a refund in flight could pay it twice.
+    assert!(matches!(refund.state, TransferState::Open { .. }), "only an open refund is claimed");
     let mut options = TransferOptions::of(transaction, refund.id)?;
     options.awaits_approval = true;
     options.pull.claims += 1;
@@ -117,14 +120,16 @@ pub(crate) fn close(
     id: TransferId,
     now: u64,
 ) -> Result<Option<Transfer>, StoreError> {
-    let Some(end) = TransferOptions::of(transaction, id)?.pull.end(now) else { return Ok(None) };
+    let Some(end) = TransferOptions::of(transaction, id)?.pull.closed_reason(now) else {
+        return Ok(None);
+    };
     // Unlike `Cancel`, this step still accepts the late success of a payment that seemed to fail.
     step(transaction, id, now, TransferStep::Withdraw { problem: end.to_owned() })
 }
 
 /// Whether [`expire`] has work at the time `now`, in Unix seconds.
 pub(crate) fn is_due(read: &ReadTransaction, now: u64) -> Result<bool, StoreError> {
-    Ok(read.open_table(ENDS)?.first()?.is_some_and(|(key, _)| key.value().0 <= now))
+    Ok(read.open_table(EXPIRIES)?.first()?.is_some_and(|(key, _)| key.value().0 <= now))
 }
 
 /// Ends the open refunds whose time is over, and returns them. A timely claim stays valid.
@@ -132,7 +137,7 @@ pub(crate) fn expire(
     transaction: &WriteTransaction,
     now: u64,
 ) -> Result<Vec<TransferId>, StoreError> {
-    let mut ends = transaction.open_table(ENDS)?;
+    let mut ends = transaction.open_table(EXPIRIES)?;
     let due = ends.extract_from_if(..=(now, u128::MAX), |_, ()| true)?;
     let due = due.map(|entry| Ok(TransferId(entry?.0.value().1)));
     let due = due.collect::<Result<Vec<_>, redb::StorageError>>()?;

@@ -19,9 +19,10 @@ pub(crate) enum Evidence {
     Claimed(Claim),
     /// A proof has come after the opposite outcome was recorded.
     Contradicted { has_arrived: bool },
-    /// The service is working on an action. This becomes a concern only if the gate stops meanwhile.
+    /// The upstream service is handling a request with side effects. The owner is alerted only if
+    /// the gate stops meanwhile.
     Running { is_charged: bool },
-    /// The service has got an action, and the gate has no whole answer.
+    /// The upstream service has received such a request, but the gate has no complete response.
     Interrupted { is_charged: bool },
     /// The service has acted, and the buyer's transfer is not final.
     Uncollected,
@@ -69,7 +70,7 @@ impl Uncertain {
     }
 
     /// The names of the outcomes `true` and `false`.
-    pub(crate) const fn outcomes(&self) -> [&'static str; 2] {
+    pub(crate) const fn outcome_labels(&self) -> [&'static str; 2] {
         match (&self.subject, self.evidence) {
             (Subject::Sale { .. }, _) => {
                 ["The service has acted", "It has not: allow a repetition"]
@@ -82,7 +83,7 @@ impl Uncertain {
     }
 
     /// Why the owner cannot record this outcome at the Unix time `now`.
-    pub(crate) const fn objection(&self, has_happened: bool, now: u64) -> Option<&'static str> {
+    pub(crate) const fn rejection(&self, has_happened: bool, now: u64) -> Option<&'static str> {
         let age_s = now.saturating_sub(self.since);
         Some(match (self.evidence, has_happened) {
             _ if self.outcome.is_some() => "its outcome is recorded already",

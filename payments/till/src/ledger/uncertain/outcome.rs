@@ -1,4 +1,4 @@
-//! Ends an uncertain payment: by the owner's word, or by a proof that comes after it.
+//! Resolves an uncertain payment by the owner's decision, and handles a proof that arrives later.
 
 use bitcoin::hashes::{Hash as _, sha256};
 use redb::WriteTransaction;
@@ -33,14 +33,14 @@ impl Ledger {
             };
             let changed = (present.as_ref() != Some(&seen))
                 .then_some("the payment has changed meanwhile: look at it again");
-            match changed.or(seen.objection(has_happened, now.time)) {
-                Some(objection) => Ok(Err(CashierError::WrongState(objection))),
+            match changed.or(seen.rejection(has_happened, now.time)) {
+                Some(rejection) => Ok(Err(CashierError::WrongState(rejection))),
                 None => apply(transaction, seen, has_happened, now, cause).map(Ok),
             }
         };
         self.write(decide).await??;
         match subject {
-            Subject::Invoice { id, .. } => self.announce(&[id]),
+            Subject::Invoice { id, .. } => self.invoices_changed(&[id]),
             Subject::Transfer { id, .. } => self.transfer_changed(id),
             Subject::Sale { .. } => {}
         }
@@ -71,7 +71,7 @@ fn apply(
     match (payment.subject.clone(), has_happened) {
         (Subject::Invoice { id, payment_hash, amount }, true) => {
             record::update(transaction, id, now, |it| {
-                // A Lightning invoice cannot be paid after its end.
+                // A Lightning invoice cannot be paid after its expiry.
                 let (source, received_at) =
                     (PaymentSource::Lightning(payment_hash), at.min(it.invoice.terms.expires_at));
                 it.invoice.record(Payment {
@@ -87,10 +87,17 @@ fn apply(
             if matches!(payment.evidence, Evidence::Contradicted { .. }) => {}
         (Subject::Transfer { id, to, .. }, true) => {
             let sent = TransferState::Sent { to, at, fee: Msat::ZERO, preimage: None };
-            transfers::end(transaction, id, sent, at, TransferStep::PaidByHand { at }, cause)?;
+            transfers::force_state(
+                transaction,
+                id,
+                sent,
+                at,
+                TransferStep::PaidByHand { at },
+                cause,
+            )?;
         }
         (Subject::Transfer { id, .. }, false) => {
-            transfers::end(
+            transfers::force_state(
                 transaction,
                 id,
                 TransferState::Cancelled,
@@ -110,8 +117,9 @@ fn apply(
     Uncertain { outcome: Some((has_happened, at)), ..payment }.put(transaction)
 }
 
-/// Takes the mark of an invoice as the outcome of its uncertain payment, if only that payment could have paid it.
-pub(crate) fn follow_mark(
+/// Applies the merchant's mark (settled or invalid) to an invoice's uncertain payment, if no other
+/// payment could have paid it.
+pub(crate) fn on_invoice_marked(
     transaction: &WriteTransaction,
     id: InvoiceId,
     mark: Decision,
@@ -130,8 +138,8 @@ pub(crate) fn follow_mark(
     }
 }
 
-/// Takes the end of an order for which `transfer` no longer waits. A repeated report changes nothing.
-pub(crate) fn follow_proof(
+/// Handles the result of an order for which `transfer` has stopped waiting. It is idempotent.
+pub(crate) fn on_late_result(
     transaction: &WriteTransaction,
     transfer: Transfer,
     order: sha256::Hash,
@@ -169,7 +177,14 @@ pub(crate) fn follow_proof(
         TransferState::Sent { to, at: marked_at, preimage: None, .. }
             if !transfers::is_on_chain(&to) =>
         {
-            transfers::end(transaction, *id, sent(to, marked_at), at, end, Cause::default())?;
+            transfers::force_state(
+                transaction,
+                *id,
+                sent(to, marked_at),
+                at,
+                end,
+                Cause::default(),
+            )?;
             return remove(transaction, outgoing(order));
         }
         // A second payment has left, so the first needs a row of its own in the books.
@@ -193,7 +208,7 @@ pub(crate) fn follow_proof(
                 },
             )?;
         }
-        _ => transfers::end(transaction, *id, sent(to, at), at, end, Cause::default())?,
+        _ => transfers::force_state(transaction, *id, sent(to, at), at, end, Cause::default())?,
     }
     Uncertain::new(subject, Evidence::Contradicted { has_arrived: true }, at).put(transaction)
 }

@@ -1,6 +1,7 @@
 //! Recognises the refunds that the merchant pays from the own wallet.
 //!
-//! A stranger can pay the same address, so the shop only names the transaction, and the merchant confirms it.
+//! A third party can pay the same address, so the shop only suggests the transaction, and the
+//! merchant confirms it.
 
 use bitcoin::{Address, TxOut, Txid};
 use warpline_money::TransferState;
@@ -15,12 +16,12 @@ use crate::{
 const BLOCK_SKEW_S: u64 = 7_200;
 
 /// A refund to a bitcoin address for which the shop has seen no transaction.
-pub(super) struct Awaited {
+pub(super) struct ManualRefund {
     pub(super) address: Address,
     transfer: Transfer,
 }
 
-impl Awaited {
+impl ManualRefund {
     pub(super) fn all(ledger: &Ledger) -> Result<Vec<Self>, StoreError> {
         let (read, mut all) = (ledger.store.read()?, Vec::new());
         for transfer in ledger.unfinished_transfers()? {
@@ -44,7 +45,7 @@ impl Awaited {
             })
     }
 
-    pub(super) async fn note(self, ledger: &Ledger, txid: Txid) -> Result<(), StoreError> {
+    pub(super) async fn record_txid(self, ledger: &Ledger, txid: Txid) -> Result<(), StoreError> {
         let id = self.transfer.id;
         ledger
             .store

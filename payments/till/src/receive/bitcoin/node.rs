@@ -18,8 +18,8 @@ use warpline_bitcoind::NodeState;
 use warpline_money::PaymentState;
 
 use super::{
-    Growth, MAX_LAG, Watch, WatchError,
-    by_hand::Awaited,
+    MAX_LAG, StallDetector, WatchContext, WatchError,
+    by_hand::ManualRefund,
     rules::{self, Arrival, Deposit, MAX_DEPTH, Report},
 };
 use crate::{
@@ -30,14 +30,14 @@ use crate::{
 };
 
 const NODE: &str = "the bitcoin node";
-/// The time between two looks at the node.
-const INTERVAL: Duration = Duration::from_secs(1);
-/// The time between a failure and the next look.
-const RETRY: Duration = Duration::from_secs(3);
-/// The list of a mempool with 100,000 transactions has 7 MB. For each transaction, the watcher pauses
-/// this long before it fetches the list again.
-const PAUSE_PER_TRANSACTION: Duration = Duration::from_micros(50);
-/// The factor for that pause while no payer is waiting.
+/// The interval between polls of the node.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between a failure and the next poll.
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+/// The txid list of a mempool with 100,000 transactions has 7 MB. So the interval between two
+/// fetches grows by this much per transaction.
+const DELAY_PER_MEMPOOL_TX: Duration = Duration::from_micros(50);
+/// Multiplies that interval while no payer is waiting.
 const IDLE_FACTOR: u32 = 12;
 /// The addresses after the last invoice's that the watcher recognises.
 const LOOK_AHEAD: u32 = 200;
@@ -46,54 +46,55 @@ const LOOK_AHEAD: u32 = 200;
 pub(super) const BLOCKS: TableDefinition<'_, u32, [u8; 32]> =
     TableDefinition::new("bitcoin blocks");
 
-pub(super) async fn watch(watch: Watch<'_>, node: BitcoinNode) {
+pub(super) async fn watch(watch: WatchContext<'_>, node: BitcoinNode) {
     let mut watcher = Watcher {
         ledger: watch.ledger,
         watch,
         node,
-        pool: HashSet::new(),
-        pool_read_at: Instant::now(),
-        ahead: HashMap::new(),
-        growth: Growth::default(),
+        mempool: HashSet::new(),
+        mempool_read_at: Instant::now(),
+        lookahead: HashMap::new(),
+        stall_detector: StallDetector::default(),
     };
     loop {
-        let looked = watcher.look().await;
-        watcher.watch.note(looked.as_ref().copied());
-        let pause = if looked.is_ok() { INTERVAL } else { RETRY };
-        tokio::time::sleep(pause).await;
+        let outcome = watcher.poll().await;
+        watcher.watch.record_poll(outcome.as_ref().copied());
+        let delay = if outcome.is_ok() { POLL_INTERVAL } else { RETRY_DELAY };
+        tokio::time::sleep(delay).await;
     }
 }
 
 struct Watcher<'a> {
     ledger: &'a Ledger,
-    watch: Watch<'a>,
+    watch: WatchContext<'a>,
     node: BitcoinNode,
     /// The transactions of the node's mempool that were checked already.
-    pool: HashSet<Txid>,
-    pool_read_at: Instant,
-    /// The scripts of the addresses that the shop gives out next, with their numbers.
-    ahead: HashMap<ScriptBuf, u32>,
-    growth: Growth,
+    mempool: HashSet<Txid>,
+    mempool_read_at: Instant,
+    /// The scripts of the next unused addresses, with their BIP 32 indexes.
+    lookahead: HashMap<ScriptBuf, u32>,
+    stall_detector: StallDetector,
 }
 
 impl Watcher<'_> {
     /// Reads new blocks and the mempool.
-    async fn look(&mut self) -> Result<(), WatchError> {
-        self.derive_ahead()?;
+    async fn poll(&mut self) -> Result<(), WatchError> {
+        self.derive_lookahead()?;
         loop {
             let started_at = self.ledger.now().time;
-            let state = self.ask(BitcoinNode::state).await?;
+            let state = self.query(BitcoinNode::state).await?;
             self.check(&state)?;
             let NodeState { height, best, .. } = state;
             let Some((last, last_hash)) = self.last_block()? else {
-                // No address is older than the first look, unless the shop has used servers before.
+                // A new shop starts at the tip. A shop that has used Esplora or Electrum rescans
+                // from six blocks below its stored height.
                 let known = self.ledger.height();
                 let first = if known == 0 { height } else { known.saturating_sub(6).min(height) };
                 self.continue_after(first).await?;
                 continue;
             };
             if last_hash == best {
-                match self.look_at_pool((height, best), started_at).await? {
+                match self.poll_mempool((height, best), started_at).await? {
                     true => return Ok(()),
                     false => continue,
                 }
@@ -110,15 +111,15 @@ impl Watcher<'_> {
                     transaction.open_table(BLOCKS)?.retain(|known, _| known <= common)?;
                     rules::revert(transaction, common, now)
                 };
-                self.ledger.follow_bitcoin(common, revert).await?;
+                self.ledger.write_at_tip(common, revert).await?;
             }
             if common + 1 < state.first_block {
-                self.bridge(common + 1..state.first_block).await?;
+                self.scan_pruned_range(common + 1..state.first_block).await?;
                 continue;
             }
             for next in (common..=height).skip(1) {
-                let block = self.ask(move |node| node.block_at(next)).await?;
-                // The chain of the node has changed since the last question.
+                let block = self.query(move |node| node.block_at(next)).await?;
+                // The node has had a reorg since the last query.
                 if !self.is_next(next, &block)? {
                     break;
                 }
@@ -133,40 +134,40 @@ impl Watcher<'_> {
         if let Some(other) = OtherNetwork::of_node(state.network, expected) {
             return Err(SourceError::from(other).into());
         }
-        // Developers replace their chain, and leave it without blocks for days.
+        // Regtest is exempt, because developers reset their chain or leave it idle.
         let newest = state.headers.max(self.ledger.height());
         let is_behind = state.is_initial_download || height.saturating_add(MAX_LAG) < newest;
         if is_behind && expected != Network::Regtest {
             return Err(SourceError::Behind { source_name, height, newest }.into());
         }
-        self.growth.check(self.watch, NODE, height)
+        self.stall_detector.check(self.watch, NODE, height)
     }
 
-    /// Asks the node on a thread that may block.
-    async fn ask<T: Send + 'static>(
+    /// Asks the node on a blocking thread.
+    async fn query<T: Send + 'static>(
         &self,
-        question: impl FnOnce(&BitcoinNode) -> Result<T, BitcoinNodeError> + Send + 'static,
+        query: impl FnOnce(&BitcoinNode) -> Result<T, BitcoinNodeError> + Send + 'static,
     ) -> Result<T, WatchError> {
         let node = self.node.clone();
-        Ok(blocking(move || question(&node)).await?)
+        Ok(blocking(move || query(&node)).await?)
     }
 
-    fn derive_ahead(&mut self) -> Result<(), StoreError> {
+    fn derive_lookahead(&mut self) -> Result<(), StoreError> {
         let Some(payout) = self.watch.payout else { return Ok(()) };
         let next = self.watch.next_address_index()?;
-        self.ahead.retain(|_, &mut index| index >= next);
-        let first = self.ahead.values().max().map_or(next, |last| last + 1);
+        self.lookahead.retain(|_, &mut index| index >= next);
+        let first = self.lookahead.values().max().map_or(next, |last| last + 1);
         let indices = first..next.saturating_add(LOOK_AHEAD);
-        self.ahead.extend(indices.map(|index| (payout.script(index), index)));
+        self.lookahead.extend(indices.map(|index| (payout.script(index), index)));
         Ok(())
     }
 
     /// Keeps the shop from giving out addresses that the network has seen. An old copy of the database
     /// does not know that earlier payers have them.
     async fn skip_used(&mut self, scripts: Vec<&ScriptBuf>) -> Result<(), StoreError> {
-        if let Some(&last) = scripts.into_iter().filter_map(|it| self.ahead.get(it)).max() {
+        if let Some(&last) = scripts.into_iter().filter_map(|it| self.lookahead.get(it)).max() {
             self.watch.skip_used_address(last).await?;
-            self.derive_ahead()?;
+            self.derive_lookahead()?;
         }
         Ok(())
     }
@@ -177,12 +178,14 @@ impl Watcher<'_> {
         transactions: &[Transaction],
         state: PaymentState,
     ) -> Result<Vec<Deposit>, StoreError> {
+        if transactions.is_empty() {
+            return Ok(Vec::new());
+        }
         let outputs = transactions.iter().flat_map(|it| &it.output);
         self.skip_used(outputs.map(|it| &it.script_pubkey).collect()).await?;
-        for refund in if transactions.is_empty() { Vec::new() } else { Awaited::all(self.ledger)? }
-        {
+        for refund in ManualRefund::all(self.ledger)? {
             if let Some(paid) = transactions.iter().find(|it| refund.is_paid_by(&it.output, None)) {
-                refund.note(self.ledger, paid.compute_txid()).await?;
+                refund.record_txid(self.ledger, paid.compute_txid()).await?;
             }
         }
         let scripts = self.ledger.store.read()?.open_table(record::SCRIPTS)?;
@@ -190,10 +193,10 @@ impl Watcher<'_> {
         for transaction in transactions {
             for (vout, output) in (0..).zip(&transaction.output) {
                 if let Some(invoice) = record::by_script(&scripts, &output.script_pubkey)? {
-                    let place = OutPoint::new(transaction.compute_txid(), vout);
+                    let outpoint = OutPoint::new(transaction.compute_txid(), vout);
                     let inputs: Vec<_> =
                         transaction.input.iter().map(|it| it.previous_output).collect();
-                    found.push(Deposit::new(invoice, (place, output.value), &inputs, state));
+                    found.push(Deposit::new(invoice, (outpoint, output.value), &inputs, state));
                 }
             }
         }
@@ -221,29 +224,29 @@ impl Watcher<'_> {
             rules::prune(transaction, now)?;
             Ok(changed)
         };
-        self.ledger.follow_bitcoin(height, add).await
+        self.ledger.write_at_tip(height, add).await
     }
 
-    /// Takes the block at `height` as read.
+    /// Marks the block at `height` as scanned, without reading it.
     async fn continue_after(&self, height: u32) -> Result<(), WatchError> {
-        let (hash, _) = self.ask(move |node| block_at(node, height)).await?;
+        let (hash, _) = self.query(move |node| block_at(node, height)).await?;
         Ok(self.add_block(height, hash, Vec::new()).await?)
     }
 
-    /// Finds the payments of pruned blocks among the node's unspent outputs.
-    async fn bridge(&mut self, pruned: Range<u32>) -> Result<(), WatchError> {
+    /// Finds the payments of pruned blocks by a scan of the UTXO set.
+    async fn scan_pruned_range(&mut self, pruned: Range<u32>) -> Result<(), WatchError> {
         let invoices = invoices_by_script(&self.ledger.store.read()?)?;
-        let scripts: Vec<_> = invoices.keys().chain(self.ahead.keys()).cloned().collect();
-        let mut coins = self.ask(move |node| node.scan(&scripts)).await?;
-        coins.retain(|(.., height)| pruned.contains(height));
-        self.skip_used(coins.iter().map(|(_, output, _)| &output.script_pubkey).collect()).await?;
+        let scripts: Vec<_> = invoices.keys().chain(self.lookahead.keys()).cloned().collect();
+        let mut utxos = self.query(move |node| node.scan(&scripts)).await?;
+        utxos.retain(|(.., height)| pruned.contains(height));
+        self.skip_used(utxos.iter().map(|(_, output, _)| &output.script_pubkey).collect()).await?;
         let mut reports = Vec::new();
-        for (place, output, height) in coins {
+        for (outpoint, output, height) in utxos {
             let Some(&invoice) = invoices.get(&output.script_pubkey) else { continue };
-            let (_, time) = self.ask(move |node| block_at(node, height)).await?;
+            let (_, time) = self.query(move |node| block_at(node, height)).await?;
             let state = PaymentState::InBlock(height);
             reports.push((
-                Deposit::new(invoice, (place, output.value), &[], state),
+                Deposit::new(invoice, (outpoint, output.value), &[], state),
                 Arrival::by(time),
             ));
         }
@@ -255,9 +258,9 @@ impl Watcher<'_> {
         });
         reports.extend(self.missing(waiting).await?);
         let (first, last) = (pruned.start, pruned.end - 1);
-        let (hash, _) = self.ask(move |node| block_at(node, last)).await?;
+        let (hash, _) = self.query(move |node| block_at(node, last)).await?;
         self.add_block(last, hash, reports).await?;
-        self.watch.sight.warn(format!(
+        self.watch.watcher_status.warn(format!(
             "The bitcoin node has pruned the blocks {first} to {last} before the shop could read them. The shop \
              has found the payments in them that your wallet has not spent yet. Check the other invoices of that \
              time in your wallet."
@@ -288,7 +291,7 @@ impl Watcher<'_> {
     async fn common_height(&self, mut height: u32) -> Result<u32, WatchError> {
         while height > 0 {
             let Some(known) = self.known_hash(height)? else { break };
-            if self.ask(move |node| node.block_hash(height)).await? == Some(known) {
+            if self.query(move |node| node.block_hash(height)).await? == Some(known) {
                 break;
             }
             height -= 1;
@@ -296,70 +299,70 @@ impl Watcher<'_> {
         Ok(height)
     }
 
-    /// The reports about the unconfirmed ones of `deposits`, which are not in the mempool.
+    /// Checks the unconfirmed `deposits`, which have left the mempool, for double-spends.
     async fn missing(&self, deposits: Vec<Deposit>) -> Result<Vec<Report>, WatchError> {
         let mut reports = Vec::new();
         for deposit in deposits.into_iter().filter(|it| it.state == PaymentState::Unconfirmed) {
             let inputs = deposit.inputs.clone();
-            let is_displaced = self.ask(move |node| {
+            let is_double_spent = self.query(move |node| {
                 let is_spent = |found, &input| Ok(found || !node.is_unspent(input)?);
                 inputs.iter().try_fold(inputs.is_empty(), is_spent)
             });
-            reports.extend(deposit.missing(is_displaced.await?, self.ledger.now().time));
+            reports.extend(deposit.missing(is_double_spent.await?, self.ledger.now().time));
         }
         Ok(reports)
     }
 
-    /// Looks for payments that wait for a block. `best` is the newest block, and the look began at
-    /// `started_at`. Returns false if a new block has come meanwhile.
-    async fn look_at_pool(
+    /// Scans the mempool for payments. `best` is the tip, and the poll began at `started_at`.
+    /// Returns `false` if the tip has changed meanwhile.
+    async fn poll_mempool(
         &mut self,
         best: (u32, BlockHash),
         started_at: u64,
     ) -> Result<bool, WatchError> {
         let mut known = rules::deposits(&self.ledger.store.read()?)?;
-        let first_end = record::first_unseen_end(&self.ledger.store.read()?)?;
+        let first_end = record::first_unpolled_expiry(&self.ledger.store.read()?)?;
         let is_awaited =
             first_end.is_some() || known.iter().any(|it| it.state == PaymentState::Unconfirmed);
-        let size = u32::try_from(self.pool.len()).unwrap_or(u32::MAX);
-        let pause = PAUSE_PER_TRANSACTION * size * if is_awaited { 1 } else { IDLE_FACTOR };
-        if self.pool_read_at.elapsed() < pause {
+        let size = u32::try_from(self.mempool.len()).unwrap_or(u32::MAX);
+        let delay = DELAY_PER_MEMPOOL_TX * size * if is_awaited { 1 } else { IDLE_FACTOR };
+        if self.mempool_read_at.elapsed() < delay {
             return Ok(true);
         }
-        let pool: HashSet<Txid> = self.ask(BitcoinNode::pool).await?.into_iter().collect();
-        let new: Vec<Txid> = pool.difference(&self.pool).copied().collect();
-        let transactions = self.ask(move |node| node.transactions(&new)).await?;
+        let mempool: HashSet<Txid> = self.query(BitcoinNode::pool).await?.into_iter().collect();
+        let new: Vec<Txid> = mempool.difference(&self.mempool).copied().collect();
+        let transactions = self.query(move |node| node.transactions(&new)).await?;
         let has_ended = first_end.is_some_and(|end| end < started_at);
         let mut reports = Vec::new();
         for deposit in self.find(&transactions, PaymentState::Unconfirmed).await? {
             let txid = deposit.output.txid;
             let arrival = match has_ended {
-                true => self.ask(move |node| Ok(arrival(node, txid, started_at))).await?,
+                true => self.query(move |node| Ok(arrival(node, txid, started_at))).await?,
                 false => Arrival::UNKNOWN,
             };
             reports.push((deposit, arrival));
         }
         let is_back =
-            |it: &&Deposit| it.state == PaymentState::Gone && pool.contains(&it.output.txid);
+            |it: &&Deposit| it.state == PaymentState::Gone && mempool.contains(&it.output.txid);
         reports.extend(
             known.iter().filter(is_back).filter_map(|it| it.moved(PaymentState::Unconfirmed)),
         );
-        known.retain(|it| !pool.contains(&it.output.txid));
+        known.retain(|it| !mempool.contains(&it.output.txid));
         reports.extend(self.missing(known).await?);
-        // A new block takes its transactions out of the mempool. They are not gone.
-        if self.ask(BitcoinNode::best_block).await? != best {
+        // Discard the result if a block has arrived: its transactions would look double-spent.
+        if self.query(BitcoinNode::best_block).await? != best {
             return Ok(false);
         }
-        // Most transactions of the network pay others, and the disk has nothing to do.
+        // Skip the commit if nothing concerns the shop.
         if has_ended || !reports.is_empty() {
             let change = move |transaction: &WriteTransaction, now| {
                 let mut changed = rules::apply(transaction, reports, now)?;
-                changed.extend(record::see_ends(transaction, started_at, now)?);
+                changed.extend(record::mark_polled_until(transaction, started_at, now)?);
                 Ok(changed)
             };
-            self.ledger.follow_bitcoin(best.0, change).await?;
+            self.ledger.write_at_tip(best.0, change).await?;
         }
-        (self.pool, self.pool_read_at) = (pool, Instant::now());
+        (self.mempool, self.mempool_read_at) = (mempool, Instant::now());
         Ok(true)
     }
 }
@@ -372,7 +375,7 @@ fn block_at(node: &BitcoinNode, height: u32) -> Result<(BlockHash, u64), Bitcoin
     Ok((hash, header.time.into()))
 }
 
-/// When a transaction entered the node's mempool, which has watched it since the node's start.
+/// When a transaction entered the node's mempool. The time is reliable since the node's start.
 fn arrival(node: &BitcoinNode, txid: Txid, now: u64) -> Arrival {
     // The transaction may have left, and a hosted node may refuse these methods.
     let entry = node.call::<Value>("getmempoolentry", json!([txid])).unwrap_or_default();

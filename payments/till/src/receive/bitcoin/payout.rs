@@ -56,7 +56,7 @@ pub enum PayoutError {
     NoWildcard,
 }
 
-fn defect(cause: impl Into<String>) -> PayoutError {
+fn format_error(cause: impl Into<String>) -> PayoutError {
     PayoutError::Format(cause.into())
 }
 
@@ -87,14 +87,15 @@ impl Payout {
             return Err(PayoutError::Network { network });
         }
         let payout = Self { descriptor, network };
-        let derived = payout.derive(0).ok_or_else(|| defect("the descriptor has no addresses"))?;
+        let derived =
+            payout.derive(0).ok_or_else(|| format_error("the descriptor has no addresses"))?;
         if first.is_some_and(|first| address(&first) != Some(derived.script_pubkey())) {
-            return Err(defect("the first address in the file does not belong to its keys"));
+            return Err(format_error("the first address in the file does not belong to its keys"));
         }
         Ok(payout)
     }
 
-    /// The address of the payer with the number `index`, which is below 2^31.
+    /// The address with this BIP 32 index, which is below 2^31.
     pub fn address(&self, index: u32) -> Address {
         self.derive(index).expect("`parse` has derived an address")
     }

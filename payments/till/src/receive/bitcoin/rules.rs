@@ -1,9 +1,9 @@
 //! Records what the watchers report, by the same rules for every source.
 //!
-//! - A payment that spends a coin of an earlier one replaces it, and takes over its time. So a payer
-//!   can raise the fee after the invoice's end, and the amount never counts twice.
-//! - If the shop has not seen the end of an invoice, it cannot know whether a payment came in time.
-//!   The payment then counts as timely, unless a node knows better or more than a day has passed.
+//! - A payment that spends an input of an earlier one replaces it (RBF), and inherits its time. So
+//!   a payer can bump the fee after the expiry, and the amount never counts twice.
+//! - If the address was not polled since the expiry, the arrival time of a payment is unknown. It
+//!   counts as timely, unless a node knows the time or more than a day has passed (ADR 0058).
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,12 @@ use crate::{
     store::{self, StoreError},
 };
 
-/// Deeper reorganisations than this have never happened.
+/// The deepest reorg that the shop follows, in blocks.
 pub(super) const MAX_DEPTH: u32 = 144;
 /// Bitcoin Core drops a transaction from its mempool after this many seconds.
-const MEMPOOL_S: u64 = 14 * 24 * 3_600;
-/// Until this many seconds after an unseen end, a payment of unknown time counts as timely.
-const DOUBT_S: u64 = 24 * 3_600;
+const MEMPOOL_EXPIRY_S: u64 = 14 * 24 * 3_600;
+/// For this long after an unpolled expiry, a payment of unknown arrival time counts as timely.
+const UNKNOWN_TIME_GRACE_S: u64 = 24 * 3_600;
 
 const NAME: &str = "deposits";
 /// The outputs that pay invoices, while their state can change.
@@ -36,15 +36,15 @@ pub(super) struct Deposit {
     pub(super) amount: Msat,
     pub(super) invoice: InvoiceId,
     pub(super) state: PaymentState,
-    /// The coins that its transaction spends; empty if they are unknown.
+    /// The outpoints that its transaction spends; empty if they are unknown.
     #[serde(default)]
     pub(super) inputs: Vec<OutPoint>,
     /// When the shop first saw it, in Unix seconds.
     #[serde(default)]
     seen_at: u64,
-    /// Whether a replacement has taken over its time. A second one must not.
-    #[serde(default)]
-    has_heir: bool,
+    /// Whether a replacement has inherited its time. Only one replacement may.
+    #[serde(default, rename = "has_heir")]
+    has_replacement: bool,
 }
 
 /// What a source knows about the time of a payment.
@@ -68,7 +68,7 @@ impl Arrival {
         let (terms, time) = (record.invoice.terms, self.by.min(now));
         let is_in_doubt = record.is_end_unseen
             && self.watched_since > terms.created_at
-            && time <= terms.last_second().saturating_add(DOUBT_S);
+            && time <= terms.last_second().saturating_add(UNKNOWN_TIME_GRACE_S);
         if is_in_doubt { time.min(terms.last_second()) } else { time }
     }
 }
@@ -83,15 +83,23 @@ impl Deposit {
         inputs: &[OutPoint],
         state: PaymentState,
     ) -> Self {
-        // All rewards of miners have the same input.
+        // All coinbase transactions have the null outpoint, which is no conflict.
         let inputs = inputs.iter().copied().filter(|it| !it.is_null()).collect();
-        Self { output, amount: amount.into(), invoice, state, inputs, seen_at: 0, has_heir: false }
+        Self {
+            output,
+            amount: amount.into(),
+            invoice,
+            state,
+            inputs,
+            seen_at: 0,
+            has_replacement: false,
+        }
     }
 
-    /// The report that this deposit is neither in a block nor in the mempool. If no other transaction
-    /// spends its coins, the mempool has dropped it for its low fee, and a miner can still confirm it.
-    pub(super) fn missing(&self, is_displaced: bool, now: u64) -> Option<Report> {
-        let is_gone = is_displaced || now.saturating_sub(self.seen_at) > MEMPOOL_S;
+    /// The report for a deposit that is neither in a block nor in the mempool. Unless it is
+    /// double-spent, it was only evicted, and a miner can still confirm it.
+    pub(super) fn missing(&self, is_double_spent: bool, now: u64) -> Option<Report> {
+        let is_gone = is_double_spent || now.saturating_sub(self.seen_at) > MEMPOOL_EXPIRY_S;
         self.moved(if is_gone { PaymentState::Gone } else { PaymentState::Unconfirmed })
     }
 
@@ -128,7 +136,7 @@ fn key(output: OutPoint) -> [u8; 36] {
     key
 }
 
-/// Records the reports of one look. Each invoice changes once, so no notification shows a payment
+/// Records the reports of one poll. Each invoice changes once, so no notification shows a payment
 /// beside its replacement. Returns these invoices.
 pub(super) fn apply(
     transaction: &WriteTransaction,
@@ -172,7 +180,7 @@ fn change(record: &mut Record, known: &mut Vec<Deposit>, reports: Vec<Report>, n
             None => known.push(Deposit { seen_at: now.time, ..report }),
         }
     }
-    // Of two transactions with a common coin, the one in a block wins, or else the one just seen.
+    // Of two conflicting transactions, the confirmed one wins, or else the one in this poll.
     let rank = |it: &Deposit| match it.state {
         PaymentState::Gone => 0,
         PaymentState::Unconfirmed => 1 + u8::from(arrivals.contains_key(&it.output.txid)),
@@ -180,19 +188,22 @@ fn change(record: &mut Record, known: &mut Vec<Deposit>, reports: Vec<Report>, n
     };
     let all = known.clone();
     for deposit in known.iter_mut() {
-        if all.iter().any(|rival| rival.conflicts_with(deposit) && rank(rival) > rank(deposit)) {
+        if all
+            .iter()
+            .any(|conflict| conflict.conflicts_with(deposit) && rank(conflict) > rank(deposit))
+        {
             deposit.state = PaymentState::Gone;
         }
     }
     let mut times = BTreeMap::new();
     for (&txid, arrival) in &arrivals {
         let own = arrival.time(&before, now.time);
-        let inherited = inherit(&before, known, txid, now);
+        let inherited = inherited_time(&before, known, txid, now);
         times.insert(txid, inherited.map_or(own, |time| time.min(own)));
     }
     for deposit in known.iter() {
         let Deposit { amount, state, output, .. } = *deposit;
-        // The time of a block can be earlier than that of its transactions.
+        // Keep the first recorded time, because a block's timestamp can precede its transactions.
         let first = payment(&before, deposit).map(|it| it.received_at);
         let received_at = first.or(times.get(&output.txid).copied()).unwrap_or(now.time);
         let source = deposit.source();
@@ -204,20 +215,30 @@ fn payment<'r>(record: &'r Record, deposit: &Deposit) -> Option<&'r Payment> {
     record.invoice.payments.iter().find(|it| it.source == deposit.source())
 }
 
-/// The time that the transaction `heir` takes over, if it is new and replaces earlier payments.
-fn inherit(before: &Record, known: &mut [Deposit], heir: Txid, now: Now) -> Option<u64> {
-    let outputs: Vec<_> = known.iter().filter(|it| it.output.txid == heir).cloned().collect();
+/// The arrival time that `replacement` inherits, if it is new and replaces earlier payments.
+fn inherited_time(
+    before: &Record,
+    known: &mut [Deposit],
+    replacement: Txid,
+    now: Now,
+) -> Option<u64> {
+    let outputs: Vec<_> =
+        known.iter().filter(|it| it.output.txid == replacement).cloned().collect();
     let is_new = |it: &&Deposit| it.state != PaymentState::Gone && payment(before, it).is_none();
     let new = outputs.first().filter(is_new)?;
     let is_replaced = |it: &Deposit| {
-        // After a replacement of its parent, a payment has other coins. It vanishes in the same look.
+        // If the parent was replaced, the two payments share no input. The old one then vanishes in
+        // the same poll.
         let was_present = payment(before, it).is_some_and(|it| it.state != PaymentState::Gone);
-        it.state == PaymentState::Gone && !it.has_heir && (it.conflicts_with(new) || was_present)
+        it.state == PaymentState::Gone
+            && !it.has_replacement
+            && (it.conflicts_with(new) || was_present)
     };
     let replaced = known.iter().filter(|it| is_replaced(it));
     let replaced: Vec<_> = replaced.filter_map(|it| payment(before, it)).collect();
     let time = replaced.iter().map(|it| it.received_at).max()?;
-    // Otherwise a few satoshis in time would hold the rate for the whole price.
+    // A larger replacement inherits nothing unless the invoice was paid. Otherwise a few timely
+    // satoshis would lock in the rate for the whole price.
     let is_no_larger = outputs.iter().map(|it| it.amount).sum::<Msat>()
         <= replaced.iter().map(|it| it.amount).sum();
     let gone = replaced.iter().filter(|it| it.state == PaymentState::Gone);
@@ -225,7 +246,7 @@ fn inherit(before: &Record, known: &mut [Deposit], heir: Txid, now: Now) -> Opti
     if !is_no_larger && !was_paid {
         return None;
     }
-    known.iter_mut().filter(|it| is_replaced(it)).for_each(|it| it.has_heir = true);
+    known.iter_mut().filter(|it| is_replaced(it)).for_each(|it| it.has_replacement = true);
     Some(time)
 }
 
@@ -245,7 +266,7 @@ pub(super) fn revert(
 pub(super) fn prune(transaction: &WriteTransaction, now: Now) -> Result<(), StoreError> {
     let is_kept = |deposit: Deposit| match deposit.state {
         PaymentState::InBlock(height) => now.tip.saturating_sub(height) < MAX_DEPTH,
-        PaymentState::Gone => now.time.saturating_sub(deposit.seen_at) < 2 * MEMPOOL_S,
+        PaymentState::Gone => now.time.saturating_sub(deposit.seen_at) < 2 * MEMPOOL_EXPIRY_S,
         _ => true,
     };
     let mut deposits = transaction.open_table(DEPOSITS)?;

@@ -1,4 +1,4 @@
-//! The books of issued money.
+//! The stablecoin books.
 //!
 //! They follow from the movements on the merchant's account. So they contain everything that the account has
 //! received and sent, and their sum is the balance on the chain.
@@ -19,16 +19,15 @@ use crate::{
     store::StoreError,
 };
 
-/// A booking of issued money.
+/// A booking in the stablecoin books.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct IssuedEntry {
-    /// The account that has less now.
+    /// The account that the money leaves.
     pub(crate) from: Account,
-    /// The account that has more now.
+    /// The account that the money enters.
     pub(crate) to: Account,
     /// The invoice that was paid, or whose payment was returned.
     pub(crate) invoice: Option<InvoiceId>,
-    /// What has moved.
     pub(crate) movement: Movement,
 }
 
@@ -54,7 +53,7 @@ impl Issued<'_> {
         Returns(left.iter().map(row).collect())
     }
 
-    /// All bookings of issued money, in order.
+    /// All bookings of a stablecoin, in order.
     ///
     /// Money that returns to a payer is a refund, if the payer has paid at least as much for an invoice. The books
     /// prefer the invoice whose refund the merchant has asked for, and then the newest one.
@@ -69,7 +68,7 @@ impl Issued<'_> {
                 invoice = None;
             } else if amount < Decimal::ZERO {
                 let fitting = payments.iter_mut().filter(|(_, left)| *left >= -amount);
-                // Of equal ones, this is the last.
+                // On a tie, `max_by_key` returns the last element, which is the newest invoice.
                 let refunded = fitting.max_by_key(|(paid, _)| Some(*paid) == invoice);
                 invoice = refunded.map(|(paid, left)| {
                     *left += amount;
@@ -99,8 +98,8 @@ impl Issued<'_> {
         entry.invoice.map_or(Ok(None), |id| self.ledger.get(id))
     }
 
-    /// A statement of the merchant's account with issued money. Its balances are those on the chain, without parts
-    /// of the currency's smallest unit.
+    /// A statement of the merchant's account with stablecoins. Its balances are those on the chain,
+    /// without parts of the currency's smallest unit.
     ///
     /// # Errors
     /// Fails if the period is impossible, or if the database fails.
@@ -112,7 +111,7 @@ impl Issued<'_> {
     ) -> Result<Statement, StatementError> {
         let (now, books) = (self.ledger.now().time, self.books(money)?);
         let until = period.until.min(now);
-        let first = books.iter().find(|entry| !entry.movement.is_first());
+        let first = books.iter().find(|entry| !entry.movement.is_opening_balance());
         let since = period.since.or(first.map(|it| it.movement.at)).unwrap_or(until);
         if since > until {
             return Err(StatementError::Period);
@@ -131,7 +130,11 @@ impl Issued<'_> {
             let record = if at >= since { self.invoice_of(entry)? } else { None };
             lines.push(Line {
                 // The first balance is the opening one.
-                at: if entry.movement.is_first() { Timestamp::UNIX_EPOCH } else { time(at)? },
+                at: if entry.movement.is_opening_balance() {
+                    Timestamp::UNIX_EPOCH
+                } else {
+                    time(at)?
+                },
                 kind: match (amount < Decimal::ZERO, entry.to) {
                     (false, _) => Kind::Income,
                     (true, Account::Customers) => Kind::Refund,
@@ -170,11 +173,11 @@ impl Issued<'_> {
         }
     }
 
-    /// What the merchant returns to the payers of an invoice; `None` if it has no payment with issued money. The
-    /// books recognise these refunds later.
+    /// What the merchant returns to the payers of an invoice; `None` if it has no payment with
+    /// stablecoins. The books recognise these refunds later.
     ///
     /// # Errors
-    /// Fails if the wish exceeds what the payers have paid, or if the database fails.
+    /// Fails if the requested amount exceeds what the payers have paid, or if the database fails.
     pub(crate) async fn returns(
         &self,
         invoice: InvoiceId,
@@ -183,7 +186,7 @@ impl Issued<'_> {
         let unseen = "the shop cannot see the chain of the issued money, so it does not know what was returned";
         let unknown = "the issuer has created this money for the invoice. Ask the issuer who should get it back";
         let (mut left, mut is_paid) = (Vec::new(), false);
-        for money in self.taken {
+        for money in self.accepted {
             let mut payers: BTreeMap<Address, Decimal> = BTreeMap::new();
             for entry in self.books(money)? {
                 if entry.invoice == Some(invoice) {
@@ -193,7 +196,7 @@ impl Issued<'_> {
             if payers.is_empty() {
                 continue;
             }
-            if !self.looks.is_good(money) {
+            if !self.polls.is_healthy(money) {
                 return Err(CashierError::WrongState(unseen));
             }
             is_paid = true;

@@ -18,36 +18,45 @@ use warpline_coin::{ChainNode, ChainNodeError, confidential::ViewKey, issued::To
 use warpline_money::{IssuedAmount, Msat, Payment, PaymentSource, PaymentState};
 
 use super::{
-    ACCOUNTS, ACCOUNTS_NAME, Account, Issued, IssuedMoney, Key, LastLooks, MOVEMENTS,
-    MOVEMENTS_NAME, Movement, Place, REFUNDS, by_tag, get,
-    questions::{FollowError, MAX_BLOCKS, News, news, start},
+    ACCOUNTS, ACCOUNTS_NAME, Account, Issued, IssuedMoney, Key, LastPolls, MOVEMENTS,
+    MOVEMENTS_NAME, Movement, MovementKey, REFUNDS, by_tag, get,
+    queries::{ChainUpdate, FollowError, MAX_BLOCKS, fetch_update, start},
 };
 use crate::{
     InvoiceId,
     ledger::{Ledger, Now, record},
     receive::{
-        lag::Lag,
-        sight::{Sight, UNDER_WAY},
+        lag::SyncCheck,
+        watcher_status::{FIRST_POLL_PENDING, WatcherStatus},
     },
     store::{self, StoreError},
-    waiting::{Looks, blocking},
+    waiting::{Poller, blocking},
 };
 
-/// The time between two looks at the chain.
-const INTERVAL: Duration = Duration::from_millis(100);
+/// The interval between polls of the chain.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Notes that [`follow`] will look at this money.
-pub(crate) fn announce(looks: &LastLooks, sight: &Sight, money: &IssuedMoney) {
-    looks.start(money);
-    sight.looked_for(&payments_with(money), &Err(UNDER_WAY));
+/// Marks the first poll of this token as pending, before [`follow`] starts.
+pub(crate) fn register_watcher(
+    polls: &LastPolls,
+    watcher_status: &WatcherStatus,
+    money: &IssuedMoney,
+) {
+    polls.start(money);
+    watcher_status.record_poll(&payments_with(money), &Err(FIRST_POLL_PENDING));
 }
 
 fn payments_with(money: &IssuedMoney) -> String {
     format!("payments with the token {}", money.token)
 }
 
-pub(crate) async fn follow(issued: Issued<'_>, sight: &Sight, node: ChainNode, money: IssuedMoney) {
-    let Issued { ledger, looks: last, .. } = issued;
+pub(crate) async fn follow(
+    issued: Issued<'_>,
+    watcher_status: &WatcherStatus,
+    node: ChainNode,
+    money: IssuedMoney,
+) {
+    let Issued { ledger, polls: last, .. } = issued;
     let mut follower = Follower {
         ledger,
         last,
@@ -55,28 +64,28 @@ pub(crate) async fn follow(issued: Issued<'_>, sight: &Sight, node: ChainNode, m
         money,
         key: issued.view_key(&money).cloned(),
         account: None,
-        lag: Lag::default(),
+        lag: SyncCheck::default(),
     };
-    let mut looks = Looks::new("payments with issued money", INTERVAL);
+    let mut poller = Poller::new("payments with issued money", POLL_INTERVAL);
     loop {
-        let look = follower.look().await;
-        // In this order, a caller that has waited for the first look finds its result in the health.
-        sight.looked_for(&payments_with(&money), &look);
-        last.set(&money, look.as_ref().map_err(FollowError::public).copied());
-        let pause = looks.pause(&look);
-        sleep(pause).await;
+        let poll = follower.poll().await;
+        // Update the health first, so that a caller woken by the next line sees the result there.
+        watcher_status.record_poll(&payments_with(&money), &poll);
+        last.set(&money, poll.as_ref().map_err(FollowError::public).copied());
+        let delay = poller.next_delay(&poll);
+        sleep(delay).await;
     }
 }
 
 struct Follower<'a> {
     ledger: &'a Ledger,
-    last: &'a LastLooks,
+    last: &'a LastPolls,
     node: ChainNode,
     money: IssuedMoney,
-    /// The account after the newest block without movements, which need not be on the disk.
+    /// The account, advanced in memory over blocks without transfers. Such blocks need no commit.
     account: Option<Account>,
     key: Option<Arc<ViewKey>>,
-    lag: Lag,
+    lag: SyncCheck,
 }
 
 impl Follower<'_> {
@@ -87,7 +96,7 @@ impl Follower<'_> {
     /// The blocks with movements, the newest first.
     fn blocks(&self) -> Result<Vec<(u64, B256)>, StoreError> {
         let table = self.ledger.store.read()?.open_table(MOVEMENTS)?;
-        let block = |entry: Result<(AccessGuard<'_, Place>, AccessGuard<'_, &[u8]>), _>| {
+        let block = |entry: Result<(AccessGuard<'_, MovementKey>, AccessGuard<'_, &[u8]>), _>| {
             let (place, movement) = entry?;
             let movement: Movement = store::decode(movement.value(), MOVEMENTS_NAME)?;
             Ok((place.value().1, movement.block))
@@ -96,10 +105,10 @@ impl Follower<'_> {
     }
 
     /// Reads all new blocks.
-    async fn look(&mut self) -> Result<(), FollowError> {
+    async fn poll(&mut self) -> Result<(), FollowError> {
         let (ledger, money, watcher) = (self.ledger, self.money, self.money.token.to_string());
-        let seen_until = self.lag.check::<FollowError>(ledger, &self.node, &watcher).await?;
-        if !self.last.is_good(&money) {
+        let synced_until = self.lag.check::<FollowError>(ledger, &self.node, &watcher).await?;
+        if !self.last.is_healthy(&money) {
             let node = self.node.clone();
             let (expected, found) = (money.chain_id, blocking(move || node.chain_id()).await?);
             if found != expected {
@@ -118,18 +127,18 @@ impl Follower<'_> {
                 continue;
             };
             let known = account.clone();
-            match blocking(move || news(&node, money, key.as_deref(), &known)).await? {
-                News::Nothing => {
+            match blocking(move || fetch_update(&node, money, key.as_deref(), &known)).await? {
+                ChainUpdate::UpToDate => {
                     self.account = Some(account);
-                    return Ok(ledger.see_ends(&watcher, seen_until?).await?);
+                    return Ok(ledger.mark_polled_until(&watcher, synced_until?).await?);
                 }
-                News::Fewer => {
-                    self.common().await?;
+                ChainUpdate::NodeBehind => {
+                    self.common_ancestor().await?;
                     self.account = Some(account);
                     return Ok(());
                 }
-                News::Replaced => self.revert(account).await?,
-                News::Blocks(block, found, balance) => {
+                ChainUpdate::Reorged => self.revert(account).await?,
+                ChainUpdate::Blocks(block, found, balance) => {
                     let read = (block.number.to(), block.hash);
                     let is_quiet =
                         found.is_empty() && account.read.0 / MAX_BLOCKS == read.0 / MAX_BLOCKS;
@@ -141,14 +150,14 @@ impl Follower<'_> {
                     let record = move |it: &WriteTransaction, now| {
                         record_all(it, money, &account, found, now)
                     };
-                    ledger.follow_coins(record).await?;
+                    ledger.write_and_notify(record).await?;
                 }
             }
         }
     }
 
     /// The newest block with movements that the chain still has.
-    async fn common(&self) -> Result<(u64, B256), FollowError> {
+    async fn common_ancestor(&self) -> Result<(u64, B256), FollowError> {
         let (node, blocks) = (self.node.clone(), self.blocks()?);
         let is_there = move |&(number, hash): &(u64, B256)| {
             Ok(node.block(number)?.is_some_and(|block| block.hash == hash))
@@ -164,16 +173,16 @@ impl Follower<'_> {
         common.await?.ok_or(FollowError::OtherChain)
     }
 
-    /// Forgets the movements in blocks that the chain no longer has.
+    /// Reverts the transfers in blocks that a reorg has removed.
     async fn revert(&self, account: Account) -> Result<(), FollowError> {
-        let (key, common) = (self.money.key(), self.common().await?);
+        let (key, common) = (self.money.key(), self.common_ancestor().await?);
         tracing::warn!(block = common.0, "the chain has replaced the blocks after this one");
         let revert = move |it: &WriteTransaction, now| revert(it, key, account, common, now);
-        Ok(self.ledger.follow_coins(revert).await?)
+        Ok(self.ledger.write_and_notify(revert).await?)
     }
 }
 
-fn all(key: Key) -> RangeInclusive<Place> {
+fn all(key: Key) -> RangeInclusive<MovementKey> {
     (key, 0, 0)..=(key, u64::MAX, u64::MAX)
 }
 

@@ -1,10 +1,11 @@
-//! The generations of the API. A key keeps the meanings of its generation in every later release.
+//! API versions, called generations. Each key is pinned to one, and keeps its behaviour in later
+//! releases.
 
 use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-/// What the requests of a key mean. ADR 0068 explains how to add one.
+/// The API version of a key. ADR 0068 explains how to add one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "u8", try_from = "u8")]
 pub(crate) enum Generation {
@@ -17,7 +18,7 @@ impl Generation {
     /// The oldest comes first.
     pub(crate) const ALL: [Self; 3] = [Self::First, Self::Second, Self::Third];
     pub(crate) const NEWEST: Self = Self::ALL[Self::ALL.len() - 1];
-    /// For a key of unknown origin. The last program that stored no generations has served it so.
+    /// For a key of unknown origin: the behaviour of the last release that stored no generations.
     pub(crate) const ASSUMED: Self = Self::Second;
 
     /// Explains the generation to a merchant.

@@ -1,5 +1,5 @@
-//! The step to version 5 for held transfers. Earlier versions tell only by the reason's sentence that the merchant may
-//! have paid one by hand.
+//! The migration to version 5 for held transfers. In earlier versions, only the text of the hold's
+//! reason shows that the merchant may have paid by hand.
 
 use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use serde_json::{Map, Value};
@@ -9,7 +9,7 @@ use crate::store::{StoreError, decode, get, put};
 const TRANSFERS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new("transfers");
 const NAME: &str = "transfer options";
 const OPTIONS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
-/// The start of that sentence. A restore appends its own reason.
+/// The prefix of that text. A restore appends its own reason.
 const BY_HAND: &str = "the invoice's final payments no longer cover it. Do not pay it.";
 
 pub(super) fn mark(transaction: &WriteTransaction) -> Result<(), StoreError> {

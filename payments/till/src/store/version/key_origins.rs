@@ -26,7 +26,8 @@ pub(super) fn mark(transaction: &WriteTransaction) -> Result<(), StoreError> {
     let mut marked = Vec::new();
     for entry in keys.iter()? {
         let (hash, key) = entry?;
-        // A damaged key opens nothing, and must not keep the shop from its channels.
+        // A damaged key grants no access. It must not stop the start, because the Lightning node
+        // has to watch its channels.
         let Ok(mut key) = decode::<Map<String, Value>>(key.value(), "keys") else { continue };
         if !early.iter().any(|it| it.as_object() == Some(&key)) {
             key.insert("generation".to_owned(), if is_mixed { 2 } else { 1 }.into());

@@ -7,7 +7,7 @@ use super::*;
 use crate::store::Store;
 
 fn open(path: &Path, steps: &[Step<StoreError>]) -> Result<Database, StoreError> {
-    super::open(path, steps, &Alarm::default())
+    super::open(path, steps, &DamageSignal::default())
 }
 
 const ROWS: TableDefinition<'_, u8, &[u8]> = TableDefinition::new("rows");
@@ -132,12 +132,12 @@ fn release_420feae_can_open_neither_a_migrated_nor_a_new_database() {
     transaction.open_table(OLD_AGE).unwrap().insert((), 7).unwrap();
     transaction.commit().unwrap();
     drop(database);
-    age::note(&old, 7);
+    age::write_sidecar(&old, 7);
     for (path, age) in [(old, 8), (folder.path().join("new.redb"), 1)] {
         let store = Store::open(&path).unwrap();
         let table = store.read().unwrap().open_table(OLD_AGE);
         assert!(matches!(table, Err(TableError::TableTypeMismatch { .. })));
-        assert_eq!(age::noted(&path), Some(age));
+        assert_eq!(age::read_sidecar(&path), Some(age));
     }
 }
 
@@ -145,7 +145,7 @@ fn release_420feae_can_open_neither_a_migrated_nor_a_new_database() {
 fn an_old_copy_is_not_migrated() {
     let (_folder, path) = without_version();
     let before = fs::read(&path).unwrap();
-    age::note(&path, 5);
+    age::write_sidecar(&path, 5);
     assert!(matches!(open(&path, TWO_STEPS), Err(StoreError::OldCopy { .. })));
     assert!(fs::read(&path).unwrap() == before);
 }
@@ -155,7 +155,7 @@ fn a_shop_waits_for_a_command_that_reads_the_version() {
     let (_folder, path) = without_version();
     let reader = inspect(&Builder::new(), &path).unwrap();
     let shop = thread::spawn(move || open(&path, &[]));
-    thread::sleep(LOOK * 40);
+    thread::sleep(LOCK_POLL_INTERVAL * 40);
     drop(reader);
     assert_eq!(read(&shop.join().unwrap().unwrap()).unwrap(), Some(1));
 }

@@ -8,7 +8,7 @@ use axum::{
 };
 use serde_json::json;
 
-use super::{Answer, Caller, error::ApiError, members::Members, period};
+use super::{ApiResult, Caller, error::ApiError, params::Params, period};
 use crate::{Permission, Shop, ledger::audit};
 
 /// Checks the log, and compares it with the seal in `noted`.
@@ -16,11 +16,11 @@ pub(super) async fn check(
     caller: Caller,
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
-) -> Answer {
-    caller.can(Permission::View)?;
-    let mut query = Members::of_query(caller.dialect.query(query)?);
+) -> ApiResult {
+    caller.require(Permission::View)?;
+    let mut query = Params::of_query(caller.dialect.query(query)?);
     let noted = query.get("noted")?;
-    query.end()?;
+    query.deny_unknown()?;
     let seal = shop.check_audit_log(noted.as_slice())?;
     let seal = seal.map_err(|error| ApiError::invalid("log", error))?;
     Ok(Json(json!({ "entries": seal.entries, "seal": seal.to_string() })))
@@ -33,8 +33,8 @@ pub(super) async fn export(
     RawQuery(query): RawQuery,
     Extension(format): Extension<audit::Format>,
 ) -> Result<Response, ApiError> {
-    caller.can(Permission::View)?;
-    let mut query = Members::of_query(caller.dialect.query(query)?);
+    caller.require(Permission::View)?;
+    let mut query = Params::of_query(caller.dialect.query(query)?);
     if query.has_empty("about") {
         let problem = "`about` is empty: name an order, or leave it out for the whole log";
         return Err(ApiError::invalid("about", problem));
@@ -45,7 +45,7 @@ pub(super) async fn export(
         since: period.since.unwrap_or(0),
         until: period.until,
     };
-    query.end()?;
+    query.deny_unknown()?;
     let file = shop.ledger().export_audit_log(&selection, format, &caller.info.label).await?;
     let content_type = match format {
         audit::Format::Csv => "text/csv",

@@ -10,10 +10,10 @@ use axum::{
 use serde_json::json;
 use warpline_money::Currency;
 
-use super::{Answer, Caller, error::ApiError, members::Members};
+use super::{ApiResult, Caller, error::ApiError, params::Params};
 use crate::{
     Permission, Shop,
-    ledger::remittances::bank::{BankError, PayoutNews},
+    ledger::remittances::bank::{BankError, PayoutUpdate},
 };
 
 /// Orders the payouts that wait for a partner (`pain.001`).
@@ -22,22 +22,22 @@ pub(super) async fn order(
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
-    caller.can(Permission::Pay)?;
-    let mut query = Members::of_query(caller.dialect.query(query)?);
+    caller.require(Permission::Pay)?;
+    let mut query = Params::of_query(caller.dialect.query(query)?);
     let (code, again) = (query.get::<String>("currency")?, query.get("again")?);
-    query.end()?;
+    query.deny_unknown()?;
     let unknown = || ApiError::invalid("currency", "expected a currency code such as `EUR`");
     let currency = code.map(|it| Currency::from_code(&it.to_uppercase()).ok_or_else(unknown));
     let currency = currency.transpose()?;
-    let file = shop.remittances().order_payouts(currency, again).await.map_err(refuse)?;
+    let file = shop.remittances().order_payouts(currency, again).await.map_err(to_api_error)?;
     Ok(([(CONTENT_TYPE, "application/xml")], file).into_response())
 }
 
 /// Reads a statement or a status report of a partner's bank, or a ZIP archive of them, and answers with the payouts in it.
-pub(super) async fn statement(caller: Caller, State(shop): State<Shop>, file: Bytes) -> Answer {
-    caller.can(Permission::Pay)?;
-    let news = shop.remittances().read_payouts(&file).await.map_err(refuse)?;
-    let describe = |PayoutNews { id, payout, state, open, reason }: &PayoutNews| {
+pub(super) async fn statement(caller: Caller, State(shop): State<Shop>, file: Bytes) -> ApiResult {
+    caller.require(Permission::Pay)?;
+    let updates = shop.remittances().read_payouts(&file).await.map_err(to_api_error)?;
+    let describe = |PayoutUpdate { id, payout, state, open, reason }: &PayoutUpdate| {
         json!({
             "id": id,
             "name": payout.name,
@@ -49,10 +49,10 @@ pub(super) async fn statement(caller: Caller, State(shop): State<Shop>, file: By
             "reason": reason,
         })
     };
-    Ok(Json(news.iter().map(describe).collect()))
+    Ok(Json(updates.iter().map(describe).collect()))
 }
 
-fn refuse(error: BankError) -> ApiError {
+fn to_api_error(error: BankError) -> ApiError {
     match error {
         BankError::Store(error) => error.into(),
         error => ApiError::invalid("file", error),

@@ -12,7 +12,7 @@ use rust_decimal::Decimal;
 use warpline_money::{Price, Unit};
 
 use self::{download::download, table::Table};
-use super::{Caller, error::ApiError, members::Members, period};
+use super::{Caller, error::ApiError, params::Params, period};
 use crate::{Permission, Shop, books::Valuation, ledger::statement::StatementError};
 
 /// The longest number of an account in ISO 20022.
@@ -33,7 +33,7 @@ pub(super) async fn get_table(
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
-    caller.can(Permission::View)?;
+    caller.require(Permission::View)?;
     table(&shop, caller.dialect.query(query)?).await
 }
 
@@ -42,7 +42,7 @@ pub(in crate::web) async fn table(
     shop: &Shop,
     query: Option<String>,
 ) -> Result<Response, ApiError> {
-    let mut query = Members::of_query(query);
+    let mut query = Params::of_query(query);
     let (period, rate) = (period::read(&mut query)?, query.number("rate")?);
     let unit = query.get("currency")?.or_else(|| rate.map(|_| shop.config().currency));
     let valuation = unit.map(|unit| valuation(unit, rate)).transpose()?;
@@ -52,10 +52,10 @@ pub(in crate::web) async fn table(
     }
     let has_tax = query.flag("includeTax")?.unwrap_or(false);
     query.skip(&["account"]);
-    query.end()?;
+    query.deny_unknown()?;
     let (shop, times) = (shop.clone(), period.since.unwrap_or(0)..=period.until);
     download("text/csv", move |file| {
-        // The whole table is made first, so that a slow client does not keep the database's view open.
+        // Buffer the whole table, so that a slow client does not keep a read transaction open.
         let table = Table { shop: &shop, times, valuation, has_tax }.write()?;
         file.write_all(&table).map_err(|error| ApiError::invalid("table", error))
     })
@@ -67,7 +67,7 @@ pub(super) async fn get_statement(
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
-    caller.can(Permission::View)?;
+    caller.require(Permission::View)?;
     statement(&shop, caller.dialect.query(query)?).await
 }
 
@@ -76,7 +76,7 @@ pub(in crate::web) async fn statement(
     shop: &Shop,
     query: Option<String>,
 ) -> Result<Response, ApiError> {
-    let mut query = Members::of_query(query);
+    let mut query = Params::of_query(query);
     let (period, format) = (period::read(&mut query)?, query.get::<String>("format")?);
     let (token, currency) = (query.get::<Address>("token")?, query.get("currency")?);
     let rate = query.number("rate")?;
@@ -84,7 +84,7 @@ pub(in crate::web) async fn statement(
     if account.chars().count() > MAX_ACCOUNT {
         return Err(ApiError::invalid("account", "expected at most 34 characters"));
     }
-    query.end()?;
+    query.deny_unknown()?;
     let money = match token {
         Some(_) if currency.is_some() || rate.is_some() => {
             return Err(ApiError::invalid(

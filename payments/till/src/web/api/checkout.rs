@@ -1,4 +1,4 @@
-//! The member `checkout` of an invoice: the terms that a request chooses, and those in the answer.
+//! The field `checkout` of an invoice: the terms that a request chooses, and those in the response.
 
 use rust_decimal::{Decimal, prelude::ToPrimitive as _};
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use warpline_money::Msat;
 
 use super::{
     error::ApiError,
-    members::{Members, Topic},
+    params::{Params, Topic},
 };
 use crate::{
     Record, Shop,
@@ -17,9 +17,10 @@ use crate::{
 const MAX_VALID_S: u64 = 30 * 24 * 3_600;
 /// The shortest time, as in BTCPay Server.
 const MIN_VALID_S: u64 = 30;
-/// How long after the end of an invoice its payments are recorded at least, unless it asks for more.
+/// How long after the expiry of an invoice its payments are recorded at least, unless it asks for
+/// more.
 pub(super) const MONITORING_S: u64 = 24 * 3_600;
-/// Every source of payments is watched for this long after the end of an invoice.
+/// Every source of payments is watched for this long after the expiry of an invoice.
 const MAX_MONITORING_S: u64 = 7 * 24 * 3_600;
 /// The tolerance of [`Terms::new`](warpline_money::Terms::new).
 pub(super) const TOLERANCE_PERCENT: u32 = 1;
@@ -35,10 +36,11 @@ const METHODS: &str = "checkout.paymentMethods";
 const FIRST_METHOD: &str = "checkout.defaultPaymentMethod";
 const EXPIRATION: &str = "checkout.expirationMinutes";
 const MONITORING: &str = "checkout.monitoringMinutes";
-/// The members that concern money. They are an error outside `checkout`.
+/// The fields that concern money. They are an error outside `checkout`.
 pub(super) const PATHS: [&str; 6] =
     [SPEED, TOLERANCE, METHODS, FIRST_METHOD, EXPIRATION, MONITORING];
-/// The subjects of an invoice that no unknown member may concern. The first one that fits counts.
+/// An unknown field whose name contains one of these stems is rejected, with a hint at the right
+/// field. The first match wins.
 pub(super) const TOPICS: [Topic; 10] = [
     (&["toleran", "underpa"], TOLERANCE),
     (&["currenc", "denomination"], "currency"),
@@ -52,7 +54,7 @@ pub(super) const TOPICS: [Topic; 10] = [
     (&["order"], "metadata.orderId"),
 ];
 
-/// What a request chooses.
+/// The parsed `checkout` options.
 pub(super) struct Checkout {
     pub(super) valid_for_s: Option<u64>,
     pub(super) redirect_url: Option<String>,
@@ -60,9 +62,9 @@ pub(super) struct Checkout {
 }
 
 impl Checkout {
-    pub(super) fn read(mut members: Members, shop: &Shop) -> Result<Self, ApiError> {
-        let valid_for_s = seconds(&mut members, EXPIRATION, MIN_VALID_S, MAX_VALID_S)?;
-        let redirect_url = members.get::<String>("checkout.redirectURL")?;
+    pub(super) fn read(mut params: Params, shop: &Shop) -> Result<Self, ApiError> {
+        let valid_for_s = seconds(&mut params, EXPIRATION, MIN_VALID_S, MAX_VALID_S)?;
+        let redirect_url = params.get::<String>("checkout.redirectURL")?;
         let redirect_url = redirect_url.map(|url| url.trim().to_owned());
         // Browsers run `javascript:` links in the page that contains them.
         let is_web = |url: &String| url.starts_with("https://") || url.starts_with("http://");
@@ -71,24 +73,24 @@ impl Checkout {
             return Err(ApiError::invalid("checkout.redirectURL", problem));
         }
         let options = InvoiceOptions {
-            confirmations: members.get::<String>(SPEED)?.map(|it| speed(&it)).transpose()?,
-            tolerance_percent: members.percent(TOLERANCE)?,
-            methods: members.list(METHODS)?,
-            first_method: members.get(FIRST_METHOD)?,
-            monitoring_s: seconds(&mut members, MONITORING, 0, MAX_MONITORING_S)?,
-            language: members.get("checkout.defaultLanguage")?,
-            redirects: members.flag("checkout.redirectAutomatically")?.unwrap_or(false),
+            confirmations: params.get::<String>(SPEED)?.map(|it| speed(&it)).transpose()?,
+            tolerance_percent: params.percent(TOLERANCE)?,
+            methods: params.list(METHODS)?,
+            first_method: params.get(FIRST_METHOD)?,
+            monitoring_s: seconds(&mut params, MONITORING, 0, MAX_MONITORING_S)?,
+            language: params.get("checkout.defaultLanguage")?,
+            redirects: params.flag("checkout.redirectAutomatically")?.unwrap_or(false),
             ..InvoiceOptions::default()
         };
-        members.refuse("checkout.explicitRateScript", "the shop uses its own sources of rates")?;
-        members.skip(&["checkout.lazyPaymentMethods"]);
-        members.end_with_topics(&["amount", "currency"], &TOPICS)?;
+        params.refuse("checkout.explicitRateScript", "the shop uses its own sources of rates")?;
+        params.skip(&["checkout.lazyPaymentMethods"]);
+        params.deny_related(&["amount", "currency"], &TOPICS)?;
         check_methods(&options, &shop.methods())?;
         Ok(Self { valid_for_s, redirect_url, options })
     }
 }
 
-/// Checks that the shop has one of the chosen ways to pay. The list only excludes the others.
+/// Checks that the shop has at least one of the requested payment methods.
 fn check_methods(options: &InvoiceOptions, of_shop: &[Method]) -> Result<(), ApiError> {
     let possible: Vec<_> = of_shop.iter().copied().filter(|it| options.allows(*it)).collect();
     if possible.is_empty() && !options.methods.is_empty() {
@@ -119,12 +121,12 @@ pub(super) fn speed_within(confirmations: u32) -> &'static str {
 
 /// Reads minutes, which can have decimals, as seconds.
 fn seconds(
-    members: &mut Members,
+    params: &mut Params,
     path: &'static str,
     min_s: u64,
     max_s: u64,
 ) -> Result<Option<u64>, ApiError> {
-    let Some(wanted) = members.number(path)? else { return Ok(None) };
+    let Some(wanted) = params.number(path)? else { return Ok(None) };
     let seconds = wanted.saturating_mul(60.into()).round().to_u64();
     let problem = || format!("expected {} to {} minutes", minutes(min_s), minutes(max_s));
     let seconds = seconds.filter(|seconds| (min_s..=max_s).contains(seconds));
@@ -140,12 +142,12 @@ pub(super) fn number(number: Decimal) -> Value {
     if number.is_integer() { json!(number.to_u64()) } else { json!(number.to_f64()) }
 }
 
-/// How long after its end the shop records the payments of an invoice at least, in seconds.
+/// How long after its expiry the shop records the payments of an invoice at least, in seconds.
 pub(super) fn monitoring_s(record: &Record) -> u64 {
     record.options.monitoring_s.unwrap_or(MONITORING_S)
 }
 
-/// The ways to pay an invoice.
+/// The payment methods of an invoice.
 pub(super) fn methods(shop: &Shop, record: &Record) -> Vec<Method> {
     let is_free = record.invoice.terms.amount == Msat::ZERO;
     let has_lightning = !record.requests.is_empty()

@@ -1,7 +1,9 @@
-//! Translates between the generation of a key and the newest one, which the handlers speak (ADR 0068).
+//! Translates between a key's API version (generation) and the newest one, which the handlers
+//! implement (ADR 0068).
 //!
-//! A request passes the translations from its generation upwards, and an answer passes them downwards.
-//! The `Idempotency-Key` covers the original body, so a retry is recognised after an upgrade.
+//! A request passes the translations from its generation upwards, and a response passes them
+//! downwards. The `Idempotency-Key` covers the original body, so a retry is recognised after an
+//! upgrade.
 
 mod first;
 mod first_queries;
@@ -9,13 +11,13 @@ mod first_queries;
 use axum::{Json, http::request::Parts};
 use serde_json::Value;
 
-use super::{error::ApiError, members::Members};
+use super::{error::ApiError, params::Params};
 use crate::{Record, Shop, shop::keys::Generation};
 
 /// The method and the segments of the path, without `/api/v1` and the store.
 type Route<'a> = (&'a str, &'a [&'a str]);
 
-/// The subject of a document that differs between generations.
+/// The kinds of response that differ between generations.
 #[derive(Clone, Copy)]
 pub(super) enum Subject<'a> {
     Invoice,
@@ -44,18 +46,18 @@ impl Dialect {
         self.path.split('/').collect()
     }
 
-    pub(super) fn body(&self, text: &str) -> Result<Members, ApiError> {
-        let mut members = match self.generation {
+    pub(super) fn body(&self, text: &str) -> Result<Params, ApiError> {
+        let mut params = match self.generation {
             Generation::First => first::body((&self.method, &self.segments()), text, &self.shop),
-            Generation::Second | Generation::Third => Members::of_body(text),
+            Generation::Second | Generation::Third => Params::of_body(text),
         }?;
         if self.generation < Generation::Third
             && (&*self.method, &*self.path) == ("POST", "payouts")
         {
-            let is_approved = members.flag("approved")?.unwrap_or(true);
-            members.add("approved", is_approved.into());
+            let is_approved = params.flag("approved")?.unwrap_or(true);
+            params.add("approved", is_approved.into());
         }
-        Ok(members)
+        Ok(params)
     }
 
     pub(super) fn query(&self, query: Option<String>) -> Result<Option<String>, ApiError> {
@@ -68,19 +70,20 @@ impl Dialect {
     }
 
     /// Translates a document, or each one in a list.
-    pub(super) fn answer(&self, subject: Subject<'_>, mut answer: Value) -> Json<Value> {
-        let documents = match &mut answer {
+    pub(super) fn response(&self, subject: Subject<'_>, mut response: Value) -> Json<Value> {
+        let documents = match &mut response {
             Value::Array(list) => list.as_mut_slice(),
             document => std::slice::from_mut(document),
         };
         match self.generation {
-            Generation::First => documents.iter_mut().for_each(|it| first::answer(subject, it)),
+            Generation::First => documents.iter_mut().for_each(|it| first::response(subject, it)),
             Generation::Second | Generation::Third => {}
         }
-        Json(answer)
+        Json(response)
     }
 
-    /// Whether a webhook can name events that the shop never sends. No newer request expresses this.
+    /// Whether a webhook may subscribe to unknown events. This has no translation into a newer
+    /// generation.
     pub(super) fn takes_any_event(&self) -> bool {
         self.generation == Generation::First
     }

@@ -25,7 +25,6 @@ pub(super) fn refund_link(shop: &Shop, transfer: &Transfer) -> Option<String> {
     transfer.kind().claim_key().map(|key| shop.refund_link(key))
 }
 
-/// An invoice.
 pub(super) fn invoice(shop: &Shop, record: &Record) -> Value {
     let summary = shop.summary(record);
     let terms = &record.invoice.terms;
@@ -59,7 +58,7 @@ pub(super) fn invoice(shop: &Shop, record: &Record) -> Value {
     })
 }
 
-/// An invoice, with its [ways to pay](methods) if `has_methods`.
+/// An invoice, with its [payment methods](methods) if `has_methods`.
 pub(super) fn invoice_with(shop: &Shop, record: &Record, has_methods: bool) -> Value {
     let mut invoice = invoice(shop, record);
     if has_methods {
@@ -72,7 +71,7 @@ pub(super) fn invoice_with(shop: &Shop, record: &Record, has_methods: bool) -> V
 /// is too small never shows the whole price.
 fn in_price(record: &Record, paid: Msat) -> Decimal {
     if record.options.top_up.is_some() {
-        return record.worth(paid).amount();
+        return record.value_of(paid).amount();
     }
     let (price, paid) = (record.price.amount(), Decimal::from(paid.get()));
     let whole = Decimal::from(record.invoice.terms.amount.get().max(1));
@@ -96,15 +95,15 @@ fn rate(record: &Record) -> Decimal {
     }
 }
 
-/// The payments in one way. A client that adds them up must not get a replaced transaction, unless
-/// it asks for it.
+/// The payments of one method. Replaced ones appear only with `has_invalid`, because clients sum
+/// the list.
 fn payments(record: &Record, id: Method, tip: u32, has_invalid: bool) -> Vec<Value> {
     let payments = record.payments().filter(|it| method(record, &it.source) == id);
     let payments = payments.filter(|it| has_invalid || it.state != PaymentState::Gone);
     payments.map(|it| payment(&it, record, tip)).collect()
 }
 
-/// Why the invoice has its status.
+/// BTCPay Server's `additionalStatus`.
 fn additional(record: &Record, summary: &Summary, tip: u32) -> &'static str {
     let is_some = |amount: Msat| amount > Msat::ZERO;
     match summary.status {
@@ -119,8 +118,8 @@ fn additional(record: &Record, summary: &Summary, tip: u32) -> &'static str {
     }
 }
 
-/// The ways to pay an invoice, with what was paid. `has_invalid` adds the payments that have
-/// disappeared.
+/// The payment methods of an invoice, with their payments. `has_invalid` includes the replaced
+/// ones.
 pub(super) fn methods(shop: &Shop, record: &Record, has_invalid: bool) -> Value {
     let (summary, tip) = (shop.summary(record), shop.now().tip);
     let links = shop.links(record);
@@ -161,7 +160,7 @@ pub(super) fn methods(shop: &Shop, record: &Record, has_invalid: bool) -> Value 
     address.into_iter().chain(request).chain(coins).chain(issued).collect()
 }
 
-/// A way to pay with issued money. Its amounts are in the currency of the money.
+/// A stablecoin's payment method. Its amounts are in the token's currency.
 fn issued_method(
     record: &Record,
     summary: &Summary,

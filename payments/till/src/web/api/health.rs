@@ -3,7 +3,7 @@
 use axum::{Json, extract::State};
 use serde_json::{Value, json};
 
-use super::{Answer, ApiError, Caller, dialect::Subject};
+use super::{ApiError, ApiResult, Caller, dialect::Subject};
 use crate::{
     Permission, Shop,
     options::Method,
@@ -40,15 +40,15 @@ pub(super) async fn server(caller: Caller, State(shop): State<Shop>) -> Json<Val
         "warnings": health.warnings,
         "secondsSinceLastLook": health.last_look_s,
     });
-    caller.dialect.answer(Subject::Server, server)
+    caller.dialect.response(Subject::Server, server)
 }
 
 async fn read(caller: &Caller, shop: Shop) -> Result<Vec<Concern>, ApiError> {
-    caller.can(Permission::View)?;
+    caller.require(Permission::View)?;
     Ok(blocking(move || shop.concerns()).await?)
 }
 
-pub(super) async fn concerns(caller: Caller, State(shop): State<Shop>) -> Answer {
+pub(super) async fn concerns(caller: Caller, State(shop): State<Shop>) -> ApiResult {
     let item = |it: Concern| json!({ "kind": it.kind, "text": it.text, "subjects": it.subjects });
     Ok(Json(read(&caller, shop).await?.into_iter().map(item).collect()))
 }

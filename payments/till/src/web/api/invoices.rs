@@ -1,4 +1,4 @@
-//! Making invoices and asking for them.
+//! Creates, reads and updates invoices.
 
 use axum::{
     extract::{Path, RawQuery, State},
@@ -8,13 +8,13 @@ use serde_json::{Map, Value, json};
 use warpline_money::Decision;
 
 use super::{
-    Answer, Caller,
+    ApiResult, Caller,
     checkout::{self, Checkout},
     dialect::Subject,
     error::ApiError,
     format,
-    members::Members,
-    price::Wanted,
+    params::Params,
+    price::PriceParams,
 };
 use crate::{
     InvoiceId, NewInvoice, Permission, Record, Shop, options::ReceiptOptions, shop::rights::Right,
@@ -28,10 +28,10 @@ pub(super) async fn create(
     State(shop): State<Shop>,
     headers: HeaderMap,
     body: String,
-) -> Answer {
-    caller.can(Permission::Sell)?;
+) -> ApiResult {
+    caller.require(Permission::Sell)?;
     let mut request = caller.dialect.body(&body)?;
-    let wanted = Wanted::read(&mut request)?;
+    let price_params = PriceParams::read(&mut request)?;
     let metadata = checked(request.object("metadata")?.unwrap_or_default())?;
     let Checkout { valid_for_s, redirect_url, mut options } =
         Checkout::read(request.inner("checkout")?, &shop)?;
@@ -41,25 +41,25 @@ pub(super) async fn create(
         let problem = format!("longer than {MAX_METADATA} bytes");
         return Err(ApiError::invalid("additionalSearchTerms", problem));
     }
-    // A member that only repeats the metadata loses nothing.
+    // Ignoring a field is harmless if it only repeats the metadata.
     request.skip_unchanged(
         &json!({ "orderId": metadata.get("orderId"), "orderUrl": metadata.get("orderUrl") }),
     );
-    request.end_with_topics(&checkout::PATHS, &checkout::TOPICS)?;
-    let price = wanted.price(&shop, &mut options)?;
-    let once = super::once(&headers, &body);
+    request.deny_related(&checkout::PATHS, &checkout::TOPICS)?;
+    let price = price_params.price(&shop, &mut options)?;
+    let once = super::idempotency_key(&headers, &body);
     let new = NewInvoice { valid_for_s, metadata, redirect_url, once, ..NewInvoice::new(price) };
     let record = shop.create_with(new, options).await?;
-    Ok(caller.dialect.answer(Subject::Invoice, format::invoice(&shop, &record)))
+    Ok(caller.dialect.response(Subject::Invoice, format::invoice(&shop, &record)))
 }
 
-fn receipt(mut members: Members) -> Result<ReceiptOptions, ApiError> {
+fn receipt(mut params: Params) -> Result<ReceiptOptions, ApiError> {
     let options = ReceiptOptions {
-        enabled: members.flag("receipt.enabled")?,
-        show_qr: members.flag("receipt.showQR")?,
-        show_payments: members.flag("receipt.showPayments")?,
+        enabled: params.flag("receipt.enabled")?,
+        show_qr: params.flag("receipt.showQR")?,
+        show_payments: params.flag("receipt.showPayments")?,
     };
-    members.end_with_extras(&[]).map(|()| options)
+    params.deny_misspelt(&[]).map(|()| options)
 }
 
 /// Checks that the database can read the metadata again. serde_json accepts some documents whose
@@ -77,36 +77,36 @@ pub(super) async fn get(
     State(shop): State<Shop>,
     path: Path<String>,
     RawQuery(query): RawQuery,
-) -> Answer {
-    caller.can(Right::ViewInvoices)?;
-    let mut query = Members::of_query(caller.dialect.query(query)?);
+) -> ApiResult {
+    caller.require(Right::ViewInvoices)?;
+    let mut query = Params::of_query(caller.dialect.query(query)?);
     let has_methods = query.flag("includePaymentMethods")?.unwrap_or(false);
-    query.end_with_extras(&[])?;
+    query.deny_misspelt(&[])?;
     let id = super::id(path, "invoice")?;
     let record = if has_methods { shop.with_all_methods(id).await? } else { shop.get(id)? };
     let record = record.ok_or(ApiError::NotFound("invoice"))?;
-    Ok(caller.dialect.answer(Subject::Invoice, format::invoice_with(&shop, &record, has_methods)))
+    Ok(caller.dialect.response(Subject::Invoice, format::invoice_with(&shop, &record, has_methods)))
 }
 
 pub(super) async fn update(
     caller: Caller,
     State(shop): State<Shop>,
     path: Path<String>,
-    mut request: Members,
-) -> Answer {
-    caller.can(Permission::Sell)?;
+    mut request: Params,
+) -> ApiResult {
+    caller.require(Permission::Sell)?;
     let (id, metadata) = (super::id(path, "invoice")?, request.object("metadata")?);
     // Some clients send the whole invoice back.
     request.skip_unchanged(&format::invoice(&shop, &find(&shop, id)?));
     for name in ["amount", "currency", "checkout", "status", "expirationTime"] {
         request.refuse(name, "this request changes only `metadata`")?;
     }
-    request.end_with_extras(&[])?;
+    request.deny_misspelt(&[])?;
     let metadata =
         metadata.ok_or_else(|| ApiError::invalid("metadata", "`metadata` is missing"))?;
     let record = shop.set_metadata(id, checked(metadata)?).await?;
     let record = record.ok_or(ApiError::NotFound("invoice"))?;
-    Ok(caller.dialect.answer(Subject::Invoice, format::invoice(&shop, &record)))
+    Ok(caller.dialect.response(Subject::Invoice, format::invoice(&shop, &record)))
 }
 
 pub(super) async fn payment_methods(
@@ -114,24 +114,24 @@ pub(super) async fn payment_methods(
     State(shop): State<Shop>,
     path: Path<String>,
     RawQuery(query): RawQuery,
-) -> Answer {
-    caller.can(Right::ViewInvoices)?;
-    let mut query = Members::of_query(caller.dialect.query(query)?);
+) -> ApiResult {
+    caller.require(Right::ViewInvoices)?;
+    let mut query = Params::of_query(caller.dialect.query(query)?);
     let has_invalid = !query.flag("onlyAccountedPayments")?.unwrap_or(true);
-    query.end_with_extras(&[])?;
+    query.deny_misspelt(&[])?;
     let record = shop.with_all_methods(super::id(path, "invoice")?).await?;
     let record = record.ok_or(ApiError::NotFound("invoice"))?;
     let methods = format::methods(&shop, &record, has_invalid);
-    Ok(caller.dialect.answer(Subject::PaymentMethods(&record), methods))
+    Ok(caller.dialect.response(Subject::PaymentMethods(&record), methods))
 }
 
-/// Each way to pay is active from the start, so this only checks that the invoice has it.
+/// Each payment method is active from the start, so this only checks that the invoice has it.
 pub(super) async fn activate(
     caller: Caller,
     State(shop): State<Shop>,
     Path((id, method)): Path<(String, String)>,
 ) -> Result<(), ApiError> {
-    caller.can(Right::ViewInvoices)?;
+    caller.require(Right::ViewInvoices)?;
     let record = find(&shop, super::id(Path(id), "invoice")?)?;
     let found = method.parse().ok().filter(|it| checkout::methods(&shop, &record).contains(it));
     found.map(drop).ok_or(ApiError::NotFound("payment method"))
@@ -145,16 +145,16 @@ pub(super) async fn mark(
     caller: Caller,
     State(shop): State<Shop>,
     path: Path<String>,
-    mut request: Members,
-) -> Answer {
-    caller.can(Right::Mark)?;
+    mut request: Params,
+) -> ApiResult {
+    caller.require(Right::Mark)?;
     // Some clients write the names in lower case.
-    let decision = match request.need("status")?.to_lowercase().as_str() {
+    let decision = match request.required("status")?.to_lowercase().as_str() {
         "settled" => Decision::Settled,
         "invalid" => Decision::Invalid,
         _ => return Err(ApiError::invalid("status", "expected `Settled` or `Invalid`")),
     };
     let record = shop.decide(super::id(path, "invoice")?, decision, caller.info.label).await?;
     let record = record.ok_or(ApiError::NotFound("invoice"))?;
-    Ok(caller.dialect.answer(Subject::Invoice, format::invoice(&shop, &record)))
+    Ok(caller.dialect.response(Subject::Invoice, format::invoice(&shop, &record)))
 }

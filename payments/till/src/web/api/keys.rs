@@ -7,7 +7,7 @@ use axum::{
 use serde_json::{Value, json};
 use warpline_money::Msat;
 
-use super::{Answer, Caller, dialect::Subject, error::ApiError, members::Members};
+use super::{ApiResult, Caller, dialect::Subject, error::ApiError, params::Params};
 use crate::{
     KeyInfo, Permission, Shop,
     shop::{
@@ -20,26 +20,26 @@ use crate::{
 pub(super) async fn create(
     caller: Caller,
     State(shop): State<Shop>,
-    mut request: Members,
-) -> Answer {
-    caller.can(Permission::Manage)?;
-    let (label, names) = (request.need("label")?, request.list::<String>("permissions")?);
-    // In satoshis. This member is ours.
+    mut request: Params,
+) -> ApiResult {
+    caller.require(Permission::Manage)?;
+    let (label, names) = (request.required("label")?, request.list::<String>("permissions")?);
+    // In satoshis. BTCPay Server lacks this field.
     let max_per_day = request.get("maxPerDay")?.map(Msat::from_sat);
-    let (own, default) = (caller.rights.speaks(), shop.default_generation(&label)?);
+    let (own, default) = (caller.rights.effective_generation(), shop.default_generation(&label)?);
     let generation = match generation(&caller, &mut request)? {
-        // Software that makes its own keys expects its own meanings from them.
+        // A client that creates keys expects them to have its own generation.
         None if own < default.unwrap_or(Generation::ASSUMED) => Some(own),
         chosen => chosen.or(default),
     };
-    // A misspelt limit would be none.
-    request.end()?;
+    // Otherwise a misspelt `maxPerDay` would create an unlimited key.
+    request.deny_unknown()?;
     let mut key = Key::from(KeyInfo { label, permissions: Vec::new(), max_per_day });
     key.generation = generation;
     for name in &names {
         key.allow(name).map_err(|error| ApiError::invalid("permissions", error))?;
     }
-    key.rights().into_iter().try_for_each(|right| caller.can(right))?;
+    key.rights().into_iter().try_for_each(|right| caller.require(right))?;
     if names.is_empty() {
         let expected = "expected `sell`, `view`, `manage`, `pay` or `release`";
         return Err(ApiError::invalid("permissions", expected));
@@ -49,7 +49,8 @@ pub(super) async fn create(
     if caller.info.max_per_day.is_some() && can_order {
         return Err(ApiError::Forbidden(Permission::Pay.into()));
     }
-    // This member is ours too. The caller may believe that the new key replaces them.
+    // List the other keys with this label, because the caller may believe that the new key replaces
+    // them.
     let others = shop.keys_with_ids()?.into_iter();
     let others = others.filter(|(_, it)| it.info.label == key.info.label);
     let others: Vec<_> = others.map(|(id, _)| id).collect();
@@ -59,10 +60,11 @@ pub(super) async fn create(
     Ok(document)
 }
 
-/// Reads the member `generation`. A newer one than the caller's could allow more, such as spending coins.
-fn generation(caller: &Caller, request: &mut Members) -> Result<Option<Generation>, ApiError> {
+/// Reads the field `generation`. A newer one than the caller's could allow more, such as spending
+/// coins.
+fn generation(caller: &Caller, request: &mut Params) -> Result<Option<Generation>, ApiError> {
     let chosen = request.get("generation")?;
-    if chosen > Some(caller.rights.speaks()) {
+    if chosen.is_some_and(|it: Generation| it > caller.rights.effective_generation()) {
         let problem = "a key cannot give a newer generation than its own: use `till key`";
         return Err(ApiError::invalid("generation", problem));
     }
@@ -74,12 +76,12 @@ pub(super) async fn update(
     caller: Caller,
     State(shop): State<Shop>,
     Path(id): Path<String>,
-    mut request: Members,
-) -> Answer {
+    mut request: Params,
+) -> ApiResult {
     check_manages(&caller, &shop, &id)?;
     let missing = || ApiError::invalid("generation", "`generation` is missing");
     let generation = generation(&caller, &mut request)?.ok_or_else(missing)?;
-    request.end()?;
+    request.deny_unknown()?;
     let key = shop.set_generation(id.clone(), generation, caller.info.label).await?;
     let fixed = || ApiError::invalid("generation", "the commands need the newest generation");
     Ok(Json(describe(&id, &key.ok_or_else(fixed)?)))
@@ -87,14 +89,14 @@ pub(super) async fn update(
 
 /// Checks that the caller may change the key with this `id`.
 fn check_manages(caller: &Caller, shop: &Shop, id: &str) -> Result<(), ApiError> {
-    caller.can(Permission::Manage)?;
+    caller.require(Permission::Manage)?;
     let found = shop.keys_with_ids()?.into_iter().find(|(other, _)| other == id);
     let (_, other) = found.ok_or(ApiError::NotFound("key"))?;
     // Otherwise a thief with the web shop's key could lock the merchant out.
-    other.rights().into_iter().try_for_each(|right| caller.can(right))
+    other.rights().into_iter().try_for_each(|right| caller.require(right))
 }
 
-/// BTCPay Server has only the members `label` and `permissions`.
+/// BTCPay Server has only the fields `label` and `permissions`.
 fn describe(id: &str, key: &Key) -> Value {
     json!({
         "id": id,
@@ -102,7 +104,7 @@ fn describe(id: &str, key: &Key) -> Value {
         "permissions": key.btcpay_names(),
         "allows": key.rights().iter().map(ToString::to_string).collect::<Vec<_>>(),
         "maxPerDay": key.info.max_per_day.map(Msat::sat_ceil),
-        "generation": key.speaks(),
+        "generation": key.effective_generation(),
         "generationAssumed": key.generation.is_none(),
     })
 }
@@ -110,7 +112,7 @@ fn describe(id: &str, key: &Key) -> Value {
 fn with_secret(caller: &Caller, secret: &str, key: &Key) -> Json<Value> {
     let mut document = describe(&key_id(secret), key);
     document["apiKey"] = json!(secret);
-    caller.dialect.answer(Subject::Key, document)
+    caller.dialect.response(Subject::Key, document)
 }
 
 pub(super) async fn current(caller: Caller) -> Json<Value> {
@@ -118,8 +120,8 @@ pub(super) async fn current(caller: Caller) -> Json<Value> {
 }
 
 /// Lists the keys without their secrets. BTCPay Server has no such request.
-pub(super) async fn list(caller: Caller, State(shop): State<Shop>) -> Answer {
-    caller.can(Permission::Manage)?;
+pub(super) async fn list(caller: Caller, State(shop): State<Shop>) -> ApiResult {
+    caller.require(Permission::Manage)?;
     let mut keys = shop.keys_with_ids()?;
     keys.sort_by(|(_, a), (_, b)| a.info.label.cmp(&b.info.label));
     Ok(Json(keys.iter().map(|(id, key)| describe(id, key)).collect()))

@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 use warpline_money::{Msat, TransferState};
 
 use super::{
-    Answer, Caller,
+    ApiResult, Caller,
     dialect::Subject,
     error::ApiError,
     format::{refund_link, unit},
-    members::Members,
+    params::Params,
     quotes::rate as rate_document,
 };
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
     cashier::PaymentOptions,
     destination::Destination,
     ledger::{
-        Cause, Outgoing, Pull,
+        Cause, Outgoing, PullTerms,
         payments::in_bitcoin,
         transfers::{is_on_chain, state_name},
     },
@@ -39,11 +39,11 @@ pub(super) async fn pay(
     State(cashier): State<Cashier>,
     headers: HeaderMap,
     body: String,
-) -> Answer {
-    caller.can(Permission::Pay)?;
+) -> ApiResult {
+    caller.require(Permission::Pay)?;
     let mut request = caller.dialect.body(&body)?;
     let destination = destination(&mut request)?;
-    // `currency` and `maxFee` (in satoshis) are ours.
+    // `currency` and `maxFee` (in satoshis) are extensions of BTCPay Server's API.
     let amount = super::price(&mut request, "amount", "currency")?.map(|price| {
         let problem = "expected BTC or SATS: `POST …/payouts/preview` converts other currencies";
         price.in_bitcoin().ok_or_else(|| ApiError::invalid("currency", problem))
@@ -55,16 +55,17 @@ pub(super) async fn pay(
     };
     request
         .refuse("pullPaymentId", "claim a pull payment with `POST …/pull-payments/ID/payouts`")?;
-    request.end()?;
-    // A client that gets no answer will send the request again.
-    let once = super::once(&headers, &format!("pay {body}")).ok_or(ApiError::NoIdempotencyKey)?;
+    request.deny_unknown()?;
+    // The idempotency key is mandatory, because a retry after a timeout would pay twice.
+    let once = super::idempotency_key(&headers, &format!("pay {body}"))
+        .ok_or(ApiError::NoIdempotencyKey)?;
     let paid = cashier.pay_with(&destination, amount.transpose()?, options, &caller.info, once);
-    answer(&caller, cashier.shop(), &paid.await?)
+    response(&caller, cashier.shop(), &paid.await?)
 }
 
-/// Reads the receiver, and checks that the shop would pay it in the way that the request names.
-fn destination(request: &mut Members) -> Result<String, ApiError> {
-    let text = request.need("destination")?;
+/// Reads the receiver, and checks that it matches the requested payment method.
+fn destination(request: &mut Params) -> Result<String, ApiError> {
+    let text = request.required("destination")?;
     let chosen = Destination::read(&text, true).ok().map(|destination| destination.method());
     // The second name is that of BTCPay Server 1.
     for name in ["payoutMethodId", "paymentMethod"] {
@@ -87,17 +88,17 @@ pub(super) async fn approve(
     caller: Caller,
     State(cashier): State<Cashier>,
     path: Path<String>,
-    mut request: Members,
-) -> Answer {
-    caller.can(Permission::Pay)?;
+    mut request: Params,
+) -> ApiResult {
+    caller.require(Permission::Pay)?;
     let revision = request.get("revision")?.unwrap_or(0);
     request.refuse("rateRule", "the amount of a payout is in bitcoin already")?;
-    request.end()?;
+    request.deny_unknown()?;
     let id = super::id(path, "payout")?;
     if revision > cashier.shop().pull(id)?.revision() {
         return Err(ApiError::invalid("revision", "the payout has no such revision"));
     }
-    answer(&caller, cashier.shop(), &cashier.approve(id, revision, &caller.info).await?)
+    response(&caller, cashier.shop(), &cashier.approve(id, revision, &caller.info).await?)
 }
 
 /// Rejects the claim of a pull payment, which stays open. BTCPay Server has no such request.
@@ -105,25 +106,25 @@ pub(super) async fn reject(
     caller: Caller,
     State(cashier): State<Cashier>,
     path: Path<String>,
-    mut request: Members,
-) -> Answer {
-    caller.can(Permission::Pay)?;
+    mut request: Params,
+) -> ApiResult {
+    caller.require(Permission::Pay)?;
     let (by, reason) = (request.get("name")?, request.get("reason")?);
-    request.end()?;
+    request.deny_unknown()?;
     let cause = Cause { by, reason, ..Cause::key(&caller.info.label) };
-    answer(&caller, cashier.shop(), &cashier.reject(super::id(path, "payout")?, cause).await?)
+    response(&caller, cashier.shop(), &cashier.reject(super::id(path, "payout")?, cause).await?)
 }
 
 /// Says what a payment would cost. BTCPay Server has no such request.
 pub(super) async fn preview(
     caller: Caller,
     State(cashier): State<Cashier>,
-    mut request: Members,
-) -> Answer {
-    caller.can(Permission::Pay)?;
+    mut request: Params,
+) -> ApiResult {
+    caller.require(Permission::Pay)?;
     let destination = destination(&mut request)?;
     let price = super::price(&mut request, "amount", "currency")?;
-    request.end_with_extras(&[])?;
+    request.deny_misspelt(&[])?;
     let Preview { amount, max_fee, rate } = cashier.preview(&destination, price).await?;
     Ok(Json(json!({
         "amount": in_bitcoin(amount),
@@ -136,11 +137,11 @@ pub(super) async fn list(
     caller: Caller,
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
-) -> Answer {
-    caller.can(Right::ViewPayouts)?;
-    let mut query = Members::of_query(caller.dialect.query(query)?);
+) -> ApiResult {
+    caller.require(Right::ViewPayouts)?;
+    let mut query = Params::of_query(caller.dialect.query(query)?);
     let has_cancelled = query.flag("includeCancelled")?.unwrap_or(true);
-    query.end()?;
+    query.deny_unknown()?;
     let since = shop.now().time.saturating_sub(LIST_DAYS * 24 * 3_600);
     let is_listed = |transfer: &&Transfer| has_cancelled || transfer.state.is_promised();
     let transfers = shop.ledger().transfers_since(since)?;
@@ -152,20 +153,20 @@ pub(super) async fn list(
         if let Some(request) = Outgoing::of(shop.store(), transfer)?.and_then(|it| it.request) {
             description["pegRequest"] = json!(request);
         }
-        // The link allows a visitor to take the money.
-        if caller.can(Permission::Pay).is_ok() {
+        // Any holder of the link can claim the money.
+        if caller.require(Permission::Pay).is_ok() {
             description["viewLink"] = json!(refund_link(&shop, transfer));
         }
         Ok(description)
     };
     let list = transfers.iter().filter(is_listed).map(describe);
-    Ok(caller.dialect.answer(Subject::Payout, list.collect::<Result<_, ApiError>>()?))
+    Ok(caller.dialect.response(Subject::Payout, list.collect::<Result<_, ApiError>>()?))
 }
 
-pub(super) async fn get(caller: Caller, State(shop): State<Shop>, path: Path<String>) -> Answer {
-    caller.can(Right::ViewPayouts)?;
+pub(super) async fn get(caller: Caller, State(shop): State<Shop>, path: Path<String>) -> ApiResult {
+    caller.require(Right::ViewPayouts)?;
     let transfer = shop.transfer(super::id(path, "payout")?)?;
-    answer(&caller, &shop, &transfer.ok_or(ApiError::NotFound("payout"))?)
+    response(&caller, &shop, &transfer.ok_or(ApiError::NotFound("payout"))?)
 }
 
 /// A decision of a person.
@@ -177,13 +178,13 @@ struct Decision {
 }
 
 impl Decision {
-    fn read(mut request: Members) -> Result<Self, ApiError> {
+    fn read(mut request: Params) -> Result<Self, ApiError> {
         let decision = Self {
             name: request.get("name")?.unwrap_or_default(),
             reason: request.get("reason")?.unwrap_or_default(),
             bank_refused: request.flag("bankRefused")?.unwrap_or_default(),
         };
-        request.end().map(|()| decision)
+        request.deny_unknown().map(|()| decision)
     }
 
     /// Decisions about held payments need a name and a reason.
@@ -201,23 +202,23 @@ pub(super) async fn release(
     caller: Caller,
     State(cashier): State<Cashier>,
     path: Path<String>,
-    request: Members,
-) -> Answer {
-    caller.can(Permission::Release)?;
+    request: Params,
+) -> ApiResult {
+    caller.require(Permission::Release)?;
     let decision = Decision::read(request)?;
     decision.check()?;
     let Decision { name, reason, .. } = decision;
     let id = super::id(path, "payout")?;
-    answer(&caller, cashier.shop(), &cashier.release(id, &name, &reason, &caller.info).await?)
+    response(&caller, cashier.shop(), &cashier.release(id, &name, &reason, &caller.info).await?)
 }
 
 pub(super) async fn cancel(
     caller: Caller,
     State(cashier): State<Cashier>,
     path: Path<String>,
-    request: Members,
-) -> Answer {
-    caller.can(Permission::Pay)?;
+    request: Params,
+) -> ApiResult {
+    caller.require(Permission::Pay)?;
     let decision = Decision::read(request)?;
     let id = super::id(path, "payout")?;
     let transfer = cashier.shop().transfer(id)?;
@@ -228,27 +229,27 @@ pub(super) async fn cancel(
     }
     let Decision { name, reason, bank_refused } = decision;
     let cancelled = cashier.cancel(id, &name, &reason, &caller.info, bank_refused).await?;
-    answer(&caller, cashier.shop(), &cancelled)
+    response(&caller, cashier.shop(), &cancelled)
 }
 
 pub(super) async fn mark_paid(
     caller: Caller,
     State(cashier): State<Cashier>,
     path: Path<String>,
-    mut request: Members,
-) -> Answer {
-    caller.can(Permission::Pay)?;
+    mut request: Params,
+) -> ApiResult {
+    caller.require(Permission::Pay)?;
     request.refuse("amount", "a payout can only be paid whole")?;
     let paid = cashier.paid_by_hand(super::id(path, "payout")?, &caller.info).await?;
-    answer(&caller, cashier.shop(), &paid)
+    response(&caller, cashier.shop(), &paid)
 }
 
-fn answer(caller: &Caller, shop: &Shop, transfer: &Transfer) -> Answer {
-    Ok(caller.dialect.answer(Subject::Payout, format(shop, transfer)?))
+fn response(caller: &Caller, shop: &Shop, transfer: &Transfer) -> ApiResult {
+    Ok(caller.dialect.response(Subject::Payout, format(shop, transfer)?))
 }
 
 /// The amount and the currency in which a transfer was ordered.
-pub(super) fn original(transfer: &Transfer, pull: &Pull) -> (String, &'static str) {
+pub(super) fn original(transfer: &Transfer, pull: &PullTerms) -> (String, &'static str) {
     match pull.price {
         Some(price) => (price.amount().to_string(), unit(price.unit(), true)),
         None => (in_bitcoin(transfer.amount), "BTC"),

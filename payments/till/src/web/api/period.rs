@@ -1,12 +1,12 @@
 //! The parameters `startDate` and `endDate` of lists, books and the audit log.
 
-use super::{error::ApiError, members::Members};
+use super::{error::ApiError, params::Params};
 use crate::ledger::statement::Period;
 
 /// The end of the year 9999, in Unix seconds. In milliseconds, every time since 1979 is larger.
 pub(super) const LAST_S: u64 = 253_402_300_799;
 
-pub(super) fn read(query: &mut Members) -> Result<Period, ApiError> {
+pub(super) fn read(query: &mut Params) -> Result<Period, ApiError> {
     let (since, until) = (time(query, "startDate")?, time(query, "endDate")?);
     // Clients write the largest integer for a period without an end.
     let until = until.filter(|&until| until < i64::MAX.unsigned_abs());
@@ -24,7 +24,7 @@ pub(super) fn read(query: &mut Members) -> Result<Period, ApiError> {
     Ok(Period { since, until })
 }
 
-fn time(query: &mut Members, name: &'static str) -> Result<Option<u64>, ApiError> {
+fn time(query: &mut Params, name: &'static str) -> Result<Option<u64>, ApiError> {
     let time = query.get::<String>(name)?.map(|text| text.parse()).transpose();
     time.map_err(|_| ApiError::invalid(name, "expected a time in Unix seconds"))
 }

@@ -4,20 +4,20 @@ use rust_decimal::Decimal;
 use serde_json::Value;
 use warpline_money::{Price, Unit};
 
-use super::{error::ApiError, members::Members};
+use super::{error::ApiError, params::Params};
 use crate::{
     Shop,
     options::{InvoiceOptions, Method, TopUp},
 };
 
-/// The members that make the price.
-pub(super) struct Wanted {
+/// The fields that make the price.
+pub(super) struct PriceParams {
     amount: Option<Decimal>,
     currency: Option<String>,
 }
 
-impl Wanted {
-    pub(super) fn read(request: &mut Members) -> Result<Self, ApiError> {
+impl PriceParams {
+    pub(super) fn read(request: &mut Params) -> Result<Self, ApiError> {
         // An empty field of a form must not make an invoice that one satoshi pays.
         if request.has("amount", &Value::from("")) {
             let problem =
@@ -42,7 +42,8 @@ impl Wanted {
         Ok(Self { amount, currency })
     }
 
-    /// The price. `options` learn how the request has named it.
+    /// Returns the price, and records in `options` whether it is a top-up and how it spells
+    /// satoshis.
     pub(super) fn price(
         self,
         shop: &Shop,
@@ -53,7 +54,7 @@ impl Wanted {
             (Some(code), _) => {
                 code.trim().parse().map_err(|error| ApiError::invalid("currency", error))?
             }
-            // A client that means 0.001 BTC would give its goods away.
+            // Otherwise a client that means 0.001 BTC would charge 0.001 sat.
             (None, Some(amount))
                 if shop.config().currency == Unit::Satoshi && !amount.is_integer() =>
             {

@@ -11,17 +11,17 @@ use axum::{
 use serde_json::{Map, Value, json};
 use warpline_money::{Price, TransferState, Unit};
 
-use super::{Answer, Caller, error::ApiError, format, members::Members, payouts, refunds};
+use super::{ApiResult, Caller, error::ApiError, format, params::Params, payouts, refunds};
 use crate::{
     Cashier, CashierError, Permission, Shop, Transfer,
     cashier::RefundOptions,
     destination::Destination,
-    ledger::{Cause, Pull},
+    ledger::{Cause, PullTerms},
     options::Method,
     shop::rights::Right,
 };
 
-/// Later times are in milliseconds.
+/// A larger timestamp must be in milliseconds, and is rejected.
 const MAX_TIME_S: u64 = 100_000_000_000;
 
 pub(super) async fn create(
@@ -29,31 +29,31 @@ pub(super) async fn create(
     State(cashier): State<Cashier>,
     headers: HeaderMap,
     body: String,
-) -> Answer {
-    caller.can(Right::Propose)?;
-    let (shop, mut request) = (cashier.shop(), Members::of_body(&body)?);
+) -> ApiResult {
+    caller.require(Right::Propose)?;
+    let (shop, mut request) = (cashier.shop(), Params::of_body(&body)?);
     let amount = request.number("amount")?;
     let amount = amount.ok_or_else(|| ApiError::invalid("amount", "`amount` is missing"))?;
-    let unit = request.need("currency")?.trim().parse::<Unit>();
+    let unit = request.required("currency")?.trim().parse::<Unit>();
     let unit = unit.map_err(|error| ApiError::invalid("currency", error))?;
     let price = Price::new(amount, unit).map_err(|error| ApiError::invalid("amount", error))?;
     let options = RefundOptions {
         pull: terms(&mut request, shop.now().time)?,
         methods: refunds::methods(&mut request, shop)?,
-        // For the policy. This member is ours.
+        // For the policy. BTCPay Server lacks this field.
         metadata: request.object("metadata")?.unwrap_or_default(),
         ..RefundOptions::default()
     };
-    request.end()?;
+    request.deny_unknown()?;
     if !options.pull.needs_approval {
-        caller.can(Permission::Pay)?;
+        caller.require(Permission::Pay)?;
     }
-    let once = super::once(&headers, &format!("pull {body}"));
+    let once = super::idempotency_key(&headers, &format!("pull {body}"));
     let refund = cashier.pull_payment(price, options, &caller.info, once).await?;
     Ok(Json(describe(&caller, shop, &refund)?))
 }
 
-fn terms(request: &mut Members, now: u64) -> Result<Pull, ApiError> {
+fn terms(request: &mut Params, now: u64) -> Result<PullTerms, ApiError> {
     if request.number("period")?.is_some_and(|period| !period.is_zero()) {
         let problem = "a pull payment is paid once: make one for each period";
         return Err(ApiError::invalid("period", problem));
@@ -68,7 +68,7 @@ fn terms(request: &mut Members, now: u64) -> Result<Pull, ApiError> {
     }
     let days = request.get("BOLT11Expiration");
     let days = days.map_err(|_| ApiError::invalid("BOLT11Expiration", "expected whole days"))?;
-    Ok(Pull {
+    Ok(PullTerms {
         needs_approval: request.flag("autoApproveClaims")? != Some(true),
         expires_at,
         min_valid_days: days.unwrap_or_default(),
@@ -76,7 +76,7 @@ fn terms(request: &mut Members, now: u64) -> Result<Pull, ApiError> {
     })
 }
 
-fn time(request: &mut Members, name: &'static str) -> Result<Option<u64>, ApiError> {
+fn time(request: &mut Params, name: &'static str) -> Result<Option<u64>, ApiError> {
     let time = request.get(name).ok().filter(|time| time.is_none_or(|it: u64| it < MAX_TIME_S));
     time.ok_or_else(|| ApiError::invalid(name, "expected a Unix time in seconds"))
 }
@@ -85,38 +85,40 @@ pub(super) async fn list(
     caller: Caller,
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
-    body: Members,
-) -> Answer {
-    caller.can(Right::ViewPayouts)?;
+    body: Params,
+) -> ApiResult {
+    caller.require(Right::ViewPayouts)?;
     let has_archived = flag("includeArchived", query, body)?;
     let mut list = Vec::new();
     for refund in shop.ledger().transfers()?.iter().filter(|it| is_refund(it)) {
         let refund = describe(&caller, &shop, refund)?;
-        list.extend((has_archived || refund["archived"] == false).then_some(refund));
+        if has_archived || refund["archived"] == false {
+            list.push(refund);
+        }
     }
     Ok(Json(list.into()))
 }
 
 /// The only option of a list. The PHP client sends it in the body.
-fn flag(name: &'static str, query: Option<String>, mut body: Members) -> Result<bool, ApiError> {
-    let mut query = Members::of_query(query);
+fn flag(name: &'static str, query: Option<String>, mut body: Params) -> Result<bool, ApiError> {
+    let mut query = Params::of_query(query);
     let flag = query.flag(name)?.or(body.flag(name)?).unwrap_or(false);
-    query.end().and(body.end()).map(|()| flag)
+    query.deny_unknown().and(body.deny_unknown()).map(|()| flag)
 }
 
-pub(super) async fn get(caller: Caller, State(shop): State<Shop>, path: Path<String>) -> Answer {
-    Ok(Json(describe(&caller, &shop, &readable(&caller, &shop, path)?)?))
+pub(super) async fn get(caller: Caller, State(shop): State<Shop>, path: Path<String>) -> ApiResult {
+    Ok(Json(describe(&caller, &shop, &find_visible(&caller, &shop, path)?)?))
 }
 
 pub(super) async fn archive(
     caller: Caller,
     State(cashier): State<Cashier>,
     path: Path<String>,
-) -> Answer {
-    caller.can(Right::Propose)?;
+) -> ApiResult {
+    caller.require(Right::Propose)?;
     let (shop, cause) = (cashier.shop(), Cause::key(&caller.info.label));
     let refund = find(shop, path)?;
-    if !has_link(&caller, &refund, &shop.pull(refund.id)?) {
+    if !can_claim(&caller, &refund, &shop.pull(refund.id)?) {
         return Err(ApiError::Forbidden(Permission::Pay.into()));
     }
     cashier.archive(refund.id, cause).await?;
@@ -128,9 +130,9 @@ pub(super) async fn claims(
     State(shop): State<Shop>,
     path: Path<String>,
     RawQuery(query): RawQuery,
-    body: Members,
-) -> Answer {
-    let refund = readable(&caller, &shop, path)?;
+    body: Params,
+) -> ApiResult {
+    let refund = find_visible(&caller, &shop, path)?;
     let has_cancelled = flag("includeCancelled", query, body)?;
     let is_listed = is_claimed(&refund) && (has_cancelled || refund.state.is_promised());
     let payout = is_listed.then(|| payouts::format(&shop, &refund)).transpose()?;
@@ -141,8 +143,8 @@ pub(super) async fn get_claim(
     caller: Caller,
     State(shop): State<Shop>,
     Path((id, payout)): Path<(String, String)>,
-) -> Answer {
-    let refund = readable(&caller, &shop, Path(id))?;
+) -> ApiResult {
+    let refund = find_visible(&caller, &shop, Path(id))?;
     if !is_claimed(&refund) || payout.parse() != Ok(refund.id) {
         return Err(ApiError::NotFound("payout"));
     }
@@ -154,12 +156,12 @@ pub(super) async fn claim(
     caller: Caller,
     State(shop): State<Shop>,
     path: Path<String>,
-    mut request: Members,
-) -> Answer {
-    caller.can(Right::Propose)?;
+    mut request: Params,
+) -> ApiResult {
+    caller.require(Right::Propose)?;
     let refund = find(&shop, path)?;
     let pull = shop.pull(refund.id)?;
-    let (Some(key), true) = (refund.kind().claim_key(), has_link(&caller, &refund, &pull)) else {
+    let (Some(key), true) = (refund.kind().claim_key(), can_claim(&caller, &refund, &pull)) else {
         return Err(ApiError::Forbidden(Permission::Pay.into()));
     };
     let to = destination(&mut request)?;
@@ -168,11 +170,11 @@ pub(super) async fn claim(
         let problem = format!("a claim takes the whole pull payment: send {whole}, or no `amount`");
         return Err(ApiError::invalid("amount", problem));
     }
-    request.end()?;
-    let is_taken = shop.take_refund(key, &to, Map::new()).await?;
+    request.deny_unknown()?;
+    let is_accepted = shop.take_refund(key, &to, Map::new()).await?;
     let refund = shop.transfer(refund.id)?.ok_or(ApiError::NotFound("pull payment"))?;
     match &refund.state {
-        _ if is_taken => Ok(Json(payouts::format(&shop, &refund)?)),
+        _ if is_accepted => Ok(Json(payouts::format(&shop, &refund)?)),
         TransferState::Open { problem, .. } => {
             let problem = problem.as_deref().unwrap_or("this is no receiver");
             Err(ApiError::invalid("destination", problem))
@@ -182,8 +184,8 @@ pub(super) async fn claim(
 }
 
 /// Reads the receiver. If a link has several, the method in the request chooses.
-fn destination(request: &mut Members) -> Result<String, ApiError> {
-    let mut text = request.need("destination")?;
+fn destination(request: &mut Params) -> Result<String, ApiError> {
+    let mut text = request.required("destination")?;
     for name in ["payoutMethodId", "paymentMethod"] {
         let Some(wanted) = request.get::<Method>(name)? else { continue };
         let chosen = Destination::read(&text, wanted == Method::Lightning);
@@ -194,7 +196,7 @@ fn destination(request: &mut Members) -> Result<String, ApiError> {
                 format!("`destination` is no receiver for {wanted}"),
             ));
         }
-        // The capital letters of an account are its checksum.
+        // Keep an account's original text, because its case is the EIP-55 checksum.
         if wanted != Method::Coins {
             text = chosen.to;
         }
@@ -216,19 +218,19 @@ fn find(shop: &Shop, path: Path<String>) -> Result<Transfer, ApiError> {
     transfer.filter(is_refund).ok_or(ApiError::NotFound("pull payment"))
 }
 
-/// A pull payment for a key that sees all, or that has made it.
-fn readable(caller: &Caller, shop: &Shop, path: Path<String>) -> Result<Transfer, ApiError> {
-    let sees_all = caller.can(Right::ViewPayouts);
+/// Finds a pull payment, if the caller may view all payouts or has created this one.
+fn find_visible(caller: &Caller, shop: &Shop, path: Path<String>) -> Result<Transfer, ApiError> {
+    let sees_all = caller.require(Right::ViewPayouts);
     let refund = find(shop, path);
     let is_own = refund.as_ref().is_ok_and(|it| it.ordered_by == caller.info.label);
-    if is_own && caller.can(Right::Propose).is_ok() { refund } else { sees_all.and(refund) }
+    if is_own && caller.require(Right::Propose).is_ok() { refund } else { sees_all.and(refund) }
 }
 
 /// Whether the caller may name the destination. Without `pay`, that must not send money, and must not take
 /// the refund that another key has made for a customer.
-fn has_link(caller: &Caller, refund: &Transfer, pull: &Pull) -> bool {
-    let is_own = refund.ordered_by == caller.info.label && caller.can(Right::Propose).is_ok();
-    caller.can(Permission::Pay).is_ok() || (is_own && pull.needs_approval)
+fn can_claim(caller: &Caller, refund: &Transfer, pull: &PullTerms) -> bool {
+    let is_own = refund.ordered_by == caller.info.label && caller.require(Right::Propose).is_ok();
+    caller.require(Permission::Pay).is_ok() || (is_own && pull.needs_approval)
 }
 
 /// A refund as a pull payment.
@@ -247,6 +249,6 @@ pub(super) fn describe(caller: &Caller, shop: &Shop, refund: &Transfer) -> Resul
         "BOLT11Expiration": pull.min_valid_days,
         "autoApproveClaims": !pull.needs_approval,
         "archived": pull.is_archived || refund.state == TransferState::Cancelled,
-        "viewLink": format::refund_link(shop, refund).filter(|_| has_link(caller, refund, &pull)),
+        "viewLink": format::refund_link(shop, refund).filter(|_| can_claim(caller, refund, &pull)),
     }))
 }

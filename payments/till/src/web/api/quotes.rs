@@ -7,40 +7,45 @@ use axum::{
 use serde_json::{Value, json};
 use warpline_money::{Price, Unit};
 
-use super::{Answer, Caller, error::ApiError, format, members::Members};
+use super::{ApiResult, Caller, error::ApiError, format, params::Params};
 use crate::{BankReceiver, MarketRate, Permission, Quote, Receiver, Shop};
 
 /// Reads a wallet, which is a text, or a bank account.
-fn receiver(request: &mut Members) -> Result<Receiver, ApiError> {
+fn receiver(request: &mut Params) -> Result<Receiver, ApiError> {
     let mut bank = match request.value("destination")? {
         Some(Value::String(to)) => return Ok(Receiver::Wallet(to)),
-        Some(Value::Object(bank)) => Members::from(bank),
+        Some(Value::Object(bank)) => Params::from(bank),
         _ => return Err(ApiError::invalid("destination", "expected a wallet or a bank account")),
     };
     let Some(Unit::Currency(currency)) = bank.get("destination.currency")? else {
         return Err(ApiError::invalid("destination.currency", "expected a code such as `EUR`"));
     };
-    let (name, account) = (bank.need("destination.name")?, bank.need("destination.account")?);
+    let (name, account) =
+        (bank.required("destination.name")?, bank.required("destination.account")?);
     let bic = bank.get("destination.bic")?;
-    bank.end()?;
+    bank.deny_unknown()?;
     Ok(Receiver::Bank(BankReceiver { currency, name, account, bic }))
 }
 
 pub(super) async fn create(
     caller: Caller,
     State(shop): State<Shop>,
-    mut request: Members,
-) -> Answer {
-    caller.can(Permission::Sell)?;
+    mut request: Params,
+) -> ApiResult {
+    caller.require(Permission::Sell)?;
     let (to, price) = (receiver(&mut request)?, super::price(&mut request, "amount", "currency")?);
-    request.end()?;
+    request.deny_unknown()?;
     let quote = shop.quote(to, price).await?;
     Ok(Json(describe(&shop, &quote)))
 }
 
 /// Takes a quote, and answers with its invoice.
-pub(super) async fn take(caller: Caller, State(shop): State<Shop>, path: Path<String>) -> Answer {
-    caller.can(Permission::Sell)?;
+pub(super) async fn take(
+    caller: Caller,
+    State(shop): State<Shop>,
+    path: Path<String>,
+) -> ApiResult {
+    caller.require(Permission::Sell)?;
     let key = super::id(path, "quote")?;
     let mut invoice = format::invoice(&shop, &shop.take_quote(key).await?);
     // The page of the invoice does not show what becomes of the money.

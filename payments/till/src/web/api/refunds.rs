@@ -1,4 +1,4 @@
-//! Refunds of invoices. The answer is a [pull payment](super::pull_payments).
+//! Refunds of invoices. The response is a [pull payment](super::pull_payments).
 
 use axum::{
     Json,
@@ -8,10 +8,10 @@ use axum::{
 use serde_json::json;
 use warpline_money::RefundWish;
 
-use super::{Answer, Caller, checkout::names, error::ApiError, members::Members, pull_payments};
+use super::{ApiResult, Caller, checkout::names, error::ApiError, params::Params, pull_payments};
 use crate::{
-    Cashier, CashierError, Permission, Shop, cashier::RefundOptions, ledger::Pull, options::Method,
-    shop::rights::Right,
+    Cashier, CashierError, Permission, Shop, cashier::RefundOptions, ledger::PullTerms,
+    options::Method, shop::rights::Right,
 };
 
 /// The longest name and description, in characters.
@@ -25,42 +25,45 @@ pub(super) async fn create(
     path: Path<String>,
     headers: HeaderMap,
     body: String,
-) -> Answer {
-    caller.can(Right::Propose)?;
+) -> ApiResult {
+    caller.require(Right::Propose)?;
     let mut request = caller.dialect.body(&body)?;
-    let wish = wish(&mut request)?;
+    let refund_amount = refund_amount(&mut request)?;
     let options = RefundOptions {
         kept_percent: request.percent("subtractPercentage")?.unwrap_or_default(),
         methods: methods(&mut request, &shop)?,
-        // For the policy. This member is ours.
+        // For the policy. BTCPay Server lacks this field.
         metadata: request.object("metadata")?.unwrap_or_default(),
-        pull: Pull { needs_approval: caller.can(Permission::Pay).is_err(), ..texts(&mut request)? },
+        pull: PullTerms {
+            needs_approval: caller.require(Permission::Pay).is_err(),
+            ..texts(&mut request)?
+        },
     };
-    request.end()?;
+    request.deny_unknown()?;
     let invoice = super::id(path, "invoice")?;
     let has_issued = shop.get(invoice)?.is_some_and(|it| it.payments().any(|it| it.is_issued()));
     if !options.kept_percent.is_zero() && has_issued {
         let problem = "the customer has paid with issued money: use `refundVariant: Custom`";
         return Err(ApiError::invalid("subtractPercentage", problem));
     }
-    let once = super::once(&headers, &format!("refund {invoice} {body}"));
-    let refund = cashier.refund_with(invoice, wish, options, &caller.info, once).await?;
-    let issued = match wish {
-        RefundWish::AsPaid => match shop.issued().returns(invoice, wish).await {
+    let once = super::idempotency_key(&headers, &format!("refund {invoice} {body}"));
+    let refund = cashier.refund_with(invoice, refund_amount, options, &caller.info, once).await?;
+    let issued = match refund_amount {
+        RefundWish::AsPaid => match shop.issued().returns(invoice, refund_amount).await {
             Ok(returns) => returns.map(|returns| format!("send {returns}")),
             Err(CashierError::Refunded) => None,
             Err(error) => Some(error.to_string()),
         },
         _ => None,
     };
-    let mut answer = pull_payments::describe(&caller, &shop, &refund)?;
-    // What the merchant returns by hand. This field is ours.
-    answer["issuedMoney"] = json!(issued);
-    Ok(Json(answer))
+    let mut response = pull_payments::describe(&caller, &shop, &refund)?;
+    // What the merchant returns by hand. BTCPay Server lacks this field.
+    response["issuedMoney"] = json!(issued);
+    Ok(Json(response))
 }
 
 /// The terms with the name and the description of a request.
-pub(super) fn texts(request: &mut Members) -> Result<Pull, ApiError> {
+pub(super) fn texts(request: &mut Params) -> Result<PullTerms, ApiError> {
     let mut text = |name, max| {
         let text = request.get::<String>(name)?.unwrap_or_default();
         match text.chars().count() <= max {
@@ -69,12 +72,12 @@ pub(super) fn texts(request: &mut Members) -> Result<Pull, ApiError> {
         }
     };
     let (name, description) = (text("name", MAX_NAME)?, text("description", MAX_DESCRIPTION)?);
-    Ok(Pull { name, description, ..Pull::default() })
+    Ok(PullTerms { name, description, ..PullTerms::default() })
 }
 
-fn wish(request: &mut Members) -> Result<RefundWish, ApiError> {
+fn refund_amount(request: &mut Params) -> Result<RefundWish, ApiError> {
     let variant = request.get::<String>("refundVariant")?.map(|name| name.to_lowercase());
-    let wish = match variant.as_deref() {
+    let refund_amount = match variant.as_deref() {
         None | Some("ratethen") => RefundWish::AsPaid,
         Some("currentrate" | "fiat") => RefundWish::AsPriced,
         Some("overpaidamount") => RefundWish::Excess,
@@ -88,16 +91,16 @@ fn wish(request: &mut Members) -> Result<RefundWish, ApiError> {
             return Err(ApiError::invalid("refundVariant", expected));
         }
     };
-    // The customer would get everything, and not this amount.
+    // Ignoring the amount would refund the whole payment.
     for name in ["customAmount", "customCurrency"] {
         request.refuse(name, &format!("`{name}` needs `refundVariant: Custom`"))?;
     }
-    Ok(wish)
+    Ok(refund_amount)
 }
 
-/// The only ways in which the customer may take the refund. An empty list allows all.
-pub(super) fn methods(request: &mut Members, shop: &Shop) -> Result<Vec<Method>, ApiError> {
-    // Each version of BTCPay Server has its own name for this member. The newest counts.
+/// The payment methods that the receiver may choose. An empty list allows all.
+pub(super) fn methods(request: &mut Params, shop: &Shop) -> Result<Vec<Method>, ApiError> {
+    // Each version of BTCPay Server has its own name for this field. The newest counts.
     let mut wanted: Vec<Method> = Vec::new();
     for name in ["paymentMethod", "paymentMethods", "payoutMethodId", "payoutMethods"] {
         wanted = Some(request.list(name)?).filter(|it| !it.is_empty()).unwrap_or(wanted);

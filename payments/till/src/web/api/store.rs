@@ -1,4 +1,5 @@
-//! Describes the shop as a store of BTCPay Server: its settings, its ways to pay, and its rates.
+//! Describes the shop as a store of BTCPay Server: its settings, its payment methods, and its
+//! rates.
 
 use axum::{
     Json,
@@ -8,10 +9,10 @@ use rust_decimal::Decimal;
 use serde_json::{Value, json};
 use warpline_money::Unit;
 
-use super::{Answer, Caller, checkout, error::ApiError, format, members::Members};
+use super::{ApiResult, Caller, checkout, error::ApiError, format, params::Params};
 use crate::{Permission, SHOP_ID, Shop, options::Method};
 
-/// The most pairs in one request. Each new currency costs requests to public servers.
+/// The maximum number of pairs in one request. Each new currency costs requests to public servers.
 const MAX_PAIRS: usize = 20;
 const PAIR: &str = "currencyPair";
 /// The switches of a store in BTCPay Server, set as the shop always behaves.
@@ -35,13 +36,13 @@ const SWITCHES: [(&str, bool); 16] = [
     ("showRecommendedFee", false),
 ];
 
-pub(super) async fn list(caller: Caller, State(shop): State<Shop>) -> Answer {
-    caller.can(Permission::View)?;
+pub(super) async fn list(caller: Caller, State(shop): State<Shop>) -> ApiResult {
+    caller.require(Permission::View)?;
     Ok(Json(json!([describe(&shop)])))
 }
 
-pub(super) async fn get(caller: Caller, State(shop): State<Shop>) -> Answer {
-    caller.can(Permission::View)?;
+pub(super) async fn get(caller: Caller, State(shop): State<Shop>) -> ApiResult {
+    caller.require(Permission::View)?;
     Ok(Json(describe(&shop)))
 }
 
@@ -77,26 +78,26 @@ fn describe(shop: &Shop) -> Value {
     store
 }
 
-/// The members `paymentMethod` and `cryptoCode` are those of BTCPay Server 1.
+/// The fields `paymentMethod` and `cryptoCode` are those of BTCPay Server 1.
 fn describe_method(method: Method) -> Value {
     let id = method.to_string();
     let code = id.split('-').next();
     json!({ "paymentMethodId": id, "paymentMethod": id, "cryptoCode": code, "enabled": true })
 }
 
-pub(super) async fn methods(caller: Caller, State(shop): State<Shop>) -> Answer {
-    caller.can(Permission::View)?;
+pub(super) async fn methods(caller: Caller, State(shop): State<Shop>) -> ApiResult {
+    caller.require(Permission::View)?;
     Ok(Json(shop.methods().into_iter().map(describe_method).collect()))
 }
 
-/// One way to pay. For `OnChain` and `LightningNetwork`, the answer is a list, as in BTCPay Server 1.
-/// PrestaShop's plugin offers no payment without these.
+/// One payment method. For `OnChain` and `LightningNetwork`, the response is a list, as in BTCPay
+/// Server 1. PrestaShop's plugin offers no payment without these.
 pub(super) async fn method(
     caller: Caller,
     State(shop): State<Shop>,
     Path(name): Path<String>,
-) -> Answer {
-    caller.can(Permission::View)?;
+) -> ApiResult {
+    caller.require(Permission::View)?;
     let find = |name: &str| name.parse().ok().filter(|it| shop.methods().contains(it));
     if ["OnChain", "LightningNetwork"].iter().any(|kind| kind.eq_ignore_ascii_case(&name)) {
         return Ok(Json(find(&format!("BTC-{name}")).into_iter().map(describe_method).collect()));
@@ -109,11 +110,11 @@ pub(super) async fn rates(
     caller: Caller,
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
-) -> Answer {
-    caller.can(Permission::View)?;
-    let mut query = Members::of_query(query);
+) -> ApiResult {
+    caller.require(Permission::View)?;
+    let mut query = Params::of_query(query);
     let names = query.list::<String>(PAIR)?;
-    query.end()?;
+    query.deny_unknown()?;
     let names = names.iter().flat_map(|it| it.split(','));
     let mut pairs = names.map(pair).collect::<Result<Vec<_>, _>>()?;
     if pairs.len() > MAX_PAIRS {

@@ -6,7 +6,7 @@ use axum::{
 };
 use serde_json::{Value, json};
 
-use super::{Answer, ApiError, Caller, members::Members};
+use super::{ApiError, ApiResult, Caller, params::Params};
 use crate::{
     Permission, Shop,
     ledger::{
@@ -17,8 +17,8 @@ use crate::{
     waiting::blocking,
 };
 
-pub(super) async fn list(caller: Caller, State(shop): State<Shop>) -> Answer {
-    caller.can(Permission::View)?;
+pub(super) async fn list(caller: Caller, State(shop): State<Shop>) -> ApiResult {
+    caller.require(Permission::View)?;
     Ok(Json(
         blocking(move || shop.ledger().undecided_payments()).await?.iter().map(format).collect(),
     ))
@@ -28,10 +28,10 @@ pub(super) async fn decide(
     caller: Caller,
     State(shop): State<Shop>,
     Path(id): Path<String>,
-    mut request: Members,
-) -> Answer {
+    mut request: Params,
+) -> ApiResult {
     // A booked payment can be refunded, so each outcome can move money.
-    caller.can(Permission::Pay)?;
+    caller.require(Permission::Pay)?;
     let has_happened = request
         .flag("happened")?
         .ok_or_else(|| ApiError::invalid("happened", "expected true or false"))?;
@@ -40,13 +40,13 @@ pub(super) async fn decide(
         reason: request.get("reason")?,
         ..Cause::key(&caller.info.label)
     };
-    request.end()?;
+    request.deny_unknown()?;
     let payment =
         shop.ledger().undecided_payments()?.into_iter().find(|it| id.parse() == Ok(it.key()));
     let payment = payment.ok_or(ApiError::NotFound("uncertain payment: it may have ended"))?;
-    let answer = json!({ "id": id, "happened": has_happened });
+    let response = json!({ "id": id, "happened": has_happened });
     shop.ledger().record_outcome(payment, has_happened, cause).await?;
-    Ok(Json(answer))
+    Ok(Json(response))
 }
 
 fn format(payment: &Uncertain) -> Value {

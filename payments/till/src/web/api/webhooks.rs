@@ -1,4 +1,4 @@
-//! Choosing where notifications go, and looking at what became of them.
+//! Manages webhooks, and lists their deliveries.
 
 use axum::{
     Json,
@@ -9,9 +9,9 @@ use axum::{
 use serde_json::{Value, json};
 
 use super::{
-    Answer, Caller,
+    ApiResult, Caller,
     error::ApiError,
-    members::{Members, Topic},
+    params::{Params, Topic},
 };
 use crate::{
     Shop, id,
@@ -19,12 +19,13 @@ use crate::{
     shop::rights::Right,
 };
 
-/// The most deliveries in one answer.
+/// The maximum number of deliveries in one response.
 const MAX_DELIVERIES: usize = 1_000;
 const DEFAULT_DELIVERIES: usize = 20;
 const WEBHOOK: &str = "webhook";
 const SPECIFIC: &str = "authorizedEvents.specificEvents";
-/// The subjects of a webhook that no unknown member may concern.
+/// An unknown field whose name contains one of these stems is rejected, with a hint at the right
+/// field. The first match wins.
 const TOPICS: [Topic; 3] = [
     (&["event", "types", "topic"], SPECIFIC),
     (&["everything"], "authorizedEvents.everything"),
@@ -45,11 +46,11 @@ const UNSENT: [&str; 8] = [
 /// Reads a webhook, which keeps the secret of the `old` one.
 fn read(
     caller: &Caller,
-    mut request: Members,
+    mut request: Params,
     id: String,
     old: Option<Webhook>,
 ) -> Result<Webhook, ApiError> {
-    let url = request.need("url")?;
+    let url = request.required("url")?;
     if !url.starts_with("https://") && !url.starts_with("http://") {
         return Err(ApiError::invalid("url", "expected an address that starts with https://"));
     }
@@ -62,13 +63,13 @@ fn read(
         is_retried: request.flag("automaticRedelivery")?.unwrap_or(true),
         types: types(caller, request.inner("authorizedEvents")?)?,
     };
-    request.end_with_topics(&[SPECIFIC], &TOPICS).map(|()| webhook)
+    request.deny_related(&[SPECIFIC], &TOPICS).map(|()| webhook)
 }
 
 /// The wanted types; `None` for all. A misspelt type would never be sent, and orders would wait.
-fn types(caller: &Caller, mut events: Members) -> Result<Option<Vec<String>>, ApiError> {
+fn types(caller: &Caller, mut events: Params) -> Result<Option<Vec<String>>, ApiError> {
     let (everything, names) = (events.flag("authorizedEvents.everything")?, events.list(SPECIFIC)?);
-    events.end_with_topics(&[], &TOPICS)?;
+    events.deny_related(&[], &TOPICS)?;
     if everything.unwrap_or(names.is_empty()) {
         return Ok(None);
     }
@@ -79,11 +80,11 @@ fn types(caller: &Caller, mut events: Members) -> Result<Option<Vec<String>>, Ap
         let types = webhooks::TYPES.join(", ");
         ApiError::invalid(SPECIFIC, format!("the shop never sends `{name}`: it sends {types}"))
     };
-    let usual = |name: &String| {
+    let canonical = |name: &String| {
         let known = webhooks::TYPES.iter().chain(&UNSENT).find(|it| it.eq_ignore_ascii_case(name));
         known.map(|&known| known.to_owned()).ok_or_else(|| refuse(name))
     };
-    let types = names.iter().map(usual).collect::<Result<Vec<_>, _>>()?;
+    let types = names.iter().map(canonical).collect::<Result<Vec<_>, _>>()?;
     match types.first() {
         Some(first) if types.iter().all(|it| UNSENT.contains(&&**it)) => Err(refuse(first)),
         _ => Ok(Some(types)),
@@ -108,18 +109,18 @@ fn find(shop: &Shop, id: &str) -> Result<Webhook, ApiError> {
     all.into_iter().find(|webhook| webhook.id == id).ok_or(ApiError::NotFound(WEBHOOK))
 }
 
-pub(super) async fn create(caller: Caller, State(shop): State<Shop>, request: Members) -> Answer {
-    caller.can(Right::Webhooks)?;
+pub(super) async fn create(caller: Caller, State(shop): State<Shop>, request: Params) -> ApiResult {
+    caller.require(Right::Webhooks)?;
     let webhook = read(&caller, request, id::secret(), None)?;
-    // Only this answer contains the secret.
-    let mut answer = describe(&webhook);
-    answer["secret"] = json!(webhook.secret);
+    // Only this response contains the secret.
+    let mut response = describe(&webhook);
+    response["secret"] = json!(webhook.secret);
     shop.store().write(move |transaction| webhooks::save(transaction, &webhook)).await?;
-    Ok(Json(answer))
+    Ok(Json(response))
 }
 
-pub(super) async fn list(caller: Caller, State(shop): State<Shop>) -> Answer {
-    caller.can(Right::Webhooks)?;
+pub(super) async fn list(caller: Caller, State(shop): State<Shop>) -> ApiResult {
+    caller.require(Right::Webhooks)?;
     Ok(Json(webhooks::list(&shop.store().read()?)?.iter().map(describe).collect()))
 }
 
@@ -127,8 +128,8 @@ pub(super) async fn get(
     caller: Caller,
     State(shop): State<Shop>,
     Path(id): Path<String>,
-) -> Answer {
-    caller.can(Right::Webhooks)?;
+) -> ApiResult {
+    caller.require(Right::Webhooks)?;
     Ok(Json(describe(&find(&shop, &id)?)))
 }
 
@@ -136,14 +137,14 @@ pub(super) async fn update(
     caller: Caller,
     State(shop): State<Shop>,
     Path(id): Path<String>,
-    request: Members,
-) -> Answer {
-    caller.can(Right::Webhooks)?;
+    request: Params,
+) -> ApiResult {
+    caller.require(Right::Webhooks)?;
     let old = find(&shop, &id)?;
     let webhook = read(&caller, request, id, Some(old))?;
-    let answer = describe(&webhook);
+    let response = describe(&webhook);
     shop.store().write(move |transaction| webhooks::save(transaction, &webhook)).await?;
-    Ok(Json(answer))
+    Ok(Json(response))
 }
 
 pub(super) async fn remove(
@@ -151,7 +152,7 @@ pub(super) async fn remove(
     State(shop): State<Shop>,
     Path(id): Path<String>,
 ) -> Result<(), ApiError> {
-    caller.can(Right::Webhooks)?;
+    caller.require(Right::Webhooks)?;
     match shop.store().write(move |transaction| webhooks::remove(transaction, &id)).await? {
         true => Ok(()),
         false => Err(ApiError::NotFound(WEBHOOK)),
@@ -163,12 +164,12 @@ pub(super) async fn deliveries(
     State(shop): State<Shop>,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
-) -> Answer {
-    caller.can(Right::Webhooks)?;
+) -> ApiResult {
+    caller.require(Right::Webhooks)?;
     find(&shop, &id)?;
-    let mut query = Members::of_query(caller.dialect.query(query)?);
+    let mut query = Params::of_query(caller.dialect.query(query)?);
     let count = query.get("count")?.unwrap_or(DEFAULT_DELIVERIES);
-    query.end()?;
+    query.deny_unknown()?;
     let found = webhooks::deliveries(&shop.store().read()?, &id, count.min(MAX_DELIVERIES))?;
     Ok(Json(found.iter().map(describe_delivery).collect()))
 }
@@ -201,8 +202,8 @@ pub(super) async fn delivery(
     caller: Caller,
     State(shop): State<Shop>,
     Path(ids): Path<(String, String)>,
-) -> Answer {
-    caller.can(Right::Webhooks)?;
+) -> ApiResult {
+    caller.require(Right::Webhooks)?;
     Ok(Json(describe_delivery(&find_delivery(&shop, &ids)?)))
 }
 
@@ -212,7 +213,7 @@ pub(super) async fn request(
     State(shop): State<Shop>,
     Path(ids): Path<(String, String)>,
 ) -> Result<impl IntoResponse, ApiError> {
-    caller.can(Right::Webhooks)?;
+    caller.require(Right::Webhooks)?;
     Ok(([(CONTENT_TYPE, "application/json")], find_delivery(&shop, &ids)?.body))
 }
 
@@ -220,11 +221,11 @@ pub(super) async fn redeliver(
     caller: Caller,
     State(shop): State<Shop>,
     Path((_, delivery)): Path<(String, String)>,
-) -> Answer {
-    caller.can(Right::Webhooks)?;
+) -> ApiResult {
+    caller.require(Right::Webhooks)?;
     let time = shop.now().time;
     let id = shop.store().write(move |transaction| webhooks::repeat(transaction, &delivery, time));
     let id = id.await?.ok_or(ApiError::NotFound("delivery"))?;
-    shop.ledger().deliver_soon();
+    shop.ledger().wake_dispatcher();
     Ok(Json(json!(id)))
 }

@@ -10,7 +10,7 @@ use crate::{IssuedCost, Later};
 ///
 /// A program can send thousands of them in a second, so they make no invoices.
 pub trait AttachedPayments: Send + Sync + 'static {
-    /// The headers of an answer that asks for a payment.
+    /// The headers of a response that asks for a payment.
     fn ask(&self, cost: &Cost) -> HeaderMap;
 
     /// Takes the payment out of `headers`. `None` if there is none.
@@ -50,7 +50,7 @@ pub trait AttachedPayments: Send + Sync + 'static {
         }
     }
 
-    /// Does [`take`](Self::take) for all tokens, and leaves the final amount open.
+    /// Does [`take`](Self::take) for all tokens. The final amount is settled later.
     #[doc(hidden)]
     fn hold<'a>(&'a self, headers: &'a mut HeaderMap, bill: &'a Bill) -> Later<'a, Option<Held>> {
         Box::pin(async move {
@@ -79,9 +79,10 @@ pub trait AttachedPayments: Send + Sync + 'static {
 /// The kind of a payment in the headers of a request.
 #[doc(hidden)]
 pub enum Authorisation {
-    /// It is sent after the answer. `id` is that of [`Sponsor::id_of`](crate::sponsor::Sponsor::id_of).
+    /// A signed transfer, which the gate submits after the service has responded. `id` is that of
+    /// [`Sponsor::id_of`](crate::sponsor::Sponsor::id_of).
     Transfer { id: B256, header: String },
-    /// It is charged before the answer, and refused a second time.
+    /// A channel voucher. The gate charges it before it calls the service, and rejects a replay.
     Voucher,
 }
 
@@ -105,7 +106,7 @@ pub enum Held {
 
 type Settled = Result<HeaderMap, Unpaid>;
 
-/// A payment that waits for the answer of the service.
+/// A payment that waits for the response of the service.
 #[doc(hidden)]
 pub struct Hold {
     pub(super) token: Option<Address>,
@@ -141,7 +142,7 @@ pub struct Unpaid {
 /// What a request costs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cost {
-    /// The complete address of the request.
+    /// The complete URL of the request.
     pub url: String,
     /// The price now.
     pub price: Msat,
@@ -150,16 +151,16 @@ pub struct Cost {
     pub least: Msat,
 }
 
-/// What has become of a payment in the headers of a request.
+/// The result of taking a payment from the headers of a request.
 pub enum Taken {
-    /// The payment is on the disk.
+    /// The payment is durable.
     Paid {
-        /// Headers for the answer of the service.
+        /// Headers for the response of the service.
         receipt: HeaderMap,
         /// Gives the payment back. Call it if the service has failed.
         undo: Box<dyn FnOnce() + Send>,
     },
-    /// The payer wanted no answer of the service, but for example the rest of a deposit.
+    /// The request was for the gate itself, for example to return the rest of a deposit.
     Done(HeaderMap),
     /// The payer must pay differently. The headers say how.
     Refused(HeaderMap),

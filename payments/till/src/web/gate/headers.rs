@@ -1,4 +1,4 @@
-//! What a paywall must tell caches and browsers, and what it must not forward.
+//! The paywall's handling of cache, CORS and hop-by-hop headers.
 
 use axum::http::{
     HeaderMap, HeaderName, HeaderValue,
@@ -21,21 +21,18 @@ const HOP_BY_HOP: [&str; 7] = [
 ];
 
 /// Proxies prefer these headers to `Cache-Control`, as they do those that end with that name (RFC 9213).
-const FOR_PROXIES: [&str; 3] = ["x-accel-expires", "surrogate-control", "edge-control"];
+const PROXY_CACHE_HEADERS: [&str; 3] = ["x-accel-expires", "surrogate-control", "edge-control"];
 /// The x402 client for JavaScript sends the last one in requests.
-const OF_PAYERS: &str =
+const PAYMENT_REQUEST_HEADERS: &str =
     "payment-signature, authorization, accept-payment, access-control-expose-headers";
-const FOR_PAYERS: &str = "payment-required, payment-response, payment-receipt, www-authenticate";
+const PAYMENT_RESPONSE_HEADERS: &str =
+    "payment-required, payment-response, payment-receipt, www-authenticate";
 
-/// The items of a header that is a list. A comma within quotation marks separates none.
+/// Splits a list header at the commas outside quotes.
 fn items(headers: &HeaderMap, name: &HeaderName) -> Vec<String> {
-    let (text, mut is_quoted) = (
-        Vec::from_iter(
-            headers.get_all(name).iter().map(|it| String::from_utf8_lossy(it.as_bytes())),
-        )
-        .join(","),
-        false,
-    );
+    let values = headers.get_all(name).iter().map(|it| String::from_utf8_lossy(it.as_bytes()));
+    let text = values.collect::<Vec<_>>().join(",");
+    let mut is_quoted = false;
     let ends_item = |it| {
         is_quoted ^= it == '"';
         it == ',' && !is_quoted
@@ -46,8 +43,9 @@ fn items(headers: &HeaderMap, name: &HeaderName) -> Vec<String> {
         .collect()
 }
 
-/// Whether a request can be a person's visit. HTML must be its first choice, and no script may have sent it (Fetch Metadata).
-pub(super) fn is_visit(headers: &HeaderMap) -> bool {
+/// Whether a request looks like a browser navigation: it prefers HTML, and no script has sent it
+/// (Fetch Metadata).
+pub(super) fn is_navigation(headers: &HeaderMap) -> bool {
     let weight = |item: &str| {
         item.split(';').find_map(|it| it.trim().strip_prefix("q=")?.parse().ok()).unwrap_or(1.0_f32)
     };
@@ -64,17 +62,17 @@ fn prepend(
     headers: &mut HeaderMap,
     name: HeaderName,
     first: &'static str,
-    stays: impl Fn(&String) -> bool,
+    keep: impl Fn(&String) -> bool,
 ) {
     let list = items(headers, &name)
         .into_iter()
-        .filter(stays)
+        .filter(keep)
         .fold(first.to_owned(), |list, it| format!("{list}, {it}"));
     headers.insert(name, list.try_into().unwrap_or(HeaderValue::from_static(first)));
 }
 
-fn retain(headers: &mut HeaderMap, stays: impl Fn(&str) -> bool) {
-    for name in Vec::from_iter(headers.keys().filter(|it| !stays(it.as_str())).cloned()) {
+fn retain(headers: &mut HeaderMap, keep: impl Fn(&str) -> bool) {
+    for name in Vec::from_iter(headers.keys().filter(|it| !keep(it.as_str())).cloned()) {
         headers.remove(name);
     }
 }
@@ -84,31 +82,37 @@ pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
     retain(headers, |name| !HOP_BY_HOP.contains(&name) && !named.iter().any(|it| it == name));
 }
 
-/// Only the payer's own cache may keep an answer of the service. The service decides which sites can read it.
-pub(super) fn of_service(headers: &mut HeaderMap) {
-    retain(headers, |name| !FOR_PROXIES.contains(&name) && !name.ends_with("-cache-control"));
+/// Marks an upstream response as private, so that no shared cache serves it unpaid. The service's
+/// CORS policy stays.
+pub(super) fn adjust_upstream(headers: &mut HeaderMap) {
+    retain(headers, |name| {
+        !PROXY_CACHE_HEADERS.contains(&name) && !name.ends_with("-cache-control")
+    });
     prepend(headers, CACHE_CONTROL, "private", |it| {
         !["public", "private", "s-maxage"].iter().any(|start| it.starts_with(start))
     });
     if headers.contains_key(ACCESS_CONTROL_ALLOW_ORIGIN) {
-        prepend(headers, ACCESS_CONTROL_EXPOSE_HEADERS, FOR_PAYERS, |_| true);
+        prepend(headers, ACCESS_CONTROL_EXPOSE_HEADERS, PAYMENT_RESPONSE_HEADERS, |_| true);
     }
 }
 
-/// No cache may keep an answer of the gate, and each site may read it.
-pub(super) fn of_gate(headers: &mut HeaderMap, origin: Option<HeaderValue>) {
+/// Marks the gate's own response as `no-store`, and allows any origin.
+pub(super) fn adjust_own(headers: &mut HeaderMap, origin: Option<HeaderValue>) {
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     if let Some(origin) = origin {
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
-        headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(FOR_PAYERS));
+        headers.insert(
+            ACCESS_CONTROL_EXPOSE_HEADERS,
+            HeaderValue::from_static(PAYMENT_RESPONSE_HEADERS),
+        );
     }
 }
 
-/// A preflight is free, so it gets nothing of the service's answer but the permissions.
-pub(super) fn of_preflight(headers: &mut HeaderMap) {
+/// A preflight is free, so only the service's CORS headers pass.
+pub(super) fn adjust_preflight(headers: &mut HeaderMap) {
     retain(headers, |name| name.starts_with("access-control-") || name == VARY);
-    prepend(headers, ACCESS_CONTROL_ALLOW_HEADERS, OF_PAYERS, |_| true);
+    prepend(headers, ACCESS_CONTROL_ALLOW_HEADERS, PAYMENT_REQUEST_HEADERS, |_| true);
 }
 
 #[cfg(test)]
@@ -131,7 +135,7 @@ mod tests {
                 .filter(|it| !it.1.is_empty());
             let headers = sent
                 .map(|(name, it)| (HeaderName::from_static(name), HeaderValue::from_static(it)));
-            assert_eq!(is_visit(&headers.collect()), expected, "{accept}");
+            assert_eq!(is_navigation(&headers.collect()), expected, "{accept}");
         }
     }
 
@@ -147,7 +151,7 @@ mod tests {
             let mut headers = HeaderMap::from_iter(
                 all.map(|it| (HeaderName::from_static(it), HeaderValue::from_static(sent))),
             );
-            of_service(&mut headers);
+            adjust_upstream(&mut headers);
             assert_eq!(Vec::from_iter(headers.values()), [expected]);
         }
     }

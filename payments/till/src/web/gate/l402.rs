@@ -21,7 +21,7 @@ const SERVICE: &str = "till";
 pub(super) enum Proof {
     /// This invoice was paid.
     Paid(Box<Record>),
-    /// The token is real, but a caveat has ended its time.
+    /// The token is authentic, but a caveat has expired.
     Expired,
     /// The credential proves nothing, for this reason.
     Wrong(&'static str),
@@ -68,13 +68,13 @@ pub(super) fn check(shop: &Shop, token: &str, preimage: &str) -> Result<Proof, S
         return Ok(Proof::Wrong("The token is damaged, or belongs to another payment."));
     };
     let mut caveats = macaroon.caveats.iter();
-    let objection = caveats.find_map(|caveat| objection(caveat, preimage, shop.now().time));
-    Ok(objection.unwrap_or_else(|| Proof::Paid(record.into())))
+    let rejection = caveats.find_map(|caveat| rejection(caveat, preimage, shop.now().time));
+    Ok(rejection.unwrap_or_else(|| Proof::Paid(record.into())))
 }
 
-/// Why a caveat forbids a request at the time `now`, in Unix seconds. The specification skips
-/// unknown caveats. The gate refuses them, because their author believes that the token is weaker.
-fn objection(caveat: &[u8], preimage: [u8; 32], now: u64) -> Option<Proof> {
+/// Why a caveat forbids a request at the Unix time `now`. The specification skips unknown caveats.
+/// The gate rejects them, because their author relies on the attenuation.
+fn rejection(caveat: &[u8], preimage: [u8; 32], now: u64) -> Option<Proof> {
     let caveat = String::from_utf8_lossy(caveat);
     let (condition, value) = caveat.split_once('=').unwrap_or_default();
     let (condition, value) = (condition.trim(), value.trim());

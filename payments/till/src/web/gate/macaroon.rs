@@ -20,8 +20,10 @@ const IDENTIFIER: u8 = 2;
 const SIGNATURE: u8 = 6;
 /// All libraries derive the first key of the chain from the root key with this text.
 const KEY_GENERATOR: &[u8] = b"macaroons-key-generator";
-/// The longest macaroon in base64. It limits the work for a stranger's request.
+/// The longest macaroon in base64. It limits the work for an anonymous client's request.
 const MAX_LENGTH: usize = 8 << 10;
+// `read_field` reads varints of at most two bytes.
+const _: () = assert!(MAX_LENGTH < 1 << 14);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Macaroon {

@@ -25,7 +25,7 @@ fn time(unix_s: u64) -> String {
 }
 
 impl Challenge {
-    /// `None` for parts of a satoshi, and on networks that MPP does not name.
+    /// `None` for fractions of a satoshi, and on networks that MPP does not name.
     pub(super) fn of(
         shop: &Shop,
         public_url: &str,
@@ -39,7 +39,7 @@ impl Challenge {
             Network::Regtest => "regtest",
             _ => return None,
         };
-        // The members are in the order of RFC 8785.
+        // The fields are in the order of RFC 8785.
         let details = json!({ "invoice": request.bolt11, "network": network, "paymentHash": request.payment_hash });
         let terms = json!({ "amount": request.amount.sat_ceil().to_string(), "currency": "sat", "methodDetails": details });
         Some(Self([

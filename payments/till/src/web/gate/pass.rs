@@ -1,4 +1,4 @@
-//! The paths that a paid invoice opens, and how a browser shows its invoice.
+//! The paths to which a paid invoice grants access, and the cookie that carries the invoice.
 
 use axum::http::{HeaderMap, Uri, header::COOKIE};
 use serde_json::Value;
@@ -13,13 +13,13 @@ pub(super) const PATH: &str = "gatePath";
 /// The field with the paths to which the service has redirected from there, one after the other.
 const REDIRECTS: &str = "gateRedirects";
 
-/// The paid invoice in the address, with which the page of the invoice sends the browser back.
+/// The paid invoice in the URL, with which the page of the invoice sends the browser back.
 pub(super) fn paid_in_query(uri: &Uri) -> Option<InvoiceId> {
     let query = uri.query()?.as_bytes();
     form_urlencoded::parse(query).find(|(name, _)| name == PAID)?.1.parse().ok()
 }
 
-/// The query of an address without the paid invoice, with its question mark.
+/// The query of a URL without the paid invoice, including the `?`.
 pub(super) fn other_query(uri: &Uri) -> String {
     let is_other = |pair: &&str| !pair.starts_with(PAID);
     let pairs: Vec<_> = uri.query().unwrap_or_default().split('&').filter(is_other).collect();
@@ -27,7 +27,7 @@ pub(super) fn other_query(uri: &Uri) -> String {
     if query.is_empty() { query } else { format!("?{query}") }
 }
 
-/// The invoices in the cookies of a browser. It also sends those of shorter paths.
+/// The invoices in the request's cookies, which include those of parent paths.
 pub(super) fn paid_in_cookies(headers: &HeaderMap) -> Vec<InvoiceId> {
     let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
     let pairs =
@@ -46,15 +46,16 @@ fn paths(record: &Record) -> Vec<&str> {
 }
 
 /// Whether a paid invoice is for `path`, and is not too old. Times are in seconds.
-pub(super) fn opens(record: &Record, path: &str, open_for_s: u64, now: u64) -> bool {
+pub(super) fn grants_access(record: &Record, path: &str, open_for_s: u64, now: u64) -> bool {
     let paid_at = record.payments().map(|payment| payment.received_at).max();
-    // A Lightning invoice cannot be paid after its end.
+    // A Lightning invoice cannot be paid after its expiry.
     let end = paid_at.unwrap_or(record.invoice.terms.expires_at).saturating_add(open_for_s);
     paths(record).contains(&path) && now <= end
 }
 
-/// Opens `to` as well. Each path gets one successor, or a path that redirects anywhere would open all.
-pub(super) fn follow(record: &mut Record, from: &str, to: &str) {
+/// Grants access to `to` as well. Each path gets one redirect target, or an open redirect would
+/// unlock all paths.
+pub(super) fn grant_redirect(record: &mut Record, from: &str, to: &str) {
     let paths = paths(record);
     if paths.last() == Some(&from) && paths.len() <= MAX_REDIRECTS && !paths.contains(&to) {
         let later = [&paths[1..], &[to]].concat().into();

@@ -9,14 +9,15 @@ use warpline_money::{Msat, Price, Unit, internal::FinePrice};
 use super::Gate;
 use crate::{Bill, Cost, CreateError, Shop, sponsor::Sponsor, store::StoreError};
 
-/// How much a rate can change in a payer's disfavour between the question and the payment, in percent.
-const RATE_TOLERANCE: u64 = 2;
-/// The query parameter with the token whose offers come first. Clients ask for a refund by the first offer.
+/// How far the rate may move against the payer between the 402 response and the payment.
+const RATE_TOLERANCE_PERCENT: u64 = 2;
+/// The query parameter that lists one token's offers first. Clients use the first offer when they
+/// request a refund.
 const ASSET: &str = "till-asset";
-/// How long a request waits for a rate, if issued money can pay without one.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a request waits for a rate, if a stablecoin can pay without one.
+const RATE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A price with parts of a cent keeps parts of a satoshi.
+/// Converts a price. A sub-cent price is rounded up to millisatoshis, not to satoshis.
 async fn in_bitcoin(shop: Shop, price: FinePrice) -> Option<Msat> {
     match (price.whole(), price.unit) {
         (None, Unit::Currency(currency)) => {
@@ -43,18 +44,19 @@ impl Gate {
         let convert = in_bitcoin(self.shop.clone(), price);
         let bitcoin = match (is_own, takes_bitcoin) {
             (false, _) => convert.await,
-            // In a task of its own, a late failure still reaches the health.
-            (true, true) => tokio::time::timeout(PATIENCE, tokio::spawn(convert))
+            // The spawned task outlives the timeout, so the health still records a late failure.
+            (true, true) => tokio::time::timeout(RATE_TIMEOUT, tokio::spawn(convert))
                 .await
                 .ok()
                 .and_then(|it| it.ok()?),
             (true, false) => None,
         };
         let issued = match self.shop.sponsor().is_some_and(Sponsor::has_budget) {
-            true => self.shop.issued().costs(price, bitcoin, RATE_TOLERANCE).await?,
+            true => self.shop.issued().costs(price, bitcoin, RATE_TOLERANCE_PERCENT).await?,
             false => Vec::new(),
         };
-        let percent = if matches!(price.unit, Unit::Currency(_)) { RATE_TOLERANCE } else { 0 };
+        let percent =
+            if matches!(price.unit, Unit::Currency(_)) { RATE_TOLERANCE_PERCENT } else { 0 };
         let bitcoin = bitcoin.filter(|_| takes_bitcoin).map(|price| Cost {
             url: url.clone(),
             price,
@@ -65,7 +67,8 @@ impl Gate {
         Ok(Bill { url, bitcoin, issued, first: first.and_then(|(_, it)| it.parse().ok()) })
     }
 
-    /// An invoice has whole cents. So parts of a cent become whole satoshis for Lightning, and otherwise a cent.
+    /// An invoice cannot have a sub-cent price. So such a price is rounded to satoshis with
+    /// Lightning, and otherwise up to a cent.
     pub(super) async fn invoice_price(&self) -> Result<Price, CreateError> {
         let FinePrice { amount, unit } = self.config.price;
         match (self.config.price.whole(), unit) {

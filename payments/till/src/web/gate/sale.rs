@@ -21,35 +21,37 @@ use tokio_stream::StreamExt as _;
 use super::{
     Gate, GateError, mpp, refuse,
     service::ServiceError,
-    sold::Sold,
-    spool::{self, Extent, Spool},
+    sold::StoredResponse,
+    spool::{self, BodyState, Spool},
 };
 use crate::{
     Authorisation, Held, Hold, InvoiceId, Unpaid,
     ledger::{
-        answers,
+        responses,
         uncertain::{self, Evidence, Subject, Uncertain},
     },
     store::StoreError,
 };
 
 /// How long a repeated request waits for the first one.
-const PATIENCE: Duration = Duration::from_secs(75);
-/// How long a sale goes on after its buyer has hung up. A stream that is no action may have no end, so it gets less.
-const WITHOUT_BUYER: Duration = Duration::from_secs(600);
-const STREAM_WITHOUT_BUYER: Duration = Duration::from_secs(60);
-/// This many bytes of a request's body tell it from another one.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(75);
+/// How long a sale continues after its buyer has disconnected. The stream of a safe request may be
+/// endless, so it gets less.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(600);
+const STREAM_DISCONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The fingerprint of a request covers this many bytes of its body.
 const COMPARED_BYTES: usize = 64 << 10;
-/// Vouchers pay thousands of reads in a second. Up to this many bytes, such an answer is stored only after a hang-up.
+/// Vouchers pay for thousands of safe requests a second. Up to this size, their response is stored
+/// only if the buyer has disconnected.
 const SMALL_BYTES: usize = 16 << 10;
-/// How often a buyer can fetch a paid body again that has broken off.
+/// How often a buyer can retry a paid request whose response was truncated.
 const MAX_RETRIES: u8 = 3;
 
 const UNKNOWN: &str = "The service may have acted on this request, and its answer is lost. Ask the seller before you order it again.\n";
 const ACTED: &str = "The service has acted, and the gate keeps its answer until this payment is final. Send the same request again, and sign no other payment.";
 
 /// What pays for a request.
-pub(super) enum Means {
+pub(super) enum SalePayment {
     Attached(Authorisation),
     /// A paid invoice of MPP, with its receipt.
     Invoice(InvoiceId, HeaderMap),
@@ -57,19 +59,20 @@ pub(super) enum Means {
 
 struct Sale {
     gate: Arc<Gate>,
-    /// Of the authorisation.
+    /// The identifier of the payment authorisation.
     id: B256,
     request: B256,
-    means: Means,
+    payment: SalePayment,
     is_action: bool,
     buyer: oneshot::Sender<Response>,
-    /// An answer whose body has not ended.
-    unfinished: Option<(Sold, Spool)>,
+    /// A response whose body has not ended.
+    unfinished: Option<(StoredResponse, Spool)>,
     /// The record of a charged voucher for which the owner says that the service has not acted.
     prepaid: Option<Uncertain>,
 }
 
-/// Hashes what a repetition must share with the first request. `None` if the body breaks off.
+/// Hashes the parts that a retry must share with the first request. `None` if reading the body
+/// fails.
 async fn fingerprint(request: &mut Request) -> Option<B256> {
     let (mut hasher, mut start) = (Keccak256::new(), Vec::new());
     hasher.update(format!("{} {}\n", request.method(), request.uri()));
@@ -97,10 +100,11 @@ async fn fingerprint(request: &mut Request) -> Option<B256> {
 }
 
 impl Gate {
-    /// With `hold`, the payment is taken already, and the gate cannot recognise a repetition.
+    /// Sells one request. With `hold`, the payment is already taken, and the gate cannot recognise
+    /// a retry.
     pub(super) async fn sell(
         self: &Arc<Self>,
-        means: Means,
+        payment: SalePayment,
         hold: Option<Hold>,
         mut request: Request,
     ) -> Response {
@@ -112,22 +116,22 @@ impl Gate {
         let Some(hash) = hash else {
             return (StatusCode::BAD_REQUEST, "The request has broken off.\n").into_response();
         };
-        let id = match &means {
-            Means::Attached(Authorisation::Transfer { id, .. }) => *id,
-            // Its channel refuses a voucher for a second request.
-            Means::Attached(Authorisation::Voucher) => hash,
-            Means::Invoice(id, _) => keccak256(id.to_string()),
+        let id = match &payment {
+            SalePayment::Attached(Authorisation::Transfer { id, .. }) => *id,
+            // The request's hash suffices, because the channel rejects a reused voucher.
+            SalePayment::Attached(Authorisation::Voucher) => hash,
+            SalePayment::Invoice(id, _) => keccak256(id.to_string()),
         };
         let busy = || {
             (StatusCode::SERVICE_UNAVAILABLE, "This sale has not ended. Send the same request again, and sign no other payment.\n").into_response()
         };
-        let Some(lock) = self.lock(id, PATIENCE).await else { return busy() };
-        let ((buyer, answer), is_action) = (oneshot::channel(), !request.method().is_safe());
+        let Some(lock) = self.lock(id, LOCK_TIMEOUT).await else { return busy() };
+        let ((buyer, response), is_action) = (oneshot::channel(), !request.method().is_safe());
         let sale = Sale {
             gate: Arc::clone(self),
             id,
             request: hash,
-            means,
+            payment,
             is_action,
             buyer,
             unfinished: None,
@@ -139,52 +143,53 @@ impl Gate {
             }
             drop(lock);
         });
-        answer.await.unwrap_or_else(|_| busy())
+        response.await.unwrap_or_else(|_| busy())
     }
 }
 
 impl Sale {
     async fn run(mut self, hold: Option<Hold>, request: Request) -> Result<(), StoreError> {
-        let answer = self.answer(hold, request).await.into_response();
-        // A buyer who has hung up can fetch the stored answer.
-        _ = std::mem::replace(&mut self.buyer, oneshot::channel().0).send(answer);
+        let response = self.handle(hold, request).await.into_response();
+        // `send` consumes the sender, so a closed one takes its place. If the buyer has
+        // disconnected, a retry gets the stored response.
+        _ = std::mem::replace(&mut self.buyer, oneshot::channel().0).send(response);
         if let Some((mut sold, mut spool)) = self.unfinished.take() {
             sold.extent = spool
-                .finish(if self.is_action { WITHOUT_BUYER } else { STREAM_WITHOUT_BUYER })
+                .finish(if self.is_action { DISCONNECT_TIMEOUT } else { STREAM_DISCONNECT_TIMEOUT })
                 .await?;
             self.save(&sold, Some(spool.tail)).await?;
         }
         if self.is_action { self.gate.report_unfinished(self.id).await } else { Ok(()) }
     }
 
-    async fn answer(
+    async fn handle(
         &mut self,
         hold: Option<Hold>,
         mut request: Request,
     ) -> Result<Response, GateError> {
         let ledger = self.gate.shop.ledger();
-        if let Some(sold) = ledger.answer_head(self.id)? {
+        if let Some(sold) = ledger.response_head(self.id)? {
             return self.repeat(sold, request).await;
         }
-        match (ledger.uncertain(self.id)?, &self.means) {
+        match (ledger.uncertain(self.id)?, &self.payment) {
             (
                 Some(denied @ Uncertain { outcome: Some((false, _)), .. }),
-                Means::Attached(Authorisation::Voucher),
+                SalePayment::Attached(Authorisation::Voucher),
             ) => {
                 request.headers_mut().remove("payment-signature");
                 self.prepaid = Some(denied);
                 let paid = Hold::new(None, u64::MAX.into(), async |_| Ok(HeaderMap::new()));
-                return self.ask_service(paid, request).await;
+                return self.call_service(paid, request).await;
             }
             (None | Some(Uncertain { outcome: Some((false, _)), .. }), _) => {}
             (Some(_), _) => return Ok((StatusCode::CONFLICT, UNKNOWN).into_response()),
         }
-        let held = match (hold, &self.means, &self.gate.attached) {
+        let held = match (hold, &self.payment, &self.gate.attached) {
             (Some(hold), ..) => Some(Held::Paid(hold)),
-            (_, Means::Invoice(id, receipt), _) => {
+            (_, SalePayment::Invoice(id, receipt), _) => {
                 let (path, receipt) = (request.uri().path().to_owned(), receipt.clone());
                 if !self.gate.shop.get(*id)?.is_some_and(|it| {
-                    mpp::is_unused(&it, ledger.now().time) && self.gate.opens(&it, &path)
+                    mpp::is_unused(&it, ledger.now().time) && self.gate.grants_access(&it, &path)
                 }) {
                     return Ok(self.gate.refuse_mpp(&path).await);
                 }
@@ -199,22 +204,23 @@ impl Sale {
             (.., None) => None,
         };
         match held.ok_or(GateError::NoOffer)? {
-            Held::Paid(hold) => self.ask_service(hold, request).await,
+            Held::Paid(hold) => self.call_service(hold, request).await,
             Held::Done(receipt) => Ok((receipt, "Done.\n").into_response()),
             Held::Refused(unpaid) => Ok(refuse(unpaid)),
         }
     }
 
-    /// The header of a transfer, which leaves only after the answer. Other payments come before it.
+    /// The header of a signed transfer, which is submitted after the service has responded. `None`
+    /// for prepaid methods.
     fn transfer(&self) -> Option<&str> {
-        if let Means::Attached(Authorisation::Transfer { header, .. }) = &self.means {
+        if let SalePayment::Attached(Authorisation::Transfer { header, .. }) = &self.payment {
             Some(header)
         } else {
             None
         }
     }
 
-    async fn ask_service(&mut self, hold: Hold, request: Request) -> Result<Response, GateError> {
+    async fn call_service(&mut self, hold: Hold, request: Request) -> Result<Response, GateError> {
         let (gate, id, Hold { token, ceiling, .. }) = (Arc::clone(&self.gate), self.id, &hold);
         let (token, ceiling) = (*token, *ceiling);
         let action = self.is_action.then(|| {
@@ -226,24 +232,27 @@ impl Sale {
             Uncertain::new(Subject::Sale { id, request, transfer }, evidence, gate.shop.now().time)
         });
         let ask = async {
+            // Write-ahead: after a crash, this record keeps the action from running twice (ADR 0083).
             if let Some(action) = action.clone() {
                 gate.shop.store().write(move |it| action.put(it)).await?;
             }
-            let (mut answer, used) = gate.service.sell(request, token, ceiling).await?;
+            let (mut response, used) = gate.service.sell(request, token, ceiling).await?;
             let spool = if used > 0 {
-                Some(Spool::read(&gate.shop, &mut answer).await?.ok_or(ServiceError::Broken)?)
+                Some(Spool::read(&gate.shop, &mut response).await?.ok_or(ServiceError::Broken)?)
             } else {
                 None
             };
-            Ok::<_, GateError>((answer, used, spool))
+            Ok::<_, GateError>((response, used, spool))
         };
         let asked = tokio::select! {
             asked = ask => asked,
-            () = async { self.buyer.closed().await; sleep(WITHOUT_BUYER).await } => Err(ServiceError::Broken.into()),
+            () = async { self.buyer.closed().await; sleep(DISCONNECT_TIMEOUT).await } => Err(ServiceError::Broken.into()),
         };
-        let (answer, may_have_acted) = match asked {
-            Ok((answer, used, Some(spool))) => return self.charge(hold, used, answer, spool).await,
-            Ok((answer, _, None)) => (answer, false),
+        let (response, may_have_acted) = match asked {
+            Ok((response, used, Some(spool))) => {
+                return self.charge(hold, used, response, spool).await;
+            }
+            Ok((response, _, None)) => (response, false),
             Err(error)
                 if self.is_action
                     && !matches!(&error, GateError::Service(it) if it.is_unsent()) =>
@@ -253,12 +262,12 @@ impl Sale {
             }
             Err(error) => (error.into_response(), false),
         };
-        // A free answer has a receipt too, which tells of a deposit.
+        // Settle even a free response, because its receipt reports a channel deposit.
         let settled = (hold.settle)(0).await;
         if let Some(action) = action {
             let prepaid = self.prepaid.take();
             let evidence = Evidence::Interrupted {
-                is_charged: prepaid.is_some() || matches!(self.means, Means::Invoice(..)),
+                is_charged: prepaid.is_some() || matches!(self.payment, SalePayment::Invoice(..)),
             };
             let note = move |it: &_| {
                 if may_have_acted {
@@ -269,45 +278,46 @@ impl Sale {
             };
             gate.shop.store().write(note).await?;
         }
-        Ok(settled.map_or_else(refuse, |receipt| (receipt, answer).into_response()))
+        Ok(settled.map_or_else(refuse, |receipt| (receipt, response).into_response()))
     }
 
-    /// The answer leaves only after its payment is settled.
+    /// The response leaves only after its payment is settled.
     async fn charge(
         &mut self,
         hold: Hold,
         used: u128,
-        answer: Response,
+        response: Response,
         mut spool: Spool,
     ) -> Result<Response, GateError> {
         let is_small_read =
             !self.is_action && spool.short_length().is_some_and(|it| it <= SMALL_BYTES);
         if is_small_read
-            && matches!(self.means, Means::Attached(Authorisation::Voucher))
+            && matches!(self.payment, SalePayment::Attached(Authorisation::Voucher))
             && !self.buyer.is_closed()
         {
-            let answer = answer.map(|_| Body::from(spool.tail));
+            let response = response.map(|_| Body::from(spool.tail));
             return Ok((hold.settle)(used)
                 .await
-                .map_or_else(refuse, |receipt| (receipt, answer).into_response()));
+                .map_or_else(refuse, |receipt| (receipt, response).into_response()));
         }
         let (mut sold, mut tail) = (
-            Sold::new(self.request, spool.place, &answer, spool.extent()),
+            StoredResponse::new(self.request, spool.place, &response, spool.extent()),
             Some(spool.tail.clone()),
         );
+        // Store the response before the transfer leaves, so that a crash cannot charge for nothing.
         if self.transfer().is_some() {
             self.save(&sold, tail.take()).await?;
         }
-        let answer = match (hold.settle)(used).await {
+        let response = match (hold.settle)(used).await {
             Ok(receipt) => {
-                sold.pay(&receipt);
+                sold.set_receipt(&receipt);
                 self.save(&sold, tail).await?;
-                sold.answer(spool.body())
+                sold.response(spool.body())
             }
             Err(unpaid) => self.withhold(unpaid),
         };
-        self.unfinished = (sold.extent == Extent::Partial).then_some((sold, spool));
-        Ok(answer)
+        self.unfinished = (sold.extent == BodyState::Partial).then_some((sold, spool));
+        Ok(response)
     }
 
     fn withhold(&self, unpaid: Unpaid) -> Response {
@@ -320,24 +330,24 @@ impl Sale {
 
     fn save(
         &self,
-        sold: &Sold,
+        sold: &StoredResponse,
         last_row: Option<Vec<u8>>,
     ) -> impl Future<Output = Result<(), StoreError>> {
         let (id, sold) = (self.id, sold.clone());
-        let invoice = if let Means::Invoice(id, _) = self.means { Some(id) } else { None };
+        let invoice = if let SalePayment::Invoice(id, _) = self.payment { Some(id) } else { None };
         self.gate.shop.ledger().write(move |transaction, now| {
-            if let (Extent::Stored { rows }, Some(row)) = (sold.extent, last_row) {
-                answers::put_row(transaction, sold.place, rows, &row)?;
+            if let (BodyState::Stored { rows }, Some(row)) = (sold.extent, last_row) {
+                responses::put_row(transaction, sold.place, rows, &row)?;
             }
             invoice.map_or(Ok(()), |it| mpp::mark_used(transaction, it, now))?;
             sold.put(transaction, id)
         })
     }
 
-    /// Answers a request whose authorisation has a record.
+    /// Handles a retry: the authorisation already has a stored response.
     async fn repeat(
         &mut self,
-        mut sold: Sold,
+        mut sold: StoredResponse,
         mut request: Request,
     ) -> Result<Response, GateError> {
         let (gate, uri) = (Arc::clone(&self.gate), request.uri().clone());
@@ -348,7 +358,7 @@ impl Sale {
             (None, false) => return Ok(gate.refuse_mpp(uri.path()).await),
             (Some((header, attached)), true) if sold.receipt().is_none() => {
                 match attached.collect(header, &gate.bill(&uri).await?).await {
-                    Ok(receipt) => sold.pay(&receipt),
+                    Ok(receipt) => sold.set_receipt(&receipt),
                     Err(unpaid) => return Ok(self.withhold(unpaid)),
                 }
                 self.save(&sold, None).await?;
@@ -357,17 +367,17 @@ impl Sale {
         }
         let receipt = sold.receipt().ok_or(GateError::NoOffer)?;
         match sold.extent {
-            Extent::Stored { rows } => Ok(sold.answer(Body::from_stream(spool::stored(
+            BodyState::Stored { rows } => Ok(sold.response(Body::from_stream(spool::stored(
                 gate.shop.clone(),
                 sold.place,
                 rows,
             )))),
-            Extent::Partial if !self.is_action && sold.retries < MAX_RETRIES => {
+            BodyState::Partial if !self.is_action && sold.retries < MAX_RETRIES => {
                 request.headers_mut().remove("payment-signature");
-                let answer = gate.service.forward(request).await?;
-                sold.retries += u8::from(answer.status().as_u16() < 400);
+                let response = gate.service.forward(request).await?;
+                sold.retries += u8::from(response.status().as_u16() < 400);
                 self.save(&sold, None).await?;
-                Ok((receipt, answer).into_response())
+                Ok((receipt, response).into_response())
             }
             _ => Ok((
                 StatusCode::GONE,

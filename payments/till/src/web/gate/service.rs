@@ -1,4 +1,4 @@
-//! The service behind the gate: forwards requests, and finds out what an answer costs.
+//! The service behind the gate: forwards requests, and finds out what a response costs.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use url::{Position, Url};
 
 use super::headers;
 
-/// The most redirects that one payment covers.
+/// The maximum number of redirects that one payment covers.
 pub(super) const MAX_REDIRECTS: usize = 5;
 /// The headers that tell the service about the payment, and the one in which it names a lower price (x402).
 const ASSET: &str = "payment-asset";
@@ -31,7 +31,7 @@ const OVERRIDES: &str = "settlement-overrides";
 
 pub(super) struct Service {
     client: Client<HttpConnector, Body>,
-    /// Both addresses lack the slash at the end.
+    /// Both URLs have no trailing slash.
     base: String,
     public_url: String,
 }
@@ -39,7 +39,7 @@ pub(super) struct Service {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ServiceError {
     #[error("the service does not answer: {0}")]
-    Silent(#[from] hyper_util::client::legacy::Error),
+    Unreachable(#[from] hyper_util::client::legacy::Error),
     #[error("the address of the service is invalid: {0}")]
     Address(#[from] axum::http::uri::InvalidUri),
     #[error(
@@ -51,23 +51,23 @@ pub(super) enum ServiceError {
 }
 
 impl ServiceError {
-    /// Whether the service cannot have the request.
+    /// Whether the request has certainly not reached the service.
     pub(super) fn is_unsent(&self) -> bool {
-        matches!(self, Self::Silent(it) if it.is_connect()) || matches!(self, Self::Address(_))
+        matches!(self, Self::Unreachable(it) if it.is_connect()) || matches!(self, Self::Address(_))
     }
 }
 
-/// Marks an answer of the service.
+/// A response extension that marks a response as coming from the service.
 #[derive(Clone, Default)]
-pub(super) struct Served {
+pub(super) struct UpstreamInfo {
     /// The path and query behind the gate to which it redirects.
     pub(super) redirect: Option<String>,
     overrides: Option<HeaderValue>,
 }
 
-impl Served {
-    fn of(answer: &Response) -> Self {
-        answer.extensions().get().cloned().unwrap_or_default()
+impl UpstreamInfo {
+    fn of(response: &Response) -> Self {
+        response.extensions().get().cloned().unwrap_or_default()
     }
 }
 
@@ -75,7 +75,8 @@ impl Service {
     pub(super) fn new(upstream: &str, public_url: &str) -> Self {
         let [base, public_url] =
             [upstream, public_url].map(|it| it.trim_end_matches('/').to_owned());
-        // Services close idle connections after as little as two seconds. An action that crosses such a close would be uncertain.
+        // Services close idle connections after as little as two seconds. A `POST` that races with
+        // such a close would have an unknown outcome.
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(Duration::from_secs(1))
@@ -88,7 +89,8 @@ impl Service {
         self.send(request, None).await
     }
 
-    /// Forwards a request with a payment of at most `ceiling`, and returns the part that the answer costs.
+    /// Forwards a request with a payment of at most `ceiling`, and returns the part that the
+    /// response costs.
     ///
     /// An error is free. So is a redirect behind the gate, because the client brings the same payment there.
     pub(super) async fn sell(
@@ -98,47 +100,50 @@ impl Service {
         ceiling: u128,
     ) -> Result<(Response, u128), ServiceError> {
         let of_action = (!request.method().is_safe()).then(|| request.headers().clone());
-        let mut answer = self.send(request, token.map(|it| (it, ceiling))).await?;
-        let (status, Served { redirect, overrides }) =
-            (answer.status().as_u16(), Served::of(&answer));
+        let mut response = self.send(request, token.map(|it| (it, ceiling))).await?;
+        let (status, UpstreamInfo { redirect, overrides }) =
+            (response.status().as_u16(), UpstreamInfo::of(&response));
         match (status, redirect, of_action) {
-            (302 | 303, Some(_), Some(headers)) => answer = self.result_of(answer, headers).await,
-            (400.., ..) | (_, Some(_), _) => return Ok((answer, 0)),
+            (302 | 303, Some(_), Some(headers)) => {
+                response = self.follow_redirects(response, headers).await
+            }
+            (400.., ..) | (_, Some(_), _) => return Ok((response, 0)),
             _ => {}
         }
         let used = overrides
             .map(|it| read_overrides(&it, ceiling).ok_or(ServiceError::Overrides(it, ceiling)));
-        Ok((answer, used.unwrap_or(Ok(ceiling))?))
+        Ok((response, used.unwrap_or(Ok(ceiling))?))
     }
 
-    /// Follows the redirect after an action such as `POST`. The action has used the payment, so the client could not.
-    async fn result_of(&self, mut answer: Response, mut headers: HeaderMap) -> Response {
+    /// Follows the redirects after an unsafe request such as `POST`. The client cannot, because
+    /// that request has used up its payment.
+    async fn follow_redirects(&self, mut response: Response, mut headers: HeaderMap) -> Response {
         for name in [CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE] {
             headers.remove(name);
         }
         for _ in 0..MAX_REDIRECTS {
             let Some(Ok(mut request)) =
-                Served::of(&answer).redirect.map(|it| Request::get(it).body(Body::empty()))
+                UpstreamInfo::of(&response).redirect.map(|it| Request::get(it).body(Body::empty()))
             else {
                 break;
             };
             request.headers_mut().clone_from(&headers);
             let Ok(mut next) = self.forward(request).await else { break };
-            for cookie in answer.headers().get_all(SET_COOKIE) {
+            for cookie in response.headers().get_all(SET_COOKIE) {
                 next.headers_mut().append(SET_COOKIE, cookie.clone());
             }
-            answer = next;
+            response = next;
         }
-        answer
+        response
     }
 
     /// Asks the service which sites may call it (CORS).
     pub(super) async fn preflight(&self, mut request: Request) -> Result<Response, ServiceError> {
         debug_assert_eq!(request.method(), Method::OPTIONS);
         request.headers_mut().remove(CONTENT_LENGTH);
-        let mut answer = self.forward(request.map(|_| Body::empty())).await?;
-        headers::of_preflight(answer.headers_mut());
-        Ok(answer.map(|_| Body::empty()))
+        let mut response = self.forward(request.map(|_| Body::empty())).await?;
+        headers::adjust_preflight(response.headers_mut());
+        Ok(response.map(|_| Body::empty()))
     }
 
     async fn send(
@@ -165,9 +170,9 @@ impl Service {
         {
             sent.extend(value.parse().map(|it| (axum::http::HeaderName::from_static(name), it)));
         }
-        let mut answer = self.client.request(request).await?.map(Body::new);
-        let is_redirect = matches!(answer.status().as_u16(), 301..=303 | 307 | 308);
-        let received = answer.headers_mut();
+        let mut response = self.client.request(request).await?.map(Body::new);
+        let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
+        let received = response.headers_mut();
         headers::remove_hop_by_hop(received);
         let target = received
             .get(LOCATION)
@@ -175,15 +180,16 @@ impl Service {
         if let Some(Ok(location)) = target.as_ref().map(|it| self.location(it).parse()) {
             received.insert(LOCATION, location);
         }
-        let served = Served {
+        let served = UpstreamInfo {
             redirect: target.filter(|_| is_redirect),
             overrides: received.remove(OVERRIDES),
         };
-        answer.extensions_mut().insert(served);
-        Ok(answer)
+        response.extensions_mut().insert(served);
+        Ok(response)
     }
 
-    /// The path behind the gate, if `location` in the answer to `asked` leads to the service or to the gate.
+    /// The path behind the gate, if `location` in the response to `asked` leads to the service or
+    /// to the gate.
     fn within(&self, asked: &str, location: &str) -> Option<String> {
         let target = Url::parse(asked).ok()?.join(location).ok()?;
         [&self.base, &self.public_url].into_iter().find_map(|base| {
@@ -194,7 +200,8 @@ impl Service {
         })
     }
 
-    /// The address of a path for clients. It lacks the host if it can, so that they keep their credentials.
+    /// The `Location` for a path. It is relative if possible, so that clients keep their
+    /// credentials.
     fn location(&self, path: &str) -> String {
         let short = self.public_path(path);
         if short.starts_with("//") { format!("{}{path}", self.public_url) } else { short }

@@ -1,6 +1,8 @@
 //! The stored record of a sale, and the task that finishes sales for which no request waits.
 //!
-//! An action is an [uncertain](crate::ledger::uncertain) payment from before the service gets it, until it is paid and its answer is whole.
+//! An *action* is a request with an unsafe HTTP method. It counts as an
+//! [uncertain](crate::ledger::uncertain) payment from before it is forwarded until it is paid and
+//! its response is complete.
 
 use std::{sync::Weak, time::Duration};
 
@@ -17,10 +19,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Gate, service::Served, spool::Extent};
+use super::{Gate, service::UpstreamInfo, spool::BodyState};
 use crate::{
     ledger::{
-        answers::{self, Place},
+        responses::{self, BodyKey},
         uncertain::{self, Evidence, Subject, Uncertain},
     },
     sponsor,
@@ -28,19 +30,19 @@ use crate::{
 };
 
 /// The time between two rounds of [`finish_sales`].
-const ROUND: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 type Headers = Vec<(String, Bytes)>;
 
-/// An answer without its body.
+/// A response without its body.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Sold {
+pub(super) struct StoredResponse {
     /// The hash of the request, with its payment.
     pub(super) request: B256,
-    pub(super) place: Place,
+    pub(super) place: BodyKey,
     status: u16,
     headers: Headers,
-    pub(super) extent: Extent,
+    pub(super) extent: BodyState,
     /// `None` until the payment is final.
     receipt: Option<Headers>,
     /// How often the service was asked again, because the body broke off.
@@ -63,20 +65,25 @@ fn decode(headers: &[(String, Bytes)]) -> HeaderMap {
         .collect()
 }
 
-impl Sold {
-    pub(super) fn new(request: B256, place: Place, answer: &Response, extent: Extent) -> Self {
+impl StoredResponse {
+    pub(super) fn new(
+        request: B256,
+        place: BodyKey,
+        response: &Response,
+        extent: BodyState,
+    ) -> Self {
         Self {
             request,
             place,
-            status: answer.status().as_u16(),
-            headers: encode(answer.headers()),
+            status: response.status().as_u16(),
+            headers: encode(response.headers()),
             extent,
             receipt: None,
             retries: 0,
         }
     }
 
-    pub(super) fn pay(&mut self, receipt: &HeaderMap) {
+    pub(super) fn set_receipt(&mut self, receipt: &HeaderMap) {
         self.receipt = Some(encode(receipt));
     }
 
@@ -84,26 +91,32 @@ impl Sold {
         self.receipt.as_deref().map(decode)
     }
 
-    pub(super) fn answer(&self, body: Body) -> Response {
-        let mut answer = Response::new(body);
-        *answer.status_mut() = StatusCode::from_u16(self.status).unwrap_or_default();
-        *answer.headers_mut() = decode(&self.headers);
-        answer.headers_mut().extend(self.receipt().unwrap_or_default());
-        answer.extensions_mut().insert(Served::default());
-        answer
+    pub(super) fn response(&self, body: Body) -> Response {
+        let mut response = Response::new(body);
+        *response.status_mut() = StatusCode::from_u16(self.status).unwrap_or_default();
+        *response.headers_mut() = decode(&self.headers);
+        response.headers_mut().extend(self.receipt().unwrap_or_default());
+        response.extensions_mut().insert(UpstreamInfo::default());
+        response
     }
 
     /// Stores the record of the authorisation `id`, with all that follows from its payment.
     pub(super) fn put(&self, transaction: &WriteTransaction, id: B256) -> Result<(), StoreError> {
-        answers::put_head(transaction, id, self.place, self)?;
-        self.receipt
-            .as_ref()
-            .map_or(Ok(()), |_| note_paid(transaction, id, self.extent != Extent::Partial))
+        responses::put_head(transaction, id, self.place, self)?;
+        if self.receipt.is_some() {
+            record_paid(transaction, id, self.extent != BodyState::Partial)?;
+        }
+        Ok(())
     }
 }
 
-fn note_paid(transaction: &WriteTransaction, id: B256, has_answer: bool) -> Result<(), StoreError> {
-    // Until this transaction, only the sponsor's entry tells a paid transfer from a used one.
+fn record_paid(
+    transaction: &WriteTransaction,
+    id: B256,
+    has_answer: bool,
+) -> Result<(), StoreError> {
+    // Remove the sponsor's entry only in this transaction. Until then, it alone proves that the
+    // used nonce has paid the shop.
     sponsor::forget(transaction, id)?;
     match uncertain::get_in(transaction, id)? {
         None => Ok(()),
@@ -132,18 +145,19 @@ pub(super) async fn finish_sales(gate: Weak<Gate>) {
             tracing::error!(%error, "cannot finish the paywall's sales");
         }
         drop(gate);
-        sleep(ROUND).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 impl Gate {
-    /// One task at a time works on an authorisation. `None` if another one takes longer than `patience`.
-    pub(super) async fn lock(&self, id: B256, patience: Duration) -> Option<OwnedMutexGuard<()>> {
+    /// Acquires the lock of an authorisation. `None` after `max_wait`.
+    pub(super) async fn lock(&self, id: B256, max_wait: Duration) -> Option<OwnedMutexGuard<()>> {
         let short = u128::from_be_bytes(std::array::from_fn(|at| id[at]));
-        timeout(patience, self.shop.ledger().waiting.turn(short)).await.ok()
+        timeout(max_wait, self.shop.ledger().waiting.lock_id(short)).await.ok()
     }
 
-    /// Makes a concern of an action whose task has ended too early. The caller has the [lock](Self::lock).
+    /// Alerts the owner to an action that is still `Running` after its task has ended. The caller
+    /// holds the [lock](Self::lock).
     pub(super) async fn report_unfinished(&self, id: B256) -> Result<(), StoreError> {
         let ledger = self.shop.ledger();
         let Some(action @ Uncertain { evidence: Evidence::Running { is_charged }, .. }) =
@@ -151,8 +165,8 @@ impl Gate {
         else {
             return Ok(());
         };
-        let evidence = match ledger.answer_head::<Sold>(id)? {
-            Some(Sold { receipt: None, .. }) => Evidence::Uncollected,
+        let evidence = match ledger.response_head::<StoredResponse>(id)? {
+            Some(StoredResponse { receipt: None, .. }) => Evidence::Uncollected,
             _ => Evidence::Interrupted { is_charged },
         };
         ledger.store.write(move |it| Uncertain { evidence, ..action }.put(it)).await
@@ -182,13 +196,13 @@ impl Gate {
             return Ok(());
         };
         let collected = attached.collect(&header, &self.bill(&Uri::default()).await?).await;
-        let sold = ledger.answer_head::<Sold>(id)?;
+        let sold = ledger.response_head::<StoredResponse>(id)?;
         let note = move |transaction: &WriteTransaction| match (collected, sold) {
             (Ok(receipt), Some(mut sold)) => {
-                sold.pay(&receipt);
+                sold.set_receipt(&receipt);
                 sold.put(transaction, id)
             }
-            (Ok(_), None) => note_paid(transaction, id, false),
+            (Ok(_), None) => record_paid(transaction, id, false),
             (Err(unpaid), _) if unpaid.can_repeat => Ok(()),
             (Err(unpaid), _) => {
                 tracing::warn!(sale = %id, cause = unpaid.text, "the gate cannot collect a payment");

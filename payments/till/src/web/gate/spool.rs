@@ -1,4 +1,5 @@
-//! Copies the body of a sold answer into the database, and from there to the buyer. Memory holds one row at a time.
+//! Copies the body of a sold response into the database, and from there to the buyer. Memory holds
+//! one row at a time.
 
 use std::{io, time::Duration};
 
@@ -16,7 +17,7 @@ use tokio_stream::{Stream, StreamExt as _, wrappers::ReceiverStream};
 
 use crate::{
     Shop,
-    ledger::answers::{self, Place},
+    ledger::responses::{self, BodyKey},
     store::StoreError,
 };
 
@@ -24,13 +25,13 @@ use crate::{
 const MAX_BYTES: usize = 16 << 20;
 /// A row and its key fit 256 KiB, since redb rounds up to a power of two.
 const ROW_BYTES: usize = 255 << 10;
-/// A body of unknown length that takes longer is a stream, whose buyer wants the start before the end.
+/// A body of unknown length that takes longer than this is streamed to the buyer.
 const STREAM_AFTER: Duration = Duration::from_secs(2);
 
-/// What has become of a body.
+/// How much of a response body the gate has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Extent {
+pub(super) enum BodyState {
     /// The database has all of it.
     Stored { rows: u32 },
     /// The buyer's connection has taken all of it, and the gate has no copy.
@@ -43,32 +44,36 @@ type Buyer = mpsc::Sender<io::Result<Bytes>>;
 
 pub(super) struct Spool {
     shop: Shop,
-    pub(super) place: Place,
-    /// `None` after the end.
+    pub(super) place: BodyKey,
+    /// The upstream body; `None` at its end.
     source: Option<BodyDataStream>,
     rows: u32,
-    /// What follows the stored rows.
+    /// The buffered bytes after the stored rows.
     pub(super) tail: Vec<u8>,
     is_kept: bool,
     buyer: Option<Buyer>,
 }
 
 /// The first `rows` of a body.
-pub(super) fn stored(shop: Shop, place: Place, rows: u32) -> impl Stream<Item = io::Result<Bytes>> {
+pub(super) fn stored(
+    shop: Shop,
+    place: BodyKey,
+    rows: u32,
+) -> impl Stream<Item = io::Result<Bytes>> {
     tokio_stream::iter(1..=rows).map(move |number| {
-        let row = shop.ledger().answer_row(place, number).map_err(io::Error::other)?;
+        let row = shop.ledger().response_row(place, number).map_err(io::Error::other)?;
         row.map(Bytes::from).ok_or_else(|| io::Error::other("the answer has expired"))
     })
 }
 
 impl Spool {
-    /// Takes the body of `answer`, and reads all of it unless it is a stream or too long. `None` if it breaks off.
+    /// Takes the body of `response`, and reads all of it unless it is a stream or too long. `None` if it breaks off.
     pub(super) async fn read(
         shop: &Shop,
-        answer: &mut Response,
+        response: &mut Response,
     ) -> Result<Option<Self>, StoreError> {
-        let length = answer.body().size_hint().exact();
-        let has_events = answer
+        let length = response.body().size_hint().exact();
+        let has_events = response
             .headers()
             .get(CONTENT_TYPE)
             .is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"));
@@ -78,10 +83,11 @@ impl Spool {
         let mut spool = Self {
             shop: shop.clone(),
             place: (shop.now().time, rand::random()),
-            source: Some(std::mem::take(answer.body_mut()).into_data_stream()),
+            source: Some(std::mem::take(response.body_mut()).into_data_stream()),
             rows: 0,
             tail: Vec::new(),
-            is_kept: length <= Some(MAX_BYTES as u64) && shop.ledger().has_room_for_answers()?,
+            is_kept: length.is_none_or(|it| it <= MAX_BYTES as u64)
+                && shop.ledger().has_room_for_responses()?,
             buyer: None,
         };
         while let Some(source) = spool.source.as_mut().filter(|_| spool.tail.len() <= ROW_BYTES) {
@@ -106,29 +112,29 @@ impl Spool {
             self.rows += 1;
             let (place, number, row) =
                 (self.place, self.rows, Vec::from_iter(self.tail.drain(..ROW_BYTES)));
-            self.shop.store().write(move |it| answers::put_row(it, place, number, &row)).await?;
+            self.shop.store().write(move |it| responses::put_row(it, place, number, &row)).await?;
         }
         Ok(())
     }
 
-    /// [`Extent::Stored`] counts the tail as the last row, which the caller stores with the head.
-    pub(super) const fn extent(&self) -> Extent {
+    /// [`BodyState::Stored`] counts the tail as the last row, which the caller stores with the head.
+    pub(super) const fn extent(&self) -> BodyState {
         if self.source.is_none() && self.is_kept {
-            Extent::Stored { rows: self.rows + 1 }
+            BodyState::Stored { rows: self.rows + 1 }
         } else {
-            Extent::Partial
+            BodyState::Partial
         }
     }
 
-    /// The length in bytes of a body that memory has whole.
+    /// The length of the body, if it is completely in memory.
     pub(super) fn short_length(&self) -> Option<usize> {
         (self.source.is_none() && self.rows == 0).then_some(self.tail.len())
     }
 
-    /// The body for the buyer. A [partial](Extent::Partial) one needs [`finish`](Self::finish).
+    /// The body for the buyer. A [partial](BodyState::Partial) one needs [`finish`](Self::finish).
     pub(super) fn body(&mut self) -> Body {
         let (buyer, rest) = mpsc::channel(1);
-        self.buyer = (self.extent() == Extent::Partial).then_some(buyer);
+        self.buyer = (self.extent() == BodyState::Partial).then_some(buyer);
         let tail = tokio_stream::once(Ok(self.tail.clone().into()));
         Body::from_stream(
             stored(self.shop.clone(), self.place, self.rows)
@@ -137,8 +143,8 @@ impl Spool {
         )
     }
 
-    /// Passes the rest on. Without a buyer, it goes on storing for `patience`.
-    pub(super) async fn finish(&mut self, patience: Duration) -> Result<Extent, StoreError> {
+    /// Streams the rest of the body. After the buyer disconnects, it keeps storing for `max_wait`.
+    pub(super) async fn finish(&mut self, max_wait: Duration) -> Result<BodyState, StoreError> {
         let buyer = self.buyer.take().unwrap_or_else(|| mpsc::channel(1).0);
         let mut has_all = !buyer.is_closed();
         let copy = async {
@@ -158,15 +164,16 @@ impl Spool {
         };
         let copied = tokio::select! {
             copied = copy => copied,
-            () = async { buyer.closed().await; sleep(patience).await } => Ok(()),
+            () = async { buyer.closed().await; sleep(max_wait).await } => Ok(()),
         };
         if self.source.is_some() {
-            // Without the error, a chunked body would seem whole. It fails only if the buyer has gone.
+            // Without the error, a truncated chunked body would look complete. Sending fails only
+            // if the buyer has disconnected.
             _ = buyer.send(Err(io::Error::other("the answer has broken off"))).await;
         }
         copied.map(|()| {
             if self.source.is_none() && has_all && !self.is_kept {
-                Extent::Passed
+                BodyState::Passed
             } else {
                 self.extent()
             }

@@ -1,6 +1,7 @@
 //! Reads the rest of an upload that the gate has answered early.
 //!
-//! A server that closes a connection with unread data resets it, and the client loses the answer (RFC 9112, 9.6).
+//! A server that closes a connection with unread data resets it, and the client loses the response
+//! (RFC 9112, 9.6).
 
 use std::{
     pin::Pin,
@@ -16,14 +17,14 @@ use axum::{
 use tokio::{runtime::Handle, time::timeout};
 use tokio_stream::{Stream, StreamExt as _};
 
-/// A socket's buffers take a body of this many bytes.
+/// A body up to this size fits the socket buffers, and needs no draining.
 const SMALL_BYTES: u64 = 64 << 10;
 /// How long the gate discards data, as nginx's `lingering_time` does.
 const LINGER: Duration = Duration::from_secs(30);
 
 struct Lingering(BodyDataStream);
 
-/// A client that sends `Expect: 100-continue` waits for the answer, and needs no help.
+/// A client that sends `Expect: 100-continue` waits for the response, and needs no help.
 pub(super) fn linger(request: Request) -> Request {
     let is_small = request.body().size_hint().upper().is_some_and(|it| it <= SMALL_BYTES);
     if is_small || request.headers().contains_key(EXPECT) {

@@ -12,9 +12,10 @@ use axum::{
 use maud::{Markup, html};
 
 use super::{
-    PATH, keys,
-    layout::{card, copyable, fact, input, own_password},
-    visit::{Answer, Fields, Refusal, Visit},
+    PATH,
+    context::{Fields, OfficeContext, OfficeError, PageResult},
+    keys,
+    layout::{card, copyable, current_password_field, fact, input},
 };
 use crate::{
     KeyInfo, Permission, SHOP_ID,
@@ -32,18 +33,18 @@ const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; i
                       base-uri 'none'; frame-ancestors 'none'; form-action http: https:";
 
 /// What the link asks for. Its parameters are those of BTCPay Server's `/api-keys/authorize`.
-struct Wish {
+struct ConsentParams {
     application: String,
     /// The permissions that the shop has, as the key will name them.
     names: Vec<String>,
-    /// The other ones. There are none if the wish is strict.
+    /// The requested permissions that the shop lacks. Empty if `is_strict`.
     unknown: Vec<String>,
     /// Whether the application takes only all permissions together.
     is_strict: bool,
     receiver: Option<Receiver>,
 }
 
-/// The address to which the browser posts the key.
+/// The URL to which the browser posts the key.
 struct Receiver {
     url: String,
     uri: Uri,
@@ -51,7 +52,7 @@ struct Receiver {
 
 impl Receiver {
     /// Refuses an address in which a browser could find another host than the page shows.
-    fn read(url: &str) -> Result<Self, Refusal> {
+    fn read(url: &str) -> Result<Self, OfficeError> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
         let uri = url.parse::<Uri>().ok().filter(|uri| {
             matches!(uri.scheme_str(), Some("http" | "https"))
@@ -59,7 +60,7 @@ impl Receiver {
         });
         let problem = "the link's `redirect` must be a web address without a login, such as \
                        https://shop.example.org/setup";
-        Ok(Self { url: url.to_owned(), uri: uri.ok_or_else(|| Refusal::invalid(problem))? })
+        Ok(Self { url: url.to_owned(), uri: uri.ok_or_else(|| OfficeError::invalid(problem))? })
     }
 
     /// The host with its port.
@@ -67,7 +68,7 @@ impl Receiver {
         self.uri.authority().map_or("", |it| it.as_str())
     }
 
-    /// Whether the address alone shows that the host is this machine, or in its network.
+    /// Whether the URL alone shows that the host is this machine, or in its network.
     fn is_private(&self) -> bool {
         match self.uri.host().unwrap_or_default().trim_matches(['[', ']']).parse() {
             Ok(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_private(),
@@ -77,15 +78,15 @@ impl Receiver {
     }
 }
 
-impl Wish {
-    /// Reads the query, which the form keeps in its address.
-    fn read(visit: &Visit) -> Result<Self, Refusal> {
-        let query = Fields::parse(visit.path.split_once('?').map_or("", |it| it.1).as_bytes());
+impl ConsentParams {
+    /// Reads the query, which the form keeps in its URL.
+    fn read(context: &OfficeContext) -> Result<Self, OfficeError> {
+        let query = Fields::parse(context.path.split_once('?').map_or("", |it| it.1).as_bytes());
         let (mut asked, mut application, mut receiver) = (Vec::new(), "Application", None);
         let (mut is_strict, mut names_store) = (true, false);
         for (name, value) in query.iter().filter(|(_, value)| !value.trim().is_empty()) {
             let flag = || {
-                let problem = |_| Refusal::invalid(format!("`{name}` must be true or false"));
+                let problem = |_| OfficeError::invalid(format!("`{name}` must be true or false"));
                 value.to_lowercase().parse().map_err(problem)
             };
             match name.split('[').next().unwrap_or_default().to_lowercase().as_str() {
@@ -94,13 +95,14 @@ impl Wish {
                 "strict" => is_strict = flag()?,
                 "selectivestores" => names_store = flag()?,
                 "redirect" if receiver.is_none() => receiver = Some(Receiver::read(value.trim())?),
-                // BTCPay Server hands out an older key for it. The shop keeps only hashes of keys.
+                // BTCPay Server uses this to return an existing key. The shop cannot, because it
+                // stores only hashes.
                 "applicationidentifier" => {}
-                _ => return Err(Refusal::invalid(format!("the link has a stray `{name}`"))),
+                _ => return Err(OfficeError::invalid(format!("the link has a stray `{name}`"))),
             }
         }
         if application.chars().count() > MAX_NAME || asked.len() > MAX_PERMISSIONS {
-            return Err(Refusal::invalid(format!(
+            return Err(OfficeError::invalid(format!(
                 "a link can have a name of {MAX_NAME} characters, and {MAX_PERMISSIONS} permissions"
             )));
         }
@@ -108,20 +110,21 @@ impl Wish {
         for name in asked {
             let lacks_store = names_store && !name.contains(':');
             let whole = if lacks_store { format!("{name}:{SHOP_ID}") } else { name.to_owned() };
-            // No link gets our own names: `manage` makes more keys, and `release` lets money leave.
+            // A link may request only BTCPay Server's permissions: the shop's `manage` creates more
+            // keys, and `release` lets money leave.
             match key([&whole]).map(|_| name.to_lowercase().starts_with("btcpay.")) {
                 Ok(true) => names.push(whole),
                 _ if !is_strict => unknown.push(name.to_owned()),
-                Err(error @ NameError::OtherStore(_)) => return Err(Refusal::invalid(error)),
+                Err(error @ NameError::OtherStore(_)) => return Err(OfficeError::invalid(error)),
                 _ => {
                     let problem = format!("no link can ask for `{name}`: see docs/shop/btcpay.md");
-                    return Err(Refusal::invalid(problem));
+                    return Err(OfficeError::invalid(problem));
                 }
             }
         }
         if names.is_empty() {
             let problem = "the link asks for no permission that the shop has: make a key by hand";
-            return Err(Refusal::invalid(problem));
+            return Err(OfficeError::invalid(problem));
         }
         Ok(Self { application: application.to_owned(), names, unknown, is_strict, receiver })
     }
@@ -143,53 +146,57 @@ fn meanings(key: &Key) -> Vec<&'static str> {
     key.rights().into_iter().map(Right::meaning).collect()
 }
 
-pub(super) async fn ask(visit: Visit) -> Answer {
-    let wish = Wish::read(&visit)?;
-    let whole = key(&wish.names).map_err(Refusal::failure)?;
+pub(super) async fn show_consent(context: OfficeContext) -> PageResult {
+    let params = ConsentParams::read(&context)?;
+    let whole = key(&params.names).map_err(OfficeError::failure)?;
     let can_pay = whole.can(Permission::Pay.into());
     let content = html! {
-        @if let Some(notice) = visit.notice.as_ref().filter(|it| it.refused.is_some()) {
+        @if let Some(notice) = context.notice.as_ref().filter(|it| it.refused.is_some()) {
             div.notice.bad role="alert" { (notice.content) }
         }
         form.stack method="post" {
-            (visit.hidden())
+            (context.hidden_fields())
             dl.stacked {
-                (fact("The application calls itself", html! { bdi { (wish.application) } }))
-                @if let Some(receiver) = &wish.receiver {
+                (fact("The application calls itself", html! { bdi { (params.application) } }))
+                @if let Some(receiver) = &params.receiver {
                     (fact("The key goes to", html! { strong { (receiver.site()) } }))
                 }
             }
             fieldset {
                 legend { "The key can" }
-                @if wish.is_strict {
+                @if params.is_strict {
                     ul.list { @for meaning in meanings(&whole) { li { (meaning) } } }
                 } @else {
-                    @for name in &wish.names {
+                    @for name in &params.names {
                         label.choice {
-                            input type="checkbox" name=(name) checked[visit.ticked(name, true)];
-                            (meanings(&key([name]).map_err(Refusal::failure)?).join("; "))
+                            input type="checkbox" name=(name) checked[context.ticked(name, true)];
+                            (meanings(&key([name]).map_err(OfficeError::failure)?).join("; "))
                         }
                     }
                 }
             }
-            (warnings(&visit, &wish, &whole)?)
-            @if can_pay { (input(&visit, ("limit", "Daily limit in sat"), "", "Optional.")) }
+            (warnings(&context, &params, &whole)?)
+            @if can_pay { (input(&context, ("limit", "Daily limit in sat"), "", "Optional.")) }
             p.hint {
                 @if !can_pay { "This key cannot send your money. " }
                 "Go on only if you have just pressed the set-up button of this application."
             }
-            (own_password("Your password", true))
+            (current_password_field("Your password", true))
             button.button.primary { "Give the key" }
             a.button href=(PATH) { "Cancel" }
         }
     };
-    Ok(card(visit.shop(), "Connect an application", &content).into_response())
+    Ok(card(context.shop(), "Connect an application", &content).into_response())
 }
 
-fn warnings(visit: &Visit, wish: &Wish, key: &Key) -> Result<Markup, Refusal> {
-    let (shop, receiver) = (visit.shop(), wish.receiver.as_ref());
+fn warnings(
+    context: &OfficeContext,
+    params: &ConsentParams,
+    key: &Key,
+) -> Result<Markup, OfficeError> {
+    let (shop, receiver) = (context.shop(), params.receiver.as_ref());
     let is_private = receiver.is_some_and(Receiver::is_private);
-    let has_older = shop.keys()?.iter().any(|it| it.label == wish.label());
+    let has_older = shop.keys()?.iter().any(|it| it.label == params.label());
     Ok(html! {
         @if key.can(Permission::Pay.into()) {
             div.notice.bad { "A thief with this key can empty the shop. A web shop does not need this." }
@@ -203,8 +210,8 @@ fn warnings(visit: &Visit, wish: &Wish, key: &Key) -> Result<Markup, Refusal> {
                 code { "private_webhooks = true" } " in till.toml, and restart the shop."
             }
         }
-        @if !wish.unknown.is_empty() {
-            div.notice.waits { "The shop lacks these permissions: " bdi { (wish.unknown.join(", ")) } }
+        @if !params.unknown.is_empty() {
+            div.notice.waits { "The shop lacks these permissions: " bdi { (params.unknown.join(", ")) } }
         }
         @if has_older {
             div.notice.waits { "An older key of this application stays valid. Revoke it under API keys." }
@@ -212,36 +219,38 @@ fn warnings(visit: &Visit, wish: &Wish, key: &Key) -> Result<Markup, Refusal> {
     })
 }
 
-pub(super) async fn grant(visit: Visit) -> Answer {
-    let wish = Wish::read(&visit)?;
-    let names = wish.names.iter().filter(|name| wish.is_strict || !visit.field(name).is_empty());
-    let mut key = key(names).map_err(Refusal::failure)?;
+pub(super) async fn grant(context: OfficeContext) -> PageResult {
+    let params = ConsentParams::read(&context)?;
+    let names =
+        params.names.iter().filter(|name| params.is_strict || !context.field(name).is_empty());
+    let mut key = key(names).map_err(OfficeError::failure)?;
     if key.rights().is_empty() {
-        return Err(Refusal::invalid("tick what the key can do"));
+        return Err(OfficeError::invalid("tick what the key can do"));
     }
-    key.info.label = wish.label();
-    key.info.max_per_day = keys::daily_limit(&visit, key.can(Permission::Pay.into()))?;
-    visit.confirm_password().await?;
+    key.info.label = params.label();
+    key.info.max_per_day = keys::daily_limit(&context, key.can(Permission::Pay.into()))?;
+    context.confirm_password().await?;
     let names = key.btcpay_names();
-    // Plugins refuse the version and the permissions of generation 1, which a namesake may have.
+    // Do not inherit generation 1 from a key with the same label: plugins reject its version and
+    // permission names.
     key.generation = Some(Generation::NEWEST);
-    let secret = visit.shop().create_key_by(key, Some(visit.label())).await?;
-    let Some(receiver) = wish.receiver else {
+    let secret = context.shop().create_key_by(key, Some(context.label())).await?;
+    let Some(receiver) = params.receiver else {
         let notice = html! {
             "Copy the key into the application. The shop shows it only once."
             (copyable("the key", &secret))
         };
-        return visit.done(keys::PATH, notice);
+        return context.redirect_with_notice(keys::PATH, notice);
     };
     let content = html! {
         form.stack method="post" action=(receiver.url) data-send {
             input type="hidden" name="apiKey" value=(secret);
-            // The key belongs to the shop. The owner's name is half of a login.
+            // Send the shop's identifier, so that the owner's login name stays private.
             input type="hidden" name="userId" value=(SHOP_ID);
             @for name in names { input type="hidden" name="permissions[]" value=(name); }
             button.button.primary { "Send the key to " (receiver.site()) }
         }
     };
-    let page = card(visit.shop(), "The key is ready", &content);
+    let page = card(context.shop(), "The key is ready", &content);
     Ok(([(CONTENT_SECURITY_POLICY, POLICY)], page).into_response())
 }

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use warpline_money::Unit;
 
 use super::{
+    context::{OfficeContext, OfficeError, PageResult},
     layout::{PER_PAGE, copyable, input, page, pager, select, skipped},
     text,
-    visit::{Answer, Refusal, Visit},
 };
 use crate::{
     ledger::audit::{self, Format, Selection},
@@ -28,34 +28,34 @@ const FILES: [(&str, &str); 5] = [
     ("audit.jsonl", "Audit log with its seals (JSON Lines)"),
 ];
 
-pub(super) async fn show(visit: Visit) -> Answer {
-    let shop = visit.shop();
+pub(super) async fn show(context: OfficeContext) -> PageResult {
+    let shop = context.shop();
     let today = sales::date(shop.now().time, &shop.preferences().zone());
     let currency = Some(shop.config().currency).filter(|unit| matches!(unit, Unit::Currency(_)));
     let content = html! {
         section.panel.narrow {
             h2 { "Download for your accountant" }
             form.stack method="post" data-download {
-                (visit.hidden())
-                (select(("file", "File"), &visit.typed("file", ""), FILES))
+                (context.hidden_fields())
+                (select(("file", "File"), &context.typed("file", ""), FILES))
                 div.pair {
-                    label { "From" input type="date" name="from" value=(visit.typed("from", today.first_of_month())); }
-                    label { "Until" input type="date" name="until" value=(visit.typed("until", today)); }
+                    label { "From" input type="date" name="from" value=(context.typed("from", today.first_of_month())); }
+                    label { "Until" input type="date" name="until" value=(context.typed("until", today)); }
                 }
-                (input(&visit, ("currency", "Currency of the books"), currency.map_or("", Unit::code), "A bank statement needs one, such as EUR."))
-                (input(&visit, ("rate", "Price of one bitcoin"), "", "Optional. It values the entries for which the shop has no rate."))
+                (input(&context, ("currency", "Currency of the books"), currency.map_or("", Unit::code), "A bank statement needs one, such as EUR."))
+                (input(&context, ("rate", "Price of one bitcoin"), "", "Optional. It values the entries for which the shop has no rate."))
                 button.button.primary { "Download" }
             }
             p.hint { "Days start in the shop's time zone. The times in the files are UTC." }
         }
     };
-    page(&visit, "Books", &content)
+    page(&context, "Books", &content)
 }
 
-pub(super) async fn download(visit: Visit) -> Answer {
-    let (shop, (from, until)) = (visit.shop(), text::period(&visit)?);
-    let file = FILES.iter().find(|(value, _)| *value == visit.field("file"));
-    let (file, _) = *file.ok_or_else(|| Refusal::invalid("choose a file from the list"))?;
+pub(super) async fn download(context: OfficeContext) -> PageResult {
+    let (shop, (from, until)) = (context.shop(), text::period(&context)?);
+    let file = FILES.iter().find(|(value, _)| *value == context.field("file"));
+    let (file, _) = *file.ok_or_else(|| OfficeError::invalid("choose a file from the list"))?;
     let mut response = if let Some(kind) = file.strip_prefix("audit.") {
         let (format, kind) = match kind {
             "csv" => (Format::Csv, "text/csv"),
@@ -63,44 +63,45 @@ pub(super) async fn download(visit: Visit) -> Answer {
         };
         let selection =
             Selection { about: None, since: from.unwrap_or(0), until: until.unwrap_or(u64::MAX) };
-        let log = shop.ledger().export_audit_log(&selection, format, &visit.label()).await?;
+        let log = shop.ledger().export_audit_log(&selection, format, &context.label()).await?;
         ([(CONTENT_TYPE, kind)], log).into_response()
     } else {
-        let query = query(&visit, file, (from, until))?;
+        let query = query(&context, file, (from, until))?;
         let made = match file {
             "books.csv" => books::table(shop, Some(query)).await,
             _ => books::statement(shop, Some(query)).await,
         };
-        let response = made.map_err(Refusal::invalid)?;
+        let response = made.map_err(OfficeError::invalid)?;
         let details =
-            json!({ "file": file, "from": visit.field("from"), "until": visit.field("until") });
-        visit.record("books downloaded", details).await?;
+            json!({ "file": file, "from": context.field("from"), "until": context.field("until") });
+        context.record("books downloaded", details).await?;
         response
     };
     // `period` has checked the days, but they can have several spellings.
-    let days = ["from", "until"].map(|name| visit.field(name).parse::<jiff::civil::Date>());
+    let days = ["from", "until"].map(|name| context.field(name).parse::<jiff::civil::Date>());
     let days: String = days.iter().flatten().map(|day| format!("{day}_")).collect();
-    let name =
-        format!("attachment; filename=\"{days}{file}\"").try_into().map_err(Refusal::failure)?;
+    let name = format!("attachment; filename=\"{days}{file}\"")
+        .try_into()
+        .map_err(OfficeError::failure)?;
     response.headers_mut().insert(CONTENT_DISPOSITION, name);
     Ok(response)
 }
 
 /// The query with which the API makes this file.
 fn query(
-    visit: &Visit,
+    context: &OfficeContext,
     file: &str,
     (from, until): (Option<u64>, Option<u64>),
-) -> Result<String, Refusal> {
-    let currency = Some(visit.field("currency")).filter(|code| !code.is_empty());
-    let unit = currency.map(str::parse::<Unit>).transpose().map_err(Refusal::invalid)?;
-    let rate = Some(visit.field("rate")).filter(|rate| !rate.is_empty());
+) -> Result<String, OfficeError> {
+    let currency = Some(context.field("currency")).filter(|code| !code.is_empty());
+    let unit = currency.map(str::parse::<Unit>).transpose().map_err(OfficeError::invalid)?;
+    let rate = Some(context.field("rate")).filter(|rate| !rate.is_empty());
     let rate = rate
         .map(|it| warpline_money::Price::read(it, unit))
         .transpose()
-        .map_err(Refusal::invalid)?;
+        .map_err(OfficeError::invalid)?;
     if rate.zip(unit).is_some_and(|(rate, unit)| rate.unit() != unit) {
-        return Err(Refusal::invalid(
+        return Err(OfficeError::invalid(
             "the price of one bitcoin must be in the currency of the books",
         ));
     }
@@ -120,8 +121,8 @@ fn query(
     Ok(form_urlencoded::Serializer::new(String::new()).extend_pairs(members).finish())
 }
 
-pub(super) async fn audit_log(visit: Visit) -> Answer {
-    let (shop, skip) = (visit.shop(), skipped(&visit)?);
+pub(super) async fn audit_log(context: OfficeContext) -> PageResult {
+    let (shop, skip) = (context.shop(), skipped(&context)?);
     let (seal, entries) = (shop.seal()?, audit::latest(&shop.store().read()?, skip, PER_PAGE)?);
     let content = html! {
         section.panel {
@@ -144,7 +145,7 @@ pub(super) async fn audit_log(visit: Visit) -> Answer {
                 }
             }
         }
-        (pager(&visit, skip, seal.entries > (skip + PER_PAGE) as u64))
+        (pager(&context, skip, seal.entries > (skip + PER_PAGE) as u64))
     };
-    page(&visit, "Audit log", &content)
+    page(&context, "Audit log", &content)
 }

@@ -51,7 +51,7 @@ pub(super) fn bars(days: &[Day], unit: Unit) -> Markup {
     }
 }
 
-/// The next round number, whose half is round too. It is never zero.
+/// The top of the axis: the next round number whose half is round too. It is never zero.
 fn round_up(value: Decimal) -> Decimal {
     if value.is_zero() {
         return Decimal::TEN;

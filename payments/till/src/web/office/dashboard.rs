@@ -5,10 +5,11 @@ use maud::{Markup, html};
 use warpline_money::{Msat, Unit};
 
 use super::{
-    chart, invoices,
+    chart,
+    context::{OfficeContext, PageResult},
+    invoices,
     layout::page,
     text::{self, counted},
-    visit::{Answer, Visit},
 };
 use crate::{
     Shop,
@@ -18,15 +19,15 @@ use crate::{
 const DAYS: u16 = 30;
 const NEWEST: usize = 6;
 
-pub(super) async fn show(visit: Visit) -> Answer {
-    if !visit.is_owner() {
+pub(super) async fn show(context: OfficeContext) -> PageResult {
+    if !context.is_owner() {
         return Ok(Redirect::to("/office/pos").into_response());
     }
     let read = |shop: &Shop| {
         Ok((shop.sales(DAYS)?, shop.search(&Filter::default(), 0, NEWEST)?, shop.concerns()?))
     };
-    let (days, newest, concerns) = visit.read(read).await?;
-    let (shop, unit) = (visit.shop(), visit.shop().config().currency);
+    let (days, newest, concerns) = context.read(read).await?;
+    let (shop, unit) = (context.shop(), context.shop().config().currency);
     let last = |count: usize| &days[days.len().saturating_sub(count)..];
     let whole = |amount: Msat| text::satoshis(Msat::from_sat(amount.get() / 1_000));
     let content = html! {
@@ -38,8 +39,8 @@ pub(super) async fn show(visit: Visit) -> Answer {
             @if shop.pays_by_lightning() {
                 section.panel {
                     h2 { "Lightning balance" }
-                    p.figure { (whole(visit.cashier().balance().total)) }
-                    p.hint { "Can send " (whole(visit.cashier().balance().sendable)) }
+                    p.figure { (whole(context.cashier().balance().total)) }
+                    p.hint { "Can send " (whole(context.cashier().balance().sendable)) }
                 }
             }
         }
@@ -57,7 +58,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
             } @else { (invoices::table(shop, &newest)) }
         }
     };
-    page(&visit, "Overview", &content)
+    page(&context, "Overview", &content)
 }
 
 fn attention(concerns: &[Concern]) -> Markup {

@@ -2,7 +2,7 @@
 
 use rust_decimal::Decimal;
 
-use super::{passwords::Passwords, visit::Refusal};
+use super::{context::OfficeError, passwords::Passwords};
 use crate::{Role, Shop, id, shop::preferences::Item};
 
 const BY: &str = "till demo";
@@ -24,7 +24,7 @@ const ITEMS: [(&str, &str); 8] = [
 pub async fn prepare_demo(shop: &Shop) -> Result<String, String> {
     let prepare = async {
         let password = format!("tea-{:.8}", id::secret());
-        let hash = Passwords::default().choose(&password, &password).await?;
+        let hash = Passwords::default().hash_new(&password, &password).await?;
         for (name, role) in [("demo", Role::Owner), ("staff", Role::Staff)] {
             let (secret, _) = shop.users().invite(name, Some(role), BY).await?;
             shop.users().join(secret, String::new(), hash.clone()).await?;
@@ -34,13 +34,13 @@ pub async fn prepare_demo(shop: &Shop) -> Result<String, String> {
             Some(Item { title: title.to_owned(), price, tax_percent: None })
         };
         let items = ITEMS.into_iter().filter_map(item).collect();
-        let change = shop.prefer(BY.to_owned(), |it| {
+        let change = shop.update_preferences(BY.to_owned(), |it| {
             (it.items, it.tip_percents, it.tax_percent) =
                 (items, vec![5, 10, 15], Decimal::from(7));
             "1 Sample Street\nVAT number XX 123 456 789".clone_into(&mut it.receipt_text);
         });
         change.await?;
-        Ok::<_, Refusal>(password)
+        Ok::<_, OfficeError>(password)
     };
     prepare.await.map_err(|error| error.to_string())
 }

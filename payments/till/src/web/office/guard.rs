@@ -1,5 +1,4 @@
-//! Stands before each page: checks the login, the role and the origin of a form, and adds the headers
-//! that protect the browser.
+//! The middleware of the back office: authentication, roles, CSRF protection and security headers.
 
 use axum::{
     body::{Body, to_bytes},
@@ -11,40 +10,40 @@ use axum::{
 use maud::html;
 
 use super::{
-    MAX_FORM, Office, PATH, layout,
-    passwords::is_same,
+    MAX_FORM, Office, PATH,
+    context::{Fields, OfficeContext, OfficeError, Problem},
+    layout,
+    passwords::secrets_equal,
     sessions::{Notice, Session},
-    visit::{Fields, Problem, Refusal, Visit},
 };
 use crate::Role;
 
 /// The name of the session's cookie.
 pub(super) const SESSION: &str = "till_session";
 
-/// Refuses forms that the browser has got from another site. The login has no session yet, and so
-/// no token.
-pub(super) async fn refuse_other_sites(request: Request, next: Next) -> Response {
+/// Rejects cross-site form posts. This also protects the login, which has no CSRF token yet.
+pub(super) async fn reject_cross_site(request: Request, next: Next) -> Response {
     match request.method().is_safe() || is_from_own_site(request.headers()) {
         true => next.run(request).await,
-        false => Refusal::OtherSite.into_response(),
+        false => OfficeError::OtherSite.into_response(),
     }
 }
 
 fn is_from_own_site(headers: &HeaderMap) -> bool {
     match (text(headers, "sec-fetch-site"), text(headers, "origin")) {
         (Some(site), _) => matches!(site, "same-origin" | "none"),
-        // Browsers send the first header only over HTTPS and to this machine.
+        // Browsers send `Sec-Fetch-Site` only over HTTPS and to localhost.
         (None, Some(origin)) => origin.split_once("://").map(|it| it.1) == text(headers, "host"),
         (None, None) => true,
     }
 }
 
-/// Lets in users who have at least `role`, and gives the handler a [`Visit`].
-pub(super) async fn admit(
+/// Lets in users who have at least `role`, and gives the handler a [`OfficeContext`].
+pub(super) async fn require_role(
     State((office, role)): State<(Office, Role)>,
     request: Request,
     next: Next,
-) -> Result<Response, Refusal> {
+) -> Result<Response, OfficeError> {
     let (mut parts, body) = request.into_parts();
     let is_page = parts.method.is_safe();
     let path = parts.uri.path_and_query().map_or(PATH, |it| it.as_str()).to_owned();
@@ -54,35 +53,36 @@ pub(super) async fn admit(
         return Ok(Redirect::to(&format!("/office/login?{query}")).into_response());
     };
     if session.user.role < role {
-        return Err(Refusal::OnlyOwners);
+        return Err(OfficeError::OnlyOwners);
     }
     let fields = match is_page {
         true => Fields::parse(parts.uri.query().unwrap_or_default().as_bytes()),
-        false => Fields::parse(&to_bytes(body, MAX_FORM).await.map_err(|_| Refusal::TooLong)?),
+        false => Fields::parse(&to_bytes(body, MAX_FORM).await.map_err(|_| OfficeError::TooLong)?),
     };
-    if !is_page && !is_same(fields.get("token"), &session.token) {
-        return Err(Refusal::OldForm);
+    if !is_page && !secrets_equal(fields.get("token"), &session.token) {
+        return Err(OfficeError::StaleCsrfToken);
     }
     let is_shown = parts.method == Method::GET;
     let notice = is_shown.then(|| office.sessions.swap_notice(&cookie, None)).flatten();
     let origin = origin(&parts.headers);
-    let visit = Visit { office, cookie, session, fields, notice, origin, path };
-    parts.extensions.insert(visit.clone());
+    let context = OfficeContext { office, cookie, session, fields, notice, origin, path };
+    parts.extensions.insert(context.clone());
     let response = next.run(Request::from_parts(parts, Body::empty())).await;
     match response.extensions().get::<Problem>() {
         // The form's page appears again, with the problem and what the user has typed.
-        Some(Problem { text, is_of_form: true }) if !is_page => {
-            let refused = Some(visit.fields.without_passwords());
+        Some(Problem { text, is_form_error: true }) if !is_page => {
+            let refused = Some(context.fields.without_passwords());
             let notice = Notice { content: html! { (text) }, refused };
-            visit.office.sessions.swap_notice(&visit.cookie, Some(notice));
-            Ok(Redirect::to(inside(visit.field("back"))).into_response())
+            context.office.sessions.swap_notice(&context.cookie, Some(notice));
+            Ok(Redirect::to(safe_redirect_path(context.field("back"))).into_response())
         }
         _ => Ok(response),
     }
 }
 
-/// The cookie and the session of a request, if its user is still the one who has logged in.
-fn session(office: &Office, headers: &HeaderMap) -> Result<Option<(String, Session)>, Refusal> {
+/// The cookie and session of a request, unless the user's password or role has changed since the
+/// login.
+fn session(office: &Office, headers: &HeaderMap) -> Result<Option<(String, Session)>, OfficeError> {
     for cookie in cookies(headers, SESSION) {
         if let Some(session) = office.sessions.find(cookie, office.shop().ledger().steady())
             && office.shop().users().roster()?.users.contains(&session.user)
@@ -93,8 +93,9 @@ fn session(office: &Office, headers: &HeaderMap) -> Result<Option<(String, Sessi
     Ok(None)
 }
 
-/// `path` if it is one of the back office, and otherwise that of the first page.
-pub(super) fn inside(path: &str) -> &str {
+/// Prevents open redirects: returns `path` if it is within the back office, and otherwise the
+/// dashboard's path.
+pub(super) fn safe_redirect_path(path: &str) -> &str {
     let is_plain = path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     let before_query = path.split('?').next().unwrap_or_default();
     let stays = !before_query.contains("..") && !before_query.contains('%');
@@ -161,7 +162,7 @@ pub(super) async fn finish(State(office): State<Office>, mut response: Response)
     }
     let headers = response.headers_mut();
     headers.extend(HEADERS.map(|(name, value)| (name, HeaderValue::from_static(value))));
-    // A sale leads to the payer's page.
+    // `form-action` must allow the redirect from the point of sale to the checkout.
     let public = &office.shop().config().public_url;
     headers.entry(header::CONTENT_SECURITY_POLICY).or_insert_with(|| policy(public));
     response

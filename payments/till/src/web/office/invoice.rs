@@ -8,28 +8,28 @@ use warpline_money::{
 };
 
 use super::{
+    context::{OfficeContext, OfficeError, PageResult, identifier},
     invoices,
     layout::{copyable, fact, input, page},
     text, transfers,
-    visit::{Answer, Refusal, Visit, identifier},
 };
 use crate::{Record, Shop, ledger::payments::payment_id, ledger::uncertain::incoming};
 
-fn find(visit: &Visit, id: &str) -> Result<Record, Refusal> {
-    visit.shop().get(identifier(id)?)?.ok_or(Refusal::NotFound)
+fn find(context: &OfficeContext, id: &str) -> Result<Record, OfficeError> {
+    context.shop().get(identifier(id)?)?.ok_or(OfficeError::NotFound)
 }
 
-pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
-    let (shop, record) = (visit.shop(), find(&visit, &id)?);
+pub(super) async fn show(context: OfficeContext, Path(id): Path<String>) -> PageResult {
+    let (shop, record) = (context.shop(), find(&context, &id)?);
     let (summary, refunds) = (shop.summary(&record), shop.transfers_of(record.id)?);
     let has_money = summary.paid.plus(summary.paid_late) > Msat::ZERO;
     let has_refunds = record.assigned.refunded > Msat::ZERO;
     let has_ended = !matches!(summary.status, Status::New | Status::Processing);
-    let doubts = record
+    let uncertain_payments = record
         .requests
         .iter()
         .filter_map(|it| shop.ledger().uncertain(incoming(it.payment_hash)).transpose());
-    let doubts = doubts.collect::<Result<Vec<_>, _>>()?;
+    let uncertain_payments = uncertain_payments.collect::<Result<Vec<_>, _>>()?;
     let content = html! {
         p.lead { span.figure { (invoices::price(&record)) } " " (invoices::status(shop, &record)) }
         div.columns {
@@ -39,20 +39,20 @@ pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
                     section.panel { h2 { "Payments" } (payments(shop, &record)) }
                 }
                 @if !refunds.is_empty() {
-                    section.panel { h2 { "Refunds and payouts" } (transfers::table(&visit, &refunds)?) }
+                    section.panel { h2 { "Refunds and payouts" } (transfers::table(&context, &refunds)?) }
                 }
                 @if !record.metadata.is_empty() {
                     details.panel { summary { "Metadata" } (metadata(&record.metadata)) }
                 }
             }
             div {
-                @for doubt in doubts.iter().filter(|it| it.outcome.is_none()) { (super::uncertain::panel(&visit, doubt)) }
-                (decision(&visit, &record, &summary, has_refunds))
-                @if has_money && has_ended { (refund_form(&visit, &record, &summary, has_refunds)) }
+                @for payment in uncertain_payments.iter().filter(|it| it.outcome.is_none()) { (super::uncertain::panel(&context, payment)) }
+                (decision(&context, &record, &summary, has_refunds))
+                @if has_money && has_ended { (refund_form(&context, &record, &summary, has_refunds)) }
             }
         }
     };
-    page(&visit, &invoices::title(&record), &content)
+    page(&context, &invoices::title(&record), &content)
 }
 
 fn details(shop: &Shop, record: &Record, summary: &Summary) -> Markup {
@@ -73,7 +73,7 @@ fn details(shop: &Shop, record: &Record, summary: &Summary) -> Markup {
             @for (name, amount) in [
                 ("Paid in time", summary.paid), ("Paid late", summary.paid_late), ("Paid too much", summary.overpaid),
                 ("Refunded", record.assigned.refunded),
-                ("Needs a decision", record.open_money(shop.now()).unwrap_or_default()),
+                ("Needs a decision", record.unassigned_amount(shop.now()).unwrap_or_default()),
             ] {
                 @if amount > Msat::ZERO && record.has_bitcoin_price() { (fact(name, text::satoshis(amount))) }
             }
@@ -96,14 +96,14 @@ fn payments(shop: &Shop, record: &Record) -> Markup {
             thead { tr { th { "Way" } th { "Date" } th { "State" } th.number { "Amount" } } }
             tbody {
                 @for payment in record.payments() {
-                    @let (way, amount) = match payment.source {
+                    @let (method, amount) = match payment.source {
                         PaymentSource::Bitcoin(_) => ("On-chain", text::satoshis(payment.amount)),
                         PaymentSource::Lightning(_) => ("Lightning", text::satoshis(payment.amount)),
                         PaymentSource::Coins { .. } => ("Sidechain", text::satoshis(payment.amount)),
                         PaymentSource::Issued { amount, .. } => ("Stablecoin", amount.to_string()),
                     };
                     tr {
-                        td { (way) code.below { (payment_id(&payment.source)) } }
+                        td { (method) code.below { (payment_id(&payment.source)) } }
                         td.soft { (text::time(shop, payment.received_at)) }
                         td {
                             @match terms.blocks_to_final(payment.state, shop.height()) {
@@ -131,8 +131,8 @@ pub(super) fn metadata(members: &Map<String, Value>) -> Markup {
     }
 }
 
-/// What the merchant has seen when deciding. A payment can disappear while the page is open.
-fn seen(record: &Record, summary: &Summary) -> String {
+/// Detects a stale form: a payment can disappear while the page is open.
+fn state_fingerprint(record: &Record, summary: &Summary) -> String {
     let arrived = summary.paid.plus(summary.paid_late).get();
     format!(
         "{:?} {arrived} {:?} {}",
@@ -140,17 +140,24 @@ fn seen(record: &Record, summary: &Summary) -> String {
     )
 }
 
-fn decision(visit: &Visit, record: &Record, summary: &Summary, has_refunds: bool) -> Markup {
+fn decision(
+    context: &OfficeContext,
+    record: &Record,
+    summary: &Summary,
+    has_refunds: bool,
+) -> Markup {
     let (arrived, amount) = (summary.paid.plus(summary.paid_late), record.invoice.terms.amount);
-    let (is_settled, is_open) =
-        (summary.status == Status::Settled, record.open_money(visit.shop().now()).is_some());
+    let (is_settled, is_open) = (
+        summary.status == Status::Settled,
+        record.unassigned_amount(context.shop().now()).is_some(),
+    );
     let button = |value: &str, class: &str, name: &str| {
         html! { button class={ "button " (class) } name="decision" value=(value) { (name) } }
     };
     let form = html! {
         form.stack method="post" action={ "/office/invoices/" (record.id) "/decision" } {
-            (visit.hidden())
-            input type="hidden" name="seen" value=(seen(record, summary));
+            (context.hidden_fields())
+            input type="hidden" name="seen" value=(state_fingerprint(record, summary));
             p.hint { "Your web shop gets the new status by its webhook. No money moves." }
             p.actions {
                 @if !is_settled && arrived > Msat::ZERO { (button("settled", "primary", "Accept the payment")) }
@@ -174,7 +181,7 @@ fn decision(visit: &Visit, record: &Record, summary: &Summary, has_refunds: bool
                         " of the price."
                     }
                 }
-                @if !record.whole_invoice().is_final(visit.shop().height()) {
+                @if !record.whole_invoice().is_final(context.shop().height()) {
                     p.notice.bad { "A payment still needs confirmations, so the payer could take it back." }
                 }
                 @if has_refunds { p.notice.bad { "This invoice has a refund." } }
@@ -184,23 +191,25 @@ fn decision(visit: &Visit, record: &Record, summary: &Summary, has_refunds: bool
     }
 }
 
-pub(super) async fn decide(visit: Visit, Path(id): Path<String>) -> Answer {
-    let (shop, record) = (visit.shop(), find(&visit, &id)?);
-    let (decision, outcome) = match visit.field("decision") {
+pub(super) async fn decide(context: OfficeContext, Path(id): Path<String>) -> PageResult {
+    let (shop, record) = (context.shop(), find(&context, &id)?);
+    let (decision, outcome) = match context.field("decision") {
         "keep" => (None, "The money needs no further decision."),
         "settled" => (Some(Decision::Settled), "The invoice is settled."),
         "invalid" => (Some(Decision::Invalid), "The invoice is invalid."),
-        _ => return Err(Refusal::invalid("choose one of the buttons")),
+        _ => return Err(OfficeError::invalid("choose one of the buttons")),
     };
-    // A second click decides nothing.
+    // A double submit is a no-op.
     if decision.is_none() || record.invoice.decision != decision {
-        if visit.field("seen") != seen(&record, &shop.summary(&record)) {
-            return Err(Refusal::invalid("the invoice has changed meanwhile: look at it again"));
+        if context.field("seen") != state_fingerprint(&record, &shop.summary(&record)) {
+            return Err(OfficeError::invalid(
+                "the invoice has changed meanwhile: look at it again",
+            ));
         }
         if let Some(decision) = decision {
-            shop.decide(record.id, decision, visit.label()).await?;
-        } else if let Some(open) = record.open_money(shop.now()) {
-            visit
+            shop.decide(record.id, decision, context.label()).await?;
+        } else if let Some(open) = record.unassigned_amount(shop.now()) {
+            context
                 .record(
                     "money kept",
                     serde_json::json!({ "invoice": record.id, "amount": open.to_string() }),
@@ -209,10 +218,15 @@ pub(super) async fn decide(visit: Visit, Path(id): Path<String>) -> Answer {
             shop.ledger().update(record.id, Record::accept).await?;
         }
     }
-    visit.done(&format!("/office/invoices/{id}"), outcome)
+    context.redirect_with_notice(&format!("/office/invoices/{id}"), outcome)
 }
 
-fn refund_form(visit: &Visit, record: &Record, summary: &Summary, has_refunds: bool) -> Markup {
+fn refund_form(
+    context: &OfficeContext,
+    record: &Record,
+    summary: &Summary,
+    has_refunds: bool,
+) -> Markup {
     let has_excess = summary.overpaid.plus(summary.paid_late) > Msat::ZERO && !has_refunds;
     let choices = [
         Some(("paid", "The satoshis that arrived")),
@@ -222,47 +236,54 @@ fn refund_form(visit: &Visit, record: &Record, summary: &Summary, has_refunds: b
         Some(("other", "Another amount")),
     ];
     let (chosen, label) =
-        (visit.typed("wish", "paid"), format!("Other amount in {}", record.price.unit().code()));
+        (context.typed("wish", "paid"), format!("Other amount in {}", record.price.unit().code()));
     html! {
         section.panel {
             h2 { "Refund" }
             form.stack method="post" action={ "/office/invoices/" (record.id) "/refund" } {
-                (visit.hidden())
+                (context.hidden_fields())
                 fieldset {
                     legend.hint { "You get a link for the customer, who chooses the wallet." }
                     @for (value, name) in choices.into_iter().flatten() {
                         label.choice { input type="radio" name="wish" value=(value) checked[value == chosen]; (name) }
                     }
                 }
-                div.other { (input(visit, ("amount", &label), "", "")) }
+                div.other { (input(context, ("amount", &label), "", "")) }
                 button.button { "Make the refund" }
             }
         }
     }
 }
 
-pub(super) async fn refund(visit: Visit, Path(id): Path<String>) -> Answer {
-    let record = find(&visit, &id)?;
-    let wish = match (visit.field("wish"), visit.field("amount")) {
+pub(super) async fn refund(context: OfficeContext, Path(id): Path<String>) -> PageResult {
+    let record = find(&context, &id)?;
+    let refund_amount = match (context.field("wish"), context.field("amount")) {
         ("other", typed) => {
-            let price = Price::read(typed, Some(record.price.unit())).map_err(Refusal::invalid)?;
+            let price =
+                Price::read(typed, Some(record.price.unit())).map_err(OfficeError::invalid)?;
             RefundWish::Exactly(price)
         }
         ("paid", "") => RefundWish::AsPaid,
         ("priced", "") => RefundWish::AsPriced,
         ("excess", "") => RefundWish::Excess,
-        // The customer would get everything, and not the typed amount.
-        _ => return Err(Refusal::invalid("choose \"Another amount\", or leave the amount empty")),
+        // Ignoring the amount would refund the whole payment.
+        _ => {
+            return Err(OfficeError::invalid(
+                "choose \"Another amount\", or leave the amount empty",
+            ));
+        }
     };
-    let (key, once) = (visit.key(), Some(visit.once()));
-    let refund = visit.cashier().refund(record.id, wish, Map::new(), &key, once).await?;
-    let by_hand = match wish {
-        RefundWish::AsPaid => visit.shop().issued().returns(record.id, wish).await.ok().flatten(),
+    let (key, once) = (context.key(), Some(context.idempotency_key()));
+    let refund = context.cashier().refund(record.id, refund_amount, Map::new(), &key, once).await?;
+    let by_hand = match refund_amount {
+        RefundWish::AsPaid => {
+            context.shop().issued().returns(record.id, refund_amount).await.ok().flatten()
+        }
         _ => None,
     };
     let notice = html! {
         "The refund is made. Send its link to the customer."
         @if let Some(returns) = by_hand { " Also send " (returns) " from your own account." }
     };
-    visit.done(&format!("/office/payouts/{}", refund.id), notice)
+    context.redirect_with_notice(&format!("/office/payouts/{}", refund.id), notice)
 }

@@ -5,9 +5,9 @@ use serde_json::Value;
 use warpline_money::{Msat, Price, Status};
 
 use super::{
+    context::{OfficeContext, OfficeError, PageResult},
     layout::{PER_PAGE, page, pager, problem, select, skipped},
     text,
-    visit::{Answer, Refusal, Visit},
 };
 use crate::{Record, Shop, shop::search::Filter};
 
@@ -24,60 +24,61 @@ const STATUSES: [(&str, &str, &[Status]); 7] = [
     ("invalid", "Invalid", &[Status::Invalid]),
 ];
 
-pub(super) async fn list(visit: Visit) -> Answer {
-    let skip = skipped(&visit)?;
+pub(super) async fn list(context: OfficeContext) -> PageResult {
+    let skip = skipped(&context)?;
     let found = async {
-        let (filter, is_narrow) = (filter(&visit)?, visit.field("status") == UNDECIDED);
-        let find = move |shop: &Shop| match is_narrow {
+        let (filter, only_undecided) = (filter(&context)?, context.field("status") == UNDECIDED);
+        let find = move |shop: &Shop| match only_undecided {
             true => shop.undecided(&filter, skip, PER_PAGE + 1),
             false => shop.search(&filter, skip, PER_PAGE + 1),
         };
-        visit.read(find).await
+        context.read(find).await
     };
     let found = found.await;
     let content = html! {
         form.panel.filters role="search" {
             label.grows { "Search"
-                input type="search" name="q" value=(visit.field("q"))
+                input type="search" name="q" value=(context.field("q"))
                     placeholder="Order, e-mail, amount, address or identifier";
             }
-            (select(("status", "Status"), visit.field("status"), STATUSES.map(|(value, name, _)| (value, name))))
-            label { "From" input type="date" name="from" value=(visit.field("from")); }
-            label { "Until" input type="date" name="until" value=(visit.field("until")); }
+            (select(("status", "Status"), context.field("status"), STATUSES.map(|(value, name, _)| (value, name))))
+            label { "From" input type="date" name="from" value=(context.field("from")); }
+            label { "Until" input type="date" name="until" value=(context.field("until")); }
             button.button.primary { "Find" }
         }
         @match &found {
-            Err(refusal) => (problem(refusal)),
+            Err(error) => (problem(error)),
             Ok(records) if records.is_empty() => { p.panel.empty { "No invoice matches. The search compares the start of orders, e-mail addresses, amounts and identifiers." } }
             Ok(records) => {
-                section.panel { (table(visit.shop(), &records[..records.len().min(PER_PAGE)])) }
-                (pager(&visit, skip, records.len() > PER_PAGE))
+                section.panel { (table(context.shop(), &records[..records.len().min(PER_PAGE)])) }
+                (pager(&context, skip, records.len() > PER_PAGE))
             }
         }
     };
-    page(&visit, "Invoices", &content)
+    page(&context, "Invoices", &content)
 }
 
-fn filter(visit: &Visit) -> Result<Filter, Refusal> {
-    let status = STATUSES.iter().find(|(value, ..)| *value == visit.field("status"));
+fn filter(context: &OfficeContext) -> Result<Filter, OfficeError> {
+    let status = STATUSES.iter().find(|(value, ..)| *value == context.field("status"));
     let (_, _, statuses) =
-        status.ok_or_else(|| Refusal::invalid("choose a status from the list"))?;
-    let (from, until) = text::period(visit)?;
+        status.ok_or_else(|| OfficeError::invalid("choose a status from the list"))?;
+    let (from, until) = text::period(context)?;
     Ok(Filter {
         orders: Vec::new(),
         statuses: statuses.to_vec(),
-        text: Some(searched(visit)).filter(|text| !text.is_empty()),
+        text: Some(searched(context)).filter(|text| !text.is_empty()),
         from: from.unwrap_or(0),
         until: until.unwrap_or(u64::MAX),
     })
 }
 
-/// The text of the search. The index knows an amount only as `12.50`, and an identifier without a word before it.
-fn searched(visit: &Visit) -> String {
-    let typed = visit.field("q");
-    // `A12` and `12` are also the starts of orders.
+/// Normalises the search text. The index has amounts only as `12.50`, and identifiers without the
+/// prefix `Invoice `.
+fn searched(context: &OfficeContext) -> String {
+    let typed = context.field("q");
+    // Only a text with a decimal mark is an amount: `A12` and `12` can be prefixes of orders.
     let has_cents = typed.contains([',', '.']);
-    match Price::read(typed, Some(visit.shop().config().currency)) {
+    match Price::read(typed, Some(context.shop().config().currency)) {
         Ok(price) if has_cents && !typed.bytes().all(|it| it.is_ascii_digit() || it == b'.') => {
             price.amount().to_string()
         }
@@ -131,14 +132,16 @@ pub(super) fn status(shop: &Shop, record: &Record) -> Markup {
         Status::Expired => ("Expired", ""),
         Status::Invalid => ("Invalid", "bad"),
     };
-    let remark = match () {
-        () if record.invoice.decision.is_some() => Some(("by decision", "")),
-        () if summary.paid_late > Msat::ZERO => Some(("paid late", "waits")),
-        () if summary.paid > Msat::ZERO && summary.due > Msat::ZERO => {
-            Some(("paid short", "waits"))
-        }
-        () if summary.overpaid > Msat::ZERO => Some(("overpaid", "waits")),
-        () => None,
+    let remark = if record.invoice.decision.is_some() {
+        Some(("by decision", ""))
+    } else if summary.paid_late > Msat::ZERO {
+        Some(("paid late", "waits"))
+    } else if summary.paid > Msat::ZERO && summary.due > Msat::ZERO {
+        Some(("paid short", "waits"))
+    } else if summary.overpaid > Msat::ZERO {
+        Some(("overpaid", "waits"))
+    } else {
+        None
     };
     html! {
         span class={ "badge " (class) } { (name) }

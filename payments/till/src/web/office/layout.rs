@@ -5,9 +5,9 @@ use maud::{DOCTYPE, Markup, html};
 
 use super::{
     PATH,
+    context::{OfficeContext, OfficeError, PageResult},
     passwords::MIN_LENGTH,
     text::sentence,
-    visit::{Answer, Refusal, Visit},
 };
 use crate::Shop;
 
@@ -78,22 +78,22 @@ fn brand(shop: &Shop) -> Markup {
 }
 
 /// A page with the menu, and the outcome of the last form.
-pub(super) fn page(visit: &Visit, title: &str, content: &Markup) -> Answer {
-    let network = visit.shop().config().network;
+pub(super) fn page(context: &OfficeContext, title: &str, content: &Markup) -> PageResult {
+    let network = context.shop().config().network;
     let body = html! {
         body {
             a.skip href="#content" { "Skip the menu" }
             header {
-                (brand(visit.shop()))
+                (brand(context.shop()))
                 @if network != bitcoin::Network::Bitcoin {
                     span.badge.waits title="The coins of this network are worth nothing" { (network) }
                 }
                 button.button.opener popovertarget="menu" { "Menu" }
-                (menu(visit))
+                (menu(context))
             }
             main #content {
                 h1 { (title) }
-                @if let Some(notice) = &visit.notice {
+                @if let Some(notice) = &context.notice {
                     @if notice.refused.is_some() { div.notice.bad role="alert" { (notice.content) } }
                     @else { div.notice.good role="status" { (notice.content) } }
                 }
@@ -101,11 +101,11 @@ pub(super) fn page(visit: &Visit, title: &str, content: &Markup) -> Answer {
             }
         }
     };
-    Ok(document(visit.shop(), title, &body).into_response())
+    Ok(document(context.shop(), title, &body).into_response())
 }
 
-fn menu(visit: &Visit) -> Markup {
-    let current = visit.path.trim_start_matches(PATH).split(['/', '?']).next();
+fn menu(context: &OfficeContext) -> Markup {
+    let current = context.path.trim_start_matches(PATH).split(['/', '?']).next();
     let links = |entries: &[Entry]| {
         html! {
             @for (path, name, icon) in entries {
@@ -118,19 +118,19 @@ fn menu(visit: &Visit) -> Markup {
     };
     html! {
         nav #menu popover aria-label="Back office" {
-            @if visit.is_owner() { (links(&DAILY)) hr; (links(&SET_UP)) }
+            @if context.is_owner() { (links(&DAILY)) hr; (links(&SET_UP)) }
             @else { (links(&[POINT_OF_SALE])) }
             form.self method="post" action="/office/logout" {
-                (visit.hidden())
-                a href="/office/account" title="Account" { (visit.session.user.name) }
+                (context.hidden_fields())
+                a href="/office/account" title="Account" { (context.session.user.name) }
                 button.button.small { "Log out" }
             }
         }
     }
 }
 
-pub(super) fn problem(refusal: &Refusal) -> Markup {
-    html! { div.notice.bad role="alert" { (sentence(refusal)) } }
+pub(super) fn problem(error: &OfficeError) -> Markup {
+    html! { div.notice.bad role="alert" { (sentence(error)) } }
 }
 
 /// A text with a button that copies it.
@@ -143,21 +143,21 @@ pub(super) fn copyable(name: &str, text: &str) -> Markup {
     }
 }
 
-/// A line of a list of facts.
+/// A row of a description list.
 pub(super) fn fact(name: &str, value: impl maud::Render) -> Markup {
     html! { div { dt { (name) } dd { (value) } } }
 }
 
 /// A field of one line that keeps what the user has typed.
 pub(super) fn input(
-    visit: &Visit,
+    context: &OfficeContext,
     (name, label): (&str, &str),
     stored: impl ToString,
     hint: &str,
 ) -> Markup {
     html! {
         label { (label)
-            input name=(name) value=(visit.typed(name, stored)) autocomplete="off";
+            input name=(name) value=(context.typed(name, stored)) autocomplete="off";
             @if !hint.is_empty() { span.hint { (hint) } }
         }
     }
@@ -178,8 +178,8 @@ pub(super) fn select<'a>(
     }
 }
 
-/// The field for [`Visit::confirm_password`].
-pub(super) fn own_password(label: &str, is_required: bool) -> Markup {
+/// The field for [`OfficeContext::confirm_password`].
+pub(super) fn current_password_field(label: &str, is_required: bool) -> Markup {
     html! {
         label { (label)
             input type="password" name="password" autocomplete="current-password" required[is_required];
@@ -203,18 +203,18 @@ pub(super) fn new_password() -> Markup {
 pub(super) const PER_PAGE: usize = 50;
 
 /// The number of entries before the page that the query names.
-pub(super) fn skipped(visit: &Visit) -> Result<usize, Refusal> {
-    match visit.field("skip") {
+pub(super) fn skipped(context: &OfficeContext) -> Result<usize, OfficeError> {
+    match context.field("skip") {
         "" => Ok(0),
-        number => number.parse::<u32>().map(|it| it as usize).map_err(|_| Refusal::NotFound),
+        number => number.parse::<u32>().map(|it| it as usize).map_err(|_| OfficeError::NotFound),
     }
 }
 
 /// Links to the pages of a list before and after this one.
-pub(super) fn pager(visit: &Visit, skipped: usize, has_more: bool) -> Markup {
+pub(super) fn pager(context: &OfficeContext, skipped: usize, has_more: bool) -> Markup {
     let link = |skip: usize| {
         let mut query = form_urlencoded::Serializer::new(String::new());
-        query.extend_pairs(visit.fields.iter().filter(|(name, _)| *name != "skip"));
+        query.extend_pairs(context.fields.iter().filter(|(name, _)| *name != "skip"));
         format!("?{}", query.append_pair("skip", &skip.to_string()).finish())
     };
     html! {

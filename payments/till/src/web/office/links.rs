@@ -4,10 +4,10 @@ use maud::html;
 use serde_json::json;
 
 use super::{
+    context::{OfficeContext, OfficeError, PageResult, identifier},
     invoices,
     layout::{PER_PAGE, copyable, input, page, pager, skipped},
     text,
-    visit::{Answer, Refusal, Visit, identifier},
 };
 use crate::{InvoiceId, Shop, shop::payment_links::PaymentLink};
 
@@ -15,9 +15,9 @@ const PATH: &str = "/office/links";
 const MAX_ORDER: usize = 60;
 const MAX_DESCRIPTION: usize = 300;
 
-pub(super) async fn list(visit: Visit) -> Answer {
+pub(super) async fn list(context: OfficeContext) -> PageResult {
     let (shop, skip, links) =
-        (visit.shop(), skipped(&visit)?, visit.read(Shop::payment_links).await?);
+        (context.shop(), skipped(&context)?, context.read(Shop::payment_links).await?);
     let content = html! {
         div.columns {
             section.panel {
@@ -33,47 +33,49 @@ pub(super) async fn list(visit: Visit) -> Answer {
                                 (copyable("the link", &format!("{}/link/{}", shop.config().public_url, link.id)))
                             }
                             form.actions method="post" {
-                                (visit.hidden())
+                                (context.hidden_fields())
                                 button.button.small.danger name="remove" value=(link.id) aria-label={ "Remove " (link.order) } { "Remove" }
                             }
                         }
                     }
                 }
-                (pager(&visit, skip, links.len() > skip.saturating_add(PER_PAGE)))
+                (pager(&context, skip, links.len() > skip.saturating_add(PER_PAGE)))
             }
             section.panel {
                 h2 { "Make a link" }
                 form.stack method="post" action=(PATH) {
-                    (visit.hidden())
-                    (input(&visit, ("order", "Order"), "", ""))
-                    (input(&visit, ("description", "Description"), "", "The payer sees it."))
-                    (input(&visit, ("price", &format!("Price in {}", shop.config().currency.code())), "", ""))
+                    (context.hidden_fields())
+                    (input(&context, ("order", "Order"), "", ""))
+                    (input(&context, ("description", "Description"), "", "The payer sees it."))
+                    (input(&context, ("price", &format!("Price in {}", shop.config().currency.code())), "", ""))
                     button.button.primary { "Make the link" }
                 }
             }
         }
     };
-    page(&visit, "Payment links", &content)
+    page(&context, "Payment links", &content)
 }
 
-pub(super) async fn change(visit: Visit) -> Answer {
-    let shop = visit.shop();
-    if !visit.field("remove").is_empty() {
-        shop.remove_link(identifier(visit.field("remove"))?).await?;
-        return visit.done(PATH, "The link is removed. Its invoices stay.");
+pub(super) async fn change(context: OfficeContext) -> PageResult {
+    let shop = context.shop();
+    if !context.field("remove").is_empty() {
+        shop.remove_link(identifier(context.field("remove"))?).await?;
+        return context.redirect_with_notice(PATH, "The link is removed. Its invoices stay.");
     }
     let link = PaymentLink {
         id: InvoiceId::random(),
-        order: visit.text("order", "the order", MAX_ORDER)?,
-        description: visit.text("description", "the description", MAX_DESCRIPTION)?,
-        price: text::own_price(shop, visit.field("price"), "the price")?,
+        order: context.text("order", "the order", MAX_ORDER)?,
+        description: context.text("description", "the description", MAX_DESCRIPTION)?,
+        price: text::own_price(shop, context.field("price"), "the price")?,
         created_at: shop.now().time,
         invoices: Vec::new(),
     };
-    if visit.read(Shop::payment_links).await?.iter().any(|it| it.order == link.order) {
-        return Err(Refusal::invalid("this order has a link already: use that one, or remove it"));
+    if context.read(Shop::payment_links).await?.iter().any(|it| it.order == link.order) {
+        return Err(OfficeError::invalid(
+            "this order has a link already: use that one, or remove it",
+        ));
     }
-    visit.record("link made", json!({ "order": link.order, "price": link.price })).await?;
+    context.record("link made", json!({ "order": link.order, "price": link.price })).await?;
     shop.save_link(link).await?;
-    visit.done(PATH, "The link is made. Send it to the payer.")
+    context.redirect_with_notice(PATH, "The link is made. Send it to the payer.")
 }

@@ -10,33 +10,33 @@ use serde_json::json;
 
 use self::cart::{Cart, MAX_COUNT, decimals};
 use super::{
+    context::{OfficeContext, OfficeError, PageResult},
     layout::page,
     text,
-    visit::{Answer, Refusal, Visit},
 };
 use crate::{NewInvoice, options::InvoiceOptions, shop::preferences::Item};
 
 const PATH: &str = "/office/pos";
 
-pub(super) async fn show(visit: Visit) -> Answer {
-    let (preferences, unit) = (visit.shop().preferences(), visit.shop().config().currency);
+pub(super) async fn show(context: OfficeContext) -> PageResult {
+    let (preferences, unit) = (context.shop().preferences(), context.shop().config().currency);
     let items: Vec<_> = preferences.items.iter().filter(|it| it.price.unit() == unit).collect();
-    let chosen_tip = visit.typed("tip", 0);
+    let chosen_tip = context.typed("tip", 0);
     let content = html! {
-        @if !visit.shop().health().problems.is_empty() {
+        @if !context.shop().health().problems.is_empty() {
             p.notice.bad role="alert" {
                 "The shop has a problem with its network, so a payment may not show. Tell the owner."
             }
         }
-        // Otherwise the browser's Back button brings a part of the last sale.
+        // With autocomplete, the browser's Back button would restore a part of the last sale.
         form.pos.bare[items.is_empty()] method="post" autocomplete="off" data-decimals=(decimals(unit)) data-unit=(unit.code()) {
-            (visit.hidden())
+            (context.hidden_fields())
             // Enter in a field presses the first button.
             button hidden {}
-            @if !items.is_empty() { div.items { @for item in &items { (tile(&visit, item)) } } }
+            @if !items.is_empty() { div.items { @for item in &items { (tile(&context, item)) } } }
             section.panel.till {
                 label { @if items.is_empty() { "Amount in " } @else { "Other amount in " } (unit.code())
-                    input.amount name="amount" value=(visit.typed("amount", "")) inputmode="decimal"
+                    input.amount name="amount" value=(context.typed("amount", "")) inputmode="decimal"
                         autocomplete="off" placeholder="0" autofocus[items.is_empty()];
                 }
                 div.keypad hidden {
@@ -63,31 +63,32 @@ pub(super) async fn show(visit: Visit) -> Answer {
             }
         }
     };
-    page(&visit, "Point of sale", &content)
+    page(&context, "Point of sale", &content)
 }
 
-fn tile(visit: &Visit, item: &Item) -> Markup {
+fn tile(context: &OfficeContext, item: &Item) -> Markup {
     html! {
         div.item {
             button.add type="button" data-step="1" { strong { bdi { (item.title) } } span.soft { (text::price(item.price)) } }
             div.count {
                 button.button.small type="button" data-step="-1" hidden aria-label={ "One less: " (item.title) } { "−" }
-                input type="number" name=(item.id()) min="0" max=(MAX_COUNT) value=(visit.typed(&item.id(), 0))
+                input type="number" name=(item.id()) min="0" max=(MAX_COUNT) value=(context.typed(&item.id(), 0))
                     data-price=(item.price.amount()) aria-label={ "Number of " (item.title) };
             }
         }
     }
 }
 
-pub(super) async fn sell(visit: Visit) -> Answer {
-    let (shop, cart) = (visit.shop(), Cart::read(&visit)?);
-    let price = cart.total().map_err(Refusal::invalid)?;
+pub(super) async fn sell(context: OfficeContext) -> PageResult {
+    let (shop, cart) = (context.shop(), Cart::read(&context)?);
+    let price = cart.total().map_err(OfficeError::invalid)?;
     let mut metadata = cart.metadata();
-    metadata.insert("soldBy".to_owned(), json!(visit.session.user.name));
-    let new = NewInvoice { metadata, once: Some(visit.once()), ..NewInvoice::new(price) };
-    let next_sale = Some(format!("{}{PATH}", visit.origin));
+    metadata.insert("soldBy".to_owned(), json!(context.session.user.name));
+    let new =
+        NewInvoice { metadata, once: Some(context.idempotency_key()), ..NewInvoice::new(price) };
+    let next_sale = Some(format!("{}{PATH}", context.origin));
     let record =
         shop.create_with(new, InvoiceOptions { next_sale, ..InvoiceOptions::default() }).await?;
-    visit.record("sale started", json!({ "invoice": record.id, "price": price })).await?;
+    context.record("sale started", json!({ "invoice": record.id, "price": price })).await?;
     Ok(Redirect::to(&shop.link(record.id)).into_response())
 }

@@ -1,4 +1,4 @@
-// Comfort for the back office: copy buttons, questions before a removal, and the keypad. Each page works without it.
+// Progressive enhancement of the back office: copy buttons, confirmations, and the keypad. Each page works without it.
 
 for (const field of document.querySelectorAll("input[data-zone]")) {
   if (field instanceof HTMLInputElement) field.value = Intl.DateTimeFormat().resolvedOptions().timeZone;

@@ -1,4 +1,4 @@
-//! Who is logged in. Sessions are in memory, so a restart ends them.
+//! Login sessions. They are in memory, so a restart ends them.
 
 use std::collections::HashMap;
 
@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 use crate::{id, shop::users::User};
 
 /// A session ends this many seconds after its last request.
-const IDLE_S: u64 = 12 * 3_600;
+const IDLE_TIMEOUT_S: u64 = 12 * 3_600;
 /// It ends this many seconds after its login in any case.
-const LONGEST_S: u64 = 7 * 24 * 3_600;
-/// The most sessions of one user. Another login ends the least used one.
+const MAX_AGE_S: u64 = 7 * 24 * 3_600;
+/// Beyond this number, a login evicts the user's least recently used session.
 const MAX_PER_USER: usize = 20;
 
-/// The outcome of a form, for the next page.
+/// A flash message: the result of a form, shown on the next page.
 #[derive(Clone, Debug)]
 pub(super) struct Notice {
     pub(super) content: Markup,
@@ -27,10 +27,10 @@ pub(super) struct Notice {
 pub(super) struct Session {
     /// The user at the login. The session ends if the password or the role changes.
     pub(super) user: User,
-    /// The secret in each form. Other sites cannot read it.
+    /// The CSRF token.
     pub(super) token: String,
     notice: Option<Notice>,
-    /// In Unix seconds.
+    /// In monotonic seconds.
     started_at: u64,
     used_at: u64,
 }
@@ -57,7 +57,7 @@ impl Sessions {
     /// Returns the session of a cookie, and prolongs it.
     pub(super) fn find(&self, cookie: &str, now: u64) -> Option<Session> {
         let mut all = self.0.lock();
-        all.retain(|_, it| now < it.used_at + IDLE_S && now < it.started_at + LONGEST_S);
+        all.retain(|_, it| now < it.used_at + IDLE_TIMEOUT_S && now < it.started_at + MAX_AGE_S);
         let session = all.get_mut(&key(cookie))?;
         session.used_at = now;
         Some(session.clone())

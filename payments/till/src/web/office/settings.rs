@@ -4,9 +4,9 @@ use jiff::tz::{self, TimeZone};
 use maud::{Markup, html};
 
 use super::{
+    context::{OfficeContext, OfficeError, PageResult},
     layout::{fact, input, page, select},
     text::{self, percent, whole},
-    visit::{Answer, Refusal, Visit},
 };
 use crate::{
     Shop,
@@ -18,7 +18,7 @@ const MAX_RECEIPT_TEXT: usize = 1_000;
 const MAX_TIPS: usize = 4;
 /// The longest time to pay: 30 days, as in the API.
 const MAX_MINUTES: u32 = 30 * 24 * 60;
-/// A higher tolerance is rather a typing mistake than a wish.
+/// In percent. A higher tolerance is probably a typing mistake.
 const MAX_TOLERANCE: u8 = 20;
 /// The choices of `confirmations`. Their numbers are those of BTCPay Server's speed policies.
 const CONFIRMATIONS: [(&str, &str); 4] = [
@@ -28,46 +28,46 @@ const CONFIRMATIONS: [(&str, &str); 4] = [
     ("6", "6 (about an hour)"),
 ];
 
-pub(super) async fn show(visit: Visit) -> Answer {
-    let (shop, now) = (visit.shop(), visit.shop().preferences());
-    let tips: Vec<_> = now.tip_percents.iter().map(u8::to_string).collect();
-    let confirmations = visit
-        .typed("confirmations", now.confirmations.map(|it| it.to_string()).unwrap_or_default());
+pub(super) async fn show(context: OfficeContext) -> PageResult {
+    let (shop, current) = (context.shop(), context.shop().preferences());
+    let tips: Vec<_> = current.tip_percents.iter().map(u8::to_string).collect();
+    let confirmations = context
+        .typed("confirmations", current.confirmations.map(|it| it.to_string()).unwrap_or_default());
     let content = html! {
         div.columns {
             form method="post" {
-                (visit.hidden())
+                (context.hidden_fields())
                 section.panel.stack {
                     h2 { "Invoices" }
                     p.hint { "These apply to new invoices, unless your web shop chooses its own." }
-                    (input(&visit, ("minutes", "Time to pay, in minutes"), shop.valid_for_s().div_ceil(60), "The exchange rate is fixed for this long."))
-                    (input(&visit, ("tolerance", "Tolerance in %"), now.tolerance_percent.unwrap_or(1.into()), "An invoice counts as paid if at most this much is missing."))
+                    (input(&context, ("minutes", "Time to pay, in minutes"), shop.valid_for_s().div_ceil(60), "The exchange rate is fixed for this long."))
+                    (input(&context, ("tolerance", "Tolerance in %"), current.tolerance_percent.unwrap_or(1.into()), "An invoice counts as paid if at most this much is missing."))
                     (select(("confirmations", "Confirmations of an on-chain payment"), &confirmations, CONFIRMATIONS))
-                    (select(("language", "Language, if the payer's browser names none of ours"), &visit.typed("language", now.language.as_deref().unwrap_or("en")), languages()))
+                    (select(("language", "Language, if the payer's browser names none of ours"), &context.typed("language", current.language.as_deref().unwrap_or("en")), languages()))
                 }
                 section.panel.stack {
                     h2 { "Point of sale and receipts" }
-                    (input(&visit, ("tax", "Tax in %"), now.tax_percent, "Your prices include it. An item can have another rate."))
-                    (input(&visit, ("tips", "Tips in %"), tips.join(" "), "Up to four, such as 5 10 15. Without any, the point of sale asks for no tip."))
+                    (input(&context, ("tax", "Tax in %"), current.tax_percent, "Your prices include it. An item can have another rate."))
+                    (input(&context, ("tips", "Tips in %"), tips.join(" "), "Up to four, such as 5 10 15. Without any, the point of sale asks for no tip."))
                     label { "Text on receipts"
-                        textarea name="receipt" rows="3" { (visit.typed("receipt", &now.receipt_text)) }
+                        textarea name="receipt" rows="3" { (context.typed("receipt", &current.receipt_text)) }
                         span.hint { "For example your address and your VAT number." }
                     }
                 }
                 section.panel.stack {
                     h2 { "Shop" }
                     label { "Time zone"
-                        input name="zone" list="zones" value=(visit.typed("zone", now.time_zone.as_deref().unwrap_or("UTC"))) autocomplete="off";
+                        input name="zone" list="zones" value=(context.typed("zone", current.time_zone.as_deref().unwrap_or("UTC"))) autocomplete="off";
                     }
                     datalist #zones { @for name in tz::db().available() { option value=(name) {} } }
-                    (input(&visit, ("gap", "Gap limit of your wallet"), now.gap_limit.unwrap_or(USUAL_GAP_LIMIT), "The overview warns when this many addresses in a row are unused."))
+                    (input(&context, ("gap", "Gap limit of your wallet"), current.gap_limit.unwrap_or(USUAL_GAP_LIMIT), "The overview warns when this many addresses in a row are unused."))
                 }
                 p.actions { button.button.primary { "Save the settings" } }
             }
             (fixed(shop))
         }
     };
-    page(&visit, "Settings", &content)
+    page(&context, "Settings", &content)
 }
 
 fn fixed(shop: &Shop) -> Markup {
@@ -91,53 +91,53 @@ fn fixed(shop: &Shop) -> Markup {
     }
 }
 
-pub(super) async fn save(visit: Visit) -> Answer {
-    let new = read(&visit)?;
+pub(super) async fn save(context: OfficeContext) -> PageResult {
+    let new = read(&context)?;
     let change = move |it: &mut Preferences| {
         *it = Preferences { items: std::mem::take(&mut it.items), ..new }
     };
-    visit.shop().prefer(visit.label(), change).await?;
-    visit.done("/office/settings", "The settings are saved.")
+    context.shop().update_preferences(context.label(), change).await?;
+    context.redirect_with_notice("/office/settings", "The settings are saved.")
 }
 
 /// The preferences in the form, without items.
-fn read(visit: &Visit) -> Result<Preferences, Refusal> {
-    let language = languages().find(|(code, _)| *code == visit.field("language"));
+fn read(context: &OfficeContext) -> Result<Preferences, OfficeError> {
+    let language = languages().find(|(code, _)| *code == context.field("language"));
     let (language, _) =
-        language.ok_or_else(|| Refusal::invalid("choose a language from the list"))?;
+        language.ok_or_else(|| OfficeError::invalid("choose a language from the list"))?;
     let zone =
-        TimeZone::get(visit.field("zone")).ok().and_then(|it| it.iana_name().map(str::to_owned));
+        TimeZone::get(context.field("zone")).ok().and_then(|it| it.iana_name().map(str::to_owned));
     let zone = zone.ok_or_else(|| {
-        Refusal::invalid("write the time zone as Europe/Berlin or America/New_York")
+        OfficeError::invalid("write the time zone as Europe/Berlin or America/New_York")
     })?;
-    let receipt_text = visit.field("receipt").replace("\r\n", "\n");
+    let receipt_text = context.field("receipt").replace("\r\n", "\n");
     if receipt_text.chars().count() > MAX_RECEIPT_TEXT {
-        return Err(Refusal::invalid(format!(
+        return Err(OfficeError::invalid(format!(
             "the text on receipts has at most {MAX_RECEIPT_TEXT} characters"
         )));
     }
-    let minutes = whole(visit.field("minutes"), "the time to pay", 1..=MAX_MINUTES)?;
+    let minutes = whole(context.field("minutes"), "the time to pay", 1..=MAX_MINUTES)?;
     Ok(Preferences {
         valid_for_s: minutes.map(|it| u64::from(it) * 60),
-        tolerance_percent: percent(visit.field("tolerance"), "the tolerance", MAX_TOLERANCE)?,
-        confirmations: whole(visit.field("confirmations"), "the confirmations", 1..=6)?,
+        tolerance_percent: percent(context.field("tolerance"), "the tolerance", MAX_TOLERANCE)?,
+        confirmations: whole(context.field("confirmations"), "the confirmations", 1..=6)?,
         language: Some(language.to_owned()),
         time_zone: Some(zone),
-        gap_limit: whole(visit.field("gap"), "the gap limit", 1..=1_000_000)?,
+        gap_limit: whole(context.field("gap"), "the gap limit", 1..=1_000_000)?,
         receipt_text,
-        tax_percent: percent(visit.field("tax"), "the tax", 100)?.unwrap_or_default(),
-        tip_percents: tips(visit.field("tips"))?,
+        tax_percent: percent(context.field("tax"), "the tax", 100)?.unwrap_or_default(),
+        tip_percents: tips(context.field("tips"))?,
         items: Vec::new(),
     })
 }
 
-fn tips(text: &str) -> Result<Vec<u8>, Refusal> {
+fn tips(text: &str) -> Result<Vec<u8>, OfficeError> {
     let words = text.split([' ', ',', ';', '%']).filter(|word| !word.is_empty());
     let tips: Option<Vec<u8>> =
         words.map(|word| word.parse().ok().filter(|it| (1..=100).contains(it))).collect();
-    // Rising numbers also tell `5,10` from the decimal `7,5`.
+    // Requiring ascending order accepts the list `5,10`, but rejects the decimal `7,5`.
     let tips = tips.filter(|tips| tips.len() <= MAX_TIPS && tips.is_sorted_by(|a, b| a < b));
     tips.ok_or_else(|| {
-        Refusal::invalid("write up to four tips as rising whole percentages, such as 5 10 15")
+        OfficeError::invalid("write up to four tips as rising whole percentages, such as 5 10 15")
     })
 }

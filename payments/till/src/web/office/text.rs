@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use rust_decimal::Decimal;
 use warpline_money::{Msat, Price, Unit};
 
-use super::visit::{Refusal, Visit};
+use super::context::{OfficeContext, OfficeError};
 use crate::{Shop, shop::sales};
 
 /// An error as a sentence, with a capital letter and a full stop.
@@ -64,13 +64,13 @@ pub(super) fn time(shop: &Shop, unix_s: u64) -> Markup {
 }
 
 /// Reads a percentage, with a point or a comma. An empty text is `None`.
-pub(super) fn percent(text: &str, what: &str, max: u8) -> Result<Option<Decimal>, Refusal> {
+pub(super) fn percent(text: &str, what: &str, max: u8) -> Result<Option<Decimal>, OfficeError> {
     let number = text.trim().trim_end_matches('%').trim_end().replace(',', ".");
     let is_plain = number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     let fits = |it: &Decimal| is_plain && *it <= max.into() && it.normalize().scale() <= 3;
     match number.parse::<Decimal>().ok().filter(fits) {
         None if text.trim().is_empty() => Ok(None),
-        None => Err(Refusal::invalid(format!("{what} must be a percentage from 0 to {max}"))),
+        None => Err(OfficeError::invalid(format!("{what} must be a percentage from 0 to {max}"))),
         Some(number) => Ok(Some(number.normalize())),
     }
 }
@@ -80,39 +80,39 @@ pub(super) fn whole(
     text: &str,
     what: &str,
     range: RangeInclusive<u32>,
-) -> Result<Option<u32>, Refusal> {
+) -> Result<Option<u32>, OfficeError> {
     let (min, max) = (range.start(), range.end());
     match text.trim().parse().ok().filter(|number| range.contains(number)) {
         None if !text.trim().is_empty() => {
-            Err(Refusal::invalid(format!("{what} must be a whole number from {min} to {max}")))
+            Err(OfficeError::invalid(format!("{what} must be a whole number from {min} to {max}")))
         }
         number => Ok(number),
     }
 }
 
 /// Reads an amount in the shop's currency, and in no other.
-pub(super) fn own_price(shop: &Shop, text: &str, what: &str) -> Result<Price, Refusal> {
+pub(super) fn own_price(shop: &Shop, text: &str, what: &str) -> Result<Price, OfficeError> {
     let own = shop.config().currency;
     match Price::read(text, Some(own)) {
         Ok(price) if price.unit() == own => Ok(price),
-        Ok(_) => Err(Refusal::invalid(format!("{what} must be in {}", own.code()))),
-        Err(error) => Err(Refusal::invalid(format!("{what}: {error}"))),
+        Ok(_) => Err(OfficeError::invalid(format!("{what} must be in {}", own.code()))),
+        Err(error) => Err(OfficeError::invalid(format!("{what}: {error}"))),
     }
 }
 
 /// The first second of the day in the field `from`, and the last one of the day in `until`.
-pub(super) fn period(visit: &Visit) -> Result<(Option<u64>, Option<u64>), Refusal> {
-    let zone = visit.shop().preferences().zone();
-    let [from, until] = ["from", "until"].map(|name| match visit.field(name) {
+pub(super) fn period(context: &OfficeContext) -> Result<(Option<u64>, Option<u64>), OfficeError> {
+    let zone = context.shop().preferences().zone();
+    let [from, until] = ["from", "until"].map(|name| match context.field(name) {
         "" => Ok(None),
         text => text
             .parse::<Date>()
             .map(Some)
-            .map_err(|_| Refusal::invalid("write a day as 2030-12-31")),
+            .map_err(|_| OfficeError::invalid("write a day as 2030-12-31")),
     });
     let (from, until) = (from?, until?);
     if from.zip(until).is_some_and(|(from, until)| from > until) {
-        return Err(Refusal::invalid("the first day is after the last one"));
+        return Err(OfficeError::invalid("the first day is after the last one"));
     }
     let next = until.and_then(|day| day.tomorrow().ok());
     let end = next.map(|day| sales::start(day, &zone).saturating_sub(1));

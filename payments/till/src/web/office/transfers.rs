@@ -6,10 +6,10 @@ use maud::{Markup, html};
 use warpline_money::TransferState;
 
 use super::{
+    context::{OfficeContext, OfficeError, PageResult, identifier},
     invoice, invoices,
     layout::{PER_PAGE, copyable, fact, input, page, pager, skipped},
     text, uncertain,
-    visit::{Answer, Refusal, Visit, identifier},
 };
 use crate::{
     Record, Shop, Transfer, TransferKind,
@@ -18,40 +18,43 @@ use crate::{
 };
 
 const MAX_REASON: usize = 500;
-/// How many days back the list has ended payouts. The books have all.
+/// The list shows finished payouts for this many days. The books have all of them.
 const LIST_DAYS: u64 = 90;
 
 const fn needs_merchant(state: &TransferState) -> bool {
     matches!(state, TransferState::Held { .. } | TransferState::ByHand { .. })
 }
 
-pub(super) async fn list(visit: Visit) -> Answer {
-    let skip = skipped(&visit)?;
-    let since = visit.shop().now().time.saturating_sub(LIST_DAYS * 24 * 3_600);
-    let all = visit.read(move |shop| shop.ledger().transfers_since(since)).await?;
+pub(super) async fn list(context: OfficeContext) -> PageResult {
+    let skip = skipped(&context)?;
+    let since = context.shop().now().time.saturating_sub(LIST_DAYS * 24 * 3_600);
+    let all = context.read(move |shop| shop.ledger().transfers_since(since)).await?;
     let (waiting, others): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|it| needs_merchant(&it.state));
     let shown = &others[skip.min(others.len())..(skip + PER_PAGE).min(others.len())];
     let content = html! {
-        @if !waiting.is_empty() { section.panel { h2 { "Waiting for you" } (table(&visit, &waiting)?) } }
-        @if !shown.is_empty() { section.panel { h2 { "Open, or of the last " (LIST_DAYS) " days" } (table(&visit, shown)?) } }
+        @if !waiting.is_empty() { section.panel { h2 { "Waiting for you" } (table(&context, &waiting)?) } }
+        @if !shown.is_empty() { section.panel { h2 { "Open, or of the last " (LIST_DAYS) " days" } (table(&context, shown)?) } }
         @if waiting.is_empty() && others.is_empty() {
             p.panel.empty { "There are no recent payouts. To refund a sale, open its " a href="/office/invoices" { "invoice" } "." }
         }
-        (pager(&visit, skip, others.len() > skip + PER_PAGE))
+        (pager(&context, skip, others.len() > skip + PER_PAGE))
     };
-    page(&visit, "Refunds and payouts", &content)
+    page(&context, "Refunds and payouts", &content)
 }
 
-pub(super) fn table(visit: &Visit, transfers: &[Transfer]) -> Result<Markup, Refusal> {
+pub(super) fn table(
+    context: &OfficeContext,
+    transfers: &[Transfer],
+) -> Result<Markup, OfficeError> {
     Ok(html! {
         table.rows {
             thead { tr { th { "Payout" } th { "Date" } th { "State" } th.number { "Amount" } } }
             tbody {
                 @for transfer in transfers {
                     tr {
-                        td { a href={ "/office/payouts/" (transfer.id) } { bdi { (title(visit.shop(), transfer)?) } } }
-                        td.soft { (text::time(visit.shop(), transfer.created_at)) }
+                        td { a href={ "/office/payouts/" (transfer.id) } { bdi { (title(context.shop(), transfer)?) } } }
+                        td.soft { (text::time(context.shop(), transfer.created_at)) }
                         td { (badge(&transfer.state)) }
                         td.number { (text::satoshis(transfer.amount)) }
                     }
@@ -61,7 +64,7 @@ pub(super) fn table(visit: &Visit, transfers: &[Transfer]) -> Result<Markup, Ref
     })
 }
 
-fn title(shop: &Shop, transfer: &Transfer) -> Result<String, Refusal> {
+fn title(shop: &Shop, transfer: &Transfer) -> Result<String, OfficeError> {
     let (name, kind) = (shop.pull(transfer.id)?.name, text::sentence(transfer.kind().name()));
     let kind = kind.trim_end_matches('.');
     Ok(match transfer.invoice().map(|id| shop.get(id)).transpose()?.flatten() {
@@ -106,12 +109,12 @@ const fn receiver_and_reason(state: &TransferState) -> (Option<&String>, Option<
     }
 }
 
-fn find(visit: &Visit, id: &str) -> Result<Transfer, Refusal> {
-    visit.shop().transfer(identifier(id)?)?.ok_or(Refusal::NotFound)
+fn find(context: &OfficeContext, id: &str) -> Result<Transfer, OfficeError> {
+    context.shop().transfer(identifier(id)?)?.ok_or(OfficeError::NotFound)
 }
 
-pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
-    let (shop, transfer) = (visit.shop(), find(&visit, &id)?);
+pub(super) async fn show(context: OfficeContext, Path(id): Path<String>) -> PageResult {
+    let (shop, transfer) = (context.shop(), find(&context, &id)?);
     let ((to, reason), pull) = (receiver_and_reason(&transfer.state), shop.pull(transfer.id)?);
     let invoice = transfer.invoice().or(pull.order.map(|it| it.0));
     let content = html! {
@@ -145,14 +148,14 @@ pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
                     @if !members.is_empty() { section.panel { h2 { (name) } (invoice::metadata(members)) } }
                 }
             }
-            div { (decisions(&visit, &transfer)?) }
+            div { (decisions(&context, &transfer)?) }
         }
     };
-    page(&visit, &title(shop, &transfer)?, &content)
+    page(&context, &title(shop, &transfer)?, &content)
 }
 
 fn balance(record: &Record) -> Markup {
-    let (arrived, refunded) = (record.arrived(), record.assigned.refunded);
+    let (arrived, refunded) = (record.total_received(), record.assigned.refunded);
     html! {
         @if record.has_bitcoin_price() && record.remittance.is_none() {
             p.notice.bad[refunded > arrived] {
@@ -163,15 +166,15 @@ fn balance(record: &Record) -> Markup {
     }
 }
 
-/// What the merchant has seen when deciding. A customer can name another receiver while the page is open.
-fn seen(transfer: &Transfer) -> String {
+/// Detects a stale form: a customer can name another receiver while the page is open.
+fn state_fingerprint(transfer: &Transfer) -> String {
     let state = format!("{:?} {}", transfer.state, transfer.background.attempts);
     sha256::Hash::hash(state.as_bytes()).to_string()
 }
 
-fn decisions(visit: &Visit, transfer: &Transfer) -> Result<Markup, Refusal> {
-    if let Some(payment) = visit.shop().ledger().uncertain_transfer(transfer)? {
-        return Ok(uncertain::panel(visit, &payment));
+fn decisions(context: &OfficeContext, transfer: &Transfer) -> Result<Markup, OfficeError> {
+    if let Some(payment) = context.shop().ledger().uncertain_transfer(transfer)? {
+        return Ok(uncertain::panel(context, &payment));
     }
     let button = |value: &str, class: &str, name: &str| {
         html! { button class={ "button " (class) } name="decision" value=(value) { (name) } }
@@ -179,9 +182,9 @@ fn decisions(visit: &Visit, transfer: &Transfer) -> Result<Markup, Refusal> {
     let cancel = button("cancel", "danger", "Cancel the payout");
     let is_bank = matches!(transfer.kind(), TransferKind::Remittance { is_bank: true, .. });
     let TransferOptions { seen_in, was_by_hand, .. } =
-        TransferOptions::read(&visit.shop().store().read()?, transfer.id)?;
+        TransferOptions::read(&context.shop().store().read()?, transfer.id)?;
     let content = match &transfer.state {
-        TransferState::Held { .. } if visit.cashier().awaits_approval(transfer.id)? => html! {
+        TransferState::Held { .. } if context.cashier().awaits_approval(transfer.id)? => html! {
             p { "Approve only a payout that you expect, to a receiver that you trust." }
             p.actions {
                 (button("approve", "primary", "Approve"))
@@ -192,7 +195,7 @@ fn decisions(visit: &Visit, transfer: &Transfer) -> Result<Markup, Refusal> {
         TransferState::Held { .. } => html! {
             // Enter in the field presses the first button, and must not send money.
             button hidden disabled {}
-            (input(visit, ("reason", "Your reason"), "", "The audit log keeps it with your name."))
+            (input(context, ("reason", "Your reason"), "", "The audit log keeps it with your name."))
             p.actions { (button("release", "primary", "Release")) @if was_by_hand { (button("paid", "", "It is paid already")) } (cancel) }
         },
         TransferState::ByHand { .. } if is_bank => html! {
@@ -220,28 +223,29 @@ fn decisions(visit: &Visit, transfer: &Transfer) -> Result<Markup, Refusal> {
         section.panel {
             h2 { "Your decision" }
             form.stack method="post" {
-                (visit.hidden())
-                input type="hidden" name="seen" value=(seen(transfer));
+                (context.hidden_fields())
+                input type="hidden" name="seen" value=(state_fingerprint(transfer));
                 (content)
             }
         }
     })
 }
 
-pub(super) async fn decide(visit: Visit, Path(id): Path<String>) -> Answer {
-    let (cashier, revision) = (visit.cashier(), visit.shop().pull(identifier(&id)?)?.revision());
+pub(super) async fn decide(context: OfficeContext, Path(id): Path<String>) -> PageResult {
+    let (cashier, revision) =
+        (context.cashier(), context.shop().pull(identifier(&id)?)?.revision());
     // Read after the revision, so that the approval names one that the merchant has seen.
-    let transfer = find(&visit, &id)?;
-    if visit.field("seen") != seen(&transfer) {
-        return Err(Refusal::invalid("the payout has changed meanwhile: look at it again"));
+    let transfer = find(&context, &id)?;
+    if context.field("seen") != state_fingerprint(&transfer) {
+        return Err(OfficeError::invalid("the payout has changed meanwhile: look at it again"));
     }
-    let (id, key, name) = (transfer.id, visit.key(), &visit.session.user.name);
+    let (id, key, name) = (transfer.id, context.key(), &context.session.user.name);
     let is_held =
         matches!(transfer.state, TransferState::Held { .. }) && !cashier.awaits_approval(id)?;
     let reason =
-        if is_held { visit.text("reason", "your reason", MAX_REASON)? } else { String::new() };
+        if is_held { context.text("reason", "your reason", MAX_REASON)? } else { String::new() };
     let cause = Cause { by: Some(name.clone()), ..Cause::key(&key.label) };
-    let outcome = match visit.field("decision") {
+    let outcome = match context.field("decision") {
         "approve" => {
             cashier.approve_for(id, revision, cause).await.map(|_| "The payout is approved.")
         }
@@ -255,7 +259,7 @@ pub(super) async fn decide(visit: Visit, Path(id): Path<String>) -> Answer {
             cashier.cancel(id, name, &reason, &key, false).await.map(|_| "The payout is cancelled.")
         }
         "paid" => cashier.paid_by_hand(id, &key).await.map(|_| "The payout is marked as sent."),
-        _ => return Err(Refusal::invalid("choose one of the buttons")),
+        _ => return Err(OfficeError::invalid("choose one of the buttons")),
     };
-    visit.done(&format!("/office/payouts/{id}"), outcome?)
+    context.redirect_with_notice(&format!("/office/payouts/{id}"), outcome?)
 }

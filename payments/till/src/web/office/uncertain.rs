@@ -3,9 +3,9 @@
 use maud::{Markup, html};
 
 use super::{
+    context::{OfficeContext, OfficeError, PageResult},
     layout::{PER_PAGE, copyable, page, pager, skipped},
     text,
-    visit::{Answer, Refusal, Visit},
 };
 use crate::ledger::{
     Cause,
@@ -14,26 +14,26 @@ use crate::ledger::{
 
 const PATH: &str = "/office/uncertain";
 
-pub(super) async fn list(visit: Visit) -> Answer {
+pub(super) async fn list(context: OfficeContext) -> PageResult {
     let (skip, all) =
-        (skipped(&visit)?, visit.read(|shop| shop.ledger().undecided_payments()).await?);
+        (skipped(&context)?, context.read(|shop| shop.ledger().undecided_payments()).await?);
     let content = html! {
         @if all.is_empty() { p.panel.empty { "The shop knows the outcome of each payment." } }
-        @for payment in all.iter().skip(skip).take(PER_PAGE) { (panel(&visit, payment)) }
-        (pager(&visit, skip, all.len() > skip.saturating_add(PER_PAGE)))
+        @for payment in all.iter().skip(skip).take(PER_PAGE) { (panel(&context, payment)) }
+        (pager(&context, skip, all.len() > skip.saturating_add(PER_PAGE)))
     };
-    page(&visit, "Uncertain payments", &content)
+    page(&context, "Uncertain payments", &content)
 }
 
-/// What the owner has seen when deciding. The wallet can say something else while the page is open.
-fn seen(payment: &Uncertain) -> String {
+/// Detects a stale form: the wallet's evidence can change while the page is open.
+fn state_fingerprint(payment: &Uncertain) -> String {
     format!("{} {:?}", payment.key(), payment.evidence)
 }
 
-pub(super) fn panel(visit: &Visit, payment: &Uncertain) -> Markup {
-    let outcomes = [true, false].into_iter().zip(payment.outcomes());
+pub(super) fn panel(context: &OfficeContext, payment: &Uncertain) -> Markup {
+    let outcomes = [true, false].into_iter().zip(payment.outcome_labels());
     let (possible, refused): (Vec<_>, Vec<_>) = outcomes
-        .map(|(it, name)| (it, name, payment.objection(it, visit.shop().now().time)))
+        .map(|(it, name)| (it, name, payment.rejection(it, context.shop().now().time)))
         .partition(|it| it.2.is_none());
     html! {
         section.panel {
@@ -49,27 +49,29 @@ pub(super) fn panel(visit: &Visit, payment: &Uncertain) -> Markup {
                 Subject::Sale { request, .. } => { h2 { "Sale at the paywall" } (copyable("the request", request)) }
             }
             form.stack method="post" action=(PATH) {
-                (visit.hidden())
-                input type="hidden" name="seen" value=(seen(payment));
-                p.hint { (text::time(visit.shop(), payment.since)) }
+                (context.hidden_fields())
+                input type="hidden" name="seen" value=(state_fingerprint(payment));
+                p.hint { (text::time(context.shop(), payment.since)) }
                 p { (payment.advice()) }
                 p.actions { @for (value, name, _) in possible { button.button name="happened" value=(value) { (name) } } }
-                @if let [(.., Some(objection))] = refused[..] { p.hint { (text::sentence(objection)) } }
+                @if let [(.., Some(rejection))] = refused[..] { p.hint { (text::sentence(rejection)) } }
             }
         }
     }
 }
 
-pub(super) async fn decide(visit: Visit) -> Answer {
-    let has_happened = visit
+pub(super) async fn decide(context: OfficeContext) -> PageResult {
+    let has_happened = context
         .field("happened")
         .parse()
-        .map_err(|_| Refusal::invalid("choose one of the buttons"))?;
-    let all = visit.read(|shop| shop.ledger().undecided_payments()).await?;
-    let payment = all.into_iter().find(|it| seen(it) == visit.field("seen"));
-    let payment = payment
-        .ok_or_else(|| Refusal::invalid("the payment has changed meanwhile: look at it again"))?;
-    let cause = Cause { by: Some(visit.session.user.name.clone()), ..Cause::key(&visit.label()) };
-    visit.shop().ledger().record_outcome(payment, has_happened, cause).await?;
-    visit.done(PATH, "The outcome is recorded.")
+        .map_err(|_| OfficeError::invalid("choose one of the buttons"))?;
+    let all = context.read(|shop| shop.ledger().undecided_payments()).await?;
+    let payment = all.into_iter().find(|it| state_fingerprint(it) == context.field("seen"));
+    let payment = payment.ok_or_else(|| {
+        OfficeError::invalid("the payment has changed meanwhile: look at it again")
+    })?;
+    let cause =
+        Cause { by: Some(context.session.user.name.clone()), ..Cause::key(&context.label()) };
+    context.shop().ledger().record_outcome(payment, has_happened, cause).await?;
+    context.redirect_with_notice(PATH, "The outcome is recorded.")
 }

@@ -1,4 +1,4 @@
-//! Webhooks, and what has become of their deliveries.
+//! The pages for webhooks and their deliveries.
 
 use axum::{extract::Path, http::Uri};
 use maud::{Markup, html};
@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use warpline_http::shown;
 
 use super::{
+    context::{OfficeContext, OfficeError, PageResult},
     layout::{PER_PAGE, copyable, fact, input, page},
     text,
-    visit::{Answer, Refusal, Visit},
 };
 use crate::{
     InvoiceId, Shop, id,
@@ -23,8 +23,8 @@ use crate::{
 const PATH: &str = "/office/webhooks";
 const MAX_URL: usize = 2_000;
 
-pub(super) async fn list(visit: Visit) -> Answer {
-    let read = visit.shop().store().read()?;
+pub(super) async fn list(context: OfficeContext) -> PageResult {
+    let read = context.shop().store().read()?;
     let all = webhooks::list(&read)?;
     let content = html! {
         div.columns {
@@ -45,15 +45,15 @@ pub(super) async fn list(visit: Visit) -> Answer {
             section.panel {
                 h2 { "Add a webhook" }
                 form.stack method="post" {
-                    (visit.hidden())
-                    (input(&visit, ("url", "URL"), "", "It gets all events about invoices and payouts."))
-                    (input(&visit, ("secret", "Secret"), "", "Optional. Without it, the shop makes one."))
+                    (context.hidden_fields())
+                    (input(&context, ("url", "URL"), "", "It gets all events about invoices and payouts."))
+                    (input(&context, ("secret", "Secret"), "", "Optional. Without it, the shop makes one."))
                     button.button.primary { "Add the webhook" }
                 }
             }
         }
     };
-    page(&visit, "Webhooks", &content)
+    page(&context, "Webhooks", &content)
 }
 
 /// The URL without a login and a query, which can be secrets.
@@ -72,50 +72,51 @@ fn badge(delivery: &Delivery) -> Markup {
 
 /// Runs a change of a webhook in one transaction with its entry in the audit log.
 async fn write<T: Send + 'static>(
-    visit: &Visit,
+    context: &OfficeContext,
     (event, webhook): (&'static str, Webhook),
     change: impl FnOnce(&WriteTransaction, &Webhook, u64) -> Result<T, StoreError> + Send + 'static,
-) -> Result<T, Refusal> {
+) -> Result<T, OfficeError> {
     let details =
-        json!({ "key": visit.label(), "server": shown(&webhook.url), "webhook": webhook.id });
-    let written = visit.shop().ledger().write(move |transaction, now| {
+        json!({ "key": context.label(), "server": shown(&webhook.url), "webhook": webhook.id });
+    let written = context.shop().ledger().write(move |transaction, now| {
         audit::append(transaction, now.time, event, details)?;
         change(transaction, &webhook, now.time)
     });
     let result = written.await?;
-    visit.shop().ledger().deliver_soon();
+    context.shop().ledger().wake_dispatcher();
     Ok(result)
 }
 
-pub(super) async fn create(visit: Visit) -> Answer {
-    let url = visit.text("url", "the URL", MAX_URL)?;
+pub(super) async fn create(context: OfficeContext) -> PageResult {
+    let url = context.text("url", "the URL", MAX_URL)?;
     let is_web =
         |url: Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.host().is_some();
     if !url.parse().is_ok_and(is_web) {
-        return Err(Refusal::invalid("write the URL as https://shop.example/path"));
+        return Err(OfficeError::invalid("write the URL as https://shop.example/path"));
     }
-    if webhooks::list(&visit.shop().store().read()?)?.iter().any(|it| it.url == url) {
-        return Err(Refusal::invalid("this URL has a webhook already"));
+    if webhooks::list(&context.shop().store().read()?)?.iter().any(|it| it.url == url) {
+        return Err(OfficeError::invalid("this URL has a webhook already"));
     }
-    let secret = Some(visit.field("secret").to_owned()).filter(|it| !it.is_empty());
+    let secret = Some(context.field("secret").to_owned()).filter(|it| !it.is_empty());
     let (id, secret) = (id::secret(), secret.unwrap_or_else(webhooks::new_secret));
     let notice = html! { "Your server checks signatures with this secret. The shop shows it only once." (copyable("the secret", &secret)) };
     let path = format!("{PATH}/{id}");
     let webhook = Webhook { id, url, secret, is_enabled: true, is_retried: true, types: None };
-    write(&visit, ("webhook added", webhook), |it, webhook, _| webhooks::save(it, webhook)).await?;
-    visit.done(&path, notice)
+    write(&context, ("webhook added", webhook), |it, webhook, _| webhooks::save(it, webhook))
+        .await?;
+    context.redirect_with_notice(&path, notice)
 }
 
-fn find(shop: &Shop, id: &str) -> Result<Webhook, Refusal> {
+fn find(shop: &Shop, id: &str) -> Result<Webhook, OfficeError> {
     webhooks::list(&shop.store().read()?)?
         .into_iter()
         .find(|it| it.id == id)
-        .ok_or(Refusal::NotFound)
+        .ok_or(OfficeError::NotFound)
 }
 
-pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
-    let webhook = find(visit.shop(), &id)?;
-    let deliveries = webhooks::deliveries(&visit.shop().store().read()?, &id, PER_PAGE)?;
+pub(super) async fn show(context: OfficeContext, Path(id): Path<String>) -> PageResult {
+    let webhook = find(context.shop(), &id)?;
+    let deliveries = webhooks::deliveries(&context.shop().store().read()?, &id, PER_PAGE)?;
     let (switch, switch_name) =
         if webhook.is_enabled { ("off", "Switch off") } else { ("on", "Switch on") };
     let content = html! {
@@ -127,22 +128,22 @@ pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
                 (fact("After a failure", if webhook.is_retried { "The shop tries again" } else { "The shop gives up" }))
             }
             div.actions {
-                form method="post" { (visit.hidden()) button.button name="change" value=(switch) { (switch_name) } }
+                form method="post" { (context.hidden_fields()) button.button name="change" value=(switch) { (switch_name) } }
                 form method="post" data-confirm="This server will no longer learn about payments. Remove the webhook?" {
-                    (visit.hidden()) button.button.danger name="change" value="remove" { "Remove" }
+                    (context.hidden_fields()) button.button.danger name="change" value="remove" { "Remove" }
                 }
             }
         }
         section.panel {
             h2 { "Newest deliveries" }
             @if deliveries.is_empty() { p.empty { "Nothing was sent in the last 30 days." } }
-            @for delivery in &deliveries { (entry(&visit, delivery)) }
+            @for delivery in &deliveries { (entry(&context, delivery)) }
         }
     };
-    page(&visit, "Webhook", &content)
+    page(&context, "Webhook", &content)
 }
 
-fn entry(visit: &Visit, delivery: &Delivery) -> Markup {
+fn entry(context: &OfficeContext, delivery: &Delivery) -> Markup {
     let body: Value = serde_json::from_str(&delivery.body).unwrap_or_default();
     let invoice = body["invoiceId"].as_str().and_then(|it| it.parse::<InvoiceId>().ok());
     let outcome = delivery.outcome.as_ref();
@@ -154,7 +155,7 @@ fn entry(visit: &Visit, delivery: &Delivery) -> Markup {
             summary {
                 span { (body["type"].as_str().unwrap_or_default()) }
                 span { (badge(delivery)) }
-                span.soft { (text::time(visit.shop(), body["timestamp"].as_u64().unwrap_or_default())) }
+                span.soft { (text::time(context.shop(), body["timestamp"].as_u64().unwrap_or_default())) }
             }
             dl {
                 @if let Some(answer) = answer { (fact("Last answer", answer)) }
@@ -163,7 +164,7 @@ fn entry(visit: &Visit, delivery: &Delivery) -> Markup {
                 (fact("Body", html! { code { (delivery.body) } }))
             }
             form.actions method="post" {
-                (visit.hidden())
+                (context.hidden_fields())
                 input type="hidden" name="delivery" value=(delivery.id);
                 button.button.small name="change" value="repeat" { "Send again" }
                 @if let Some(id) = invoice { a.button.small href={ "/office/invoices/" (id) } { "Invoice" } }
@@ -172,33 +173,33 @@ fn entry(visit: &Visit, delivery: &Delivery) -> Markup {
     }
 }
 
-pub(super) async fn change(visit: Visit, Path(id): Path<String>) -> Answer {
-    let (webhook, path) = (find(visit.shop(), &id)?, format!("{PATH}/{id}"));
-    match visit.field("change") {
+pub(super) async fn change(context: OfficeContext, Path(id): Path<String>) -> PageResult {
+    let (webhook, path) = (find(context.shop(), &id)?, format!("{PATH}/{id}"));
+    match context.field("change") {
         switch @ ("on" | "off") => {
             let is_enabled = switch == "on";
             let event = if is_enabled { "webhook switched on" } else { "webhook switched off" };
             let webhook = Webhook { is_enabled, ..webhook };
-            write(&visit, (event, webhook), |it, webhook, _| webhooks::save(it, webhook)).await?;
-            visit.done(&path, format!("The webhook is {switch}."))
+            write(&context, (event, webhook), |it, webhook, _| webhooks::save(it, webhook)).await?;
+            context.redirect_with_notice(&path, format!("The webhook is {switch}."))
         }
         "remove" => {
-            write(&visit, ("webhook removed", webhook), |it, webhook, _| {
+            write(&context, ("webhook removed", webhook), |it, webhook, _| {
                 webhooks::remove(it, &webhook.id)
             })
             .await?;
-            visit.done(PATH, "The webhook is removed.")
+            context.redirect_with_notice(PATH, "The webhook is removed.")
         }
-        "repeat" if !webhook.is_enabled => Err(Refusal::invalid("switch the webhook on first")),
+        "repeat" if !webhook.is_enabled => Err(OfficeError::invalid("switch the webhook on first")),
         "repeat" => {
-            let delivery = visit.field("delivery").to_owned();
+            let delivery = context.field("delivery").to_owned();
             let repeat =
                 move |it: &WriteTransaction, _: &Webhook, now| webhooks::repeat(it, &delivery, now);
-            write(&visit, ("webhook sent again", webhook), repeat)
+            write(&context, ("webhook sent again", webhook), repeat)
                 .await?
-                .ok_or(Refusal::NotFound)?;
-            visit.done(&path, "The shop sends the notification again.")
+                .ok_or(OfficeError::NotFound)?;
+            context.redirect_with_notice(&path, "The shop sends the notification again.")
         }
-        _ => Err(Refusal::invalid("choose one of the buttons")),
+        _ => Err(OfficeError::invalid("choose one of the buttons")),
     }
 }

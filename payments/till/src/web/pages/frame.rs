@@ -6,14 +6,14 @@ use axum::{
 };
 use maud::{DOCTYPE, Markup, html};
 
-use super::{language::Language, languages, visit::Visit};
+use super::{context::PageContext, language::Language, languages};
 use crate::InvoiceId;
 
 /// How often a page without scripts loads itself again, in seconds.
 const RELOAD_S: u32 = 10;
 /// How long a paid invoice is shown before the page leads to the web shop, in seconds.
 const REDIRECT_S: u32 = 3;
-/// From this time on, a page names the end and does not count down, in seconds.
+/// If more time than this remains, a page shows the expiry date and no countdown.
 pub(super) const MAX_COUNTDOWN_S: u64 = 3 * 3_600;
 /// The longest text for wallets that a page shows whole. Addresses fit, and Lightning invoices do not.
 const MAX_WHOLE: usize = 66;
@@ -23,11 +23,11 @@ const MAX_WHOLE: usize = 66;
 pub(super) struct Page {
     /// Follows the shop's name in the title of the window.
     pub(super) title: String,
-    /// The path below which `/changes` has events, while the page expects some.
+    /// The path whose `/changes` streams live updates; `None` for a static page.
     pub(super) live: Option<String>,
     /// Whether the page has a form, which a reload would empty.
     pub(super) has_form: bool,
-    /// Where the page leads by itself.
+    /// The target of an automatic redirect.
     pub(super) redirect: Option<String>,
     /// The identifier and the status of the invoice.
     pub(super) invoice: Option<(String, String)>,
@@ -38,9 +38,9 @@ impl Page {
         Self { title: title.to_owned(), ..Self::default() }
     }
 
-    pub(super) fn show(&self, visit: &Visit, content: &Markup) -> Response {
-        let (words, base) = (visit.language, visit.shop.base_path());
-        let name = &visit.shop.config().name;
+    pub(super) fn show(&self, context: &PageContext, content: &Markup) -> Response {
+        let (language, base) = (context.language, context.shop.base_path());
+        let name = &context.shop.config().name;
         let changes = self.live.as_ref().map(|path| format!("{base}{path}/changes"));
         let refresh = match &self.redirect {
             Some(url) => Some(format!("{REDIRECT_S}; url={url}")),
@@ -49,7 +49,7 @@ impl Page {
         let (invoice, status) = self.invoice.clone().unzip();
         let page = html! {
             (DOCTYPE)
-            html.modal[visit.is_modal] lang=(words.code) {
+            html.modal[context.is_modal] lang=(language.code) {
                 head {
                     meta charset="utf-8";
                     meta name="viewport" content="width=device-width, initial-scale=1";
@@ -62,15 +62,15 @@ impl Page {
                 body {
                     header {
                         h1 { (name) }
-                        @if visit.is_modal {
-                            button #close.icon type="button" aria-label=(words.text("page.close")) {
+                        @if context.is_modal {
+                            button #close.icon type="button" aria-label=(language.text("page.close")) {
                                 (icon("M6 6l12 12M18 6L6 18"))
                             }
                         }
                     }
                     main data-changes=[changes] data-invoice=[invoice] data-status=[status]
                         data-redirect=[&self.redirect] { (content) }
-                    (switch(visit))
+                    (language_switch(context))
                     p #news role="status" {}
                 }
             }
@@ -80,19 +80,19 @@ impl Page {
 }
 
 /// The page of an error, with the text of `key`.
-pub(super) fn error(visit: &Visit, status: StatusCode, key: &'static str) -> Response {
-    let (title, text) = (visit.language.text("error.title"), visit.language.text(key));
-    let content = html! { (outcome(Sign::Stopped, title)) p.note { (text) } };
-    (status, Page::titled(title).show(visit, &content)).into_response()
+pub(super) fn error(context: &PageContext, status: StatusCode, key: &'static str) -> Response {
+    let (title, text) = (context.language.text("error.title"), context.language.text(key));
+    let content = html! { (outcome(StatusIcon::Stopped, title)) p.note { (text) } };
+    (status, Page::titled(title).show(context, &content)).into_response()
 }
 
 /// Links to the same page in each language.
-fn switch(visit: &Visit) -> Markup {
+fn language_switch(context: &PageContext) -> Markup {
     html! {
-        nav.languages aria-label=(visit.language.text("language.switch")) {
+        nav.languages aria-label=(context.language.text("language.switch")) {
             @for (code, name) in languages() {
-                a href=(visit.query_with(&[("lang", code)])) lang=(code) hreflang=(code)
-                    aria-current=[(code == visit.language.code).then_some("true")] { (name) }
+                a href=(context.query_with(&[("lang", code)])) lang=(code) hreflang=(code)
+                    aria-current=[(code == context.language.code).then_some("true")] { (name) }
             }
         }
     }
@@ -105,7 +105,7 @@ pub(super) fn icon(path: &str) -> Markup {
 
 /// The picture above an outcome.
 #[derive(Clone, Copy)]
-pub(super) enum Sign {
+pub(super) enum StatusIcon {
     Done,
     Moving,
     Waiting,
@@ -115,32 +115,32 @@ pub(super) enum Sign {
 }
 
 /// Says in a picture and a few words what has become of a payment.
-pub(super) fn outcome(sign: Sign, headline: &str) -> Markup {
+pub(super) fn outcome(status_icon: StatusIcon, headline: &str) -> Markup {
     const CLOCK: &str = "M12 7v5l3 2M21 12a9 9 0 1 1-18 0a9 9 0 0 1 18 0";
-    let (tone, path) = match sign {
-        Sign::Done => ("good", "M5 12.5l4.5 4.5L19 7.5"),
-        Sign::Moving => ("busy", "M5 12h14M13 6l6 6l-6 6"),
-        Sign::Waiting => ("busy", CLOCK),
-        Sign::Expired => ("over", CLOCK),
-        Sign::Back => ("over", "M9 14L4 9l5-5M4 9h10a5.5 5.5 0 0 1 0 11h-3"),
-        Sign::Stopped => ("over", "M12 5v9M12 18.5v.5"),
+    let (tone, path) = match status_icon {
+        StatusIcon::Done => ("good", "M5 12.5l4.5 4.5L19 7.5"),
+        StatusIcon::Moving => ("busy", "M5 12h14M13 6l6 6l-6 6"),
+        StatusIcon::Waiting => ("busy", CLOCK),
+        StatusIcon::Expired => ("over", CLOCK),
+        StatusIcon::Back => ("over", "M9 14L4 9l5-5M4 9h10a5.5 5.5 0 0 1 0 11h-3"),
+        StatusIcon::Stopped => ("over", "M12 5v9M12 18.5v.5"),
     };
     html! { div class={ "sign " (tone) } { (icon(path)) } h2 { (headline) } }
 }
 
-/// A row in a list of facts.
+/// A row of a description list.
 pub(super) fn fact(name: &str, value: &str) -> Markup {
     html! { div { dt { (name) } dd { bdi { (value) } } } }
 }
 
 /// The row with the identifier of an invoice.
-pub(super) fn identifier(words: &Language, id: InvoiceId) -> Markup {
-    html! { div { dt { (words.text("fact.invoice")) } dd { code { (id) } } } }
+pub(super) fn identifier(language: &Language, id: InvoiceId) -> Markup {
+    html! { div { dt { (language.text("fact.invoice")) } dd { code { (id) } } } }
 }
 
-/// A text for wallets on other devices. Without scripts, the payer selects it in its field.
-pub(super) fn copy(words: &Language, key: &'static str, text: &str) -> Markup {
-    let (id, name) = (key.replace('.', "-"), words.text(key));
+/// A read-only field with a copy button. Without scripts, the payer selects the text.
+pub(super) fn copy(language: &Language, key: &'static str, text: &str) -> Markup {
+    let (id, name) = (key.replace('.', "-"), language.text(key));
     html! {
         div.copy {
             label for=(id) { (name) }
@@ -149,8 +149,8 @@ pub(super) fn copy(words: &Language, key: &'static str, text: &str) -> Markup {
             } @else {
                 input id=(id) value=(text) readonly translate="no";
             }
-            button.icon id={ "copy-" (id) } type="button" data-copy=(id) data-done=(words.text("page.copied"))
-                aria-label=(words.fill("page.copy", &[("name", name)])) {
+            button.icon id={ "copy-" (id) } type="button" data-copy=(id) data-done=(language.text("page.copied"))
+                aria-label=(language.fill("page.copy", &[("name", name)])) {
                 (icon("M9 9h11v11H9zM5 15H4V4h11v1"))
             }
         }
@@ -159,9 +159,9 @@ pub(super) fn copy(words: &Language, key: &'static str, text: &str) -> Markup {
 
 /// The text of `key`, in which `{time}` counts down. The script starts from the shop's clock, because a phone's
 /// may be wrong.
-pub(super) fn countdown(visit: &Visit, key: &'static str, until_s: u64) -> Markup {
-    let left_s = until_s.saturating_sub(visit.shop.now().time);
-    let (before, after) = visit.language.text(key).split_once("{time}").unwrap_or_default();
+pub(super) fn countdown(context: &PageContext, key: &'static str, until_s: u64) -> Markup {
+    let left_s = until_s.saturating_sub(context.shop.now().time);
+    let (before, after) = context.language.text(key).split_once("{time}").unwrap_or_default();
     html! {
         p.time { (before) span data-left=(left_s) { (format!("{}:{:02}", left_s / 60, left_s % 60)) } (after) }
     }

@@ -2,7 +2,7 @@
 //!
 //! A catalogue has a line `key = text` for each text. A name in braces is a placeholder.
 
-use std::{cmp::Reverse, sync::LazyLock};
+use std::sync::LazyLock;
 
 /// The language tags with their catalogues. English comes first, because it is the last resort.
 const CATALOGUES: &[(&str, &str)] = &[
@@ -13,7 +13,7 @@ const CATALOGUES: &[(&str, &str)] = &[
     ("de", include_str!("languages/de.txt")),
 ];
 
-/// The most entries of `Accept-Language` that count.
+/// The maximum number of entries of `Accept-Language` that count.
 const MAX_ACCEPTED: usize = 50;
 
 static LANGUAGES: LazyLock<Vec<Language>> =
@@ -53,10 +53,10 @@ impl Language {
         let weighed = header.split(',').take(MAX_ACCEPTED).filter_map(|entry| {
             let (tag, weight) = entry.split_once(';').unwrap_or((entry, "q=1"));
             let weight: f32 = weight.trim().to_lowercase().strip_prefix("q=")?.parse().ok()?;
-            // The bits of positive numbers have their order.
-            (weight > 0.0 && weight <= 1.0).then_some((weight.to_bits(), Self::find(tag)?))
+            (weight > 0.0 && weight <= 1.0).then_some((weight, Self::find(tag)?))
         });
-        weighed.min_by_key(|(weight, _)| Reverse(*weight)).map(|(_, language)| language)
+        // Descending order with `min_by`, so that the first of equal weights wins.
+        weighed.min_by(|(a, _), (b, _)| b.total_cmp(a)).map(|(_, language)| language)
     }
 
     /// The text of a key. A test shows that each catalogue has all keys.

@@ -1,8 +1,7 @@
-//! Codes with which a wallet asks the shop what to pay or take (LNURL).
+//! LNURL-pay, Lightning addresses and LNURL-withdraw.
 //!
-//! With a *pay* code, the payer chooses the amount, and the wallet fetches an invoice. The same
-//! requests make addresses such as `ana@example.org` work (LUD-06, LUD-16). With a *withdraw* code,
-//! the wallet of a customer makes an invoice for a refund (LUD-03).
+//! With LNURL-pay, the payer chooses the amount, and the wallet fetches an invoice (LUD-06,
+//! LUD-16). With LNURL-withdraw, the customer's wallet submits an invoice for a refund (LUD-03).
 
 use axum::{
     Json,
@@ -24,8 +23,8 @@ const MAX: Msat = Msat::from_sat(100_000_000);
 /// The longest name before the `@`.
 const MAX_NAME: usize = 64;
 
-/// Encodes an address for wallets: `LNURL1…` (LUD-01). `None` if wallets would refuse it, because
-/// others could read and change the answers.
+/// Encodes a URL as `LNURL1…` (LUD-01). `None` without HTTPS, except on localhost, because wallets
+/// would reject it.
 pub(crate) fn encode(url: &str) -> Option<String> {
     let safe = ["https://", "http://localhost:", "http://127.0.0.1:"];
     let is_safe = safe.iter().any(|start| url.starts_with(start));
@@ -33,13 +32,13 @@ pub(crate) fn encode(url: &str) -> Option<String> {
     bech32::encode_upper::<Bech32>(prefix, url.as_bytes()).ok()
 }
 
-/// An answer for wallets, which may run in a browser.
-fn answer(body: Value) -> Response {
+/// A response for wallets, which may run in a browser.
+fn json_response(body: Value) -> Response {
     ([(ACCESS_CONTROL_ALLOW_ORIGIN, "*")], Json(body)).into_response()
 }
 
-fn refuse(reason: &str) -> Response {
-    answer(json!({ "status": "ERROR", "reason": reason }))
+fn error_response(reason: &str) -> Response {
+    json_response(json!({ "status": "ERROR", "reason": reason }))
 }
 
 /// The path at which wallets ask about a name.
@@ -47,7 +46,8 @@ pub(crate) fn pay_path(name: &str) -> String {
     format!("/.well-known/lnurlp/{name}")
 }
 
-/// What a payer signs for: the shop, and the address that was paid.
+/// The LNURL metadata, to which the invoice's description hash commits: the shop's name and the
+/// Lightning address.
 fn metadata(shop: &Shop, name: &str) -> String {
     let config = shop.config();
     let host = config.public_url.split_once("://").map_or("", |(_, host)| host);
@@ -55,8 +55,7 @@ fn metadata(shop: &Shop, name: &str) -> String {
     json!([["text/plain", config.name], ["text/identifier", format!("{name}@{host}")]]).to_string()
 }
 
-/// Tells a wallet what it can pay. If it names an amount in thousandths of a satoshi, this makes an
-/// invoice.
+/// Tells a wallet what it can pay. If it names an amount in millisatoshis, this makes an invoice.
 pub(crate) async fn pay(
     State(Pages { shop, public, .. }): State<Pages>,
     Path(name): Path<String>,
@@ -64,17 +63,17 @@ pub(crate) async fn pay(
 ) -> Response {
     let is_valid = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.');
     if name.len() > MAX_NAME || !name.bytes().all(is_valid) || !shop.has_lightning() {
-        return refuse("there is no such address");
+        return error_response("there is no such address");
     }
     let metadata = metadata(&shop, &name);
     let query = query.unwrap_or_default();
     let possible = shop.lightning().map_or(MIN..=MAX, |node| node.receivable());
     let (min, max) = (MIN.max(*possible.start()), MAX.min(*possible.end()));
     if min > max {
-        return refuse("the shop cannot take Lightning payments now");
+        return error_response("the shop cannot take Lightning payments now");
     }
     let Some(amount) = field(query.as_bytes(), "amount") else {
-        return answer(json!({
+        return json_response(json!({
             "tag": "payRequest",
             "callback": format!("{}{}", shop.config().public_url, pay_path(&name)),
             "minSendable": min,
@@ -84,10 +83,10 @@ pub(crate) async fn pay(
     };
     let amount = Msat::new(amount.parse().unwrap_or_default());
     if !(min..=max).contains(&amount) {
-        return refuse(&format!("this amount is not possible: send {min} to {max}"));
+        return error_response(&format!("this amount is not possible: send {min} to {max}"));
     }
     if !public.allows() {
-        return refuse("too many payments at once: try again");
+        return error_response("too many payments at once: try again");
     }
     let new = NewInvoice {
         is_public: true,
@@ -99,12 +98,12 @@ pub(crate) async fn pay(
         Ok(record) => shop.get_with_lightning(record.id).await,
         Err(error) => {
             tracing::warn!(%error, "a payer gets no invoice");
-            return refuse("the shop cannot take this payment now");
+            return error_response("the shop cannot take this payment now");
         }
     };
     match created.ok().flatten().and_then(|mut record| record.requests.pop()) {
-        Some(request) => answer(json!({ "pr": request.bolt11, "routes": [] })),
-        None => refuse("the shop cannot take this payment now"),
+        Some(request) => json_response(json!({ "pr": request.bolt11, "routes": [] })),
+        None => error_response("the shop cannot take this payment now"),
     }
 }
 
@@ -114,28 +113,32 @@ pub(crate) async fn withdraw(
     Path(refund): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    let Ok(key) = refund.parse() else { return refuse("there is no such refund") };
+    let Ok(key) = refund.parse() else { return error_response("there is no such refund") };
     let pull = shop.refund(key).ok().flatten().and_then(|refund| shop.pull(refund.id).ok());
     if pull.is_some_and(|pull| pull.needs_approval) {
         // The wallet's invoice would expire before the merchant approves it.
-        return refuse("the shop approves this refund first: open its page, and type an address");
+        return error_response(
+            "the shop approves this refund first: open its page, and type an address",
+        );
     }
     if let Some(invoice) = field(query.unwrap_or_default().as_bytes(), "pr") {
         return match shop.take_refund(key, &invoice, Map::new()).await {
-            Ok(true) => answer(json!({ "status": "OK" })),
-            Ok(false) => refuse("this refund was taken already"),
-            Err(_) => refuse("the shop has a problem: try again later"),
+            Ok(true) => json_response(json!({ "status": "OK" })),
+            Ok(false) => error_response("this refund was taken already"),
+            Err(_) => error_response("the shop has a problem: try again later"),
         };
     }
     match shop.refund(key) {
-        Ok(Some(refund)) if matches!(refund.state, TransferState::Open { .. }) => answer(json!({
-            "tag": "withdrawRequest",
-            "callback": format!("{}/wallet", shop.refund_link(key)),
-            "k1": key,
-            "defaultDescription": format!("Refund from {}", shop.config().name),
-            "minWithdrawable": refund.amount,
-            "maxWithdrawable": refund.amount,
-        })),
-        _ => refuse("this refund was taken already"),
+        Ok(Some(refund)) if matches!(refund.state, TransferState::Open { .. }) => {
+            json_response(json!({
+                "tag": "withdrawRequest",
+                "callback": format!("{}/wallet", shop.refund_link(key)),
+                "k1": key,
+                "defaultDescription": format!("Refund from {}", shop.config().name),
+                "minWithdrawable": refund.amount,
+                "maxWithdrawable": refund.amount,
+            }))
+        }
+        _ => error_response("this refund was taken already"),
     }
 }

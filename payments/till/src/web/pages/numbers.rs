@@ -1,6 +1,6 @@
 //! Numbers, amounts and dates in the payer's language.
 //!
-//! A payer can type each amount back as a page writes it. Texts for wallets never come from here.
+//! The forms can parse each amount as it is formatted here. Payment URIs never use these formats.
 
 use jiff::{Timestamp, tz::TimeZone};
 use rust_decimal::Decimal;

@@ -5,25 +5,25 @@ use std::fmt::Write as _;
 use maud::{Markup, html};
 use qrcode::{Color, EcLevel, QrCode};
 
-use super::visit::Visit;
+use super::context::PageContext;
 
-/// The light border that scanners need, in dots.
+/// The quiet zone, in modules.
 const BORDER: usize = 3;
 
-/// A link for wallets on this device, and its QR code for others. Scanners read capital letters
-/// faster, so `has_one_case` says that the link may be written in them.
-pub(super) fn link(visit: &Visit, link: &str, has_one_case: bool) -> Markup {
-    let code = if has_one_case { link.to_uppercase() } else { link.to_owned() };
+/// A payment URI as a link around its QR code. If it `is_case_insensitive`, the code uses upper
+/// case, which is more compact.
+pub(super) fn link(context: &PageContext, link: &str, is_case_insensitive: bool) -> Markup {
+    let code = if is_case_insensitive { link.to_uppercase() } else { link.to_owned() };
     html! {
-        a #code.code href=(link) target=[visit.is_modal.then_some("_top")] {
-            (picture(&code, visit.language.text("page.code")))
+        a #code.code href=(link) target=[context.is_modal.then_some("_top")] {
+            (picture(&code, context.language.text("page.code")))
         }
     }
 }
 
 /// Draws a QR code of `text`, or nothing if the text is too long for one. `label` is for screen readers.
 pub(in crate::web) fn picture(text: &str, label: &str) -> Markup {
-    // A screen has no dirt, so the lowest correction gives the largest dots.
+    // A screen needs little error correction, and the lowest level gives the largest modules.
     let Ok(code) = QrCode::with_error_correction_level(text, EcLevel::L) else { return html! {} };
     let width = code.width();
     let colors = code.to_colors();

@@ -1,7 +1,7 @@
 //! The receipt of a paid invoice, for a screen, a sheet or a roll of paper.
 //!
-//! It reads only the members of the metadata that describe the sale. Programs write anything into them, so a member
-//! of another type is left out.
+//! It reads only the fields of the metadata that describe the sale. Programs write anything into
+//! them, so a field of another type is left out.
 
 use axum::{extract::Path, http::StatusCode, response::Response};
 use maud::{Markup, html};
@@ -15,11 +15,11 @@ use warpline_money::{
 use super::{
     PageError,
     checkout::description,
+    context::PageContext,
     frame::{self, Page, fact, identifier},
     id,
     language::Language,
     qr,
-    visit::Visit,
 };
 use crate::{Record, ledger::payments::payment_id};
 
@@ -27,47 +27,51 @@ pub(super) fn exists(record: &Record, status: Status) -> bool {
     status == Status::Settled && record.options.receipt.enabled != Some(false)
 }
 
-pub(super) async fn show(visit: Visit, Path(invoice): Path<String>) -> Result<Response, PageError> {
-    let record = visit.shop.get(id(&invoice)?)?.ok_or(PageError::NotFound)?;
-    let visit = visit.about(&record);
-    match visit.shop.summary(&record).status {
+pub(super) async fn show(
+    context: PageContext,
+    Path(invoice): Path<String>,
+) -> Result<Response, PageError> {
+    let record = context.shop.get(id(&invoice)?)?.ok_or(PageError::NotFound)?;
+    let context = context.for_invoice(&record);
+    match context.shop.summary(&record).status {
         status if exists(&record, status) => {}
         Status::Settled => return Err(PageError::NotFound),
-        _ => return Ok(frame::error(&visit, StatusCode::NOT_FOUND, "receipt.none")),
+        _ => return Ok(frame::error(&context, StatusCode::NOT_FOUND, "receipt.none")),
     }
-    let (words, preferences) = (visit.language, visit.shop.preferences());
+    let (language, preferences) = (context.language, context.shop.preferences());
     let paid_at = payments(&record).map(|payment| payment.received_at).max();
-    let date = words.date(paid_at.unwrap_or(record.invoice.terms.created_at), preferences.zone());
+    let date =
+        language.date(paid_at.unwrap_or(record.invoice.terms.created_at), preferences.zone());
     let options = &record.options.receipt;
     let content = html! {
         article.receipt {
             p.seller dir="auto" { (preferences.receipt_text) }
-            h2 { (words.text("receipt.title")) }
+            h2 { (language.text("receipt.title")) }
             dl {
-                (fact(words.text("fact.date"), &date))
-                (identifier(words, record.id))
-                @if let Some(order) = record.order_id() { (fact(words.text("fact.order"), &order)) }
-                @if let Some(text) = description(&record) { (fact(words.text("fact.item"), text)) }
+                (fact(language.text("fact.date"), &date))
+                (identifier(language, record.id))
+                @if let Some(order) = record.order_id() { (fact(language.text("fact.order"), &order)) }
+                @if let Some(text) = description(&record) { (fact(language.text("fact.item"), text)) }
             }
-            (sale(words, &record))
-            dl { @if is_paid_in_bitcoin(&record) { (conversion(words, &record)) } }
+            (sale(language, &record))
+            dl { @if is_paid_in_bitcoin(&record) { (conversion(language, &record)) } }
             @for it in payments(&record).filter(|_| options.show_payments != Some(false)) {
-                p.payment { (payment(words, &it)) code { (payment_id(&it.source)) } }
+                p.payment { (payment(language, &it)) code { (payment_id(&it.source)) } }
             }
             @if options.show_qr != Some(false) {
-                @let link = format!("{}/receipt", visit.shop.link(record.id));
-                (qr::picture(&link, words.text("receipt.code")))
+                @let link = format!("{}/receipt", context.shop.link(record.id));
+                (qr::picture(&link, language.text("receipt.code")))
             }
         }
-        button #print.button.primary type="button" { (words.text("receipt.print")) }
-        @if let Some(url) = &record.options.next_sale { a.button href=(url) { (words.text("invoice.next")) } }
-        a.button href=(visit.link(&format!("/i/{}", record.id))) { (words.text("receipt.back")) }
+        button #print.button.primary type="button" { (language.text("receipt.print")) }
+        @if let Some(url) = &record.options.next_sale { a.button href=(url) { (language.text("invoice.next")) } }
+        a.button href=(context.link(&format!("/i/{}", record.id))) { (language.text("receipt.back")) }
     };
-    Ok(Page::titled(words.text("receipt.title")).show(&visit, &content))
+    Ok(Page::titled(language.text("receipt.title")).show(&context, &content))
 }
 
 /// The lines of the cart, the tip, the total and the taxes in it.
-fn sale(words: &Language, record: &Record) -> Markup {
+fn sale(language: &Language, record: &Record) -> Markup {
     let (total, unit) = (record.price.amount(), record.price.unit());
     let data = match record.metadata.get("posData") {
         // Older clients of BTCPay Server send JSON in a string.
@@ -81,18 +85,18 @@ fn sale(words: &Language, record: &Record) -> Markup {
     let taxes: Vec<_> = taxes.collect();
     let tax = record.metadata.get("taxIncluded").and_then(part);
     let tax = tax.filter(|tax| !matches!(taxes[..], [(_, only)] if only == *tax));
-    let tax_name = words.text(if taxes.is_empty() { "receipt.tax" } else { "receipt.tax_sum" });
-    let money = |amount| money(words, amount, unit);
+    let tax_name = language.text(if taxes.is_empty() { "receipt.tax" } else { "receipt.tax_sum" });
+    let money = |amount| money(language, amount, unit);
     html! {
         dl.sale {
-            @for it in list("cart") { @if let Some(line) = line(words, it, unit) { (line) } }
-            @if let Some(tip) = part(&data["tip"]) { (fact(words.text("receipt.tip"), &money(tip))) }
-            div.total { dt { (words.text("receipt.total")) } dd { (words.price(record.price)) } }
-            @if let Some(less) = accepted(record) { (fact(words.text("receipt.accepted"), &words.price(less))) }
+            @for it in list("cart") { @if let Some(line) = line(language, it, unit) { (line) } }
+            @if let Some(tip) = part(&data["tip"]) { (fact(language.text("receipt.tip"), &money(tip))) }
+            div.total { dt { (language.text("receipt.total")) } dd { (language.price(record.price)) } }
+            @if let Some(less) = accepted(record) { (fact(language.text("receipt.accepted"), &language.price(less))) }
         }
         dl.taxes {
             @for (percent, amount) in taxes {
-                (fact(&words.fill("receipt.tax_at", &[("percent", &words.percent(percent))]), &money(amount)))
+                (fact(&language.fill("receipt.tax_at", &[("percent", &language.percent(percent))]), &money(amount)))
             }
             @if let Some(tax) = tax { (fact(tax_name, &money(tax))) }
         }
@@ -104,36 +108,38 @@ fn accepted(record: &Record) -> Option<Price> {
     let (terms, arrived) =
         (&record.invoice.terms, payments(record).map(|it| it.amount).sum::<Msat>());
     let is_short = arrived > Msat::ZERO && arrived.plus(terms.max_shortfall) < terms.amount;
-    (is_short && record.has_bitcoin_price()).then(|| record.worth(arrived))
+    (is_short && record.has_bitcoin_price()).then(|| record.value_of(arrived))
 }
 
 /// A line of the cart. `None` if it has neither a title nor a price.
-fn line(words: &Language, line: &Value, unit: Unit) -> Option<Markup> {
+fn line(language: &Language, line: &Value, unit: Unit) -> Option<Markup> {
     let count = if line["count"].is_null() { Some(Decimal::ONE) } else { number(&line["count"]) };
     // The point of sale of BTCPay Server has written a price as an object.
     let price = number(&line["price"]).or_else(|| number(&line["price"]["value"]));
     // The keypad of the point of sale gives no title.
-    let title = line["title"].as_str().or_else(|| price.map(|_| words.text("receipt.amount")))?;
+    let title =
+        line["title"].as_str().or_else(|| price.map(|_| language.text("receipt.amount")))?;
     let sum = count.zip(price).and_then(|(count, price)| count.checked_mul(price));
     let each =
         count.zip(price).filter(|(count, _)| *count != Decimal::ONE).map(|(count, price)| {
             // The price of a litre or a kilogram can have more decimals than money.
-            let price = words.amount(price.round_dp(unit.decimals() + 2), unit);
-            format!("{} × {price}", words.number(count.normalize()))
+            let price = language.amount(price.round_dp(unit.decimals() + 2), unit);
+            format!("{} × {price}", language.number(count.normalize()))
         });
     let tax = number(&line["taxPercent"]).filter(|percent| *percent > Decimal::ZERO);
-    let tax = tax.map(|it| words.fill("receipt.line_tax", &[("percent", &words.percent(it))]));
+    let tax =
+        tax.map(|it| language.fill("receipt.line_tax", &[("percent", &language.percent(it))]));
     let notes: Vec<_> = each.into_iter().chain(tax).collect();
     Some(html! {
         div {
             dt { bdi { (title) } small { (notes.join(" · ")) } }
-            dd { @if let Some(sum) = sum { (money(words, sum, unit)) } }
+            dd { @if let Some(sum) = sum { (money(language, sum, unit)) } }
         }
     })
 }
 
-fn money(words: &Language, amount: Decimal, unit: Unit) -> String {
-    words.amount(amount.round_dp_with_strategy(unit.decimals(), MidpointAwayFromZero), unit)
+fn money(language: &Language, amount: Decimal, unit: Unit) -> String {
+    language.amount(amount.round_dp_with_strategy(unit.decimals(), MidpointAwayFromZero), unit)
 }
 
 /// A number of JSON, or one in a string.
@@ -155,30 +161,30 @@ pub(super) fn is_paid_in_bitcoin(record: &Record) -> bool {
 }
 
 /// The amount of a payment, and its network.
-pub(super) fn payment(words: &Language, payment: &Payment) -> String {
-    let sat = words.sat(payment.amount);
+pub(super) fn payment(language: &Language, payment: &Payment) -> String {
+    let sat = language.sat(payment.amount);
     match payment.source {
         PaymentSource::Bitcoin(_) => {
-            words.fill("invoice.by", &[("amount", &sat), ("way", "Bitcoin")])
+            language.fill("invoice.by", &[("amount", &sat), ("way", "Bitcoin")])
         }
         PaymentSource::Lightning(_) => {
-            words.fill("invoice.by", &[("amount", &sat), ("way", "Lightning")])
+            language.fill("invoice.by", &[("amount", &sat), ("way", "Lightning")])
         }
-        PaymentSource::Coins { .. } => words.fill("invoice.on_chain", &[("amount", &sat)]),
+        PaymentSource::Coins { .. } => language.fill("invoice.on_chain", &[("amount", &sat)]),
         PaymentSource::Issued { amount, .. } => {
-            words.fill("invoice.on_chain", &[("amount", &words.issued(amount))])
+            language.fill("invoice.on_chain", &[("amount", &language.issued(amount))])
         }
     }
 }
 
-/// The facts with the price in bitcoin and the rate.
-pub(super) fn conversion(words: &Language, record: &Record) -> Markup {
+/// The rows with the price in bitcoin and the rate.
+pub(super) fn conversion(language: &Language, record: &Record) -> Markup {
     html! {
         @if record.has_bitcoin_price() && !record.awaits_amount() {
-            (fact(words.text("fact.bitcoin"), &words.bitcoin(record.invoice.terms.amount)))
+            (fact(language.text("fact.bitcoin"), &language.bitcoin(record.invoice.terms.amount)))
         }
         @if let Some(rate) = record.rate {
-            (fact(words.text("fact.rate"), &format!("1 BTC = {}", words.rate(rate))))
+            (fact(language.text("fact.rate"), &format!("1 BTC = {}", language.rate(rate))))
         }
     }
 }

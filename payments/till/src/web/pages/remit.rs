@@ -17,12 +17,12 @@ use warpline_money::{Currency, Msat, Status, TransferState, Unit};
 use super::{
     PageError, Pages,
     checkout::{confirming, pay},
+    context::PageContext,
     field,
-    frame::{self, Page, Sign, countdown, fact, outcome},
+    frame::{self, Page, StatusIcon, countdown, fact, outcome},
     id,
     language::Language,
     sale::public_price,
-    visit::Visit,
 };
 use crate::{
     BankReceiver, CreateError, MarketRate, Problem, Quote, QuoteError, QuoteId, Receiver, Record,
@@ -31,7 +31,7 @@ use crate::{
 
 /// What a customer has typed into the form.
 #[derive(Default)]
-struct Typed {
+struct RemitForm {
     amount: String,
     to: String,
     name: String,
@@ -40,7 +40,7 @@ struct Typed {
     currency: Option<Currency>,
 }
 
-impl Typed {
+impl RemitForm {
     fn read(form: &[u8]) -> Self {
         let text = |name| field(form, name).unwrap_or_default().trim().to_owned();
         let currency = Currency::from_code(&text("currency"));
@@ -66,91 +66,97 @@ impl Typed {
 }
 
 /// The form for an amount and a receiver.
-pub(super) async fn form(visit: Visit, RawQuery(query): RawQuery) -> Result<Response, PageError> {
-    visit.shop.config().remittances.as_ref().ok_or(PageError::NotFound)?;
-    Ok(ask(&visit, &Typed::read(query.unwrap_or_default().as_bytes()), None))
+pub(super) async fn form(
+    context: PageContext,
+    RawQuery(query): RawQuery,
+) -> Result<Response, PageError> {
+    context.shop.config().remittances.as_ref().ok_or(PageError::NotFound)?;
+    Ok(render_form(&context, &RemitForm::read(query.unwrap_or_default().as_bytes()), None))
 }
 
-fn ask(visit: &Visit, typed: &Typed, problem: Option<&Markup>) -> Response {
-    let (config, words) = (visit.shop.config(), visit.language);
+fn render_form(context: &PageContext, typed: &RemitForm, problem: Option<&Markup>) -> Response {
+    let (config, language) = (context.shop.config(), context.language);
     let partners = || config.remittances.iter().flat_map(|it| &it.partners);
     let link = |currency: Option<Currency>| match currency {
-        Some(currency) => visit.link(&format!("/remit?currency={}", currency.code())),
-        None => visit.link("/remit"),
+        Some(currency) => context.link(&format!("/remit?currency={}", currency.code())),
+        None => context.link("/remit"),
     };
     let tab = |currency, name: &str| {
         html! { a href=(link(currency)) aria-current=[(currency == typed.currency).then_some("true")] { (name) } }
     };
     let is_bank = typed.currency.is_some();
     let content = html! {
-        h2 { (words.text("remit.title")) }
+        h2 { (language.text("remit.title")) }
         @if partners().next().is_some() {
-            nav.tabs aria-label=(words.text("remit.title")) {
-                (tab(None, words.text("remit.wallet")))
+            nav.tabs aria-label=(language.text("remit.title")) {
+                (tab(None, language.text("remit.wallet")))
                 @for partner in partners() {
-                    (tab(Some(partner.currency), &words.fill("remit.bank", &[("code", partner.currency.code())])))
+                    (tab(Some(partner.currency), &language.fill("remit.bank", &[("code", partner.currency.code())])))
                 }
             }
         }
         form method="post" action=(link(typed.currency)) {
-            label for="amount" { (words.fill("remit.amount", &[("code", config.currency.code())])) }
+            label for="amount" { (language.fill("remit.amount", &[("code", config.currency.code())])) }
             input #amount.large name="amount" value=(typed.amount) inputmode="decimal"
                 autocomplete="off" required[is_bank] autofocus;
             @if let Some(currency) = typed.currency {
                 input type="hidden" name="currency" value=(currency.code());
-                label for="name" { (words.text("remit.name")) }
+                label for="name" { (language.text("remit.name")) }
                 input #name name="name" value=(typed.name) autocomplete="off" required;
             } @else {
-                p.hint { (words.text("remit.empty")) }
+                p.hint { (language.text("remit.empty")) }
             }
-            label for="to" { (words.text(if is_bank { "remit.account" } else { "remit.to" })) }
+            label for="to" { (language.text(if is_bank { "remit.account" } else { "remit.to" })) }
             input #to name="to" value=(typed.to) autocomplete="off" autocapitalize="none" spellcheck="false" required;
             @if is_bank {
-                label for="bic" { (words.text("remit.bic")) }
+                label for="bic" { (language.text("remit.bic")) }
                 input #bic name="bic" value=(typed.bic) autocomplete="off" spellcheck="false";
             }
             @if let Some(problem) = problem { (frame::problem(problem)) }
-            button.button.primary { (words.text("remit.quote")) }
+            button.button.primary { (language.text("remit.quote")) }
         }
     };
-    Page::titled(words.text("remit.title")).show(visit, &content)
+    Page::titled(language.text("remit.title")).show(context, &content)
 }
 
 /// Makes a quote, and shows its page.
 pub(super) async fn quote(
     State(Pages { shop, public, .. }): State<Pages>,
-    visit: Visit,
+    context: PageContext,
     RawForm(form): RawForm,
 ) -> Response {
-    let (words, typed) = (visit.language, Typed::read(&form));
+    let (language, typed) = (context.language, RemitForm::read(&form));
     let refuse = |status: StatusCode, problem: Markup| {
-        (status, ask(&visit, &typed, Some(&problem))).into_response()
+        (status, render_form(&context, &typed, Some(&problem))).into_response()
     };
     let price = match typed.amount.as_str() {
         "" => None,
-        amount => match public_price(words, amount, shop.config().currency) {
+        amount => match public_price(language, amount, shop.config().currency) {
             Ok(price) => Some(price),
             Err(problem) => return refuse(StatusCode::UNPROCESSABLE_ENTITY, html! { (problem) }),
         },
     };
     if !public.allows() {
-        return refuse(StatusCode::TOO_MANY_REQUESTS, html! { (words.text("error.busy")) });
+        return refuse(StatusCode::TOO_MANY_REQUESTS, html! { (language.text("error.busy")) });
     }
     let config = shop.config();
     match shop.remittances().quote(typed.receiver(), price, config.currency, &config.name).await {
-        Ok(quote) => Redirect::to(&link(&visit, quote.remittance.key)).into_response(),
-        Err(no) => {
-            let text = no.problem.as_ref().map(|it| words.problem(it));
-            refuse(status(&no.error), text.unwrap_or_else(|| words.no_quote(&no.error)))
+        Ok(quote) => Redirect::to(&link(&context, quote.remittance.key)).into_response(),
+        Err(failure) => {
+            let text = failure.problem.as_ref().map(|it| language.problem(it));
+            refuse(
+                status(&failure.error),
+                text.unwrap_or_else(|| language.no_quote(&failure.error)),
+            )
         }
     }
 }
 
-fn link(visit: &Visit, key: QuoteId) -> String {
-    visit.link(&format!("/remit/{key}"))
+fn link(context: &PageContext, key: QuoteId) -> String {
+    context.link(&format!("/remit/{key}"))
 }
 
-/// The status of an answer.
+/// The HTTP status of an error.
 pub(crate) const fn status(error: &QuoteError) -> StatusCode {
     match error {
         QuoteError::Off => StatusCode::NOT_FOUND,
@@ -163,8 +169,11 @@ pub(crate) const fn status(error: &QuoteError) -> StatusCode {
     }
 }
 
-pub(super) async fn show(visit: Visit, Path(text): Path<String>) -> Result<Response, PageError> {
-    let (shop, key) = (&visit.shop, id(&text)?);
+pub(super) async fn show(
+    context: PageContext,
+    Path(text): Path<String>,
+) -> Result<Response, PageError> {
+    let (shop, key) = (&context.shop, id(&text)?);
     if let Some(record) = shop.remittance(key)? {
         let record = shop.get_with_lightning(record.id).await?.ok_or(PageError::NotFound)?;
         let remittance = record.remittance.as_ref().ok_or(PageError::NotFound)?;
@@ -172,24 +181,33 @@ pub(super) async fn show(visit: Visit, Path(text): Path<String>) -> Result<Respo
         let sent = transfers.iter().find(|it| matches!(it.kind(), TransferKind::Remittance { .. }));
         let paid = sent.map(|it| shop.remittances().paid_out(it.id)).transpose()?.flatten();
         let problem = sent.map(|it| shop.ledger().problem(it)).transpose()?.flatten();
-        let journey = sent.map(|it| {
-            journey(visit.language, it, remittance, paid.unwrap_or_default(), problem.as_ref())
+        let delivery_status = sent.map(|it| {
+            delivery_status(
+                context.language,
+                it,
+                remittance,
+                paid.unwrap_or_default(),
+                problem.as_ref(),
+            )
         });
-        return Ok(progress(&visit, &record, remittance, journey, &transfers));
+        return Ok(progress(&context, &record, remittance, delivery_status, &transfers));
     }
     let quote = shop.open_quote(key).filter(|quote| shop.now().time <= quote.expires_at);
     Ok(match quote {
-        Some(quote) => offer(&visit, &quote),
-        None => refusal(&visit, &QuoteError::Late, key),
+        Some(quote) => offer(&context, &quote),
+        None => error_page(&context, &QuoteError::Late, key),
     })
 }
 
 /// Takes a quote. The page then shows how to pay.
-pub(super) async fn take(visit: Visit, Path(text): Path<String>) -> Result<Response, PageError> {
+pub(super) async fn take(
+    context: PageContext,
+    Path(text): Path<String>,
+) -> Result<Response, PageError> {
     let key = id(&text)?;
-    Ok(match visit.shop.take_quote(key).await {
-        Ok(_) => Redirect::to(&link(&visit, key)).into_response(),
-        Err(error) => refusal(&visit, &error, key),
+    Ok(match context.shop.take_quote(key).await {
+        Ok(_) => Redirect::to(&link(&context, key)).into_response(),
+        Err(error) => error_page(&context, &error, key),
     })
 }
 
@@ -203,21 +221,22 @@ pub(super) async fn changes(
 }
 
 /// Explains why a quote cannot be taken.
-fn refusal(visit: &Visit, error: &QuoteError, key: QuoteId) -> Response {
+fn error_page(context: &PageContext, error: &QuoteError, key: QuoteId) -> Response {
     if let QuoteError::Create(error) = error {
         tracing::error!(%error, "a customer cannot send money");
     }
-    let words = visit.language;
+    let language = context.language;
     let (link, name) = match error {
-        QuoteError::Used => (link(visit, key), words.text("remit.follow")),
-        _ => (visit.link("/remit"), words.text("remit.again")),
+        QuoteError::Used => (link(context, key), language.text("remit.follow")),
+        _ => (context.link("/remit"), language.text("remit.again")),
     };
     let content = html! {
-        (outcome(Sign::Stopped, words.text("error.title")))
-        p.note { (words.no_quote(error)) }
+        (outcome(StatusIcon::Stopped, language.text("error.title")))
+        p.note { (language.no_quote(error)) }
         a.button.primary href=(link) { (name) }
     };
-    (status(error), Page::titled(words.text("remit.title")).show(visit, &content)).into_response()
+    (status(error), Page::titled(language.text("remit.title")).show(context, &content))
+        .into_response()
 }
 
 /// The beginning and the end of a long text. Lightning invoices and offers have hundreds of characters.
@@ -231,133 +250,136 @@ fn short(text: &str) -> Cow<'_, str> {
     start.iter().chain(&['…']).chain(end).copied().collect()
 }
 
-fn offer(visit: &Visit, quote: &Quote) -> Response {
-    let (words, bank) = (visit.language, quote.remittance.bank.as_ref());
+fn offer(context: &PageContext, quote: &Quote) -> Response {
+    let (language, bank) = (context.language, quote.remittance.bank.as_ref());
     let content = html! {
-        h2.amount { (words.price(quote.arrives)) }
+        h2.amount { (language.price(quote.arrives)) }
         p.soft {
-            (words.fill("remit.arrives", &[("to", &short(&quote.remittance.to))]))
+            (language.fill("remit.arrives", &[("to", &short(&quote.remittance.to))]))
             @if let Some(bic) = bank.and_then(|it| it.bic.as_ref()) { ", " (bic) }
         }
-        (countdown(visit, "remit.valid", quote.expires_at))
+        (countdown(context, "remit.valid", quote.expires_at))
         dl.sale {
-            div.total { dt { (words.text("remit.price")) } dd { (words.price(quote.price)) } }
+            div.total { dt { (language.text("remit.price")) } dd { (language.price(quote.price)) } }
         }
         dl.taxes {
             @for fee in &quote.fees {
-                @let name = words.fill("remit.fee", &[("fee", &words.part(&fee.name)), ("taker", &fee.taker)]);
-                (fact(&name, &words.price(fee.amount)))
+                @let name = language.fill("remit.fee", &[("fee", &language.part(&fee.name)), ("taker", &fee.taker)]);
+                (fact(&name, &language.price(fee.amount)))
             }
             @if let (Some(MarketRate { rate: from, .. }), Some(MarketRate { rate: to, .. }))
                 = (&quote.rate, &quote.receiver_rate)
                 && from.currency != to.currency
             {
                 @let each = (to.per_bitcoin / from.per_bitcoin).round_dp(4);
-                (fact(&format!("1 {}", from.currency.code()), &words.amount(each, Unit::Currency(to.currency))))
+                (fact(&format!("1 {}", from.currency.code()), &language.amount(each, Unit::Currency(to.currency))))
             }
-            @for market in quote.rate.iter().chain(&quote.receiver_rate) { (rate(words, market)) }
+            @for market in quote.rate.iter().chain(&quote.receiver_rate) { (rate(language, market)) }
         }
         @if let Some(payout) = bank {
-            @let names = [("partner", payout.partner.as_str()), ("shop", &visit.shop.config().name)];
-            p.hint { (words.fill("remit.partner", &names)) }
+            @let names = [("partner", payout.partner.as_str()), ("shop", &context.shop.config().name)];
+            p.hint { (language.fill("remit.partner", &names)) }
         }
-        form method="post" { button.button.primary { (words.text("remit.send")) } }
+        form method="post" { button.button.primary { (language.text("remit.send")) } }
     };
-    Page::titled(words.text("remit.title")).show(visit, &content)
+    Page::titled(language.text("remit.title")).show(context, &content)
 }
 
-fn rate(words: &Language, MarketRate { rate, sources }: &MarketRate) -> Markup {
+fn rate(language: &Language, MarketRate { rate, sources }: &MarketRate) -> Markup {
     let name = match sources.len() {
         0 => "1 BTC".to_owned(),
-        count => words.fill("remit.median", &[("count", &count.to_string())]),
+        count => language.fill("remit.median", &[("count", &count.to_string())]),
     };
-    html! { div { dt title=(sources.join(", ")) { (name) } dd { (words.rate(*rate)) } } }
+    html! { div { dt title=(sources.join(", ")) { (name) } dd { (language.rate(*rate)) } } }
 }
 
-/// What has become of the money.
+/// The status page of an accepted quote.
 fn progress(
-    visit: &Visit,
+    context: &PageContext,
     record: &Record,
     remittance: &Remittance,
-    journey: Option<Markup>,
+    delivery_status: Option<Markup>,
     transfers: &[Transfer],
 ) -> Response {
-    let (words, summary) = (visit.language, visit.shop.summary(record));
+    let (language, summary) = (context.language, context.shop.summary(record));
     let is_open = matches!(summary.status, Status::New | Status::Processing);
     let has_money = summary.paid.plus(summary.paid_late) > Msat::ZERO;
     let is_waiting = is_open
         || transfers.iter().any(|it| it.state.is_under_way())
         // The refund follows within a second, or when the payment is final.
         || (has_money && transfers.is_empty());
-    let (amount, to) = (words.price(remittance.arrives()), short(&remittance.to));
+    let (amount, to) = (language.price(remittance.arrives()), short(&remittance.to));
     let content = html! {
-        p.subject { (words.fill("remit.heading", &[("amount", &amount), ("to", &to)])) }
-        @match (summary.status, journey) {
-            (Status::New, _) => (pay(visit, record, &summary, None)),
-            (Status::Processing, _) => (confirming(words, record, &summary)),
-            (_, Some(journey)) => (journey),
+        p.subject { (language.fill("remit.heading", &[("amount", &amount), ("to", &to)])) }
+        @match (summary.status, delivery_status) {
+            (Status::New, _) => (pay(context, record, &summary, None)),
+            (Status::Processing, _) => (confirming(language, record, &summary)),
+            (_, Some(delivery_status)) => (delivery_status),
             (_, None) if has_money => {
-                (outcome(Sign::Back, words.text("remit.unsent")))
-                p.note { (words.text("remit.short")) }
+                (outcome(StatusIcon::Back, language.text("remit.unsent")))
+                p.note { (language.text("remit.short")) }
             }
             (_, None) => {
-                (outcome(Sign::Expired, words.text("invoice.expired")))
-                p.note { (words.text("remit.unpaid")) }
-                a.button href=(visit.link("/remit")) { (words.text("remit.again")) }
+                (outcome(StatusIcon::Expired, language.text("invoice.expired")))
+                p.note { (language.text("remit.unpaid")) }
+                a.button href=(context.link("/remit")) { (language.text("remit.again")) }
             }
         }
-        @for transfer in transfers { (refund(visit, transfer)) }
+        @for transfer in transfers { (refund(context, transfer)) }
     };
     let live = is_waiting.then(|| format!("/remit/{}", remittance.key));
-    Page { live, ..Page::titled(words.text("remit.title")) }.show(visit, &content)
+    Page { live, ..Page::titled(language.text("remit.title")) }.show(context, &content)
 }
 
-/// The way of the money to the receiver. `paid` is the part of a payout that has reached the bank account.
-fn journey(
-    words: &Language,
+/// The status of the transfer to the receiver. `paid` is the part of a payout that has reached the
+/// bank account.
+fn delivery_status(
+    language: &Language,
     transfer: &Transfer,
     remittance: &Remittance,
     paid: Decimal,
     problem: Option<&Problem>,
 ) -> Markup {
     let (arrives, bank) = (remittance.arrives(), remittance.bank.as_ref());
-    let (sign, headline, text) = match (&transfer.state, bank) {
+    let (status_icon, headline, text) = match (&transfer.state, bank) {
         (TransferState::Sent { .. }, Some(payout)) if paid < payout.amount.amount() => {
-            (Sign::Back, "remit.in_part", "remit.part")
+            (StatusIcon::Back, "remit.in_part", "remit.part")
         }
-        (TransferState::Sent { .. }, _) => (Sign::Done, "remit.done", "remit.arrived"),
+        (TransferState::Sent { .. }, _) => (StatusIcon::Done, "remit.done", "remit.arrived"),
         (TransferState::Failed { .. } | TransferState::Returned { .. }, _) => {
-            (Sign::Back, "remit.unsent", "remit.returns")
+            (StatusIcon::Back, "remit.unsent", "remit.returns")
         }
-        // The reason of a refusal could warn a suspect.
+        // Hide the policy's reason, which could tip off a suspect.
         (TransferState::Refused { .. } | TransferState::Cancelled, _) => {
-            (Sign::Back, "remit.unsent", "remit.refused")
+            (StatusIcon::Back, "remit.unsent", "remit.refused")
         }
-        (TransferState::Held { .. }, _) => (Sign::Waiting, "remit.moving", "remit.held"),
+        (TransferState::Held { .. }, _) => (StatusIcon::Waiting, "remit.moving", "remit.held"),
         (TransferState::ByHand { .. }, Some(_)) if paid.is_zero() => {
-            (Sign::Moving, "remit.moving", "remit.at_partner")
+            (StatusIcon::Moving, "remit.moving", "remit.at_partner")
         }
-        (TransferState::ByHand { .. }, Some(_)) => (Sign::Moving, "remit.moving", "remit.rest"),
-        _ => (Sign::Moving, "remit.moving", "remit.sending"),
+        (TransferState::ByHand { .. }, Some(_)) => {
+            (StatusIcon::Moving, "remit.moving", "remit.rest")
+        }
+        _ => (StatusIcon::Moving, "remit.moving", "remit.sending"),
     };
-    let (amount, paid) = (words.price(arrives), words.amount(paid, arrives.unit()));
+    let (amount, paid) = (language.price(arrives), language.amount(paid, arrives.unit()));
     let (to, partner) = (short(&remittance.to), bank.map_or("", |it| &it.partner));
     html! {
-        (outcome(sign, words.text(headline)))
+        (outcome(status_icon, language.text(headline)))
         p.note {
             @if let Some(problem) = problem {
-                (words.problem(problem)) " "
+                (language.problem(problem)) " "
             }
-            (words.fill(text, &[("amount", &amount), ("paid", &paid), ("to", &to), ("partner", partner)]))
+            (language.fill(text, &[("amount", &amount), ("paid", &paid), ("to", &to), ("partner", partner)]))
         }
     }
 }
 
 /// Money that comes back to the customer.
-fn refund(visit: &Visit, transfer: &Transfer) -> Markup {
+fn refund(context: &PageContext, transfer: &Transfer) -> Markup {
     let Some(key) = transfer.kind().claim_key() else { return html! {} };
-    let (words, link) = (visit.language, visit.link(&format!("/refund/{key}")));
-    let text = |key| words.fill(key, &[("amount", &words.sat(transfer.amount))]);
+    let (language, link) = (context.language, context.link(&format!("/refund/{key}")));
+    let text = |key| language.fill(key, &[("amount", &language.sat(transfer.amount))]);
     match &transfer.state {
         TransferState::Open { .. } => {
             html! { a.button.primary href=(link) { (text("remit.take_back")) } }

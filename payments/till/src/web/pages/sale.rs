@@ -10,11 +10,12 @@ use maud::{Markup, html};
 use warpline_money::{Price, Unit};
 
 use super::{
-    PageError, Pages, field,
+    PageError, Pages,
+    context::PageContext,
+    field,
     frame::{self, Page, copy},
     language::Language,
     lnurl, qr,
-    visit::Visit,
 };
 use crate::{CreateError, Lightning, NewInvoice, options::InvoiceOptions};
 
@@ -22,29 +23,29 @@ use crate::{CreateError, Lightning, NewInvoice, options::InvoiceOptions};
 const PUBLIC: &str = "/pay";
 
 /// The form for an amount.
-pub(super) async fn form(visit: Visit, path: Uri) -> Response {
-    page(&visit, path.path() == PUBLIC, "", None)
+pub(super) async fn form(context: PageContext, path: Uri) -> Response {
+    page(&context, path.path() == PUBLIC, "", None)
 }
 
-fn page(visit: &Visit, is_public: bool, typed: &str, problem: Option<&str>) -> Response {
-    let (shop, words) = (&visit.shop, visit.language);
+fn page(context: &PageContext, is_public: bool, typed: &str, problem: Option<&str>) -> Response {
+    let (shop, language) = (&context.shop, context.language);
     let code = format!("{}{}", shop.config().public_url, lnurl::pay_path("pay"));
     let code = lnurl::encode(&code).filter(|_| is_public && shop.has_lightning());
-    let label = words.fill("sale.amount", &[("code", shop.config().currency.code())]);
+    let label = language.fill("sale.amount", &[("code", shop.config().currency.code())]);
     let content = html! {
         @if let Some(code) = code {
-            (qr::link(visit, &format!("lightning:{code}"), true))
-            p.hint { (words.text("sale.scan")) }
+            (qr::link(context, &format!("lightning:{code}"), true))
+            p.hint { (language.text("sale.scan")) }
         }
         form method="post" {
             (amount_field(&label, typed, problem, !is_public))
-            button.button.primary { (words.text(if is_public { "sale.pay" } else { "sale.show" })) }
+            button.button.primary { (language.text(if is_public { "sale.pay" } else { "sale.show" })) }
         }
         @if let Some(offer) = shop.lightning().and_then(Lightning::offer).filter(|_| is_public) {
-            (copy(words, "sale.offer", &offer))
+            (copy(language, "sale.offer", &offer))
         }
     };
-    Page::titled(&label).show(visit, &content)
+    Page::titled(&label).show(context, &content)
 }
 
 /// The field `amount`, with the reason why its text was refused. The focus starts in it if it `is_first`.
@@ -62,14 +63,15 @@ pub(super) fn amount_field(
     }
 }
 
-/// Reads an amount that a stranger has typed, in the currency `own` or in bitcoin. The error is a text for the page.
+/// Reads an amount that an anonymous client has typed, in the currency `own` or in bitcoin. The
+/// error is a text for the page.
 ///
-/// Each other currency would make the shop ask all sources of rates, which ban busy clients.
-pub(super) fn public_price(words: &Language, typed: &str, own: Unit) -> Result<Price, String> {
-    let price = words.read_price(typed, own)?;
+/// Any other currency would query all rate sources, so a client could get the shop banned there.
+pub(super) fn public_price(language: &Language, typed: &str, own: Unit) -> Result<Price, String> {
+    let price = language.read_price(typed, own)?;
     match price.unit() {
         unit @ Unit::Currency(_) if unit != own => {
-            Err(words.fill("amount.foreign", &[("other", unit.code()), ("code", own.code())]))
+            Err(language.fill("amount.foreign", &[("other", unit.code()), ("code", own.code())]))
         }
         _ => Ok(price),
     }
@@ -78,37 +80,38 @@ pub(super) fn public_price(words: &Language, typed: &str, own: Unit) -> Result<P
 /// Makes an invoice over the typed amount, and shows its page.
 pub(super) async fn sell(
     State(Pages { shop, sales, public, .. }): State<Pages>,
-    visit: Visit,
+    context: PageContext,
     path: Uri,
     RawForm(form): RawForm,
 ) -> Response {
-    let (words, own, is_public) = (visit.language, shop.config().currency, path.path() == PUBLIC);
+    let (language, own, is_public) =
+        (context.language, shop.config().currency, path.path() == PUBLIC);
     let typed = field(&form, "amount").unwrap_or_default();
     let refuse = |status: StatusCode, problem: &str| {
-        (status, page(&visit, is_public, &typed, Some(problem))).into_response()
+        (status, page(&context, is_public, &typed, Some(problem))).into_response()
     };
     let price = match is_public {
-        true => public_price(words, &typed, own),
-        false => words.read_price(&typed, own),
+        true => public_price(language, &typed, own),
+        false => language.read_price(&typed, own),
     };
     let price = match price {
         Ok(price) => price,
         Err(problem) => return refuse(StatusCode::UNPROCESSABLE_ENTITY, &problem),
     };
     if !(if is_public { public } else { sales }).allows() {
-        return refuse(StatusCode::TOO_MANY_REQUESTS, words.text("error.busy"));
+        return refuse(StatusCode::TOO_MANY_REQUESTS, language.text("error.busy"));
     }
-    let next_sale = (!is_public).then(|| visit.link("/sale"));
+    let next_sale = (!is_public).then(|| context.link("/sale"));
     let options = InvoiceOptions { next_sale, ..InvoiceOptions::default() };
     match shop.create_with(NewInvoice { is_public, ..NewInvoice::new(price) }, options).await {
-        Ok(record) => Redirect::to(&visit.link(&format!("/i/{}", record.id))).into_response(),
+        Ok(record) => Redirect::to(&context.link(&format!("/i/{}", record.id))).into_response(),
         Err(error @ CreateError::Store(_)) => {
             tracing::error!(%error, "a sale failed");
-            refuse(StatusCode::INTERNAL_SERVER_ERROR, &words.no_invoice(&error))
+            refuse(StatusCode::INTERNAL_SERVER_ERROR, &language.no_invoice(&error))
         }
         Err(error) => {
             tracing::warn!(%error, "a payer gets no invoice");
-            refuse(StatusCode::SERVICE_UNAVAILABLE, &words.no_invoice(&error))
+            refuse(StatusCode::SERVICE_UNAVAILABLE, &language.no_invoice(&error))
         }
     }
 }
@@ -126,28 +129,31 @@ fn is_preview(method: &Method, headers: &HeaderMap) -> bool {
         || AGENTS.iter().any(|it| agent.contains(it))
 }
 
-/// Shows the invoice of a payment link. A preview would start its clock, and so gets only a button that posts here.
+/// Shows the invoice of a payment link. A link preview must not create an invoice, so it gets only
+/// a button that posts here.
 pub(super) async fn by_link(
-    visit: Visit,
+    context: PageContext,
     Path(link): Path<String>,
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, PageError> {
     if method != Method::POST && is_preview(&method, &headers) {
-        let link = visit.shop.payment_link(super::id(&link)?)?.ok_or(PageError::NotFound)?;
-        let content = html! { form method="post" { p { bdi { (link.description) } } button.button.primary { (visit.language.text("sale.pay")) } } };
-        return Ok(Page::titled(&link.order).show(&visit, &content).into_response());
+        let link = context.shop.payment_link(super::id(&link)?)?.ok_or(PageError::NotFound)?;
+        let content = html! { form method="post" { p { bdi { (link.description) } } button.button.primary { (context.language.text("sale.pay")) } } };
+        return Ok(Page::titled(&link.order).show(&context, &content).into_response());
     }
-    match visit.shop.open_link(super::id(&link)?).await {
-        Ok(id) => Ok(Redirect::to(&visit.link(&format!("/i/{}", id.ok_or(PageError::NotFound)?)))
-            .into_response()),
+    match context.shop.open_link(super::id(&link)?).await {
+        Ok(id) => {
+            Ok(Redirect::to(&context.link(&format!("/i/{}", id.ok_or(PageError::NotFound)?)))
+                .into_response())
+        }
         Err(CreateError::Store(error)) => Err(error.into()),
         Err(error) => {
             tracing::warn!(%error, "a payer gets no invoice");
-            let text = visit.language.no_invoice(&error);
+            let text = context.language.no_invoice(&error);
             Ok((
                 StatusCode::SERVICE_UNAVAILABLE,
-                Page::titled(&text).show(&visit, &frame::problem(&html! { (text) })),
+                Page::titled(&text).show(&context, &frame::problem(&html! { (text) })),
             )
                 .into_response())
         }

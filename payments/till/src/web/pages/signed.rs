@@ -1,4 +1,5 @@
-//! Pays an invoice with a signature, for payers who have issued money but no coins.
+//! Gasless payments: a payer who has stablecoins but no coins signs a transfer, and the shop
+//! submits it.
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use axum::{
@@ -11,14 +12,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use warpline_money::{Msat, Status};
 
-use super::{PageError, id, visit::Visit};
+use super::{PageError, context::PageContext, id};
 use crate::{
     IssuedOffer, Record, Shop,
     ledger::offers::units,
     sponsor::{Declined, Purpose, SignedTransfer, forget},
 };
 
-/// The transfer (EIP-3009) that pays the rest of an invoice. It is valid after the time 0.
+/// The EIP-3009 authorisation that pays the rest of an invoice. Its `validAfter` is 0.
 #[derive(Serialize)]
 pub(super) struct Terms {
     chain_id: u64,
@@ -59,32 +60,32 @@ struct Signed {
 }
 
 /// The signature is the only authority, so any site may send one.
-const OPEN: [(header::HeaderName, &str); 2] = [
+const CORS_HEADERS: [(header::HeaderName, &str); 2] = [
     (header::ACCESS_CONTROL_ALLOW_ORIGIN, "*"),
     (header::ACCESS_CONTROL_ALLOW_HEADERS, "content-type"),
 ];
 
 pub(super) async fn preflight() -> Response {
-    (StatusCode::NO_CONTENT, OPEN).into_response()
+    (StatusCode::NO_CONTENT, CORS_HEADERS).into_response()
 }
 
 /// `POST /i/ID/request`. The watcher of the token books the payment.
 pub(super) async fn take(
-    visit: Visit,
+    context: PageContext,
     Path(invoice): Path<String>,
     body: String,
 ) -> Result<Response, PageError> {
-    let record = visit.shop.get(id(&invoice)?)?.ok_or(PageError::NotFound)?;
-    let (status, answer) = match send(&visit.shop, &record, &body).await {
+    let record = context.shop.get(id(&invoice)?)?.ok_or(PageError::NotFound)?;
+    let (status, answer) = match send(&context.shop, &record, &body).await {
         Ok(transaction) => (StatusCode::OK, json!({ "transaction": transaction })),
         Err(key) => {
-            (StatusCode::UNPROCESSABLE_ENTITY, json!({ "error": visit.language.text(key) }))
+            (StatusCode::UNPROCESSABLE_ENTITY, json!({ "error": context.language.text(key) }))
         }
     };
-    Ok((status, OPEN, Json(answer)).into_response())
+    Ok((status, CORS_HEADERS, Json(answer)).into_response())
 }
 
-/// The error is the key of a text.
+/// The error is a translation key.
 async fn send(shop: &Shop, record: &Record, body: &str) -> Result<B256, &'static str> {
     let Signed { token, from, signature } =
         serde_json::from_str(body).map_err(|_| "error.request")?;

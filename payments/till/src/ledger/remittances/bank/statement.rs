@@ -6,8 +6,8 @@ use warpline_bank::{BankFiles, Finding, Note, Ordered, Sighting};
 use warpline_money::{Currency, Msat, TransferState, TransferStep, Unit};
 
 use super::{
-    BankError, Known, NAME, PAYOUTS, PayoutNews, PayoutState, Remittances, is_waiting, order_id,
-    payouts,
+    BankError, NAME, PAYOUTS, PayoutRecord, PayoutState, PayoutUpdate, Remittances, is_waiting,
+    order_id, payouts,
 };
 use crate::{
     Problem, TransferId,
@@ -15,7 +15,8 @@ use crate::{
     store::{self, StoreError},
 };
 
-/// In [`Known::movements`], this stands for the reference of a payment in the sum of its order.
+/// In [`PayoutRecord::movements`], this replaces the reference of a payment that the bank has
+/// booked in a batch.
 const SUM: &str = "(sum)";
 
 impl Remittances<'_> {
@@ -24,7 +25,7 @@ impl Remittances<'_> {
     ///
     /// # Errors
     /// Fails if the file is unreadable or contradicts itself, or if the database fails.
-    pub(crate) async fn read_payouts(&self, file: &[u8]) -> Result<Vec<PayoutNews>, BankError> {
+    pub(crate) async fn read_payouts(&self, file: &[u8]) -> Result<Vec<PayoutUpdate>, BankError> {
         let partners = self.partners();
         let mut files = BankFiles::read(file)?;
         let first = files.accounts().next().map(str::to_owned);
@@ -37,10 +38,10 @@ impl Remittances<'_> {
             return Err(defect.clone().into());
         }
         let now = self.ledger.now().time;
-        let news =
+        let updates =
             self.ledger.store.write(move |transaction| read(transaction, &files, now)).await??;
-        news.iter().for_each(|news| self.ledger.transfer_changed(news.id));
-        Ok(news)
+        updates.iter().for_each(|update| self.ledger.transfer_changed(update.id));
+        Ok(updates)
     }
 }
 
@@ -49,15 +50,16 @@ fn read(
     transaction: &WriteTransaction,
     files: &BankFiles,
     now: u64,
-) -> Result<Result<Vec<PayoutNews>, BankError>, StoreError> {
+) -> Result<Result<Vec<PayoutUpdate>, BankError>, StoreError> {
     let (mut all, mut ordered) = (Vec::new(), Vec::new());
-    for (id, known) in payouts(transaction)? {
-        let Unit::Currency(currency) = known.payout.amount.unit() else { continue };
-        ordered.push(as_ordered(transaction, id, &known, currency)?);
-        all.push((id, known));
+    for (id, stored) in payouts(transaction)? {
+        let Unit::Currency(currency) = stored.payout.amount.unit() else { continue };
+        ordered.push(as_ordered(transaction, id, &stored, currency)?);
+        all.push((id, stored));
     }
     let findings = files.check(&ordered);
-    // A problem must not hide the other payouts in a file. So it is an error only in a file without news.
+    // An unclear batch booking is an error only if the file has no new bookings, which the error
+    // would hide.
     if !findings.payments.iter().any(|it| it.is_new) {
         for finding in &findings.payments {
             if let Some(Note::Unclear { amount, order: Some(order), .. }) = &finding.note {
@@ -73,54 +75,60 @@ fn read(
             reason: refusal.reason.clone(),
         }));
     }
-    let mut news = Vec::new();
-    for ((id, mut known), finding) in all.into_iter().zip(findings.payments) {
+    let mut updates = Vec::new();
+    for ((id, mut stored), finding) in all.into_iter().zip(findings.payments) {
         let Finding { change, is_booked, is_new, sightings, reason, note, other_account, .. } =
             finding;
         let is_refused = matches!(note, Some(Note::Refused { .. }));
         if is_refused || !sightings.is_empty() {
-            known.open += change;
-            known.sightings.extend(sightings);
-            known.reason = reason.or(known.reason);
-            known.is_refused |= is_refused;
-            store::put(&mut transaction.open_table(PAYOUTS)?, NAME, id.0, &known)?;
+            stored.open += change;
+            stored.sightings.extend(sightings);
+            stored.reason = reason.or(stored.reason);
+            stored.is_refused |= is_refused;
+            store::put(&mut transaction.open_table(PAYOUTS)?, NAME, id.0, &stored)?;
         }
         if is_booked {
-            let booked = follow(transaction, id, &known, is_new, now)?;
+            let booked = apply_bookings(transaction, id, &stored, is_new, now)?;
             let is_paid = |state| matches!(state, PayoutState::Paid | PayoutState::PartlyPaid);
-            news.extend(booked.filter(|it| other_account.is_none() || !is_paid(it.state)));
+            updates.extend(booked.filter(|it| other_account.is_none() || !is_paid(it.state)));
         }
         // The money has left, so the payout counts as paid. Otherwise the merchant could refund it too.
         if other_account.is_some() {
-            let (payout, state) = (known.payout.clone(), PayoutState::PaidToOtherAccount);
-            news.push(PayoutNews { id, payout, state, open: known.open, reason: other_account });
+            let (payout, state) = (stored.payout.clone(), PayoutState::PaidToOtherAccount);
+            updates.push(PayoutUpdate {
+                id,
+                payout,
+                state,
+                open: stored.open,
+                reason: other_account,
+            });
         }
         if let Some(note) = note {
-            news.extend(tell(transaction, id, known, note)?);
+            updates.extend(update_for_note(transaction, id, stored, note)?);
         }
     }
-    Ok(Ok(news))
+    Ok(Ok(updates))
 }
 
 fn as_ordered(
     transaction: &WriteTransaction,
     id: TransferId,
-    known: &Known,
+    stored: &PayoutRecord,
     currency: Currency,
 ) -> Result<Ordered, StoreError> {
-    let (account, amount) = (known.payout.account.clone(), known.payout.amount.amount());
+    let (account, amount) = (stored.payout.account.clone(), stored.payout.amount.amount());
     let mut ordered = Ordered::new(id.to_string(), account, amount, currency);
-    ordered.order = known.order.map(order_id);
+    ordered.order = stored.order.map(order_id);
     // The merchant cancels an ordered payout only if the bank will not pay it.
-    let unpaid = (known.open == amount).then(|| transfers::get_in(transaction, id)).transpose()?;
-    ordered.is_refused =
-        known.is_refused || unpaid.flatten().is_some_and(|it| it.state == TransferState::Cancelled);
-    let earlier = known.movements.iter().filter_map(|name| sighting(name));
-    ordered.sightings = earlier.chain(known.sightings.iter().cloned()).collect();
+    let unpaid = (stored.open == amount).then(|| transfers::get_in(transaction, id)).transpose()?;
+    ordered.is_refused = stored.is_refused
+        || unpaid.flatten().is_some_and(|it| it.state == TransferState::Cancelled);
+    let earlier = stored.movements.iter().filter_map(|name| sighting(name));
+    ordered.sightings = earlier.chain(stored.sightings.iter().cloned()).collect();
     Ok(ordered)
 }
 
-/// Reads a member of [`Known::movements`].
+/// Reads a member of [`PayoutRecord::movements`].
 fn sighting(name: &str) -> Option<Sighting> {
     let (rest, amount) = name.rsplit_once(' ')?;
     let (reference, day) = rest.rsplit_once(' ')?;
@@ -128,13 +136,13 @@ fn sighting(name: &str) -> Option<Sighting> {
     Some(Sighting::in_statement(reference, day, amount.parse().ok()?))
 }
 
-/// The news for a note, which moves no money. Returns `None` if the note does not matter any more.
-fn tell(
+/// The update for a bank's note, which moves no money. Returns `None` if the note is obsolete.
+fn update_for_note(
     transaction: &WriteTransaction,
     id: TransferId,
-    known: Known,
+    stored: PayoutRecord,
     note: Note,
-) -> Result<Option<PayoutNews>, StoreError> {
+) -> Result<Option<PayoutUpdate>, StoreError> {
     let is_waiting = is_waiting(transaction, id)?;
     let (state, reason) = match note {
         Note::Unclear { amount, currency, day, order }
@@ -148,19 +156,20 @@ fn tell(
         Note::Duplicate { reason } => (PayoutState::RefusedAsDuplicate, Some(reason)),
         _ => (PayoutState::Pending, None),
     };
-    Ok(Some(PayoutNews { id, payout: known.payout, state, open: known.open, reason }))
+    Ok(Some(PayoutUpdate { id, payout: stored.payout, state, open: stored.open, reason }))
 }
 
-/// Decides what the movements of a payout mean for its transfer. Returns `None` if that is known.
-fn follow(
+/// Applies the bank's bookings to the payout's transfer. Returns `None` if nothing is new and
+/// nothing needs attention.
+fn apply_bookings(
     transaction: &WriteTransaction,
     id: TransferId,
-    known: &Known,
+    stored: &PayoutRecord,
     is_new: bool,
     now: u64,
-) -> Result<Option<PayoutNews>, StoreError> {
+) -> Result<Option<PayoutUpdate>, StoreError> {
     let Some(transfer) = transfers::get_in(transaction, id)? else { return Ok(None) };
-    let (open, whole) = (known.open, known.payout.amount.amount());
+    let (open, whole) = (stored.open, stored.payout.amount.amount());
     let is_waiting = matches!(transfer.state, TransferState::ByHand { .. });
     let mut state = match open {
         _ if open.is_zero() => PayoutState::Paid,
@@ -173,12 +182,12 @@ fn follow(
     match state {
         _ if !is_new => {}
         PayoutState::Returned => {
-            let problem = Problem::Returned(known.reason.clone());
+            let problem = Problem::Returned(stored.reason.clone());
             let step = TransferStep::Return { at: now, problem: problem.to_string() };
             transfers::step_by(transaction, id, now, step, Cause::problem(problem))?;
         }
         PayoutState::Paid | PayoutState::PaidTooMuch | PayoutState::PartlyReturned => {
-            known.pay(transaction, id, now, Cause::default())?;
+            stored.pay(transaction, id, now, Cause::default())?;
         }
         _ => {}
     }
@@ -187,18 +196,19 @@ fn follow(
         state = PayoutState::PaidTwice;
     }
     let is_problem = matches!(state, PayoutState::PaidTooMuch | PayoutState::PaidTwice);
-    let (payout, reason) = (known.payout.clone(), known.reason.clone());
-    Ok((is_new || is_problem).then_some(PayoutNews { id, payout, state, open, reason }))
+    let (payout, reason) = (stored.payout.clone(), stored.reason.clone());
+    Ok((is_new || is_problem).then_some(PayoutUpdate { id, payout, state, open, reason }))
 }
 
-/// Whether the customer has more money back than the bank has left.
+/// Whether the payout and the refunds together exceed the customer's payment, or the payout counts
+/// as unpaid.
 fn is_paid_twice(transaction: &WriteTransaction, id: TransferId) -> Result<bool, StoreError> {
     let Some(payout) = transfers::get_in(transaction, id)? else { return Ok(false) };
     let invoice = payout.invoice().map(|id| record::get_in(transaction, id)).transpose()?;
     let Some(record) = invoice.flatten() else { return Ok(false) };
     let tip = settings::height_in(transaction)?;
     let received: Msat = record.final_payments(tip).map(|it| it.amount).sum();
-    let returned = transfers::returned(transaction, record.id)?;
+    let returned = transfers::committed_amount(transaction, record.id)?;
     Ok(returned > received || !payout.state.is_promised())
 }
 

@@ -9,13 +9,13 @@ use miniscript::{
 };
 
 use super::{
-    Descriptor, PayoutError, defect,
-    keys::{self, Kind, RECEIVE},
+    Descriptor, PayoutError, format_error,
+    keys::{self, AddressType, RECEIVE},
 };
 
 /// The longest descriptor in bytes. One with 20 keys has about 3,000.
 const MAX_BYTES: usize = 16 << 10;
-/// The most descriptors in an export. Bitcoin Core writes eight.
+/// The maximum number of descriptors in an export. Bitcoin Core writes eight.
 const MAX_COUNT: usize = 32;
 /// The path from an account's key to its change addresses (BIP 44).
 const CHANGE: &str = "/1/*";
@@ -47,14 +47,16 @@ pub(super) fn find(mut text: &str) -> Result<Vec<String>, PayoutError> {
 }
 
 fn unbalanced() -> PayoutError {
-    defect("the descriptor does not end with its last parenthesis or its checksum. Copy it again")
+    format_error(
+        "the descriptor does not end with its last parenthesis or its checksum. Copy it again",
+    )
 }
 
 /// The one descriptor of receive addresses among those of an export. `has_accounts` says that a key without a path
 /// stands for a whole account.
 pub(super) fn receive(texts: &[String], has_accounts: bool) -> Result<Descriptor, PayoutError> {
     let several =
-        || defect("found several wallets. Copy only the descriptor of the receive addresses");
+        || format_error("found several wallets. Copy only the descriptor of the receive addresses");
     if texts.len() > MAX_COUNT {
         return Err(several());
     }
@@ -63,20 +65,22 @@ pub(super) fn receive(texts: &[String], has_accounts: bool) -> Result<Descriptor
     let changes = changes.iter().filter(|it| it.contains(RECEIVE));
     let changes: Vec<_> = changes.map(|it| it.replace(RECEIVE, CHANGE)).collect();
     let mut all = all.into_iter().filter(|it| !changes.contains(&format!("{it:#}")));
-    let first = all.next().ok_or_else(|| defect("found none of them"))?;
+    let first = all.next().ok_or_else(|| format_error("found none of them"))?;
     if all.all(|it| it == first) { Ok(first) } else { Err(several()) }
 }
 
 fn parse(text: &str, has_accounts: bool) -> Result<Descriptor, PayoutError> {
     if text.len() > MAX_BYTES {
-        return Err(defect(format!("the descriptor is longer than {MAX_BYTES} bytes")));
+        return Err(format_error(format!("the descriptor is longer than {MAX_BYTES} bytes")));
     }
     let (text, checksum) = text.split_once('#').map_or((text, None), |(it, sum)| (it, Some(sum)));
     if !text.ends_with(')') || text.matches('(').count() != text.matches(')').count() {
         return Err(unbalanced());
     }
     if checksum.is_some_and(|sum| desc_checksum(text).ok().as_deref() != Some(sum)) {
-        return Err(defect("the checksum after # does not fit the descriptor. Copy it again"));
+        return Err(format_error(
+            "the checksum after # does not fit the descriptor. Copy it again",
+        ));
     }
     let mut standard = String::new();
     for part in text.split_inclusive(['(', ')', '{', '}', ',']) {
@@ -85,10 +89,10 @@ fn parse(text: &str, has_accounts: bool) -> Result<Descriptor, PayoutError> {
         standard += &part[key.len()..];
     }
     let descriptor: Descriptor = standard.parse().map_err(|_| {
-        defect("the descriptor does not follow BIP 380. An example is wpkh(xpub…/0/*)")
+        format_error("the descriptor does not follow BIP 380. An example is wpkh(xpub…/0/*)")
     })?;
     if !descriptor.for_each_key(can_derive) {
-        return Err(defect(
+        return Err(format_error(
             "the shop cannot follow the path after the key, because hardened steps need the private key. \
              If this is the path of the account, put it in brackets before the key: \
              wpkh([FINGERPRINT/84h/0h/0h]xpub…/0/*)",
@@ -111,7 +115,7 @@ fn key_expression(
     let path = match path {
         "" if has_accounts => RECEIVE.to_owned(),
         // Keystone describes a whole account in this way, and shows the addresses of `/0/*`.
-        CHANGE if is_only_key && Kind::of_key(key).is_some() => RECEIVE.to_owned(),
+        CHANGE if is_only_key && AddressType::of_key(key).is_some() => RECEIVE.to_owned(),
         // BIP 88 and BIP 388 abbreviate the two paths of an account.
         _ => path.replace("/**", RECEIVE),
     };

@@ -6,8 +6,8 @@
 use serde_json::Value;
 
 use super::{
-    Descriptor, PayoutError, defect, descriptors,
-    keys::{self, Kind, RECEIVE},
+    Descriptor, PayoutError, descriptors, format_error,
+    keys::{self, AddressType, RECEIVE},
 };
 
 /// The start of an Electrum file that is encrypted as a whole: `BIE` in Base64.
@@ -31,7 +31,7 @@ pub(super) fn read(text: &str) -> Result<Export, PayoutError> {
         return json(text);
     }
     if text.starts_with(ENCRYPTED) {
-        return Err(defect(
+        return Err(format_error(
             "this Electrum file is encrypted. Copy the master public key from the wallet's information",
         ));
     }
@@ -54,7 +54,7 @@ pub(super) fn read(text: &str) -> Result<Export, PayoutError> {
         return Ok(Export { descriptor: descriptors::receive(&found, false)?, first: None });
     }
     if keys::words(&text).filter(|it| keys::is_public(it)).count() > 1 {
-        return Err(defect(
+        return Err(format_error(
             "found several keys. Copy only one, or the descriptor of the whole wallet",
         ));
     }
@@ -62,17 +62,17 @@ pub(super) fn read(text: &str) -> Result<Export, PayoutError> {
     let key = key.trim_matches(['"', '\'', '“', '”']);
     let path = key.split_once(']').and_then(|(origin, _)| origin.split_once('/'));
     if !key.starts_with('[') && !keys::is_public(key) && keys::words(&text).any(keys::is_public) {
-        return Err(defect(
+        return Err(format_error(
             "found a key among other text. Copy only the key, or the wallet's descriptor",
         ));
     }
-    Export::of(keys::single(key, path.unwrap_or_default().1, Kind::Native)?)
+    Export::of(keys::single(key, path.unwrap_or_default().1, AddressType::Native)?)
 }
 
 /// A descriptor record of BIP 129.
 fn bsms(descriptor: &str, paths: &str, first: &str) -> Result<Export, PayoutError> {
     if descriptor.contains("/**") && !paths.starts_with(RECEIVE) {
-        return Err(defect("the receive addresses of a BSMS file must have the path /0/*"));
+        return Err(format_error("the receive addresses of a BSMS file must have the path /0/*"));
     }
     let descriptor = descriptors::receive(&[descriptor.to_owned()], true)?;
     Ok(Export { descriptor, first: Some(first.to_owned()) })
@@ -93,8 +93,9 @@ fn quorum(text: &str) -> Option<(u64, u64)> {
 /// Coldcard's setup file, which Sparrow, BlueWallet, Passport and Keystone write too.
 fn coldcard_multisig(lines: &[&str]) -> Result<String, PayoutError> {
     let quorum = field(lines, "Policy").and_then(quorum);
-    let quorum = quorum.ok_or_else(|| defect("the file needs a line such as `Policy: 2 of 3`"))?;
-    let kind = Kind::of_multisig(field(lines, "Format").unwrap_or_default())?;
+    let quorum =
+        quorum.ok_or_else(|| format_error("the file needs a line such as `Policy: 2 of 3`"))?;
+    let kind = AddressType::of_multisig(field(lines, "Format").unwrap_or_default())?;
     let values =
         lines.iter().filter(|it| !it.starts_with('#')).filter_map(|it| it.rsplit(':').next());
     let keys: Vec<_> = values.map(str::trim).filter(|it| keys::is_public(it)).collect();
@@ -103,7 +104,7 @@ fn coldcard_multisig(lines: &[&str]) -> Result<String, PayoutError> {
 
 fn json(text: &str) -> Result<Export, PayoutError> {
     let damaged =
-        |error: serde_json::Error| defect(format!("line {} is not valid JSON", error.line()));
+        |error: serde_json::Error| format_error(format!("line {} is not valid JSON", error.line()));
     let mut values = serde_json::Deserializer::from_str(text).into_iter::<Value>();
     let file = values.next().transpose().map_err(damaged)?.unwrap_or_default();
     // Electrum appends its changes to the file.
@@ -111,7 +112,7 @@ fn json(text: &str) -> Result<Export, PayoutError> {
         return Export::of(electrum(&file, wallet_type)?);
     }
     if values.next().is_some() {
-        return Err(defect("the file continues after its JSON document"));
+        return Err(format_error("the file continues after its JSON document"));
     }
     // Specter
     if let Some(text) = file["descriptor"].as_str().or(file["recv_descriptor"].as_str()) {
@@ -127,26 +128,31 @@ fn json(text: &str) -> Result<Export, PayoutError> {
     // Wasabi and Cobo Vault
     if let Some(key) = file["ExtPubKey"].as_str() {
         let path = file["AccountKeyPath"].as_str().unwrap_or_default();
-        return Export::of(keys::single(key, path, Kind::Native)?);
+        return Export::of(keys::single(key, path, AddressType::Native)?);
     }
     // Coldcard and Passport list an account for each kind of address.
     for purpose in ["84", "86", "49", "44"] {
         let account = &file[format!("bip{purpose}")];
         if let Some(key) = account["xpub"].as_str() {
             let first = account["first"].as_str().map(str::to_owned);
-            return Ok(Export { first, ..Export::of(keys::single(key, purpose, Kind::Native)?)? });
+            return Ok(Export {
+                first,
+                ..Export::of(keys::single(key, purpose, AddressType::Native)?)?
+            });
         }
     }
-    Err(defect("the shop does not know this kind of JSON file. Export the wallet's descriptor"))
+    Err(format_error(
+        "the shop does not know this kind of JSON file. Export the wallet's descriptor",
+    ))
 }
 
 /// In Electrum, `xpub` means legacy addresses, whatever the path is.
 fn electrum(file: &Value, wallet_type: &str) -> Result<String, PayoutError> {
     if let ("standard", Some(key)) = (wallet_type, file["keystore"]["xpub"].as_str()) {
-        return keys::single(key, "", Kind::Legacy);
+        return keys::single(key, "", AddressType::Legacy);
     }
     let quorum = quorum(wallet_type).ok_or_else(|| {
-        defect(
+        format_error(
             "this Electrum wallet is neither a standard wallet with an xpub nor a multisig wallet",
         )
     })?;
@@ -155,24 +161,24 @@ fn electrum(file: &Value, wallet_type: &str) -> Result<String, PayoutError> {
         signer?["xpub"].as_str()
     };
     let keys: Vec<_> = (1_u32..).map_while(key).collect();
-    let kind = keys.first().and_then(|key| Kind::of_key(key));
-    if keys.iter().any(|key| Kind::of_key(key) != kind) {
-        return Err(defect("the keys of the wallet are for different kinds of address"));
+    let kind = keys.first().and_then(|key| AddressType::of_key(key));
+    if keys.iter().any(|key| AddressType::of_key(key) != kind) {
+        return Err(format_error("the keys of the wallet are for different kinds of address"));
     }
-    keys::multisig(quorum, &keys, kind.unwrap_or(Kind::Legacy))
+    keys::multisig(quorum, &keys, kind.unwrap_or(AddressType::Legacy))
 }
 
 fn caravan(file: &Value, signers: &[Value]) -> Result<String, PayoutError> {
     if file["startingAddressIndex"].as_u64().is_some_and(|index| index > 0) {
-        return Err(defect(
+        return Err(format_error(
             "the wallet does not look at its first addresses. Set `startingAddressIndex` to 0 in Caravan",
         ));
     }
     let count = |name| file["quorum"][name].as_u64();
     let quorum = count("requiredSigners").zip(count("totalSigners"));
-    let quorum =
-        quorum.ok_or_else(|| defect("the file needs `requiredSigners` and `totalSigners`"))?;
-    let kind = Kind::of_multisig(file["addressType"].as_str().unwrap_or_default())?;
+    let quorum = quorum
+        .ok_or_else(|| format_error("the file needs `requiredSigners` and `totalSigners`"))?;
+    let kind = AddressType::of_multisig(file["addressType"].as_str().unwrap_or_default())?;
     let keys: Vec<_> = signers.iter().filter_map(|it| it["xpub"].as_str()).collect();
     keys::multisig(quorum, &keys, kind)
 }

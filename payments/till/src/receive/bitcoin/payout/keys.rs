@@ -2,7 +2,7 @@
 
 use bitcoin::{PrivateKey, base58, bip32::Xpub};
 
-use super::{PayoutError, defect};
+use super::{PayoutError, format_error};
 
 /// The bytes with which `xpub` and `tpub` begin (BIP 32).
 const VERSION_MAIN: [u8; 4] = [0x04, 0x88, 0xb2, 0x1e];
@@ -12,16 +12,15 @@ const LENGTH: usize = 111;
 /// The path from an account's key to its receive addresses (BIP 44).
 pub(super) const RECEIVE: &str = "/0/*";
 
-/// A kind of address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum AddressType {
     Legacy,
     Nested,
     Native,
     Taproot,
 }
 
-impl Kind {
+impl AddressType {
     /// The kind that the prefix of a key tells (SLIP-132). Wallets use `xpub` and `tpub` for all kinds.
     pub(super) fn of_key(key: &str) -> Option<Self> {
         match key.chars().next()?.to_ascii_lowercase() {
@@ -37,38 +36,44 @@ impl Kind {
             "P2SH" => Ok(Self::Legacy),
             "P2SH-P2WSH" | "P2WSH-P2SH" => Ok(Self::Nested),
             "P2WSH" => Ok(Self::Native),
-            _ => Err(defect("the multisig wallet needs the format P2WSH, P2SH-P2WSH or P2SH")),
+            _ => {
+                Err(format_error("the multisig wallet needs the format P2WSH, P2SH-P2WSH or P2SH"))
+            }
         }
     }
 }
 
 /// The descriptor of a wallet with one key. `path` leads from the seed to the key, as in `m/84h/0h/0h`, and can be
-/// empty. `usual` applies if neither the key nor the path tells the kind of address.
-pub(super) fn single(key: &str, path: &str, usual: Kind) -> Result<String, PayoutError> {
+/// empty. `default_type` applies if neither the key nor the path tells the kind of address.
+pub(super) fn single(
+    key: &str,
+    path: &str,
+    default_type: AddressType,
+) -> Result<String, PayoutError> {
     let bare = key.rsplit(']').next().unwrap_or(key);
     let mut steps = path.split('/').filter(|it| !it.eq_ignore_ascii_case("m"));
     let purpose = steps.next().unwrap_or_default().trim_end_matches(['\'', 'h', 'H']);
     if !is_public(bare) {
-        return Err(defect("found none of them"));
+        return Err(format_error("found none of them"));
     }
     if bare.starts_with(char::is_uppercase) || ["45", "48", "87"].contains(&purpose) {
-        return Err(defect(
+        return Err(format_error(
             "this key is only one of a multisig wallet. Export the descriptor of the whole wallet",
         ));
     }
     let by_path = match purpose {
-        "44" => Kind::Legacy,
-        "49" => Kind::Nested,
-        "84" => Kind::Native,
-        "86" => Kind::Taproot,
-        _ => usual,
+        "44" => AddressType::Legacy,
+        "49" => AddressType::Nested,
+        "84" => AddressType::Native,
+        "86" => AddressType::Taproot,
+        _ => default_type,
     };
     let end = if bare.contains('/') { "" } else { RECEIVE };
-    Ok(match Kind::of_key(bare).unwrap_or(by_path) {
-        Kind::Legacy => format!("pkh({key}{end})"),
-        Kind::Nested => format!("sh(wpkh({key}{end}))"),
-        Kind::Native => format!("wpkh({key}{end})"),
-        Kind::Taproot => format!("tr({key}{end})"),
+    Ok(match AddressType::of_key(bare).unwrap_or(by_path) {
+        AddressType::Legacy => format!("pkh({key}{end})"),
+        AddressType::Nested => format!("sh(wpkh({key}{end}))"),
+        AddressType::Native => format!("wpkh({key}{end})"),
+        AddressType::Taproot => format!("tr({key}{end})"),
     })
 }
 
@@ -76,10 +81,10 @@ pub(super) fn single(key: &str, path: &str, usual: Kind) -> Result<String, Payou
 pub(super) fn multisig(
     (needed, total): (u64, u64),
     keys: &[&str],
-    kind: Kind,
+    kind: AddressType,
 ) -> Result<String, PayoutError> {
     if keys.len() as u64 != total {
-        return Err(defect(format!(
+        return Err(format_error(format!(
             "the wallet has {total} keys, but the export has {}",
             keys.len()
         )));
@@ -87,9 +92,9 @@ pub(super) fn multisig(
     let keys: Vec<_> = keys.iter().map(|key| format!("{key}{RECEIVE}")).collect();
     let script = format!("sortedmulti({needed},{})", keys.join(","));
     Ok(match kind {
-        Kind::Legacy => format!("sh({script})"),
-        Kind::Nested => format!("sh(wsh({script}))"),
-        Kind::Native | Kind::Taproot => format!("wsh({script})"),
+        AddressType::Legacy => format!("sh({script})"),
+        AddressType::Nested => format!("sh(wsh({script}))"),
+        AddressType::Native | AddressType::Taproot => format!("wsh({script})"),
     })
 }
 
@@ -126,9 +131,11 @@ pub(super) fn has_secret(text: &str) -> bool {
 pub(super) fn standard(key: &str) -> Result<String, PayoutError> {
     if key.len() != LENGTH {
         let found = key.len();
-        return Err(defect(format!("a key has {found} characters, not {LENGTH}. Copy it again")));
+        return Err(format_error(format!(
+            "a key has {found} characters, not {LENGTH}. Copy it again"
+        )));
     }
-    let damaged = || defect("a key has a wrong character. Copy it again");
+    let damaged = || format_error("a key has a wrong character. Copy it again");
     let mut bytes = base58::decode_check(key).map_err(|_| damaged())?;
     let is_main = key.starts_with(|it| "xyzYZ".contains(it));
     *bytes.first_chunk_mut().ok_or_else(damaged)? =

@@ -15,26 +15,26 @@ use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 
 use crate::{store::StoreError, web::api::error::ApiError};
 
-const PART_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
-enum Part {
+enum Chunk {
     More(Vec<u8>),
     Last(Vec<u8>),
 }
 
-struct Parts {
-    part: Vec<u8>,
-    sender: mpsc::Sender<Result<Part, ApiError>>,
+struct ChunkWriter {
+    chunk: Vec<u8>,
+    sender: mpsc::Sender<Result<Chunk, ApiError>>,
 }
 
-impl Write for Parts {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.part.len() == PART_BYTES {
-            let part = Part::More(mem::take(&mut self.part));
-            self.sender.blocking_send(Ok(part)).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        if self.chunk.len() == CHUNK_BYTES {
+            let chunk = Chunk::More(mem::take(&mut self.chunk));
+            self.sender.blocking_send(Ok(chunk)).map_err(|_| io::ErrorKind::BrokenPipe)?;
         }
-        let count = bytes.len().min(PART_BYTES - self.part.len());
-        self.part.extend_from_slice(&bytes[..count]);
+        let count = bytes.len().min(CHUNK_BYTES - self.chunk.len());
+        self.chunk.extend_from_slice(&bytes[..count]);
         Ok(count)
     }
 
@@ -43,25 +43,26 @@ impl Write for Parts {
     }
 }
 
-/// An error within the first part is the answer. A later one breaks the connection, so that the client
-/// does not take the file for complete.
+/// Streams the output of `write`. An error within the first chunk becomes the response. A later one
+/// aborts the connection, so that the file does not look complete.
 pub(super) async fn download(
     content_type: &'static str,
     write: impl FnOnce(&mut dyn Write) -> Result<(), ApiError> + Send + 'static,
 ) -> Result<Response, ApiError> {
     let (sender, mut receiver) = mpsc::channel(1);
     spawn_blocking(move || {
-        let mut parts = Parts { part: Vec::new(), sender };
-        let written = write(&mut parts);
+        let mut chunks = ChunkWriter { chunk: Vec::new(), sender };
+        let written = write(&mut chunks);
         // Sending fails only if the client has left.
-        drop(parts.sender.blocking_send(written.map(|()| Part::Last(parts.part))));
+        drop(chunks.sender.blocking_send(written.map(|()| Chunk::Last(chunks.chunk))));
     });
     let body = match receiver.recv().await.ok_or(StoreError::Stopped)?? {
-        Part::Last(file) => Body::from(file),
-        first @ Part::More(_) => {
-            let parts = tokio_stream::once(Ok(first)).chain(ReceiverStream::new(receiver));
-            Body::from_stream(parts.map(|part| {
-                part.map(|(Part::More(bytes) | Part::Last(bytes))| bytes)
+        Chunk::Last(file) => Body::from(file),
+        first @ Chunk::More(_) => {
+            let chunks = tokio_stream::once(Ok(first)).chain(ReceiverStream::new(receiver));
+            Body::from_stream(chunks.map(|chunk| {
+                chunk
+                    .map(|(Chunk::More(bytes) | Chunk::Last(bytes))| bytes)
                     .inspect_err(|error| tracing::error!(%error, "a download was broken off"))
             }))
         }

@@ -9,7 +9,7 @@ use crate::{
     Record, Shop,
     books::{Entry, Sale, Valuation},
     ledger::{
-        audit::{harmless, satoshis},
+        audit::{escape_formula, satoshis},
         payments::payment_id,
     },
     receive::issued::IssuedEntry,
@@ -103,7 +103,7 @@ fn cells(entry: &Entry, rate: Option<Rate>) -> [String; COLUMNS.len()] {
     [
         time(booking.at),
         document.clone(),
-        harmless(order.as_deref().unwrap_or_default()),
+        escape_formula(order.as_deref().unwrap_or_default()),
         booking.from.to_string(),
         booking.to.to_string(),
         satoshis(booking.amount),
@@ -117,7 +117,7 @@ fn issued_cells(entry: &IssuedEntry, order: &str, currency: Currency) -> [String
     [
         time(entry.movement.at),
         entry.document(),
-        harmless(order),
+        escape_formula(order),
         entry.from.to_string(),
         entry.to.to_string(),
         String::new(),

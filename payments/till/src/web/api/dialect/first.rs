@@ -1,7 +1,7 @@
 //! The bodies and answers of generation 1, the API of release 420feae.
 //!
-//! This generation ignores unknown members. The options of later generations still count: a shop
-//! that overlooked `"approved": false` would pay against the caller's word.
+//! This generation ignores unknown fields. The options of later generations still apply: ignoring
+//! `"approved": false` would send a payment that the caller wants held.
 
 use rust_decimal::Decimal;
 use serde_json::{Map, Value, json};
@@ -16,14 +16,14 @@ use crate::{
     web::api::{
         checkout::{Checkout, TOLERANCE_PERCENT},
         error::ApiError,
-        members::Members,
+        params::Params,
     },
 };
 
 /// Reads a body as generation 2 would write it. Later routes need no translation.
-pub(super) fn body(route: Route<'_>, text: &str, shop: &Shop) -> Result<Members, ApiError> {
+pub(super) fn body(route: Route<'_>, text: &str, shop: &Shop) -> Result<Params, ApiError> {
     let only =
-        |exact: &[&str], later: &[&str]| Members::of_body(text).map(|it| it.only(exact, later));
+        |exact: &[&str], later: &[&str]| Params::of_body(text).map(|it| it.only(exact, later));
     match route {
         ("POST", ["invoices"]) => {
             let later = &["receipt", "additionalSearchTerms"];
@@ -50,19 +50,19 @@ pub(super) fn body(route: Route<'_>, text: &str, shop: &Shop) -> Result<Members,
         ("DELETE", ["payouts", _]) | ("POST", ["payouts", _, "release"]) => {
             only(&["name", "reason", "bankRefused"], &[])
         }
-        ("POST", ["payouts", _, "mark-paid"]) => Ok(Members::default()),
+        ("POST", ["payouts", _, "mark-paid"]) => Ok(Params::default()),
         ("POST", ["quotes"]) => quote(only(&["destination", "amount", "currency"], &[])?),
         ("POST", ["webhooks"]) | ("PUT", ["webhooks", _]) => {
             let known = &["url", "secret", "enabled", "automaticRedelivery", "authorizedEvents"];
             webhook(only(known, &[])?)
         }
-        ("POST", ["api-keys"]) => key(Members::of_body(text)?),
-        _ => Members::of_body(text),
+        ("POST", ["api-keys"]) => key(Params::of_body(text)?),
+        _ => Params::of_body(text),
     }
 }
 
 /// An invoice has a price above zero, in bitcoin by default.
-fn invoice(mut request: Members, shop: &Shop) -> Result<Members, ApiError> {
+fn invoice(mut request: Params, shop: &Shop) -> Result<Params, ApiError> {
     let amount = request.number("amount")?.filter(|amount| *amount > Decimal::ZERO);
     let problem = "expected a number above zero, such as \"12.50\"";
     let amount = amount.ok_or_else(|| ApiError::invalid("amount", problem))?;
@@ -97,15 +97,18 @@ fn checkout(mut wanted: Map<String, Value>, shop: &Shop) -> Map<String, Value> {
         let Some(value) = wanted.remove(name) else { continue };
         kept.insert(name.to_owned(), value);
         let read = Checkout::read(kept.clone().into(), shop);
-        if !read.is_ok_and(|it| it.options.tolerance_percent <= Some(TOLERANCE_PERCENT.into())) {
+        if !read.is_ok_and(|it| {
+            it.options.tolerance_percent.is_none_or(|percent| percent <= TOLERANCE_PERCENT.into())
+        }) {
             kept.remove(name);
         }
     }
     kept
 }
 
-/// A lost body or an empty variant is an error. In generation 2, both return all the money.
-fn refund(text: &str) -> Result<Members, ApiError> {
+/// A missing body or an empty variant is an error. Generation 2 would refund the whole payment for
+/// both.
+fn refund(text: &str) -> Result<Params, ApiError> {
     if !text.trim_start().starts_with('{') {
         return Err(ApiError::invalid("body", "expected an object"));
     }
@@ -119,13 +122,14 @@ fn refund(text: &str) -> Result<Members, ApiError> {
         "payoutMethodId",
         "payoutMethods",
     ];
-    let mut request = Members::of_body(text)?.only(&["metadata"], &terms);
+    let mut request = Params::of_body(text)?.only(&["metadata"], &terms);
     refuse_empty(&request, &["refundVariant", "subtractPercentage"])?;
     let variant = request.get::<String>("refundVariant")?;
     match &variant {
         Some(name) if name.eq_ignore_ascii_case("custom") => {}
         Some(_) => request.skip(&["customAmount", "customCurrency"]),
-        // The handler refuses `customAmount`, because this caller does not mean the whole payment.
+        // Keep `customAmount`, so that the handler rejects it and does not refund the whole
+        // payment.
         None => request.skip(&["customCurrency"]),
     }
     request.add("refundVariant", variant.into());
@@ -133,13 +137,13 @@ fn refund(text: &str) -> Result<Members, ApiError> {
 }
 
 /// The permission `pay` covers only the Lightning wallet. With a hub, that wallet holds coins.
-fn payout(mut request: Members, shop: &Shop) -> Result<Members, ApiError> {
+fn payout(mut request: Params, shop: &Shop) -> Result<Params, ApiError> {
     refuse_empty(&request, &["amount", "maxFee"])?;
     // Clients show the `message` of this error to a customer who has left a field empty.
     if request.has("destination", &"".into()) {
         return Err(CashierError::Destination("Name the receiver.".to_owned()).into());
     }
-    let to = request.need("destination")?;
+    let to = request.required("destination")?;
     let has_hub = shop.lightning().is_some_and(|it| it.account() != Account::Lightning);
     if !has_hub && Destination::read(&to, true).is_ok_and(|it| it.method() == Method::Coins) {
         let problem =
@@ -150,7 +154,7 @@ fn payout(mut request: Members, shop: &Shop) -> Result<Members, ApiError> {
     Ok(request)
 }
 
-fn quote(mut request: Members) -> Result<Members, ApiError> {
+fn quote(mut request: Params) -> Result<Params, ApiError> {
     refuse_empty(&request, &["amount"])?;
     let mut to = request.value("destination")?.unwrap_or_default();
     if to["name"] == "" || to["account"] == "" {
@@ -164,7 +168,7 @@ fn quote(mut request: Members) -> Result<Members, ApiError> {
 }
 
 /// An empty list of events means none.
-fn webhook(mut request: Members) -> Result<Members, ApiError> {
+fn webhook(mut request: Params) -> Result<Params, ApiError> {
     let mut events =
         request.inner("authorizedEvents")?.only(&["everything", "specificEvents"], &[]);
     let names = events.value("authorizedEvents.specificEvents")?;
@@ -174,7 +178,7 @@ fn webhook(mut request: Members) -> Result<Members, ApiError> {
 }
 
 /// A name of BTCPay Server gives a whole permission, and an unknown name gives nothing.
-fn key(mut request: Members) -> Result<Members, ApiError> {
+fn key(mut request: Params) -> Result<Params, ApiError> {
     refuse_empty(&request, &["maxPerDay"])?;
     let whole = |name: String| {
         // This name promises that no money leaves without an approval.
@@ -194,15 +198,15 @@ fn key(mut request: Members) -> Result<Members, ApiError> {
 }
 
 /// Generation 2 takes an empty text for the default.
-fn refuse_empty(request: &Members, names: &[&str]) -> Result<(), ApiError> {
+fn refuse_empty(request: &Params, names: &[&str]) -> Result<(), ApiError> {
     match names.iter().find(|name| request.has(name, &"".into())) {
         Some(name) => Err(ApiError::invalid(name, format!("`{name}` is empty: send a value"))),
         None => Ok(()),
     }
 }
 
-/// Translates a document of generation 2. Its additional members stay.
-pub(super) fn answer(subject: Subject<'_>, document: &mut Value) {
+/// Translates a document of generation 2. Its additional fields stay.
+pub(super) fn response(subject: Subject<'_>, document: &mut Value) {
     match subject {
         Subject::Invoice if document["currency"] == "SATS" => document["currency"] = json!("sat"),
         Subject::PaymentMethods(record) if record.rate.is_none() => document["rate"] = json!("1"),

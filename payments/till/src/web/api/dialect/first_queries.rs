@@ -1,6 +1,6 @@
 //! The queries of generation 1, the API of release 420feae. It ignores unknown parameters.
 
-use crate::web::api::{error::ApiError, members::plain, period::LAST_S};
+use crate::web::api::{error::ApiError, params::normalize_name, period::LAST_S};
 
 /// A longer list of invoices is cut.
 const MAX_LIST: u64 = 1_000;
@@ -56,7 +56,9 @@ fn invoices(given: &Pairs) -> Result<Pairs, ApiError> {
     };
     // Each spelling of a filter counts, because an overlooked one would return other orders.
     let filter = |wanted: &'static str| {
-        let is_wanted = move |name: &str| name.split('[').next().map(plain) == Some(plain(wanted));
+        let is_wanted = move |name: &str| {
+            name.split('[').next().map(normalize_name) == Some(normalize_name(wanted))
+        };
         given.iter().filter(move |(name, _)| is_wanted(name)).cloned()
     };
     let (since, until) = (number("startDate")?.unwrap_or(0), number("endDate")?);

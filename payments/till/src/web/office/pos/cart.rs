@@ -7,14 +7,14 @@ use serde_json::{Map, Value, json};
 use warpline_money::{AmountError, Price, Unit};
 
 use crate::web::office::{
+    context::{OfficeContext, OfficeError},
     text::{own_price, whole},
-    visit::{Refusal, Visit},
 };
 
-/// The most of one item in a sale.
+/// The maximum quantity of one item.
 pub(super) const MAX_COUNT: u32 = 999;
 
-/// The decimals to which a counter rounds. Parts of a satoshi cannot be paid on-chain.
+/// The decimals to which the point of sale rounds. Fractions of a satoshi cannot be paid on-chain.
 pub(super) fn decimals(unit: Unit) -> u32 {
     match unit {
         Unit::Satoshi => 0,
@@ -27,7 +27,7 @@ struct Line {
     /// `None` for the amount of the keypad.
     title: Option<String>,
     count: u32,
-    /// Of one, with tax.
+    /// The unit price, including tax.
     price: Decimal,
     tax_percent: Decimal,
 }
@@ -46,16 +46,16 @@ pub(super) struct Cart {
 
 impl Cart {
     /// Reads the form of the point of sale.
-    pub(super) fn read(visit: &Visit) -> Result<Self, Refusal> {
-        let (preferences, unit) = (visit.shop().preferences(), visit.shop().config().currency);
+    pub(super) fn read(context: &OfficeContext) -> Result<Self, OfficeError> {
+        let (preferences, unit) = (context.shop().preferences(), context.shop().config().currency);
         let ids: Vec<_> = preferences.items.iter().map(|item| (item.id(), item)).collect();
         let mut lines = Vec::new();
-        for (name, count) in visit.fields.iter().filter(|(name, _)| name.starts_with("item-")) {
+        for (name, count) in context.fields.iter().filter(|(name, _)| name.starts_with("item-")) {
             let Some(count @ 1..) = whole(count, "the number of an item", 0..=MAX_COUNT)? else {
                 continue;
             };
             let found = ids.iter().find(|(id, item)| id == name && item.price.unit() == unit);
-            let changed = || Refusal::invalid("an item has changed meanwhile: check the sale");
+            let changed = || OfficeError::invalid("an item has changed meanwhile: check the sale");
             let (_, item) = found.ok_or_else(changed)?;
             let tax_percent = item.tax_percent.unwrap_or(preferences.tax_percent);
             lines.push(Line {
@@ -65,16 +65,17 @@ impl Cart {
                 tax_percent,
             });
         }
-        let typed = visit.field("amount");
+        let typed = context.field("amount");
         if !typed.chars().all(|it| "0.,".contains(it)) {
             let price =
-                own_price(visit.shop(), typed.trim_end_matches(['.', ',']), "the amount")?.amount();
+                own_price(context.shop(), typed.trim_end_matches(['.', ',']), "the amount")?
+                    .amount();
             lines.push(Line { title: None, count: 1, price, tax_percent: preferences.tax_percent });
         }
         if lines.is_empty() {
-            return Err(Refusal::invalid("type an amount, or choose an item"));
+            return Err(OfficeError::invalid("type an amount, or choose an item"));
         }
-        let tip_percent = whole(visit.field("tip"), "the tip", 0..=100)?.unwrap_or(0);
+        let tip_percent = whole(context.field("tip"), "the tip", 0..=100)?.unwrap_or(0);
         Ok(Self { unit, lines, tip_percent })
     }
 

@@ -10,23 +10,25 @@ use serde::{Deserialize, Serialize};
 use super::{Shop, concerns::Concern};
 use crate::{ledger::settings, store::StoreError, waiting::blocking};
 
-const TOLD: &str = "concerns that the owner knows";
-/// The seconds between two looks at the concerns, and so between two messages.
-const ROUND_S: u64 = 30;
-/// The longest pause after failed messages, in seconds. Servers lock an account after many failed logins.
+const ALERTED_KEY: &str = "concerns that the owner knows";
+/// The interval between polls of the concerns, and so the minimum between two messages.
+const POLL_INTERVAL_S: u64 = 30;
+/// The cap on the backoff after failed messages. Mail servers lock an account after many failed
+/// logins.
 const MAX_BACKOFF_S: u64 = 1_800;
-/// The rounds for which a concern must stay away. After a start, the shop needs them to notice an outage again.
-const ROUNDS_TO_END: u8 = 3;
+/// A concern is resolved after it is absent from this many polls. After a restart, the shop needs
+/// that time to detect an outage again.
+const POLLS_TO_RESOLVE: u8 = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Told {
+struct Alert {
     text: String,
     subjects: BTreeSet<String>,
     #[serde(skip)]
-    rounds_away: u8,
+    polls_absent: u8,
 }
 
-type Known = BTreeMap<String, Told>;
+type SentAlerts = BTreeMap<String, Alert>;
 
 impl Shop {
     /// Calls `send` with the subject and the text of each message, until the task is cancelled. It repeats a message after an error.
@@ -35,28 +37,29 @@ impl Shop {
         &self,
         send: impl Fn(String, String) -> F,
     ) {
-        let stored = self.store().read().and_then(|it| settings::read(&it, TOLD));
+        let stored = self.store().read().and_then(|it| settings::read(&it, ALERTED_KEY));
         // With a damaged list, the owner hears of each concern again.
-        let (mut known, mut last): (Known, _) =
+        let (mut known, mut last): (SentAlerts, _) =
             (stored.ok().flatten().unwrap_or_default(), BTreeSet::new());
-        let mut pause_s = ROUND_S;
+        let mut delay_s = POLL_INTERVAL_S;
         loop {
             let start = self.ledger().steady();
-            match self.round(&mut known, &mut last, &send).await {
-                Ok(true) => pause_s = ROUND_S,
-                Ok(false) => pause_s = MAX_BACKOFF_S.min(2 * pause_s),
+            match self.poll(&mut known, &mut last, &send).await {
+                Ok(true) => delay_s = POLL_INTERVAL_S,
+                Ok(false) => delay_s = MAX_BACKOFF_S.min(2 * delay_s),
                 Err(error) => tracing::error!(%error, "cannot tell the owner about concerns"),
             }
-            while self.ledger().steady() < start + pause_s {
+            while self.ledger().steady() < start + delay_s {
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
         }
     }
 
-    /// `last` has the concerns of the round before. Returns false if a message has failed.
-    async fn round<F: Future<Output = Result<(), String>>>(
+    /// Sends a message if the concerns have changed. `last` has those of the previous poll. Returns
+    /// `false` if sending has failed.
+    async fn poll<F: Future<Output = Result<(), String>>>(
         &self,
-        known: &mut Known,
+        known: &mut SentAlerts,
         last: &mut BTreeSet<String>,
         send: &impl Fn(String, String) -> F,
     ) -> Result<bool, StoreError> {
@@ -66,7 +69,7 @@ impl Shop {
         let before = std::mem::replace(last, present.iter().map(|it| it.id.clone()).collect());
         present.retain(|it| {
             it.id != FAILURE
-                && (!it.can_pass() || before.contains(&it.id) || known.contains_key(&it.id))
+                && (!it.can_be_transient() || before.contains(&it.id) || known.contains_key(&it.id))
         });
         let (next, started, ended) = compare(known, present);
         if started.is_empty() && ended.is_empty() {
@@ -89,28 +92,32 @@ impl Shop {
         let is_sent = failure.is_none();
         if is_sent {
             known.clone_from(&next);
-            self.store().write(move |it| settings::set(it, TOLD, &next)).await?;
+            self.store().write(move |it| settings::set(it, ALERTED_KEY, &next)).await?;
         }
-        self.inner.sight.note(FAILURE.to_owned(), failure);
+        self.inner.watcher_status.set_warning(FAILURE.to_owned(), failure);
         Ok(is_sent)
     }
 }
 
-/// What the owner knows after a message, and the texts of the concerns that have started and ended.
-fn compare(known: &Known, present: Vec<Concern>) -> (Known, Vec<String>, Vec<String>) {
+/// Returns the sent alerts after the next message, and the texts of the new and the resolved
+/// concerns.
+fn compare(known: &SentAlerts, present: Vec<Concern>) -> (SentAlerts, Vec<String>, Vec<String>) {
     let (mut next, mut started) = (known.clone(), Vec::new());
-    next.values_mut().for_each(|it| it.rounds_away += 1);
+    next.values_mut().for_each(|it| it.polls_absent += 1);
     for Concern { id, text, subjects, .. } in present {
-        started.extend(
-            known.get(&id).is_none_or(|it| !subjects.is_subset(&it.subjects)).then(|| text.clone()),
-        );
-        next.insert(id, Told { text, subjects, rounds_away: 0 });
+        if known.get(&id).is_none_or(|it| !subjects.is_subset(&it.subjects)) {
+            started.push(text.clone());
+        }
+        next.insert(id, Alert { text, subjects, polls_absent: 0 });
     }
-    // A payout that waits for something else now is not resolved.
-    let open: BTreeSet<_> =
-        next.values().filter(|it| it.rounds_away == 0).flat_map(|it| it.subjects.clone()).collect();
+    // A payout that has moved to another concern is not resolved.
+    let open: BTreeSet<_> = next
+        .values()
+        .filter(|it| it.polls_absent == 0)
+        .flat_map(|it| it.subjects.clone())
+        .collect();
     let ended = next
-        .extract_if(.., |_, it| it.rounds_away >= ROUNDS_TO_END)
+        .extract_if(.., |_, it| it.polls_absent >= POLLS_TO_RESOLVE)
         .filter(|(_, it)| it.subjects.is_disjoint(&open))
         .map(|(_, it)| it.text)
         .collect();

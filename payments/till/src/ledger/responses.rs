@@ -1,4 +1,5 @@
-//! The answers that the paywall has sold, so that a buyer can get one again. A backup omits them.
+//! The HTTP responses that the paywall has sold, stored so that a buyer can retry. A backup omits
+//! them.
 
 use alloy_primitives::B256;
 use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
@@ -7,22 +8,22 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::Ledger;
 use crate::store::{self, StoreError};
 
-/// The Unix time of an answer, and a random number.
-pub(crate) type Place = (u64, u64);
+/// Identifies a response body: its Unix time, and a random number.
+pub(crate) type BodyKey = (u64, u64);
 
 const NAME: &str = "answers: heads";
-/// By the identifier of the authorisation.
+/// The status and headers of each response, by the identifier of its payment authorisation.
 const HEADS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
-/// Row 0 of a place has the key of its head, and later rows have the body.
-const ROWS: TableDefinition<'_, (Place, u32), &[u8]> = TableDefinition::new("answers: rows");
+/// Row 0 of a body holds its key in [`HEADS`]. Later rows hold the chunks of the body.
+const ROWS: TableDefinition<'_, (BodyKey, u32), &[u8]> = TableDefinition::new("answers: rows");
 /// The sum of the [`cost`] of all rows.
 const SIZE: TableDefinition<'_, (), u64> = TableDefinition::new("answers: size");
 
-/// All answers together take about this many bytes.
+/// All responses together take about this many bytes.
 const MAX_BYTES: u64 = 256 << 20;
-/// An answer stays for this many seconds, or for [`MIN_KEPT_S`] if room is short.
-const KEPT_S: u64 = 24 * 3_600;
-const MIN_KEPT_S: u64 = 3_600;
+/// A response stays for this many seconds, or for [`MIN_RETENTION_S`] if room is short.
+const RETENTION_S: u64 = 24 * 3_600;
+const MIN_RETENTION_S: u64 = 3_600;
 
 /// The bytes of a row, with an allowance for its key and its head.
 const fn cost(row: &[u8]) -> u64 {
@@ -38,39 +39,39 @@ pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreE
 pub(crate) fn put_head(
     transaction: &WriteTransaction,
     id: B256,
-    place: Place,
+    body_key: BodyKey,
     head: &impl Serialize,
 ) -> Result<(), StoreError> {
     store::put(&mut transaction.open_table(HEADS)?, NAME, id.0, head)?;
-    put_row(transaction, place, 0, id.as_slice())
+    put_row(transaction, body_key, 0, id.as_slice())
 }
 
 pub(crate) fn put_row(
     transaction: &WriteTransaction,
-    place: Place,
+    body_key: BodyKey,
     number: u32,
     row: &[u8],
 ) -> Result<(), StoreError> {
     let replaced = transaction
         .open_table(ROWS)?
-        .insert((place, number), row)?
+        .insert((body_key, number), row)?
         .map_or(0, |it| cost(it.value()));
     let mut size = transaction.open_table(SIZE)?;
     let bytes = size.get(())?.map_or(0, |it| it.value());
     Ok(size.insert((), bytes + cost(row) - replaced).map(drop)?)
 }
 
-/// Removes old answers, and those from a clock that was far ahead. A head goes before its body.
+/// Removes expired responses, and those dated far in the future. A head is removed before its body.
 pub(crate) fn prune(transaction: &WriteTransaction, now: u64) -> Result<(), StoreError> {
     let (mut heads, mut rows) = (transaction.open_table(HEADS)?, transaction.open_table(ROWS)?);
     let mut size = transaction.open_table(SIZE)?;
     let Some(mut bytes) = size.get(())?.map(|it| it.value()) else { return Ok(()) };
-    for start in [now.saturating_add(KEPT_S), 0] {
+    for start in [now.saturating_add(RETENTION_S), 0] {
         loop {
             let next =
                 rows.range(((start, 0), 0)..)?.next().transpose()?.map(|(key, _)| key.value());
-            let kept_s = if bytes > MAX_BYTES / 4 * 3 { MIN_KEPT_S } else { KEPT_S };
-            let Some(key) = next.filter(|((time, _), _)| now.abs_diff(*time) > kept_s) else {
+            let retention_s = if bytes > MAX_BYTES / 4 * 3 { MIN_RETENTION_S } else { RETENTION_S };
+            let Some(key) = next.filter(|((time, _), _)| now.abs_diff(*time) > retention_s) else {
                 break;
             };
             let Some(row) = rows.remove(key)? else { break };
@@ -84,22 +85,27 @@ pub(crate) fn prune(transaction: &WriteTransaction, now: u64) -> Result<(), Stor
 }
 
 impl Ledger {
-    pub(crate) fn answer_head<T: DeserializeOwned>(
+    pub(crate) fn response_head<T: DeserializeOwned>(
         &self,
         id: B256,
     ) -> Result<Option<T>, StoreError> {
         store::get(&self.store.read()?.open_table(HEADS)?, NAME, id.0)
     }
 
-    pub(crate) fn answer_row(
+    pub(crate) fn response_row(
         &self,
-        place: Place,
+        body_key: BodyKey,
         number: u32,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(self.store.read()?.open_table(ROWS)?.get((place, number))?.map(|it| it.value().to_vec()))
+        Ok(self
+            .store
+            .read()?
+            .open_table(ROWS)?
+            .get((body_key, number))?
+            .map(|it| it.value().to_vec()))
     }
 
-    pub(crate) fn has_room_for_answers(&self) -> Result<bool, StoreError> {
+    pub(crate) fn has_room_for_responses(&self) -> Result<bool, StoreError> {
         Ok(self.store.read()?.open_table(SIZE)?.get(())?.is_none_or(|it| it.value() < MAX_BYTES))
     }
 }
@@ -111,8 +117,8 @@ mod tests {
 
     #[test]
     fn answers_go_after_a_day_or_after_an_hour_without_room() {
-        const NOW: u64 = 10 * KEPT_S;
-        let times = [NOW - KEPT_S - 1, NOW - MIN_KEPT_S - 1, NOW, 2 * NOW];
+        const NOW: u64 = 10 * RETENTION_S;
+        let times = [NOW - RETENTION_S - 1, NOW - MIN_RETENTION_S - 1, NOW, 2 * NOW];
         for (others, expected) in
             [(0, [false, true, true, false]), (MAX_BYTES, [false, false, true, false])]
         {
@@ -130,11 +136,14 @@ mod tests {
             };
             ledger.store.write_blocking(fill).unwrap();
             assert_eq!(
-                times.map(|it| ledger.answer_head::<u8>(id(it)).unwrap().is_some()),
+                times.map(|it| ledger.response_head::<u8>(id(it)).unwrap().is_some()),
                 expected
             );
-            assert_eq!(times.map(|it| ledger.answer_row((it, 0), 1).unwrap().is_some()), expected);
-            assert_eq!(ledger.has_room_for_answers().unwrap(), others == 0);
+            assert_eq!(
+                times.map(|it| ledger.response_row((it, 0), 1).unwrap().is_some()),
+                expected
+            );
+            assert_eq!(ledger.has_room_for_responses().unwrap(), others == 0);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a handler knows about a request of a user, and how it answers or refuses.
+//! The context of an authenticated back-office request, and the handlers' error type.
 
 use std::{fmt, str::FromStr};
 
@@ -22,7 +22,7 @@ use crate::{
     ledger::audit, shop::users::label, store::StoreError,
 };
 
-pub(super) type Answer = Result<Response, Refusal>;
+pub(super) type PageResult = Result<Response, OfficeError>;
 
 /// The fields of a form or a query.
 #[derive(Clone, Debug, Default)]
@@ -49,11 +49,11 @@ impl Fields {
 
 /// A request of a user who has the role that its route needs.
 #[derive(Clone)]
-pub(super) struct Visit {
+pub(super) struct OfficeContext {
     pub(super) office: Office,
     pub(super) cookie: String,
     pub(super) session: Session,
-    /// The query of a page, or the fields of a form whose token is right.
+    /// The query of a page, or the fields of a form with a valid CSRF token.
     pub(super) fields: Fields,
     /// The outcome of the last form.
     pub(super) notice: Option<Notice>,
@@ -63,16 +63,16 @@ pub(super) struct Visit {
     pub(super) path: String,
 }
 
-/// Only the guard makes a visit, so a route without the guard refuses each request.
-impl FromRequestParts<Office> for Visit {
-    type Rejection = Refusal;
+/// Only the guard middleware creates the context, so a route without it fails closed.
+impl FromRequestParts<Office> for OfficeContext {
+    type Rejection = OfficeError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &Office) -> Result<Self, Refusal> {
-        parts.extensions.remove().ok_or(Refusal::OnlyOwners)
+    async fn from_request_parts(parts: &mut Parts, _: &Office) -> Result<Self, OfficeError> {
+        parts.extensions.remove().ok_or(OfficeError::OnlyOwners)
     }
 }
 
-impl Visit {
+impl OfficeContext {
     pub(super) const fn shop(&self) -> &Shop {
         self.office.shop()
     }
@@ -85,7 +85,7 @@ impl Visit {
         self.session.user.role == Role::Owner
     }
 
-    /// What stands for the user where the audit log names a key.
+    /// The user's label for the audit log's field `key`.
     pub(super) fn label(&self) -> String {
         label(&self.session.user.name)
     }
@@ -101,10 +101,10 @@ impl Visit {
     }
 
     /// A field that must have 1 to `max` characters. The page calls it `what`.
-    pub(super) fn text(&self, name: &str, what: &str, max: usize) -> Result<String, Refusal> {
+    pub(super) fn text(&self, name: &str, what: &str, max: usize) -> Result<String, OfficeError> {
         match self.field(name) {
             text if (1..=max).contains(&text.chars().count()) => Ok(text.to_owned()),
-            _ => Err(Refusal::invalid(format!("{what} needs 1 to {max} characters"))),
+            _ => Err(OfficeError::invalid(format!("{what} needs 1 to {max} characters"))),
         }
     }
 
@@ -122,7 +122,7 @@ impl Visit {
     }
 
     /// The hidden fields that each form needs.
-    pub(super) fn hidden(&self) -> Markup {
+    pub(super) fn hidden_fields(&self) -> Markup {
         html! {
             input type="hidden" name="token" value=(self.session.token);
             input type="hidden" name="back" value=(self.path);
@@ -130,20 +130,22 @@ impl Visit {
         }
     }
 
-    /// Identifies the form, so that a second click orders nothing more.
-    pub(super) fn once(&self) -> Once {
+    /// Derived from the form's fields, which include a nonce, so that a double submit has no
+    /// further effect.
+    pub(super) fn idempotency_key(&self) -> Once {
         let request = sha256::Hash::hash(format!("{} {:?}", self.path, self.fields).as_bytes());
         Once { key: request, request }
     }
 
-    /// Checks the field `password`. A stranger at an unlocked screen must not make a key or a user.
-    pub(super) async fn confirm_password(&self) -> Result<(), Refusal> {
+    /// Checks the field `password`, so that a person at an unlocked screen cannot create a key or a
+    /// user.
+    pub(super) async fn confirm_password(&self) -> Result<(), OfficeError> {
         let (name, password) = (&self.session.user.name, self.fields.get("password"));
         let checked =
             self.office.passwords.check(self.shop(), (name, password), Some(&self.cookie));
         match checked.await {
-            Err(Refusal::Password) => {
-                Err(Refusal::invalid("your password is wrong: type it again"))
+            Err(OfficeError::Password) => {
+                Err(OfficeError::invalid("your password is wrong: type it again"))
             }
             checked => checked.map(drop),
         }
@@ -154,13 +156,13 @@ impl Visit {
         &self,
         event: &'static str,
         mut details: Value,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), OfficeError> {
         details["key"] = json!(self.label());
         Ok(record(self.shop(), event, details).await?)
     }
 
     /// Answers a form: the page at `path` appears with a notice.
-    pub(super) fn done(&self, path: &str, content: impl Render) -> Answer {
+    pub(super) fn redirect_with_notice(&self, path: &str, content: impl Render) -> PageResult {
         let notice = Notice { content: content.render(), refused: None };
         self.office.sessions.swap_notice(&self.cookie, Some(notice));
         Ok(Redirect::to(path).into_response())
@@ -170,9 +172,11 @@ impl Visit {
     pub(super) async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Shop) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, OfficeError> {
         let shop = self.shop().clone();
-        Ok(tokio::task::spawn_blocking(move || read(&shop)).await.map_err(Refusal::failure)??)
+        Ok(tokio::task::spawn_blocking(move || read(&shop))
+            .await
+            .map_err(OfficeError::failure)??)
     }
 }
 
@@ -184,14 +188,14 @@ pub(super) async fn record(
     shop.ledger().write(move |it, now| audit::append(it, now.time, event, details)).await
 }
 
-/// Reads an identifier from a path. An unreadable one belongs to nothing.
-pub(super) fn identifier<T: FromStr>(text: &str) -> Result<T, Refusal> {
-    text.parse().map_err(|_| Refusal::NotFound)
+/// Parses an identifier from the path. A malformed one gives 404.
+pub(super) fn identifier<T: FromStr>(text: &str) -> Result<T, OfficeError> {
+    text.parse().map_err(|_| OfficeError::NotFound)
 }
 
-/// Why a page is not shown, or a form is not obeyed.
+/// Why a back-office request has failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Refusal {
+pub(super) enum OfficeError {
     #[error("there is no such page: check the link")]
     NotFound,
     #[error("only an owner of the shop can do this")]
@@ -199,7 +203,7 @@ pub(super) enum Refusal {
     #[error("another site has sent this form. Behind a reverse proxy, pass the header `Host` on")]
     OtherSite,
     #[error("this form belongs to an earlier login: load its page again")]
-    OldForm,
+    StaleCsrfToken,
     #[error("this form is too long: shorten its texts")]
     TooLong,
     #[error("the name or the password is wrong")]
@@ -213,7 +217,7 @@ pub(super) enum Refusal {
     Failure,
 }
 
-impl Refusal {
+impl OfficeError {
     pub(super) fn invalid(problem: impl ToString) -> Self {
         Self::Invalid(problem.to_string())
     }
@@ -227,7 +231,7 @@ impl Refusal {
     pub(super) const fn status(&self) -> StatusCode {
         match self {
             Self::NotFound => StatusCode::NOT_FOUND,
-            Self::OnlyOwners | Self::OtherSite | Self::OldForm | Self::Password => {
+            Self::OnlyOwners | Self::OtherSite | Self::StaleCsrfToken | Self::Password => {
                 StatusCode::FORBIDDEN
             }
             Self::TooLong => StatusCode::PAYLOAD_TOO_LARGE,
@@ -238,30 +242,30 @@ impl Refusal {
     }
 }
 
-/// A refusal on its way to the guard, which writes the page.
+/// A response extension that carries an error to the guard middleware, which renders it.
 #[derive(Clone, Debug)]
 pub(super) struct Problem {
     pub(super) text: String,
     /// Whether the user can mend it in the form.
-    pub(super) is_of_form: bool,
+    pub(super) is_form_error: bool,
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for OfficeError {
     fn into_response(self) -> Response {
-        let is_of_form = matches!(self, Self::Invalid(_) | Self::Wait(_));
-        (self.status(), Extension(Problem { text: sentence(&self), is_of_form })).into_response()
+        let is_form_error = matches!(self, Self::Invalid(_) | Self::Wait(_));
+        (self.status(), Extension(Problem { text: sentence(&self), is_form_error })).into_response()
     }
 }
 
-impl From<StoreError> for Refusal {
+impl From<StoreError> for OfficeError {
     fn from(error: StoreError) -> Self {
         Self::failure(error)
     }
 }
 
-macro_rules! from_refusals {
+macro_rules! from_domain_errors {
     ($($error:ident),*) => {
-        $(impl From<$error> for Refusal {
+        $(impl From<$error> for OfficeError {
             fn from(error: $error) -> Self {
                 match error {
                     $error::Store(error) => Self::failure(error),
@@ -272,4 +276,4 @@ macro_rules! from_refusals {
     };
 }
 
-from_refusals!(CashierError, CreateError, UserError);
+from_domain_errors!(CashierError, CreateError, UserError);

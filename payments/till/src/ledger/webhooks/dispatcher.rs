@@ -20,53 +20,55 @@ use crate::{
     store::{self, Store, StoreError},
 };
 
-/// The most requests at the same time to one server.
+/// The maximum number of requests at the same time to one server.
 const MAX_PER_WEBHOOK: usize = 8;
 /// The seconds before each retry. The last value repeats.
-const DELAYS_S: [u64; 4] = [10, 60, 600, 3_600];
+const RETRY_DELAYS_S: [u64; 4] = [10, 60, 600, 3_600];
 /// The longest delay in seconds that a server can ask for.
 const MAX_RETRY_AFTER_S: u64 = 3_600;
+// `due` treats a longer wait as a clock correction, and would retry without any backoff.
+const _: () = assert!(RETRY_DELAYS_S[RETRY_DELAYS_S.len() - 1] <= MAX_RETRY_AFTER_S);
 /// After this time, a notification is given up.
 const MAX_AGE_S: u64 = 3 * 24 * 3_600;
-/// The longest time between two looks at the outbox. The clock of the machine may change meanwhile.
+/// The maximum interval between scans of the outbox, because the system clock can jump.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
-/// After this many refusals, a notification no longer holds back the later ones of its invoice.
-const PATIENT_ATTEMPTS: u32 = 3;
+/// After this many failures, a notification stops blocking the later ones of its invoice.
+const MAX_BLOCKING_ATTEMPTS: u32 = 3;
 /// The prefix of keys in the format of Standard Webhooks.
 const SECRET_PREFIX: &str = "whsec_";
 
-/// The notifications of one invoice for one webhook. They are sent one after the other.
-type Lane = (String, u128);
+/// A webhook, and an invoice or transfer. Notifications with the same key are sent in order.
+type QueueKey = (String, u128);
 
 /// Sends the notifications of the outbox.
-pub(crate) struct Courier<'a> {
+pub(crate) struct Dispatcher<'a> {
     pub(crate) ledger: &'a Ledger,
     pub(crate) client: Client,
 }
 
 /// What to send now.
 struct Due {
-    deliveries: Vec<(u128, Lane)>,
+    deliveries: Vec<(u128, QueueKey)>,
     /// The time of the next attempt in Unix seconds.
     next: u64,
 }
 
-impl Courier<'_> {
+impl Dispatcher<'_> {
     /// Sends notifications until the task is cancelled.
     pub(crate) async fn run(self) {
         let Ledger { store, clock, new_deliveries, .. } = self.ledger;
-        let mut lanes = HashSet::new();
+        let mut busy_queues = HashSet::new();
         let mut requests = JoinSet::new();
         loop {
-            let pause = match self.due(&lanes) {
+            let delay = match self.due(&busy_queues) {
                 Ok(Due { deliveries, next }) => {
-                    for (key, lane) in deliveries {
-                        lanes.insert(lane.clone());
+                    for (key, queue) in deliveries {
+                        busy_queues.insert(queue.clone());
                         let (store, clock) = (store.clone(), clock.clone());
                         let client = self.client.clone();
                         requests.spawn_blocking(move || {
                             let sent = deliver(&store, &clock, &client, key);
-                            (lane, sent)
+                            (queue, sent)
                         });
                     }
                     Duration::from_secs(next.saturating_sub(clock.now())).min(MAX_SLEEP)
@@ -78,15 +80,15 @@ impl Courier<'_> {
             };
             tokio::select! {
                 () = new_deliveries.notified() => {}
-                () = sleep(pause.max(Duration::from_millis(100))) => {}
+                () = sleep(delay.max(Duration::from_millis(100))) => {}
                 Some(done) = requests.join_next() => {
                     let mut done = Some(done);
                     while let Some(result) = done {
                         match result {
-                            Ok((lane, Ok(()))) => drop(lanes.remove(&lane)),
-                            Ok((lane, Err(error))) => {
+                            Ok((queue, Ok(()))) => drop(busy_queues.remove(&queue)),
+                            Ok((queue, Err(error))) => {
                                 tracing::error!(%error, "cannot record a notification");
-                                lanes.remove(&lane);
+                                busy_queues.remove(&queue);
                             }
                             Err(error) => tracing::error!(%error, "a notification was not sent"),
                         }
@@ -97,8 +99,8 @@ impl Courier<'_> {
         }
     }
 
-    /// Finds the notifications to send now. `busy` contains the lanes with a running request.
-    fn due(&self, busy: &HashSet<Lane>) -> Result<Due, StoreError> {
+    /// Finds the notifications that are due. `busy` contains the queues with a request in flight.
+    fn due(&self, busy: &HashSet<QueueKey>) -> Result<Due, StoreError> {
         let now = self.ledger.clock.now();
         let read = self.ledger.store.read()?;
         let pending = read.open_table(PENDING)?;
@@ -109,24 +111,24 @@ impl Courier<'_> {
         for entry in pending.iter()? {
             let (key, value) = entry?;
             let (at, invoice, webhook, attempts) = value.value();
-            let lane = (webhook.to_owned(), invoice);
-            // An earlier notification of the same lane is waiting or on its way.
-            if busy.contains(&lane) || seen.contains(&lane) {
+            let queue = (webhook.to_owned(), invoice);
+            // An earlier notification of the same queue is waiting or on its way.
+            if busy.contains(&queue) || seen.contains(&queue) {
                 continue;
             }
             // A longer wait means that the clock was set back.
             if attempts > 0 && at > now && at - now <= MAX_RETRY_AFTER_S {
                 due.next = due.next.min(at);
-                if attempts < PATIENT_ATTEMPTS {
-                    seen.insert(lane);
+                if attempts < MAX_BLOCKING_ATTEMPTS {
+                    seen.insert(queue);
                 }
                 continue;
             }
-            seen.insert(lane.clone());
-            let running = running.entry(lane.0.clone()).or_default();
+            seen.insert(queue.clone());
+            let running = running.entry(queue.0.clone()).or_default();
             if *running < MAX_PER_WEBHOOK {
                 *running += 1;
-                due.deliveries.push((key.value(), lane));
+                due.deliveries.push((key.value(), queue));
             }
         }
         Ok(due)
@@ -151,7 +153,7 @@ fn deliver(store: &Store, clock: &Clock, client: &Client, key: u128) -> Result<(
             Ok(())
         });
     };
-    let (outcome, asked_s) = send(client, &webhook, &delivery, clock.now());
+    let (outcome, retry_after_s) = send(client, &webhook, &delivery, clock.now());
     let now = clock.now();
     delivery.attempts += 1;
     let created_at = u64::try_from(key >> 64).unwrap_or(u64::MAX);
@@ -171,22 +173,27 @@ fn deliver(store: &Store, clock: &Clock, client: &Client, key: u128) -> Result<(
             let (_, invoice, webhook, _) = entry.value();
             (invoice, webhook.to_owned())
         });
-        if let Some(lane) = entry.as_ref().filter(|_| overtakes) {
-let deliveries = transaction.open_table(DELIVERIES)?;
-let is_status = |key| matches!(store::get(&deliveries, DELIVERIES_NAME, key), Ok(Some(it)) if is_new_status(&it));
-pending.retain_in(..key, |key, (_, subject, webhook, _)| (subject, webhook) != (lane.0, &lane.1) || !is_status(key))?;
-}
-if let (Some((invoice, webhook)), false) = (entry, is_over) {
-            let retry = DELAYS_S.len().min(delivery.attempts as usize) - 1;
+        if let Some(queue) = entry.as_ref().filter(|_| overtakes) {
+            let deliveries = transaction.open_table(DELIVERIES)?;
+            let is_status = |key| {
+                let earlier = store::get(&deliveries, DELIVERIES_NAME, key);
+                matches!(earlier, Ok(Some(it)) if is_new_status(&it))
+            };
+            pending.retain_in(..key, |key, (_, subject, webhook, _)| {
+                (subject, webhook) != (queue.0, &queue.1) || !is_status(key)
+            })?;
+        }
+        if let (Some((invoice, webhook)), false) = (entry, is_over) {
+            let retry = RETRY_DELAYS_S.len().min(delivery.attempts as usize) - 1;
             let attempts = delivery.attempts;
-            let at = now + DELAYS_S[retry].max(asked_s.min(MAX_RETRY_AFTER_S));
+            let at = now + RETRY_DELAYS_S[retry].max(retry_after_s.min(MAX_RETRY_AFTER_S));
             pending.insert(key, (at, invoice, webhook.as_str(), attempts))?;
         }
         Ok(())
     })
 }
 
-/// Whether a notification tells a status, and is no copy that a person has asked for.
+/// Whether a notification reports a status, and is not a manual redelivery.
 fn is_new_status(delivery: &Delivery) -> bool {
     let event: serde_json::Value = serde_json::from_str(&delivery.body).unwrap_or_default();
     event["isRedelivery"] == false
@@ -194,7 +201,7 @@ fn is_new_status(delivery: &Delivery) -> bool {
         && event["type"] != "InvoicePaymentSettled"
 }
 
-/// Returns the outcome, and the seconds that the server asks for before a retry.
+/// Returns the outcome, and the server's `Retry-After` in seconds.
 fn send(client: &Client, webhook: &Webhook, delivery: &Delivery, now: u64) -> (Outcome, u64) {
     let Delivery { id, body, .. } = delivery;
     let signature = standard_signature(&webhook.secret, id, now, body);
@@ -205,9 +212,9 @@ fn send(client: &Client, webhook: &Webhook, delivery: &Delivery, now: u64) -> (O
         .header(Header::new("webhook-signature", &signature))
         .status_only();
     match client.send(&request) {
-        Ok(answer) => {
-            let asked_s = answer.retry_after.unwrap_or_default().as_secs();
-            (Outcome { at: now, http_status: Some(answer.status), error: None }, asked_s)
+        Ok(response) => {
+            let retry_after_s = response.retry_after.unwrap_or_default().as_secs();
+            (Outcome { at: now, http_status: Some(response.status), error: None }, retry_after_s)
         }
         Err(error) => (Outcome { at: now, http_status: None, error: Some(error.to_string()) }, 0),
     }

@@ -1,7 +1,7 @@
-//! Reads the members of a request's body or query, so that none is lost without a word.
+//! Reads the parameters of a request's body or query, so that none is silently ignored.
 //!
 //! BTCPay Server compares names without their case. A reader that did not would overlook
-//! `"Approved": false`, and pay. A member with the value `null` counts as missing.
+//! `"Approved": false`, and pay. A field with the value `null` counts as missing.
 
 use std::{fmt, str::FromStr};
 
@@ -18,22 +18,22 @@ use super::error::ApiError;
 /// Longer names are cut, because errors repeat them.
 const MAX_NAME: usize = 64;
 
-/// The starts of the words for a subject, in small letters, and the path of the member for it.
+/// Lower-case word stems, and the path of the field that a name with such a stem probably means.
 pub(super) type Topic = (&'static [&'static str], &'static str);
 
-/// The members that a handler has not read yet. Each method takes the path of a member for its
+/// The fields that a handler has not read yet. Each method takes the path of a field for its
 /// errors, such as `checkout.speedPolicy`.
 #[derive(Default)]
-pub(super) struct Members {
-    left: Vec<(String, Value)>,
+pub(super) struct Params {
+    unread: Vec<(String, Value)>,
     /// The paths that the handler has asked for.
     known: Vec<&'static str>,
-    /// The [`plain`] names of a query's empty parameters.
+    /// The [`normalize_name`] names of a query's empty parameters.
     empty: Vec<String>,
 }
 
-impl Members {
-    /// The members of a JSON body. An empty body has none.
+impl Params {
+    /// The fields of a JSON body. An empty body has none.
     pub(super) fn of_body(body: &str) -> Result<Self, ApiError> {
         match body.trim() {
             "" | "null" => Ok(Self::default()),
@@ -47,32 +47,33 @@ impl Members {
 
     /// The parameters of a query. `name[]` and `name[0]` repeat `name`, and empty ones are missing.
     pub(super) fn of_query(query: Option<String>) -> Self {
-        let (query, mut members) = (query.unwrap_or_default(), Self::default());
+        let (query, mut params) = (query.unwrap_or_default(), Self::default());
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
             let name = name.split('[').next().unwrap_or_default();
             match value.is_empty() {
-                true => members.empty.push(plain(name)),
-                false => members.add(name, value.into()),
+                true => params.empty.push(normalize_name(name)),
+                false => params.add(name, value.into()),
             }
         }
-        members
+        params
     }
 
     pub(super) fn add(&mut self, name: &str, value: Value) {
         if !value.is_null() {
-            self.left.push((name.chars().take(MAX_NAME).collect(), value));
+            self.unread.push((name.chars().take(MAX_NAME).collect(), value));
         }
     }
 
     /// Whether the query has this parameter without a value. For a filter, that must not mean "all".
     pub(super) fn has_empty(&self, name: &str) -> bool {
-        self.empty.contains(&plain(name))
+        self.empty.contains(&normalize_name(name))
     }
 
-    /// Keeps only the members with one of the `exact` names, or with a `loose` one in any spelling.
+    /// Keeps only the fields with one of the `exact` names, or with a `loose` one in any spelling.
     pub(super) fn only(mut self, exact: &[&str], loose: &[&str]) -> Self {
-        self.left.retain(|(name, _)| {
-            exact.contains(&name.as_str()) || loose.iter().any(|it| plain(it) == plain(name))
+        self.unread.retain(|(name, _)| {
+            exact.contains(&name.as_str())
+                || loose.iter().any(|it| normalize_name(it) == normalize_name(name))
         });
         self
     }
@@ -81,16 +82,21 @@ impl Members {
         if !self.known.contains(&path) {
             self.known.push(path);
         }
-        let wanted = plain(last(path));
-        self.left.extract_if(.., |(name, _)| plain(name) == wanted).map(|it| it.1).collect()
+        let wanted = normalize_name(last(path));
+        self.unread
+            .extract_if(.., |(name, _)| normalize_name(name) == wanted)
+            .map(|it| it.1)
+            .collect()
     }
 
-    /// Whether an unread member has this value.
+    /// Whether an unread field has this value.
     pub(super) fn has(&self, path: &str, value: &Value) -> bool {
-        self.left.iter().any(|(name, found)| plain(name) == plain(last(path)) && found == value)
+        self.unread.iter().any(|(name, found)| {
+            normalize_name(name) == normalize_name(last(path)) && found == value
+        })
     }
 
-    /// A member of any type.
+    /// A field of any type.
     pub(super) fn value(&mut self, path: &'static str) -> Result<Option<Value>, ApiError> {
         let mut values = self.all(path);
         match values.len() {
@@ -108,8 +114,8 @@ impl Members {
         value.map(|value| read(path, value)).transpose()
     }
 
-    /// A member that must be there.
-    pub(super) fn need(&mut self, path: &'static str) -> Result<String, ApiError> {
+    /// A required field.
+    pub(super) fn required(&mut self, path: &'static str) -> Result<String, ApiError> {
         self.get(path)?.ok_or_else(|| ApiError::invalid(path, format!("`{path}` is missing")))
     }
 
@@ -165,12 +171,12 @@ impl Members {
         }
     }
 
-    /// The members of an object.
+    /// The fields of an object.
     pub(super) fn inner(&mut self, path: &'static str) -> Result<Self, ApiError> {
         Ok(self.object(path)?.unwrap_or_default().into())
     }
 
-    /// Refuses a member that asks for something that the shop cannot do.
+    /// Refuses a field that asks for something that the shop cannot do.
     pub(super) fn refuse(&mut self, path: &'static str, why: &str) -> Result<(), ApiError> {
         match self.value(path)?.filter(|value| value != "") {
             Some(_) => Err(ApiError::invalid(path, why)),
@@ -178,21 +184,21 @@ impl Members {
         }
     }
 
-    /// Accepts members that cannot change an amount, a receiver or a status.
+    /// Accepts fields that cannot change an amount, a receiver or a status.
     pub(super) fn skip(&mut self, paths: &[&'static str]) {
         for path in paths {
             self.all(path);
         }
     }
 
-    /// Accepts the members that only repeat those of `document`.
+    /// Accepts the fields that only repeat those of `document`.
     pub(super) fn skip_unchanged(&mut self, document: &Value) {
-        self.left.retain(|(name, value)| document.get(name) != Some(value));
+        self.unread.retain(|(name, value)| document.get(name) != Some(value));
     }
 
-    /// Refuses all members that were not read.
-    pub(super) fn end(self) -> Result<(), ApiError> {
-        let Some((name, _)) = self.left.first() else { return Ok(()) };
+    /// Refuses all fields that were not read.
+    pub(super) fn deny_unknown(self) -> Result<(), ApiError> {
+        let Some((name, _)) = self.unread.first() else { return Ok(()) };
         let known = match self.known.is_empty() {
             true => "no options".to_owned(),
             false => self.known.join(", "),
@@ -200,19 +206,20 @@ impl Members {
         Err(ApiError::invalid(name, format!("this request cannot obey `{name}`. It takes {known}")))
     }
 
-    /// Refuses the unread members that look like a typing error, or like one of the paths
-    /// `elsewhere`. Clients send others that only their own server knows.
-    pub(super) fn end_with_extras(self, elsewhere: &[&'static str]) -> Result<(), ApiError> {
-        self.end_with_topics(elsewhere, &[])
+    /// Rejects unread fields that resemble a known field or one of the paths `elsewhere`. It
+    /// ignores the rest, because clients send fields for other servers.
+    pub(super) fn deny_misspelt(self, elsewhere: &[&'static str]) -> Result<(), ApiError> {
+        self.deny_related(elsewhere, &[])
     }
 
-    /// The same, and refuses the unread members whose names concern one of the `topics`.
-    pub(super) fn end_with_topics(
+    /// Like [`deny_misspelt`](Self::deny_misspelt), and also rejects unread fields that match one
+    /// of the `topics`.
+    pub(super) fn deny_related(
         self,
         elsewhere: &[&'static str],
         topics: &[Topic],
     ) -> Result<(), ApiError> {
-        for (name, value) in &self.left {
+        for (name, value) in &self.unread {
             let mut paths = self.known.iter().chain(elsewhere);
             if let Some(path) = paths.find(|path| resembles(name, last(path))) {
                 return Err(ApiError::invalid(name, format!("write `{path}` for `{name}`")));
@@ -228,24 +235,24 @@ impl Members {
     }
 }
 
-impl From<Map<String, Value>> for Members {
+impl From<Map<String, Value>> for Params {
     fn from(object: Map<String, Value>) -> Self {
-        let mut members = Self::default();
+        let mut params = Self::default();
         for (name, value) in object {
-            members.add(&name, value);
+            params.add(&name, value);
         }
-        members
+        params
     }
 }
 
-/// Unlike a map, this keeps a repeated member, so that it is refused.
-impl<'de> Deserialize<'de> for Members {
+/// Unlike a map, this keeps a repeated field, so that it is refused.
+impl<'de> Deserialize<'de> for Params {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Self::default())
     }
 }
 
-impl<'de> Visitor<'de> for Members {
+impl<'de> Visitor<'de> for Params {
     type Value = Self;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -274,13 +281,13 @@ fn last(path: &str) -> &str {
 }
 
 /// A name without case and separators: `speed_policy` is `speedPolicy`.
-pub(super) fn plain(name: &str) -> String {
+pub(super) fn normalize_name(name: &str) -> String {
     name.to_lowercase().replace(['_', '-'], "")
 }
 
 /// Whether `name` is `known`, perhaps with a typing error. Longer names can have two.
 fn resembles(name: &str, known: &str) -> bool {
-    let (name, known) = (plain(name), plain(known));
+    let (name, known) = (normalize_name(name), normalize_name(known));
     let errors = if known.len() > 8 { 2 } else { 1 };
     name.len().abs_diff(known.len()) <= errors && strsim::osa_distance(&name, &known) <= errors
 }
@@ -293,6 +300,6 @@ fn mentions(name: &str, stem: &str) -> bool {
         let before = std::mem::replace(&mut previous, letter);
         !before.is_alphabetic() || (before.is_lowercase() && letter.is_uppercase())
     });
-    (stem.len() > 5 && plain(name).contains(stem))
-        || words.any(|(start, _)| plain(&name[start..]).starts_with(stem))
+    (stem.len() > 5 && normalize_name(name).contains(stem))
+        || words.any(|(start, _)| normalize_name(&name[start..]).starts_with(stem))
 }

@@ -1,4 +1,4 @@
-//! What a request for a page says about its visitor.
+//! The context of a request for a public page: its language and display options.
 //!
 //! The pages set no cookie. A chosen language is in the query, and each link and redirect passes it on.
 
@@ -15,7 +15,7 @@ use crate::{Record, Shop};
 /// The parameters that say how to show a page. Its links to itself keep them.
 const KEPT: [&str; 4] = ["view", "currency", "method", "lang"];
 
-pub(super) struct Visit {
+pub(super) struct PageContext {
     pub(super) shop: Shop,
     pub(super) language: &'static Language,
     /// Whether the page is in the frame of a web shop.
@@ -25,7 +25,7 @@ pub(super) struct Visit {
     query: String,
 }
 
-impl FromRequestParts<Pages> for Visit {
+impl FromRequestParts<Pages> for PageContext {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, pages: &Pages) -> Result<Self, Infallible> {
@@ -39,9 +39,9 @@ impl FromRequestParts<Pages> for Visit {
     }
 }
 
-impl Visit {
-    /// The visit of a page about an invoice, whose language counts more than the browser's.
-    pub(super) fn about(mut self, record: &Record) -> Self {
+impl PageContext {
+    /// Prefers the invoice's language to the browser's, unless the query names one.
+    pub(super) fn for_invoice(mut self, record: &Record) -> Self {
         let own = record.options.language.as_deref().and_then(Language::find);
         self.language = own.filter(|_| !self.has_chosen).unwrap_or(self.language);
         self

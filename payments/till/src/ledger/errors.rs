@@ -1,4 +1,4 @@
-//! Why the ledger gets no new invoice, or no new transfer. Several layers can refuse them.
+//! The errors of creating an invoice or a transfer. Several layers return them.
 
 use std::fmt;
 
@@ -25,10 +25,10 @@ pub enum CreateError {
     /// The shop has not seen the bitcoin network or the chain yet.
     #[error("the shop cannot see its network now: see its log, and try again")]
     NoNetwork,
-    /// The shop does not see payments with issued money, and has no other way to be paid.
+    /// The stablecoin watcher is failing, and no other payment method is available.
     #[error("the shop takes no issued money now: {0}")]
     Issued(String),
-    /// The client has used the same key for another request.
+    /// The client has used the same idempotency key for another request.
     #[error("the key was used for another request")]
     Reused,
     /// The database failed.
@@ -45,7 +45,7 @@ pub enum CashierError {
     /// The invoice has less money to return.
     #[error(transparent)]
     Refund(#[from] RefundError),
-    /// The customer has paid with issued money, and the shop has no key for the merchant's account.
+    /// The customer has paid with stablecoins, and the shop has no key for the merchant's account.
     #[error("the customer has paid with issued money. Return it from your own account: send {0}")]
     Issued(Returns),
     /// The customer has paid less issued money, or with another unit.
@@ -57,7 +57,7 @@ pub enum CashierError {
     /// There is no reliable price of bitcoin in the currency.
     #[error(transparent)]
     Rate(#[from] RatesError),
-    /// The key can order less.
+    /// The transfer exceeds the API key's daily limit.
     #[error("this key can send {left} more today")]
     Limit {
         /// What the key can still order.
@@ -75,7 +75,7 @@ pub enum CashierError {
     /// The destination cannot be paid.
     #[error("{0}")]
     Destination(String),
-    /// The client has used the same key for another request.
+    /// The client has used the same idempotency key for another request.
     #[error("the key was used for another request")]
     Reused,
     /// The transfer has another state.

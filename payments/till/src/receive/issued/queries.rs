@@ -8,13 +8,13 @@ use warpline_coin::{
     issued::{IssuedMoney as Contract, TokenTransfer},
 };
 
-use super::{Account, IssuedMoney, Movement, SALES};
+use super::{Account, IssuedMoney, Movement, PAYWALL_TAG};
 use crate::{ledger::offers::units, receive::lag::Behind, store::StoreError};
 
-/// The most blocks in one question.
+/// The maximum block range of one log query.
 pub(super) const MAX_BLOCKS: u64 = 1_000;
-/// The number of the entry for the balance at the first look. No event has it.
-const FIRST: u64 = u64::MAX;
+/// The log index that stands for the opening balance. No real log has it.
+const OPENING_BALANCE_INDEX: u64 = u64::MAX;
 
 /// Why the shop cannot follow an account.
 #[derive(Debug, thiserror::Error)]
@@ -59,13 +59,13 @@ impl FollowError {
 }
 
 /// What a node says about the blocks after the last one.
-pub(super) enum News {
+pub(super) enum ChainUpdate {
     /// There are no new blocks.
-    Nothing,
+    UpToDate,
     /// The node has fewer blocks than before.
-    Fewer,
+    NodeBehind,
     /// The last block is no longer part of the chain.
-    Replaced,
+    Reorged,
     /// Transfers up to a block, and the balance after it.
     Blocks(Block, Vec<(TokenTransfer, Movement)>, Decimal),
 }
@@ -113,30 +113,30 @@ pub(super) fn start(
         is_expense: false,
         block: block.hash,
     };
-    Ok((account, (number, FIRST, first)))
+    Ok((account, (number, OPENING_BALANCE_INDEX, first)))
 }
 
 /// Asks for the transfers after the last block of an account.
-pub(super) fn news(
+pub(super) fn fetch_update(
     node: &ChainNode,
     money: IssuedMoney,
     key: Option<&ViewKey>,
     account: &Account,
-) -> Result<News, FollowError> {
+) -> Result<ChainUpdate, FollowError> {
     let IssuedMoney { token, receiver, .. } = money;
     let (newest, (read, hash)) = (node.newest()?, account.read);
     if newest.hash == hash {
-        return Ok(News::Nothing);
+        return Ok(ChainUpdate::UpToDate);
     }
     // The node may have lost its newest blocks, for example in a crash, and fetch them again.
     if newest.number.to::<u64>() < read {
-        return Ok(News::Fewer);
+        return Ok(ChainUpdate::NodeBehind);
     }
     if node.block(read)?.is_none_or(|block| block.hash != hash) {
-        return Ok(News::Replaced);
+        return Ok(ChainUpdate::Reorged);
     }
     let last = newest.number.to::<u64>().min(read.saturating_add(MAX_BLOCKS));
-    let Some(block) = node.block(last)? else { return Ok(News::Nothing) };
+    let Some(block) = node.block(last)? else { return Ok(ChainUpdate::UpToDate) };
     let (mut found, mut expected) = (Vec::new(), account.balance);
     let mut at = (read, 0);
     let (source, blocks) = (Source::of(node, money, key)?, read.saturating_add(1)..=last);
@@ -159,7 +159,7 @@ pub(super) fn news(
             other,
             transaction,
             invoice: None,
-            is_sale: transfer.is_received && transfer.tag == Some(SALES),
+            is_sale: transfer.is_received && transfer.tag == Some(PAYWALL_TAG),
             is_expense: !transfer.is_received && transfer.tag.is_some(),
             block: block_hash,
         };
@@ -173,7 +173,7 @@ pub(super) fn news(
     if balance != expected {
         return Err(FollowError::Difference { token, receiver, expected, found: balance });
     }
-    Ok(News::Blocks(block, found, balance))
+    Ok(ChainUpdate::Blocks(block, found, balance))
 }
 
 struct Source<'a> {
@@ -199,7 +199,8 @@ impl<'a> Source<'a> {
         Ok(Self { node, money, pool: Some((pool, key)) })
     }
 
-    /// The balance after a block. A right guess spares the search for an encrypted amount.
+    /// The balance after a block. A correct `guess` avoids the discrete-log search for an encrypted
+    /// balance.
     fn units(&self, guess: U256, at: B256) -> Result<U256, FollowError> {
         let IssuedMoney { token, receiver, .. } = self.money;
         let Some((pool, key)) = &self.pool else {

@@ -1,21 +1,22 @@
-//! Requests that a client can repeat.
+//! Idempotency keys, which make it safe for a client to retry a request.
 
 use bitcoin::hashes::{Hash as _, sha256};
 use redb::{ReadableTable, TableDefinition, WriteTransaction};
 
 use crate::store::StoreError;
 
-/// What requests with an `Idempotency-Key` have made: the hash of the request, the identifier of
-/// the new invoice or transfer, and the time. The keys are hashes, too.
-pub(crate) const ONCE: TableDefinition<'_, [u8; 32], ([u8; 32], u128, u64)> =
+/// Maps the hash of an `Idempotency-Key` to the request's hash, the created invoice or transfer,
+/// and the Unix time.
+pub(crate) const IDEMPOTENCY_KEYS: TableDefinition<'_, [u8; 32], ([u8; 32], u128, u64)> =
     TableDefinition::new("once");
 /// How long an `Idempotency-Key` is remembered, in seconds.
-const ONCE_S: u64 = 7 * 24 * 3_600;
+pub(crate) const KEY_TTL_S: u64 = 7 * 24 * 3_600;
 
-/// The time of a request that is never forgotten, because it has sent money.
+/// The timestamp of a key that never expires. Transfers use it, because a late retry would pay
+/// twice.
 pub(crate) const FOREVER: u64 = u64::MAX;
 
-/// Identifies a request that can be repeated.
+/// An idempotency key, with the request that it belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Once {
     /// The hash of the key that the client has chosen.
@@ -25,7 +26,7 @@ pub struct Once {
 }
 
 /// Whether a request was made before.
-pub(crate) enum Seen {
+pub(crate) enum KeyStatus {
     /// This is the first request with its key.
     New,
     /// The same request has made the invoice or transfer with this identifier.
@@ -39,13 +40,15 @@ pub(crate) fn find(
     known: &impl ReadableTable<[u8; 32], ([u8; 32], u128, u64)>,
     once: Once,
     now: u64,
-) -> Result<Seen, StoreError> {
+) -> Result<KeyStatus, StoreError> {
     let first = known.get(once.key.to_byte_array())?.map(|entry| entry.value());
     Ok(match first {
-        Some((_, _, at)) if now.saturating_sub(at) > ONCE_S => Seen::New,
-        Some((request, id, _)) if request == once.request.to_byte_array() => Seen::Repeated(id),
-        Some(_) => Seen::Reused,
-        None => Seen::New,
+        Some((_, _, at)) if now.saturating_sub(at) > KEY_TTL_S => KeyStatus::New,
+        Some((request, id, _)) if request == once.request.to_byte_array() => {
+            KeyStatus::Repeated(id)
+        }
+        Some(_) => KeyStatus::Reused,
+        None => KeyStatus::New,
     })
 }
 
@@ -55,10 +58,10 @@ pub(crate) fn remember(
     once: Once,
     id: u128,
     now: u64,
-) -> Result<Seen, StoreError> {
-    let mut known = transaction.open_table(ONCE)?;
+) -> Result<KeyStatus, StoreError> {
+    let mut known = transaction.open_table(IDEMPOTENCY_KEYS)?;
     let seen = find(&known, once, now)?;
-    if matches!(seen, Seen::New) {
+    if matches!(seen, KeyStatus::New) {
         known.insert(once.key.to_byte_array(), (once.request.to_byte_array(), id, now))?;
     }
     Ok(seen)
@@ -66,5 +69,5 @@ pub(crate) fn remember(
 
 /// Removes the keys of requests from before a time in Unix seconds.
 pub(crate) fn prune(transaction: &WriteTransaction, time: u64) -> Result<(), StoreError> {
-    Ok(transaction.open_table(ONCE)?.retain(|_, (.., at)| at >= time)?)
+    Ok(transaction.open_table(IDEMPOTENCY_KEYS)?.retain(|_, (.., at)| at >= time)?)
 }
