@@ -120,10 +120,12 @@ async fn monitoring_keeps_its_interface() {
     let mut node = Node::start(data.path(), &options.split(' ').collect::<Vec<_>>());
     let (websocket, metrics) = (node.announced("ws: ws://"), node.announced("metrics: http://"));
     warpline().args(["cluster", "init", "--at", &cluster]).assert().success();
-    ask_by_websocket(&websocket, &call("eth_subscribe", json!(["newHeads"])));
-    let search = call("eth_getLogs", json!([{ "fromBlock": "0x0" }]));
-    let batch = format!("[{},{search}]", call("eth_newBlockFilter", json!([])));
-    request(&node.http, "POST /", "", &batch).unwrap();
+    Ws::connect(&websocket).call("eth_subscribe", r#"["newHeads"]"#);
+    let batch = json!([
+        { "jsonrpc": "2.0", "id": 1, "method": "eth_newBlockFilter", "params": [] },
+        { "jsonrpc": "2.0", "id": 1, "method": "eth_getLogs", "params": [{ "fromBlock": "0x0" }] },
+    ]);
+    accepted(&node.http, Request::new("POST /", batch)).unwrap();
 
     let folder = tempfile::tempdir().unwrap();
     let world = crate::peg::world::World::new(folder.path()).await;
