@@ -3,15 +3,15 @@
 use bitcoin::{Amount, FeeRate, OutPoint, Transaction, Txid, Weight};
 use serde_json::{Value, json};
 
-use crate::{BitcoinNode, BitcoinNodeError, NOT_FOUND, read};
+use crate::{BitcoinNode, BitcoinNodeError, NOT_FOUND, parse_response};
 
-const ENTRY: &str = "getmempoolentry";
+const GET_MEMPOOL_ENTRY: &str = "getmempoolentry";
 /// 1 sat/vB. Some nodes relay lower rates, but older nodes and many miners do not take them.
-const WIDELY_RELAYED: FeeRate = FeeRate::from_sat_per_kwu(250);
-/// The number of blocks whose fees stand in for a missing estimate.
+const WIDELY_RELAYED_FEE_RATE: FeeRate = FeeRate::from_sat_per_kwu(250);
+/// The number of blocks from which the fallback estimate is computed.
 const RECENT_BLOCKS: u32 = 3;
-/// The weight from which transactions compete for the room in a block.
-const CROWDED_WU: u64 = 3_000_000;
+/// From this weight on, a block or the mempool counts as congested.
+const CONGESTED_WU: u64 = 3_000_000;
 
 /// A transaction in the mempool.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl MempoolEntry {
         Self {
             descendant_fee: fee,
             descendant_weight: transaction.weight(),
-            incremental_fee_rate: WIDELY_RELAYED,
+            incremental_fee_rate: WIDELY_RELAYED_FEE_RATE,
             transaction,
             height,
             fee,
@@ -46,7 +46,7 @@ impl MempoolEntry {
 }
 
 impl BitcoinNode {
-    /// The transaction that spends this output and waits for a block, with its fee rate. `None` if there is none.
+    /// The txid and the fee rate of the mempool transaction that spends `output`, if any.
     ///
     /// # Errors
     /// Fails if the node does not answer.
@@ -55,9 +55,9 @@ impl BitcoinNode {
         output: OutPoint,
     ) -> Result<Option<(Txid, FeeRate)>, BitcoinNodeError> {
         let Some((id, entry)) = self.spender(output)? else { return Ok(None) };
-        let fee = amount(&entry["fees"]["base"]).zip(entry["weight"].as_u64());
-        let fee_rate = fee.and_then(|(fee, weight)| per_weight(fee, weight));
-        Ok(Some((id, fee_rate.ok_or(BitcoinNodeError::Format(ENTRY))?)))
+        let fee = parse_amount(&entry["fees"]["base"]).zip(entry["weight"].as_u64());
+        let fee_rate = fee.and_then(|(fee, weight)| fee_rate_of(fee, weight));
+        Ok(Some((id, fee_rate.ok_or(BitcoinNodeError::Format(GET_MEMPOOL_ENTRY))?)))
     }
 
     /// The transaction in the mempool that spends this output; `None` if there is none.
@@ -70,20 +70,21 @@ impl BitcoinNode {
     ) -> Result<Option<MempoolEntry>, BitcoinNodeError> {
         let Some((id, entry)) = self.spender(output)? else { return Ok(None) };
         let Some(transaction) = self.transactions(&[id])?.pop() else { return Ok(None) };
-        let pool: Value = self.call("getmempoolinfo", json!([]))?;
+        let mempool: Value = self.call("getmempoolinfo", json!([]))?;
         let parse = || {
             Some(MempoolEntry {
                 transaction,
                 height: entry["height"].as_u64()?.try_into().ok()?,
-                fee: amount(&entry["fees"]["base"])?,
+                fee: parse_amount(&entry["fees"]["base"])?,
                 // `prioritisetransaction` can make this sum negative.
                 descendant_fee: Amount::from_btc(entry["fees"]["descendant"].as_f64()?.max(0.0))
                     .ok()?,
                 descendant_weight: Weight::from_vb(entry["descendantsize"].as_u64()?)?,
-                incremental_fee_rate: rate(&pool["incrementalrelayfee"]).unwrap_or(WIDELY_RELAYED),
+                incremental_fee_rate: parse_fee_rate(&mempool["incrementalrelayfee"])
+                    .unwrap_or(WIDELY_RELAYED_FEE_RATE),
             })
         };
-        parse().map(Some).ok_or(BitcoinNodeError::Format(ENTRY))
+        parse().map(Some).ok_or(BitcoinNodeError::Format(GET_MEMPOOL_ENTRY))
     }
 
     fn spender(&self, output: OutPoint) -> Result<Option<(Txid, Value)>, BitcoinNodeError> {
@@ -99,14 +100,14 @@ impl BitcoinNode {
         let Some(id) = found[0]["spendingtxid"].as_str().and_then(|id| id.parse().ok()) else {
             return Ok(None);
         };
-        match self.call(ENTRY, json!([id])) {
-            // A block contains the transaction since the first question.
+        match self.call(GET_MEMPOOL_ENTRY, json!([id])) {
+            // The transaction has left the mempool between the two calls.
             Err(BitcoinNodeError::Refused { code: NOT_FOUND, .. }) => Ok(None),
             entry => Ok(Some((id, entry?))),
         }
     }
 
-    /// The lowest fee rate that the node forwards, and the one for a confirmation within `blocks`.
+    /// The node's minimum relay fee rate, and its estimate for a confirmation within `blocks`.
     ///
     /// If the node has no estimate, the second rate follows the newest blocks and the mempool, and is
     /// at least 1 sat/vB.
@@ -114,15 +115,17 @@ impl BitcoinNode {
     /// # Errors
     /// Fails if the node does not answer.
     pub fn fee_rates(&self, blocks: u32) -> Result<(FeeRate, FeeRate), BitcoinNodeError> {
-        let pool: Value = self.call("getmempoolinfo", json!([]))?;
-        let lowest = [&pool["mempoolminfee"], &pool["minrelaytxfee"]].into_iter().filter_map(rate);
+        let mempool: Value = self.call("getmempoolinfo", json!([]))?;
+        let lowest = [&mempool["mempoolminfee"], &mempool["minrelaytxfee"]]
+            .into_iter()
+            .filter_map(parse_fee_rate);
         let lowest = lowest.max().ok_or(BitcoinNodeError::Format("getmempoolinfo"))?;
-        let estimate = unless_refused(self.call("estimatesmartfee", json!([blocks])))?;
-        let usual = match rate(&estimate["feerate"]) {
-            Some(usual) => usual,
-            None => fallback(&pool, &self.recent_blocks()?),
+        let estimate = null_on_rpc_error(self.call("estimatesmartfee", json!([blocks])))?;
+        let estimated = match parse_fee_rate(&estimate["feerate"]) {
+            Some(estimated) => estimated,
+            None => fallback_estimate(&mempool, &self.recent_blocks()?),
         };
-        Ok((lowest, usual.max(lowest)))
+        Ok((lowest, estimated.max(lowest)))
     }
 
     fn recent_blocks(&self) -> Result<Vec<Value>, BitcoinNodeError> {
@@ -130,44 +133,48 @@ impl BitcoinNode {
         let (newest, _) = self.best_block()?;
         let heights = newest.saturating_sub(RECENT_BLOCKS - 1)..=newest;
         let calls = heights.map(|it| json!([it, ["total_weight", "feerate_percentiles"]]));
-        self.batch(METHOD, calls)?.into_iter().map(|it| unless_refused(read(METHOD, it))).collect()
+        self.batch(METHOD, calls)?
+            .into_iter()
+            .map(|it| null_on_rpc_error(parse_response(METHOD, it)))
+            .collect()
     }
 }
 
 /// A node with `-blocksonly` refuses estimates, and a pruned block has no statistics.
-fn unless_refused(answer: Result<Value, BitcoinNodeError>) -> Result<Value, BitcoinNodeError> {
-    match answer {
+fn null_on_rpc_error(response: Result<Value, BitcoinNodeError>) -> Result<Value, BitcoinNodeError> {
+    match response {
         Err(BitcoinNodeError::Refused { .. }) => Ok(Value::Null),
-        answer => answer,
+        response => response,
     }
 }
 
-/// The median rate of the median block, or the mean rate of the mempool if that is higher. Rates count
-/// only where room is scarce, so a few generous transactions or one miner cannot raise the result.
-fn fallback(pool: &Value, blocks: &[Value]) -> FeeRate {
+/// The median rate of the median block, or the mean rate of the mempool if that is higher. Only
+/// congested blocks and mempools count, so a few overpaying transactions or one miner cannot raise
+/// the result.
+fn fallback_estimate(mempool: &Value, blocks: &[Value]) -> FeeRate {
     let median = |block: &Value| {
-        block["total_weight"].as_u64().filter(|weight| *weight >= CROWDED_WU)?;
+        block["total_weight"].as_u64().filter(|weight| *weight >= CONGESTED_WU)?;
         FeeRate::from_sat_per_vb(block["feerate_percentiles"][2].as_u64()?)
     };
     let mut medians: Vec<_> = blocks.iter().map(median).collect();
     medians.sort_unstable();
     let mined = medians.get(medians.len() / 2).copied().flatten();
-    let weight = pool["bytes"].as_u64().map(|bytes| bytes.saturating_mul(4));
-    let backlog = amount(&pool["total_fee"]).zip(weight.filter(|it| *it >= CROWDED_WU));
-    let waiting = backlog.and_then(|(fee, weight)| per_weight(fee, weight));
-    mined.into_iter().chain(waiting).fold(WIDELY_RELAYED, FeeRate::max)
+    let weight = mempool["bytes"].as_u64().map(|bytes| bytes.saturating_mul(4));
+    let backlog = parse_amount(&mempool["total_fee"]).zip(weight.filter(|it| *it >= CONGESTED_WU));
+    let mempool_rate = backlog.and_then(|(fee, weight)| fee_rate_of(fee, weight));
+    mined.into_iter().chain(mempool_rate).fold(WIDELY_RELAYED_FEE_RATE, FeeRate::max)
 }
 
-fn amount(btc: &Value) -> Option<Amount> {
+fn parse_amount(btc: &Value) -> Option<Amount> {
     Amount::from_btc(btc.as_f64()?).ok()
 }
 
 /// The node counts in bitcoin for 1,000 virtual bytes, which are 4,000 weight units.
-fn rate(btc_per_kvb: &Value) -> Option<FeeRate> {
-    Some(FeeRate::from_sat_per_kwu(amount(btc_per_kvb)?.to_sat().div_ceil(4)))
+fn parse_fee_rate(btc_per_kvb: &Value) -> Option<FeeRate> {
+    Some(FeeRate::from_sat_per_kwu(parse_amount(btc_per_kvb)?.to_sat().div_ceil(4)))
 }
 
-fn per_weight(fee: Amount, weight_wu: u64) -> Option<FeeRate> {
+fn fee_rate_of(fee: Amount, weight_wu: u64) -> Option<FeeRate> {
     Some(FeeRate::from_sat_per_kwu(fee.to_sat().checked_mul(1_000)?.checked_div(weight_wu)?))
 }
 
@@ -179,15 +186,18 @@ mod tests {
     fn a_missing_estimate_follows_full_blocks_and_a_backlog() {
         let block = |weight: u32, median: u32| json!({ "total_weight": weight, "feerate_percentiles": [1, 1, median, 900, 900] });
         let (full, empty) = (|median| block(3_990_000, median), || block(800, 500));
-        let pool = |bytes: u32, btc: f64| json!({ "bytes": bytes, "total_fee": btc });
-        for (pool, blocks, sat_per_vb) in [
-            (pool(200, 0.01), [empty(), empty(), Value::Null], 1),
-            (pool(0, 0.0), [full(40), full(800), full(30)], 40),
-            (pool(0, 0.0), [full(40), empty(), full(30)], 30),
-            (pool(0, 0.0), [empty(), full(800), empty()], 1),
-            (pool(5_000_000, 3.0), [full(40), full(40), full(40)], 60),
+        let mempool = |bytes: u32, btc: f64| json!({ "bytes": bytes, "total_fee": btc });
+        for (mempool, blocks, sat_per_vb) in [
+            (mempool(200, 0.01), [empty(), empty(), Value::Null], 1),
+            (mempool(0, 0.0), [full(40), full(800), full(30)], 40),
+            (mempool(0, 0.0), [full(40), empty(), full(30)], 30),
+            (mempool(0, 0.0), [empty(), full(800), empty()], 1),
+            (mempool(5_000_000, 3.0), [full(40), full(40), full(40)], 60),
         ] {
-            assert_eq!(fallback(&pool, &blocks), FeeRate::from_sat_per_vb_u32(sat_per_vb));
+            assert_eq!(
+                fallback_estimate(&mempool, &blocks),
+                FeeRate::from_sat_per_vb_u32(sat_per_vb)
+            );
         }
     }
 }

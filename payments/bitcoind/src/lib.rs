@@ -1,4 +1,7 @@
-//! A bitcoin node that speaks the JSON-RPC of Bitcoin Core.
+//! A blocking client for the JSON-RPC of Bitcoin Core.
+//!
+//! `state` reads headers and the sync state, `fees` reads fee estimates and mempool entries, and
+//! `scan` queries the UTXO set.
 
 mod fees;
 mod scan;
@@ -17,10 +20,10 @@ use warpline_limits::FileLimit;
 
 pub use self::{fees::MempoolEntry, state::NodeState};
 
-/// The most questions in one request.
+/// The most calls in one JSON-RPC batch.
 const MAX_BATCH: usize = 500;
-/// The longest answer. A block has at most 8 million hexadecimal digits.
-const MAX_ANSWER: u64 = 1 << 30;
+/// The size limit of a response. A block has at most 8 million hexadecimal digits.
+const MAX_RESPONSE_BYTES: u64 = 1 << 30;
 /// The error of Bitcoin Core for unknown transactions and blocks.
 const NOT_FOUND: i64 = -5;
 /// The error of Bitcoin Core for heights above the newest block.
@@ -39,7 +42,7 @@ enum Login {
 pub struct BitcoinNode {
     rpc: Rpc,
     /// For calls that take minutes.
-    patient: Arc<Rpc>,
+    long_timeout_rpc: Arc<Rpc>,
     login: Login,
 }
 
@@ -86,7 +89,7 @@ pub enum BitcoinNodeError {
         /// The message of the node.
         message: String,
     },
-    /// The node still reads its mempool.
+    /// The node is still loading its mempool.
     #[error("the bitcoin node has just started")]
     Starting,
     /// The answer is not what Bitcoin Core would send.
@@ -112,12 +115,12 @@ impl BitcoinNode {
     }
 
     fn with_login(url: &str, login: Login) -> Self {
-        let usual = Settings::within(Duration::from_secs(60));
-        let settings = Settings { max_bytes: MAX_ANSWER, batch: MAX_BATCH, ..usual };
+        let defaults = Settings::within(Duration::from_secs(60));
+        let settings = Settings { max_bytes: MAX_RESPONSE_BYTES, batch: MAX_BATCH, ..defaults };
         let hour = Duration::from_secs(3_600);
-        let patient = Settings { timeout: hour, deadline: hour, ..settings };
+        let long_timeout_rpc = Settings { timeout: hour, deadline: hour, ..settings };
         let rpc = |settings| Rpc::new(url, settings).always_batch();
-        Self { rpc: rpc(settings), patient: Arc::new(rpc(patient)), login }
+        Self { rpc: rpc(settings), long_timeout_rpc: Arc::new(rpc(long_timeout_rpc)), login }
     }
 
     /// The height and the hash of the newest block.
@@ -162,12 +165,12 @@ impl BitcoinNode {
         let mut transactions = block["tx"].as_array().into_iter().flatten();
         let found = transactions.find(|it| it["txid"] == id.as_str());
         let inputs = found.and_then(|it| it["vin"].as_array()).into_iter().flatten();
-        let outputs: Option<Vec<_>> = inputs.map(|input| output(&input["prevout"])).collect();
+        let outputs: Option<Vec<_>> = inputs.map(|input| parse_output(&input["prevout"])).collect();
         outputs.filter(|it| !it.is_empty()).ok_or(BitcoinNodeError::Format(METHOD))
     }
 
-    /// Unspent outputs in blocks, with their number of confirmations. `None` stands for outputs that do not
-    /// exist, are spent, or are rewards that cannot be spent yet.
+    /// Confirmed UTXOs with their number of confirmations. `None` stands for an output that is
+    /// unknown, spent in a block, or an immature coinbase output.
     ///
     /// # Errors
     /// Fails if the node does not answer.
@@ -179,12 +182,12 @@ impl BitcoinNode {
         let mut outputs = Vec::with_capacity(outpoints.len());
         for outpoints in outpoints.chunks(MAX_BATCH) {
             let calls = outpoints.iter().map(|it| json!([it.txid, it.vout, false]));
-            for answer in self.batch(METHOD, calls)? {
-                let found: Value = read(METHOD, answer)?;
+            for response in self.batch(METHOD, calls)? {
+                let found: Value = parse_response(METHOD, response)?;
                 let confirmations = found["confirmations"].as_u64().unwrap_or(0);
-                let is_ripe = found["coinbase"] != true || confirmations >= 100;
+                let is_mature = found["coinbase"] != true || confirmations >= 100;
                 let confirmations = u32::try_from(confirmations).unwrap_or(u32::MAX);
-                let output = output(&found).filter(|_| is_ripe && confirmations > 0);
+                let output = parse_output(&found).filter(|_| is_mature && confirmations > 0);
                 outputs.push(output.map(|output| (output, confirmations)));
             }
         }
@@ -199,7 +202,7 @@ impl BitcoinNode {
         self.call("sendrawtransaction", json!([serialize_hex(transaction)]))
     }
 
-    /// The identifiers of the transactions that wait for a block.
+    /// The identifiers of the transactions in the mempool.
     ///
     /// # Errors
     /// Fails if the node does not answer, or if it has just started and still reads them.
@@ -211,8 +214,7 @@ impl BitcoinNode {
         self.call("getrawmempool", json!([]))
     }
 
-    /// Fetches transactions that wait for a block. Those that have left the mempool are missing in
-    /// the result.
+    /// Fetches mempool transactions. The result omits those that have left the mempool.
     ///
     /// # Errors
     /// Fails if the node does not answer.
@@ -221,8 +223,8 @@ impl BitcoinNode {
         let mut transactions = Vec::with_capacity(ids.len());
         for ids in ids.chunks(MAX_BATCH) {
             let calls = ids.iter().map(|id| json!([id, 0]));
-            for answer in self.batch(METHOD, calls)? {
-                match read::<String>(METHOD, answer) {
+            for response in self.batch(METHOD, calls)? {
+                match parse_response::<String>(METHOD, response) {
                     Err(BitcoinNodeError::Refused { code: NOT_FOUND, .. }) => {}
                     hex => transactions.push(
                         deserialize_hex(&hex?).map_err(|_| BitcoinNodeError::Format(METHOD))?,
@@ -242,8 +244,8 @@ impl BitcoinNode {
         method: &'static str,
         params: Value,
     ) -> Result<T, BitcoinNodeError> {
-        let answer = self.batch(method, std::iter::once(params))?;
-        read(method, answer.into_iter().next().ok_or(BitcoinNodeError::Format(method))?)
+        let response = self.batch(method, std::iter::once(params))?;
+        parse_response(method, response.into_iter().next().ok_or(BitcoinNodeError::Format(method))?)
     }
 
     fn batch(
@@ -253,7 +255,7 @@ impl BitcoinNode {
     ) -> Result<Vec<Answer>, BitcoinNodeError> {
         let params: Vec<_> = params.collect();
         let calls: Vec<_> = params.iter().map(|params| (method, params)).collect();
-        self.rpc.clone().header(Header::basic(self.login()?)).send(&calls).map_err(unanswered)
+        self.rpc.clone().header(Header::basic(self.login()?)).send(&calls).map_err(transport_error)
     }
 
     fn login(&self) -> Result<String, BitcoinNodeError> {
@@ -267,17 +269,18 @@ impl BitcoinNode {
 }
 
 /// An output as Bitcoin Core describes it. Its amounts have eight decimals, which `f64` can represent.
-fn output(json: &Value) -> Option<TxOut> {
+fn parse_output(json: &Value) -> Option<TxOut> {
     Some(TxOut {
         value: Amount::from_btc(json["value"].as_f64()?).ok()?,
         script_pubkey: ScriptBuf::from_hex(json["scriptPubKey"]["hex"].as_str()?).ok()?,
     })
 }
 
-fn unanswered(error: warpline_http::Error) -> BitcoinNodeError {
+fn transport_error(error: warpline_http::Error) -> BitcoinNodeError {
     let url = error.url.into();
     match error.failure {
-        // Bitcoin Core gives no reason. A reverse proxy or a provider may give one.
+        // Bitcoin Core rejects credentials without a response body. A reason comes from a reverse
+        // proxy or a provider, and the user should see it.
         Failure::Status { status: 401 | 403, reason, .. } if reason.is_empty() => {
             BitcoinNodeError::Login { url }
         }
@@ -285,8 +288,11 @@ fn unanswered(error: warpline_http::Error) -> BitcoinNodeError {
     }
 }
 
-fn read<T: DeserializeOwned>(method: &'static str, answer: Answer) -> Result<T, BitcoinNodeError> {
+fn parse_response<T: DeserializeOwned>(
+    method: &'static str,
+    response: Answer,
+) -> Result<T, BitcoinNodeError> {
     let refused = |Fault { code, message, .. }| BitcoinNodeError::Refused { method, code, message };
-    serde_json::from_str(answer.map_err(refused)?.get())
+    serde_json::from_str(response.map_err(refused)?.get())
         .map_err(|_| BitcoinNodeError::Format(method))
 }

@@ -1,4 +1,4 @@
-//! Questions about the node's set of unspent outputs. They need no index and no old blocks.
+//! Queries of the node's UTXO set. They need no index and no old blocks.
 
 use bitcoin::{Amount, OutPoint, ScriptBuf, TxOut, Txid};
 use serde::Deserialize;
@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use crate::{BitcoinNode, BitcoinNodeError};
 
 #[derive(Deserialize)]
-struct Scan {
+struct ScanResult {
     success: bool,
-    unspents: Vec<Coin>,
+    unspents: Vec<Utxo>,
 }
 
 #[derive(Deserialize)]
-struct Coin {
+struct Utxo {
     txid: Txid,
     vout: u32,
     #[serde(rename = "scriptPubKey")]
@@ -35,15 +35,16 @@ impl BitcoinNode {
     ) -> Result<Vec<(OutPoint, TxOut, u32)>, BitcoinNodeError> {
         const METHOD: &str = "scantxoutset";
         let descriptors: Vec<_> = scripts.iter().map(|it| format!("raw({it:x})")).collect();
-        let node = Self { rpc: (*self.patient).clone(), ..self.clone() };
-        let Scan { success: true, unspents } = node.call(METHOD, json!(["start", descriptors]))?
+        let node = Self { rpc: (*self.long_timeout_rpc).clone(), ..self.clone() };
+        let ScanResult { success: true, unspents } =
+            node.call(METHOD, json!(["start", descriptors]))?
         else {
             return Err(BitcoinNodeError::Format(METHOD));
         };
-        let coin = |Coin { txid, vout, script, amount, height }| {
+        let unpack = |Utxo { txid, vout, script, amount, height }| {
             (OutPoint::new(txid, vout), TxOut { value: amount, script_pubkey: script }, height)
         };
-        Ok(unspents.into_iter().map(coin).collect())
+        Ok(unspents.into_iter().map(unpack).collect())
     }
 
     /// Whether an output exists in a block or in the mempool, and no transaction there spends it.

@@ -6,7 +6,7 @@ use bitcoin::{BlockHash, Network, block::Header, consensus::encode::deserialize_
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::{BitcoinNode, BitcoinNodeError, MAX_BATCH, NOT_FOUND, OUT_OF_RANGE, read};
+use crate::{BitcoinNode, BitcoinNodeError, MAX_BATCH, NOT_FOUND, OUT_OF_RANGE, parse_response};
 
 /// The network of a node, and the blocks that the node has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -49,7 +49,7 @@ impl NodeState {
 }
 
 #[derive(Deserialize)]
-struct Position {
+struct VerboseHeader {
     height: u32,
 }
 
@@ -73,10 +73,10 @@ impl BitcoinNode {
         const METHOD: &str = "getblockhash";
         let mut hashes = Vec::new();
         while !heights.is_empty() {
-            for answer in
+            for response in
                 self.batch(METHOD, heights.by_ref().take(MAX_BATCH).map(|it| json!([it])))?
             {
-                match read(METHOD, answer) {
+                match parse_response(METHOD, response) {
                     Err(BitcoinNodeError::Refused { code: OUT_OF_RANGE, .. }) => return Ok(hashes),
                     hash => hashes.push(hash?),
                 }
@@ -92,9 +92,9 @@ impl BitcoinNode {
     /// Fails if the node does not answer.
     pub fn header(&self, hash: BlockHash) -> Result<Option<(u32, Header)>, BitcoinNodeError> {
         const METHOD: &str = "getblockheader";
-        let Position { height } = match self.call(METHOD, json!([hash, true])) {
+        let VerboseHeader { height } = match self.call(METHOD, json!([hash, true])) {
             Err(BitcoinNodeError::Refused { code: NOT_FOUND, .. }) => return Ok(None),
-            position => position?,
+            verbose => verbose?,
         };
         let header: String = self.call(METHOD, json!([hash, false]))?;
         let header = deserialize_hex(&header).map_err(|_| BitcoinNodeError::Format(METHOD))?;
