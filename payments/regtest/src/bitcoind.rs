@@ -23,15 +23,14 @@ use tempfile::TempDir;
 use ureq::Agent;
 
 use crate::{
-    chain::{anyone, anyone_witness, payment},
+    chain::{anyone_can_spend, anyone_can_spend_witness, payment},
     port::reserve_address,
 };
 
 const PASSWORD: &str = "password";
-/// The number of blocks after which a reward can be spent, and some more.
-const FIRST_BLOCKS: u32 = 110;
-/// The time to start the process.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The initial blocks: 100 for coinbase maturity, and 10 whose rewards fund payments.
+const INITIAL_BLOCKS: u32 = 110;
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 const FEE: Amount = Amount::from_sat(1_000);
 
 #[derive(Debug)]
@@ -40,10 +39,10 @@ pub(crate) struct Bitcoind {
     client: Agent,
     address: SocketAddr,
     coins: Mutex<Coins>,
-    /// How often blocks were removed.
-    removals: AtomicU8,
+    /// The number of `invalidateblock` calls.
+    reorgs: AtomicU8,
     /// The seconds by which the node's clock is ahead of the machine's.
-    ahead_s: AtomicU32,
+    clock_offset_s: AtomicU32,
     /// Removed after the process has ended.
     _directory: TempDir,
 }
@@ -51,8 +50,8 @@ pub(crate) struct Bitcoind {
 /// Outputs that anybody can spend, and the payments that were made from them.
 #[derive(Debug, Default)]
 struct Coins {
-    free: Vec<(OutPoint, Amount)>,
-    paid: HashMap<Txid, (OutPoint, Amount)>,
+    unspent: Vec<(OutPoint, Amount)>,
+    input_by_payment: HashMap<Txid, (OutPoint, Amount)>,
 }
 
 impl Bitcoind {
@@ -73,18 +72,18 @@ impl Bitcoind {
             .spawn()?;
         let config = Agent::config_builder().http_status_as_error(false).build();
         let (client, coins) = (config.into(), Mutex::default());
-        let (removals, ahead_s) = Default::default();
+        let (reorgs, clock_offset_s) = Default::default();
         let node =
-            Self { process, client, address, coins, removals, ahead_s, _directory: directory };
+            Self { process, client, address, coins, reorgs, clock_offset_s, _directory: directory };
         let start = Instant::now();
         while node.try_call("getblockcount", json!([])).is_none() {
-            if start.elapsed() > PATIENCE {
+            if start.elapsed() > STARTUP_TIMEOUT {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "bitcoind does not answer"));
             }
             sleep(Duration::from_millis(20));
         }
-        node.mine(FIRST_BLOCKS);
-        node.coins.lock().free = (1..=FIRST_BLOCKS - 100)
+        node.mine(INITIAL_BLOCKS);
+        node.coins.lock().unspent = (1..=INITIAL_BLOCKS - 100)
             .filter_map(|height| {
                 let block = node.call("getblock", json!([node.hash(height), 1]));
                 let id = block["tx"][0].as_str()?.parse().ok()?;
@@ -98,18 +97,18 @@ impl Bitcoind {
         self.address
     }
 
-    /// The whole answer, with `result` and `error`.
-    fn ask(&self, method: &str, params: Value) -> Option<Value> {
+    /// The whole JSON-RPC response, with `result` and `error`.
+    fn request(&self, method: &str, params: Value) -> Option<Value> {
         let call = json!({ "id": 0, "method": method, "params": params });
-        let login = format!("http://user:{PASSWORD}@{}", self.address);
-        let mut answer = self.client.post(login).send(call.to_string()).ok()?;
-        let text = answer.body_mut().with_config().limit(1 << 30).read_to_string().ok()?;
+        let url = format!("http://user:{PASSWORD}@{}", self.address);
+        let mut response = self.client.post(url).send(call.to_string()).ok()?;
+        let text = response.body_mut().with_config().limit(1 << 30).read_to_string().ok()?;
         serde_json::from_str(&text).ok()
     }
 
     fn try_call(&self, method: &str, params: Value) -> Option<Value> {
-        let answer = self.ask(method, params)?;
-        answer["error"].is_null().then(|| answer["result"].clone())
+        let response = self.request(method, params)?;
+        response["error"].is_null().then(|| response["result"].clone())
     }
 
     fn call(&self, method: &str, params: Value) -> Value {
@@ -142,9 +141,9 @@ impl Bitcoind {
 
     /// The address that gets the rewards.
     fn miner(&self) -> String {
-        // Bitcoin Core refuses removed blocks, so new ones need another script. At first it is that of
-        // `anyone`, which contains the number 1.
-        let number = 1 + self.removals.load(Ordering::Relaxed) % 16;
+        // A new block must differ from an invalidated one, or Bitcoin Core rejects it. So each
+        // reorg changes the coinbase script. The first script is `OP_1`, as in `anyone_can_spend`.
+        let number = 1 + self.reorgs.load(Ordering::Relaxed) % 16;
         let recipient = Builder::new().push_int(number.into()).into_script();
         let to = Address::p2wsh(&recipient, Network::Regtest);
         to.to_string()
@@ -152,13 +151,13 @@ impl Bitcoind {
 
     pub(crate) fn pay(&self, to: ScriptBuf, amount: Amount) -> Txid {
         let mut coins = self.coins.lock();
-        let index = coins.free.iter().position(|(_, value)| *value > amount + FEE);
-        let coin = coins.free.remove(index.expect("the payment is below 50 bitcoin"));
+        let index = coins.unspent.iter().position(|(_, value)| *value > amount + FEE);
+        let coin = coins.unspent.remove(index.expect("the payment is below 50 bitcoin"));
         let change = coin.1 - amount - FEE;
-        let transaction = payment([coin.0], &anyone_witness(), to, amount, change);
+        let transaction = payment([coin.0], &anyone_can_spend_witness(), to, amount, change);
         let id = self.send(&transaction);
-        coins.free.insert(0, (OutPoint::new(id, 1), change));
-        coins.paid.insert(id, coin);
+        coins.unspent.insert(0, (OutPoint::new(id, 1), change));
+        coins.input_by_payment.insert(id, coin);
         id
     }
 
@@ -169,9 +168,9 @@ impl Bitcoind {
     }
 
     pub(crate) fn try_send(&self, transaction: &Transaction) -> Result<Txid, String> {
-        let answer = self.ask("sendrawtransaction", json!([serialize_hex(transaction)]));
-        let answer = answer.expect("bitcoind answers");
-        match answer["error"]["message"].as_str() {
+        let response = self.request("sendrawtransaction", json!([serialize_hex(transaction)]));
+        let response = response.expect("bitcoind answers");
+        match response["error"]["message"].as_str() {
             Some(message) => Err(message.to_owned()),
             None => Ok(transaction.compute_txid()),
         }
@@ -185,25 +184,31 @@ impl Bitcoind {
     /// Replaces a payment by one with a higher fee (BIP 125). `None` pays the coins back to the payer.
     pub(crate) fn replace(&self, id: Txid, to: Option<(ScriptBuf, Amount)>) -> Option<Txid> {
         let mut coins = self.coins.lock();
-        let (coin, value) = coins.paid.remove(&id)?;
+        let (coin, value) = coins.input_by_payment.remove(&id)?;
         let value = value - FEE * 10;
-        let (script, amount) = to.unwrap_or((anyone(), value / 2));
-        let new = self.send(&payment([coin], &anyone_witness(), script, amount, value - amount));
-        coins.free.retain(|(output, _)| output.txid != id);
-        coins.free.push((OutPoint::new(new, 1), value - amount));
-        coins.paid.insert(new, (coin, value));
+        let (script, amount) = to.unwrap_or((anyone_can_spend(), value / 2));
+        let new = self.send(&payment(
+            [coin],
+            &anyone_can_spend_witness(),
+            script,
+            amount,
+            value - amount,
+        ));
+        coins.unspent.retain(|(output, _)| output.txid != id);
+        coins.unspent.push((OutPoint::new(new, 1), value - amount));
+        coins.input_by_payment.insert(new, (coin, value));
         Some(new)
     }
 
-    /// Stops the node's clock `seconds` after its present time.
+    /// Advances the node's mock time, which then stands still.
     pub(crate) fn advance(&self, seconds: u32) {
-        let ahead_s = self.ahead_s.fetch_add(seconds, Ordering::Relaxed) + seconds;
+        let clock_offset_s = self.clock_offset_s.fetch_add(seconds, Ordering::Relaxed) + seconds;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        self.call("setmocktime", json!([now + u64::from(ahead_s)]));
+        self.call("setmocktime", json!([now + u64::from(clock_offset_s)]));
     }
 
     pub(crate) fn remove(&self, blocks: u32) {
-        self.removals.fetch_add(1, Ordering::Relaxed);
+        self.reorgs.fetch_add(1, Ordering::Relaxed);
         let first = self.height() - blocks + 1;
         self.call("invalidateblock", json!([self.hash(first)]));
     }

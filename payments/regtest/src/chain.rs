@@ -21,13 +21,13 @@ use parking_lot::Mutex;
 
 const REWARD: Amount = Amount::from_int_btc(50);
 /// The fee that a replacement adds.
-const BUMP: Amount = Amount::from_sat(10_000);
+const FEE_BUMP: Amount = Amount::from_sat(10_000);
 /// The marker of the output that commits to the witnesses (BIP 141).
 const WITNESS_MARKER: [u8; 4] = [0xaa, 0x21, 0xa9, 0xed];
 
 /// Why a transaction is refused, with the codes and messages of Bitcoin Core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum RejectReason {
     #[error("bad-txns-inputs-missingorspent")]
     Spent,
     #[error("bad-txns-in-belowout")]
@@ -38,31 +38,31 @@ pub(crate) enum Refusal {
     Replacement,
 }
 
-pub(crate) type Shared = Arc<Mutex<Chain>>;
+pub(crate) type SharedChain = Arc<Mutex<Chain>>;
 
 #[derive(Debug)]
 pub(crate) struct Chain {
     blocks: Vec<(Block, Work)>,
     heights: HashMap<BlockHash, usize>,
-    pool: Vec<Transaction>,
+    mempool: Vec<Transaction>,
     unspent: HashMap<OutPoint, TxOut>,
     /// All outputs that the simulation can spend.
     coins: Vec<OutPoint>,
     /// All transactions that were ever sent.
     transactions: HashMap<Txid, Transaction>,
-    /// The height of the newest block and the time when each transaction entered the mempool.
-    entered: HashMap<Txid, (u32, u32)>,
+    /// The tip height and the time at which each transaction entered the mempool.
+    mempool_entry_at: HashMap<Txid, (u32, u32)>,
     /// The blocks below this height are pruned.
-    pub(crate) first_block: u32,
+    pub(crate) prune_height: u32,
     /// The seconds by which the node's clock is ahead of the machine's.
-    pub(crate) ahead_s: u32,
+    pub(crate) clock_offset_s: u32,
     /// The time of the start, in Unix seconds.
     pub(crate) started_at: u32,
-    /// The height, the header and the total work of each removed block.
+    /// The height, the header and the chainwork of each stale block.
     stale: HashMap<BlockHash, (usize, Header, Work)>,
     /// The lowest fee rate and the estimate that the node reports.
     pub(crate) fee_rates: (FeeRate, Option<FeeRate>),
-    now: u32,
+    last_block_time: u32,
 }
 
 impl Chain {
@@ -71,17 +71,17 @@ impl Chain {
         Self {
             heights: [(genesis.block_hash(), 0)].into(),
             blocks: vec![(genesis.clone(), genesis.header.work())],
-            pool: Vec::new(),
+            mempool: Vec::new(),
             unspent: HashMap::new(),
             coins: Vec::new(),
             transactions: HashMap::new(),
-            entered: HashMap::new(),
-            first_block: 0,
-            ahead_s: 0,
+            mempool_entry_at: HashMap::new(),
+            prune_height: 0,
+            clock_offset_s: 0,
             started_at: machine_time(),
             stale: HashMap::new(),
             fee_rates: (FeeRate::from_sat_per_vb_u32(1), Some(FeeRate::from_sat_per_vb_u32(2))),
-            now: 0,
+            last_block_time: 0,
         }
     }
 
@@ -89,8 +89,8 @@ impl Chain {
         u32::try_from(self.blocks.len() - 1).unwrap_or(u32::MAX)
     }
 
-    pub(crate) fn pool(&self) -> &[Transaction] {
-        &self.pool
+    pub(crate) fn mempool(&self) -> &[Transaction] {
+        &self.mempool
     }
 
     pub(crate) fn block(&self, height: usize) -> Option<&(Block, Work)> {
@@ -107,21 +107,21 @@ impl Chain {
         self.block(height).map(|(block, work)| (height, block.header, *work))
     }
 
-    pub(crate) fn entered(&self, id: &Txid) -> Option<(u32, u32)> {
-        self.entered.get(id).copied()
+    pub(crate) fn mempool_entry_at(&self, id: &Txid) -> Option<(u32, u32)> {
+        self.mempool_entry_at.get(id).copied()
     }
 
     /// The node's time in Unix seconds.
     pub(crate) fn time(&self) -> u32 {
-        machine_time().saturating_add(self.ahead_s)
+        machine_time().saturating_add(self.clock_offset_s)
     }
 
-    /// All transactions with the heights of their blocks, the oldest first and the waiting ones last.
+    /// All transactions with the heights of their blocks, the oldest first and the unconfirmed ones last.
     pub(crate) fn all(&self) -> impl DoubleEndedIterator<Item = (&Transaction, Option<usize>)> {
         let blocks = self.blocks.iter().enumerate().skip(1);
         let confirmed = blocks
             .flat_map(|(height, (block, _))| block.txdata.iter().map(move |it| (it, Some(height))));
-        confirmed.chain(self.pool.iter().map(|it| (it, None)))
+        confirmed.chain(self.mempool.iter().map(|it| (it, None)))
     }
 
     /// Those of [`all`](Self::all) that pay to or from a script for which `is_wanted` is true.
@@ -140,7 +140,7 @@ impl Chain {
         self.all().filter(touches).collect()
     }
 
-    /// The unspent outputs of such scripts, in blocks and in the mempool.
+    /// The UTXOs of the scripts that `is_wanted` selects, in blocks and in the mempool.
     pub(crate) fn coins(
         &self,
         is_wanted: impl Fn(&Script) -> bool,
@@ -148,50 +148,56 @@ impl Chain {
         let mut coins = Vec::new();
         for (transaction, height) in self.history(&is_wanted) {
             for (vout, output) in (0..).zip(&transaction.output) {
-                let place = OutPoint::new(transaction.compute_txid(), vout);
-                if is_wanted(&output.script_pubkey) && self.unspent.contains_key(&place) {
-                    coins.push((place, output.value, height));
+                let outpoint = OutPoint::new(transaction.compute_txid(), vout);
+                if is_wanted(&output.script_pubkey) && self.unspent.contains_key(&outpoint) {
+                    coins.push((outpoint, output.value, height));
                 }
             }
         }
         coins
     }
 
-    /// The waiting transactions that `is_root` selects and their descendants, parents first.
-    pub(crate) fn family(&self, is_root: impl Fn(&Transaction) -> bool) -> Vec<Txid> {
-        let mut family = Vec::new();
-        for it in &self.pool {
-            if is_root(it) || it.input.iter().any(|it| family.contains(&it.previous_output.txid)) {
-                family.push(it.compute_txid());
+    /// The unconfirmed transactions that `is_root` selects and their descendants, parents first.
+    pub(crate) fn with_descendants(&self, is_root: impl Fn(&Transaction) -> bool) -> Vec<Txid> {
+        let mut txids = Vec::new();
+        for it in &self.mempool {
+            if is_root(it) || it.input.iter().any(|it| txids.contains(&it.previous_output.txid)) {
+                txids.push(it.compute_txid());
             }
         }
-        family
+        txids
     }
 
     pub(crate) fn transaction(&self, id: &Txid) -> Option<&Transaction> {
         self.transactions.get(id)
     }
 
-    /// An unspent output with its number of confirmations. Waiting transactions count only `with_pool`.
-    pub(crate) fn output(&self, output: &OutPoint, with_pool: bool) -> Option<(TxOut, usize)> {
-        let is_in = |(block, _): &(Block, Work)| {
+    /// A UTXO with its number of confirmations, as `gettxout` returns it.
+    pub(crate) fn output(
+        &self,
+        output: &OutPoint,
+        include_mempool: bool,
+    ) -> Option<(TxOut, usize)> {
+        let has_transaction = |(block, _): &(Block, Work)| {
             block.txdata.iter().any(|it| it.compute_txid() == output.txid)
         };
-        let height = self.blocks.iter().rposition(is_in);
-        let is_spent_soon =
-            self.pool.iter().flat_map(|it| &it.input).any(|it| it.previous_output == *output);
-        let exists = self.unspent.contains_key(output) || (!with_pool && is_spent_soon);
+        let height = self.blocks.iter().rposition(has_transaction);
+        let is_spent_in_mempool =
+            self.mempool.iter().flat_map(|it| &it.input).any(|it| it.previous_output == *output);
+        let exists = self.unspent.contains_key(output) || (!include_mempool && is_spent_in_mempool);
         let output = self.transaction(&output.txid)?.output.get(output.vout as usize);
         let confirmations = height.map_or(0, |height| self.blocks.len() - height);
-        (exists && (with_pool || height.is_some()))
-            .then(|| Some((output?.clone(), confirmations)))?
+        if !exists || (!include_mempool && height.is_none()) {
+            return None;
+        }
+        Some((output?.clone(), confirmations))
     }
 
-    /// Mines a block in which no payment has room.
+    /// Mines a block with only the coinbase transaction.
     pub(crate) fn mine_empty(&mut self) {
-        let waiting = std::mem::take(&mut self.pool);
+        let unconfirmed = std::mem::take(&mut self.mempool);
         self.mine();
-        self.pool = waiting;
+        self.mempool = unconfirmed;
     }
 
     /// The fee of a known transaction.
@@ -212,22 +218,22 @@ impl Chain {
         let height = self.blocks.len();
         let (previous, _) = &self.blocks[height - 1];
         // Each block is later than the one before, also if many are mined in a second.
-        self.now = self.time().max(self.now + 1);
+        self.last_block_time = self.time().max(self.last_block_time + 1);
         let mut block = Block {
             header: Header {
                 version: Version::from_consensus(0x2000_0000),
                 prev_blockhash: previous.block_hash(),
                 merkle_root: TxMerkleNode::all_zeros(),
-                time: self.now,
+                time: self.last_block_time,
                 bits: previous.header.bits,
                 nonce: 0,
             },
-            txdata: vec![coinbase(height, self.now, [0; 32])],
+            txdata: vec![coinbase(height, self.last_block_time, [0; 32])],
         };
-        block.txdata.append(&mut self.pool);
+        block.txdata.append(&mut self.mempool);
         let root = block.witness_root().unwrap_or_else(WitnessMerkleNode::all_zeros);
         let commitment = Block::compute_witness_commitment(&root, &[0; 32]);
-        block.txdata[0] = coinbase(height, self.now, commitment.to_byte_array());
+        block.txdata[0] = coinbase(height, self.last_block_time, commitment.to_byte_array());
         block.header.merkle_root =
             block.compute_merkle_root().unwrap_or_else(TxMerkleNode::all_zeros);
         while block.header.validate_pow(block.header.target()).is_err() {
@@ -242,8 +248,8 @@ impl Chain {
         for transaction in block.txdata.get(1..)? {
             self.send(transaction.clone()).ok()?;
         }
-        self.pool.clear();
-        self.now = block.header.time;
+        self.mempool.clear();
+        self.last_block_time = block.header.time;
         self.append(block);
         Some(())
     }
@@ -267,45 +273,50 @@ impl Chain {
         self.transactions.insert(id, transaction);
     }
 
-    /// Adds a transaction to the mempool. A transaction that waits already is accepted again.
-    pub(crate) fn send(&mut self, transaction: Transaction) -> Result<Txid, Refusal> {
+    /// Adds a transaction to the mempool. A rebroadcast succeeds.
+    pub(crate) fn send(&mut self, transaction: Transaction) -> Result<Txid, RejectReason> {
         let id = transaction.compute_txid();
-        if self.pool.iter().any(|waiting| waiting.compute_txid() == id) {
+        if self.mempool.iter().any(|unconfirmed| unconfirmed.compute_txid() == id) {
             return Ok(id);
         }
         if self.transactions.contains_key(&id) {
-            return Err(Refusal::Known);
+            return Err(RejectReason::Known);
         }
         let inputs: HashSet<OutPoint> =
             transaction.input.iter().map(|input| input.previous_output).collect();
-        self.make_room(&transaction, &inputs)?;
-        self.entered.insert(id, (self.height(), self.time()));
+        self.evict_conflicts(&transaction, &inputs)?;
+        self.mempool_entry_at.insert(id, (self.height(), self.time()));
         inputs.iter().for_each(|input| drop(self.unspent.remove(input)));
         self.add_outputs(transaction.clone());
-        self.pool.push(transaction);
+        self.mempool.push(transaction);
         Ok(id)
     }
 
-    /// Checks the inputs of `new`, and removes the waiting transactions that it replaces. It must pay their
+    /// Checks the inputs of `new`, and removes the unconfirmed transactions that it replaces. It must pay their
     /// fees, those of their descendants, and 0.1 sat/vB for itself (BIP 125, rules 3 and 4).
-    fn make_room(&mut self, new: &Transaction, inputs: &HashSet<OutPoint>) -> Result<(), Refusal> {
-        let replaced =
-            self.family(|it| it.input.iter().any(|it| inputs.contains(&it.previous_output)));
+    fn evict_conflicts(
+        &mut self,
+        new: &Transaction,
+        inputs: &HashSet<OutPoint>,
+    ) -> Result<(), RejectReason> {
+        let replaced = self
+            .with_descendants(|it| it.input.iter().any(|it| inputs.contains(&it.previous_output)));
         let freed = replaced.iter().filter_map(|id| self.transaction(id)).flat_map(|it| &it.input);
         let freed: HashSet<_> = freed.map(|it| it.previous_output).collect();
         let exists = |it: &OutPoint| {
             (self.unspent.contains_key(it) || freed.contains(it)) && !replaced.contains(&it.txid)
         };
         if inputs.len() < new.input.len() || !inputs.iter().all(exists) {
-            return Err(Refusal::Spent);
+            return Err(RejectReason::Spent);
         }
-        let fee = self.fee_of(new).ok_or(Refusal::Value)?;
-        let before: Amount = replaced.iter().filter_map(|id| self.fee(id)).sum();
-        if !replaced.is_empty() && fee < before + Amount::from_sat(new.vsize().div_ceil(10) as u64)
+        let fee = self.fee_of(new).ok_or(RejectReason::Value)?;
+        let replaced_fees: Amount = replaced.iter().filter_map(|id| self.fee(id)).sum();
+        if !replaced.is_empty()
+            && fee < replaced_fees + Amount::from_sat(new.vsize().div_ceil(10) as u64)
         {
-            return Err(Refusal::Replacement);
+            return Err(RejectReason::Replacement);
         }
-        replaced.into_iter().rev().for_each(|id| drop(self.take_back(id)));
+        replaced.into_iter().rev().for_each(|id| drop(self.remove_from_mempool(id)));
         Ok(())
     }
 
@@ -322,39 +333,40 @@ impl Chain {
                 input.push(coin);
             }
         }
-        let transaction = payment(input, &anyone_witness(), to, amount, paid - amount);
+        let transaction = payment(input, &anyone_can_spend_witness(), to, amount, paid - amount);
         let id = self.send(transaction).expect("the coins exist");
         self.coins.push(OutPoint::new(id, 1));
         id
     }
 
     pub(crate) fn coins_at(&self, script: &ScriptBuf) -> Amount {
-        let is_waiting =
-            |output: &OutPoint| self.pool.iter().any(|it| it.compute_txid() == output.txid);
+        let is_unconfirmed =
+            |output: &OutPoint| self.mempool.iter().any(|it| it.compute_txid() == output.txid);
         let coins = self.unspent.iter().filter(|(_, output)| output.script_pubkey == *script);
-        coins.filter(|(output, _)| !is_waiting(output)).map(|(_, output)| output.value).sum()
+        coins.filter(|(output, _)| !is_unconfirmed(output)).map(|(_, output)| output.value).sum()
     }
 
     /// Replaces a payment in the mempool by a transaction with the same inputs. Without `to`, the payer gets the coins back.
     pub(crate) fn replace(&mut self, id: Txid, to: Option<(ScriptBuf, Amount)>) -> Option<Txid> {
-        let old = self.pool.iter().find(|it| it.compute_txid() == id)?;
-        let value = old.output.iter().map(|it| it.value).sum::<Amount>().checked_sub(BUMP)?;
-        let (script, amount) = to.unwrap_or((anyone(), value / 2));
+        let old = self.mempool.iter().find(|it| it.compute_txid() == id)?;
+        let value = old.output.iter().map(|it| it.value).sum::<Amount>().checked_sub(FEE_BUMP)?;
+        let (script, amount) = to.unwrap_or((anyone_can_spend(), value / 2));
         let coins = old.input.iter().map(|it| it.previous_output);
-        let new = payment(coins, &anyone_witness(), script, amount, value.checked_sub(amount)?);
-        self.family(|it| it.compute_txid() == id)
+        let new =
+            payment(coins, &anyone_can_spend_witness(), script, amount, value.checked_sub(amount)?);
+        self.with_descendants(|it| it.compute_txid() == id)
             .into_iter()
             .rev()
-            .for_each(|it| drop(self.take_back(it)));
+            .for_each(|it| drop(self.remove_from_mempool(it)));
         let new = self.send(new).ok()?;
         self.coins.push(OutPoint::new(new, 1));
         Some(new)
     }
 
-    /// Removes a waiting transaction. Its inputs are unspent again.
-    pub(crate) fn take_back(&mut self, id: Txid) -> Option<Transaction> {
-        let index = self.pool.iter().position(|it| it.compute_txid() == id)?;
-        let transaction = self.pool.remove(index);
+    /// Removes an unconfirmed transaction. Its inputs are unspent again.
+    pub(crate) fn remove_from_mempool(&mut self, id: Txid) -> Option<Transaction> {
+        let index = self.mempool.iter().position(|it| it.compute_txid() == id)?;
+        let transaction = self.mempool.remove(index);
         self.transactions.remove(&id);
         for input in &transaction.input {
             let OutPoint { txid, vout } = input.previous_output;
@@ -372,8 +384,8 @@ impl Chain {
             self.heights.remove(&block.block_hash());
             let mut transactions = block.txdata;
             transactions.remove(0);
-            transactions.append(&mut self.pool);
-            self.pool = transactions;
+            transactions.append(&mut self.mempool);
+            self.mempool = transactions;
         }
     }
 }
@@ -384,20 +396,19 @@ fn machine_time() -> u32 {
 }
 
 /// The script of coins that anybody can spend.
-pub(crate) fn anyone() -> ScriptBuf {
-    anyone_script().to_p2wsh()
+pub(crate) fn anyone_can_spend() -> ScriptBuf {
+    op_true_script().to_p2wsh()
 }
 
-fn anyone_script() -> ScriptBuf {
+fn op_true_script() -> ScriptBuf {
     Builder::new().push_opcode(OP_PUSHNUM_1).into_script()
 }
 
-/// What spends the coins of [`anyone`].
-pub(crate) fn anyone_witness() -> Witness {
-    Witness::from_slice(&[anyone_script().as_bytes()])
+pub(crate) fn anyone_can_spend_witness() -> Witness {
+    Witness::from_slice(&[op_true_script().as_bytes()])
 }
 
-/// A transaction that pays `amount`, and returns `change` to [`anyone`].
+/// A transaction that pays `amount`, and returns `change` to [`anyone_can_spend`].
 pub(crate) fn payment(
     coins: impl IntoIterator<Item = OutPoint>,
     witness: &Witness,
@@ -411,7 +422,7 @@ pub(crate) fn payment(
         sequence: Sequence::ENABLE_RBF_NO_LOCKTIME,
         witness: witness.clone(),
     });
-    let change = TxOut { value: change, script_pubkey: anyone() };
+    let change = TxOut { value: change, script_pubkey: anyone_can_spend() };
     Transaction {
         version: transaction::Version::TWO,
         lock_time: LockTime::ZERO,
@@ -424,9 +435,9 @@ pub(crate) fn payment(
 /// witnesses (BIP 141).
 fn coinbase(height: usize, time: u32, commitment: [u8; 32]) -> Transaction {
     let height = i64::try_from(height).unwrap_or(i64::MAX);
-    let mut marked = PushBytesBuf::from(WITNESS_MARKER);
-    marked.extend_from_slice(&commitment).expect("36 bytes are short");
-    let commitment = Builder::new().push_opcode(OP_RETURN).push_slice(marked).into_script();
+    let mut payload = PushBytesBuf::from(WITNESS_MARKER);
+    payload.extend_from_slice(&commitment).expect("36 bytes are short");
+    let commitment = Builder::new().push_opcode(OP_RETURN).push_slice(payload).into_script();
     Transaction {
         version: transaction::Version::TWO,
         lock_time: LockTime::ZERO,
@@ -438,7 +449,7 @@ fn coinbase(height: usize, time: u32, commitment: [u8; 32]) -> Transaction {
             witness: Witness::from_slice(&[[0_u8; 32]]),
         }],
         output: vec![
-            TxOut { value: REWARD, script_pubkey: anyone() },
+            TxOut { value: REWARD, script_pubkey: anyone_can_spend() },
             TxOut { value: Amount::ZERO, script_pubkey: commitment },
         ],
     }

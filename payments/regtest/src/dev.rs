@@ -63,15 +63,16 @@ impl DevNode {
     /// # Panics
     /// If the node does not answer, or reports an error.
     pub fn ask(&self, method: &str, params: &Value) -> Value {
-        let question = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
+        let body = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
         let request = ureq::post(&self.url).header("content-type", "application/json");
-        let answer = request.send(question.to_string()).map_err(|error| error.to_string());
-        let answer =
-            answer.and_then(|mut it| it.body_mut().read_to_string().map_err(|it| it.to_string()));
-        let answer = answer.and_then(|it| serde_json::from_str(&it).map_err(|it| it.to_string()));
-        let mut answer: Value = answer.unwrap_or_else(|error| panic!("{method}: {error}"));
-        assert!(answer.get("error").is_none(), "{method}: {answer}");
-        answer["result"].take()
+        let response = request.send(body.to_string()).map_err(|error| error.to_string());
+        let response =
+            response.and_then(|mut it| it.body_mut().read_to_string().map_err(|it| it.to_string()));
+        let response =
+            response.and_then(|it| serde_json::from_str(&it).map_err(|it| it.to_string()));
+        let mut response: Value = response.unwrap_or_else(|error| panic!("{method}: {error}"));
+        assert!(response.get("error").is_none(), "{method}: {response}");
+        response["result"].take()
     }
 
     /// Deploys a contract from the node's first account, and returns its address. `code` is its creation code
@@ -93,8 +94,8 @@ fn program() -> io::Result<Option<PathBuf>> {
         return Ok(Some(path.into()));
     }
     let test = std::env::current_exe()?;
-    let beside = test.ancestors().nth(2).map(|folder| folder.join("warpline"));
-    Ok(beside.filter(|path| path.exists()))
+    let sibling = test.ancestors().nth(2).map(|folder| folder.join("warpline"));
+    Ok(sibling.filter(|path| path.exists()))
 }
 
 impl Drop for DevNode {

@@ -17,27 +17,27 @@ use tokio::{
 
 use crate::{
     Faults,
-    chain::{Chain, Shared},
+    chain::{Chain, SharedChain},
     rpc::btc_per_kvb,
 };
 
-const HEADERS: &str = "blockchain.headers.subscribe";
-const SCRIPT: &str = "blockchain.scripthash.subscribe";
-/// The time between two checks for changes.
-const REFRESH: Duration = Duration::from_millis(50);
+const HEADERS_SUBSCRIBE: &str = "blockchain.headers.subscribe";
+const SCRIPT_HASH_SUBSCRIBE: &str = "blockchain.scripthash.subscribe";
+/// The interval at which a session polls the chain for its subscriptions.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const BAD_REQUEST: i32 = 1;
 const BUSY: i32 = -102;
 /// The server closes the connection after this error.
 const EXCESSIVE_USAGE: i32 = -101;
 
-pub(crate) async fn serve(listener: TcpListener, chain: Shared, faults: Faults) {
+pub(crate) async fn serve(listener: TcpListener, chain: SharedChain, faults: Faults) {
     let mut sessions = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         sessions.spawn(session(stream, chain.clone(), faults.clone()));
     }
 }
 
-/// What a client has subscribed to, with the last answers.
+/// A client's subscriptions, each with the last value that the client got.
 #[derive(Default)]
 struct Subscriptions {
     tip: Option<Value>,
@@ -46,42 +46,42 @@ struct Subscriptions {
     state: Value,
 }
 
-async fn session(stream: TcpStream, chain: Shared, faults: Faults) -> io::Result<()> {
+async fn session(stream: TcpStream, chain: SharedChain, faults: Faults) -> io::Result<()> {
     let (reader, mut writer) = stream.into_split();
     let (mut lines, mut subscriptions) = (BufReader::new(reader).lines(), Subscriptions::default());
-    let mut refresh = tokio::time::interval(REFRESH);
+    let mut poll = tokio::time::interval(POLL_INTERVAL);
     loop {
-        let (messages, is_last) = tokio::select! {
+        let (messages, disconnects) = tokio::select! {
             line = lines.next_line() => {
                 let Some(line) = line? else { return Ok(()) };
                 let call: Value = serde_json::from_str(&line)?;
                 let is_admitted = faults.admit().await;
-                let answer = match is_admitted {
-                    true => subscriptions.run(&mut chain.lock(), &call).map_err(|it| (BAD_REQUEST, it)),
+                let response = match is_admitted {
+                    true => subscriptions.handle(&mut chain.lock(), &call).map_err(|it| (BAD_REQUEST, it)),
                     false if faults.refuses_all() => Err((EXCESSIVE_USAGE, "excessive resource usage".to_owned())),
                     false => Err((BUSY, "server busy - request timed out".to_owned())),
                 };
-                let answer = match answer {
+                let response = match response {
                     Ok(result) => json!({ "id": call["id"], "result": result }),
                     Err((code, message)) => {
                         json!({ "id": call["id"], "error": { "code": code, "message": message } })
                     }
                 };
-                (vec![answer], faults.refuses_all())
+                (vec![response], faults.refuses_all())
             }
-            _ = refresh.tick() => (subscriptions.changes(&chain.lock()), faults.refuses_all()),
+            _ = poll.tick() => (subscriptions.changes(&chain.lock()), faults.refuses_all()),
         };
         for message in messages {
             writer.write_all(format!("{message}\n").as_bytes()).await?;
         }
-        if is_last {
+        if disconnects {
             return Ok(());
         }
     }
 }
 
 impl Subscriptions {
-    fn run(&mut self, chain: &mut Chain, call: &Value) -> Result<Value, String> {
+    fn handle(&mut self, chain: &mut Chain, call: &Value) -> Result<Value, String> {
         let (first, second) = (&call["params"][0], &call["params"][1]);
         let text = first.as_str().unwrap_or_default();
         let number =
@@ -95,16 +95,16 @@ impl Subscriptions {
                     (number(first)..).take(number(second)).map_while(header).collect();
                 json!({ "count": hex.len() / 160, "hex": hex, "max": 2_016 })
             }
-            HEADERS => self.tip.insert(tip(chain)).clone(),
-            SCRIPT => {
+            HEADERS_SUBSCRIBE => self.tip.insert(tip(chain)).clone(),
+            SCRIPT_HASH_SUBSCRIBE => {
                 self.scripts.insert(text.to_owned(), status(chain, text));
                 status(chain, text)
             }
             "blockchain.scripthash.get_history" => history(chain, text),
             "blockchain.scripthash.listunspent" => {
-                let coins = chain.coins(has_key(text)).into_iter().map(|(place, value, height)| {
+                let coins = chain.coins(has_script_hash(text)).into_iter().map(|(outpoint, value, height)| {
                     let (height, value) = (height.unwrap_or(0), value.to_sat());
-                    json!({ "tx_hash": place.txid, "tx_pos": place.vout, "height": height, "value": value })
+                    json!({ "tx_hash": outpoint.txid, "tx_pos": outpoint.vout, "height": height, "value": value })
                 });
                 coins.collect()
             }
@@ -123,18 +123,24 @@ impl Subscriptions {
 
     /// The notifications that are due.
     fn changes(&mut self, chain: &Chain) -> Vec<Value> {
-        let pool: Vec<_> = chain.pool().iter().map(bitcoin::Transaction::compute_txid).collect();
-        let (state, mut changes) = (json!([tip(chain), pool]), Vec::new());
-        if std::mem::replace(&mut self.state, state) == self.state {
+        let mempool: Vec<_> =
+            chain.mempool().iter().map(bitcoin::Transaction::compute_txid).collect();
+        let (state, mut changes) = (json!([tip(chain), mempool]), Vec::new());
+        if state == self.state {
             return changes;
         }
+        self.state = state;
         if let Some(last) = self.tip.as_mut().filter(|last| **last != tip(chain)) {
             *last = tip(chain);
-            changes.push(json!({ "method": HEADERS, "params": [last] }));
+            changes.push(json!({ "method": HEADERS_SUBSCRIBE, "params": [last] }));
         }
-        for (key, last) in &mut self.scripts {
-            if std::mem::replace(last, status(chain, key)) != *last {
-                changes.push(json!({ "method": SCRIPT, "params": [key, last] }));
+        for (script_hash, last) in &mut self.scripts {
+            let current = status(chain, script_hash);
+            if current != *last {
+                *last = current;
+                changes.push(
+                    json!({ "method": SCRIPT_HASH_SUBSCRIBE, "params": [script_hash, last] }),
+                );
             }
         }
         changes
@@ -147,23 +153,23 @@ fn tip(chain: &Chain) -> Value {
     json!({ "height": chain.height(), "hex": header })
 }
 
-/// A test for the script whose reversed hash is `key`.
-fn has_key(key: &str) -> impl Fn(&Script) -> bool {
-    let mut hash = <[u8; 32]>::from_hex(key).unwrap_or_default();
+/// A predicate for the script with this Electrum script hash (SHA-256, bytes reversed).
+fn has_script_hash(script_hash: &str) -> impl Fn(&Script) -> bool {
+    let mut hash = <[u8; 32]>::from_hex(script_hash).unwrap_or_default();
     hash.reverse();
     move |script| sha256::Hash::hash(script.as_bytes()).to_byte_array() == hash
 }
 
-fn history(chain: &Chain, key: &str) -> Value {
-    let history = chain.history(has_key(key)).into_iter();
+fn history(chain: &Chain, script_hash: &str) -> Value {
+    let history = chain.history(has_script_hash(script_hash)).into_iter();
     history
         .map(|(it, height)| json!({ "tx_hash": it.compute_txid(), "height": height.unwrap_or(0) }))
         .collect()
 }
 
 /// A hash of the history; null for an empty one.
-fn status(chain: &Chain, key: &str) -> Value {
-    let history = chain.history(has_key(key)).into_iter();
+fn status(chain: &Chain, script_hash: &str) -> Value {
+    let history = chain.history(has_script_hash(script_hash)).into_iter();
     let text: String = history
         .map(|(it, height)| format!("{}:{}:", it.compute_txid(), height.unwrap_or(0)))
         .collect();

@@ -14,26 +14,29 @@ use bitcoin::{
 };
 use serde_json::{Value, json};
 
-use crate::chain::{Chain, Shared};
+use crate::chain::{Chain, SharedChain};
 
 const MEMPOOL_PAGE: usize = 50;
 const CHAIN_PAGE: usize = 25;
 
-type Answer = Result<Json<Value>, StatusCode>;
-type Text = Address<NetworkUnchecked>;
+type JsonResult = Result<Json<Value>, StatusCode>;
+type UncheckedAddress = Address<NetworkUnchecked>;
 
-pub(crate) fn routes() -> Router<Shared> {
-    let height = async |State(chain): State<Shared>| chain.lock().height().to_string();
-    let first_page = async |State(chain): State<Shared>, Path(address): Path<Text>| {
+pub(crate) fn routes() -> Router<SharedChain> {
+    let height = async |State(chain): State<SharedChain>| chain.lock().height().to_string();
+    let first_page = async |State(chain): State<SharedChain>,
+                            Path(address): Path<UncheckedAddress>| {
         history(&chain.lock(), address, MEMPOOL_PAGE, None)
     };
-    let chain_page = async |State(chain): State<Shared>, Path(address): Path<Text>| {
+    let chain_page = async |State(chain): State<SharedChain>,
+                            Path(address): Path<UncheckedAddress>| {
         history(&chain.lock(), address, 0, None)
     };
-    let later_page = async |State(chain): State<Shared>,
-                            Path((address, last)): Path<(Text, Txid)>| {
-        history(&chain.lock(), address, 0, Some(last))
-    };
+    let later_page =
+        async |State(chain): State<SharedChain>,
+               Path((address, last)): Path<(UncheckedAddress, Txid)>| {
+            history(&chain.lock(), address, 0, Some(last))
+        };
     Router::new()
         .route("/blocks/tip/height", get(height))
         .route("/block-height/{height}", get(block_hash))
@@ -50,14 +53,14 @@ pub(crate) fn routes() -> Router<Shared> {
 }
 
 async fn block_hash(
-    State(chain): State<Shared>,
+    State(chain): State<SharedChain>,
     Path(height): Path<usize>,
 ) -> Result<String, StatusCode> {
     let hash = chain.lock().block(height).map(|(block, _)| block.block_hash().to_string());
     hash.ok_or(StatusCode::NOT_FOUND)
 }
 
-async fn block(State(chain): State<Shared>, Path(hash): Path<BlockHash>) -> Answer {
+async fn block(State(chain): State<SharedChain>, Path(hash): Path<BlockHash>) -> JsonResult {
     let (height, ..) = chain.lock().header(&hash).ok_or(StatusCode::NOT_FOUND)?;
     Ok(Json(json!({ "id": hash, "height": height })))
 }
@@ -74,7 +77,7 @@ fn confirmation(chain: &Chain, height: Option<usize>) -> Value {
     }
 }
 
-fn describe(chain: &Chain, (transaction, height): (&Transaction, Option<usize>)) -> Value {
+fn transaction_json(chain: &Chain, (transaction, height): (&Transaction, Option<usize>)) -> Value {
     let input =
         |it: &TxIn| json!({ "txid": it.previous_output.txid, "vout": it.previous_output.vout });
     let output =
@@ -87,22 +90,29 @@ fn describe(chain: &Chain, (transaction, height): (&Transaction, Option<usize>))
     })
 }
 
-/// At most `waiting` transactions of the mempool, and a page of the confirmed ones after `last`. The
+/// At most `max_unconfirmed` transactions of the mempool, and a page of the confirmed ones after `last`. The
 /// newest come first.
-fn history(chain: &Chain, address: Text, waiting: usize, last: Option<Txid>) -> Json<Value> {
+fn history(
+    chain: &Chain,
+    address: UncheckedAddress,
+    max_unconfirmed: usize,
+    last: Option<Txid>,
+) -> Json<Value> {
     let script = address.assume_checked().script_pubkey();
     let all = chain.history(|it| *it == script).into_iter().rev();
-    let (pool, confirmed): (Vec<_>, Vec<_>) = all.partition(|(_, height)| height.is_none());
+    let (mempool, confirmed): (Vec<_>, Vec<_>) = all.partition(|(_, height)| height.is_none());
     let first = last.map_or(0, |last| {
         let index = confirmed.iter().position(|(it, _)| it.compute_txid() == last);
         index.map_or(confirmed.len(), |index| index + 1)
     });
-    let page =
-        pool.into_iter().take(waiting).chain(confirmed.into_iter().skip(first).take(CHAIN_PAGE));
-    Json(page.map(|it| describe(chain, it)).collect())
+    let page = mempool
+        .into_iter()
+        .take(max_unconfirmed)
+        .chain(confirmed.into_iter().skip(first).take(CHAIN_PAGE));
+    Json(page.map(|it| transaction_json(chain, it)).collect())
 }
 
-async fn coins(State(chain): State<Shared>, Path(hash): Path<sha256::Hash>) -> Json<Value> {
+async fn coins(State(chain): State<SharedChain>, Path(hash): Path<sha256::Hash>) -> Json<Value> {
     let chain = chain.lock();
     let coins = chain.coins(|script: &Script| sha256::Hash::hash(script.as_bytes()) == hash);
     let coins = coins.into_iter().map(|(OutPoint { txid, vout }, value, height)| {
@@ -111,21 +121,24 @@ async fn coins(State(chain): State<Shared>, Path(hash): Path<sha256::Hash>) -> J
     Json(coins.collect())
 }
 
-async fn transaction(State(chain): State<Shared>, Path(id): Path<Txid>) -> Answer {
+async fn transaction(State(chain): State<SharedChain>, Path(id): Path<Txid>) -> JsonResult {
     let chain = chain.lock();
     let found = chain.all().find(|(it, _)| it.compute_txid() == id).ok_or(StatusCode::NOT_FOUND)?;
-    Ok(Json(describe(&chain, found)))
+    Ok(Json(transaction_json(&chain, found)))
 }
 
-/// An unknown transaction is unconfirmed, and no error.
-async fn status(State(chain): State<Shared>, Path(id): Path<Txid>) -> Json<Value> {
+/// Reports an unknown transaction as unconfirmed, without an error.
+async fn status(State(chain): State<SharedChain>, Path(id): Path<Txid>) -> Json<Value> {
     let chain = chain.lock();
     let height = chain.all().find(|(it, _)| it.compute_txid() == id).and_then(|(_, height)| height);
     Json(confirmation(&chain, height))
 }
 
-/// An unknown output is unspent.
-async fn spender(State(chain): State<Shared>, Path((id, vout)): Path<(Txid, u32)>) -> Json<Value> {
+/// Reports an unknown output as unspent.
+async fn spender(
+    State(chain): State<SharedChain>,
+    Path((id, vout)): Path<(Txid, u32)>,
+) -> Json<Value> {
     let (chain, output) = (chain.lock(), OutPoint::new(id, vout));
     let found = chain.all().find(|(it, _)| it.input.iter().any(|it| it.previous_output == output));
     Json(found.map_or(json!({ "spent": false }), |(it, height)| {
@@ -134,7 +147,7 @@ async fn spender(State(chain): State<Shared>, Path((id, vout)): Path<(Txid, u32)
 }
 
 async fn broadcast(
-    State(chain): State<Shared>,
+    State(chain): State<SharedChain>,
     hex: String,
 ) -> Result<String, (StatusCode, String)> {
     let refused = |reason: String| (StatusCode::BAD_REQUEST, reason);
@@ -143,7 +156,7 @@ async fn broadcast(
     sent.map(|id| id.to_string()).map_err(|it| refused(it.to_string()))
 }
 
-async fn fees(State(chain): State<Shared>) -> Json<Value> {
+async fn fees(State(chain): State<SharedChain>) -> Json<Value> {
     let estimate = chain.lock().fee_rates.1.map(bitcoin::FeeRate::to_sat_per_vb_ceil);
     Json(estimate.map_or(json!({}), |it| json!({ "1": it, "6": it, "144": it })))
 }

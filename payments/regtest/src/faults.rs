@@ -1,4 +1,4 @@
-//! Delays and refusals, as public servers have them.
+//! Fault injection for mock servers: latency and rate limiting.
 
 use std::{sync::Arc, time::Duration};
 

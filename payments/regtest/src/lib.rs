@@ -2,8 +2,11 @@
 //!
 //! The simulated node has real blocks with proof of work on the network `regtest`, a mempool, and
 //! the part of Bitcoin Core's JSON-RPC that wallets and Lightning nodes use. It does **not** check
-//! scripts and signatures. [`Servers`] offers its blocks by the protocols of Esplora and Electrum. With the environment variable `BITCOIND_EXE`, a real Bitcoin Core takes
+//! scripts and signatures. With the environment variable `BITCOIND_EXE`, a real Bitcoin Core takes
 //! its place.
+//!
+//! [`Servers`] serves the simulated chain as Esplora and Electrum do, with injected [`Faults`].
+//! [`DevNode`] runs `warpline dev`. The crate knows nothing of the shop.
 //!
 //! ```no_run
 //! # async fn example(shop: bitcoin::Address) -> std::io::Result<()> {
@@ -53,7 +56,7 @@ enum Node {
 }
 
 /// Adds the name of the running test to the file `WARPLINE_REGTEST_USERS`. CI repeats these tests with Bitcoin Core.
-fn note_the_test() -> io::Result<()> {
+fn record_test_name() -> io::Result<()> {
     let (Some(path), Ok(test)) =
         (std::env::var_os("WARPLINE_REGTEST_USERS"), std::env::var("NEXTEST_TEST_NAME"))
     else {
@@ -68,7 +71,7 @@ impl Regtest {
     /// # Errors
     /// Fails if there is no free port, or if Bitcoin Core does not start.
     pub async fn start() -> io::Result<Self> {
-        note_the_test()?;
+        record_test_name()?;
         match std::env::var_os("BITCOIND_EXE") {
             Some(executable) => Self::start_core(Path::new(&executable)),
             None => Self::simulate().await,
@@ -146,10 +149,10 @@ impl Regtest {
         }
     }
 
-    /// Whether no transaction waits for a block.
+    /// Whether the mempool is empty.
     pub fn is_pool_empty(&self) -> bool {
         match &self.node {
-            Node::Simulated(chain, _) => chain.lock().pool().is_empty(),
+            Node::Simulated(chain, _) => chain.lock().mempool().is_empty(),
             Node::Core(node) => node.is_pool_empty(),
         }
     }
@@ -166,7 +169,7 @@ impl Regtest {
         Ok(())
     }
 
-    /// Mines blocks with all waiting transactions.
+    /// Mines blocks with all unconfirmed transactions.
     pub fn mine(&self, blocks: u32) {
         match &self.node {
             Node::Simulated(chain, _) => (0..blocks).for_each(|_| chain.lock().mine()),
@@ -174,7 +177,7 @@ impl Regtest {
         }
     }
 
-    /// Mines blocks in which no transaction has room.
+    /// Mines blocks with only a coinbase transaction.
     pub fn mine_empty(&self, blocks: u32) {
         match &self.node {
             Node::Simulated(chain, _) => (0..blocks).for_each(|_| chain.lock().mine_empty()),
@@ -200,7 +203,7 @@ impl Regtest {
     pub fn send(&self, transaction: &Transaction) -> Result<Txid, String> {
         match &self.node {
             Node::Simulated(chain, _) => {
-                chain.lock().send(transaction.clone()).map_err(|refusal| refusal.to_string())
+                chain.lock().send(transaction.clone()).map_err(|reason| reason.to_string())
             }
             Node::Core(node) => node.try_send(transaction),
         }
@@ -214,14 +217,13 @@ impl Regtest {
         }
     }
 
-    /// Takes a waiting payment back: another transaction spends its coins. Returns whether that was
-    /// possible.
+    /// Double-spends an unconfirmed payment back to the payer. Returns whether that was possible.
     pub fn forget(&self, transaction: Txid) -> bool {
         self.replace_by(transaction, None).is_some()
     }
 
-    /// Replaces a waiting payment by one with a higher fee, which pays `amount` from the same coins.
-    /// `None` if the payment does not wait.
+    /// Replaces an unconfirmed payment by one with a higher fee, which pays `amount` from the same
+    /// inputs. `None` if the payment is not in the mempool.
     pub fn replace(&self, transaction: Txid, to: &Address, amount: Amount) -> Option<Txid> {
         self.replace_by(transaction, Some((to.script_pubkey(), amount)))
     }
@@ -233,12 +235,12 @@ impl Regtest {
         }
     }
 
-    /// Drops a waiting transaction, as a full mempool does. Its coins stay unspent.
+    /// Drops an unconfirmed transaction, as a full mempool does. Its coins stay unspent.
     ///
     /// # Errors
-    /// Fails if the transaction does not wait, or if the node is Bitcoin Core.
+    /// Fails if the transaction is not in the mempool, or if the node is Bitcoin Core.
     pub fn evict(&self, transaction: Txid) -> io::Result<Transaction> {
-        let evicted = self.simulated()?.lock().take_back(transaction);
+        let evicted = self.simulated()?.lock().remove_from_mempool(transaction);
         evicted.ok_or_else(|| io::Error::other("the transaction is not in the mempool"))
     }
 
@@ -247,14 +249,14 @@ impl Regtest {
     /// # Errors
     /// Fails if the node is Bitcoin Core.
     pub fn prune(&self, height: u32) -> io::Result<()> {
-        self.simulated()?.lock().first_block = height;
+        self.simulated()?.lock().prune_height = height;
         Ok(())
     }
 
     /// Puts the node's clock forward, for the times of blocks and of the mempool.
     pub fn advance(&self, seconds: u32) {
         match &self.node {
-            Node::Simulated(chain, _) => chain.lock().ahead_s += seconds,
+            Node::Simulated(chain, _) => chain.lock().clock_offset_s += seconds,
             Node::Core(node) => node.advance(seconds),
         }
     }
@@ -274,8 +276,8 @@ impl Regtest {
         }
     }
 
-    /// Removes the newest blocks. Their transactions wait again. Mine more blocks than you remove, or
-    /// other nodes do not follow.
+    /// Disconnects the newest blocks for a reorg. Their transactions return to the mempool. Mine
+    /// more blocks than you remove, or other nodes do not follow.
     pub fn remove_blocks(&self, blocks: u32) {
         match &self.node {
             Node::Simulated(chain, _) => chain.lock().remove(blocks),

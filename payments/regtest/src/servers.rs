@@ -4,7 +4,7 @@ use std::{io, net::SocketAddr, sync::Arc};
 
 use tokio::{net::TcpListener, task::JoinSet};
 
-use crate::{Faults, chain::Shared, electrum, rpc};
+use crate::{Faults, chain::SharedChain, electrum, rpc};
 
 /// An HTTP server and an Electrum server. They end when this is dropped.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub struct Servers {
 }
 
 impl Servers {
-    pub(crate) async fn start(chain: Shared) -> io::Result<Self> {
+    pub(crate) async fn start(chain: SharedChain) -> io::Result<Self> {
         let listen = || TcpListener::bind(("127.0.0.1", 0));
         let (for_http, for_electrum) = (listen().await?, listen().await?);
         let (http, electrum) = (for_http.local_addr()?, for_electrum.local_addr()?);
