@@ -1,8 +1,9 @@
-//! The deposit addresses that an operator watches, and the payments that it was told about.
+//! The address book: the deposit addresses that an operator watches, and the deposits that users
+//! have reported.
 //!
-//! Anybody can ask for an address, so the book has a limit. An address that has received a deposit
-//! stays. Among the others, the book keeps those that users asked for last. All operators use the
-//! same order for this, so they cannot hand an evicted address back and forth.
+//! Anybody can register an address, so the book has a capacity. An address that has received a
+//! deposit stays. Among the others, the least recently requested one is evicted. All operators use
+//! the same order, so their sync cannot pass an evicted address back and forth.
 
 mod entry;
 mod index;
@@ -24,7 +25,7 @@ use warpline_peg::{Peg, Terms};
 
 pub(crate) use self::entry::{Entry, Line};
 use self::{
-    index::{Index, Outcome, Tables},
+    index::{Index, IndexResult, Tables},
     journal::Journal,
 };
 
@@ -33,7 +34,7 @@ const CAPACITY: u64 = 1_000_000;
 /// The number of bitcoin blocks for which a spent payment stays. A reorganisation can undo its sweep.
 const SPENT_BLOCKS: u32 = 144;
 
-/// What a user tells an operator about a peg-in.
+/// A user's registration of a deposit address, optionally with a payment to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Notice {
@@ -44,14 +45,15 @@ pub struct Notice {
     pub paid: Option<OutPoint>,
 }
 
-/// The disk of a book in memory.
+/// The journal of an in-memory book.
 #[cfg(test)]
-pub(crate) type Saved = Vec<u8>;
+pub(crate) type JournalBytes = Vec<u8>;
 
-/// How far a reader has got in the changes of a book.
+/// A peer's cursor in the book's change feed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
-    /// Differs each time that the book is opened, because the disk may be a new or an old one.
+    /// A random id of the open index. It invalidates cursors, because a rebuilt or restored index
+    /// has other change numbers.
     epoch: u64,
     /// The number of the last change that was read.
     change: u64,
@@ -63,13 +65,14 @@ pub(crate) struct Position {
 /// Their owners can still tell an operator about a payment.
 #[derive(Debug)]
 pub struct AddressBook {
-    book: Mutex<Book>,
-    /// The bitcoin block at the last review of the payments. Also held while a search changes.
-    pub(crate) reviewed: Mutex<Option<BlockHash>>,
+    book: Mutex<Store>,
+    /// The bitcoin tip at the last check of the reported payments. The lock also serializes updates
+    /// of the rescan height.
+    pub(crate) rescanned_at: Mutex<Option<BlockHash>>,
 }
 
 #[derive(Debug)]
-struct Book {
+struct Store {
     capacity: u64,
     journal: Journal,
     /// `None` for an index in memory.
@@ -88,25 +91,29 @@ impl AddressBook {
     }
 
     #[cfg(test)]
-    pub(crate) fn in_memory(saved: Saved) -> Self {
+    pub(crate) fn in_memory(saved: JournalBytes) -> Self {
         Self::new(Journal::Memory(saved), None, CAPACITY).unwrap()
     }
 
     #[cfg(test)]
-    pub(crate) fn saved(&self) -> Saved {
+    pub(crate) fn saved(&self) -> JournalBytes {
         let Journal::Memory(bytes) = &self.book.lock().journal else { panic!("not in memory") };
         bytes.clone()
     }
 
     fn new(journal: Journal, index_path: Option<PathBuf>, capacity: u64) -> io::Result<Self> {
-        let mut book = Book { capacity, journal, index_path, index: None, epoch: 0 };
-        book.with(|_, _| Ok(()))?;
-        Ok(Self { book: Mutex::new(book), reviewed: Mutex::default() })
+        let mut book = Store { capacity, journal, index_path, index: None, epoch: 0 };
+        book.with_index(|_, _| Ok(()))?;
+        Ok(Self { book: Mutex::new(book), rescanned_at: Mutex::default() })
     }
 
-    /// Without a readable journal, the book looks empty. [`find`](Self::find) then stops the operator with the cause.
-    fn look<T: Default>(&self, look: impl Fn(&mut Tables<'_>) -> Outcome<T>) -> T {
-        self.book.lock().with(|tables, _| look(tables)).unwrap_or_default()
+    /// Runs `operation` on the index, and returns the default after an error. [`find`](Self::find)
+    /// reports the same error, and stops the operator.
+    fn with_index_or_default<T: Default>(
+        &self,
+        operation: impl Fn(&mut Tables<'_>) -> IndexResult<T>,
+    ) -> T {
+        self.book.lock().with_index(|tables, _| operation(tables)).unwrap_or_default()
     }
 
     /// The terms of those `scripts` that are deposit addresses of one of the `pegs`.
@@ -115,122 +122,135 @@ impl AddressBook {
         pegs: &[Peg],
         scripts: &[&'s Script],
     ) -> io::Result<BTreeMap<&'s Script, Terms>> {
-        self.book.lock().with(|tables, _| tables.find(pegs, scripts))
+        self.book.lock().with_index(|tables, _| tables.find(pegs, scripts))
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.look(|it| Ok(it.counts()?.0.try_into()?))
+        self.with_index_or_default(|it| Ok(it.counts()?.0.try_into()?))
     }
 
     pub(crate) fn contains(&self, terms: &Terms) -> bool {
-        self.look(|it| Ok(it.get(terms)?.is_some()))
+        self.with_index_or_default(|it| Ok(it.get(terms)?.is_some()))
     }
 
     /// Up to `count` addresses that have changed after `position`, and the position after them.
     pub(crate) fn changes_after(&self, position: Position, count: usize) -> (Vec<Entry>, Position) {
         let epoch = self.book.lock().epoch;
         let start = if position.epoch == epoch { position.change } else { 0 };
-        let found: Vec<_> = self.look(|it| it.after(start)?.take(count).collect());
+        let found: Vec<_> = self.with_index_or_default(|it| it.after(start)?.take(count).collect());
         let change = found.last().map_or(start, |(change, _)| *change);
         (found.into_iter().map(|(_, it)| it).collect(), Position { epoch, change })
     }
 
     /// The reported payments that wait for a sweep.
     pub(crate) fn paid(&self) -> Vec<(OutPoint, Terms)> {
-        self.look(|it| it.payments(0))
+        self.with_index_or_default(|it| it.payments(0))
     }
 
     /// All reported payments, including those that were spent recently.
     pub(crate) fn reported(&self) -> Vec<(OutPoint, Terms)> {
-        self.look(|it| it.payments(SPENT_BLOCKS))
+        self.with_index_or_default(|it| it.payments(SPENT_BLOCKS))
     }
 
-    /// Notes that no sweep can take a payment now.
-    pub(crate) fn remove_paid(&self, outpoint: &OutPoint) {
-        self.look(|it| it.miss(outpoint, SPENT_BLOCKS));
+    /// Records that a payment is spent or otherwise unsweepable. Repeated calls remove it after
+    /// [`SPENT_BLOCKS`].
+    pub(crate) fn mark_unsweepable(&self, outpoint: &OutPoint) {
+        self.with_index_or_default(|it| it.count_miss(outpoint, SPENT_BLOCKS));
     }
 
     pub(crate) fn search_from(&self) -> Option<u32> {
-        self.look(|it| Ok(it.summary.search_from))
+        self.with_index_or_default(|it| Ok(it.summary.search_from))
     }
 
-    /// Adds the lines that say something new, and waits until they are on disk.
+    /// Appends the lines that change the book, and fsyncs the journal.
     pub(crate) fn add(&self, lines: &[Line]) -> io::Result<()> {
         if lines.is_empty() {
             return Ok(());
         }
         let book = &mut *self.book.lock();
-        let (new, is_long) = book.with(|tables, _| {
+        let (new, needs_compaction) = book.with_index(|tables, _| {
             let new = lines
                 .iter()
                 .filter_map(|line| tables.is_new(line).map(|it| it.then_some(*line)).transpose());
             let (addresses, payments) = tables.counts()?;
             Ok((
-                new.collect::<Outcome<Vec<_>>>()?,
+                new.collect::<IndexResult<Vec<_>>>()?,
                 tables.summary.mark.lines > 2 * (addresses + payments) + 100,
             ))
         })?;
         if new.is_empty() {
             return Ok(());
         }
-        if is_long {
-            // A flipped bit in the index must not reach the journal.
+        if needs_compaction {
+            // Compaction rewrites the journal from the index. Rebuild the index first, so that a
+            // flipped bit in it cannot reach the journal.
             book.drop_index();
-            let current = book.with(|tables, _| tables.lines())?;
+            let current = book.with_index(|tables, _| tables.lines())?;
             book.journal.replace(&current)?;
             book.drop_index();
         }
+        // Write the journal first. The index is only a cache, and a lost address would leave its
+        // deposit unswept.
         book.journal.append(&new)?;
-        book.with(catch_up)
+        book.with_index(catch_up)
     }
 }
 
-impl Book {
+impl Store {
     /// Runs `work` on the index. After a failure, it builds the index again: first on the disk, and then in memory.
-    fn with<T>(&mut self, work: impl Fn(&mut Tables<'_>, &Journal) -> Outcome<T>) -> io::Result<T> {
-        let mut is_new = false;
+    fn with_index<T>(
+        &mut self,
+        work: impl Fn(&mut Tables<'_>, &Journal) -> IndexResult<T>,
+    ) -> io::Result<T> {
+        let mut was_rebuilt = false;
         loop {
             // redb panics on some damaged pages.
-            let tried = catch_unwind(AssertUnwindSafe(|| self.try_with(&work)));
-            let error = match tried.unwrap_or_else(|_| Err("a page is damaged".into())) {
+            let attempt = catch_unwind(AssertUnwindSafe(|| self.try_with_index(&work)));
+            let error = match attempt.unwrap_or_else(|_| Err("a page is damaged".into())) {
                 Ok(result) => return Ok(result),
                 Err(error) => error,
             };
             self.drop_index();
-            if std::mem::replace(&mut is_new, true) && self.index_path.take().is_none() {
-                return Err(io::Error::other(error));
+            if was_rebuilt {
+                if self.index_path.is_none() {
+                    return Err(io::Error::other(error));
+                }
+                self.index_path = None;
             }
+            was_rebuilt = true;
             tracing::warn!(%error, "building the index of the deposit addresses again");
         }
     }
 
-    fn try_with<T>(
+    fn try_with_index<T>(
         &mut self,
-        work: impl Fn(&mut Tables<'_>, &Journal) -> Outcome<T>,
-    ) -> Outcome<T> {
+        work: impl Fn(&mut Tables<'_>, &Journal) -> IndexResult<T>,
+    ) -> IndexResult<T> {
         let mut index = match self.index.take() {
             Some(index) => index,
             None => {
                 let mut index = Index::open(self.index_path.as_deref(), self.capacity)?;
-                index.with(|tables| catch_up(tables, &self.journal))?;
+                index.transact(|tables| catch_up(tables, &self.journal))?;
                 self.epoch = RandomState::new().hash_one(());
                 index
             }
         };
-        let result = index.with(|tables| work(tables, &self.journal))?;
+        let result = index.transact(|tables| work(tables, &self.journal))?;
         self.index = Some(index);
         Ok(result)
     }
 
     fn drop_index(&mut self) {
         self.index = None;
-        // A file that stays fails the next attempt.
-        self.index_path.iter().for_each(|path| drop(fs::remove_file(path)));
+        // If the removal fails, the next attempt falls back to an index in memory.
+        if let Some(path) = &self.index_path {
+            let _ = fs::remove_file(path);
+        }
     }
 }
 
-/// Gives the index the lines that it lacks.
-fn catch_up(tables: &mut Tables<'_>, journal: &Journal) -> Outcome<()> {
+/// Replays the journal's new lines into the index.
+fn catch_up(tables: &mut Tables<'_>, journal: &Journal) -> IndexResult<()> {
     tables.summary.mark = journal.read(tables.summary.mark, |line| tables.apply(line))?;
     Ok(())
 }
@@ -252,7 +272,7 @@ mod tests {
         Line::Address { entry, paid }
     }
 
-    fn small(lines: &[Line]) -> AddressBook {
+    fn small_book(lines: &[Line]) -> AddressBook {
         let book = AddressBook::new(Journal::Memory(Vec::new()), None, 3).unwrap();
         book.add(lines).unwrap();
         book
@@ -323,7 +343,7 @@ mod tests {
             (&index, old_index[..old_index.len() / 2].to_vec(), &[1, 2]),
             (&index, zeroed, &[1, 2]),
             (&path, old_journal, &[1]),
-            (&path, small(&[line(3, 1, None), line(4, 1, None)]).saved(), &[3, 4]),
+            (&path, small_book(&[line(3, 1, None), line(4, 1, None)]).saved(), &[3, 4]),
         ] {
             fs::write(file, bytes).unwrap();
             assert!(watched(&AddressBook::open(&path).unwrap()).iter().eq(users));
@@ -332,8 +352,9 @@ mod tests {
 
     #[test]
     fn full_books_agree_and_fall_silent() {
-        let a = small(&[line(1, 1, None), line(3, 3, None), line(5, 5, None), line(1, 9, None)]);
-        let b = small(&[line(2, 2, None), line(4, 4, None), line(6, 6, None)]);
+        let a =
+            small_book(&[line(1, 1, None), line(3, 3, None), line(5, 5, None), line(1, 9, None)]);
+        let b = small_book(&[line(2, 2, None), line(4, 4, None), line(6, 6, None)]);
         let (mut in_a, mut in_b) = Default::default();
         assert!((0..10).any(|_| pull(&a, &b, &mut in_b) + pull(&b, &a, &mut in_a) == 0));
         assert_eq!((users(&a), users(&b)), ([1, 5, 6].into(), [1, 5, 6].into()));
@@ -341,21 +362,22 @@ mod tests {
 
     #[test]
     fn a_reader_starts_again_when_its_peer_has_another_disk() {
-        let (reader, mut position) = (AddressBook::in_memory(Saved::new()), Position::default());
-        pull(&reader, &small(&[line(1, 1, None)]), &mut position);
-        pull(&reader, &small(&[line(2, 1, None)]), &mut position);
+        let (reader, mut position) =
+            (AddressBook::in_memory(JournalBytes::new()), Position::default());
+        pull(&reader, &small_book(&[line(1, 1, None)]), &mut position);
+        pull(&reader, &small_book(&[line(2, 1, None)]), &mut position);
         assert_eq!(users(&AddressBook::in_memory(reader.saved())), [1, 2].into());
     }
 
     #[test]
     fn a_spent_payment_stays_for_a_day() {
         let payment = OutPoint::null();
-        let book = small(&[line(1, 1, Some(payment))]);
-        (0..SPENT_BLOCKS).for_each(|_| book.remove_paid(&payment));
+        let book = small_book(&[line(1, 1, Some(payment))]);
+        (0..SPENT_BLOCKS).for_each(|_| book.mark_unsweepable(&payment));
         assert_eq!((book.paid().len(), book.reported().len()), (0, 1));
         book.add(&[line(1, 1, Some(payment))]).unwrap();
         assert_eq!(book.paid().len(), 1);
-        (0..=SPENT_BLOCKS).for_each(|_| book.remove_paid(&payment));
+        (0..=SPENT_BLOCKS).for_each(|_| book.mark_unsweepable(&payment));
         assert_eq!(book.reported(), []);
     }
 

@@ -1,7 +1,9 @@
-//! What the operators decide, the ballots that they sign, and the certificates that prove a decision (ADR 0073).
+//! The Tendermint messages that finalize blocks: decided values, signed ballots and commit
+//! certificates (ADR 0073).
 //!
-//! The description names the first operators, and a decision can name the next ones. So a verifier needs only the
-//! description, each certificate with a change, and the last one.
+//! `peg.toml` names the first validators. A decision can carry a *change*: a new validator set or a
+//! deep Bitcoin reorg. Each change starts an *epoch*. So a verifier needs only `peg.toml`, each
+//! certificate with a change, and the last one.
 
 mod rank;
 
@@ -19,7 +21,7 @@ use warpline_peg::{Anchor, Group};
 
 pub(crate) use self::rank::Rank;
 use crate::{
-    description::{Description, SECP, words},
+    description::{Description, SECP, sorted_key_words},
     history::credits::Reorg,
 };
 
@@ -27,6 +29,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Validators {
+    /// The number of operator rotations before this set.
     pub(crate) handovers: u32,
     pub(crate) operators: Group,
 }
@@ -42,7 +45,7 @@ impl Validators {
     }
 
     /// The fewest operators without whom there is no quorum.
-    pub(crate) fn blocking(&self) -> usize {
+    pub(crate) fn blocking_minority(&self) -> usize {
         self.keys().len() - self.quorum() + 1
     }
 }
@@ -68,7 +71,7 @@ impl Decision {
     pub(crate) fn id(&self) -> B256 {
         let validators = self.validators.as_ref().map_or(B256::ZERO, |it| {
             keccak256(
-                (it.handovers, it.operators.threshold() as u64, words(it.keys()))
+                (it.handovers, it.operators.threshold() as u64, sorted_key_words(it.keys()))
                     .abi_encode_params(),
             )
         });
@@ -100,7 +103,7 @@ pub(crate) enum Step {
 pub(crate) struct Ballot {
     pub(crate) round: u32,
     pub(crate) step: Step,
-    /// The id of a decision; `None` for a vote against all.
+    /// The id of a decision; `None` for a nil vote.
     pub(crate) value: Option<B256>,
     /// In a proposal: an earlier round in which a quorum has prevoted for the value.
     pub(crate) polka: Option<u32>,
@@ -173,7 +176,8 @@ impl Certificates {
             .unwrap_or(0)]
     }
 
-    /// The certificates above `height`. Only the whole list, after 0, ends a [split](rank).
+    /// The certificates above `height`. Peers with [conflicting decisions](rank) converge only on
+    /// the whole list, `after(0)`.
     pub(crate) fn after(&self, height: u64) -> &[Certificate] {
         &self.list[self.list.iter().take_while(|it| it.height <= height).count()..]
     }
@@ -203,6 +207,7 @@ impl Certificates {
             match (0..=last.next_epoch()).rfind(|epoch| self.is_certified(new, *epoch)) {
                 Some(epoch) if new.rank(epoch).supersedes(last, has_same_change) => {
                     self.list.truncate(epoch);
+                    debug_assert_eq!(self.list.len(), epoch, "a certificate's index is its epoch");
                     self.list.push(new.clone());
                 }
                 None if new.height > last.height => return Err(Uncertified(new.height)),
@@ -214,12 +219,12 @@ impl Certificates {
 
     /// The keys that have signed both `other` and the last certificate, if these decide one height differently.
     pub(crate) fn double_voters(&self, other: &Certificate) -> Vec<XOnlyPublicKey> {
-        let rival = self.list.last().filter(|it| {
+        let conflicting = self.list.last().filter(|it| {
             it.height == other.height
                 && it.decision != other.decision
                 && self.is_certified(other, self.rank().epoch)
         });
-        rival
+        conflicting
             .iter()
             .flat_map(|it| it.signatures.keys())
             .filter(|it| other.signatures.contains_key(it))
@@ -266,7 +271,7 @@ impl Certificates {
             && SECP.verify_schnorr(signature, &self.digest(at, ballot), &ballot.signer).is_ok()
     }
 
-    /// The digest counts the earlier changes, so no relay can leave one out.
+    /// The digest commits to the epoch, so a relay cannot omit a certificate with a change.
     fn digest(&self, (epoch, height): (usize, u64), ballot: &Ballot) -> Message {
         let (value, polka) =
             (ballot.value.unwrap_or_default(), ballot.polka.map_or(0, |it| u64::from(it) + 1));

@@ -1,4 +1,4 @@
-//! What the chain says about peg-outs, through the JSON-RPC of one's own node.
+//! A JSON-RPC client for a sidechain node and its peg contract.
 
 pub(crate) mod contract;
 pub(crate) mod source;
@@ -28,9 +28,8 @@ use crate::chain::{
 pub use warpline_coin::ChainNodeError;
 
 /// How long an operator waits for a block that the nodes of other operators have.
-const MAX_LAG: Duration = Duration::from_secs(5);
-/// The time between two looks for such a block.
-const POLL: Duration = Duration::from_millis(50);
+const BLOCK_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A connection to a node of the chain that also knows its peg. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -64,7 +63,7 @@ impl ChainNode {
     ) -> Result<B256, ChainNodeError> {
         let script = to.script_pubkey().into_bytes().into();
         let input = withdrawCall { script, maxFee: max_fee.to_sat() }.abi_encode();
-        self.send(key, PEG_ADDRESS, wei(amount), input.into()).map_err(explained)
+        self.send(key, PEG_ADDRESS, wei(amount), input.into()).map_err(decode_revert)
     }
 
     /// Takes back a request that the operators have not accepted. Returns the hash of the transaction.
@@ -73,7 +72,7 @@ impl ChainNode {
     /// Fails if the node does not answer, or if the request is not open.
     pub fn cancel(&self, key: &Key, request: u64) -> Result<B256, ChainNodeError> {
         let input = cancelCall { id: U256::from(request) }.abi_encode();
-        self.send(key, PEG_ADDRESS, U256::ZERO, input.into()).map_err(explained)
+        self.send(key, PEG_ADDRESS, U256::ZERO, input.into()).map_err(decode_revert)
     }
 
     /// The number of the request that a transaction has made; `None` if it has made none.
@@ -104,11 +103,12 @@ impl ChainSource for ChainNode {
 
     fn certificates(&self, after: u64) -> Result<Vec<Certificate>, ChainNodeError> {
         #[derive(serde::Deserialize)]
-        struct Known {
+        struct Response {
             certificates: Vec<Certificate>,
         }
-        let known: Option<Known> = self.ask("eth_getCertificates", json!([U64::from(after)]))?;
-        Ok(known.map(|it| it.certificates).unwrap_or_default())
+        let response: Option<Response> =
+            self.ask("eth_getCertificates", json!([U64::from(after)]))?;
+        Ok(response.map(|it| it.certificates).unwrap_or_default())
     }
 
     fn send_certificates(&self, certificates: &[Certificate]) -> Result<(), ChainNodeError> {
@@ -117,13 +117,13 @@ impl ChainSource for ChainNode {
 
     fn await_block(&self, number: u64) -> Result<(), ChainNodeError> {
         let start = Instant::now();
-        while self.newest()?.block < number && start.elapsed() < MAX_LAG {
-            sleep(POLL);
+        while self.newest()?.block < number && start.elapsed() < BLOCK_TIMEOUT {
+            sleep(POLL_INTERVAL);
         }
         Ok(())
     }
 
-    fn last_missing(&self) -> Result<u64, ChainNodeError> {
+    fn last_missing_block(&self) -> Result<u64, ChainNodeError> {
         let oldest = match self.ask::<Value>("eth_capabilities", json!([])) {
             Err(ChainNodeError::Refused { .. }) => None,
             answer => serde_json::from_value::<U64>(answer?["blocks"]["oldestBlock"].take()).ok(),
@@ -177,7 +177,7 @@ fn by_hash(block: &Anchor) -> Value {
 }
 
 /// Gives an error of the contract a message that tells the user what to do.
-fn explained(error: ChainNodeError) -> ChainNodeError {
+fn decode_revert(error: ChainNodeError) -> ChainNodeError {
     use Errors::ErrorsErrors as Reason;
     let ChainNodeError::Refused { method, reason, .. } = &error else { return error };
     let message = match Reason::abi_decode(reason) {

@@ -22,19 +22,19 @@ pub const PEG_ADDRESS: Address = warpline_chain::PEG_ADDRESS;
 /// A peg: who holds the bitcoin, and where the first treasury is.
 ///
 /// All nodes of a chain need the same description. The file has the format TOML. A
-/// [`Description`](crate::Description) adds block makers and the second version of the contract.
+/// [`Description`](crate::Description) adds sequencers and the second version of the contract.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PegConfig {
     /// The bitcoin network.
     pub network: Network,
-    /// The confirmations that a sweep needs before the chain credits its peg-ins. A block in the middle of
-    /// the chain has one confirmation more than the next.
+    /// The confirmations that a sweep needs before the chain credits its peg-ins. The tip has one
+    /// confirmation.
     pub confirmations: u32,
     /// The operators.
     pub operators: Group,
     /// The keys that can take the treasury after 90 days without a sweep.
     pub emergency: Group,
-    /// Decisions of people after the bitcoin network has replaced more blocks than
+    /// Manual overrides for Bitcoin reorgs that are deeper than
     /// [`confirmations`](Self::confirmations).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<Replaced>,
@@ -43,7 +43,7 @@ pub struct PegConfig {
     pub treasury: Option<FirstTreasury>,
 }
 
-/// How the chain continues after a bitcoin block with credits was replaced.
+/// How the chain continues after a reorg has removed a bitcoin block with credits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Replaced {
@@ -108,7 +108,7 @@ impl PegConfig {
             .map(|key| (account(key).to_string(), json!({ "balance": coins })));
         let contracts = system.chain([(PEG_ADDRESS.to_string(), peg)]);
         let alloc: Map<_, _> = contracts.chain(operators).collect();
-        let blocks = [
+        let fork_fields = [
             "homesteadBlock",
             "eip150Block",
             "eip155Block",
@@ -130,7 +130,7 @@ impl PegConfig {
             "osakaTime",
         ];
         let mut config: Map<_, _> =
-            blocks.map(|name| (name.to_owned(), json!(0))).into_iter().collect();
+            fork_fields.map(|name| (name.to_owned(), json!(0))).into_iter().collect();
         config.insert("chainId".to_owned(), json!(chain_id));
         json!({
             "config": config,
@@ -141,12 +141,12 @@ impl PegConfig {
         })
     }
 
-    /// The storage of the contract. It knows the operators.
+    /// The contract's genesis storage: the operators' accounts and the threshold.
     pub(crate) fn storage(&self) -> BTreeMap<B256, B256> {
         let mut operators: Vec<_> = self.operators.keys().iter().map(account).collect();
         operators.sort_unstable();
-        let list = PEG.slot("operators");
-        let first = U256::from_be_bytes(keccak256(B256::from(list)).0);
+        let operators_slot = PEG.slot("operators");
+        let first = U256::from_be_bytes(keccak256(B256::from(operators_slot)).0);
         let entries = operators.iter().zip(0_u64..).map(|(operator, at)| {
             (B256::from(first + U256::from(at)), B256::left_padding_from(operator.as_slice()))
         });

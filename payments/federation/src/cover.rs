@@ -1,4 +1,4 @@
-//! The coins of a chain, compared with the bitcoin in its treasury.
+//! Proof of reserves: the coins of a chain, compared with the bitcoin in its treasury.
 
 use std::str::FromStr;
 
@@ -48,7 +48,8 @@ impl Cover {
         if held < owed { Err(ChainFault::Uncovered { owed, held }) } else { Ok(()) }
     }
 
-    /// The checks that a larger reserve does not satisfy. Otherwise a block maker could take the reserve.
+    /// Checks for invalid minting, whatever the treasury holds. Otherwise, a sequencer could mint
+    /// and withdraw coins up to the fee reserve.
     pub(crate) fn check_coins(&self) -> Result<(), ChainFault> {
         let Self { minted, unbacked, accepted, .. } = *self;
         match self.wrong_block {
@@ -86,7 +87,7 @@ impl FromStr for WriteOff {
     }
 }
 
-/// Adds amounts that a node may have invented.
+/// Adds untrusted amounts from a node.
 pub(crate) fn sum(amounts: impl IntoIterator<Item = Amount>) -> Result<Amount, ChainFault> {
     amounts.into_iter().try_fold(Amount::ZERO, Amount::checked_add).ok_or(ChainFault::Inconsistent)
 }

@@ -1,8 +1,9 @@
-//! The whole description of a peg: custody, block makers, and the version of the contract.
+//! The configuration of a peg (`peg.toml`): custody, sequencer keys, and the contract's version.
+//! *Maker* in a public name or in the file means sequencer.
 
 mod binding;
 mod file;
-mod makers;
+mod sequencers;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -24,7 +25,7 @@ use warpline_peg::{Group, Peg};
 use crate::config::{FirstTreasury, PEG_ADDRESS, PegConfig, Replaced};
 
 /// The largest integer of TOML.
-const MAX_BLOCK: u64 = u64::MAX >> 1;
+const MAX_TOML_INTEGER: u64 = u64::MAX >> 1;
 
 pub(crate) static SECP: LazyLock<Secp256k1<All>> = LazyLock::new(Secp256k1::new);
 
@@ -43,7 +44,7 @@ pub struct Description {
     chain_id: Option<u64>,
     upgrade: Option<Upgrade>,
     /// In ascending order of their first blocks.
-    makers: Vec<Epoch>,
+    sequencers: Vec<SequencerEpoch>,
     replacements: Vec<Replacement>,
 }
 
@@ -58,16 +59,17 @@ pub(crate) struct Upgrade {
 /// The keys that may sign the blocks from a number on, until the next epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Epoch {
+pub(crate) struct SequencerEpoch {
     pub(crate) from: u64,
     pub(crate) keys: Vec<XOnlyPublicKey>,
 }
 
-pub(crate) fn makers_at(epochs: &[Epoch], number: u64) -> &[XOnlyPublicKey] {
+pub(crate) fn sequencers_at(epochs: &[SequencerEpoch], number: u64) -> &[XOnlyPublicKey] {
     epochs.iter().rfind(|it| it.from <= number).map_or(&[], |it| &it.keys)
 }
 
-/// An entry `[[replaced]]`: the meaning of a bitcoin block that the chain names and Bitcoin has replaced.
+/// An entry `[[replaced]]`: maps a reorged bitcoin block that the chain references to a height on
+/// the new branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -141,7 +143,7 @@ pub enum DescriptionError {
         "the description of the peg is out of date: this node has used version 3. Get the current peg.toml from an operator"
     )]
     Downgrade,
-    /// The description changes the makers of this stored block.
+    /// The description changes the sequencers of this stored block.
     #[error(
         "the description names other sequencers for block {0}, which this node has already. If the \
          other nodes use this peg.toml, move the data directory aside and start with an empty one. \
@@ -183,7 +185,7 @@ impl From<PegConfig> for Description {
             confidential_time: None,
             chain_id: None,
             upgrade: None,
-            makers: Vec::new(),
+            sequencers: Vec::new(),
             replacements,
         }
     }
@@ -225,7 +227,7 @@ impl Description {
     /// Fails below version 3.
     pub fn with_confidential_time(self, time: u64) -> Result<Self, DescriptionError> {
         require(self.version > 2, "confidential_time", "needs `version = 3`")?;
-        require(time <= MAX_BLOCK, "confidential_time", "must be below 2^63")?;
+        require(time <= MAX_TOML_INTEGER, "confidential_time", "must be below 2^63")?;
         Ok(Self { confidential_time: Some(time), ..self })
     }
 
@@ -234,6 +236,7 @@ impl Description {
         self.confidential_time
     }
 
+    /// Whether the operators finalize blocks by consensus.
     pub(crate) const fn is_countersigned(&self) -> bool {
         self.version >= 3
     }
@@ -262,9 +265,9 @@ impl Description {
     pub fn with_replaced(mut self, entries: &[Replacement]) -> Self {
         self.replacements.retain(|old| entries.iter().all(|it| it.block != old.block));
         self.replacements.extend(entries);
-        let plain = self.replacements.iter().filter(|it| it.credits.is_none());
+        let without_credits = self.replacements.iter().filter(|it| it.credits.is_none());
         self.config.replaced =
-            plain.map(|it| Replaced { block: it.block, height: it.height }).collect();
+            without_credits.map(|it| Replaced { block: it.block, height: it.height }).collect();
         self
     }
 
@@ -278,7 +281,7 @@ impl Description {
         mut keys: Vec<XOnlyPublicKey>,
     ) -> Result<Self, DescriptionError> {
         require(self.version > 1, "makers", "needs version 2: run `warpline peg upgrade`")?;
-        let is_possible = (self.first_block()..=MAX_BLOCK).contains(&from);
+        let is_possible = (self.first_signed_block()..=MAX_TOML_INTEGER).contains(&from);
         require(
             is_possible,
             "makers",
@@ -287,22 +290,26 @@ impl Description {
         require((1..=Group::MAX_KEYS).contains(&keys.len()), "makers", "needs 1 to 32 keys")?;
         keys.sort_unstable();
         require(keys.is_sorted_by(|a, b| a < b), "makers", "has a key twice")?;
-        self.makers.retain(|it| it.from < from);
-        self.makers.push(Epoch { from, keys });
+        self.sequencers.retain(|it| it.from < from);
+        self.sequencers.push(SequencerEpoch { from, keys });
         Ok(self)
     }
 
     /// Moves the chain with this genesis hash to version 2 at the end of `block`. This replaces a planned
-    /// upgrade and removes its makers.
+    /// upgrade and removes its sequencers.
     ///
     /// # Errors
     /// Fails for block 0, without a first treasury, and if the chain has started with version 2.
     pub fn with_upgrade(self, block: u64, genesis: B256) -> Result<Self, DescriptionError> {
         require(self.starts_with_version_1(), "upgrade", "is only for chains of version 1")?;
         require(self.treasury.is_some(), "upgrade", "needs a treasury: run `warpline peg start`")?;
-        require((1..=MAX_BLOCK).contains(&block), "upgrade", "needs a block from 1 to 2^63 - 1")?;
+        require(
+            (1..=MAX_TOML_INTEGER).contains(&block),
+            "upgrade",
+            "needs a block from 1 to 2^63 - 1",
+        )?;
         let upgrade = Some(Upgrade { block, genesis });
-        Ok(Self { version: 2, upgrade, makers: Vec::new(), ..self })
+        Ok(Self { version: 2, upgrade, sequencers: Vec::new(), ..self })
     }
 
     /// The part that all versions have.
@@ -334,8 +341,8 @@ impl Description {
         self.upgrade
     }
 
-    pub(crate) fn epochs(&self) -> &[Epoch] {
-        &self.makers
+    pub(crate) fn sequencer_epochs(&self) -> &[SequencerEpoch] {
+        &self.sequencers
     }
 
     pub(crate) const fn starts_with_version_1(&self) -> bool {
@@ -348,7 +355,7 @@ impl Description {
     }
 
     /// The first block that can have a signature.
-    fn first_block(&self) -> u64 {
+    fn first_signed_block(&self) -> u64 {
         self.upgrade_block().unwrap_or(1)
     }
 
@@ -364,7 +371,7 @@ impl Description {
     }
 
     fn custody_id_with(&self, first: Option<FirstTreasury>) -> B256 {
-        let group = |it: &Group| (U256::from(it.threshold()), words(it.keys()));
+        let group = |it: &Group| (U256::from(it.threshold()), sorted_key_words(it.keys()));
         // A reorganisation can change the height of the first treasury.
         let first = first.map(|it| serialize(&(it.output, it.value))).unwrap_or_default();
         let network = B256::new(self.network.chain_hash().to_bytes());
@@ -376,16 +383,18 @@ impl Description {
     }
 
     /// A hash of all that never changes: [custody](Self::custody_id), confirmations, the upgrade and the
-    /// first makers. The second contract stores it as `pegId`.
+    /// first sequencers. The second contract stores it as `pegId`.
     pub fn id(&self) -> B256 {
         self.id_with(self.treasury)
     }
 
     fn id_with(&self, first: Option<FirstTreasury>) -> B256 {
         let upgrade = self.upgrade.map(|it| (it.block, it.genesis)).unwrap_or_default();
-        let (custody, makers) =
-            (self.custody_id_with(first), words(self.makers_at(self.first_block())));
-        keccak256(("warpline peg", custody, self.confirmations, upgrade, makers).abi_encode())
+        let (custody, sequencers) = (
+            self.custody_id_with(first),
+            sorted_key_words(self.makers_at(self.first_signed_block())),
+        );
+        keccak256(("warpline peg", custody, self.confirmations, upgrade, sequencers).abi_encode())
     }
 
     /// Whether a contract with this `pegId` belongs to the description. A genesis file that is older than the
@@ -403,9 +412,11 @@ impl Description {
             contract["storage"][B256::from(id_slot()).to_string()] = json!(self.id());
         }
         // Only a peg that has started with version 3 has a salt.
-        for (address, code) in payment_accounts_v2().filter(|_| self.salt.is_some()) {
-            genesis["alloc"][address.to_string()] =
-                json!({ "balance": "0x0", "nonce": "0x1", "code": code });
+        if self.salt.is_some() {
+            for (address, code) in payment_accounts_v2() {
+                genesis["alloc"][address.to_string()] =
+                    json!({ "balance": "0x0", "nonce": "0x1", "code": code });
+            }
         }
         if let Some(time) = self.confidential_time {
             genesis["config"]["confidentialTime"] = time.into();
@@ -424,18 +435,18 @@ impl Description {
 
     /// Whether blocks need a signature from some number on.
     pub const fn has_makers(&self) -> bool {
-        !self.makers.is_empty()
+        !self.sequencers.is_empty()
     }
 
     /// The keys that may sign the block with this number. The list is empty if it needs no signature.
     pub fn makers_at(&self, number: u64) -> &[XOnlyPublicKey] {
-        makers_at(&self.makers, number)
+        sequencers_at(&self.sequencers, number)
     }
 
     /// Checks the signature (BIP 340) of the block with this number and digest.
     ///
     /// # Errors
-    /// Fails if no maker for this number has signed the digest.
+    /// Fails if no sequencer for this number has signed the digest.
     pub fn verify_block(
         &self,
         number: u64,
@@ -444,8 +455,8 @@ impl Description {
     ) -> Result<(), DescriptionError> {
         let message = Message::from_digest(digest.0);
         let is_signed = Signature::from_slice(signature.as_slice()).is_ok_and(|signature| {
-            let mut makers = self.makers_at(number).iter();
-            makers.any(|key| SECP.verify_schnorr(&signature, &message, key).is_ok())
+            let mut sequencers = self.makers_at(number).iter();
+            sequencers.any(|key| SECP.verify_schnorr(&signature, &message, key).is_ok())
         });
         if is_signed { Ok(()) } else { Err(DescriptionError::Signature(number)) }
     }
@@ -455,8 +466,8 @@ pub(crate) fn id_slot() -> U256 {
     PEG_V2.slot("pegId")
 }
 
-/// Keys in the order of their bytes, which no library version can change.
-pub(crate) fn words(keys: &[XOnlyPublicKey]) -> Vec<B256> {
+/// Keys as ABI words, sorted by their bytes. The ids must not depend on a library's `Ord`.
+pub(crate) fn sorted_key_words(keys: &[XOnlyPublicKey]) -> Vec<B256> {
     let mut words: Vec<_> = keys.iter().map(|key| B256::new(key.serialize())).collect();
     words.sort_unstable();
     words

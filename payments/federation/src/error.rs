@@ -7,13 +7,15 @@ use warpline_bitcoind::BitcoinNodeError;
 use warpline_coin::ChainNodeError;
 use warpline_peg::{ANCHOR_BLOCKS, BuildError, Group, Objection, Refusal, SignatureError};
 
-use crate::{fault::ChainFault, history::check::FollowFailure, peer_refusal::PeerRefusals};
+use crate::{fault::ChainFault, history::check::FollowFailure, peer_error::PeerErrors};
 
-/// An operator does not sign, or cannot tell. Public functions convert this to the frozen `OperatorError`.
+/// Why an operator does not sign. Public functions convert this to `OperatorError`, which cannot
+/// gain variants.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OperatorFailure {
     #[error(transparent)]
     Refusal(#[from] Refusal),
+    /// The treasury was spent outside the protocol.
     #[error("{0}")]
     Gone(String),
     #[error(
@@ -29,7 +31,7 @@ pub(crate) enum OperatorFailure {
     #[error("the sweep does nothing, and the last one is less than {ANCHOR_BLOCKS} blocks old")]
     Useless,
     #[error("{signed} of {needed} operators have signed; the others say: {refusals}")]
-    Signatures { signed: usize, needed: usize, refusals: PeerRefusals },
+    Signatures { signed: usize, needed: usize, refusals: PeerErrors },
     #[error(transparent)]
     WrongSignature(#[from] SignatureError),
     #[error(transparent)]
@@ -59,14 +61,14 @@ impl OperatorFailure {
         }
     }
 
-    /// Whether the operator probably signs nothing until people act.
+    /// Whether the operator probably signs nothing without manual repair.
     pub(crate) fn is_lasting(&self) -> bool {
         matches!(self, Self::Gone(_) | Self::Replaced { .. })
             || self.fault().is_some_and(ChainFault::is_lasting)
     }
 }
 
-/// Why an operator takes no vote, or signs no handover.
+/// Why an operator rejects a vote for new operators, or does not sign the handover to them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HandoverError {
@@ -83,7 +85,7 @@ pub enum HandoverError {
     /// A present operator signs after all newcomers.
     #[error("this operator has voted, and waits for the newcomers")]
     NoConsent,
-    /// The operator is in neither group.
+    /// The key is in neither the current nor the proposed operator set.
     #[error("{0} is neither a present nor a wanted operator, so its vote would not count")]
     Stranger(XOnlyPublicKey),
     /// The operator has not joined yet, or has retired. The others would not learn of its deposit addresses.

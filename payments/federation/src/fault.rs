@@ -1,4 +1,4 @@
-//! What the verification of a chain can find, and the way out of each fault.
+//! The faults that the verification of a chain can find. Each message says how to recover.
 
 use std::{io, path::PathBuf};
 
@@ -20,10 +20,10 @@ pub enum ChainFault {
         /// The number of the node's newest block.
         head: u64,
     },
-    /// The chain does not belong to the description, or a block lacks the signature of a block maker.
+    /// The chain does not belong to the description, or a block lacks the signature of a sequencer.
     #[error(transparent)]
     Description(#[from] DescriptionError),
-    /// The description names block makers, but the block with this number has no signature.
+    /// The description names sequencers, but the block with this number has no signature.
     #[error(
         "no sequencer has signed block {0}. Start all nodes with this release and the same description"
     )]
@@ -42,7 +42,7 @@ pub enum ChainFault {
         "the node's chain lacks {}, which Bitcoin anchors. Unless the node is only behind, start the block \
          maker with `--peg.peer` of a node that has this block, or from a backup that has it. If no copy is \
          left, only a payout can return the money",
-        named(.0)
+        describe_block(.0)
     )]
     MissingAnchor(Anchor),
     /// The chain lacks a block that contains an acceptance, or that Bitcoin has anchored before.
@@ -50,14 +50,14 @@ pub enum ChainFault {
         "the node's chain lacks {}, which is final. Unless the node is only behind, start the sequencer \
          with `--peg.peer` of a node that has this block. If no copy is left or Bitcoin anchors another \
          branch, stop the operator, move its `signer.json` aside, and start it again: that pays nothing twice",
-        named(.0)
+        describe_block(.0)
     )]
     LeftFinalBlock(Anchor),
-    /// The chain lacks the block of the operator's last signature, which may still be on its way.
+    /// The chain lacks the block of the operator's last signature, which a proposer may still use.
     #[error(
         "the node's chain lacks {}, on which this operator has signed. If the signature stays unused, the \
          operator continues at bitcoin height {until}",
-        named(.block)
+        describe_block(.block)
     )]
     LeftSignedBlock {
         /// The block.
@@ -135,7 +135,7 @@ pub enum ChainFault {
         error: io::Error,
     },
     /// The node has not reached this final block.
-    #[error("the node lacks the final {}: let it follow a node that has this block", named(.0))]
+    #[error("the node lacks the final {}: let it follow a node that has this block", describe_block(.0))]
     Behind(Anchor),
     /// The time of a block is ahead of the operator's clock.
     #[error("block {block} is {ahead_s} s ahead of this operator's clock: correct the wrong clock")]
@@ -172,7 +172,7 @@ impl From<Uncertified> for ChainFault {
 }
 
 impl ChainFault {
-    /// Whether the fault probably stays until people act. A node that is far behind counts as such.
+    /// Whether the fault probably stays without manual repair. A node that is far behind counts as such.
     pub const fn is_lasting(&self) -> bool {
         !matches!(
             self,
@@ -187,6 +187,6 @@ impl ChainFault {
     }
 }
 
-fn named(block: &Anchor) -> String {
+fn describe_block(block: &Anchor) -> String {
     format!("block {} ({})", block.block, B256::new(block.hash))
 }

@@ -31,29 +31,28 @@ use crate::{
     certificate::{Certificate, Certificates, Uncertified},
     config::PegConfig,
     description::{Description, DescriptionError},
-    forced::Published,
+    forced::PublishedRequest,
     history::{
         History,
         check::{Comparison, FollowFailure, Mismatch},
-        file::{BlockChanges, HistoryFile, Swept},
+        file::{BlockChanges, HistoryFile, TreasurySpend},
     },
 };
 
-/// The time between two looks at the bitcoin node.
-const INTERVAL: Duration = Duration::from_secs(1);
-/// The time between a failure and the next attempt.
-const RETRY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// How often an update starts again because the node's chain changes meanwhile.
 const MAX_PASSES: usize = 16;
 
-/// The history of the treasury, as one's own bitcoin node tells it.
+/// Indexes the treasury's transactions from a trusted bitcoin node.
 #[derive(Debug)]
 pub struct Follower {
     node: Arc<dyn BitcoinSource>,
     description: Description,
     peg: Peg,
     pub(crate) upgrade: Option<ContractUpgrade>,
-    pub(crate) maker_keys: Vec<Keypair>,
+    pub(crate) sequencer_keys: Vec<Keypair>,
+    /// See [`Description::custody_id`].
     custody: B256,
     /// The id of the chain that a node has bound to this follower.
     chain_id: OnceLock<u64>,
@@ -62,26 +61,26 @@ pub struct Follower {
     /// The addresses that users may pay.
     addresses: RwLock<Vec<Arc<AddressBook>>>,
     /// Held while blocks are read.
-    reading: Mutex<()>,
+    sync_lock: Mutex<()>,
     progress: Mutex<Progress>,
 }
 
-/// What a follower has found out since its start.
+/// The sync state since the start of the process.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// Whether the stored blocks agree with the node; `None` before the comparison.
-    is_sound: Option<bool>,
+    is_history_valid: Option<bool>,
     pub(crate) has_caught_up: bool,
     /// The timestamp of the node's newest block.
     pub(crate) time: Option<u64>,
     /// Why the last update has failed.
     pub(crate) failure: Option<String>,
-    /// The newest replaced block that the log names.
+    /// The newest reorged bitcoin block that was logged.
     pub(crate) reported: Option<B256>,
 }
 
 impl Follower {
-    /// Does [`open_described`](Self::open_described) for a peg without block makers or an upgrade.
+    /// Does [`open_described`](Self::open_described) for a peg without sequencers or an upgrade.
     ///
     /// # Errors
     /// The errors of [`open_described`](Self::open_described).
@@ -127,46 +126,49 @@ impl Follower {
         let first = description.treasury.ok_or(FollowFailure::NoTreasury)?;
         let (file, lines) = open()?;
         let mut history = History::new(description, first, file);
-        // The blocks from this height on are read again.
-        let mut doubtful = None;
+        // An older release may have misread a handover at this height. The blocks from there on are
+        // read again.
+        let mut rescan_from = None;
         for line in lines {
             let height = line.height;
-            if doubtful.is_some_and(|it| it < height) {
+            if rescan_from.is_some_and(|it| it < height) {
                 continue;
             }
-            doubtful = history.may_hide_handover(&line).then_some(height);
+            rescan_from = history.may_be_misread_handover(&line).then_some(height);
             if !history.restore(line) {
                 return Err(Mismatch::History { height, file: history.file().name() }.into());
             }
         }
-        doubtful.into_iter().for_each(|height| history.truncate(height));
+        if let Some(height) = rescan_from {
+            history.truncate(height);
+        }
         Ok(Self {
             node,
             description: description.clone(),
             peg: description.peg(),
             upgrade: description.contract_upgrade(),
-            maker_keys: Vec::new(),
+            sequencer_keys: Vec::new(),
             custody: description.custody_id(),
             chain_id: OnceLock::new(),
             history: RwLock::new(history),
             certificates: RwLock::new(Certificates::new(description)),
             addresses: RwLock::default(),
-            reading: Mutex::default(),
+            sync_lock: Mutex::default(),
             progress: Mutex::default(),
         })
     }
 
-    /// Adds a key that signs blocks. With its old and its new key, a node passes a change of makers without a
+    /// Adds a key that signs blocks. With its old and its new key, a node passes a change of sequencers without a
     /// restart.
     ///
     /// # Errors
     /// Fails if the description names the key for no block.
     pub fn with_maker_key(mut self, key: Keypair) -> Result<Self, DescriptionError> {
         let public = key.x_only_public_key().0;
-        if !self.description.epochs().iter().any(|it| it.keys.contains(&public)) {
+        if !self.description.sequencer_epochs().iter().any(|it| it.keys.contains(&public)) {
             return Err(DescriptionError::NoMaker(public));
         }
-        self.maker_keys.push(key);
+        self.sequencer_keys.push(key);
         Ok(self)
     }
 
@@ -176,7 +178,7 @@ impl Follower {
     /// # Errors
     /// Fails with a [`Mismatch`] that waiting does not end.
     pub fn check_start(&self) -> Result<(), FollowError> {
-        let _reading = self.reading.lock();
+        let _guard = self.sync_lock.lock();
         let is_lasting = |it: &Mismatch| !matches!(it, Mismatch::Behind { .. });
         match self.compare() {
             Err(error) if error.mismatch().is_some_and(is_lasting) => Err(error.into()),
@@ -206,7 +208,11 @@ impl Follower {
                 reported = kind;
                 let is_behind =
                     |it: FollowFailure| matches!(it.mismatch(), Some(Mismatch::Behind { .. }));
-                thread::sleep(if failure.is_none_or(is_behind) { INTERVAL } else { RETRY });
+                thread::sleep(if failure.is_none_or(is_behind) {
+                    POLL_INTERVAL
+                } else {
+                    RETRY_INTERVAL
+                });
             }
         })?;
         Ok(())
@@ -222,7 +228,7 @@ impl Follower {
     }
 
     pub(crate) fn try_update(&self) -> Result<(), FollowFailure> {
-        let _reading = self.reading.lock();
+        let _guard = self.sync_lock.lock();
         let result = self.read_all();
         let mut progress = self.progress();
         progress.has_caught_up |= result.is_ok();
@@ -230,9 +236,9 @@ impl Follower {
         if let Err(Some(Mismatch::History { .. })) =
             result.as_ref().map_err(FollowFailure::mismatch)
         {
-            progress.is_sound = Some(false);
+            progress.is_history_valid = Some(false);
         } else if result.is_ok() {
-            progress.is_sound = Some(true);
+            progress.is_history_valid = Some(true);
         }
         result
     }
@@ -241,7 +247,7 @@ impl Follower {
         let has_caught_up = self.progress().has_caught_up;
         for _ in 0..MAX_PASSES {
             let (comparison, next) = self.compare()?;
-            let known = self.history.write().drop_unsearched(comparison.state.first_block);
+            let known = self.history.write().drop_unscanned(comparison.state.first_block);
             let (tip, next) = (comparison.state.height, next.min(known));
             if next < known {
                 tracing::warn!(
@@ -252,8 +258,9 @@ impl Follower {
                 self.history.write().truncate(next);
             }
             let is_complete = self.read(next..tip + 1)?;
-            // Each header arrives shortly before its block.
-            if comparison.is_syncing(has_caught_up.into()) {
+            // After the initial sync, tolerate one missing block: a header arrives shortly before
+            // its block.
+            if comparison.is_syncing(u32::from(has_caught_up)) {
                 return Err(comparison.behind());
             }
             // The first update may take hours. It ends with a pass that finds nothing new.
@@ -275,11 +282,11 @@ impl Follower {
         let is_current = self.history().newest() == Some((state.height, state.best));
         let comparison = Comparison { node: self.node(), state, history: &self.history };
         let next = comparison.first_to_read()?;
-        let Progress { is_sound, has_caught_up, .. } = *self.progress();
-        if is_sound != Some(true) || next == self.history().first().height {
+        let Progress { is_history_valid, has_caught_up, .. } = *self.progress();
+        if is_history_valid != Some(true) || next == self.history().first().height {
             comparison.check_first_treasury()?;
             comparison.check_stored(next)?;
-            self.progress().is_sound.get_or_insert(true);
+            self.progress().is_history_valid.get_or_insert(true);
         }
         if is_current && !has_caught_up {
             comparison.check_treasury()?;
@@ -304,31 +311,35 @@ impl Follower {
     }
 
     fn changes(&self, height: u32, block: &Block) -> Result<BlockChanges, FollowFailure> {
-        let (mut treasury, mut peg, mut gone) = {
+        let (mut treasury, mut peg, mut is_treasury_lost) = {
             let history = self.history.read();
-            (history.treasury(), Arc::clone(history.peg()), history.gone().is_some())
+            (history.treasury(), Arc::clone(history.peg()), history.invalid_spend().is_some())
         };
         let (mut sweeps, mut treasuries, mut payout) = (Vec::new(), vec![treasury.outpoint], None);
         // A transaction can only spend the outputs of earlier ones in its block.
         for transaction in &block.txdata {
             let mut spent = transaction.input.iter().map(|input| input.previous_output);
-            if gone || !spent.any(|it| it == treasury.outpoint) {
+            if is_treasury_lost || !spent.any(|it| it == treasury.outpoint) {
                 continue;
             }
-            let sweep = self.swept(height, &peg, &treasury, transaction)?;
+            let sweep = self.classify_spend(height, &peg, &treasury, transaction)?;
             peg = peg.after(transaction).map_or(peg, Arc::new);
             match &sweep {
-                Swept::Sweep { settlement, .. } => treasury = settlement.treasury,
-                // The parts of a payout can have the treasury's address, and are no direct payments.
-                Swept::Gone(_) => (gone, payout) = (true, Some(transaction.compute_txid())),
+                TreasurySpend::Sweep { settlement, .. } => treasury = settlement.treasury,
+                // A split emergency payout can pay the treasury's address. Those outputs are no
+                // peg-ins.
+                TreasurySpend::Gone(_) => {
+                    (is_treasury_lost, payout) = (true, Some(transaction.compute_txid()))
+                }
             }
             treasuries.push(treasury.outpoint);
             sweeps.push(sweep);
         }
         let mut peg_ins = self.payments_in(block)?;
         peg_ins.retain(|it| !treasuries.contains(&it.outpoint) && Some(it.outpoint.txid) != payout);
-        let requests =
-            Some(block.txdata.iter().filter_map(|it| Published::of(it, self.custody)).collect());
+        let requests = Some(
+            block.txdata.iter().filter_map(|it| PublishedRequest::of(it, self.custody)).collect(),
+        );
         Ok(BlockChanges {
             sweeps,
             peg_ins,
@@ -337,8 +348,8 @@ impl Follower {
         })
     }
 
-    /// The outputs of a block that pay watched addresses, including that of the treasury. No sweep's treasury counts,
-    /// because another peg can have the same keys.
+    /// The outputs of a block that pay watched addresses, including the treasury's. The treasury
+    /// output of a sweep is excluded, because it can belong to another peg with the same keys.
     pub(crate) fn payments_in(&self, block: &Block) -> io::Result<Vec<PegIn>> {
         let outputs = block.txdata.iter().flat_map(|it| &it.output);
         let scripts: Vec<_> =
@@ -346,7 +357,7 @@ impl Follower {
         if scripts.is_empty() {
             return Ok(Vec::new());
         }
-        let pegs: Vec<_> = self.history().watched_pegs().cloned().collect();
+        let pegs: Vec<_> = self.history().watched_generations().cloned().collect();
         let treasuries: Vec<_> =
             pegs.iter().map(|it| it.treasury_address().script_pubkey()).collect();
         let mut addresses: BTreeMap<_, _> =
@@ -371,20 +382,20 @@ impl Follower {
         Ok(outputs.collect())
     }
 
-    fn swept(
+    fn classify_spend(
         &self,
         height: u32,
         peg: &Peg,
         treasury: &Treasury,
         transaction: &Transaction,
-    ) -> Result<Swept, FollowFailure> {
+    ) -> Result<TreasurySpend, FollowFailure> {
         let id = transaction.compute_txid();
         let outputs: Vec<TxOut> = self.node.spent_outputs(height, id)?;
         Ok(match peg.settle(treasury, transaction, &outputs) {
             Ok(settlement) => {
                 let spent = transaction.input.iter().skip(1).map(|it| it.previous_output).collect();
                 let proof = |_| HandoverProof::new(transaction.clone(), treasury.value);
-                Swept::Sweep {
+                TreasurySpend::Sweep {
                     settlement,
                     spent,
                     handover: peg.after(transaction).map(proof),
@@ -393,7 +404,7 @@ impl Follower {
             }
             Err(error) => {
                 tracing::error!(%id, %error, "the treasury was spent against the rules");
-                Swept::Gone(format!("{id} spends the treasury: {error}"))
+                TreasurySpend::Gone(format!("{id} spends the treasury: {error}"))
             }
         })
     }
@@ -427,9 +438,9 @@ impl Follower {
     }
 
     /// The history, unless the bitcoin node has shown that its file is wrong.
-    pub(crate) fn unrefuted_history(&self) -> Option<RwLockReadGuard<'_, History>> {
-        let is_sound = self.progress().is_sound;
-        (is_sound != Some(false)).then(|| self.history())
+    pub(crate) fn history_unless_corrupt(&self) -> Option<RwLockReadGuard<'_, History>> {
+        let is_history_valid = self.progress().is_history_valid;
+        (is_history_valid != Some(false)).then(|| self.history())
     }
 
     pub(crate) fn progress(&self) -> MutexGuard<'_, Progress> {
@@ -440,7 +451,7 @@ impl Follower {
         &*self.node
     }
 
-    /// Further payments to the treasury's address that no sweep has taken in, oldest first.
+    /// Unswept direct payments to the treasury's address, oldest first.
     pub fn strays(&self) -> Vec<PegIn> {
         let treasury = Terms::treasury();
         self.history().waiting(0).into_iter().filter(|it| it.terms == treasury).collect()

@@ -1,4 +1,5 @@
-//! Requests for withdrawals that users publish on Bitcoin (ADR 0065).
+//! Forced withdrawals: requests that users publish on Bitcoin, so that the sequencer cannot censor
+//! them (ADR 0065).
 //!
 //! ```text
 //! output 0   OP_RETURN   mark (4) | nonce (4) | amount (4) | highest fee (3) | gas price (1) | signature (64)
@@ -25,7 +26,7 @@ use warpline_primitives::Key;
 use crate::chain::contract::withdrawCall;
 
 /// The longest script of an address.
-const MAX_SCRIPT: usize = 34;
+const MAX_SCRIPT_BYTES: usize = 34;
 /// Larger gas prices exceed all bitcoin.
 const MAX_PRICE_BITS: u8 = 96;
 
@@ -65,11 +66,11 @@ impl ForcedRequest {
     /// Signs the request for the chain with this id. Returns the script of the first output, and the hash of the
     /// transaction on the chain. `None` if a field is too large.
     pub fn sign(&self, key: &Key, chain_id: u64, custody: B256) -> Option<(ScriptBuf, B256)> {
-        let word = |number: u64| u32::try_from(number).ok().map(u32::to_be_bytes);
-        let max_fee = word(self.max_fee.to_sat()).filter(|it| it[0] == 0)?;
+        let be_u32 = |number: u64| u32::try_from(number).ok().map(u32::to_be_bytes);
+        let max_fee = be_u32(self.max_fee.to_sat()).filter(|it| it[0] == 0)?;
         let unsigned = self.transaction(chain_id)?;
         let signature = key.sign_hash(unsigned.signature_hash());
-        let (nonce, amount) = (word(self.nonce)?, word(self.amount.to_sat())?);
+        let (nonce, amount) = (be_u32(self.nonce)?, be_u32(self.amount.to_sat())?);
         let data = [
             &custody[..4],
             &nonce,
@@ -83,7 +84,7 @@ impl ForcedRequest {
     }
 
     fn transaction(&self, chain_id: u64) -> Option<TxEip1559> {
-        let script = Some(self.script.to_bytes()).filter(|it| it.len() <= MAX_SCRIPT)?.into();
+        let script = Some(self.script.to_bytes()).filter(|it| it.len() <= MAX_SCRIPT_BYTES)?.into();
         Some(TxEip1559 {
             chain_id,
             nonce: self.nonce,
@@ -98,37 +99,37 @@ impl ForcedRequest {
     }
 }
 
-/// What a bitcoin block shows of a request. It may be junk.
+/// An unvalidated request from a bitcoin transaction.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Published {
+pub(crate) struct PublishedRequest {
     /// The data after the mark.
     data: FixedBytes<76>,
     script: ScriptBuf,
-    /// A chain id, and the signer on that chain.
+    /// Caches the recovered signer, with the chain id for which it was recovered.
     #[serde(skip)]
     sender: OnceLock<(u64, Option<Address>)>,
 }
 
-impl PartialEq for Published {
+impl PartialEq for PublishedRequest {
     fn eq(&self, other: &Self) -> bool {
         (self.data, &self.script) == (other.data, &other.script)
     }
 }
 
-impl Eq for Published {}
+impl Eq for PublishedRequest {}
 
-impl Published {
+impl PublishedRequest {
     /// The request in a transaction, if its outputs have the form for the peg with this custody id.
     pub(crate) fn of(transaction: &Transaction, custody: B256) -> Option<Self> {
-        let [TxOut { script_pubkey: marked, .. }, TxOut { script_pubkey: script, .. }, ..] =
+        let [TxOut { script_pubkey: op_return, .. }, TxOut { script_pubkey: script, .. }, ..] =
             &transaction.output[..]
         else {
             return None;
         };
         // `OP_RETURN OP_PUSHDATA1 80`
         let data =
-            marked.as_bytes().strip_prefix(&[0x6a, 0x4c, 80])?.strip_prefix(&custody[..4])?;
-        let data = data.try_into().ok().filter(|_| script.len() <= MAX_SCRIPT)?;
+            op_return.as_bytes().strip_prefix(&[0x6a, 0x4c, 80])?.strip_prefix(&custody[..4])?;
+        let data = data.try_into().ok().filter(|_| script.len() <= MAX_SCRIPT_BYTES)?;
         Some(Self { data, script: script.clone(), sender: OnceLock::new() })
     }
 
@@ -145,8 +146,8 @@ impl Published {
         let (unsigned, signature) =
             (request.transaction(chain_id)?, Signature::from_erc2098(&data[12..]));
         let recover = || recover_signer(&signature, unsigned.signature_hash()).ok();
-        let (known_id, known) = *self.sender.get_or_init(|| (chain_id, recover()));
-        let sender = if known_id == chain_id { known } else { recover() }?;
+        let (cached_chain_id, cached_sender) = *self.sender.get_or_init(|| (chain_id, recover()));
+        let sender = if cached_chain_id == chain_id { cached_sender } else { recover() }?;
         Some(Recovered::new_unchecked(Signed::new_unhashed(unsigned, signature).into(), sender))
     }
 }
@@ -171,11 +172,11 @@ mod tests {
         )
     }
 
-    fn published(marked: ScriptBuf) -> Option<Published> {
-        let output = [marked, request().script]
+    fn published(op_return: ScriptBuf) -> Option<PublishedRequest> {
+        let output = [op_return, request().script]
             .map(|script_pubkey| TxOut { value: Amount::ZERO, script_pubkey });
         let (version, lock_time) = (Version::TWO, LockTime::ZERO);
-        Published::of(
+        PublishedRequest::of(
             &Transaction { version, lock_time, input: Vec::new(), output: output.into() },
             CUSTODY,
         )
@@ -184,9 +185,9 @@ mod tests {
     #[test]
     fn eighty_bytes_give_the_signed_transaction() {
         let key = Key::new(B256::repeat_byte(1));
-        let (marked, hash) = request().sign(&key, 7, CUSTODY).unwrap();
-        assert_eq!(marked.len(), 83, "the limit of Bitcoin Core 28");
-        let found = published(marked).unwrap();
+        let (op_return, hash) = request().sign(&key, 7, CUSTODY).unwrap();
+        assert_eq!(op_return.len(), 83, "the limit of Bitcoin Core 28");
+        let found = published(op_return).unwrap();
         let transaction = found.transaction(7).unwrap();
         assert_eq!((transaction.signer(), *transaction.tx_hash()), (key.address, hash));
         assert_eq!((transaction.nonce(), transaction.value()), (5, wei(request().amount)));
@@ -197,9 +198,9 @@ mod tests {
     #[test]
     fn no_changed_byte_spends_the_coins_of_the_signer() {
         let key = Key::new(B256::repeat_byte(1));
-        let marked = request().sign(&key, 7, CUSTODY).unwrap().0.into_bytes();
-        for (at, bit) in (0..marked.len()).flat_map(|at| [(at, 1), (at, 128)]) {
-            let mut changed = marked.clone();
+        let op_return = request().sign(&key, 7, CUSTODY).unwrap().0.into_bytes();
+        for (at, bit) in (0..op_return.len()).flat_map(|at| [(at, 1), (at, 128)]) {
+            let mut changed = op_return.clone();
             changed[at] ^= bit;
             let found = published(changed.into()).and_then(|it| it.transaction(7));
             assert_ne!(found.map(|it| it.signer()), Some(key.address), "byte {at}");

@@ -1,4 +1,8 @@
-//! What has happened to the treasury on the bitcoin network.
+//! An index of the treasury's transactions on Bitcoin, and of the credits (minted coins) that
+//! follow from them.
+//!
+//! Each sidechain header *names* the bitcoin block `up_to` which it has credited deposits. Each
+//! sweep *anchors* a sidechain block in an `OP_RETURN` output.
 
 pub(crate) mod check;
 pub(crate) mod credits;
@@ -25,13 +29,13 @@ pub(crate) use crate::history::{credits::GWEI_PER_SAT, file::BlockChanges};
 use crate::{
     config::FirstTreasury,
     description::{Description, Replacement},
-    forced::Published,
+    forced::PublishedRequest,
     history::{
-        credits::{Ledger, Reorg},
-        file::{HistoryFile, Swept},
-        operators::Handed,
+        credits::{CreditLedger, Reorg},
+        file::{HistoryFile, TreasurySpend},
+        operators::MinedHandover,
     },
-    paid::Paid,
+    paid::PaidPositions,
 };
 
 /// The bitcoin blocks since the first treasury, and all sweeps in them.
@@ -40,43 +44,46 @@ pub(crate) struct History {
     first: FirstTreasury,
     confirmations: u32,
     genesis_coins: Amount,
+    /// See [`Description::custody_id`].
     custody: B256,
     replaced: Vec<Replacement>,
-    /// Below this block of the chain, only the newest anchor counts: version 1 has let chains leave anchors.
+    /// Below this sidechain block, only the newest anchor binds, because version 1 allows reorgs of
+    /// anchored blocks.
     final_from: u64,
     anchors: BTreeMap<u64, B256>,
     /// The hashes from the block of the first treasury on.
     hashes: Vec<BlockHash>,
     heights: HashMap<BlockHash, u32>,
-    sweeps: Vec<Numbered>,
+    sweeps: Vec<MinedSweep>,
     /// The reorganisations that the operators have certified, in ascending order of their heights.
     reorgs: Vec<Reorg>,
-    ledger: Ledger,
+    ledger: CreditLedger,
     first_peg: Arc<Peg>,
-    handovers: Vec<Handed>,
+    handovers: Vec<MinedHandover>,
     /// The handovers that reorganisations have removed.
-    undone: Vec<Handed>,
+    reorged_handovers: Vec<MinedHandover>,
     /// The published requests, by their deadline.
-    requests: BTreeMap<u32, Vec<Published>>,
-    /// Whether the program that has read the last added block has looked for requests.
-    is_searched: bool,
+    requests: BTreeMap<u32, Vec<PublishedRequest>>,
+    /// Whether the last block was scanned for forced withdrawals. Older releases do not scan.
+    is_scanned_for_requests: bool,
     /// The height at which the treasury was spent against the rules, and how.
-    gone: Option<(u32, String)>,
-    peg_ins: BTreeMap<OutPoint, Waiting>,
+    invalid_spend: Option<(u32, String)>,
+    peg_ins: BTreeMap<OutPoint, TrackedPegIn>,
     file: HistoryFile,
 }
 
 /// A sweep in a block.
 #[derive(Debug)]
-struct Numbered {
+struct MinedSweep {
     height: u32,
     settlement: Settlement,
-    /// What the chain credits: the deposits, or after a handover nothing to each new operator. The ledger numbers them.
+    /// The credits as EIP-4895 withdrawals, still without indexes. A handover has one of amount
+    /// zero for each new operator.
     withdrawals: Vec<Withdrawal>,
     /// The number of handovers up to this sweep.
     generation: usize,
     /// The peg-outs up to this sweep.
-    paid: Paid,
+    paid: PaidPositions,
 }
 
 /// How far a block of the chain has followed Bitcoin.
@@ -89,7 +96,7 @@ struct Position {
 
 /// A peg-in to a known address.
 #[derive(Debug)]
-struct Waiting {
+struct TrackedPegIn {
     height: u32,
     peg_in: PegIn,
     /// The height of the sweep that has spent it.
@@ -112,19 +119,20 @@ impl History {
             heights: HashMap::new(),
             sweeps: Vec::new(),
             reorgs: Vec::new(),
-            ledger: Ledger::default(),
+            ledger: CreditLedger::default(),
             first_peg: Arc::new(description.peg()),
             handovers: Vec::new(),
-            undone: Vec::new(),
+            reorged_handovers: Vec::new(),
             requests: BTreeMap::new(),
-            is_searched: true,
-            gone: None,
+            is_scanned_for_requests: true,
+            invalid_spend: None,
             peg_ins: BTreeMap::new(),
             file,
         }
     }
 
-    /// Takes a line of the file. Returns false if it cannot follow the earlier lines in this peg's history.
+    /// Replays a line of the file. Returns false if it is inconsistent with the earlier lines, or
+    /// belongs to another peg.
     pub(crate) fn restore(&mut self, line: BlockChanges) -> bool {
         if !(self.first.height..=self.next_height()).contains(&line.height)
             || line.peg.is_some_and(|it| it != self.custody)
@@ -135,21 +143,22 @@ impl History {
         let (mut before, mut credited) = (self.treasury(), Some(self.credited()));
         let mut peg = Arc::clone(self.peg());
         for sweep in &line.sweeps {
-            let Swept::Sweep { settlement, spent, handover, .. } = sweep else { continue };
+            let TreasurySpend::Sweep { settlement, spent, handover, .. } = sweep else { continue };
             if let Some(proof) = handover {
-                let is_this = proof.transaction.compute_txid() == settlement.treasury.outpoint.txid;
-                let Some(next) = peg.after(&proof.transaction).filter(|_| is_this) else {
+                let has_same_txid =
+                    proof.transaction.compute_txid() == settlement.treasury.outpoint.txid;
+                let Some(next) = peg.after(&proof.transaction).filter(|_| has_same_txid) else {
                     return false;
                 };
                 peg = Arc::new(next);
             }
             let Settlement { treasury, credits, .. } = settlement;
             credited = credits.iter().fold(credited, |sum, it| sum?.checked_add(it.amount));
-            let is_possible = before.sweep.checked_add(1) == Some(treasury.sweep)
+            let is_consistent = before.sweep.checked_add(1) == Some(treasury.sweep)
                 && before.paid <= treasury.paid
                 && credited.is_some_and(|it| it.checked_mul(GWEI_PER_SAT).is_some())
                 && credits.iter().all(|it| spent.contains(&it.source));
-            if !is_possible {
+            if !is_consistent {
                 return false;
             }
             before = *treasury;
@@ -160,14 +169,14 @@ impl History {
 
     /// Whether a program without handovers may have mistaken one for a theft in this line. After 90 days without
     /// a sweep, the spender is an emergency key.
-    pub(crate) fn may_hide_handover(&self, line: &BlockChanges) -> bool {
+    pub(crate) fn may_be_misread_handover(&self, line: &BlockChanges) -> bool {
         let reason = NotASweep::NoTreasury.to_string();
         line.version.is_none()
             && line.height.saturating_sub(self.last_sweep()) < EMERGENCY_BLOCKS.into()
             && line
                 .sweeps
                 .iter()
-                .any(|it| matches!(it, Swept::Gone(text) if text.ends_with(&reason)))
+                .any(|it| matches!(it, TreasurySpend::Gone(text) if text.ends_with(&reason)))
     }
 
     pub(crate) const fn file(&self) -> &HistoryFile {
@@ -215,12 +224,12 @@ impl History {
         );
         self.heights.insert(hash, height);
         self.hashes.push(hash);
-        self.is_searched = requests.is_some();
+        self.is_scanned_for_requests = requests.is_some();
         if let Some(requests) = requests.filter(|it| !it.is_empty()) {
             self.requests.insert(requests::deadline(height), requests);
         }
         for peg_in in peg_ins {
-            let waiting = Waiting { height, peg_in, swept_at: None };
+            let waiting = TrackedPegIn { height, peg_in, swept_at: None };
             self.peg_ins.insert(peg_in.outpoint, waiting);
         }
         for sweep in sweeps {
@@ -236,15 +245,15 @@ impl History {
     pub(crate) fn add_reorg(&mut self, reorg: Reorg) {
         self.reorgs.retain(|it| it.height < reorg.height);
         self.reorgs.push(reorg);
-        self.count_credits();
+        self.rebuild_ledger();
     }
 
-    fn count_credits(&mut self) {
+    fn rebuild_ledger(&mut self) {
         let has_base = |it: &&Reorg| {
             it.base.is_zero() || self.heights.contains_key(&BlockHash::from_byte_array(it.base.0))
         };
         let (mut ledger, mut reorgs) =
-            (Ledger::default(), self.reorgs.iter().filter(has_base).peekable());
+            (CreditLedger::default(), self.reorgs.iter().filter(has_base).peekable());
         for sweep in &self.sweeps {
             while let Some(reorg) = reorgs.next_if(|it| it.height <= sweep.height) {
                 ledger.add_reorg(reorg);
@@ -255,10 +264,10 @@ impl History {
         self.ledger = ledger;
     }
 
-    fn apply_sweep(&mut self, height: u32, sweep: Swept) {
+    fn apply_sweep(&mut self, height: u32, sweep: TreasurySpend) {
         match sweep {
-            Swept::Gone(reason) => self.gone = Some((height, reason)),
-            Swept::Sweep { settlement, spent, handover, named } => {
+            TreasurySpend::Gone(reason) => self.invalid_spend = Some((height, reason)),
+            TreasurySpend::Sweep { settlement, spent, handover, named } => {
                 for outpoint in spent {
                     if let Some(peg_in) = self.peg_ins.get_mut(&outpoint) {
                         peg_in.swept_at = Some(height);
@@ -272,19 +281,20 @@ impl History {
                 if let Some(proof) = handover
                     && let Some(peg) = self.peg().after(&proof.transaction)
                 {
-                    let handed = Handed { height, proof, peg: Arc::new(peg) };
-                    withdrawals = handed.change().withdrawals(0).collect();
-                    self.handovers.push(handed);
+                    let mined = MinedHandover { height, proof, peg: Arc::new(peg) };
+                    withdrawals = mined.change().withdrawals(0).collect();
+                    self.handovers.push(mined);
                 }
                 let generation = self.handovers.len();
                 self.ledger.add_sweep(height, &withdrawals);
-                self.sweeps.push(Numbered { height, settlement, withdrawals, generation, paid });
+                self.sweeps.push(MinedSweep { height, settlement, withdrawals, generation, paid });
             }
         }
     }
 
     fn add_anchor(&mut self, Anchor { block, hash }: Anchor) {
-        // A chain of version 1 that went back may have left anchors above its later upgrade.
+        // A version 1 chain that was rolled back may have stale anchors above its later upgrade
+        // block.
         if block < self.final_from {
             self.anchors.clear();
         } else if let Some(old) =
@@ -305,14 +315,14 @@ impl History {
             self.heights.remove(&hash);
         }
         self.sweeps.retain(|it| it.height < height);
-        self.count_credits();
-        self.undone.extend(self.handovers.extract_if(.., |it| it.height >= height));
+        self.rebuild_ledger();
+        self.reorged_handovers.extend(self.handovers.extract_if(.., |it| it.height >= height));
         self.requests.split_off(&requests::deadline(height));
         self.anchors.clear();
         for at in 0..self.sweeps.len() {
             self.add_anchor(self.sweeps[at].settlement.anchor);
         }
-        self.gone.take_if(|(at, _)| *at >= height);
+        self.invalid_spend.take_if(|(at, _)| *at >= height);
         self.peg_ins.retain(|_, it| it.height < height);
         for it in self.peg_ins.values_mut() {
             it.swept_at.take_if(|at| *at >= height);
@@ -320,8 +330,8 @@ impl History {
     }
 
     /// Why the treasury no longer holds the bitcoin of the chain; `None` if it does.
-    pub(crate) fn gone(&self) -> Option<&str> {
-        self.gone.as_ref().map(|(_, reason)| reason.as_str())
+    pub(crate) fn invalid_spend(&self) -> Option<&str> {
+        self.invalid_spend.as_ref().map(|(_, reason)| reason.as_str())
     }
 
     /// All sweeps with the heights of their blocks, oldest first.
@@ -359,7 +369,7 @@ impl History {
     }
 
     /// The peg-outs of the sweeps in the blocks up to `height`.
-    pub(crate) fn paid_at(&self, height: u32) -> Paid {
+    pub(crate) fn paid_at(&self, height: u32) -> PaidPositions {
         self.sweeps
             .iter()
             .rfind(|it| it.height <= height)
@@ -399,9 +409,10 @@ impl History {
         self.sweeps.last().map_or(self.first.height, |it| it.height)
     }
 
-    /// The height of the last sweep that has paid the oldest peg-out of its time, or of the first treasury.
+    /// The height of the last sweep that has paid the head of the peg-out queue, or of the first
+    /// treasury.
     pub(crate) fn last_peg_out(&self) -> u32 {
-        let oldest = |it: &Numbered| it.paid.unpaid().next().unwrap_or(0);
+        let oldest = |it: &MinedSweep| it.paid.unpaid().next().unwrap_or(0);
         let paid = self.sweeps.last().map_or(0, oldest);
         let index = self.sweeps.partition_point(|it| oldest(it) < paid);
         self.sweeps.get(index).filter(|_| paid > 0).map_or(self.first.height, |it| it.height)
@@ -413,7 +424,7 @@ impl History {
     }
 
     /// The part of these deposits that the chain has credited before a reorganisation.
-    pub(crate) fn advanced<'p>(&self, peg_ins: impl Iterator<Item = &'p PegIn>) -> Amount {
+    pub(crate) fn already_credited<'p>(&self, peg_ins: impl Iterator<Item = &'p PegIn>) -> Amount {
         let mut sums = BTreeMap::<_, Amount>::new();
         for it in peg_ins {
             let sum = sums.entry(it.terms.recipient).or_default();
@@ -434,7 +445,7 @@ impl History {
 
     /// The known peg-ins above `height` that no sweep has spent, oldest first.
     pub(crate) fn waiting(&self, height: u32) -> Vec<PegIn> {
-        let is_waiting = |it: &&Waiting| it.swept_at.is_none() && it.height > height;
+        let is_waiting = |it: &&TrackedPegIn| it.swept_at.is_none() && it.height > height;
         let mut waiting: Vec<_> = self.peg_ins.values().filter(is_waiting).collect();
         waiting.sort_unstable_by_key(|it| (it.height, it.peg_in.outpoint));
         waiting.into_iter().map(|it| it.peg_in).collect()
@@ -445,7 +456,8 @@ impl History {
         self.position(up_to).map(|it| it.height)
     }
 
-    /// The same without the entries `[[replaced]]`. A certified stale block stays stale, even if Bitcoin returns to it.
+    /// Like [`height_of`](Self::height_of), but ignores the entries `[[replaced]]`. A certified
+    /// stale block stays stale, even if Bitcoin returns to it.
     pub(crate) fn height_on_bitcoin(&self, up_to: B256) -> Option<u32> {
         if up_to.is_zero() {
             return Some(self.first.height);
@@ -473,7 +485,7 @@ impl History {
 
     /// All credits of a chain that names the bitcoin block `up_to`; `None` if that block is unknown.
     pub(crate) fn credits_up_to(&self, up_to: B256) -> Option<Vec<Withdrawal>> {
-        self.between(self.position(B256::ZERO)?, self.position(up_to)?)
+        self.credits_between(self.position(B256::ZERO)?, self.position(up_to)?)
     }
 
     /// The number of credits in the blocks up to `height`.
@@ -488,7 +500,7 @@ impl History {
     }
 
     /// The credits between two positions; `None` if these go back, or count credits that do not exist.
-    fn between(&self, from: Position, to: Position) -> Option<Vec<Withdrawal>> {
+    fn credits_between(&self, from: Position, to: Position) -> Option<Vec<Withdrawal>> {
         if to.height < from.height
             || !(from.credits..=self.credits_at(to.height)).contains(&to.credits)
         {
@@ -503,7 +515,7 @@ impl History {
         let from = self.position(before)?;
         let height = self.final_height().filter(|it| *it > from.height)?;
         let withdrawals =
-            self.between(from, Position { height, credits: self.credits_at(height) })?;
+            self.credits_between(from, Position { height, credits: self.credits_at(height) })?;
         let up_to = B256::new(self.hash_at(height)?.to_byte_array());
         self.height_on_bitcoin(up_to).map(|_| Credits { withdrawals, up_to })
     }
@@ -528,7 +540,8 @@ impl History {
         let to = to.ok_or(CreditError::Unknown { up_to })?;
         // Several replaced blocks can stand for one new block.
         let advances = to.height > from.height || self.height_on_bitcoin(up_to).is_none();
-        let is_right = advances && self.between(from, to).as_ref() == Some(&credits.withdrawals);
+        let is_right =
+            advances && self.credits_between(from, to).as_ref() == Some(&credits.withdrawals);
         is_right.then_some(()).ok_or(CreditError::Wrong { up_to })
     }
 }

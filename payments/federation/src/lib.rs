@@ -13,11 +13,39 @@
 //! - An [`Operator`] checks the plans of the others with its own two nodes. [`warpline_peg::judge`] has the rules.
 //! - [`verify_chain`] compares the coins of a chain with the treasury, as an operator does before each signature.
 //! - A [`Description`] with its [`PegConfig`] describes the peg. All nodes and operators need the same description.
+//!
+//! # Rules
+//!
+//! - **The node enforces the peg, but has no Bitcoin client.** [`Follower`] implements
+//!   [`warpline_chain::CreditSource`] and [`warpline_chain::PegRules`] for it (ADR 0051). This
+//!   crate knows neither the node's internals nor the command line.
+//! - **Signers verify the chain again** before each signature (ADR 0052).
+//! - **The operators finalize blocks** with Tendermint, from version 3 of a peg on (ADR 0073).
+//! - **Bitcoin alone says who the operators are.** A handover reaches the contract as credits of
+//!   zero (ADR 0064). Use [`Follower::present_peg`], because the description has only the first
+//!   operators.
+//! - **A forced withdrawal has a deadline** in bitcoin blocks (ADR 0065).
+//! - **A peer's refusal has a code**, so that a proposer can adapt its plan.
+//! - **The contract is declared elsewhere:** its ABI in `warpline_coin::peg`, and its slots in
+//!   `warpline_chain::peg_contract`.
+//!
+//! # Modules
+//!
+//! | Modules | Content |
+//! |---|---|
+//! | `description`, `config` | `peg.toml` and the genesis file |
+//! | `follower`, `history`, `addresses`, `forced` | the index of Bitcoin: sweeps, deposits and forced withdrawals |
+//! | `chain`, `verifier`, `cover` | the sidechain's client, its verification, and the proof of reserves |
+//! | `operator`, `proposal`, `rounds` | signing and proposing |
+//! | `voter`, `certificate` | finality |
+//! | `server`, `peers`, `client`, `peer_error` | the HTTP API |
+//! | `simulation`, `model` | tests: a seeded simulation with the node's guard, and model checking |
 
 mod addresses;
 mod bitcoin_source;
 mod certificate;
 mod chain;
+mod client;
 mod config;
 mod cover;
 mod description;
@@ -30,10 +58,9 @@ mod history;
 mod model;
 mod operator;
 mod paid;
-mod peer_refusal;
+mod peer_error;
 mod peers;
 mod proposal;
-mod questions;
 mod released;
 mod rounds;
 mod server;
@@ -45,6 +72,7 @@ mod voter;
 
 pub use addresses::{AddressBook, Notice};
 pub use chain::{ChainNode, ChainNodeError};
+pub use client::{DepositAddress, Explanation};
 pub use config::{FirstTreasury, PEG_ADDRESS, PegConfig, Replaced, account};
 pub use cover::{Cover, ParseWriteOffError, WriteOff};
 pub use description::{Description, DescriptionError, Replacement};
@@ -61,7 +89,6 @@ pub use operator::{
     waits::{Quote, Wait},
 };
 pub use peers::{Acceptance, PeerResult, Peers};
-pub use questions::{DepositAddress, Explanation};
 pub use released::{FollowError, OperatorError};
 pub use rounds::Rounds;
 pub use server::routes;

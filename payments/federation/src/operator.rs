@@ -1,9 +1,11 @@
-//! An operator: checks plans with its own nodes, and signs them.
+//! An operator: one signer of the treasury's multisig. It validates each proposal against its own
+//! bitcoin node and sidechain node.
 
 pub(crate) mod accounts;
 mod candidates;
 pub(crate) mod countersigning;
 pub(crate) mod deposits;
+mod direct_payments;
 pub(crate) mod gossip;
 mod outcomes;
 mod pricing;
@@ -11,7 +13,6 @@ pub(crate) mod replacement;
 pub(crate) mod requests;
 pub(crate) mod sharing;
 pub(crate) mod status;
-mod strays;
 pub(crate) mod waits;
 
 use std::{
@@ -43,16 +44,17 @@ use crate::{
     error::OperatorFailure,
     fault::ChainFault,
     follower::Follower,
-    operator::{countersigning::Countersigner, replacement::Wish, requests::Memory},
+    operator::{countersigning::Countersigner, replacement::VoteStore, requests::ProposerState},
     peers::Acceptance,
-    verifier::{Verified, Verifier, record::RecordStore, trail::Nodes},
+    verifier::{Verified, Verifier, record::RecordStore, walk::Nodes},
 };
 
-/// The blocks within which a sweep should be confirmed.
-const WANTED_WITHIN: u32 = 6;
+/// The confirmation target for fee estimates.
+const CONFIRMATION_TARGET_BLOCKS: u32 = 6;
 /// The number of bitcoin blocks over which the outflow is limited.
 const OUTFLOW_BLOCKS: u32 = 144;
-/// A chain of version 3 has stopped if its final block lacks more confirmed bitcoin blocks than this.
+/// A chain of version 3 counts as stalled if its finalized block lags Bitcoin by more confirmed
+/// blocks than this.
 const MAX_LAG_BLOCKS: u32 = 6;
 
 /// An operator with its key and its own two nodes.
@@ -65,18 +67,19 @@ pub struct Operator {
     pub(crate) chain: Arc<dyn ChainSource>,
     pub(crate) limits: Limits,
     pub(crate) addresses: Arc<AddressBook>,
-    pub(crate) memory: Memory,
-    pub(crate) wish: Wish,
+    pub(crate) proposer: ProposerState,
+    pub(crate) vote_store: VoteStore,
+    /// The voter in the consensus that finalizes blocks.
     pub(crate) countersigner: Countersigner,
     verifier: Verifier,
 }
 
-/// The facts, with the operators that hold their treasury and their coins.
-pub(crate) struct Situation {
+/// The inputs of the signing policy at one verified block.
+pub(crate) struct PolicyInputs {
     pub(crate) peg: Peg,
     pub(crate) facts: Facts,
-    /// Why `facts` has no deposits.
-    stopped: Option<String>,
+    /// Why `facts` omits the deposits, if it does.
+    deposits_paused: Option<String>,
 }
 
 impl Operator {
@@ -90,11 +93,11 @@ impl Operator {
         addresses: AddressBook,
         limits: Limits,
     ) -> Self {
-        Self::over(key, bitcoin, Arc::new(chain), addresses, limits)
+        Self::with_chain_source(key, bitcoin, Arc::new(chain), addresses, limits)
     }
 
     /// Like [`new`](Self::new), with any kind of node.
-    pub(crate) fn over(
+    pub(crate) fn with_chain_source(
         key: Keypair,
         bitcoin: Arc<Follower>,
         chain: Arc<dyn ChainSource>,
@@ -104,7 +107,7 @@ impl Operator {
         let account = account_key(&key);
         let addresses = Arc::new(addresses);
         bitcoin.watch(&addresses);
-        let (memory, wish, verifier) = Default::default();
+        let (proposer, vote_store, verifier) = Default::default();
         let countersigner = Countersigner::new(key, bitcoin.description());
         Self {
             key,
@@ -113,15 +116,16 @@ impl Operator {
             chain,
             limits,
             addresses,
-            memory,
-            wish,
+            proposer,
+            vote_store,
             countersigner,
             verifier,
         }
     }
 
-    /// Keeps checkpoints of the verified chain, and the blocks that this operator must not leave, in the file at
-    /// `path`. The file is created when it is needed. In version 3 of a peg, a file with the extension `ballots` is beside it.
+    /// Stores checkpoints of the verified chain, and the blocks that the chain must keep, in the
+    /// file at `path`. The file is created on demand. In version 3 of a peg, a file with the
+    /// extension `ballots` is beside it.
     ///
     /// # Errors
     /// Fails if the file is unreadable or damaged, has a newer format, or belongs to another peg.
@@ -199,50 +203,52 @@ impl Operator {
     }
 
     pub(crate) fn try_sign(&self, sweep: &Sweep) -> Result<Vec<Signature>, OperatorFailure> {
-        Ok(self.judge(sweep)?.sign(&self.key))
+        Ok(self.approve_sweep(sweep)?.sign(&self.key))
     }
 
-    /// Checks a sweep with this operator's nodes, and records that the operator signs on its block.
-    pub(crate) fn judge(&self, sweep: &Sweep) -> Result<Unsigned, OperatorFailure> {
+    /// Validates a sweep against this operator's nodes, and durably pins its anchor block. The
+    /// caller may then sign.
+    pub(crate) fn approve_sweep(&self, sweep: &Sweep) -> Result<Unsigned, OperatorFailure> {
         let verified = self.verifier.verify(self.nodes(), Some(&sweep.anchor))?;
         // The rules compare the treasury after the sweep with what the chain owes. A check of the treasury
         // before it would keep out the deposit that fills the reserve.
         let unsigned =
-            self.sweep_policy(&self.facts_of(&verified, &sweep.peg_ins)?)?.judge(sweep)?;
+            self.sweep_policy(&self.policy_inputs_at(&verified, &sweep.peg_ins)?)?.judge(sweep)?;
         self.verifier.commit(self.nodes(), &verified)?;
         Ok(unsigned)
     }
 
-    /// What this operator's nodes say at a block of the verified chain, and about these peg-ins.
-    pub(crate) fn facts(
+    /// Reads the policy's inputs at the block `anchor`, with the UTXOs of `peg_ins`.
+    pub(crate) fn policy_inputs(
         &self,
         anchor: &Anchor,
         peg_ins: &[PegIn],
-    ) -> Result<Situation, OperatorFailure> {
-        self.facts_of(&self.verifier.verify(self.nodes(), Some(anchor))?, peg_ins)
+    ) -> Result<PolicyInputs, OperatorFailure> {
+        self.policy_inputs_at(&self.verifier.verify(self.nodes(), Some(anchor))?, peg_ins)
     }
 
-    fn facts_of(
+    fn policy_inputs_at(
         &self,
         verified: &Verified,
         peg_ins: &[PegIn],
-    ) -> Result<Situation, OperatorFailure> {
-        let Verified { cover, height, gone, peg, paid, .. } = verified;
-        if let Some(reason) = gone {
+    ) -> Result<PolicyInputs, OperatorFailure> {
+        let Verified { cover, height, invalid_spend, peg, paid, .. } = verified;
+        if let Some(reason) = invalid_spend {
             return Err(OperatorFailure::Gone(reason.clone()));
         }
         cover.check_coins()?;
-        let (node, stopped) = (self.bitcoin.node(), self.stopped(verified));
+        let (node, deposits_paused) = (self.bitcoin.node(), self.deposit_pause_reason(verified));
         let coins: Vec<_> = peg_ins.iter().map(|it| it.outpoint).collect();
         let coins = peg_ins.iter().zip(node.unspent(&coins)?).filter_map(|(it, found)| {
             let (output, confirmations) = found?;
             let height = (height + 1).saturating_sub(confirmations);
             let coin = Coin { output, height };
-            let is_foreign = peg.is_treasury(&coin.output.script_pubkey)
+            let may_be_other_treasury = peg.is_treasury(&coin.output.script_pubkey)
                 && self.may_be_treasury(it.outpoint, &coin);
-            (!is_foreign && (stopped.is_none() || it.is_refill())).then_some((it.outpoint, coin))
+            (!may_be_other_treasury && (deposits_paused.is_none() || it.is_refill()))
+                .then_some((it.outpoint, coin))
         });
-        let (lowest_fee_rate, usual_fee_rate) = node.fee_rates(WANTED_WITHIN)?;
+        let (lowest_fee_rate, usual_fee_rate) = node.fee_rates(CONFIRMATION_TARGET_BLOCKS)?;
         let queue = self.chain.unpaid(paid, &cover.block)?;
         let peg_outs: Vec<_> = queue.iter().map(|(_, it)| it.clone()).collect();
         if sum(peg_outs.iter().map(|it| it.amount).chain([cover.paid]))? > cover.accepted {
@@ -252,31 +258,33 @@ impl Operator {
         let paid_earlier = self.chain.paid_sum(&earlier, &cover.block)?;
         let coins: HashMap<_, _> = coins.collect();
         // The rules add each deposit to the debt, so one that the chain has credited already must not count twice.
-        let advanced = self
+        let precredited = self
             .bitcoin
             .history()
-            .advanced(peg_ins.iter().filter(|it| coins.contains_key(&it.outpoint)));
+            .already_credited(peg_ins.iter().filter(|it| coins.contains_key(&it.outpoint)));
         let facts = Facts {
             height: *height,
             treasury: cover.treasury,
             coins,
             blocks: vec![cover.block],
             peg_outs,
-            owed: cover.owed.checked_sub(advanced).unwrap_or_default(),
+            owed: cover.owed.checked_sub(precredited).unwrap_or_default(),
             paid_recently: cover.paid.checked_sub(paid_earlier).ok_or(ChainFault::Inconsistent)?,
             lowest_fee_rate,
             usual_fee_rate,
         };
-        let oldest = self.bitcoin.history().open_pegs().last().map_or(0, Peg::generation);
-        Ok(Situation {
+        let oldest =
+            self.bitcoin.history().sweepable_generations().last().map_or(0, Peg::generation);
+        Ok(PolicyInputs {
             peg: peg.with_former_peg_ins(oldest, peg_ins, &facts.coins).with_queue(queue),
             facts,
-            stopped,
+            deposits_paused,
         })
     }
 
-    /// Why no sweep takes deposits in. A sweep ends the owner's power to reclaim, and a stopped chain gives no coins for it.
-    fn stopped(&self, Verified { lag, .. }: &Verified) -> Option<String> {
+    /// Why deposits are not swept, if the chain has stalled. A sweep ends the owner's refund path,
+    /// and a stalled chain mints no coins in return.
+    fn deposit_pause_reason(&self, Verified { lag, .. }: &Verified) -> Option<String> {
         (self.bitcoin.description().is_countersigned() && *lag > MAX_LAG_BLOCKS).then(|| {
             format!("the chain's final block is {lag} bitcoin blocks behind, so no deposit is swept until the sequencer and a quorum of operators work")
         })
@@ -308,7 +316,7 @@ impl Operator {
             return Err(OperatorFailure::Request(*surplus));
         }
         let verified = self.verifier.verify(self.nodes(), None)?;
-        let facts = self.facts_of(&verified, &[])?;
+        let inputs = self.policy_inputs_at(&verified, &[])?;
         let Cover { block: at, accepted_requests: expected, accepted, .. } = verified.cover;
         if expected != *position {
             return Err(OperatorFailure::Position { expected, found: *position });
@@ -318,21 +326,24 @@ impl Operator {
         let peg_outs: Vec<_> = requests.iter().map(|(id, it)| (*id, peg_out(it))).collect();
         let accepted = sum(peg_outs.iter().map(|(_, it)| it.amount).chain([accepted]))?;
         Cover { accepted, ..verified.cover }.check()?;
-        self.check_payable(&facts, &peg_outs)?;
+        self.check_payable(&inputs, &peg_outs)?;
         let chain_id = verified.identity.chain_id;
         let digest = match verified.identity.peg_id {
             None => digest_v1(chain_id, *position, ids),
             Some(peg_id) => {
-                let inputs = self.chain.view(&digestInputsCall { ids: ids.clone() }, &at)?;
-                // With too few histories, the node could hide other requests in the running hash.
-                if inputs.found.len() != ids.len()
-                    || inputs.total != verified.cover.accepted.to_sat()
+                let digest_inputs = self.chain.view(&digestInputsCall { ids: ids.clone() }, &at)?;
+                // The digest needs one branch hash for each request. With fewer, the node could
+                // hide other requests in the running hash.
+                if digest_inputs.found.len() != ids.len()
+                    || digest_inputs.total != verified.cover.accepted.to_sat()
                 {
                     return Err(ChainFault::Inconsistent.into());
                 }
-                digest_v2(chain_id, peg_id, *position, &requests, &inputs)
+                digest_v2(chain_id, peg_id, *position, &requests, &digest_inputs)
             }
         };
+        // Pin the block on disk before signing. Otherwise, a restarted operator could sign a
+        // conflicting acceptance on another branch (ADR 0052).
         self.verifier.commit(self.nodes(), &verified)?;
         Ok((digest, Bytes::from(self.account.sign_hash(digest).as_bytes())))
     }
@@ -349,7 +360,7 @@ impl Operator {
 /// # Panics
 /// Never: every valid key belongs to an account.
 pub fn account_key(key: &Keypair) -> Key {
-    // Public keys have no sign in taproot outputs (BIP 340). They stand for the even ones.
+    // An x-only key stands for the point with an even y (BIP 340).
     let secret = match key.x_only_public_key().1 {
         Parity::Even => key.secret_key(),
         Parity::Odd => key.secret_key().negate(),

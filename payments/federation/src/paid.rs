@@ -4,13 +4,13 @@ use warpline_peg::MAX_PEG_OUTS;
 
 /// All positions below `end`, except for `deferred`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Paid {
+pub(crate) struct PaidPositions {
     pub(crate) end: u64,
-    /// In ascending order.
+    /// The positions that sweeps have skipped, in ascending order.
     pub(crate) deferred: Vec<u64>,
 }
 
-impl Paid {
+impl PaidPositions {
     pub(crate) fn contains(&self, position: u64) -> bool {
         position < self.end && self.deferred.binary_search(&position).is_err()
     }
@@ -20,13 +20,14 @@ impl Paid {
         self.deferred.iter().copied().chain(self.end..)
     }
 
-    /// The state after a sweep with `count` peg-outs. Without `named` positions, it pays the oldest ones.
-    pub(crate) fn after(&self, count: u64, named: &[u64]) -> Self {
-        let Some(last) = named.last() else {
-            let late = self.deferred.len().min(count.try_into().unwrap_or(usize::MAX));
+    /// The state after a sweep with `count` peg-outs. `listed` has the positions that the sweep
+    /// lists. If it is empty, the sweep pays the oldest ones.
+    pub(crate) fn after(&self, count: u64, listed: &[u64]) -> Self {
+        let Some(last) = listed.last() else {
+            let deferred_paid = self.deferred.len().min(count.try_into().unwrap_or(usize::MAX));
             return Self {
-                end: self.end.saturating_add(count - late as u64),
-                deferred: self.deferred[late..].to_vec(),
+                end: self.end.saturating_add(count - deferred_paid as u64),
+                deferred: self.deferred[deferred_paid..].to_vec(),
             };
         };
         let end = self.end.max(last.saturating_add(1));
@@ -35,7 +36,7 @@ impl Paid {
             .unpaid()
             .take_while(|it| *it < end)
             .take(MAX_PEG_OUTS)
-            .filter(|it| !named.contains(it));
+            .filter(|it| !listed.contains(it));
         Self { end, deferred: deferred.collect() }
     }
 }
@@ -46,15 +47,15 @@ mod tests {
 
     #[test]
     fn a_deferred_position_stays_unpaid_until_a_sweep_pays_it() {
-        let mut paid = Paid::default();
-        for (count, named, unpaid) in [
+        let mut paid = PaidPositions::default();
+        for (count, listed, unpaid) in [
             (2, &[][..], [2, 3, 4, 5]),
             (2, &[3, 6], [2, 4, 5, 7]),
             (1, &[4], [2, 5, 7, 8]),
             (1, &[], [5, 7, 8, 9]),
             (2, &[], [8, 9, 10, 11]),
         ] {
-            paid = paid.after(count, named);
+            paid = paid.after(count, listed);
             assert!(paid.unpaid().take(4).eq(unpaid), "{paid:?}");
             assert!((0..=unpaid[3]).filter(|it| !paid.contains(*it)).eq(unpaid));
         }

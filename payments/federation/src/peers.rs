@@ -1,7 +1,8 @@
-//! The other operators.
+//! An HTTP client for the other operators.
 //!
-//! A question goes to all peers at once, each on a thread. The caller leaves when it has enough answers.
-//! The remaining threads end at their timeout, and a peer with several of them gets no new question.
+//! A request goes to all peers at once, each on a thread. The caller returns when it has enough
+//! responses. The abandoned threads end at their timeout, and a peer with several of them gets no
+//! new request.
 
 use std::{
     fmt,
@@ -22,15 +23,15 @@ use serde_json::Value;
 use warpline_http::{Client, Failure, Header, Reach, Request, Settings, shown};
 use warpline_peg::{Handover, Sweep};
 
-use crate::{addresses::Notice, description::SECP, peer_refusal::PeerRefusal};
+use crate::{addresses::Notice, description::SECP, peer_error::PeerError};
 
 /// The header with the key of the asking operator, and its signature over path and body.
-pub(crate) const SIGNED: &str = "x-operator";
-/// An operator may have to ask its own nodes.
+pub(crate) const SIGNATURE_HEADER: &str = "x-operator";
+/// The request timeout. It is long, because a peer may have to query its own nodes.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that the other peers get after the first good answer, and the shortest time for a round.
-const GRACE: Duration = Duration::from_secs(5);
-/// A peer gets no new question while this many abandoned ones are open.
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
+/// A peer gets no new request while this many abandoned ones are open.
 const MAX_ABANDONED: usize = 4;
 
 /// A proposal to accept requests for peg-outs.
@@ -56,17 +57,27 @@ pub(crate) struct SignedAcceptance {
     pub(crate) signature: Bytes,
 }
 
-/// Takes an answer or a refusal, and returns whether the answers suffice.
-pub(crate) type Take<'a, T> = &'a mut dyn FnMut(Result<T, PeerRefusal>) -> bool;
+/// A callback for each peer's result. It returns whether enough responses have arrived.
+pub(crate) type OnResponse<'a, T> = &'a mut dyn FnMut(Result<T, PeerError>) -> bool;
 
-/// The operators that the owner of `key` asks for signatures. A call ends when `take` has enough.
+/// The operators that the owner of `key` asks for signatures. A call ends when `on_response` has enough.
 pub(crate) trait Signers {
-    fn sign(&self, key: &Keypair, sweep: &Sweep, take: Take<'_, SignedSweep>);
-    fn accept(&self, key: &Keypair, acceptance: &Acceptance, take: Take<'_, SignedAcceptance>);
-    fn hand_over(&self, key: &Keypair, handover: &Handover, take: Take<'_, SignedSweep>);
+    fn sign(&self, key: &Keypair, sweep: &Sweep, on_response: OnResponse<'_, SignedSweep>);
+    fn accept(
+        &self,
+        key: &Keypair,
+        acceptance: &Acceptance,
+        on_response: OnResponse<'_, SignedAcceptance>,
+    );
+    fn hand_over(
+        &self,
+        key: &Keypair,
+        handover: &Handover,
+        on_response: OnResponse<'_, SignedSweep>,
+    );
 }
 
-/// How the last question to a peer has ended.
+/// How the last request to a peer has ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PeerResult {
@@ -85,8 +96,8 @@ pub struct PeerResult {
 pub struct Peers {
     peers: Vec<Arc<Peer>>,
     client: Client,
-    /// How long a question waits for peers that are not known to be slow.
-    patience: Duration,
+    /// How long a request waits for peers that are not known to be slow.
+    round_timeout: Duration,
 }
 
 struct Peer {
@@ -102,17 +113,18 @@ struct PeerState {
     abandoned: Vec<JoinHandle<()>>,
 }
 
-struct Question {
+struct PeerRequest {
     path: String,
-    signed: Option<String>,
+    signature_header: Option<String>,
     body: Option<String>,
     is_for_signatures: bool,
 }
 
-impl Question {
+impl PeerRequest {
     fn new(key: Option<&Keypair>, path: &str, body: Option<String>) -> Self {
-        let signed = key.map(|key| sign(key, path, body.as_deref().unwrap_or_default().as_bytes()));
-        Self { path: path.to_owned(), signed, body, is_for_signatures: false }
+        let signature_header =
+            key.map(|key| sign(key, path, body.as_deref().unwrap_or_default().as_bytes()));
+        Self { path: path.to_owned(), signature_header, body, is_for_signatures: false }
     }
 }
 
@@ -127,7 +139,7 @@ impl Peers {
     pub fn new(urls: Vec<String>) -> Self {
         let settings = Settings { reach: Reach::Redirected, ..Settings::within(TIMEOUT) };
         let peers = urls.into_iter().map(|url| Arc::new(Peer { url, state: Mutex::default() }));
-        Self { peers: peers.collect(), client: Client::new(settings), patience: TIMEOUT }
+        Self { peers: peers.collect(), client: Client::new(settings), round_timeout: TIMEOUT }
     }
 
     /// The URLs without their secrets, in the order of all answers.
@@ -135,27 +147,27 @@ impl Peers {
         self.peers.iter().map(|it| shown(&it.url)).collect()
     }
 
-    /// How the last question to each peer has ended.
+    /// How the last request to each peer has ended.
     pub fn results(&self) -> Vec<PeerResult> {
         let result =
             |it: &Arc<Peer>| PeerResult { url: shown(&it.url), ..it.state.lock().last.clone() };
         self.peers.iter().map(result).collect()
     }
 
-    /// Tells the operators about a peg-in. An error is what to tell the user.
+    /// Tells the operators about a peg-in. An error is a message for the user.
     pub fn notice(&self, notice: &Notice) -> Vec<Result<(), String>> {
-        let answers = self.ask_all(None, "/addresses", Some(json(notice)));
-        answers.into_iter().map(|answer: Result<Value, _>| answer.map(drop)).collect()
+        let responses = self.request_all(None, "/addresses", Some(json(notice)));
+        responses.into_iter().map(|response: Result<Value, _>| response.map(drop)).collect()
     }
 
-    /// What the operators know: their treasury, and what waits. An error is what to tell the user.
+    /// What the operators know: their treasury, and what waits. An error is a message for the user.
     pub fn status(&self) -> Vec<Result<Value, String>> {
-        self.ask_all(None, "/status", None)
+        self.request_all(None, "/status", None)
     }
 
-    /// The same peers, for rounds that should not outlast a turn.
-    pub(crate) fn within(&self, turn: Duration) -> Self {
-        Self { patience: turn.clamp(GRACE, TIMEOUT), ..self.clone() }
+    /// The same peers, with a timeout that fits into the proposer's time slot `turn`.
+    pub(crate) fn for_turn(&self, turn: Duration) -> Self {
+        Self { round_timeout: turn.clamp(GRACE_PERIOD, TIMEOUT), ..self.clone() }
     }
 
     /// The same URLs, with their own results and this limit for each request.
@@ -166,150 +178,169 @@ impl Peers {
     }
 
     /// Asks the first peer, on the caller's thread.
-    pub(crate) fn ask_first<T: DeserializeOwned>(
+    pub(crate) fn request_first<T: DeserializeOwned>(
         &self,
         key: &Keypair,
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, String> {
         self.peers[0]
-            .ask(&self.client, &Question::new(Some(key), path, Some(json(body))))
+            .call(&self.client, &PeerRequest::new(Some(key), path, Some(json(body))))
             .map_err(|it| it.message)
     }
 
     /// These peers, followed by those of `others` that have another URL.
-    pub(crate) fn joined(&self, others: &Self) -> Self {
+    pub(crate) fn merged_with(&self, others: &Self) -> Self {
         let is_new = |it: &&Arc<Peer>| self.peers.iter().all(|own| !is_same_url(&own.url, &it.url));
         let peers = self.peers.iter().chain(others.peers.iter().filter(is_new)).cloned().collect();
         Self { peers, ..self.clone() }
     }
 
-    /// Each peer by itself.
-    pub(crate) fn each(&self) -> Vec<Self> {
+    pub(crate) fn split_by_peer(&self) -> Vec<Self> {
         self.peers.iter().map(|it| Self { peers: vec![Arc::clone(it)], ..self.clone() }).collect()
     }
 
-    /// Asks all peers, with GET if there is no body. The first good answer starts the others' [`GRACE`].
-    pub(crate) fn ask_all<T: DeserializeOwned + Send + 'static>(
+    /// Asks all peers, with GET if there is no body. The first good answer starts the others' [`GRACE_PERIOD`].
+    pub(crate) fn request_all<T: DeserializeOwned + Send + 'static>(
         &self,
         key: Option<&Keypair>,
         path: &str,
         body: Option<String>,
     ) -> Vec<Result<T, String>> {
-        let (start, mut answers) = (Instant::now(), Vec::new());
-        self.ask(Question::new(key, path, body), |index, answer| {
-            let rest = if answer.is_ok() { GRACE + start.elapsed() * 2 } else { TIMEOUT };
-            answers.push((index, answer.map_err(|it| it.message)));
-            Some(rest)
+        let (start, mut responses) = (Instant::now(), Vec::new());
+        self.broadcast(PeerRequest::new(key, path, body), |index, response| {
+            let remaining =
+                if response.is_ok() { GRACE_PERIOD + start.elapsed() * 2 } else { TIMEOUT };
+            responses.push((index, response.map_err(|it| it.message)));
+            Some(remaining)
         });
-        answers.sort_by_key(|(index, _)| *index);
-        answers.into_iter().map(|(_, answer)| answer).collect()
+        responses.sort_by_key(|(index, _)| *index);
+        responses.into_iter().map(|(_, response)| response).collect()
     }
 
-    fn round<T: DeserializeOwned + Send + 'static>(&self, question: Question, take: Take<'_, T>) {
-        let question = Question { is_for_signatures: true, ..question };
-        self.ask(question, |_, answer| (!take(answer)).then_some(TIMEOUT));
-    }
-
-    /// Gives `take` each peer's index and answer. `take` returns the longest time to wait for the rest, or
-    /// `None` if it has enough.
-    fn ask<T: DeserializeOwned + Send + 'static>(
+    fn round<T: DeserializeOwned + Send + 'static>(
         &self,
-        question: Question,
-        mut take: impl FnMut(usize, Result<T, PeerRefusal>) -> Option<Duration>,
+        peer_request: PeerRequest,
+        on_response: OnResponse<'_, T>,
     ) {
-        let (question, (sender, answers)) = (Arc::new(question), mpsc::channel());
+        let peer_request = PeerRequest { is_for_signatures: true, ..peer_request };
+        self.broadcast(peer_request, |_, response| (!on_response(response)).then_some(TIMEOUT));
+    }
+
+    /// Gives `on_response` each peer's index and answer. `on_response` returns the longest time to wait for the rest, or
+    /// `None` if it has enough.
+    fn broadcast<T: DeserializeOwned + Send + 'static>(
+        &self,
+        peer_request: PeerRequest,
+        mut on_response: impl FnMut(usize, Result<T, PeerError>) -> Option<Duration>,
+    ) {
+        let (peer_request, (sender, responses)) = (Arc::new(peer_request), mpsc::channel());
         let start = |(index, peer): (usize, &Arc<Peer>)| {
-            let (client, question, reply) =
-                (self.client.clone(), Arc::clone(&question), sender.clone());
-            let started = peer.spawn(move |it| _ = reply.send((index, it.ask(&client, &question))));
+            let (client, peer_request, reply) =
+                (self.client.clone(), Arc::clone(&peer_request), sender.clone());
+            let started =
+                peer.spawn(move |it| _ = reply.send((index, it.call(&client, &peer_request))));
             started.map_err(|error| _ = sender.send((index, Err(error)))).ok()
         };
         let mut threads: Vec<_> = self.peers.iter().enumerate().map(start).collect();
         drop(sender);
         let latencies = self.peers.iter().map(|it| it.state.lock().latency * 2);
-        let mut deadline = Some(Instant::now() + latencies.fold(self.patience, Duration::max));
+        let mut deadline = Some(Instant::now() + latencies.fold(self.round_timeout, Duration::max));
         while let Some(end) = deadline
-            && let Ok((index, answer)) =
-                answers.recv_timeout(end.saturating_duration_since(Instant::now()))
+            && let Ok((index, response)) =
+                responses.recv_timeout(end.saturating_duration_since(Instant::now()))
         {
             threads[index] = None;
-            deadline = take(index, answer).map(|rest| end.min(Instant::now() + rest));
+            deadline =
+                on_response(index, response).map(|remaining| end.min(Instant::now() + remaining));
         }
         for (index, (peer, thread)) in self.peers.iter().zip(threads).enumerate() {
             let Some(thread) = thread else { continue };
             peer.state.lock().abandoned.push(thread);
             if deadline.is_some() {
-                take(index, Err(peer.fail(Failure::Timeout)));
+                on_response(index, Err(peer.record_failure(Failure::Timeout)));
             }
         }
     }
 }
 
 impl Signers for Peers {
-    fn sign(&self, key: &Keypair, sweep: &Sweep, take: Take<'_, SignedSweep>) {
-        self.round(Question::new(Some(key), "/sweeps", Some(json(sweep))), take);
+    fn sign(&self, key: &Keypair, sweep: &Sweep, on_response: OnResponse<'_, SignedSweep>) {
+        self.round(PeerRequest::new(Some(key), "/sweeps", Some(json(sweep))), on_response);
     }
 
-    fn accept(&self, key: &Keypair, acceptance: &Acceptance, take: Take<'_, SignedAcceptance>) {
-        self.round(Question::new(Some(key), "/acceptances", Some(json(acceptance))), take);
+    fn accept(
+        &self,
+        key: &Keypair,
+        acceptance: &Acceptance,
+        on_response: OnResponse<'_, SignedAcceptance>,
+    ) {
+        self.round(
+            PeerRequest::new(Some(key), "/acceptances", Some(json(acceptance))),
+            on_response,
+        );
     }
 
-    fn hand_over(&self, key: &Keypair, handover: &Handover, take: Take<'_, SignedSweep>) {
-        self.round(Question::new(Some(key), "/handovers", Some(json(handover))), take);
+    fn hand_over(
+        &self,
+        key: &Keypair,
+        handover: &Handover,
+        on_response: OnResponse<'_, SignedSweep>,
+    ) {
+        self.round(PeerRequest::new(Some(key), "/handovers", Some(json(handover))), on_response);
     }
 }
 
 impl Peer {
     fn spawn(
         self: &Arc<Self>,
-        ask: impl FnOnce(&Self) + Send + 'static,
-    ) -> Result<JoinHandle<()>, PeerRefusal> {
+        task: impl FnOnce(&Self) + Send + 'static,
+    ) -> Result<JoinHandle<()>, PeerError> {
         let open = {
             let mut state = self.state.lock();
             state.abandoned.retain(|it| !it.is_finished());
             state.abandoned.len()
         };
         if open >= MAX_ABANDONED {
-            return Err(self.fail(format_args!("no answer to the last {open} questions")));
+            return Err(self.record_failure(format_args!("no answer to the last {open} questions")));
         }
         let peer = Arc::clone(self);
-        let started = thread::Builder::new().name("peer".into()).spawn(move || ask(&peer));
-        started.map_err(|error| self.fail(error))
+        let started = thread::Builder::new().name("peer".into()).spawn(move || task(&peer));
+        started.map_err(|error| self.record_failure(error))
     }
 
     /// Notes that the peer does not answer, and returns the message.
-    fn fail(&self, reason: impl fmt::Display) -> PeerRefusal {
+    fn record_failure(&self, reason: impl fmt::Display) -> PeerError {
         let error = format!("{}: {reason}", shown(&self.url));
         let last = &mut self.state.lock().last;
         (last.is_reachable, last.error) = (Some(false), Some(error.clone()));
         error.into()
     }
 
-    fn ask<T: DeserializeOwned>(
+    fn call<T: DeserializeOwned>(
         &self,
         client: &Client,
-        question: &Question,
-    ) -> Result<T, PeerRefusal> {
-        let mut request = match question.body.as_deref() {
+        peer_request: &PeerRequest,
+    ) -> Result<T, PeerError> {
+        let mut request = match peer_request.body.as_deref() {
             None => Request::get(&self.url),
             Some(body) => Request::post(&self.url, body),
         };
-        if let Some(signed) = question.signed.as_deref() {
-            request = request.header(Header::new(SIGNED, signed));
+        if let Some(signature_header) = peer_request.signature_header.as_deref() {
+            request = request.header(Header::new(SIGNATURE_HEADER, signature_header));
         }
-        let (request, start) = (request.path(question.path.as_str()), Instant::now());
-        let answer = client.send(&request);
+        let (request, start) = (request.path(peer_request.path.as_str()), Instant::now());
+        let response = client.send(&request);
         // A reverse proxy answers with 502 or 504 for a peer that is down.
-        let is_reachable = answer.as_ref().is_ok_and(|it| !matches!(it.status, 502 | 504));
-        let answer =
-            answer.map_err(|error| PeerRefusal::from(error.to_string())).and_then(|answer| {
+        let is_reachable = response.as_ref().is_ok_and(|it| !matches!(it.status, 502 | 504));
+        let response =
+            response.map_err(|error| PeerError::from(error.to_string())).and_then(|response| {
                 let url = shown(&self.url);
-                if !answer.is_success() {
-                    let message = format!("{url} answers with {}", answer.refusal(&request));
-                    return Err(PeerRefusal::read(message, &answer.body));
+                if !response.is_success() {
+                    let message = format!("{url} answers with {}", response.refusal(&request));
+                    return Err(PeerError::read(message, &response.body));
                 }
-                serde_json::from_slice(&answer.body).map_err(|error| {
+                serde_json::from_slice(&response.body).map_err(|error| {
                     let cause = request.quote(&error.to_string());
                     format!("{url} does not answer as an operator, so check the URL: {cause}")
                         .into()
@@ -317,15 +348,15 @@ impl Peer {
             });
         let mut state = self.state.lock();
         state.last.is_reachable = Some(is_reachable);
-        state.last.error = answer.as_ref().err().map(|it| it.message.clone());
+        state.last.error = response.as_ref().err().map(|it| it.message.clone());
         if is_reachable {
             state.last.answered_at =
                 SystemTime::now().duration_since(UNIX_EPOCH).ok().map(|it| it.as_secs());
         }
-        if question.is_for_signatures && answer.is_ok() {
+        if peer_request.is_for_signatures && response.is_ok() {
             state.latency = start.elapsed();
         }
-        answer
+        response
     }
 }
 
@@ -333,9 +364,9 @@ pub(crate) fn is_same_url(one: &str, other: &str) -> bool {
     one.trim_end_matches('/') == other.trim_end_matches('/')
 }
 
-/// All questions have a form in JSON.
-fn json(question: &impl Serialize) -> String {
-    serde_json::to_string(question).unwrap_or_default()
+/// Serialization cannot fail for the bodies of these requests.
+fn json(body: &impl Serialize) -> String {
+    serde_json::to_string(body).unwrap_or_default()
 }
 
 pub(crate) fn sign(key: &Keypair, path: &str, body: &[u8]) -> String {
@@ -343,7 +374,7 @@ pub(crate) fn sign(key: &Keypair, path: &str, body: &[u8]) -> String {
     format!("{} {signature}", key.x_only_public_key().0)
 }
 
-/// Whether one of the operators has signed a question.
+/// Whether one of the operators has signed a request.
 pub(crate) fn is_signed(
     operators: &[XOnlyPublicKey],
     header: &str,
@@ -389,8 +420,8 @@ mod tests {
         let peers = Peers::new(urls.to_vec());
         for round in 1..=20 {
             let mut last = None;
-            peers.round::<u8>(Question::new(None, "/status", None), &mut |answer| {
-                last = answer.ok();
+            peers.round::<u8>(PeerRequest::new(None, "/status", None), &mut |response| {
+                last = response.ok();
                 last.is_some()
             });
             assert_eq!(last, Some(7));
@@ -399,10 +430,11 @@ mod tests {
         let reachable: Vec<_> = peers.results().iter().map(|it| it.is_reachable).collect();
         assert_eq!(reachable, [Some(false), Some(true)]);
 
-        let impatient = Peers { patience: Duration::ZERO, ..Peers::new(urls[..1].to_vec()) };
+        let zero_timeout =
+            Peers { round_timeout: Duration::ZERO, ..Peers::new(urls[..1].to_vec()) };
         assert_eq!(
-            impatient.status(),
-            [Err(format!("{}: {}", impatient.urls()[0], Failure::Timeout))]
+            zero_timeout.status(),
+            [Err(format!("{}: {}", zero_timeout.urls()[0], Failure::Timeout))]
         );
     }
 

@@ -14,9 +14,9 @@ use warpline_peg::{Anchor, Group, PegIn, RECLAIM_BLOCKS, Terms, Unsigned};
 use crate::{
     Acceptance, ChainFault, Operator, OperatorError,
     error::OperatorFailure,
-    operator::requests::Sent,
-    peer_refusal::{Code, PeerRefusal, PeerRefusals},
-    peers::{Peers, SignedAcceptance, SignedSweep, Signers, Take},
+    operator::requests::SentAcceptance,
+    peer_error::{PeerError, PeerErrors, RefusalCode},
+    peers::{OnResponse, Peers, SignedAcceptance, SignedSweep, Signers},
 };
 
 /// The most peg-ins that are considered for a sweep. No transaction has room for more.
@@ -49,16 +49,16 @@ impl Operator {
     ) -> Result<Option<B256>, OperatorFailure> {
         let at = self.newest()?;
         let (position, ids) = {
-            let mut requests = self.memory.requests.lock();
+            let mut requests = self.proposer.requests.lock();
             requests.update(&*self.chain, &at)?;
             if requests.open().len() == 0 {
-                *self.memory.sent.lock() = None;
+                *self.proposer.sent.lock() = None;
                 return Ok(None);
             }
-            let facts = self.facts(&at, &[])?;
-            (requests.position, requests.select(&*self.chain, &at, &self.policy(&facts))?.ids)
+            let inputs = self.policy_inputs(&at, &[])?;
+            (requests.position, requests.select(&*self.chain, &at, &self.policy(&inputs))?.ids)
         };
-        let mut sent = self.memory.sent.lock();
+        let mut sent = self.proposer.sent.lock();
         sent.take_if(|it| ids.first().is_none_or(|id| it.censored().is_some_and(|it| it != *id)));
         if ids.is_empty() || sent.as_mut().is_some_and(|it| it.is_pending(position, &ids, at.block))
         {
@@ -71,14 +71,14 @@ impl Operator {
         let (mut signatures, group) = (BTreeMap::new(), self.accepting_group(&at)?);
         let add = |SignedAcceptance { operator, signature }| {
             let account = crate::account(&operator);
-            // The contract knows no other last bytes.
-            let is_usual = matches!(signature.last(), Some(27 | 28));
-            let parsed = Signature::from_raw(&signature).ok().filter(|_| is_usual);
+            // The contract accepts only the recovery ids 27 and 28.
+            let has_valid_v = matches!(signature.last(), Some(27 | 28));
+            let parsed = Signature::from_raw(&signature).ok().filter(|_| has_valid_v);
             let signer = parsed.and_then(|it| recover_signer(&it, digest).ok());
             if signer != Some(account) {
                 // The digest depends on the requests that the signer's node has.
                 let message = format!("the signature of {operator} is wrong");
-                return Err(PeerRefusal { message, code: Code::OtherBranch });
+                return Err(PeerError { message, code: RefusalCode::OtherBranch });
             }
             if !group.keys().contains(&operator) {
                 return Err(format!("the contract has no operator {operator}").into());
@@ -86,15 +86,15 @@ impl Operator {
             signatures.insert(account, signature);
             Ok(operator)
         };
-        collect(
+        collect_quorum(
             std::slice::from_ref(&group),
             own,
-            |take| peers.accept(&self.key, &acceptance, take),
+            |on_response| peers.accept(&self.key, &acceptance, on_response),
             add,
         )?;
         let signatures = signatures.into_values().collect();
         let transaction = self.chain.accept(&self.account, acceptance.ids.clone(), signatures)?;
-        *sent = Some(Sent::after(sent.take(), position, acceptance.ids, at.block));
+        *sent = Some(SentAcceptance::after(sent.take(), position, acceptance.ids, at.block));
         Ok(Some(transaction))
     }
 
@@ -109,24 +109,25 @@ impl Operator {
     pub(crate) fn sweep_round(&self, peers: &dyn Signers) -> Result<Option<Txid>, OperatorFailure> {
         let anchor = self.newest()?;
         self.bitcoin.try_update()?;
-        let mut waiting = self.waiting()?;
-        let situation = self.facts(&anchor, &waiting)?;
-        let policy = self.sweep_policy(&situation)?;
+        let mut waiting = self.sweepable_peg_ins()?;
+        let inputs = self.policy_inputs(&anchor, &waiting)?;
+        let policy = self.sweep_policy(&inputs)?;
         let Some(mut rate) = policy.next_fee_rate() else { return Ok(None) };
         let Some(mut sweep) = policy.plan(anchor, &waiting, rate)? else { return Ok(None) };
-        let mut attempts = 1..MAX_PLANS;
+        let mut plans = 1;
         loop {
-            let mut unsigned = self.judge(&sweep)?;
-            let signed =
-                self.collect_signatures(&mut unsigned, |take| peers.sign(&self.key, &sweep, take));
+            let mut unsigned = self.approve_sweep(&sweep)?;
+            let signed = self.collect_signatures(&mut unsigned, |on_response| {
+                peers.sign(&self.key, &sweep, on_response)
+            });
             let send = |()| Ok(self.bitcoin.node().send(&unsigned.complete()?)?);
             let error = match signed.and_then(send) {
                 Ok(id) => return Ok(Some(id)),
                 Err(error) => error,
             };
-            let peg = &situation.peg;
+            let peg = &inputs.peg;
             match &error {
-                // Former operators that are away hold up only the deposits to their addresses.
+                // Offline former operators block only the deposits to their addresses.
                 OperatorFailure::Signatures { .. }
                     if unsigned.signers().is_met_by(unsigned.signed()) =>
                 {
@@ -134,28 +135,32 @@ impl Operator {
                 }
                 // The others may estimate other fees, or run a release that refuses direct payments.
                 OperatorFailure::Signatures { refusals, .. } => {
-                    rate = compromise(sweep.fee_rate, refusals.codes());
+                    rate = compromise_fee_rate(sweep.fee_rate, refusals.codes());
                     waiting.retain(|it| it.terms != Terms::treasury());
                 }
                 // Former operators may have spent such a deposit in the mempool.
                 _ => waiting.retain(|it| peg.holder(it).generation() == peg.generation()),
             }
             match policy.plan(anchor, &waiting, rate) {
-                Ok(Some(next)) if next != sweep && attempts.next().is_some() => sweep = next,
+                Ok(Some(next)) if next != sweep && plans < MAX_PLANS => {
+                    sweep = next;
+                    plans += 1;
+                }
                 _ => return Err(error),
             }
         }
     }
 
-    /// Adds this operator's signatures to a transaction, and then those that `ask` brings.
+    /// Adds this operator's signatures to a transaction, and then those that `request_peers` collects from
+    /// the peers.
     pub(crate) fn collect_signatures(
         &self,
         unsigned: &mut Unsigned,
-        ask: impl FnOnce(Take<'_, SignedSweep>),
+        request_peers: impl FnOnce(OnResponse<'_, SignedSweep>),
     ) -> Result<(), OperatorFailure> {
         let own = SignedSweep { operator: self.public_key(), signatures: unsigned.sign(&self.key) };
         let groups: Vec<_> = unsigned.groups().to_vec();
-        collect(&groups, own, ask, |SignedSweep { operator, signatures }| {
+        collect_quorum(&groups, own, request_peers, |SignedSweep { operator, signatures }| {
             unsigned
                 .add(operator, signatures)
                 .map(|()| operator)
@@ -163,8 +168,8 @@ impl Operator {
         })
     }
 
-    /// The peg-ins that the next sweep may take in. Worthless ones must not keep others out.
-    fn waiting(&self) -> Result<Vec<PegIn>, OperatorFailure> {
+    /// The candidate peg-ins for the next sweep. Dust must not displace the others.
+    fn sweepable_peg_ins(&self) -> Result<Vec<PegIn>, OperatorFailure> {
         let mut waiting = {
             let history = self.bitcoin.history();
             history.waiting(history.next_height().saturating_sub(RECLAIM_BLOCKS.into()))
@@ -177,7 +182,7 @@ impl Operator {
             match found {
                 Some((output, _)) => waiting.push(PegIn { outpoint, value: output.value, terms }),
                 // A sweep or its owner has spent it.
-                None => self.addresses.remove_paid(&outpoint),
+                None => self.addresses.mark_unsweepable(&outpoint),
             }
         }
         waiting.extend(self.bitcoin.strays());
@@ -194,46 +199,45 @@ impl Operator {
 
 /// Gives signatures to `add`, which returns their signer, until each group has enough. A wrong or repeated
 /// one counts as a refusal, so one operator cannot stop the others with it.
-pub(crate) fn collect<T>(
+pub(crate) fn collect_quorum<T>(
     groups: &[Group],
     own: T,
-    ask: impl FnOnce(Take<'_, T>),
-    mut add: impl FnMut(T) -> Result<XOnlyPublicKey, PeerRefusal>,
+    request_peers: impl FnOnce(OnResponse<'_, T>),
+    mut add: impl FnMut(T) -> Result<XOnlyPublicKey, PeerError>,
 ) -> Result<(), OperatorFailure> {
-    let (mut signers, mut refusals) = (BTreeSet::new(), Vec::<PeerRefusal>::new());
-    let mut take = |answer: Result<T, PeerRefusal>| {
-        match answer.and_then(&mut add) {
+    let (mut signers, mut refusals) = (BTreeSet::new(), Vec::<PeerError>::new());
+    let mut on_response = |response: Result<T, PeerError>| {
+        match response.and_then(&mut add) {
             Ok(signer) if signers.insert(signer) => {}
             Ok(signer) => refusals.push(format!("{signer} has signed already").into()),
             Err(refusal) => refusals.push(refusal),
         }
         groups.iter().all(|it| it.is_met_by(&signers))
     };
-    if !take(Ok(own)) {
-        ask(&mut take);
+    if !on_response(Ok(own)) {
+        request_peers(&mut on_response);
     }
     let Some(index) = groups.iter().position(|it| !it.is_met_by(&signers)) else { return Ok(()) };
     let (signed, absent): (Vec<&XOnlyPublicKey>, _) =
         groups[index].keys().iter().partition(|it| signers.contains(it));
-    // The refusals name URLs, which say little about newcomers and former operators.
+    // The errors have only URLs. With several operator sets, the user also needs the missing keys.
     if index > 0 || signed.len() < signers.len() {
-        refusals
-            .extend(absent.iter().map(|key| PeerRefusal::from(format!("{key} has not signed"))));
+        refusals.extend(absent.iter().map(|key| PeerError::from(format!("{key} has not signed"))));
     }
     let (signed, needed) = (signed.len(), groups[index].threshold());
-    Err(OperatorFailure::Signatures { signed, needed, refusals: PeerRefusals(refusals) })
+    Err(OperatorFailure::Signatures { signed, needed, refusals: PeerErrors(refusals) })
 }
 
 /// The rate that most of the refusing operators would sign, as close to `own` as possible. It is only a
 /// hint: the proposer's own policy bounds the plan.
-fn compromise(own: FeeRate, refusals: impl Iterator<Item = Code>) -> FeeRate {
-    let wanted = |code| match code {
-        Code::FeeRate { min_sat_per_kwu: min, max_sat_per_kwu: max } if min <= max => {
+fn compromise_fee_rate(own: FeeRate, refusals: impl Iterator<Item = RefusalCode>) -> FeeRate {
+    let accepted_range = |code| match code {
+        RefusalCode::FeeRate { min_sat_per_kwu: min, max_sat_per_kwu: max } if min <= max => {
             Some(min..=max)
         }
         _ => None,
     };
-    let ranges: Vec<_> = refusals.filter_map(wanted).collect();
+    let ranges: Vec<_> = refusals.filter_map(accepted_range).collect();
     let own = own.to_sat_per_kwu();
     let ends = ranges.iter().flat_map(|it| [*it.start(), *it.end()]);
     let support = |rate: &u64| ranges.iter().filter(|it| it.contains(rate)).count();
@@ -251,7 +255,11 @@ mod tests {
     fn a_second_plan_has_the_rate_that_most_operators_sign() {
         let rate = FeeRate::from_sat_per_kwu;
         let refusal = |&(min, max): &(u64, u64)| {
-            Code::of(&Refusal::FeeRate { min: rate(min), max: rate(max), found: rate(5_000) })
+            RefusalCode::of(&Refusal::FeeRate {
+                min: rate(min),
+                max: rate(max),
+                found: rate(5_000),
+            })
         };
         for (ranges, expected) in [
             (vec![], 5_000),
@@ -259,7 +267,10 @@ mod tests {
             (vec![(300, 1_500), (300, 4_000)], 1_500),
             (vec![(6_000, 20_000), (7_000, 30_000), (0, 1)], 7_000),
         ] {
-            assert_eq!(compromise(rate(5_000), ranges.iter().map(refusal)), rate(expected));
+            assert_eq!(
+                compromise_fee_rate(rate(5_000), ranges.iter().map(refusal)),
+                rate(expected)
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The frozen errors of the public functions.
+//! The error enums of the public functions. They are exhaustive, so they cannot gain variants.
 //!
 //! Programs match all their variants, and expect newer causes inside `File`. The crate works with the successors
 //! `OperatorFailure` and `FollowFailure`, which name each cause. A public function converts them when it returns.
@@ -81,7 +81,7 @@ pub enum OperatorError {
     },
     /// The list of addresses cannot be written, or the error carries a [`ChainFault`], an [`Objection`] or a
     /// [`HandoverError`].
-    #[error("{}{}", subject(.0), .0)]
+    #[error("{}{}", message_prefix(.0), .0)]
     File(#[from] std::io::Error),
 }
 
@@ -94,18 +94,18 @@ impl OperatorError {
         }
     }
 
-    /// Whether the operator probably signs nothing until people act.
+    /// Whether the operator probably signs nothing without manual repair.
     pub fn is_lasting(&self) -> bool {
         matches!(self, Self::Gone(_) | Self::Replaced { .. })
             || self.fault().is_some_and(ChainFault::is_lasting)
     }
 }
 
-fn subject(error: &io::Error) -> &'static str {
-    let is_carried = error.get_ref().is_some_and(|it| {
+fn message_prefix(error: &io::Error) -> &'static str {
+    let is_wrapped = error.get_ref().is_some_and(|it| {
         it.is::<ChainFault>() || it.is::<Objection>() || it.is::<HandoverError>()
     });
-    if is_carried { "" } else { "the list of addresses: " }
+    if is_wrapped { "" } else { "the list of addresses: " }
 }
 
 impl From<ChainFault> for OperatorError {
@@ -174,26 +174,26 @@ impl From<Mismatch> for FollowError {
 
 impl From<OperatorFailure> for OperatorError {
     fn from(failure: OperatorFailure) -> Self {
-        use OperatorFailure as New;
+        use OperatorFailure as Failure;
         match failure {
-            New::Refusal(it) => Self::Refusal(it),
-            New::Gone(it) => Self::Gone(it),
-            New::Replaced { block } => Self::Replaced { block },
-            New::Request(it) => Self::Request(it),
-            New::Position { expected, found } => Self::Position { expected, found },
-            New::Useless => Self::Useless,
-            New::WrongSignature(it) => Self::WrongSignature(it),
-            New::Bitcoin(it) => Self::Bitcoin(it),
-            New::Chain(it) => Self::Chain(it),
-            New::NotPaid { payment, address } => Self::NotPaid { payment, address },
-            New::File(it) => Self::File(it),
-            New::Signatures { signed, needed, refusals } => {
+            Failure::Refusal(it) => Self::Refusal(it),
+            Failure::Gone(it) => Self::Gone(it),
+            Failure::Replaced { block } => Self::Replaced { block },
+            Failure::Request(it) => Self::Request(it),
+            Failure::Position { expected, found } => Self::Position { expected, found },
+            Failure::Useless => Self::Useless,
+            Failure::WrongSignature(it) => Self::WrongSignature(it),
+            Failure::Bitcoin(it) => Self::Bitcoin(it),
+            Failure::Chain(it) => Self::Chain(it),
+            Failure::NotPaid { payment, address } => Self::NotPaid { payment, address },
+            Failure::File(it) => Self::File(it),
+            Failure::Signatures { signed, needed, refusals } => {
                 Self::Signatures { signed, needed, refusals: refusals.to_string() }
             }
-            New::Follow(it) => Self::Follow(it.into()),
-            New::Fault(it) => it.into(),
-            New::Handover(it) => it.into(),
-            New::Objection(it) => Self::File(io::Error::other(it)),
+            Failure::Follow(it) => Self::Follow(it.into()),
+            Failure::Fault(it) => it.into(),
+            Failure::Handover(it) => it.into(),
+            Failure::Objection(it) => Self::File(io::Error::other(it)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The regular work of an operator.
+//! An operator's main loop. Operators propose in round-robin time slots, called *turns*.
 
 use std::{
     fmt::Display,
@@ -14,13 +14,13 @@ use warpline_peg::URGENT_BLOCKS;
 use crate::{
     Operator,
     error::OperatorFailure,
-    operator::requests::Sent,
-    peer_refusal::Code,
+    operator::requests::SentAcceptance,
+    peer_error::RefusalCode,
     peers::{PeerResult, Peers, Signers},
 };
 
-/// The time between two looks at the clock.
-const TICK: Duration = Duration::from_millis(200);
+/// The interval at which the loop checks for a new turn.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const CENSORED: &str = "the sequencer leaves out its acceptance: repair the sequencer, or appoint another one with `warpline peg makers`";
 
 /// When an operator proposes acceptances and sweeps.
@@ -42,7 +42,7 @@ impl Default for Rounds {
 
 /// What a turn has sent.
 #[derive(Debug)]
-pub(crate) struct Turn {
+pub(crate) struct TurnOutcome {
     pub(crate) acceptance: Result<Option<B256>, OperatorFailure>,
     pub(crate) sweep: Result<Option<Txid>, OperatorFailure>,
 }
@@ -53,34 +53,36 @@ impl Operator {
     ///
     /// In version 3 of a peg, a second thread countersigns blocks meanwhile.
     pub fn work(&self, peers: &Peers, rounds: Rounds, is_stopped: impl Fn() -> bool) {
-        *self.memory.peers.lock() = Some(peers.clone());
+        *self.proposer.peers.lock() = Some(peers.clone());
         if !self.bitcoin.description().is_countersigned() {
             return self.take_turns(peers, rounds, is_stopped);
         }
         thread::scope(|scope| {
-            // If one of the two threads panics, the other one ends too.
-            let turns = Arc::new(());
-            let watched = Arc::downgrade(&turns);
-            let votes = scope
-                .spawn(move || self.keep_countersigning(peers, || watched.strong_count() == 0));
-            self.take_turns(peers, rounds, || votes.is_finished() || is_stopped());
+            // If either thread panics, the other one ends too. `alive` drops when this closure
+            // returns or unwinds.
+            let alive = Arc::new(());
+            let weak_alive = Arc::downgrade(&alive);
+            let voter =
+                scope.spawn(move || self.run_voter_loop(peers, || weak_alive.strong_count() == 0));
+            self.take_turns(peers, rounds, || voter.is_finished() || is_stopped());
         });
     }
 
     fn take_turns(&self, peers: &Peers, rounds: Rounds, is_stopped: impl Fn() -> bool) {
-        let mut last = None;
+        let mut last_turn = None;
         while !is_stopped() {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let turn = now.as_millis() / rounds.turn.as_millis().max(1);
-            if last.replace(turn) != Some(turn) {
+            if last_turn != Some(turn) {
+                last_turn = Some(turn);
                 if let Err(error) = self.follow_chain(&is_stopped) {
                     tracing::error!(%error, "cannot verify the chain");
                 }
                 if self.has_turn(turn) && !is_stopped() {
-                    self.take_turn(&self.with_added(peers).within(rounds.turn), rounds);
+                    self.take_turn(&self.with_voted_peers(peers).for_turn(rounds.turn), rounds);
                 }
             }
-            thread::sleep(TICK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -93,16 +95,16 @@ impl Operator {
 
     /// The last results of the peers with which this operator [works](Self::work).
     pub fn peer_results(&self) -> Vec<PeerResult> {
-        self.memory
+        self.proposer
             .peers
             .lock()
             .as_ref()
-            .map(|it| self.with_added(it).results())
+            .map(|it| self.with_voted_peers(it).results())
             .unwrap_or_default()
     }
 
     /// Proposes an acceptance, and a handover or a sweep if one is due. Reads no clock.
-    pub(crate) fn turn(&self, peers: &dyn Signers, rounds: Rounds) -> Turn {
+    pub(crate) fn turn(&self, peers: &dyn Signers, rounds: Rounds) -> TurnOutcome {
         let acceptance = self.acceptance_round(peers);
         let sweep = self.bitcoin.try_update().map_err(OperatorFailure::from).and_then(|()| {
             if let Some(handover) = self.handover_round(peers) {
@@ -117,13 +119,13 @@ impl Operator {
             let is_due = is_due && self.proposers().contains(&self.public_key());
             if is_due { self.sweep_round(peers) } else { Ok(None) }
         });
-        Turn { acceptance, sweep }
+        TurnOutcome { acceptance, sweep }
     }
 
     /// Takes a turn, and reports it in the log and the status.
     fn take_turn(&self, peers: &dyn Signers, rounds: Rounds) {
         let (queue, treasury) = (self.queue_length(), self.treasury_state());
-        let Turn { acceptance, sweep } = self.turn(peers, rounds);
+        let TurnOutcome { acceptance, sweep } = self.turn(peers, rounds);
         let acceptance =
             report(acceptance, "accepted withdrawals", "no withdrawals were accepted", || {
                 queue.zip(self.queue_length()).is_some_and(|(old, new)| old < new)
@@ -131,11 +133,12 @@ impl Operator {
         let sweep = report(sweep, "sent a sweep", "no sweep was sent", || {
             treasury.zip(self.treasury_state()).is_some_and(|(old, new)| old != new)
         });
-        let censored = self.memory.sent.lock().as_ref().and_then(Sent::censored).map(|id| {
-            tracing::error!(request = id, "{CENSORED}");
-            format!("request {id}: {CENSORED}")
-        });
-        let mut failures = self.memory.failures.lock();
+        let censored =
+            self.proposer.sent.lock().as_ref().and_then(SentAcceptance::censored).map(|id| {
+                tracing::error!(request = id, "{CENSORED}");
+                format!("request {id}: {CENSORED}")
+            });
+        let mut failures = self.proposer.failures.lock();
         *failures = sweep
             .or(acceptance)
             .or(censored)
@@ -183,7 +186,7 @@ fn report(
 fn explain(error: &OperatorFailure) -> String {
     match error {
         OperatorFailure::Signatures { refusals, .. }
-            if refusals.codes().any(|it| it == Code::OtherBranch) =>
+            if refusals.codes().any(|it| it == RefusalCode::OtherBranch) =>
         {
             format!(
                 "{error}. If this repeats, the operators' nodes are probably on different branches: check \

@@ -1,4 +1,4 @@
-//! Where users and the other operators ask an operator.
+//! An operator's HTTP API, for users and for the other operators.
 //!
 //! | Request | By | Answer |
 //! |---|---|---|
@@ -50,19 +50,19 @@ use crate::{
         sharing::{self, SignedPage},
         status::Status,
     },
-    peer_refusal::Code,
-    peers::{self, SIGNED, SignedAcceptance, SignedSweep},
+    peer_error::RefusalCode,
+    peers::{self, SIGNATURE_HEADER, SignedAcceptance, SignedSweep},
     voter::Gossip,
 };
 
-/// The most questions of users that run at once. The other threads stay free for signatures.
-const MAX_QUESTIONS: usize = 8;
+/// The most concurrent requests of anonymous clients. The other threads stay free for signatures.
+const MAX_ANONYMOUS_REQUESTS: usize = 8;
 /// An operator whose checks take longer is not ready.
-const READY_WITHIN: Duration = Duration::from_secs(5);
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a request is refused.
 #[derive(Debug, thiserror::Error)]
-enum Refused {
+enum ApiError {
     #[error("only operators may ask this")]
     NotOperator,
     #[error("{}", gossip::OLDER_RULES)]
@@ -79,7 +79,7 @@ enum Refused {
     Task(#[from] JoinError),
 }
 
-impl IntoResponse for Refused {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let status = match &self {
             Self::NotOperator => StatusCode::FORBIDDEN,
@@ -94,8 +94,8 @@ impl IntoResponse for Refused {
             Self::Task(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         let mut body = json!(match &self {
-            Self::Operator(OperatorFailure::Refusal(refusal)) => Code::of(refusal),
-            _ => Code::Other,
+            Self::Operator(OperatorFailure::Refusal(refusal)) => RefusalCode::of(refusal),
+            _ => RefusalCode::Other,
         });
         body["error"] = self.to_string().into();
         (status, Json(body)).into_response()
@@ -104,7 +104,7 @@ impl IntoResponse for Refused {
 
 /// The HTTP interface of an operator.
 pub fn routes(operator: Arc<Operator>) -> Router {
-    let questions = Arc::new(Semaphore::new(MAX_QUESTIONS));
+    let permits = Arc::new(Semaphore::new(MAX_ANONYMOUS_REQUESTS));
     Router::new()
         .route("/status", get(status))
         .route("/requests/{id}", get(request))
@@ -118,67 +118,67 @@ pub fn routes(operator: Arc<Operator>) -> Router {
         .route("/acceptances", post(acceptance))
         .route("/handovers", get(proofs).post(handover))
         .route("/vote", post(vote))
-        .with_state(Public { operator, questions, last: Arc::default() })
+        .with_state(ServerState { operator, permits, cached: Arc::default() })
 }
 
 /// The operator, and the parts of a request that another operator has signed.
-type Asked = (State<Arc<Operator>>, Uri, HeaderMap, Bytes);
-/// A status, and the time at which its reading began.
-type Reading = (Instant, Arc<Status>);
+type SignedRequest = (State<Arc<Operator>>, Uri, HeaderMap, Bytes);
+/// A cached status, and the time at which its computation began.
+type CachedStatus = (Instant, Arc<Status>);
 
-/// Limits the work that strangers can cause. The threads hold the permits, because a client that hangs
-/// up does not stop its thread.
+/// The routes' state, which limits the work that anonymous clients can cause. The blocking threads
+/// hold the semaphore permits, because a client's disconnect does not cancel them.
 #[derive(Clone)]
-struct Public {
+struct ServerState {
     operator: Arc<Operator>,
-    questions: Arc<Semaphore>,
-    last: Arc<Mutex<Option<Reading>>>,
+    permits: Arc<Semaphore>,
+    cached: Arc<Mutex<Option<CachedStatus>>>,
 }
 
-impl FromRef<Public> for Arc<Operator> {
-    fn from_ref(public: &Public) -> Self {
-        Self::clone(&public.operator)
+impl FromRef<ServerState> for Arc<Operator> {
+    fn from_ref(state: &ServerState) -> Self {
+        Self::clone(&state.operator)
     }
 }
 
-impl Public {
+impl ServerState {
     /// A status that is newer than this call. Callers that wait together share one.
     async fn status(self) -> Result<Arc<Status>, JoinError> {
-        let asked = Instant::now();
-        let mut last = self.last.lock_owned().await;
-        if let Some((_, status)) = last.as_ref().filter(|(began, _)| *began > asked) {
+        let called_at = Instant::now();
+        let mut cached = self.cached.lock_owned().await;
+        if let Some((_, status)) = cached.as_ref().filter(|(began, _)| *began > called_at) {
             return Ok(Arc::clone(status));
         }
         spawn_blocking(move || {
-            Arc::clone(&last.insert((Instant::now(), Arc::new(self.operator.status()))).1)
+            Arc::clone(&cached.insert((Instant::now(), Arc::new(self.operator.status()))).1)
         })
         .await
     }
 
-    async fn ask<A: Send + 'static>(
+    async fn run_limited<A: Send + 'static>(
         self,
-        answer: impl FnOnce(&Operator) -> Result<A, OperatorFailure> + Send + 'static,
-    ) -> Result<Json<A>, Refused> {
-        let permit = self.questions.acquire_owned().await;
+        handler: impl FnOnce(&Operator) -> Result<A, OperatorFailure> + Send + 'static,
+    ) -> Result<Json<A>, ApiError> {
+        let permit = self.permits.acquire_owned().await;
         let task = spawn_blocking(move || {
             let _permit = permit;
-            answer(&self.operator)
+            handler(&self.operator)
         });
         Ok(Json(task.await??))
     }
 }
 
-async fn status(State(public): State<Public>) -> Result<Response, Refused> {
-    Ok(Json(&*public.status().await?).into_response())
+async fn status(State(state): State<ServerState>) -> Result<Response, ApiError> {
+    Ok(Json(&*state.status().await?).into_response())
 }
 
-async fn metrics(State(public): State<Public>) -> Result<Response, Refused> {
-    let text = crate::server::metrics::render(&*public.status().await?);
+async fn metrics(State(state): State<ServerState>) -> Result<Response, ApiError> {
+    let text = crate::server::metrics::render(&*state.status().await?);
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response())
 }
 
-async fn ready(State(public): State<Public>) -> Result<(StatusCode, String), Refused> {
-    let reason = match timeout(READY_WITHIN, public.status()).await {
+async fn ready(State(state): State<ServerState>) -> Result<(StatusCode, String), ApiError> {
+    let reason = match timeout(READY_TIMEOUT, state.status()).await {
         Ok(status) => status.map(|it| {
             it.stalled.iter().chain(&it.not_signing).cloned().reduce(|a, b| format!("{a}; {b}"))
         })?,
@@ -191,69 +191,74 @@ async fn ready(State(public): State<Public>) -> Result<(StatusCode, String), Ref
 }
 
 async fn request(
-    State(public): State<Public>,
+    State(state): State<ServerState>,
     Path(id): Path<u64>,
-) -> Result<Json<Explanation>, Refused> {
-    public.ask(move |it| it.explain_request(id)).await
+) -> Result<Json<Explanation>, ApiError> {
+    state.run_limited(move |it| it.explain_request(id)).await
 }
 
 async fn address(
-    State(public): State<Public>,
+    State(state): State<ServerState>,
     body: Bytes,
-) -> Result<Json<DepositAddress>, Refused> {
+) -> Result<Json<DepositAddress>, ApiError> {
     JsonLimit::PAYMENT.check(&body)?;
     let notice: Notice = serde_json::from_slice(&body)?;
-    let answer = move |operator: &Operator| {
-        let ((address, peg_in), swept) = match operator.take_notice(&notice) {
+    let handler = move |operator: &Operator| {
+        let ((address, peg_in), swept) = match operator.register_notice(&notice) {
             Err(error @ OperatorFailure::NotPaid { payment, .. }) => {
                 operator.bitcoin.try_update()?;
                 let swept = operator.explain_swept(payment, &notice.terms).ok_or(error)?;
-                (operator.take_notice(&Notice { paid: None, ..notice })?, Some(swept))
+                (operator.register_notice(&Notice { paid: None, ..notice })?, Some(swept))
             }
-            taken => (taken?, None),
+            registered => (registered?, None),
         };
-        // The notice is on disk, even if the chain's node cannot explain the wait now.
+        // The address is stored, so the request succeeds even if the chain's node is down.
         let waits = peg_in.and_then(|it| operator.try_why_deposit_waits(&it).ok()).map(Into::into);
         let custody = Some(operator.bitcoin.description().custody_id());
         Ok(DepositAddress { address: address.to_string(), custody, waits: swept.or(waits) })
     };
-    public.ask(answer).await
+    state.run_limited(handler).await
 }
 
-async fn address_book(asked: Asked) -> Result<Json<SignedPage>, Refused> {
-    answer(asked, Operator::colleagues, |operator, cursor| Ok(operator.signed_page(&cursor))).await
-}
-
-async fn ballots(asked: Asked) -> Result<Json<Gossip>, Refused> {
-    if !asked.0.bitcoin.description().is_countersigned() {
-        return Err(Refused::OlderRules);
-    }
-    let header = asked.2.get(SIGNED).and_then(|it| it.to_str().ok()?.split(' ').next());
-    let from: XOnlyPublicKey = header.and_then(|it| it.parse().ok()).ok_or(Refused::NotOperator)?;
-    let voters = |it: &Operator| {
-        [&it.colleagues(), it.bitcoin.certificates.read().validators().keys()].concat()
-    };
-    answer(asked, voters, move |operator, mut gossip: Gossip| {
-        let mailbox = &operator.countersigner.mailbox;
-        let answer = mailbox.state_after(gossip.height, gossip.wants_all);
-        // The request's signature names the sender.
-        gossip.from = from;
-        mailbox.put(from.to_string(), gossip);
-        Ok(answer)
+async fn address_book(signed: SignedRequest) -> Result<Json<SignedPage>, ApiError> {
+    handle_signed(signed, Operator::known_operator_keys, |operator, cursor| {
+        Ok(operator.signed_page(&cursor))
     })
     .await
 }
 
-async fn sweep(asked: Asked) -> Result<Json<SignedSweep>, Refused> {
-    answer(asked, Operator::proposers, |operator, sweep| {
+async fn ballots(signed: SignedRequest) -> Result<Json<Gossip>, ApiError> {
+    let (State(operator), _, headers, _) = &signed;
+    if !operator.bitcoin.description().is_countersigned() {
+        return Err(ApiError::OlderRules);
+    }
+    let header = headers.get(SIGNATURE_HEADER).and_then(|it| it.to_str().ok()?.split(' ').next());
+    let from: XOnlyPublicKey =
+        header.and_then(|it| it.parse().ok()).ok_or(ApiError::NotOperator)?;
+    let voters = |it: &Operator| {
+        [&it.known_operator_keys(), it.bitcoin.certificates.read().validators().keys()].concat()
+    };
+    handle_signed(signed, voters, move |operator, mut gossip: Gossip| {
+        let mailbox = &operator.countersigner.mailbox;
+        let response = mailbox.state_after(gossip.height, gossip.wants_all);
+        // The request's signature names the sender.
+        gossip.from = from;
+        mailbox.put(from.to_string(), gossip);
+        Ok(response)
+    })
+    .await
+}
+
+async fn sweep(signed: SignedRequest) -> Result<Json<SignedSweep>, ApiError> {
+    handle_signed(signed, Operator::proposers, |operator, sweep| {
         let signatures = operator.try_sign(&sweep)?;
         Ok(SignedSweep { operator: operator.public_key(), signatures })
     })
     .await
 }
 
-async fn acceptance(asked: Asked) -> Result<Json<SignedAcceptance>, Refused> {
-    answer(asked, present, |operator, acceptance| {
+async fn acceptance(signed: SignedRequest) -> Result<Json<SignedAcceptance>, ApiError> {
+    handle_signed(signed, current_operators, |operator, acceptance| {
         let signature = operator.try_accept(&acceptance)?;
         Ok(SignedAcceptance { operator: operator.public_key(), signature })
     })
@@ -264,40 +269,41 @@ async fn proofs(State(operator): State<Arc<Operator>>) -> Json<Vec<HandoverProof
     Json(operator.bitcoin.history().proofs())
 }
 
-async fn handover(asked: Asked) -> Result<Json<SignedSweep>, Refused> {
-    answer(asked, present, |operator, handover| {
+async fn handover(signed: SignedRequest) -> Result<Json<SignedSweep>, ApiError> {
+    handle_signed(signed, current_operators, |operator, handover| {
         let signatures = operator.sign_handover(&handover)?;
         Ok(SignedSweep { operator: operator.public_key(), signatures })
     })
     .await
 }
 
-async fn vote(asked: Asked) -> Result<Json<()>, Refused> {
-    answer(asked, |operator| vec![operator.public_key()], Operator::try_vote).await
+async fn vote(signed: SignedRequest) -> Result<Json<()>, ApiError> {
+    handle_signed(signed, |operator| vec![operator.public_key()], Operator::try_vote).await
 }
 
 /// The keys that may propose.
-fn present(operator: &Operator) -> Vec<XOnlyPublicKey> {
+fn current_operators(operator: &Operator) -> Vec<XOnlyPublicKey> {
     operator.bitcoin.present_peg().operators().keys().to_vec()
 }
 
-/// Answers a question that one of the `askers` has signed.
-async fn answer<Q, A>(
-    (State(operator), uri, headers, body): Asked,
-    askers: fn(&Operator) -> Vec<XOnlyPublicKey>,
-    answer: impl FnOnce(&Operator, Q) -> Result<A, OperatorFailure> + Send + 'static,
-) -> Result<Json<A>, Refused>
+/// Checks that one of the `allowed_keys` has signed the request, and runs `handler` on a blocking thread.
+async fn handle_signed<Q, A>(
+    (State(operator), uri, headers, body): SignedRequest,
+    allowed_keys: fn(&Operator) -> Vec<XOnlyPublicKey>,
+    handler: impl FnOnce(&Operator, Q) -> Result<A, OperatorFailure> + Send + 'static,
+) -> Result<Json<A>, ApiError>
 where
     Q: DeserializeOwned + Send + 'static,
     A: Serialize + Send + 'static,
 {
-    let signed = headers.get(SIGNED).and_then(|it| it.to_str().ok()).unwrap_or_default();
-    if !peers::is_signed(&askers(&operator), signed, uri.path(), &body) {
-        return Err(Refused::NotOperator);
+    let signature =
+        headers.get(SIGNATURE_HEADER).and_then(|it| it.to_str().ok()).unwrap_or_default();
+    if !peers::is_signed(&allowed_keys(&operator), signature, uri.path(), &body) {
+        return Err(ApiError::NotOperator);
     }
     JsonLimit::REQUEST.check(&body)?;
-    let question = serde_json::from_slice(&body)?;
-    Ok(Json(spawn_blocking(move || answer(&operator, question)).await??))
+    let params = serde_json::from_slice(&body)?;
+    Ok(Json(spawn_blocking(move || handler(&operator, params)).await??))
 }
 
 #[cfg(test)]
@@ -312,7 +318,7 @@ mod tests {
         let [min, max, found] = [300, 1_500, 5_000].map(FeeRate::from_sat_per_kwu);
         let refusal = Refusal::FeeRate { min, max, found };
         let expected = json!({ "error": refusal.to_string(), "code": "fee_rate", "min_sat_per_kwu": 300, "max_sat_per_kwu": 1_500 });
-        let body = Refused::Operator(refusal.into()).into_response().into_body();
+        let body = ApiError::Operator(refusal.into()).into_response().into_body();
         let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
         assert_eq!(serde_json::from_slice::<serde_json::Value>(&body).unwrap(), expected);
     }

@@ -1,19 +1,19 @@
 //! Simulates a peg under faults and attacks. A seed decides everything.
 //!
 //! The production code decides: operators, followers of Bitcoin, the node's guard and its catch-up, and the
-//! contract's bytecode. Bitcoin, block storage, disks and connections are models. An [`oracle`] judges each
+//! contract's bytecode. Bitcoin, block storage, disks and connections are models. An [`oracle`] checks each
 //! step. After the faults end, every deposit must be credited, and every coin withdrawn and paid once.
 //!
 //! One test runs versions 1 and 2 of a peg, and one version 3. `WARPLINE_PEG_SEEDS=0..10000` chooses the seeds. `WARPLINE_PEG_SEEDS=17` prints all events of one.
 //!
-//! The model has no Raft, no gas and no forged state. A new leader is a follower that restarts as the maker.
+//! The model has no Raft, no gas and no forged state. A new leader is a follower that restarts as the sequencer.
 
 mod bitcoin_network;
 mod censorship;
+mod event_log;
 mod faults;
 mod finality;
 mod hostile;
-mod journal;
 mod ledger;
 mod node;
 mod operators;
@@ -36,9 +36,9 @@ use warpline_peg::{PegOut, Sweep};
 
 use self::{
     bitcoin_network::Bitcoin,
+    event_log::EventLog,
     faults::Fault,
     hostile::Attack,
-    journal::Journal,
     ledger::Status,
     node::Bug,
     oracle::{Violation, payouts},
@@ -49,10 +49,10 @@ use self::{
 const SEEDS: &str = "WARPLINE_PEG_SEEDS";
 const QUICK_SEEDS: Range<u64> = 0..100;
 /// The steps in which the first deposits arrive.
-const CALM_STEPS: u32 = 5;
+const WARM_UP_STEPS: u32 = 5;
 const FAULTY_STEPS: u32 = 30;
 
-/// The events besides faults and attacks without which the seeds would prove little.
+/// The events that the quick seeds must cover, besides all faults and attacks.
 const EXPECTED: &[&str] = &[
     "contract refuses an acceptance",
     "node AwaitsPeers",
@@ -68,10 +68,10 @@ const EXPECTED: &[&str] = &[
     "node OtherAnchor",
     "node ReadsBitcoin",
     "node Unsigned",
-    "procedure AppointMaker",
+    "procedure AppointSequencer",
     "procedure ListReplacedBlocks",
-    "seeds with named makers",
-    "seeds with operators on the maker's node",
+    "seeds with named sequencers",
+    "seeds with operators on the sequencer's node",
     "seeds without a procedure",
     "signer Description",
     "signer Ignored",
@@ -100,43 +100,45 @@ const EXPECTED: &[&str] = &[
 fn run(world: &mut World) -> Result<(), Violation> {
     USERS[1..].iter().for_each(|user| world.deposit(*user));
     world.bitcoin.lock().mine();
-    (0..CALM_STEPS).try_for_each(|_| world.step())?;
+    (0..WARM_UP_STEPS).try_for_each(|_| world.step())?;
     (0..MACHINES).for_each(|at| world.back_up(at));
-    // Few kinds of faults in a run meet each other more often than all kinds would (swarm testing).
+    // Each run enables only a few kinds of faults, so that they interact more often (swarm
+    // testing).
     let mut faults = Fault::all(world.setup.version);
     if world.setup.version == 3 && world.options.description.version() == 2 {
         world.options.description = world.options.description.clone().with_version_3(None).unwrap();
-        world.journal.add("work moves to version 3", 1);
+        world.event_log.add("work moves to version 3", 1);
         world.restart_all();
     }
-    faults.retain(|it| world.dice.random_ratio(if *it == Fault::HostileMaker { 2 } else { 1 }, 4));
-    let upgrade_at = world.dice.random_range(0..FAULTY_STEPS);
+    faults
+        .retain(|it| world.rng.random_ratio(if *it == Fault::HostileSequencer { 2 } else { 1 }, 4));
+    let upgrade_at = world.rng.random_range(0..FAULTY_STEPS);
     world.is_lossy = true;
     for step in 0..FAULTY_STEPS {
-        if world.setup.begins_old && step == upgrade_at {
+        if world.setup.starts_at_version_1 && step == upgrade_at {
             world.upgrade();
         }
-        if faults.contains(&Fault::HostileMaker) && world.dice.random_ratio(1, 10) {
-            world.inject(Fault::HostileMaker);
+        if faults.contains(&Fault::HostileSequencer) && world.rng.random_ratio(1, 10) {
+            world.inject(Fault::HostileSequencer);
         }
-        if faults.contains(&Fault::Replacement) && world.dice.random_ratio(1, 8) {
+        if faults.contains(&Fault::Replacement) && world.rng.random_ratio(1, 8) {
             world.inject(Fault::Replacement);
         }
         if world.setup.version < 3
-            && world.names_replaced_block(world.maker)
-            && world.dice.random_ratio(1, 3)
+            && world.names_replaced_block(world.sequencer)
+            && world.rng.random_ratio(1, 3)
         {
-            if world.dice.random() {
+            if world.rng.random() {
                 world.inject(Fault::WrongHeight);
             } else {
                 world.list_replaced_blocks();
             }
         }
-        world.disturb(&faults);
+        world.step_faults(&faults);
         world.run_user();
-        world.run_voter()?;
+        world.run_handover_votes()?;
         world.replace_censor();
-        world.run_hostile_maker()?;
+        world.run_hostile_sequencer()?;
         world.step()?;
     }
     world.recover()?;
@@ -145,22 +147,28 @@ fn run(world: &mut World) -> Result<(), Violation> {
 }
 
 fn count_work(world: &mut World) {
-    let (bitcoin, head) = (world.bitcoin.lock(), &world.nodes[world.maker].disk.head);
+    let (bitcoin, head) = (world.bitcoin.lock(), &world.nodes[world.sequencer].disk.head);
     let cancelled = head.state.requests.iter().filter(|it| it.status == Status::Cancelled);
-    let needs_people = world.journal.counts.keys().any(|it| it.starts_with("procedure"));
-    let is_simple = |it: &str| it.ends_with("AppointMaker") || it.ends_with("NewSequencer");
+    let needs_manual_repair = world.event_log.counts.keys().any(|it| it.starts_with("procedure"));
+    let is_simple = |it: &str| it.ends_with("AppointSequencer") || it.ends_with("NewSequencer");
     let needs_more =
-        world.journal.counts.keys().any(|it| it.starts_with("procedure") && !is_simple(it));
-    let certificates =
-        world.nodes[world.maker].follower.as_ref().unwrap().certificates.read().after(0).to_vec();
+        world.event_log.counts.keys().any(|it| it.starts_with("procedure") && !is_simple(it));
+    let certificates = world.nodes[world.sequencer]
+        .follower
+        .as_ref()
+        .unwrap()
+        .certificates
+        .read()
+        .after(0)
+        .to_vec();
     let receipts = || world.oracle.blocks.values().flat_map(|it| &it.receipts);
     let reused = receipts()
         .filter(|it| it.accepted.iter().any(|request| !it.transaction.approves.contains(request)));
-    let void =
+    let rejected =
         receipts().filter(|it| !it.transaction.approves.is_empty() && it.accepted.is_empty());
     for (name, count) in [
         ("contract takes a signature of another history, before the upgrade", reused.count()),
-        ("contract refuses an acceptance", void.count()),
+        ("contract refuses an acceptance", rejected.count()),
         ("work blocks", world.oracle.blocks.len()),
         ("work deposits", head.state.credits.len()),
         ("work withdrawals", payouts(&bitcoin.sweeps()).count()),
@@ -175,7 +183,7 @@ fn count_work(world: &mut World) {
         ("work upgrades", head.branch().filter(|it| it.upgrades).count()),
         (
             "work sweeps that pass over a withdrawal",
-            bitcoin.sweeps().iter().filter(|it| it.has_names()).count(),
+            bitcoin.sweeps().iter().filter(|it| it.has_paid_bitmap()).count(),
         ),
         (
             "work certified reorganisations",
@@ -186,13 +194,13 @@ fn count_work(world: &mut World) {
             certificates.iter().filter(|it| it.decision.validators.is_some()).count(),
         ),
         ("seeds that need more than a restart or a new sequencer", needs_more.into()),
-        ("seeds with named makers", world.setup.names_makers.into()),
-        ("seeds with operators on the maker's node", world.setup.trusts_maker.into()),
-        ("seeds without a procedure", (!needs_people).into()),
+        ("seeds with named sequencers", world.setup.has_sequencer_keys.into()),
+        ("seeds with operators on the sequencer's node", world.setup.trusts_sequencer.into()),
+        ("seeds without a procedure", (!needs_manual_repair).into()),
     ] {
-        world.journal.add(name, count as u64);
+        world.event_log.add(name, count as u64);
     }
-    world.journal.add("work fee bumps", bitcoin.replacements);
+    world.event_log.add("work fee bumps", bitcoin.replacements);
 }
 
 /// Runs one seed. The verdict is `None` after a panic.
@@ -200,10 +208,10 @@ fn simulate(
     (version, seed): (u32, u64),
     bug: Option<Bug>,
     keeps_text: bool,
-) -> (Option<Result<(), Violation>>, Journal) {
-    let journal = Journal { lines: keeps_text.then(Vec::new), ..Journal::default() };
-    let mut world = World::new(version, seed, bug, journal);
-    (catch_unwind(AssertUnwindSafe(|| run(&mut world))).ok(), world.journal)
+) -> (Option<Result<(), Violation>>, EventLog) {
+    let event_log = EventLog { lines: keeps_text.then(Vec::new), ..EventLog::default() };
+    let mut world = World::new(version, seed, bug, event_log);
+    (catch_unwind(AssertUnwindSafe(|| run(&mut world))).ok(), world.event_log)
 }
 
 fn chosen_seeds(quick: Range<u64>) -> Range<u64> {
@@ -235,9 +243,9 @@ fn no_final_block_is_lost() {
 /// Few seeds have this event.
 #[test]
 fn a_sweep_passes_over_a_withdrawal() {
-    let (verdict, journal) = simulate((3, 189), None, false);
+    let (verdict, event_log) = simulate((3, 189), None, false);
     assert_eq!(verdict, Some(Ok(())));
-    assert!(journal.counts["work sweeps that pass over a withdrawal"] > 0);
+    assert!(event_log.counts["work sweeps that pass over a withdrawal"] > 0);
 }
 
 #[test]
@@ -259,12 +267,12 @@ fn a_restored_operator_verifies_again_when_it_learns_of_a_reorganisation() {
 fn run_seeds(version: u32, quick: Range<u64>, events: &[&str]) {
     let seeds = chosen_seeds(quick.clone());
     assert!(!seeds.is_empty(), "{SEEDS} names no seed");
-    let (mut total, mut failed) = (Journal::default(), Vec::new());
+    let (mut total, mut failed) = (EventLog::default(), Vec::new());
     for seed in seeds.clone() {
-        let (verdict, journal) = simulate((version, seed), None, seeds == (seed..seed + 1));
-        journal.lines.iter().flatten().for_each(|line| println!("{line}"));
-        journal.counts.iter().for_each(|(name, count)| total.add(name, *count));
-        if journal.counts.contains_key("procedure ImportLastCopy") {
+        let (verdict, event_log) = simulate((version, seed), None, seeds == (seed..seed + 1));
+        event_log.lines.iter().flatten().for_each(|line| println!("{line}"));
+        event_log.counts.iter().for_each(|(name, count)| total.add(name, *count));
+        if event_log.counts.contains_key("procedure ImportLastCopy") {
             println!("seed {seed} leaves no honest copy of an anchored block");
         }
         if verdict != Some(Ok(())) {
@@ -276,7 +284,7 @@ fn run_seeds(version: u32, quick: Range<u64>, events: &[&str]) {
     total.counts.iter().for_each(|(name, count)| println!("{count:>9} {name}"));
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
     if seeds.start == quick.start && seeds.end >= quick.end {
-        let mut expected = Journal::default();
+        let mut expected = EventLog::default();
         Fault::all(version).iter().for_each(|it| expected.count("fault", 0, it));
         Attack::ALL.iter().for_each(|it| expected.count("attack", 0, it));
         events.iter().for_each(|name| expected.add(name, 1));
@@ -307,8 +315,8 @@ fn the_oracle_finds_that_a_start_without_options_credits_again() {
 }
 
 #[test]
-fn the_oracle_finds_that_a_restored_maker_brings_coins_back() {
-    assert_found(Bug::MakerTrustsItsDisk, Violation::CoinsCameBack);
+fn the_oracle_finds_that_a_restored_sequencer_brings_coins_back() {
+    assert_found(Bug::SequencerTrustsItsDisk, Violation::CoinsCameBack);
 }
 
 #[test]
@@ -323,7 +331,7 @@ fn the_oracle_finds_that_a_follower_ignores_a_deadline() {
 
 #[test]
 fn the_oracle_finds_thefts_with_the_keys_of_the_operators() {
-    let mut world = World::new(2, 0, None, Journal::default());
+    let mut world = World::new(2, 0, None, EventLog::default());
     run(&mut world).unwrap();
     let operator = world.signers[0].operator.clone().unwrap();
     let (cover, honest) = (operator.cover().unwrap(), world.bitcoin.lock().clone());

@@ -5,14 +5,16 @@
 //! | the anchor of the last confirmed sweep | always |
 //! | the last block that was anchored or contains an acceptance | as long as the record exists |
 //! | the anchor of a sweep in the mempool | while the sweep is there |
-//! | the block of the last signature | [`HOLD_BLOCKS`] bitcoin blocks |
+//! | the block of the last signature | [`PIN_BLOCKS`] bitcoin blocks |
 //!
-//! The first row alone keeps a withdrawal from being paid twice, and it needs no file.
+//! The first row alone keeps a withdrawal from being paid twice, and it needs no file. An *anchor*
+//! is the sidechain block to which a sweep commits, and an *acceptance* is the transaction that
+//! makes withdrawals irrevocable.
 
 mod checkpoint;
 pub(crate) mod identity;
 pub(crate) mod record;
-pub(crate) mod trail;
+pub(crate) mod walk;
 
 use std::sync::{
     Arc,
@@ -30,22 +32,24 @@ use crate::{
     error::OperatorFailure,
     fault::ChainFault,
     follower::Follower,
-    paid::Paid,
+    paid::PaidPositions,
     verifier::{
         checkpoint::{Checkpoint, check_known},
         identity::Identity,
-        record::{Held, Record, RecordStore, Signed},
-        trail::{BATCH, MAX_WALK, Nodes, Trail},
+        record::{PinnedBlocks, Record, RecordStore, Signed},
+        walk::{BATCH_BLOCKS, Checkpoints, MAX_WALK_BLOCKS, Nodes},
     },
 };
 
 /// The oldest block of the chain that a sweep can name, counted from the newest final one.
 const MAX_ANCHOR_AGE: u64 = 10_000;
-const _: () = assert!(MAX_ANCHOR_AGE + BATCH <= MAX_WALK, "one walk must verify any proposal");
-/// The bitcoin blocks within which a signature should show up on Bitcoin or on the chain. Honest nodes may leave
-/// its block until then, so an operator that held the block for ever could never sign again.
-pub(crate) const HOLD_BLOCKS: u32 = 3;
-/// The longest line of unconfirmed sweeps that is followed. A reorganisation can put several into the mempool.
+const _: () =
+    assert!(MAX_ANCHOR_AGE + BATCH_BLOCKS <= MAX_WALK_BLOCKS, "one walk must verify any proposal");
+/// For this many bitcoin blocks, a signature pins its sidechain block. Honest nodes may reorg that
+/// block while the signature is unused, so a permanent pin could stop the operator for ever.
+pub(crate) const PIN_BLOCKS: u32 = 3;
+/// The longest chain of unconfirmed sweeps that is followed. A reorganisation can put several into
+/// the mempool.
 const MAX_UNCONFIRMED: usize = 64;
 
 /// Verifies all blocks of a node's chain against Bitcoin, and returns the figures after the newest one.
@@ -94,74 +98,76 @@ pub(crate) struct Verifier {
     pub(crate) write_off: Option<WriteOff>,
     /// Whether the node runs in this process, and checks each block against the same history.
     pub(crate) has_own_node: bool,
-    /// An audit does not rely on the operators, so no anchor shortens its walk.
+    /// Whether to verify from genesis instead of from an anchor. An audit does not trust the
+    /// operators.
     reads_all_blocks: bool,
-    /// The last block number that the node got time for. A node that has gone back delays only one question.
+    /// The last block number that was awaited, so that a rolled-back node delays only one request.
     awaited: AtomicU64,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    trail: Trail,
+    checkpoints: Checkpoints,
     store: RecordStore,
     identity: Option<Identity>,
-    /// The number of certified reorganisations when the trail was extended.
+    /// The number of certified reorganisations when the checkpoints were last extended.
     reorgs: usize,
 }
 
-/// A block of the verified chain. Its cover is not checked yet.
+/// A block of the verified chain. Its solvency (`cover`) is not checked yet.
 #[derive(Debug)]
 pub(crate) struct Verified {
     pub(crate) cover: Cover,
     pub(crate) identity: Identity,
     /// The operators that hold the treasury of `cover`.
     pub(crate) peg: Arc<Peg>,
-    pub(crate) paid: Paid,
+    pub(crate) paid: PaidPositions,
     /// The number of confirmed bitcoin blocks that the chain has not reached at this block.
     pub(crate) lag: u32,
     /// The height of the newest bitcoin block.
     pub(crate) height: u32,
     /// Why the treasury no longer holds the bitcoin of the chain.
-    pub(crate) gone: Option<String>,
+    pub(crate) invalid_spend: Option<String>,
 }
 
-/// What Bitcoin says at one moment. A treasury is only safe together with the anchor of the same sweep.
-struct Sweeps {
+/// A consistent view of Bitcoin. The treasury and the anchor must come from the same sweep: an
+/// older anchor would admit a branch that lacks paid withdrawals.
+struct BitcoinView {
     height: u32,
     treasury: Treasury,
-    paid: Paid,
+    paid: PaidPositions,
     peg: Arc<Peg>,
     credited: Amount,
-    gone: Option<String>,
+    invalid_spend: Option<String>,
     confirmed: Option<Anchor>,
     unconfirmed: Vec<Anchor>,
 }
 
-impl Sweeps {
+impl BitcoinView {
     fn read(bitcoin: &Follower) -> Result<Self, OperatorFailure> {
         bitcoin.try_update()?;
         let history = bitcoin.history();
-        let mut sweeps = Self {
+        let mut view = Self {
             height: history.next_height().saturating_sub(1),
             treasury: history.treasury(),
             paid: history.paid_at(u32::MAX),
             peg: Arc::clone(history.peg()),
             credited: history.credited(),
-            gone: history.gone().map(str::to_owned),
+            invalid_spend: history.invalid_spend().map(str::to_owned),
             confirmed: history.last_anchor(),
             unconfirmed: Vec::new(),
         };
         drop(history);
-        let mut output = sweeps.treasury.outpoint;
-        while sweeps.unconfirmed.len() < MAX_UNCONFIRMED
+        let mut output = view.treasury.outpoint;
+        while view.unconfirmed.len() < MAX_UNCONFIRMED
             && let Some(spender) = bitcoin.node().mempool_spender(output)?
             && let Some(anchor) = Anchor::of(&spender.transaction)
         {
-            sweeps.unconfirmed.push(anchor);
+            view.unconfirmed.push(anchor);
             output = OutPoint::new(spender.transaction.compute_txid(), 0);
         }
-        Ok(sweeps)
+        Ok(view)
     }
 
     fn anchors(&self) -> impl Iterator<Item = Anchor> {
@@ -169,7 +175,7 @@ impl Sweeps {
     }
 
     /// The lowest block number that the next sweep may name.
-    fn floor(&self) -> u64 {
+    fn min_anchor_block(&self) -> u64 {
         self.anchors().map(|it| it.block).max().unwrap_or(0)
     }
 
@@ -179,9 +185,9 @@ impl Sweeps {
     }
 
     /// Checks that the chain contains all blocks of the table above.
-    fn require(
+    fn check_required_blocks(
         &self,
-        held: &Held,
+        held: &PinnedBlocks,
         contains: impl Fn(&Anchor) -> Result<bool, OperatorFailure>,
     ) -> Result<(), OperatorFailure> {
         let anchors = self.anchors().map(|it| (it, ChainFault::MissingAnchor(it)));
@@ -201,8 +207,8 @@ impl Sweeps {
 impl Verifier {
     /// Continues from a stored record.
     pub(crate) fn resume(&mut self, store: RecordStore) {
-        let trail = Trail::new(&store.record().checkpoints);
-        *self.state.get_mut() = State { trail, store, ..State::default() };
+        let checkpoints = Checkpoints::new(&store.record().checkpoints);
+        *self.state.get_mut() = State { checkpoints, store, ..State::default() };
     }
 
     #[cfg(test)]
@@ -212,7 +218,7 @@ impl Verifier {
 
     /// The node's newest block, after the node has had time to reach Bitcoin's anchors.
     pub(crate) fn newest(&self, nodes: Nodes<'_>) -> Result<Anchor, OperatorFailure> {
-        self.await_block(nodes, Sweeps::read(nodes.bitcoin)?.floor())?;
+        self.await_block(nodes, BitcoinView::read(nodes.bitcoin)?.min_anchor_block())?;
         Ok(nodes.chain.newest()?)
     }
 
@@ -236,17 +242,18 @@ impl Verifier {
         }
         let mut state = self.state.lock();
         // Bitcoin is read last, so that it has the block that the head names.
-        let (mut head, mut sweeps) = (nodes.chain.newest()?, Sweeps::read(nodes.bitcoin)?);
-        if head.block < sweeps.floor() {
-            self.await_block(nodes, sweeps.floor())?;
-            (head, sweeps) = (nodes.chain.newest()?, Sweeps::read(nodes.bitcoin)?);
+        let (mut head, mut view) = (nodes.chain.newest()?, BitcoinView::read(nodes.bitcoin)?);
+        if head.block < view.min_anchor_block() {
+            self.await_block(nodes, view.min_anchor_block())?;
+            (head, view) = (nodes.chain.newest()?, BitcoinView::read(nodes.bitcoin)?);
         }
         let identity = Identity::check(nodes, &head, state.identity)?;
         state.identity = Some(identity);
         let at = *at.unwrap_or(&head);
-        let allowed = sweeps.floor().max(head.block.saturating_sub(MAX_ANCHOR_AGE))..=head.block;
+        let allowed =
+            view.min_anchor_block().max(head.block.saturating_sub(MAX_ANCHOR_AGE))..=head.block;
         let number = if allowed.contains(&at.block) { at.block } else { head.block };
-        let followed = self.follow(&mut state, nodes, &sweeps, &head, number);
+        let followed = self.follow(&mut state, nodes, &view, &head, number);
         if let Err(OperatorFailure::Replaced { .. }) = followed
             && !nodes.bitcoin.description().is_countersigned()
         {
@@ -257,74 +264,81 @@ impl Verifier {
             })?;
         }
         followed?;
-        if !state.trail.contains(&identity.genesis) {
+        if !state.checkpoints.contains(&identity.genesis) {
             return Err(ChainFault::Broken(0).into());
         }
-        let checkpoint = *state.trail.get(number).ok_or(ChainFault::Broken(number))?;
+        let checkpoint = *state.checkpoints.get(number).ok_or(ChainFault::Broken(number))?;
         if checkpoint.block != at {
             return Err(Refusal::Anchor { expected: Some(checkpoint.block), found: at }.into());
         }
         drop(state);
-        let cover = self.cover(nodes, &sweeps, &checkpoint)?;
+        let cover = self.cover(nodes, &view, &checkpoint)?;
         check_overdue(nodes, &checkpoint, identity)?;
         let lag = nodes.bitcoin.history().lag(checkpoint.up_to);
         Ok(Verified {
             cover,
             identity,
-            paid: sweeps.paid,
+            paid: view.paid,
             lag,
-            peg: sweeps.peg,
-            height: sweeps.height,
-            gone: sweeps.gone,
+            peg: view.peg,
+            height: view.height,
+            invalid_spend: view.invalid_spend,
         })
     }
 
-    /// Extends the trail to `head`, with a checkpoint for the block `number`, and records what is final.
+    /// Extends the checkpoints to `head`, with one for the block `number`, and stores the newest
+    /// final block.
     fn follow(
         &self,
         state: &mut State,
         nodes: Nodes<'_>,
-        sweeps: &Sweeps,
+        view: &BitcoinView,
         head: &Anchor,
         number: u64,
     ) -> Result<(), OperatorFailure> {
-        let (mut held, anchored) = (state.store.record().held, sweeps.anchored());
-        held.signed.take_if(|it| it.until <= sweeps.height || it.block.block <= anchored);
-        // The node's word comes first, so that a node with an empty disk does not cost the checkpoints.
-        let last_missing = nodes.chain.last_missing()?;
-        sweeps.require(&held, |it| {
-            let is_before_snapshot = it.block <= last_missing && it.block < anchored;
+        let (mut held, anchored) = (state.store.record().held, view.anchored());
+        held.signed.take_if(|it| it.until <= view.height || it.block.block <= anchored);
+        // Ask the node for the required blocks first. Otherwise, a node with an empty database
+        // would rewind all checkpoints.
+        let last_missing_block = nodes.chain.last_missing_block()?;
+        view.check_required_blocks(&held, |it| {
+            let is_before_snapshot = it.block <= last_missing_block && it.block < anchored;
             Ok(is_before_snapshot || (it.block <= head.block && nodes.chain.contains(it)?))
         })?;
         let newest = nodes.chain.block(head.block)?.ok_or(ChainFault::Broken(head.block))?;
         check_known(&nodes.bitcoin.history(), newest.up_to())?;
 
-        let blocks = sweeps.anchors().chain(held.final_block).chain(held.signed.map(|it| it.block));
+        let blocks = view.anchors().chain(held.final_block).chain(held.signed.map(|it| it.block));
         let numbers = blocks.map(|it| it.block).chain([number]);
         let wanted: Vec<_> = numbers.filter(|it| *it >= anchored).collect();
         let reorgs = nodes.bitcoin.certificates.read().reorgs().count();
         // The credits of stale bitcoin blocks look wrong until the certificate of their reorganisation has arrived.
-        if std::mem::replace(&mut state.reorgs, reorgs) < reorgs {
-            state.trail.forget_wrong();
+        if state.reorgs < reorgs {
+            state.checkpoints.drop_invalid();
         }
+        state.reorgs = reorgs;
         let proven_from = self.proven_from(nodes);
         if self.has_own_node
             && proven_from == Some(0)
             && nodes.bitcoin.description().is_countersigned()
         {
-            state.trail.adopt(nodes, head, &wanted, last_missing)?;
+            state.checkpoints.adopt(nodes, head, &wanted, last_missing_block)?;
         }
-        let walked = state.trail.walk(nodes, head, &wanted, proven_from, last_missing);
+        let walked = state.checkpoints.walk(nodes, head, &wanted, proven_from, last_missing_block);
         if let Ok(last) = &walked {
-            sweeps.require(&held, |it| Ok(it.block < anchored || state.trail.contains(it)))?;
+            view.check_required_blocks(&held, |it| {
+                Ok(it.block < anchored || state.checkpoints.contains(it))
+            })?;
             // Honest nodes refuse a branch with wrong credits, so nothing in it is final.
-            let acceptance = last.acceptance.filter(|_| self.is_kept(last, anchored));
-            let blocks = [held.final_block, sweeps.confirmed, acceptance];
+            let acceptance = last.acceptance.filter(|_| self.are_credits_accepted(last, anchored));
+            let blocks = [held.final_block, view.confirmed, acceptance];
             held.final_block = blocks.into_iter().flatten().max_by_key(|it| it.block);
         }
         let stored = state.store.record();
-        let batch = |last: Option<&Checkpoint>| last.map(|it| it.block.block / BATCH);
-        if held != stored.held || batch(state.trail.last()) != batch(stored.checkpoints.first()) {
+        let batch = |last: Option<&Checkpoint>| last.map(|it| it.block.block / BATCH_BLOCKS);
+        if held != stored.held
+            || batch(state.checkpoints.last()) != batch(stored.checkpoints.first())
+        {
             self.save(state, nodes, held)?;
         }
         check_known(&nodes.bitcoin.history(), walked?.up_to)
@@ -340,7 +354,7 @@ impl Verifier {
     }
 
     /// Whether Bitcoin or the operators have decided to keep all wrong blocks up to a checkpoint.
-    fn is_kept(&self, checkpoint: &Checkpoint, anchored: u64) -> bool {
+    fn are_credits_accepted(&self, checkpoint: &Checkpoint, anchored: u64) -> bool {
         let decided = anchored.max(self.write_off.map_or(0, |it| it.block));
         checkpoint.wrong_block.is_none_or(|block| block <= decided)
     }
@@ -348,34 +362,34 @@ impl Verifier {
     fn cover(
         &self,
         nodes: Nodes<'_>,
-        sweeps: &Sweeps,
+        view: &BitcoinView,
         checkpoint: &Checkpoint,
     ) -> Result<Cover, OperatorFailure> {
-        let (block, treasury) = (checkpoint.block, sweeps.treasury);
+        let (block, treasury) = (checkpoint.block, view.treasury);
         let (backed, unbacked) = checkpoint.credited(&nodes.bitcoin.history())?;
         let backed = sum([nodes.bitcoin.description().genesis_coins(), backed])?;
         let written_off = self.write_off.map_or(Amount::ZERO, |it| it.amount);
         // Headers do not show extra coins in the genesis block, so the whole write-off is a debt.
         let unbacked = unbacked.max(written_off);
         let minted = sum([backed, unbacked])?;
-        let due =
-            sweeps.credited.checked_sub(backed).ok_or(ChainFault::Unconfirmed(block.block))?;
+        let due = view.credited.checked_sub(backed).ok_or(ChainFault::Unconfirmed(block.block))?;
         let (accepted_requests, requests) = nodes.chain.lengths(&block)?;
-        if accepted_requests < sweeps.paid.end {
+        if accepted_requests < view.paid.end {
             return Err(
                 ChainFault::Overpaid { paid: treasury.paid, accepted: accepted_requests }.into()
             );
         }
         let accepted = nodes.chain.accepted(accepted_requests, 0, &block)?.before;
-        let paid = nodes.chain.paid_sum(&sweeps.paid, &block)?;
+        let paid = nodes.chain.paid_sum(&view.paid, &block)?;
         if paid > accepted {
             return Err(ChainFault::Inconsistent.into());
         }
         let owed = sum([minted, due])?.checked_sub(paid);
-        let is_sound = self.is_kept(checkpoint, sweeps.anchored()) && unbacked == written_off;
+        let is_sound =
+            self.are_credits_accepted(checkpoint, view.anchored()) && unbacked == written_off;
         Ok(Cover {
             block,
-            last_anchor: sweeps.confirmed,
+            last_anchor: view.confirmed,
             treasury,
             minted,
             unbacked,
@@ -389,7 +403,8 @@ impl Verifier {
         })
     }
 
-    /// Records that the operator signs on a block. The signature may leave once this has succeeded.
+    /// Pins the verified block on disk. The caller must not release a signature before this has
+    /// succeeded.
     pub(crate) fn commit(
         &self,
         nodes: Nodes<'_>,
@@ -399,23 +414,28 @@ impl Verifier {
         let (held, block) = (state.store.record().held, verified.cover.block);
         let earlier = held.signed.map_or(block, |it| it.block);
         // Another thread may have followed the node to another branch meanwhile.
-        if !state.trail.contains(&block) || !state.trail.contains(&earlier) {
+        if !state.checkpoints.contains(&block) || !state.checkpoints.contains(&earlier) {
             return Err(ChainFault::Broken(block.block).into());
         }
         let block = if earlier.block > block.block { earlier } else { block };
-        let signed = Signed { block, until: verified.height.saturating_add(HOLD_BLOCKS) };
-        Ok(self.save(state, nodes, Held { signed: Some(signed), ..held })?)
+        let signed = Signed { block, until: verified.height.saturating_add(PIN_BLOCKS) };
+        Ok(self.save(state, nodes, PinnedBlocks { signed: Some(signed), ..held })?)
     }
 
-    fn save(&self, state: &mut State, nodes: Nodes<'_>, held: Held) -> Result<(), ChainFault> {
+    fn save(
+        &self,
+        state: &mut State,
+        nodes: Nodes<'_>,
+        held: PinnedBlocks,
+    ) -> Result<(), ChainFault> {
         let blocks = held.final_block.into_iter().chain(held.signed.map(|it| it.block));
         let wanted: Vec<_> = blocks.map(|it| it.block).collect();
         let history = nodes.bitcoin.history();
         let anchored = history.last_anchor().map_or(0, |it| it.block);
-        let mut checkpoints = state.trail.thinned(&history, &wanted, 1);
+        let mut checkpoints = state.checkpoints.retained(&history, &wanted, 1);
         drop(history);
-        // A mistake in the description can make right credits look wrong. A restart must judge them again.
-        checkpoints.retain(|it| self.is_kept(it, anchored));
+        // A mistake in the description can make right credits look wrong. A restart must check them again.
+        checkpoints.retain(|it| self.are_credits_accepted(it, anchored));
         state.store.save(Record { held, checkpoints })
     }
 }
@@ -440,12 +460,12 @@ fn check_overdue(
         return Ok(());
     };
     // While finality pauses, the final block would blame an honest sequencer.
-    let is_taken = nodes.bitcoin.description().is_countersigned()
+    let is_included = nodes.bitcoin.description().is_countersigned()
         && nodes
             .chain
             .accounts(&[request.transaction.signer()], &nodes.chain.candidate(None)?.candidate)?
             .iter()
             .any(|(later, _)| *later > nonce);
     let hash = *request.transaction.tx_hash();
-    Err(if is_taken { ChainFault::NotFinal(hash) } else { ChainFault::Ignored(hash) }.into())
+    Err(if is_included { ChainFault::NotFinal(hash) } else { ChainFault::Ignored(hash) }.into())
 }

@@ -34,10 +34,10 @@ struct Versioned {
 pub fn check_version(path: &Path) -> io::Result<()> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        file => file.map_err(|error| named(path, &error))?,
+        file => file.map_err(|error| with_path(path, &error))?,
     };
     BufReader::new(file).split(b'\n').try_for_each(|line| {
-        check_line(path, &line.map_err(|error| named(path, &error))?, HISTORY_VERSION)
+        check_line(path, &line.map_err(|error| with_path(path, &error))?, HISTORY_VERSION)
     })
 }
 
@@ -51,13 +51,13 @@ pub(crate) fn check_line(path: &Path, line: &[u8], newest: u32) -> io::Result<()
 
 /// Reads a TOML file. The version comes first, because a newer file may have unknown keys.
 pub(crate) fn read_toml<T: DeserializeOwned>(path: &Path, newest: u32) -> io::Result<T> {
-    let text = FileLimit::CONFIG.read_text(path).map_err(|error| named(path, &error))?;
-    let invalid = |error| named(path, &error);
+    let text = FileLimit::CONFIG.read_text(path).map_err(|error| with_path(path, &error))?;
+    let invalid = |error| with_path(path, &error);
     let Versioned { version } = parse_toml(&text).map_err(invalid)?;
     Newer::check(path, version.map_or(1, NonZeroU32::get), newest).map_err(io::Error::other)?;
     parse_toml(&text).map_err(invalid)
 }
 
-pub(crate) fn named(path: &Path, error: &io::Error) -> io::Error {
+pub(crate) fn with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }

@@ -1,11 +1,12 @@
-//! An operator's part in the consensus on final blocks (ADR 0073). It uses no socket, disk or clock.
+//! An operator's Tendermint voter, which finalizes blocks (ADR 0073). It uses no socket, disk or
+//! clock. A *ballot* is a signed proposal, prevote or precommit.
 //!
 //! Operators send each other their whole state, so a lost message needs no special repair. The same state is on the disk.
 //! The caller must store it before it shows any part to a peer or a node.
 
-mod attendance;
 mod ballots;
 mod context;
+mod participation;
 mod tendermint;
 #[cfg(test)]
 mod tests;
@@ -16,18 +17,18 @@ use alloy_primitives::B256;
 use bitcoin::{XOnlyPublicKey, key::Keypair, secp256k1::schnorr::Signature};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::attendance::Member;
-use self::{attendance::Attendance, ballots::Ballots, tendermint::Tendermint};
+pub(crate) use self::participation::VoterStatus;
+use self::{ballots::Ballots, participation::Participation, tendermint::Tendermint};
 use crate::certificate::{Ballot, Certificate, Certificates, Decision, Step, Uncertified};
 
 /// An operator that is silent for this time counts as absent.
-const SILENCE: Duration = Duration::from_secs(3);
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Bounds the work that one message causes. The largest group keeps fewer ballots.
 const MAX_BALLOTS: usize = 4_096;
-/// No sum with a lower round overflows.
+/// Bounds round numbers, so that arithmetic on them cannot overflow.
 const MAX_ROUND: u32 = 1 << 30;
 
-/// What an operator knows.
+/// A voter's whole state, as sent to peers and stored on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Gossip {
     pub(crate) from: XOnlyPublicKey,
@@ -41,8 +42,8 @@ pub(crate) struct Gossip {
     pub(crate) wants_all: bool,
 }
 
-/// What the operator's own nodes say about the next decision.
-pub(crate) trait Judge {
+/// Proposes and validates values, from the operator's own nodes.
+pub(crate) trait DecisionSource {
     /// `None` if there is nothing to decide.
     fn proposal(&self) -> Option<Decision>;
     /// Whether the operator can vote for `decision` now.
@@ -56,29 +57,29 @@ pub(crate) struct Voter {
     certificates: Certificates,
     ballots: Ballots,
     /// `None` while there is nothing to decide.
-    running: Option<Tendermint>,
+    consensus: Option<Tendermint>,
     /// The time of each peer's last message.
-    heard: BTreeMap<XOnlyPublicKey, Duration>,
+    last_heard: BTreeMap<XOnlyPublicKey, Duration>,
     /// The time from which the operator signs. Its disk may be a backup, so it first learns its own ballots from its peers.
     signs_from: Option<Duration>,
     /// Whether the operator has signed since its state was stored.
     pub(crate) is_unsaved: bool,
-    attendance: Attendance,
+    participation: Participation,
 }
 
 impl Voter {
     pub(crate) fn new(key: Keypair, certificates: Certificates) -> Self {
-        let (ballots, running, heard, signs_from, is_unsaved) = Default::default();
+        let (ballots, consensus, last_heard, signs_from, is_unsaved) = Default::default();
         Self {
             key,
             own: key.x_only_public_key().0,
             certificates,
             ballots,
-            running,
-            heard,
+            consensus,
+            last_heard,
             signs_from,
             is_unsaved,
-            attendance: Attendance::default(),
+            participation: Participation::default(),
         }
     }
 
@@ -87,7 +88,7 @@ impl Voter {
     }
 
     pub(crate) const fn is_voting(&self) -> bool {
-        self.running.is_some()
+        self.consensus.is_some()
     }
 
     pub(crate) fn gossip(&self) -> Gossip {
@@ -105,16 +106,22 @@ impl Voter {
     pub(crate) fn absent(&self, now: Duration) -> Vec<XOnlyPublicKey> {
         let others =
             self.certificates.validators().keys().iter().copied().filter(|it| *it != self.own);
-        others.filter(|it| self.heard.get(it).is_none_or(|last| *last + SILENCE < now)).collect()
+        others
+            .filter(|it| self.last_heard.get(it).is_none_or(|last| *last + PEER_TIMEOUT < now))
+            .collect()
     }
 
     /// What is known about each key that votes at the next height.
-    pub(crate) fn members(&self) -> Vec<Member> {
+    pub(crate) fn members(&self) -> Vec<VoterStatus> {
         let keys = self.certificates.validators().keys();
         let heard_at = |key| {
-            if key == self.own { Some(self.attendance.now) } else { self.heard.get(&key).copied() }
+            if key == self.own {
+                Some(self.participation.now)
+            } else {
+                self.last_heard.get(&key).copied()
+            }
         };
-        keys.iter().map(|it| self.attendance.member(*it, heard_at(*it), keys.len())).collect()
+        keys.iter().map(|it| self.participation.member(*it, heard_at(*it), keys.len())).collect()
     }
 
     pub(crate) fn add_certificates(
@@ -123,7 +130,7 @@ impl Voter {
     ) -> Result<(), Uncertified> {
         for certificate in certificates {
             for key in self.certificates.double_voters(certificate) {
-                self.attendance.note_double_vote(key, certificate.height);
+                self.participation.note_double_vote(key, certificate.height);
             }
         }
         let before = self.certificates.rank();
@@ -131,25 +138,25 @@ impl Voter {
         if let Some(last) =
             self.certificates.after(0).last().filter(|_| self.certificates.rank() > before)
         {
-            self.attendance.note_decision(self.certificates.validators().keys());
-            last.signatures.keys().for_each(|it| self.attendance.note_vote(*it, last.height));
-            (self.ballots, self.running) = Default::default();
+            self.participation.note_decision(self.certificates.validators().keys());
+            last.signatures.keys().for_each(|it| self.participation.note_vote(*it, last.height));
+            (self.ballots, self.consensus) = Default::default();
         }
         added
     }
 
     /// Takes the state of a peer, or the own one from the disk. `now` is a monotonic time.
     pub(crate) fn receive(&mut self, gossip: &Gossip, now: Duration) -> Result<(), Uncertified> {
-        self.attendance.now = now;
+        self.participation.now = now;
         self.add_certificates(&gossip.certificates).inspect_err(|error| {
             if self.certificates.validators().keys().contains(&gossip.from) {
-                self.attendance.note_refusal(gossip.from, error);
+                self.participation.note_refusal(gossip.from, error);
             }
         })?;
         if gossip.height <= self.certificates.height()
             && self.certificates.validators().keys().contains(&gossip.from)
         {
-            self.heard.insert(gossip.from, now);
+            self.last_heard.insert(gossip.from, now);
         }
         if gossip.height != self.certificates.height() {
             return Ok(());
@@ -166,20 +173,20 @@ impl Voter {
             if self.ballots.iter().any(|it| {
                 (it.round, it.step, it.signer) == (ballot.round, ballot.step, ballot.signer)
             }) {
-                self.attendance.note_double_vote(ballot.signer, gossip.height + 1);
+                self.participation.note_double_vote(ballot.signer, gossip.height + 1);
             }
             if ballot.value.is_some() {
-                self.attendance.note_vote(ballot.signer, gossip.height + 1);
+                self.participation.note_vote(ballot.signer, gossip.height + 1);
             }
             self.ballots.signed.push((*ballot, *signature));
         }
         if own(&self.ballots) != before {
-            self.running = None;
+            self.consensus = None;
         }
         self.ballots
             .values
             .extend(gossip.values.iter().take(MAX_BALLOTS).map(|it| (it.id(), it.clone())));
-        self.conclude();
+        self.commit_or_prune();
         Ok(())
     }
 
@@ -190,58 +197,59 @@ impl Voter {
             }
             Step::Prevote | Step::Precommit => it.polka.is_none(),
         };
-        // The value zero has the digest of a vote against all.
+        // A zero value would have the same digest as a nil vote.
         fits_step && it.round < MAX_ROUND && it.value != Some(B256::ZERO)
     }
 
     /// Signs what is due at the next height, and decides it if a quorum has precommitted.
-    pub(crate) fn step(&mut self, judge: &impl Judge, now: Duration) {
-        self.attendance.now = now;
+    pub(crate) fn step(&mut self, source: &impl DecisionSource, now: Duration) {
+        self.participation.now = now;
         let absent = self.absent(now);
         if !self.may_sign(absent.len(), now)
-            || (!self.is_voting() && self.ballots.signed.is_empty() && judge.proposal().is_none())
+            || (!self.is_voting() && self.ballots.signed.is_empty() && source.proposal().is_none())
         {
             return;
         }
         let Self { key, own, certificates, ballots, .. } = self;
-        let running =
-            self.running.get_or_insert_with(|| Tendermint::new(*own, certificates, ballots, now));
+        let consensus =
+            self.consensus.get_or_insert_with(|| Tendermint::new(*own, certificates, ballots, now));
         loop {
-            let before = running.round();
-            let is_valid = |id| ballots.values.get(&id).is_some_and(|it| judge.approves(it));
-            running.advance(ballots, certificates.validators(), is_valid, now);
-            let round = running.round();
+            let before = consensus.round();
+            let is_valid = |id| ballots.values.get(&id).is_some_and(|it| source.approves(it));
+            consensus.advance(ballots, certificates.validators(), is_valid, now);
+            let round = consensus.round();
             let is_proposed =
                 ballots.iter().any(|it| (it.round, it.step) == (round, Step::Proposal));
-            if running.awaits_proposal() && running.unsigned.is_empty() && !is_proposed {
+            if consensus.awaits_proposal() && consensus.unsigned.is_empty() && !is_proposed {
                 let proposer = certificates.proposer(round);
                 if absent.contains(&proposer) {
-                    running.skip_proposer();
+                    consensus.skip_proposer();
                 } else if proposer == *own
-                    && let Some(decision) = judge.proposal()
+                    && let Some(decision) = source.proposal()
                 {
-                    running.propose(decision.id());
+                    consensus.propose(decision.id());
                     ballots.values.insert(decision.id(), decision);
                 }
             }
             let count = ballots.signed.len();
-            for ballot in mem::take(&mut running.unsigned) {
-                // After a restart, the driver repeats steps. The first ballot of each step stands.
+            for ballot in mem::take(&mut consensus.unsigned) {
+                // After a restart, the driver repeats steps. A second ballot for a step would be an
+                // equivocation.
                 if ballots.last_of(*own) < Some((ballot.round, ballot.step)) {
                     ballots.signed.push((ballot, certificates.sign(&ballot, key)));
                     self.is_unsaved = true;
                     if ballot.value.is_some() {
-                        self.attendance.note_vote(*own, certificates.height() + 1);
+                        self.participation.note_vote(*own, certificates.height() + 1);
                     }
                 }
             }
             if ballots.signed.len() == count && round == before {
-                return self.conclude();
+                return self.commit_or_prune();
             }
         }
     }
 
-    /// After a start, the operator waits for all peers, or for a quorum and then for [`SILENCE`].
+    /// After a start, the operator waits for all peers, or for a quorum and then for [`PEER_TIMEOUT`].
     fn may_sign(&mut self, absent: usize, now: Duration) -> bool {
         let validators = self.certificates.validators();
         if !validators.keys().contains(&self.own) {
@@ -249,19 +257,20 @@ impl Voter {
         }
         if absent == 0 {
             self.signs_from = Some(now);
-        } else if absent < validators.blocking() {
-            self.signs_from.get_or_insert(now + SILENCE);
+        } else if absent < validators.blocking_minority() {
+            self.signs_from.get_or_insert(now + PEER_TIMEOUT);
         }
         self.signs_from.is_some_and(|from| from <= now)
     }
 
-    fn conclude(&mut self) {
+    /// Builds the certificate if a quorum has precommitted, and otherwise prunes the ballots.
+    fn commit_or_prune(&mut self) {
         if let Some(certificate) = self.ballots.certificate(&self.certificates) {
             return self.add_certificates(&[certificate]).expect("each ballot was verified");
         }
         let validators = self.certificates.validators();
-        let (round, valid) = match &self.running {
-            Some(running) => (running.round(), running.valid_round()),
+        let (round, valid) = match &self.consensus {
+            Some(consensus) => (consensus.round(), consensus.valid_round()),
             None => (self.ballots.started(validators).pop_last().unwrap_or(0), None),
         };
         self.ballots.prune(round, valid, validators);

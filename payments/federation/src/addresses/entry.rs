@@ -1,4 +1,4 @@
-//! The lines of an address book.
+//! The records of the journal in which an operator stores deposit addresses.
 
 use bitcoin::OutPoint;
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ pub(crate) enum Line {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         paid: Option<OutPoint>,
     },
-    /// The blocks from this height on may contain deposits that the history has missed.
+    /// The bitcoin blocks from this height on need a rescan for deposits; `None` ends the rescan.
     Search {
         #[serde(deserialize_with = "Option::deserialize")]
         search_from: Option<u32>,

@@ -1,5 +1,5 @@
-//! The tables in which an operator looks deposit addresses up. They are a cache of the journal, so that a start reads
-//! only its end.
+//! A redb index of the deposit addresses. It is a cache of the journal, so that a start replays
+//! only the journal's tail.
 
 use std::{collections::BTreeMap, error::Error, path::Path};
 
@@ -16,16 +16,16 @@ use warpline_peg::{Peg, Terms};
 
 use super::{
     entry::{Entry, Line},
-    journal::Mark,
+    journal::JournalOffset,
 };
 
 const CACHE_BYTES: usize = 32 << 20;
-/// A commit waits for the disk after this many changes. A start after a crash repeats the others.
+/// A commit fsyncs after this many changes. After a crash, the journal restores the unsynced ones.
 const MAX_UNSYNCED: u64 = 1_000;
 
 /// The recipient and the owner.
 type Key = ([u8; 20], [u8; 32]);
-pub(super) type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+pub(super) type IndexResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 #[derive(Debug)]
 pub(super) struct Index {
@@ -36,12 +36,12 @@ pub(super) struct Index {
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Summary {
-    /// The part of the journal that the tables have.
-    pub(super) mark: Mark,
+pub(super) struct Metadata {
+    /// The offset up to which the journal is applied.
+    pub(super) mark: JournalOffset,
     pub(super) search_from: Option<u32>,
     last_change: u64,
-    /// For each generation of operators: the name of its table of scripts, and the last change in it.
+    /// For each operator set: the name of its table of scripts, and the last change in it.
     scripts: BTreeMap<String, u64>,
 }
 
@@ -49,20 +49,23 @@ pub(super) struct Summary {
 pub(super) struct Tables<'t> {
     transaction: &'t WriteTransaction,
     capacity: u64,
-    pub(super) summary: Summary,
+    pub(super) summary: Metadata,
     writes: u64,
-    /// The addresses, by the number of their last change.
+    /// Change number to `(key, since, asked, is_used)` of an [`Entry`].
     entries: Table<'t, u64, (Key, u32, u32, bool)>,
+    /// The number of each address's last change.
     changes: Table<'t, Key, u64>,
-    /// In the order of eviction.
+    /// The addresses without a deposit, by the height of their last request. The first is evicted
+    /// next.
     unused: Table<'t, (u32, Key), ()>,
-    /// Each with the number of reviews in a row at which no sweep could take it.
+    /// Reported outpoints, each with its *misses*: the consecutive checks that found it
+    /// unsweepable.
     payments: Table<'t, &'static [u8], (Key, u32)>,
 }
 
 impl Index {
     /// Without a path, the index is in memory.
-    pub(super) fn open(path: Option<&Path>, capacity: u64) -> Outcome<Self> {
+    pub(super) fn open(path: Option<&Path>, capacity: u64) -> IndexResult<Self> {
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES);
         let database = path.map_or_else(
@@ -72,13 +75,13 @@ impl Index {
         Ok(Self { database, capacity, unsynced: 0 })
     }
 
-    pub(super) fn with<T>(
+    pub(super) fn transact<T>(
         &mut self,
-        work: impl FnOnce(&mut Tables<'_>) -> Outcome<T>,
-    ) -> Outcome<T> {
+        work: impl FnOnce(&mut Tables<'_>) -> IndexResult<T>,
+    ) -> IndexResult<T> {
         let mut transaction = self.database.begin_write()?;
         let mut stored = transaction.open_table(TableDefinition::<(), &[u8]>::new("summary"))?;
-        let before: Summary = stored
+        let before: Metadata = stored
             .get(())?
             .map(|it| serde_json::from_slice(it.value()))
             .transpose()?
@@ -114,17 +117,17 @@ fn key(terms: &Terms) -> Key {
     (terms.recipient, terms.owner.serialize())
 }
 
-fn terms((recipient, owner): Key) -> Outcome<Terms> {
+fn terms((recipient, owner): Key) -> IndexResult<Terms> {
     Ok(Terms { recipient, owner: XOnlyPublicKey::from_slice(&owner)? })
 }
 
 impl Tables<'_> {
     /// The numbers of addresses and of payments.
-    pub(super) fn counts(&self) -> Outcome<(u64, u64)> {
+    pub(super) fn counts(&self) -> IndexResult<(u64, u64)> {
         Ok((self.entries.len()?, self.payments.len()?))
     }
 
-    pub(super) fn get(&self, terms: &Terms) -> Outcome<Option<Entry>> {
+    pub(super) fn get(&self, terms: &Terms) -> IndexResult<Option<Entry>> {
         let Some(change) = self.changes.get(key(terms))? else { return Ok(None) };
         let (_, since, asked, is_used) =
             self.entries.get(change.value())?.ok_or("an address is missing")?.value();
@@ -135,7 +138,7 @@ impl Tables<'_> {
     pub(super) fn after(
         &self,
         change: u64,
-    ) -> Outcome<impl Iterator<Item = Outcome<(u64, Entry)>>> {
+    ) -> IndexResult<impl Iterator<Item = IndexResult<(u64, Entry)>>> {
         Ok(self.entries.range(change.saturating_add(1)..)?.map(|row| {
             let (change, (key, since, asked, is_used)) =
                 row.map(|it| (it.0.value(), it.1.value()))?;
@@ -144,7 +147,7 @@ impl Tables<'_> {
     }
 
     /// The payments with at most this many misses.
-    pub(super) fn payments(&self, max_misses: u32) -> Outcome<Vec<(OutPoint, Terms)>> {
+    pub(super) fn payments(&self, max_misses: u32) -> IndexResult<Vec<(OutPoint, Terms)>> {
         let mut found = Vec::new();
         for row in self.payments.iter()? {
             let (outpoint, (key, misses)) = row.map(|it| (it.0, it.1.value()))?;
@@ -156,7 +159,7 @@ impl Tables<'_> {
     }
 
     /// Counts a miss, and removes the payment after `max_misses`.
-    pub(super) fn miss(&mut self, outpoint: &OutPoint, max_misses: u32) -> Outcome<()> {
+    pub(super) fn count_miss(&mut self, outpoint: &OutPoint, max_misses: u32) -> IndexResult<()> {
         let outpoint = serialize(outpoint);
         let payment = self.payments.remove(&*outpoint)?.map(|it| it.value());
         if let Some((key, misses)) = payment.filter(|(_, misses)| *misses < max_misses) {
@@ -171,7 +174,7 @@ impl Tables<'_> {
         &mut self,
         pegs: &[Peg],
         scripts: &[&'s Script],
-    ) -> Outcome<BTreeMap<&'s Script, Terms>> {
+    ) -> IndexResult<BTreeMap<&'s Script, Terms>> {
         let (mut stale, mut found) = (std::mem::take(&mut self.summary.scripts), BTreeMap::new());
         let pegs: BTreeMap<_, _> =
             pegs.iter().map(|it| (it.treasury_address().to_string(), it)).collect();
@@ -205,7 +208,7 @@ impl Tables<'_> {
     }
 
     /// The entry that results from `new`; `None` if the book stays the same.
-    fn merged(&self, new: &Entry) -> Outcome<Option<Entry>> {
+    fn merged(&self, new: &Entry) -> IndexResult<Option<Entry>> {
         let is_used = new.is_used && self.entries.len()? - self.unused.len()? < self.capacity;
         let Some(old) = self.get(&new.terms)? else {
             let has_room = is_used
@@ -220,28 +223,28 @@ impl Tables<'_> {
         Ok((!old.is_used && merged != old).then_some(merged))
     }
 
-    fn takes_payment(&self, outpoint: &OutPoint) -> Outcome<bool> {
+    fn accepts_payment(&self, outpoint: &OutPoint) -> IndexResult<bool> {
         Ok(self
             .payments
             .get(&*serialize(outpoint))?
             .map_or(self.payments.len()? < self.capacity, |it| it.value().1 > 0))
     }
 
-    pub(super) fn is_new(&self, line: &Line) -> Outcome<bool> {
+    pub(super) fn is_new(&self, line: &Line) -> IndexResult<bool> {
         match line {
             Line::Search { search_from } => Ok(*search_from != self.summary.search_from),
             Line::Address { entry, paid } => Ok(self.merged(entry)?.is_some()
-                || paid.map_or(Ok(false), |it| self.takes_payment(&it))?),
+                || paid.map_or(Ok(false), |it| self.accepts_payment(&it))?),
         }
     }
 
-    pub(super) fn apply(&mut self, line: Line) -> Outcome<()> {
+    pub(super) fn apply(&mut self, line: Line) -> IndexResult<()> {
         self.writes += 1;
         match line {
             Line::Search { search_from } => self.summary.search_from = search_from,
             Line::Address { entry, paid } => {
                 if let Some(outpoint) = paid
-                    && self.takes_payment(&outpoint)?
+                    && self.accepts_payment(&outpoint)?
                 {
                     self.payments.insert(&*serialize(&outpoint), (key(&entry.terms), 0))?;
                 }
@@ -255,7 +258,7 @@ impl Tables<'_> {
         Ok(())
     }
 
-    fn insert(&mut self, Entry { terms, since, asked, is_used }: Entry) -> Outcome<()> {
+    fn insert(&mut self, Entry { terms, since, asked, is_used }: Entry) -> IndexResult<()> {
         let key = key(&terms);
         self.remove(key)?;
         self.summary.last_change += 1;
@@ -271,7 +274,7 @@ impl Tables<'_> {
         Ok(())
     }
 
-    fn remove(&mut self, key: Key) -> Outcome<()> {
+    fn remove(&mut self, key: Key) -> IndexResult<()> {
         if let Some(change) = self.changes.remove(key)?
             && let Some(entry) = self.entries.remove(change.value())?
         {
@@ -280,8 +283,8 @@ impl Tables<'_> {
         Ok(())
     }
 
-    /// The lines that give this book.
-    pub(super) fn lines(&self) -> Outcome<Vec<Line>> {
+    /// The content of a compacted journal.
+    pub(super) fn lines(&self) -> IndexResult<Vec<Line>> {
         let addresses = self.after(0)?.map(|row| Ok(Line::Address { entry: row?.1, paid: None }));
         let payment = |(outpoint, terms)| Line::Address {
             entry: Entry { terms, since: 0, asked: 0, is_used: true },

@@ -1,4 +1,4 @@
-//! A file with one JSON value in each line. A write returns when its lines are on disk.
+//! An append-only journal in JSON Lines. Each write ends with an fsync.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -11,28 +11,28 @@ use serde::{Deserialize, Serialize};
 use warpline_format::disk::{replace, sync_folder};
 
 use super::entry::Line;
-use crate::version::{ADDRESSES_VERSION, check_line, named};
+use crate::version::{ADDRESSES_VERSION, check_line, with_path};
 
-/// The bytes at each end by which a start recognises the file.
-const END_BYTES: u64 = 4096;
+/// The number of bytes at each end of the file that form its fingerprint.
+const FINGERPRINT_BYTES: u64 = 4096;
 
 #[derive(Debug)]
 pub(super) enum Journal {
     File {
         path: PathBuf,
         /// Whether the last write has succeeded. Otherwise the file may end within a line.
-        is_whole: bool,
+        ends_with_newline: bool,
     },
     #[cfg(test)]
     Memory(Vec<u8>),
 }
 
-/// How far a reader has got.
+/// A reader's position in the journal.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Mark {
+pub(super) struct JournalOffset {
     pub(super) lines: u64,
     bytes: u64,
-    /// The hash of both ends of these bytes.
+    /// The hash of the head and the tail of the bytes read. It detects a replaced file.
     ends: B256,
 }
 
@@ -44,23 +44,23 @@ impl Journal {
             .append(true)
             .create(true)
             .open(path)
-            .map_err(|it| named(path, &it))?;
-        let ends = ends(&mut BufReader::new(&file), file.metadata()?.len())?;
+            .map_err(|it| with_path(path, &it))?;
+        let ends = head_and_tail(&mut BufReader::new(&file), file.metadata()?.len())?;
         ends.split(|it| *it == b'\n')
             .try_for_each(|line| check_line(path, line, ADDRESSES_VERSION))?;
-        Ok(Self::File { path: fs::canonicalize(path)?, is_whole: false })
+        Ok(Self::File { path: fs::canonicalize(path)?, ends_with_newline: false })
     }
 
     /// Visits the lines after `mark`, and returns the next mark. Fails if the mark is from another file.
     pub(super) fn read<E: From<io::Error>>(
         &self,
-        mark: Mark,
+        mark: JournalOffset,
         visit: impl FnMut(Line) -> Result<(), E>,
-    ) -> Result<Mark, E> {
+    ) -> Result<JournalOffset, E> {
         match self {
             Self::File { path, .. } => read(
                 path,
-                BufReader::new(File::open(path).map_err(|it| named(path, &it))?),
+                BufReader::new(File::open(path).map_err(|it| with_path(path, &it))?),
                 mark,
                 visit,
             ),
@@ -71,15 +71,19 @@ impl Journal {
 
     pub(super) fn append(&mut self, new: &[Line]) -> io::Result<()> {
         match self {
-            Self::File { path, is_whole } => {
+            Self::File { path, ends_with_newline } => {
                 let mut file = OpenOptions::new().append(true).open(&path)?;
-                if !std::mem::take(is_whole) {
+                let may_be_torn = !*ends_with_newline;
+                *ends_with_newline = false;
+                if may_be_torn {
+                    // A torn line must not swallow the next one. A new file also needs its
+                    // directory entry on disk.
                     file.write_all(b"\n")?;
                     path.parent().map_or(Ok(()), sync_folder)?;
                 }
                 write(&file, new)?;
                 file.sync_data()?;
-                *is_whole = true;
+                *ends_with_newline = true;
             }
             #[cfg(test)]
             Self::Memory(bytes) => write(bytes, new)?,
@@ -87,7 +91,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Replaces all lines in one step.
+    /// Replaces the file atomically.
     pub(super) fn replace(&mut self, new: &[Line]) -> io::Result<()> {
         match self {
             Self::File { path, .. } => replace(path, |file| write(file, new))?,
@@ -104,29 +108,29 @@ impl Journal {
 fn read<E: From<io::Error>>(
     path: &Path,
     mut file: impl BufRead + Seek,
-    mark: Mark,
+    mark: JournalOffset,
     mut visit: impl FnMut(Line) -> Result<(), E>,
-) -> Result<Mark, E> {
-    if mark.bytes > 0 && keccak256(ends(&mut file, mark.bytes)?) != mark.ends {
+) -> Result<JournalOffset, E> {
+    if mark.bytes > 0 && keccak256(head_and_tail(&mut file, mark.bytes)?) != mark.ends {
         return Err(io::Error::other(format!("{} has changed", path.display())).into());
     }
     let mut lines = mark.lines;
     for bytes in (&mut file).split(b'\n') {
         let bytes = bytes?;
         check_line(path, &bytes, ADDRESSES_VERSION)?;
-        // A killed process may have left an incomplete line. Its user got no answer.
+        // Skip a torn line. Its write was never acknowledged.
         if let Ok(line) = serde_json::from_slice(&bytes) {
             visit(line)?;
             lines += 1;
         }
     }
     let bytes = file.stream_position()?;
-    Ok(Mark { lines, bytes, ends: keccak256(ends(&mut file, bytes)?) })
+    Ok(JournalOffset { lines, bytes, ends: keccak256(head_and_tail(&mut file, bytes)?) })
 }
 
 /// Both ends of the first `length` bytes. The file's position is then after them.
-fn ends(file: &mut (impl BufRead + Seek), length: u64) -> io::Result<Vec<u8>> {
-    let (count, mut bytes) = (length.min(END_BYTES), Vec::new());
+fn head_and_tail(file: &mut (impl BufRead + Seek), length: u64) -> io::Result<Vec<u8>> {
+    let (count, mut bytes) = (length.min(FINGERPRINT_BYTES), Vec::new());
     for start in [0, length - count] {
         file.seek(SeekFrom::Start(start))?;
         file.by_ref().take(count).read_to_end(&mut bytes)?;

@@ -1,9 +1,11 @@
 //! Which of two certificates is the later one (ADR 0084).
 //!
-//! A restored disk or a doubled key can give one height two decisions. If only one of them has a change, heights alone would keep
-//! the two sides apart for ever. So the *epoch* counts first: the number of earlier changes, which each ballot signs.
+//! An operator can equivocate after a restore from a backup, or if its key runs twice. One height
+//! can then have two decisions. If only one has a *change* (a new validator set or a Bitcoin
+//! reorg), an order by height would never reunite the two sides. So the *epoch* counts first: the
+//! number of earlier changes, which each vote signs.
 
-/// The order of the fields is the order of certificates.
+/// The sort key of a commit certificate. The derived `Ord` depends on the order of the fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Rank {
     pub(crate) epoch: usize,

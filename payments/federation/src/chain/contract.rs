@@ -18,12 +18,13 @@ pub(crate) fn peg_out(request: &Request) -> PegOut {
     }
 }
 
-/// The digest of an acceptance in version 1 of the contract.
+/// The digest that operators sign to accept peg-out requests, in version 1 of the contract.
 pub(crate) fn digest_v1(chain_id: u64, position: u64, ids: &[u64]) -> B256 {
     keccak256((chain_id, PEG_ADDRESS, position, ids).abi_encode_params())
 }
 
-/// The digest of an acceptance in version 2 of the contract. `inputs` has a history for each request.
+/// The digest of an acceptance in version 2 of the contract. For each request, `inputs.found` has a
+/// hash that binds it to its branch of the chain.
 pub(crate) fn digest_v2(
     chain_id: u64,
     peg_id: B256,

@@ -1,4 +1,4 @@
-//! What an operator asks its node of the chain. The answers are claims until the verifier has checked them.
+//! The sidechain node as a trait. Its responses are untrusted until the verifier has checked them.
 
 use std::{fmt, ops::RangeInclusive};
 
@@ -17,10 +17,10 @@ use crate::{
     chain::contract::{
         Request, State, acceptCall, acceptedCall, lengthsCall, peg_out, requestsFromCall,
     },
-    paid::Paid,
+    paid::PaidPositions,
 };
 
-/// A block that a node has executed and stored, and what is final there.
+/// A node's candidate for the next finalized block, and its current finalized block.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Candidate {
@@ -28,7 +28,7 @@ pub(crate) struct Candidate {
     pub(crate) candidate: Anchor,
     pub(crate) timestamp: u64,
     pub(crate) finalized: Anchor,
-    /// The bitcoin block that the final block names.
+    /// The bitcoin block up to which the finalized block has credited deposits.
     pub(crate) bitcoin_block: B256,
     /// The height of the node's last certificate.
     pub(crate) height: u64,
@@ -39,7 +39,7 @@ pub(crate) struct Candidate {
 pub(crate) struct ChainBlock {
     #[serde(flatten)]
     pub(crate) header: Header,
-    /// The credits, and then the signature of the block maker, if any.
+    /// The credits, and then the signature of the sequencer, if any.
     #[serde(default)]
     pub(crate) withdrawals: Vec<Withdrawal>,
 }
@@ -86,13 +86,13 @@ pub(crate) trait ChainSource: fmt::Debug + Send + Sync {
         Err(ChainNodeError::Format("eth_sendCertificates"))
     }
 
-    /// Gives a lagging node a moment to get the block with this number. The block may still be missing then.
+    /// Waits briefly for a lagging node to reach this block. A timeout is no error.
     fn await_block(&self, _number: u64) -> Result<(), ChainNodeError> {
         Ok(())
     }
 
     /// The last block that the node lacks because it has started from a snapshot; 0 if it has all blocks.
-    fn last_missing(&self) -> Result<u64, ChainNodeError> {
+    fn last_missing_block(&self) -> Result<u64, ChainNodeError> {
         Ok(0)
     }
 
@@ -159,7 +159,7 @@ impl dyn ChainSource + '_ {
     /// The oldest accepted peg-outs that are not `paid`, with their positions.
     pub(crate) fn unpaid(
         &self,
-        paid: &Paid,
+        paid: &PaidPositions,
         at: &Anchor,
     ) -> Result<Vec<(u64, PegOut)>, ChainNodeError> {
         let rest = self.accepted(paid.end, MAX_PEG_OUTS - paid.deferred.len(), at)?.peg_outs;
@@ -167,7 +167,11 @@ impl dyn ChainSource + '_ {
     }
 
     /// The sum of the `paid` peg-outs.
-    pub(crate) fn paid_sum(&self, paid: &Paid, at: &Anchor) -> Result<Amount, ChainNodeError> {
+    pub(crate) fn paid_sum(
+        &self,
+        paid: &PaidPositions,
+        at: &Anchor,
+    ) -> Result<Amount, ChainNodeError> {
         let all = self.accepted(paid.end, 0, at)?.before;
         self.deferred(paid, at)?
             .iter()
@@ -175,7 +179,8 @@ impl dyn ChainSource + '_ {
             .ok_or(ChainNodeError::Format("eth_call"))
     }
 
-    fn deferred(&self, paid: &Paid, at: &Anchor) -> Result<Vec<PegOut>, ChainNodeError> {
+    /// The peg-outs that sweeps have skipped.
+    fn deferred(&self, paid: &PaidPositions, at: &Anchor) -> Result<Vec<PegOut>, ChainNodeError> {
         let mut found = Vec::new();
         for run in paid.deferred.chunk_by(|a, b| a + 1 == *b) {
             found.extend(self.accepted(run[0], run.len(), at)?.peg_outs);
@@ -193,7 +198,7 @@ impl dyn ChainSource + '_ {
         Ok((lengths.acceptedRequests.saturating_to(), lengths.allRequests.saturating_to()))
     }
 
-    /// Up to `count` requests from `id` on. Those that are not open are `None`.
+    /// Up to `count` requests from `id` on. Accepted and cancelled ones are `None`.
     pub(crate) fn open_requests(
         &self,
         id: u64,

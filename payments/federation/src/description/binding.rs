@@ -9,16 +9,18 @@ use warpline_contracts::PEG;
 
 use crate::{
     config::PEG_ADDRESS,
-    description::{Description, DescriptionError, Epoch, Upgrade, id_slot, makers_at},
+    description::{Description, DescriptionError, SequencerEpoch, Upgrade, id_slot, sequencers_at},
 };
 
-/// What a node's database remembers of the last description. The contract does not know all of it.
+/// The parts of the last description that a node stores in its database, because the contract does
+/// not commit to them.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Record {
     custody: B256,
     upgrade: Option<Upgrade>,
-    makers: Vec<Epoch>,
+    /// The sequencer keys.
+    makers: Vec<SequencerEpoch>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_countersigned: bool,
 }
@@ -47,9 +49,11 @@ impl Description {
         // After a handover, the contract has other operators. Its id still covers the first ones.
         let is_handed_over =
             !slot(OperatorChange::generation_slot())?.is_zero() && !slot(id_slot())?.is_zero();
-        for (key, value) in self.storage().into_iter().filter(|_| !is_handed_over) {
-            if slot(key.into())? != value {
-                return Err(OtherPeg("other operators or another threshold"));
+        if !is_handed_over {
+            for (key, value) in self.storage() {
+                if slot(key.into())? != value {
+                    return Err(OtherPeg("other operators or another threshold"));
+                }
             }
         }
         if self.upgrade().is_some_and(|it| it.genesis != chain.genesis_hash()) {
@@ -79,7 +83,9 @@ impl Description {
         if self.is_countersigned() {
             node.expect_certificates();
         }
-        self.check_chain(&Remote::new(node).map_err(|it| DescriptionError::Unreadable(it.into()))?)
+        self.check_chain(
+            &RpcChain::new(node).map_err(|it| DescriptionError::Unreadable(it.into()))?,
+        )
     }
 
     /// Checks a stored chain and its record, and returns the next record.
@@ -93,7 +99,7 @@ impl Description {
             })?;
             self.check_record(&record, chain.head())?;
         }
-        let (custody, makers) = (self.custody_id(), self.epochs().to_vec());
+        let (custody, makers) = (self.custody_id(), self.sequencer_epochs().to_vec());
         Ok(serde_json::to_string(&Record {
             custody,
             upgrade: self.upgrade(),
@@ -117,13 +123,13 @@ impl Description {
         if record.is_countersigned && !self.is_countersigned() {
             return Err(DescriptionError::Downgrade);
         }
-        let (old, new) = (record.makers.as_slice(), self.epochs());
+        let (old, new) = (record.makers.as_slice(), self.sequencer_epochs());
         if new.len() < old.len() && old.starts_with(new) {
             return Err(DescriptionError::Stale("[[makers]]"));
         }
-        // Further keys leave stored blocks valid, so a node may learn them late.
+        // Additional sequencer keys leave stored blocks valid, so a node may learn them late.
         let stays_valid = |number: u64| {
-            let (old, new) = (makers_at(old, number), makers_at(new, number));
+            let (old, new) = (sequencers_at(old, number), sequencers_at(new, number));
             old.is_empty() == new.is_empty() && old.iter().all(|key| new.contains(key))
         };
         let starts = old.iter().chain(new).map(|it| it.from);
@@ -133,14 +139,14 @@ impl Description {
 }
 
 /// A chain behind JSON-RPC, at one block.
-struct Remote<'a> {
+struct RpcChain<'a> {
     node: &'a ChainNode,
     chain_id: u64,
     genesis: B256,
     head: Block,
 }
 
-impl<'a> Remote<'a> {
+impl<'a> RpcChain<'a> {
     fn new(node: &'a ChainNode) -> Result<Self, ChainNodeError> {
         let block = |name| node.ask::<Block>("eth_getBlockByNumber", json!([name, false]));
         Ok(Self {
@@ -152,7 +158,7 @@ impl<'a> Remote<'a> {
     }
 }
 
-impl PeggedChain for Remote<'_> {
+impl PeggedChain for RpcChain<'_> {
     fn chain_id(&self) -> u64 {
         self.chain_id
     }

@@ -7,7 +7,7 @@ use bitcoin::Network;
 use serde::{Deserialize, Serialize};
 use warpline_peg::Group;
 
-use super::{Description, DescriptionError, Epoch, Replacement, Upgrade, require};
+use super::{Description, DescriptionError, Replacement, SequencerEpoch, Upgrade, require};
 use crate::config::{FirstTreasury, PegConfig};
 
 /// The newest format of the file.
@@ -19,9 +19,9 @@ impl Description {
     /// # Errors
     /// Fails if the file cannot be read, is invalid, or has a newer format. The error names the file.
     pub fn read(path: &Path) -> io::Result<Self> {
-        let written: Written = crate::version::read_toml(path, VERSION)?;
-        let named = |error| format!("{}: {error}", path.display());
-        written.try_into().map_err(|it| io::Error::new(io::ErrorKind::InvalidData, named(it)))
+        let raw: RawDescription = crate::version::read_toml(path, VERSION)?;
+        let with_path = |error| format!("{}: {error}", path.display());
+        raw.try_into().map_err(|it| io::Error::new(io::ErrorKind::InvalidData, with_path(it)))
     }
 
     /// The text of the file.
@@ -35,20 +35,20 @@ impl Description {
 
 impl Serialize for Description {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Written::from(self.clone()).serialize(serializer)
+        RawDescription::from(self.clone()).serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Description {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Written::deserialize(deserializer)?.try_into().map_err(serde::de::Error::custom)
+        RawDescription::deserialize(deserializer)?.try_into().map_err(serde::de::Error::custom)
     }
 }
 
 /// The keys of the file, before they are checked.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct RawDescription {
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -58,25 +58,26 @@ struct Written {
     network: Network,
     #[serde(skip_serializing_if = "Option::is_none")]
     chain_id: Option<u64>,
-    #[serde(default = "six")]
+    #[serde(default = "default_confirmations")]
     confirmations: u32,
     operators: Group,
     emergency: Group,
     #[serde(skip_serializing_if = "Option::is_none")]
     upgrade: Option<Upgrade>,
+    /// The sequencer keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    makers: Vec<Epoch>,
+    makers: Vec<SequencerEpoch>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     replaced: Vec<Replacement>,
     #[serde(skip_serializing_if = "Option::is_none")]
     treasury: Option<FirstTreasury>,
 }
 
-const fn six() -> u32 {
+const fn default_confirmations() -> u32 {
     6
 }
 
-impl From<Description> for Written {
+impl From<Description> for RawDescription {
     fn from(description: Description) -> Self {
         let Description {
             config,
@@ -85,11 +86,11 @@ impl From<Description> for Written {
             confidential_time,
             chain_id,
             upgrade,
-            makers,
+            sequencers,
             replacements,
         } = description;
         Self {
-            // Release 420feae refuses the key.
+            // Version 1 omits this key, because release 420feae rejects it.
             version: (version > 1).then_some(version),
             salt,
             confidential_time,
@@ -99,18 +100,20 @@ impl From<Description> for Written {
             operators: config.operators,
             emergency: config.emergency,
             upgrade,
-            makers,
+            makers: sequencers,
             replaced: replacements,
             treasury: config.treasury,
         }
     }
 }
 
-impl TryFrom<Written> for Description {
+impl TryFrom<RawDescription> for Description {
     type Error = DescriptionError;
 
-    fn try_from(file: Written) -> Result<Self, DescriptionError> {
-        let Written { network, confirmations, operators, emergency, treasury, chain_id, .. } = file;
+    fn try_from(file: RawDescription) -> Result<Self, DescriptionError> {
+        let RawDescription {
+            network, confirmations, operators, emergency, treasury, chain_id, ..
+        } = file;
         let version = file.version.unwrap_or(1);
         require((1..=VERSION).contains(&version), "version", "must be 1, 2 or 3")?;
         require(version > 1 || file.upgrade.is_none(), "upgrade", "needs `version = 2`")?;
@@ -119,21 +122,21 @@ impl TryFrom<Written> for Description {
         require(is_ordered, "makers", "must be in ascending order of `from`")?;
         let mut entries = file.replaced.clone();
         entries.sort_unstable_by_key(|it| it.block);
-        let is_clear = entries.is_sorted_by(|a, b| a.block != b.block || a == b);
-        require(is_clear, "replaced", "has two different entries for one block: remove one")?;
+        let is_unambiguous = entries.is_sorted_by(|a, b| a.block != b.block || a == b);
+        require(is_unambiguous, "replaced", "has two different entries for one block: remove one")?;
 
         let replaced = Vec::new();
         let config = PegConfig { network, confirmations, operators, emergency, replaced, treasury };
-        let plain = Self { chain_id, ..config.into() }.with_replaced(&file.replaced);
+        let base = Self { chain_id, ..config.into() }.with_replaced(&file.replaced);
         let description = match file.upgrade {
-            Some(Upgrade { block, genesis }) => plain.with_upgrade(block, genesis)?,
-            None => plain,
+            Some(Upgrade { block, genesis }) => base.with_upgrade(block, genesis)?,
+            None => base,
         };
         let description = Self { version, salt: file.salt, ..description };
-        let description = file
-            .confidential_time
-            .into_iter()
-            .try_fold(description, Self::with_confidential_time)?;
+        let description = match file.confidential_time {
+            Some(time) => description.with_confidential_time(time)?,
+            None => description,
+        };
         let is_confirmed = confirmations > 0 || description.starts_with_version_1();
         require(is_confirmed, "confirmations", "must be at least 1")?;
         file.makers.into_iter().try_fold(description, |all, it| all.with_makers(it.from, it.keys))
@@ -156,7 +159,7 @@ impl<'de> Deserialize<'de> for PegConfig {
         let all = Description::deserialize(deserializer)?;
         // A program that dropped these rules would take blocks that other nodes refuse.
         for (key, is_absent) in [
-            ("makers", all.makers.is_empty()),
+            ("makers", all.sequencers.is_empty()),
             ("upgrade", all.upgrade.is_none()),
             ("chain_id", all.chain_id.is_none()),
             ("version = 3", !all.is_countersigned()),

@@ -26,39 +26,39 @@ pub(crate) fn config() -> PegConfig {
         operators: Group::new(1, keys(&[1, 2])).unwrap(),
         emergency: Group::new(1, keys(&[3])).unwrap(),
         replaced: Vec::new(),
-        treasury: Some(first(100_000)),
+        treasury: Some(first_treasury(100_000)),
     }
 }
 
-fn first(sat: u64) -> FirstTreasury {
+fn first_treasury(sat: u64) -> FirstTreasury {
     FirstTreasury { output: OutPoint::null(), value: Amount::from_sat(sat), height: 1 }
 }
 
-struct Stored {
+struct MockChain {
     head: u64,
     storage: BTreeMap<U256, U256>,
     record: Option<String>,
 }
 
-impl Stored {
+impl MockChain {
     fn new(description: &Description) -> Self {
         let storage = description.genesis(7001)["alloc"][PEG_ADDRESS.to_string()]["storage"].take();
         Self { head: 10, storage: serde_json::from_value(storage).unwrap(), record: None }
     }
 
     #[track_caller]
-    fn takes(&mut self, description: &Description) {
+    fn assert_accepts(&mut self, description: &Description) {
         self.record = Some(description.bind(self).unwrap());
     }
 
     #[track_caller]
-    fn refuses(&self, description: &Description, cause: &str) {
+    fn assert_rejects(&self, description: &Description, cause: &str) {
         let error = description.bind(self).unwrap_err().to_string();
         assert!(error.contains(cause), "{error}");
     }
 }
 
-impl PeggedChain for Stored {
+impl PeggedChain for MockChain {
     fn chain_id(&self) -> u64 {
         7001
     }
@@ -96,32 +96,32 @@ fn the_ids_never_change() {
 #[test]
 fn a_chain_refuses_every_other_description() {
     let own = Description::new(config());
-    let mut chain = Stored::new(&own);
+    let mut chain = MockChain::new(&own);
     for other in [
         PegConfig { network: Network::Signet, ..config() },
         PegConfig { confirmations: 1, ..config() },
         PegConfig { operators: Group::new(2, keys(&[1, 2])).unwrap(), ..config() },
         PegConfig { operators: Group::new(1, keys(&[1, 4])).unwrap(), ..config() },
         PegConfig { emergency: Group::new(1, keys(&[4])).unwrap(), ..config() },
-        PegConfig { treasury: Some(first(100_001)), ..config() },
+        PegConfig { treasury: Some(first_treasury(100_001)), ..config() },
     ] {
-        chain.refuses(&Description::new(other), "does not belong");
+        chain.assert_rejects(&Description::new(other), "does not belong");
     }
-    chain.refuses(&own.clone().with_makers(1, keys(&[4])).unwrap(), "does not belong");
-    chain.refuses(&own.clone().with_chain_id(1), "chain id 1");
-    chain.takes(&config().into());
-    chain.takes(&own);
+    chain.assert_rejects(&own.clone().with_makers(1, keys(&[4])).unwrap(), "does not belong");
+    chain.assert_rejects(&own.clone().with_chain_id(1), "chain id 1");
+    chain.assert_accepts(&config().into());
+    chain.assert_accepts(&own);
     chain.storage.clear();
-    chain.refuses(&own, "no peg");
+    chain.assert_rejects(&own, "no peg");
 }
 
 #[test]
 fn the_database_knows_a_treasury_that_the_genesis_lacks() {
     let early = PegConfig { treasury: None, ..config() };
     for early in [early.clone().into(), Description::new(early)] {
-        let mut chain = Stored::new(&early);
-        chain.takes(&early.clone().with_treasury(first(100_000)));
-        chain.refuses(&early.with_treasury(first(100_001)), "first treasury");
+        let mut chain = MockChain::new(&early);
+        chain.assert_accepts(&early.clone().with_treasury(first_treasury(100_000)));
+        chain.assert_rejects(&early.with_treasury(first_treasury(100_001)), "first treasury");
     }
 }
 
@@ -129,31 +129,31 @@ fn the_database_knows_a_treasury_that_the_genesis_lacks() {
 fn an_upgrade_can_move_only_until_it_happens() {
     let old = Description::from(config());
     let at = |block| old.clone().with_upgrade(block, GENESIS).unwrap();
-    let mut chain = Stored::new(&old);
+    let mut chain = MockChain::new(&old);
     assert_eq!(at(11).genesis(1), config().genesis(1));
-    chain.refuses(&Description::new(config()), "without `version = 2`");
-    chain.refuses(&old.clone().with_upgrade(11, B256::ZERO).unwrap(), "another genesis");
-    chain.refuses(&at(10), "has passed block 10");
-    chain.takes(&at(11));
-    chain.refuses(&old, "out of date");
-    chain.takes(&at(12));
+    chain.assert_rejects(&Description::new(config()), "without `version = 2`");
+    chain.assert_rejects(&old.clone().with_upgrade(11, B256::ZERO).unwrap(), "another genesis");
+    chain.assert_rejects(&at(10), "has passed block 10");
+    chain.assert_accepts(&at(11));
+    chain.assert_rejects(&old, "out of date");
+    chain.assert_accepts(&at(12));
     chain.head = 12;
     chain.storage.extend(at(12).contract_upgrade().unwrap().storage);
-    chain.takes(&at(12));
-    chain.refuses(&at(13), "does not belong");
-    chain.refuses(&old, "`peg upgrade`");
+    chain.assert_accepts(&at(12));
+    chain.assert_rejects(&at(13), "does not belong");
+    chain.assert_rejects(&old, "`peg upgrade`");
 }
 
 #[test]
-fn makers_change_only_for_later_blocks() {
+fn sequencers_change_only_for_later_blocks() {
     let old = Description::new(config()).with_makers(1, keys(&[4])).unwrap();
-    let from = |block, makers: &[u8]| old.clone().with_makers(block, keys(makers)).unwrap();
-    let mut chain = Stored::new(&old);
-    chain.takes(&old);
-    chain.refuses(&from(10, &[5]), "sequencers for block 10");
-    chain.takes(&from(11, &[5]));
-    chain.refuses(&old, "out of date");
-    chain.takes(&from(9, &[4, 5]));
+    let from = |block, sequencers: &[u8]| old.clone().with_makers(block, keys(sequencers)).unwrap();
+    let mut chain = MockChain::new(&old);
+    chain.assert_accepts(&old);
+    chain.assert_rejects(&from(10, &[5]), "sequencers for block 10");
+    chain.assert_accepts(&from(11, &[5]));
+    chain.assert_rejects(&old, "out of date");
+    chain.assert_accepts(&from(9, &[4, 5]));
 }
 
 #[test]

@@ -1,4 +1,8 @@
-//! What a follower tells the chain's node.
+//! Implements the traits through which a sidechain node gets deposits, anchors and forced
+//! withdrawals from Bitcoin.
+//!
+//! A header's `parent_beacon_block_root` holds `up_to`: the bitcoin block up to which deposits are
+//! credited.
 
 use alloy_consensus::Header;
 use alloy_eips::BlockNumHash;
@@ -19,13 +23,13 @@ use crate::{
 impl CreditSource for Follower {
     fn next(&self, parent: &Header) -> Credits {
         let up_to = parent.parent_beacon_block_root.unwrap_or_default();
-        let credits = self.unrefuted_history().and_then(|it| it.credits_after(up_to));
+        let credits = self.history_unless_corrupt().and_then(|it| it.credits_after(up_to));
         credits.unwrap_or(Credits { withdrawals: Vec::new(), up_to })
     }
 
     fn check(&self, parent: &Header, credits: &Credits) -> Result<(), CreditError> {
         let unknown = CreditError::Unknown { up_to: credits.up_to };
-        self.unrefuted_history().ok_or(unknown)?.check(parent, credits)
+        self.history_unless_corrupt().ok_or(unknown)?.check(parent, credits)
     }
 
     fn peg_rules(&self) -> Option<&dyn PegRules> {
@@ -58,11 +62,11 @@ impl PegRules for Follower {
     }
 
     fn anchor_at(&self, number: u64) -> Option<B256> {
-        self.unrefuted_history()?.anchor_at(number)
+        self.history_unless_corrupt()?.anchor_at(number)
     }
 
     fn last_anchor(&self) -> Option<BlockNumHash> {
-        let anchor = self.unrefuted_history()?.last_anchor()?;
+        let anchor = self.history_unless_corrupt()?.last_anchor()?;
         Some(BlockNumHash::new(anchor.block, anchor.hash.into()))
     }
 
@@ -88,8 +92,9 @@ impl PegRules for Follower {
     }
 
     fn sign(&self, number: u64, digest: B256) -> Result<B512, PegError> {
-        let makers = self.description().makers_at(number);
-        let key = self.maker_keys.iter().find(|it| makers.contains(&it.x_only_public_key().0));
+        let sequencers = self.description().makers_at(number);
+        let key =
+            self.sequencer_keys.iter().find(|it| sequencers.contains(&it.x_only_public_key().0));
         let key = key.ok_or(DescriptionError::NoKey(number))?;
         // Without randomness, a block that is signed twice keeps its hash.
         Ok(SECP.sign_schnorr_no_aux_rand(&Message::from_digest(digest.0), key).serialize().into())
@@ -104,23 +109,24 @@ impl PegRules for Follower {
     }
 
     fn due_requests(&self, parent: &Header, up_to: B256) -> Vec<Forced> {
-        self.requests(parent, |history, before, id| history.due_requests(before, up_to, id))
+        self.forced_requests(parent, |history, before, id| history.due_requests(before, up_to, id))
     }
 
     fn open_requests(&self, parent: &Header) -> Vec<Forced> {
-        self.requests(parent, |history, before, id| {
+        self.forced_requests(parent, |history, before, id| {
             history.open_requests(before, parent.number, id)
         })
     }
 
     fn overdue_requests(&self, parent: &Header) -> Vec<Forced> {
-        self.requests(parent, History::overdue_requests)
+        self.forced_requests(parent, History::overdue_requests)
     }
 }
 
 impl Follower {
-    /// Gives `find` the bitcoin block that `parent` names, and the chain id.
-    fn requests(
+    /// Calls `find` with the history, the parent's bitcoin block and the chain id. Empty before
+    /// version 2 of the contract.
+    fn forced_requests(
         &self,
         parent: &Header,
         find: impl FnOnce(&History, B256, u64) -> Vec<Forced>,
@@ -128,8 +134,10 @@ impl Follower {
         let before = parent.parent_beacon_block_root.unwrap_or_default();
         let chain_id =
             self.chain_id.get().filter(|_| self.description().has_version_2_after(parent.number));
-        let found =
-            self.unrefuted_history().zip(chain_id).map(|(history, id)| find(&history, before, *id));
+        let found = self
+            .history_unless_corrupt()
+            .zip(chain_id)
+            .map(|(history, id)| find(&history, before, *id));
         found.unwrap_or_default()
     }
 }

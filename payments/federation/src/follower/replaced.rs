@@ -1,4 +1,5 @@
-//! Finds the bitcoin blocks that the chain names and that Bitcoin has replaced.
+//! Finds reorged bitcoin blocks that the sidechain references. Each sidechain header *names* the
+//! bitcoin block `up_to` which it has credited deposits.
 
 use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::B256;
@@ -25,7 +26,7 @@ pub enum ReplacedError {
         "block {block} of the chain has {}, but Bitcoin has no such credit with enough confirmations. \
          Wait until the same sweep is confirmed again, and repeat this command. If no mempool has the \
          sweep, send it from the replaced block with `bitcoin-cli sendrawtransaction`",
-        shown(given)
+        describe_credit(given)
     )]
     Missing {
         /// The number of the chain's block.
@@ -37,8 +38,8 @@ pub enum ReplacedError {
     #[error(
         "block {block} of the chain has {}, but Bitcoin has {}. No entry can correct a credit: \
          `warpline peg audit` compares the treasury with the coins",
-        shown(given),
-        shown(due)
+        describe_credit(given),
+        describe_credit(due)
     )]
     Different {
         /// The number of the chain's block.
@@ -55,7 +56,7 @@ pub enum ReplacedError {
     BeforeSnapshot(u64),
 }
 
-fn shown(credit: &Withdrawal) -> String {
+fn describe_credit(credit: &Withdrawal) -> String {
     let Withdrawal { index, address, amount, .. } = credit;
     format!("credit {index} of {} satoshis for {address}", amount / GWEI_PER_SAT)
 }
@@ -77,7 +78,8 @@ impl Follower {
         self.replacements_after(0, head, credits_of)
     }
 
-    /// Does [`replacements`](Self::replacements) for a node. If it lacks old blocks, their credits count as Bitcoin's.
+    /// Like [`replacements`](Self::replacements), over JSON-RPC. The credits before a node's
+    /// snapshot are assumed to be right.
     #[doc(hidden)]
     pub fn replacements_at(
         &self,
@@ -85,11 +87,16 @@ impl Follower {
         head: u64,
     ) -> Result<Vec<Replacement>, ReplacedError> {
         let chain: &dyn ChainSource = node;
-        let last_missing = chain.last_missing().map_err(|it| ReplacedError::Chain(it.into()))?;
-        self.replacements_after(last_missing + u64::from(last_missing > 0), head, |number| {
-            let block = chain.block(number)?.ok_or(ChainFault::Broken(number))?;
-            Ok(Credits { up_to: block.up_to(), withdrawals: block.withdrawals })
-        })
+        let last_missing_block =
+            chain.last_missing_block().map_err(|it| ReplacedError::Chain(it.into()))?;
+        self.replacements_after(
+            last_missing_block + u64::from(last_missing_block > 0),
+            head,
+            |number| {
+                let block = chain.block(number)?.ok_or(ChainFault::Broken(number))?;
+                Ok(Credits { up_to: block.up_to(), withdrawals: block.withdrawals })
+            },
+        )
     }
 
     fn replacements_after(
@@ -98,12 +105,13 @@ impl Follower {
         head: u64,
         mut credits_of: impl FnMut(u64) -> Result<Credits, PegError>,
     ) -> Result<Vec<Replacement>, ReplacedError> {
-        let named = named_blocks(head, |it| credits_of(it.max(base)).map(|it| it.up_to), |_| true);
+        let referenced =
+            referenced_blocks(head, |it| credits_of(it.max(base)).map(|it| it.up_to), |_| true);
         let confirmed = self.history().credits_after(B256::ZERO).unwrap_or_default();
         let mut due = confirmed.withdrawals.into_iter();
         let (mut entries, mut count) = (Vec::<Replacement>::new(), 0);
         let mut height = self.history().first().height;
-        for (block, up_to) in named.map_err(ReplacedError::Chain)? {
+        for (block, up_to) in referenced.map_err(ReplacedError::Chain)? {
             if block <= base {
                 height = self
                     .history()
@@ -136,8 +144,8 @@ impl Follower {
         Ok(entries)
     }
 
-    /// Logs the unknown bitcoin blocks that the chain names last, once for each newest one. The list comes from
-    /// the chain, so it is complete after a restart and with a new disk.
+    /// Logs the unknown bitcoin blocks that the chain's newest blocks name, unless the last call
+    /// has logged them. The list comes from the chain, so it needs no stored state.
     pub(crate) fn report_replaced<E>(
         &self,
         head: u64,
@@ -147,9 +155,10 @@ impl Follower {
         if self.progress().reported == newest {
             return Ok(());
         }
-        let named =
-            named_blocks(head, up_to_of, |it| self.history().height_on_bitcoin(it).is_none())?;
-        let unknown = named.into_iter().filter(|(_, it)| self.history().height_of(*it).is_none());
+        let referenced =
+            referenced_blocks(head, up_to_of, |it| self.history().height_on_bitcoin(it).is_none())?;
+        let unknown =
+            referenced.into_iter().filter(|(_, it)| self.history().height_of(*it).is_none());
         let blocks: Vec<_> =
             unknown.map(|(_, it)| BlockHash::from_byte_array(it.0).to_string()).collect();
         if !blocks.is_empty() {
@@ -164,14 +173,15 @@ impl Follower {
     }
 }
 
-/// The bitcoin blocks that the chain names, oldest first, each with the first number that names it. The search
-/// goes back from `head` while `is_wanted` holds. Hundreds of blocks in a row name the same one, so it gallops.
-pub(crate) fn named_blocks<E>(
+/// The bitcoin blocks that the chain names, oldest first, each with the first block number that
+/// names it. The search goes back from `head` while `is_wanted` holds. It is exponential, because
+/// hundreds of consecutive blocks name the same one.
+pub(crate) fn referenced_blocks<E>(
     head: u64,
     mut up_to_of: impl FnMut(u64) -> Result<B256, E>,
     is_wanted: impl Fn(B256) -> bool,
 ) -> Result<Vec<(u64, B256)>, E> {
-    let (mut named, mut last) = (Vec::new(), head);
+    let (mut referenced, mut last) = (Vec::new(), head);
     while last > 0 {
         let up_to = up_to_of(last)?;
         if !is_wanted(up_to) {
@@ -180,7 +190,8 @@ pub(crate) fn named_blocks<E>(
         // Block `first` names `up_to`. Block `before` names another one, or is the genesis block.
         let (mut before, mut first, mut step) = (0, last, 1_u64);
         while first - before > 1 {
-            // Only zero can come back after other hashes: a node of version 1 without its options names it.
+            // The zero hash can recur, so its runs need a linear search. A node of version 1 writes
+            // it when it runs without the peg's options.
             let probe = first - if up_to.is_zero() { 1 } else { step.min((first - before) / 2) };
             if up_to_of(probe)? == up_to {
                 (first, step) = (probe, step.saturating_mul(2));
@@ -188,11 +199,11 @@ pub(crate) fn named_blocks<E>(
                 before = probe;
             }
         }
-        named.push((first, up_to));
+        referenced.push((first, up_to));
         last = before;
     }
-    named.reverse();
-    Ok(named)
+    referenced.reverse();
+    Ok(referenced)
 }
 
 #[cfg(test)]
@@ -200,15 +211,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_search_finds_each_change_with_few_questions() {
-        let (starts, mut questions) = ([1, 2, 3, 700, 701, 90_000, 100_000], 0);
+    fn the_search_finds_each_change_with_few_lookups() {
+        let (starts, mut lookups) = ([1, 2, 3, 700, 701, 90_000, 100_000], 0);
         let name = |number: u64| B256::left_padding_from(&number.to_be_bytes());
         let up_to_of = |number| {
-            questions += 1;
+            lookups += 1;
             starts.into_iter().rfind(|it| *it <= number).map(name).ok_or(())
         };
-        let named = named_blocks(100_000, up_to_of, |_| true).unwrap();
-        assert_eq!(named, starts.map(|it| (it, name(it))));
-        assert!(questions < 120, "{questions}");
+        let referenced = referenced_blocks(100_000, up_to_of, |_| true).unwrap();
+        assert_eq!(referenced, starts.map(|it| (it, name(it))));
+        assert!(lookups < 120, "{lookups}");
     }
 }

@@ -19,10 +19,10 @@ use crate::{
     Description, FirstTreasury, Follower, ForcedRequest, PegConfig, ReplacedError,
     bitcoin_source::BitcoinSource,
     description::tests::{config, key, keys},
-    history::file::{BlockChanges, Swept},
+    history::file::{BlockChanges, TreasurySpend},
 };
 
-type Answer<T> = Result<T, BitcoinNodeError>;
+type RpcResult<T> = Result<T, BitcoinNodeError>;
 
 const VALUE: Amount = Amount::from_sat(100_000);
 
@@ -46,7 +46,7 @@ impl Node {
 }
 
 impl BitcoinSource for Mutex<Node> {
-    fn state(&self) -> Answer<NodeState> {
+    fn state(&self) -> RpcResult<NodeState> {
         let node = self.lock();
         let (height, best) = (0..).zip(&node.blocks).last().unwrap();
         let mut state = NodeState::new(Network::Regtest, height, best.block_hash());
@@ -54,22 +54,22 @@ impl BitcoinSource for Mutex<Node> {
         Ok(state)
     }
 
-    fn block_hash(&self, height: u32) -> Answer<Option<BlockHash>> {
+    fn block_hash(&self, height: u32) -> RpcResult<Option<BlockHash>> {
         Ok(self.lock().blocks.get(height as usize).map(Block::block_hash))
     }
 
-    fn header(&self, hash: BlockHash) -> Answer<Option<(u32, block::Header)>> {
+    fn header(&self, hash: BlockHash) -> RpcResult<Option<(u32, block::Header)>> {
         let node = self.lock();
         let best = (0..).zip(node.blocks.iter().map(|it| it.header));
         Ok(best.chain(node.stale.clone()).find(|(_, it)| it.block_hash() == hash))
     }
 
-    fn block_at(&self, height: u32) -> Answer<Block> {
+    fn block_at(&self, height: u32) -> RpcResult<Block> {
         assert!(height >= self.lock().pruned, "block {height} is pruned");
         Ok(self.lock().blocks[height as usize].clone())
     }
 
-    fn spent_outputs(&self, height: u32, id: Txid) -> Answer<Vec<TxOut>> {
+    fn spent_outputs(&self, height: u32, id: Txid) -> RpcResult<Vec<TxOut>> {
         let found = self.block_at(height)?.txdata.into_iter().find(|it| it.compute_txid() == id);
         Ok(found
             .unwrap()
@@ -79,22 +79,22 @@ impl BitcoinSource for Mutex<Node> {
             .collect())
     }
 
-    fn unspent(&self, outpoints: &[OutPoint]) -> Answer<Vec<Option<(TxOut, u32)>>> {
+    fn unspent(&self, outpoints: &[OutPoint]) -> RpcResult<Vec<Option<(TxOut, u32)>>> {
         let node = self.lock();
         let is_unspent =
             |at| node.transactions().flat_map(|it| &it.input).all(|it| it.previous_output != at);
         Ok(outpoints.iter().map(|at| node.output(*at).zip(is_unspent(*at).then_some(1))).collect())
     }
 
-    fn mempool_spender(&self, _: OutPoint) -> Answer<Option<MempoolEntry>> {
+    fn mempool_spender(&self, _: OutPoint) -> RpcResult<Option<MempoolEntry>> {
         unreachable!("a follower reads only blocks")
     }
 
-    fn fee_rates(&self, _: u32) -> Answer<(FeeRate, FeeRate)> {
+    fn fee_rates(&self, _: u32) -> RpcResult<(FeeRate, FeeRate)> {
         unreachable!("a follower reads only blocks")
     }
 
-    fn send(&self, _: &Transaction) -> Answer<Txid> {
+    fn send(&self, _: &Transaction) -> RpcResult<Txid> {
         unreachable!("a follower reads only blocks")
     }
 }
@@ -194,7 +194,7 @@ impl World {
     }
 }
 
-fn naming(credits: &Credits) -> Header {
+fn header_for(credits: &Credits) -> Header {
     Header { parent_beacon_block_root: Some(credits.up_to), ..Header::default() }
 }
 
@@ -265,8 +265,8 @@ fn the_network_and_the_first_treasury_are_checked() {
     // The second payment starts another peg with the same keys, in the same block.
     let other = with(FirstTreasury { output: OutPoint { vout: 4, ..first.output }, ..first });
     let saved = world.follower(&world.description()).saved();
-    let unmarked = saved.iter().map(|it| BlockChanges { peg: None, ..it.clone() }).collect();
-    for saved in [saved, unmarked] {
+    let without_peg_id = saved.iter().map(|it| BlockChanges { peg: None, ..it.clone() }).collect();
+    for saved in [saved, without_peg_id] {
         assert!(world.open(&other, saved).unwrap_err().contains("another peg"));
     }
 }
@@ -285,9 +285,9 @@ fn a_pruned_node_continues_only_a_right_copy() {
         |it| it[1].hash = it[0].hash,
         |it| it[2].sweeps.clear(),
         |it| it[3].sweeps.clear(),
-        |it| it[3].sweeps.push(Swept::Gone(String::new())),
+        |it| it[3].sweeps.push(TreasurySpend::Gone(String::new())),
         |it| {
-            if let Swept::Sweep { settlement, .. } = &mut it[3].sweeps[0] {
+            if let TreasurySpend::Sweep { settlement, .. } = &mut it[3].sweeps[0] {
                 settlement.treasury.value += VALUE;
             }
         },
@@ -317,7 +317,7 @@ fn entries_for_replaced_blocks_give_each_credit_once() {
     let (sweeps, mut chain) = ([3, 5, 7].map(|it| world.sweep(it, 2)), vec![Credits::default()]);
     for block in [&[][..], &sweeps[..1], &[], &sweeps[1..2], &sweeps[2..]] {
         world.mine(block);
-        chain.push(world.follower(&world.description()).next(&naming(chain.last().unwrap())));
+        chain.push(world.follower(&world.description()).next(&header_for(chain.last().unwrap())));
     }
     let compare = |world: &World| {
         let credits_of = |it| Ok(chain[usize::try_from(it)?].clone());
@@ -332,13 +332,13 @@ fn entries_for_replaced_blocks_give_each_credit_once() {
         let entries = compare(&world).unwrap();
         assert_eq!(entries.len(), 4);
         let follower = world.follower(&world.description().with_replaced(&entries));
-        let longer = [&chain[..], &[follower.next(&naming(&chain[5]))]].concat();
+        let longer = [&chain[..], &[follower.next(&header_for(&chain[5]))]].concat();
         for pair in longer.windows(2) {
-            follower.check(&naming(&pair[0]), &pair[1]).unwrap();
+            follower.check(&header_for(&pair[0]), &pair[1]).unwrap();
         }
         assert!(longer.iter().flat_map(|it| &it.withdrawals).map(|it| it.index).eq(0..3));
         let back = Credits { withdrawals: Vec::new(), up_to: chain[3].up_to };
-        follower.check(&naming(&chain[5]), &back).unwrap_err();
+        follower.check(&header_for(&chain[5]), &back).unwrap_err();
     }
 
     world.invalidate(2);
@@ -349,18 +349,18 @@ fn entries_for_replaced_blocks_give_each_credit_once() {
 }
 
 #[test]
-fn a_maker_key_signs_only_in_its_epoch() {
+fn a_sequencer_key_signs_only_in_its_epoch() {
     let world = World::new();
     let description = world.description().with_makers(2, keys(&[4])).unwrap();
     let description = description.with_makers(5, keys(&[5])).unwrap();
     world.follower(&description).with_maker_key(key(6)).unwrap_err();
-    let maker = world.follower(&description).with_maker_key(key(4)).unwrap();
-    let signature = maker.sign(4, B256::ZERO).unwrap();
-    maker.verify(4, B256::ZERO, &signature).unwrap();
-    maker.verify(4, B256::repeat_byte(1), &signature).unwrap_err();
-    maker.verify(5, B256::ZERO, &signature).unwrap_err();
-    maker.sign(5, B256::ZERO).unwrap_err();
-    assert_eq!([1, 2].map(|it| maker.needs_signature(it)), [false, true]);
+    let sequencer = world.follower(&description).with_maker_key(key(4)).unwrap();
+    let signature = sequencer.sign(4, B256::ZERO).unwrap();
+    sequencer.verify(4, B256::ZERO, &signature).unwrap();
+    sequencer.verify(4, B256::repeat_byte(1), &signature).unwrap_err();
+    sequencer.verify(5, B256::ZERO, &signature).unwrap_err();
+    sequencer.sign(5, B256::ZERO).unwrap_err();
+    assert_eq!([1, 2].map(|it| sequencer.needs_signature(it)), [false, true]);
 }
 
 /// Block 2 hands the treasury to the keys 7 and 8. Returns their peg.
@@ -402,11 +402,14 @@ fn a_handover_that_an_older_program_took_for_a_theft_is_read_again() {
     let mut saved = world.follower(&world.description()).saved();
     saved[1].version = None;
     saved[1].sweeps =
-        vec![Swept::Gone(format!("1234 spends the treasury: {}", NotASweep::NoTreasury))];
+        vec![TreasurySpend::Gone(format!("1234 spends the treasury: {}", NotASweep::NoTreasury))];
     for _ in 0..2 {
         let follower = world.open(&world.description(), saved).unwrap();
         follower.update().unwrap();
-        assert_eq!((follower.history().gone(), follower.present_peg().generation()), (None, 1));
+        assert_eq!(
+            (follower.history().invalid_spend(), follower.present_peg().generation()),
+            (None, 1)
+        );
         saved = follower.saved();
     }
 }
@@ -440,16 +443,16 @@ fn an_old_address_is_watched_for_the_stated_time() {
 #[test]
 fn the_newest_blocks_of_an_older_program_are_searched_for_requests() {
     let world = World::new();
-    let (description, mut marked) =
+    let (description, mut publication) =
         (world.description(), world.node.lock().blocks[0].txdata[0].clone());
     let request = ForcedRequest::new(ScriptBuf::new(), VALUE, Amount::ZERO, 0, 30);
     let (script, hash) =
         request.sign(&crate::account_key(&key(9)), 7, description.custody_id()).unwrap();
-    marked.output = [script, ScriptBuf::new()]
+    publication.output = [script, ScriptBuf::new()]
         .map(|script_pubkey| TxOut { value: Amount::ZERO, script_pubkey })
         .into();
     (0..100).for_each(|_| world.mine(&[]));
-    world.mine(&[marked]);
+    world.mine(&[publication]);
     (0..10).for_each(|_| world.mine(&[]));
     let mut saved = world.follower(&description).saved();
     saved.iter_mut().for_each(|it| it.requests = None);

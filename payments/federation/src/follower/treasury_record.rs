@@ -40,7 +40,7 @@ impl Follower {
             tip_height: history.next_height().saturating_sub(1),
             treasury: history.treasury(),
             height: history.last_sweep(),
-            spent: history.gone().map(str::to_owned),
+            spent: history.invalid_spend().map(str::to_owned),
             anchor: history.last_anchor(),
             credits: history.settlements().flat_map(|(_, it)| &it.credits).copied().collect(),
             deferred: history.paid_at(u32::MAX).deferred,

@@ -1,4 +1,4 @@
-//! Compares a history with the bitcoin node.
+//! Validates the stored history of the treasury against the bitcoin node.
 //!
 //! A history may be a copy from another computer, and a pruned node lacks the old blocks. Headers and the UTXO
 //! set then prove the block hashes and the current treasury. They do not prove the credits of pruned blocks.
@@ -12,7 +12,7 @@ use warpline_bitcoind::{BitcoinNodeError, NodeState};
 use crate::{bitcoin_source::BitcoinSource, config::FirstTreasury, history::History};
 
 /// A reorganisation after `peg start` can move the first treasury by up to this many blocks.
-const MAX_MOVE: u32 = 144;
+const MAX_REORG_SHIFT_BLOCKS: u32 = 144;
 
 /// Why the bitcoin network cannot be followed.
 #[derive(Debug, thiserror::Error)]
@@ -148,7 +148,8 @@ impl Comparison<'_> {
         if newest == Some((tip, self.state.best)) {
             return Ok(tip + 1);
         }
-        // A shorter chain replaces a block only if the node has seen that block and has left it.
+        // A node with a lower tip is only behind, unless it knows the history's newest block and
+        // has disconnected it.
         if let Some((height, hash)) = newest
             && tip < height
             && (self.is_syncing(0) || self.node.header(hash)?.is_none())
@@ -186,7 +187,9 @@ impl Comparison<'_> {
         let pays = |it: &Transaction| {
             it.output.get(vout as usize) == Some(&expected) && it.compute_txid() == txid
         };
-        for height in first.height..=self.state.height.min(first.height.saturating_add(MAX_MOVE)) {
+        for height in first.height
+            ..=self.state.height.min(first.height.saturating_add(MAX_REORG_SHIFT_BLOCKS))
+        {
             if self.node.block_at(height)?.txdata.iter().any(pays) {
                 return Ok(());
             }
@@ -227,7 +230,7 @@ impl Comparison<'_> {
     pub(crate) fn check_treasury(&self) -> Result<(), FollowFailure> {
         let (treasury, height, is_gone) = {
             let history = self.history.read();
-            (history.treasury(), history.last_sweep(), history.gone().is_some())
+            (history.treasury(), history.last_sweep(), history.invalid_spend().is_some())
         };
         let script_pubkey = self.history.read().peg().treasury_address().script_pubkey();
         let expected = (!is_gone).then_some(TxOut { value: treasury.value, script_pubkey });

@@ -1,4 +1,5 @@
-//! The credits of the chain, in the order of their indexes.
+//! The credits of the sidechain: deposits that it mints as EIP-4895 withdrawals, in the order of
+//! their indexes.
 //!
 //! They are the deposits of Bitcoin's sweeps. After a deep reorganisation, final blocks have credits that Bitcoin no
 //! longer shows. These stay, as an advance on the next deposits to the same accounts (ADR 0074).
@@ -13,20 +14,20 @@ use serde::{Deserialize, Serialize};
 /// A satoshi in the unit of withdrawals (EIP-4895), 10^9 wei.
 pub(crate) const GWEI_PER_SAT: u64 = 10;
 
-/// The stale bitcoin blocks that final blocks of the chain name.
+/// A deep Bitcoin reorg: the stale bitcoin blocks that finalized sidechain blocks reference.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Reorg {
-    /// The last named block that Bitcoin still has; zero if there is none.
+    /// The last referenced block that is still in Bitcoin's best chain; zero if there is none.
     pub(crate) base: B256,
     /// The height after `base`. Each stale block counts as this height.
     pub(crate) height: u32,
-    /// Each stale block, with the credits of the chain's block that has first named it.
+    /// Each stale block, with the credits of the first sidechain block that references it.
     pub(crate) stale: Vec<(B256, Vec<Withdrawal>)>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(super) struct CreditLedger {
     /// Each credit, with the bitcoin height from which the chain has it.
     pub(super) credits: Vec<(u32, Withdrawal)>,
     pub(super) total: Amount,
@@ -34,17 +35,18 @@ pub(super) struct Ledger {
     pub(super) stale: BTreeMap<B256, (u32, u64)>,
     /// What each account has got beyond its deposits, in gwei.
     advances: BTreeMap<Address, u64>,
-    /// The operators that stale blocks have given to the contract, with the mark of their handover.
-    announced: BTreeSet<(u64, Address)>,
+    /// The operator changes that stale blocks have applied. Each is a credit of zero, whose
+    /// `validator_index` identifies the handover.
+    applied_operators: BTreeSet<(u64, Address)>,
 }
 
-impl Ledger {
+impl CreditLedger {
     /// Adds the credits of a sweep, less the advances.
     pub(super) fn add_sweep(&mut self, height: u32, credits: &[Withdrawal]) {
-        if credits
-            .iter()
-            .all(|it| it.amount == 0 && self.announced.contains(&(it.validator_index, it.address)))
-        {
+        // A handover that confirms again after a reorg must not reach the contract twice.
+        if credits.iter().all(|it| {
+            it.amount == 0 && self.applied_operators.contains(&(it.validator_index, it.address))
+        }) {
             return;
         }
         for credit in credits {
@@ -63,7 +65,7 @@ impl Ledger {
         for (block, credits) in &reorg.stale {
             for credit in credits {
                 if credit.amount == 0 {
-                    self.announced.insert((credit.validator_index, credit.address));
+                    self.applied_operators.insert((credit.validator_index, credit.address));
                 }
                 let advance = self.advances.entry(credit.address).or_default();
                 *advance = advance.saturating_add(credit.amount);
@@ -106,7 +108,7 @@ mod tests {
             (&[(1, 30), (1, 900)], &[(1, 30)], 0),
             (&[], &[], 900),
         ] {
-            let (mut ledger, given) = (Ledger::default(), [(1, 900), (2, 50)]);
+            let (mut ledger, given) = (CreditLedger::default(), [(1, 900), (2, 50)]);
             ledger.add_reorg(&Reorg {
                 base: B256::ZERO,
                 height: 1,

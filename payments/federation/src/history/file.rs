@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 use warpline_peg::{Anchor, HandoverProof, PegIn, Settlement};
 
 use crate::{
-    forced::Published,
-    version::{HISTORY_VERSION, check_version, named},
+    forced::PublishedRequest,
+    version::{HISTORY_VERSION, check_version, with_path},
 };
 
-/// What a bitcoin block changes.
+/// One line of the file: the peg's events in one bitcoin block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BlockChanges {
     pub(crate) height: u32,
@@ -32,13 +32,14 @@ pub(crate) struct BlockChanges {
     pub(crate) peg: Option<B256>,
     /// The sweeps in this block. After a reorganisation, a block can have several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) sweeps: Vec<Swept>,
+    pub(crate) sweeps: Vec<TreasurySpend>,
     /// New peg-ins to known addresses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) peg_ins: Vec<PegIn>,
-    /// The requests for withdrawals that users have published; `None` from a program that does not look for them.
+    /// The forced withdrawals; `None` if a release that does not scan for them has written the
+    /// line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) requests: Option<Vec<Published>>,
+    pub(crate) requests: Option<Vec<PublishedRequest>>,
 }
 
 impl BlockChanges {
@@ -49,9 +50,9 @@ impl BlockChanges {
     }
 
     pub(super) fn set_version(&mut self) {
-        let version = |it: &Swept| match it {
-            Swept::Sweep { named, .. } if !named.is_empty() => Some(HISTORY_VERSION),
-            Swept::Sweep { handover: None, .. } => None,
+        let version = |it: &TreasurySpend| match it {
+            TreasurySpend::Sweep { named, .. } if !named.is_empty() => Some(HISTORY_VERSION),
+            TreasurySpend::Sweep { handover: None, .. } => None,
             _ => Some(2),
         };
         self.version = self.sweeps.iter().filter_map(version).max();
@@ -61,7 +62,7 @@ impl BlockChanges {
 /// How the treasury was spent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(clippy::large_enum_variant, reason = "the small variant occurs once in a history")]
-pub(crate) enum Swept {
+pub(crate) enum TreasurySpend {
     /// By the operators, in agreement with the rules.
     Sweep {
         settlement: Settlement,
@@ -83,8 +84,9 @@ pub(crate) enum HistoryFile {
     Disk {
         path: PathBuf,
         file: File,
-        /// The length in bytes of the whole lines, if a crash or a full disk has left more than these.
-        whole: Option<u64>,
+        /// The length in bytes of the complete lines, if a crash or a full disk has left a torn
+        /// line after them.
+        valid_length: Option<u64>,
     },
     #[cfg(test)]
     Memory(Vec<BlockChanges>),
@@ -94,7 +96,7 @@ impl HistoryFile {
     /// Opens or creates the file, and returns its lines up to the first incomplete one. It changes no byte.
     pub(crate) fn open(path: &Path) -> io::Result<(Self, Vec<BlockChanges>)> {
         check_version(path)?;
-        Self::read(path).map_err(|error| named(path, &error))
+        Self::read(path).map_err(|error| with_path(path, &error))
     }
 
     fn read(path: &Path) -> io::Result<(Self, Vec<BlockChanges>)> {
@@ -113,27 +115,28 @@ impl HistoryFile {
             let message = "this is no history of a treasury: move the file aside";
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
-        let whole = (!line.is_empty()).then_some(length);
-        Ok((Self::Disk { path: path.to_owned(), file, whole }, lines))
+        let valid_length = (!line.is_empty()).then_some(length);
+        Ok((Self::Disk { path: path.to_owned(), file, valid_length }, lines))
     }
 
-    /// Appends a line. After a failure, the next call removes the part that was written.
+    /// Appends a line. After a failure, the next call truncates the torn line. There is no fsync:
+    /// after a crash, the follower reads the lost blocks from Bitcoin again.
     pub(crate) fn append(&mut self, changes: &BlockChanges) -> io::Result<()> {
         match self {
             #[cfg(test)]
             Self::Memory(lines) => lines.push(changes.clone()),
-            Self::Disk { path, file, whole } => {
+            Self::Disk { path, file, valid_length } => {
                 let mut line = serde_json::to_vec(changes)?;
                 line.push(b'\n');
                 let mut write = || {
-                    match *whole {
+                    match *valid_length {
                         Some(length) => warpline_format::disk::truncate(file, path, length)?,
-                        None => *whole = Some(file.metadata()?.len()),
+                        None => *valid_length = Some(file.metadata()?.len()),
                     }
                     file.write_all(&line)
                 };
-                write().map_err(|error| named(path, &error))?;
-                *whole = None;
+                write().map_err(|error| with_path(path, &error))?;
+                *valid_length = None;
             }
         }
         Ok(())
@@ -156,13 +159,13 @@ impl HistoryFile {
 /// Fails if the file cannot be read, or has a newer version.
 pub fn stored_anchor(path: &Path) -> io::Result<Option<Anchor>> {
     check_version(path)?;
-    let file = File::open(path).map_err(|error| named(path, &error))?;
+    let file = File::open(path).map_err(|error| with_path(path, &error))?;
     let mut anchors: Vec<(u32, Anchor)> = Vec::new();
     for line in BufReader::new(file).split(b'\n') {
         let Ok(BlockChanges { height, sweeps, .. }) = serde_json::from_slice(&line?) else { break };
         anchors.truncate(anchors.partition_point(|(earlier, _)| *earlier < height));
         for sweep in sweeps {
-            if let Swept::Sweep { settlement, .. } = sweep {
+            if let TreasurySpend::Sweep { settlement, .. } = sweep {
                 anchors.push((height, settlement.anchor));
             }
         }

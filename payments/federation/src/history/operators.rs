@@ -1,4 +1,5 @@
-//! The operators that have held the treasury, one generation after the other.
+//! The operator sets that have held the treasury. Each *handover* transaction starts a new
+//! *generation*.
 
 use std::sync::Arc;
 
@@ -10,21 +11,20 @@ use crate::config::account;
 
 /// A handover in a block.
 #[derive(Debug)]
-pub(super) struct Handed {
+pub(super) struct MinedHandover {
     pub(super) height: u32,
     pub(super) proof: HandoverProof,
     /// The peg after it.
     pub(super) peg: Arc<Peg>,
 }
 
-impl Handed {
-    /// What the chain learns of it.
+impl MinedHandover {
     pub(super) fn change(&self) -> OperatorChange {
         change_to(self.peg.generation(), self.peg.operators())
     }
 }
 
-/// What the chain learns of the handover with this number.
+/// The update of the peg contract's operator set for this generation.
 pub(crate) fn change_to(generation: u32, operators: &Group) -> OperatorChange {
     let threshold = u8::try_from(operators.threshold()).unwrap_or(u8::MAX);
     OperatorChange::new(generation, threshold, operators.keys().iter().map(account).collect())
@@ -43,7 +43,7 @@ impl History {
         self.handovers[..generation].last().map_or(&self.first_peg, |it| &it.peg)
     }
 
-    fn confirmed_handovers(&self) -> impl DoubleEndedIterator<Item = &Handed> {
+    fn confirmed_handovers(&self) -> impl DoubleEndedIterator<Item = &MinedHandover> {
         self.handovers.iter().filter(|it| Some(it.height) <= self.final_height())
     }
 
@@ -58,21 +58,23 @@ impl History {
     }
 
     /// The last height at which sweeps take in deposits to this generation; `None` for the present one.
-    pub(crate) fn last_height_of(&self, generation: u32) -> Option<u32> {
+    pub(crate) fn sweep_deadline_of(&self, generation: u32) -> Option<u32> {
         self.handovers.get(generation as usize).map(|it| it.height.saturating_add(FORMER_BLOCKS))
     }
 
     /// The generations whose addresses users may pay. A reorganisation can put such a payment before its handover.
-    pub(crate) fn watched_pegs(&self) -> impl Iterator<Item = &Peg> {
+    pub(crate) fn watched_generations(&self) -> impl Iterator<Item = &Peg> {
         let is_recent =
-            |it: &&Handed| it.height.saturating_add(FORMER_BLOCKS) >= self.next_height();
-        self.open_pegs().chain(self.undone.iter().filter(is_recent).map(|it| &*it.peg))
+            |it: &&MinedHandover| it.height.saturating_add(FORMER_BLOCKS) >= self.next_height();
+        self.sweepable_generations()
+            .chain(self.reorged_handovers.iter().filter(is_recent).map(|it| &*it.peg))
     }
 
     /// The generations whose deposit addresses work, newest first.
-    pub(crate) fn open_pegs(&self) -> impl Iterator<Item = &Peg> {
+    pub(crate) fn sweepable_generations(&self) -> impl Iterator<Item = &Peg> {
         let is_open = |it: &&Peg| {
-            self.last_height_of(it.generation()).is_none_or(|last| last + 1 >= self.next_height())
+            self.sweep_deadline_of(it.generation())
+                .is_none_or(|last| last + 1 >= self.next_height())
         };
         self.peg().generations().take_while(is_open)
     }

@@ -1,4 +1,5 @@
-//! Certificates through handovers, restored disks, doubled keys and the appointment of a sequencer.
+//! A model of finality certificates under validator changes (*handovers*), restored backups, a key
+//! in two processes, and a new sequencer.
 //!
 //! One step stands for a whole height of Tendermint: a quorum precommits a decision, and one member learns the certificate. The
 //! others stay locked on it, unless they lose their disks. Each handover replaces the lowest key by the next one.
@@ -31,14 +32,14 @@ struct Peg {
     sequencer: Sequencer,
     restores: u8,
     /// This key runs in two processes.
-    doubled: Option<usize>,
+    twin_key: Option<usize>,
     has_old_rules: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Block {
     number: u8,
-    is_of_fork: bool,
+    is_on_fork: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Hash)]
@@ -77,7 +78,7 @@ enum Action {
     /// An empty disk and gossip stand for any backup.
     Restore(usize),
     Appoint {
-        away: usize,
+        offline: usize,
     },
 }
 
@@ -86,12 +87,12 @@ impl Process {
         self.certificates.last().copied().unwrap_or_default()
     }
 
-    /// What its next ballots sign.
+    /// The epoch and the height of its next vote.
     fn next(&self) -> (usize, u64) {
         (self.last().0.next_epoch(), self.last().0.height + 1)
     }
 
-    /// Returns whether the process has taken one of them.
+    /// Applies certificates, and returns whether the last one has changed.
     fn learn(&mut self, certificates: &[(Rank, Block)], has_old_rules: bool) -> bool {
         let before = self.last();
         for &(rank, block) in certificates {
@@ -116,7 +117,7 @@ impl Peg {
     }
 
     fn key(&self, process: usize) -> usize {
-        self.doubled.filter(|_| process == self.keys()).unwrap_or(process)
+        self.twin_key.filter(|_| process == self.keys()).unwrap_or(process)
     }
 
     /// The number of handovers that the contract has after a block.
@@ -128,13 +129,13 @@ impl Peg {
         let (process, fork) = (&state.processes[at], state.fork.unwrap_or(u8::MAX));
         let (epoch, finalized) = (process.next().0, process.finalized);
         let is_valid = match self.sequencer {
-            _ if block.number < fork => !block.is_of_fork,
-            Sequencer::Replaced => block.is_of_fork == process.has_new_sequencer,
+            _ if block.number < fork => !block.is_on_fork,
+            Sequencer::Replaced => block.is_on_fork == process.has_new_sequencer,
             _ => true,
         };
         let descends = block.number >= finalized.number
-            && (finalized.number < fork || finalized.is_of_fork == block.is_of_fork);
-        // The old rules have let each operator's view of Bitcoin decide.
+            && (finalized.number < fork || finalized.is_on_fork == block.is_on_fork);
+        // In release 0.2.0, each operator's view of Bitcoin decides when a handover is due.
         let is_due = match self.has_old_rules {
             true => !has_change || epoch < self.handovers.into(),
             false => has_change == (self.generation(block) > epoch),
@@ -190,17 +191,18 @@ impl Model for Peg {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let processes = vec![Process::default(); self.keys() + usize::from(self.doubled.is_some())];
+        let processes =
+            vec![Process::default(); self.keys() + usize::from(self.twin_key.is_some())];
         let fork = (self.sequencer == Sequencer::Dishonest).then_some(1);
         vec![State { processes, restores: self.restores, fork, decided: [0; 2] }]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         for number in 1..=self.blocks {
-            for (is_of_fork, has_change) in
+            for (is_on_fork, has_change) in
                 [(false, false), (false, true), (true, false), (true, true)]
             {
-                self.decisions(state, Block { number, is_of_fork }, has_change, actions);
+                self.decisions(state, Block { number, is_on_fork }, has_change, actions);
             }
         }
         for (to, process) in state.processes.iter().enumerate() {
@@ -210,7 +212,7 @@ impl Model for Peg {
             actions.extend((state.restores > 0).then_some(Action::Restore(to)));
             actions.extend(
                 (self.sequencer == Sequencer::Replaced && state.fork.is_none())
-                    .then_some(Action::Appoint { away: to }),
+                    .then_some(Action::Appoint { offline: to }),
             );
         }
     }
@@ -227,7 +229,7 @@ impl Model for Peg {
                 let (epoch, height) = state.processes[learner].next();
                 state.processes[learner]
                     .learn(&[(Rank { epoch, has_change, height }, block)], self.has_old_rules);
-                let decided = &mut state.decided[usize::from(block.is_of_fork)];
+                let decided = &mut state.decided[usize::from(block.is_on_fork)];
                 *decided = block.number.max(*decided);
             }
             Action::Gossip { from, to } => state.processes[to]
@@ -237,13 +239,13 @@ impl Model for Peg {
                 (state.processes[at], state.restores) = (Process::default(), state.restores - 1)
             }
             // The new sequencer starts after the highest block of the others. Nobody knows of a key's second process.
-            Action::Appoint { away } => {
+            Action::Appoint { offline } => {
                 for (_, process) in state
                     .processes
                     .iter_mut()
                     .enumerate()
                     .take(self.keys())
-                    .filter(|(at, _)| *at != away)
+                    .filter(|(at, _)| *at != offline)
                 {
                     let highest = process.lock.map_or(process.finalized, |(block, _)| block);
                     (state.fork, process.has_new_sequencer) =
@@ -285,14 +287,14 @@ fn peg(quorum: u32, count: usize, sequencer: Sequencer) -> Peg {
         handovers: 1,
         sequencer,
         restores: 0,
-        doubled: None,
+        twin_key: None,
         has_old_rules: false,
     }
 }
 
 /// A restore, and a doubled key that leaves or stays.
 fn with_one_fault(peg: Peg) -> [Peg; 3] {
-    [Peg { restores: 1, ..peg }, Peg { doubled: Some(0), ..peg }, Peg { doubled: Some(1), ..peg }]
+    [Peg { restores: 1, ..peg }, Peg { twin_key: Some(0), ..peg }, Peg { twin_key: Some(1), ..peg }]
 }
 
 #[test]
@@ -308,7 +310,7 @@ fn the_old_rules_split_a_handover_with_an_honest_sequencer() {
 fn no_restore_or_doubled_key_splits_the_chain_of_an_honest_sequencer() {
     let honest = peg(2, 3, Sequencer::Honest);
     for peg in [
-        Peg { restores: 2, doubled: Some(1), ..honest },
+        Peg { restores: 2, twin_key: Some(1), ..honest },
         Peg { restores: 1, handovers: 2, ..honest },
     ] {
         assert_eq!(violations(peg), [""; 0]);

@@ -1,14 +1,15 @@
-//! A hub has locked coins until a time of the chain, and Lightning holds its payer's money until a later real time.
+//! A model of a submarine swap. The hub's HTLC on the sidechain expires by block time, and the
+//! incoming Lightning HTLC expires later, by real time.
 //!
-//! The operators can pause at any moment. Times are in ticks.
+//! Finality can stall at any moment. Times are in ticks.
 
 use stateright::{Model, Property};
 
 use super::violations;
 
-const LOCK_ENDS: u8 = 3;
-const HTLC_ENDS: u8 = 12;
-const MAX_AGE: u8 = 1;
+const CHAIN_HTLC_EXPIRY: u8 = 3;
+const LIGHTNING_HTLC_EXPIRY: u8 = 12;
+const MAX_BLOCK_AGE: u8 = 1;
 
 const HUB_IS_PAID: &str = "the hub gets the payment for each final claim";
 const NEEDS_PAUSE: &str = "a late claim needs a long pause of finality";
@@ -29,8 +30,8 @@ struct State {
     is_claim_final: bool,
     is_hub_paid: bool,
     /// The ticks since the last decision, and their maximum.
-    pause: u8,
-    longest_pause: u8,
+    stall: u8,
+    longest_stall: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -49,26 +50,29 @@ impl Model for Swap {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        actions.extend((state.now <= HTLC_ENDS).then_some(Action::Tick));
+        actions.extend((state.now <= LIGHTNING_HTLC_EXPIRY).then_some(Action::Tick));
         actions.extend(
-            (self.has_old_rules || state.now - state.head.0 <= MAX_AGE).then_some(Action::Decide),
+            (self.has_old_rules || state.now - state.head.0 <= MAX_BLOCK_AGE)
+                .then_some(Action::Decide),
         );
         for time in if self.backdates { state.head.0 } else { state.now }..=state.now {
-            actions.extend([false, time < LOCK_ENDS].map(|claims| Action::Block { time, claims }));
+            actions.extend(
+                [false, time < CHAIN_HTLC_EXPIRY].map(|claims| Action::Block { time, claims }),
+            );
         }
     }
 
     fn next_state(&self, before: &State, action: Action) -> Option<State> {
         let mut state = match action {
-            Action::Tick => State { now: before.now + 1, pause: before.pause + 1, ..*before },
+            Action::Tick => State { now: before.now + 1, stall: before.stall + 1, ..*before },
             Action::Block { time, claims } => {
                 State { head: (time, claims || before.head.1), ..*before }
             }
-            Action::Decide => State { is_claim_final: before.head.1, pause: 0, ..*before },
+            Action::Decide => State { is_claim_final: before.head.1, stall: 0, ..*before },
         };
-        state.is_hub_paid |= state.now < HTLC_ENDS
+        state.is_hub_paid |= state.now < LIGHTNING_HTLC_EXPIRY
             && if self.has_old_rules { state.is_claim_final } else { state.head.1 };
-        Some(State { longest_pause: state.longest_pause.max(state.pause), ..state })
+        Some(State { longest_stall: state.longest_stall.max(state.stall), ..state })
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -77,7 +81,7 @@ impl Model for Swap {
             Property::<Self>::always(NEEDS_PAUSE, |_, it| {
                 !it.is_claim_final
                     || it.is_hub_paid
-                    || it.longest_pause > HTLC_ENDS - LOCK_ENDS - MAX_AGE
+                    || it.longest_stall > LIGHTNING_HTLC_EXPIRY - CHAIN_HTLC_EXPIRY - MAX_BLOCK_AGE
             }),
             Property::<Self>::sometimes("a swap ends", |_, it| it.is_claim_final && it.is_hub_paid),
         ]

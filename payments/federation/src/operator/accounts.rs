@@ -1,4 +1,4 @@
-//! What an operator can tell a wallet about its account.
+//! The status of an account's deposits, for the wallet page.
 
 use alloy_primitives::Address;
 use bitcoin::{OutPoint, Script};
@@ -30,7 +30,7 @@ impl Operator {
     /// The 20 largest waiting deposits for an account, and then its 20 newest swept ones.
     pub fn deposits_of(&self, account: Address) -> Vec<Deposit> {
         let confirmations = self.bitcoin.description().confirmations;
-        let plain = |it: &PegIn| Deposit {
+        let new_deposit = |it: &PegIn| Deposit {
             payment: it.outpoint,
             amount_sat: it.value.to_sat(),
             credit_sat: None,
@@ -54,18 +54,18 @@ impl Operator {
             let missing =
                 height.saturating_add(confirmations).saturating_sub(history.next_height());
             let credit_sat = Some(credit.map_or(0, |it| it.amount.to_sat()));
-            Deposit { credit_sat, missing_blocks: Some(missing), ..plain(peg_in) }
+            Deposit { credit_sat, missing_blocks: Some(missing), ..new_deposit(peg_in) }
         });
         let swept: Vec<_> = swept.collect();
-        // The explanations read the history again.
+        // Release the read lock, which the explanations take again.
         drop(history);
-        // Dust from a stranger must not hide a deposit.
+        // Largest first, so that a dust attack cannot hide a deposit.
         waiting.sort_by_key(|it| std::cmp::Reverse(it.value));
         let waiting = waiting.iter().take(MAX_DEPOSITS).filter_map(|peg_in| {
             match self.try_why_deposit_waits(peg_in).ok() {
                 // The owner has reclaimed it, or a sweep is in a block that the operator has not read.
                 Some(Wait::Unconfirmed) => None,
-                wait => Some(Deposit { waits: wait.map(Into::into), ..plain(peg_in) }),
+                wait => Some(Deposit { waits: wait.map(Into::into), ..new_deposit(peg_in) }),
             }
         });
         waiting.chain(swept).collect()

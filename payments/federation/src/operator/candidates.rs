@@ -1,4 +1,5 @@
-//! The decisions for which an operator votes, by its own two nodes.
+//! Proposes and validates the values of the finality consensus, from an operator's bitcoin node and
+//! sidechain node.
 
 use std::cell::OnceCell;
 
@@ -12,10 +13,10 @@ use crate::{
     chain::source::Candidate,
     error::OperatorFailure,
     fault::ChainFault,
-    follower::replaced::named_blocks,
+    follower::replaced::referenced_blocks,
     history::{credits::Reorg, operators::change_to},
-    verifier::{identity::Identity, trail::Nodes},
-    voter::Judge,
+    verifier::{identity::Identity, walk::Nodes},
+    voter::DecisionSource,
 };
 
 /// How far a block may be ahead of the operator's clock, in seconds. Followers have the same bound.
@@ -26,7 +27,7 @@ const MAX_AGE_S: u64 = 300;
 /// An operator's nodes at one moment.
 pub(super) struct Candidates<'a> {
     pub(super) nodes: Nodes<'a>,
-    pub(super) earlier: Certificates,
+    pub(super) certificates: Certificates,
     pub(super) newest: Candidate,
     /// The operator's clock, in seconds since 1970.
     pub(super) time: u64,
@@ -34,16 +35,17 @@ pub(super) struct Candidates<'a> {
 }
 
 impl Candidates<'_> {
-    /// Checks that a block of the node descends from all final ones, and is neither from the future nor from the past.
+    /// Checks that the node's candidate descends from all finalized blocks, and that its timestamp
+    /// is close to the operator's clock.
     pub(super) fn check(&self, it: &Candidate) -> Result<(), OperatorFailure> {
         let (decided, anchored) =
-            (self.earlier.finalized(), self.nodes.bitcoin.history().last_anchor());
-        if let Some(lacking) = decided
+            (self.certificates.finalized(), self.nodes.bitcoin.history().last_anchor());
+        if let Some(missing) = decided
             .into_iter()
             .chain(anchored)
             .find(|due| due.block >= it.finalized.block && *due != it.finalized)
         {
-            return Err(ChainFault::Behind(lacking).into());
+            return Err(ChainFault::Behind(missing).into());
         }
         let age_s = self.time.saturating_sub(it.timestamp);
         match it.timestamp.saturating_sub(self.time) {
@@ -55,9 +57,10 @@ impl Candidates<'_> {
         }
     }
 
-    /// Whether `decision` is for the block of `it`, and says something new.
-    fn fits(&self, decision: &Decision, it: &Candidate) -> bool {
-        let decided = self.earlier.finalized();
+    /// Whether `decision` finalizes the valid candidate `it`, and either advances finality or
+    /// changes the epoch.
+    fn is_valid_for(&self, decision: &Decision, it: &Candidate) -> bool {
+        let decided = self.certificates.finalized();
         decision.finalized == it.candidate
             && (decision.has_change() || it.candidate.block > decided.map_or(0, |it| it.block))
             && self.check(it).is_ok()
@@ -65,12 +68,13 @@ impl Candidates<'_> {
             && (decided == Some(it.finalized) || Identity::check(self.nodes, &it.candidate, None).is_ok())
     }
 
-    /// The operators that the contract names after `block`, unless they vote already.
+    /// The next validator set, if the peg contract has other operators after `block`.
     ///
-    /// Each decision takes one handover, so that all certificates agree on the number of changes. Only the first one takes
-    /// all, because a peg that has moved to version 3 may have lost the groups in between.
+    /// Each decision applies one handover, so that all certificates agree on the epoch. Only the
+    /// first decision jumps to the newest set: after an upgrade to version 3, the sets in between
+    /// may be offline.
     fn successors(&self, block: &Anchor) -> Result<Option<Validators>, OperatorFailure> {
-        let (present, peg) = (self.earlier.validators(), self.nodes.bitcoin.present_peg());
+        let (present, peg) = (self.certificates.validators(), self.nodes.bitcoin.present_peg());
         let groups = peg
             .generations()
             .map(|it| Validators { handovers: it.generation(), operators: it.operators().clone() });
@@ -78,17 +82,20 @@ impl Candidates<'_> {
         let later =
             Vec::from_iter(groups.filter(|it| it.handovers >= present.handovers && it != present));
         for group in &later {
-            if self.is_named(group, block)? {
-                return Ok(
-                    if self.earlier.height() == 0 { Some(group) } else { later.last() }.cloned()
-                );
+            if self.is_in_contract(group, block)? {
+                return Ok(if self.certificates.height() == 0 {
+                    Some(group)
+                } else {
+                    later.last()
+                }
+                .cloned());
             }
         }
         Ok(None)
     }
 
-    fn is_named(&self, group: &Validators, block: &Anchor) -> Result<bool, OperatorFailure> {
-        // The last slot has the number of handovers, which usually decides.
+    fn is_in_contract(&self, group: &Validators, block: &Anchor) -> Result<bool, OperatorFailure> {
+        // Start with the last slot, the handover count, which is the most likely to differ.
         for (slot, value) in
             Vec::from_iter(change_to(group.handovers, &group.operators).storage()).into_iter().rev()
         {
@@ -104,49 +111,50 @@ impl Candidates<'_> {
         self.reorg.get_or_init(|| self.find_reorg().ok().flatten())
     }
 
-    /// The stale bitcoin blocks that the final block and its ancestors name, unless a certificate has them.
+    /// The deep Bitcoin reorg that finalized blocks are affected by, unless a certificate has it
+    /// already.
     fn find_reorg(&self) -> Result<Option<Reorg>, OperatorFailure> {
-        let (Nodes { bitcoin, chain }, named) = (self.nodes, self.newest.bitcoin_block);
-        let is_known = || bitcoin.history().height_of(named).is_some();
+        let (Nodes { bitcoin, chain }, referenced) = (self.nodes, self.newest.bitcoin_block);
+        let is_known = || bitcoin.history().height_of(referenced).is_some();
         if is_known() || bitcoin.progress().failure.is_some() {
             return Ok(None);
         }
-        let header = bitcoin.node().header(BlockHash::from_byte_array(named.0))?;
+        let header = bitcoin.node().header(BlockHash::from_byte_array(referenced.0))?;
         if header.is_none_or(|(height, _)| height > bitcoin.height()) || is_known() {
             return Ok(None);
         }
         let block = |number| {
             Ok::<_, OperatorFailure>(chain.block(number)?.ok_or(ChainFault::Broken(number))?)
         };
-        // A block that names the hash zero changes nothing, so it cannot be the base.
+        // The zero hash references no bitcoin block, so it cannot be the reorg's base.
         let is_stale =
             |hash: B256| hash.is_zero() || bitcoin.history().height_on_bitcoin(hash).is_none();
         // The search can overshoot the oldest block of a node from a snapshot.
-        let oldest = chain.last_missing()? + 1;
-        let named = named_blocks(
+        let oldest = chain.last_missing_block()? + 1;
+        let referenced = referenced_blocks(
             self.newest.finalized.block,
             |number| block(number.max(oldest)).map(|it| it.up_to()),
             is_stale,
         )?;
-        let Some((first, _)) = named.first() else { return Ok(None) };
+        let Some((first, _)) = referenced.first() else { return Ok(None) };
         let base = block(first - 1)?.up_to();
         let height = bitcoin.history().height_on_bitcoin(base).ok_or(ChainFault::Broken(*first))?
             + u32::from(!base.is_zero());
-        let stale = named.iter().filter(|(_, hash)| !hash.is_zero()).map(|(number, hash)| {
+        let stale = referenced.iter().filter(|(_, hash)| !hash.is_zero()).map(|(number, hash)| {
             block(*number).map(|it| (*hash, split_signature(&it.withdrawals).0.to_vec()))
         });
         Ok(Some(Reorg { base, height, stale: stale.collect::<Result<_, _>>()? }))
     }
 }
 
-impl Judge for Candidates<'_> {
+impl DecisionSource for Candidates<'_> {
     fn proposal(&self) -> Option<Decision> {
         let decision = Decision {
             finalized: self.newest.candidate,
             validators: self.successors(&self.newest.candidate).ok()?,
             reorg: self.reorg().clone(),
         };
-        self.fits(&decision, &self.newest).then_some(decision)
+        self.is_valid_for(&decision, &self.newest).then_some(decision)
     }
 
     fn approves(&self, decision: &Decision) -> bool {
@@ -156,14 +164,14 @@ impl Judge for Candidates<'_> {
             }
             _ => Ok(self.newest),
         };
-        candidate.is_ok_and(|it| self.fits(decision, &it))
+        candidate.is_ok_and(|it| self.is_valid_for(decision, &it))
             && self.successors(&decision.finalized).is_ok_and(|it| it == decision.validators)
             && (decision.reorg.is_none() || decision.reorg == *self.reorg())
     }
 }
 
-/// An operator whose node is away still votes against each new value, so that the rounds of the others go on.
-impl Judge for Option<Candidates<'_>> {
+/// An operator whose node is down still votes nil, so that the rounds of the others advance.
+impl DecisionSource for Option<Candidates<'_>> {
     fn proposal(&self) -> Option<Decision> {
         self.as_ref()?.proposal()
     }

@@ -1,4 +1,4 @@
-//! Connects an operator's [`Voter`] to its disk, its nodes and its peers.
+//! Runs an operator's finality [`Voter`], and connects it to the disk, the nodes and the peers.
 
 use std::{
     io,
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::{
     candidates::Candidates,
-    gossip::{COMPARISON, Mailbox},
+    gossip::{FULL_SYNC_INTERVAL, Mailbox},
 };
 use crate::{
     Operator, Peers,
@@ -25,13 +25,14 @@ use crate::{
     error::OperatorFailure,
     fault::ChainFault,
     verifier::record::{read_record, write_record},
-    voter::{Gossip, Member, Voter},
+    voter::{Gossip, Voter, VoterStatus},
 };
 
-/// The time between two looks at the node: while there is nothing to decide, and during a vote.
-const LOOKS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(25)];
+/// The intervals at which the voter polls the node.
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const VOTING_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The operator is not ready if a block waits longer for its certificate.
-const PATIENCE: Duration = Duration::from_secs(20);
+const FINALITY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A node in the operator's process.
 #[doc(hidden)]
@@ -48,11 +49,11 @@ pub(crate) struct Countersigner {
     path: Option<PathBuf>,
     own_node: Option<Weak<dyn OwnNode>>,
     /// The height of the last certificate that was sent to the node.
-    sent: AtomicU64,
+    sent_height: AtomicU64,
     /// When the voter and the node have last exchanged all certificates.
-    compared_at: Mutex<Duration>,
-    /// A copy for the status, since the voter can wait for a node.
-    pub(super) members: Mutex<Vec<Member>>,
+    synced_at: Mutex<Duration>,
+    /// A copy for the status, because the voter's lock is held during calls to the node.
+    pub(super) members: Mutex<Vec<VoterStatus>>,
     pub(crate) mailbox: Arc<Mailbox>,
     /// Why no block becomes final.
     stalled: Mutex<Option<String>>,
@@ -66,8 +67,8 @@ impl Countersigner {
             voter: Mutex::new(voter),
             path: None,
             own_node: None,
-            sent: AtomicU64::new(0),
-            compared_at: Mutex::default(),
+            sent_height: AtomicU64::new(0),
+            synced_at: Mutex::default(),
             members: Mutex::default(),
             stalled: Mutex::default(),
         }
@@ -83,7 +84,7 @@ impl Countersigner {
 }
 
 impl Operator {
-    /// Looks for new blocks without a request, and reports the node's health, while `node` exists.
+    /// Polls the in-process `node` directly instead of over HTTP, and reports its health.
     #[doc(hidden)]
     #[must_use]
     pub fn with_own_node(mut self, node: Option<&Arc<dyn OwnNode>>) -> Self {
@@ -117,30 +118,32 @@ impl Operator {
     }
 
     /// Votes until `is_stopped` returns true.
-    pub(crate) fn keep_countersigning(&self, peers: &Peers, is_stopped: impl Fn() -> bool) {
+    pub(crate) fn run_voter_loop(&self, peers: &Peers, is_stopped: impl Fn() -> bool) {
         let Countersigner { voter, mailbox, stalled, .. } = &self.countersigner;
-        let (start, mut links, mut progress) = (Instant::now(), Vec::new(), (0, Instant::now()));
+        let (start, mut connections) = (Instant::now(), Vec::new());
+        let (mut last_finalized, mut progressed_at) = (0, Instant::now());
         while !is_stopped() {
-            let new = self.with_added(peers).each().split_off(links.len());
-            links.extend(
-                (links.len()..)
+            let new = self.with_voted_peers(peers).split_by_peer().split_off(connections.len());
+            connections.extend(
+                (connections.len()..)
                     .zip(&new)
                     .map_while(|(index, peer)| mailbox.connect(self.key, index, peer).ok()),
             );
             let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-            let looked = self.countersign(start.elapsed(), time);
+            let polled = self.countersign(start.elapsed(), time);
             let (absent, is_voting) = {
                 let voter = voter.lock();
                 (voter.absent(start.elapsed()), voter.is_voting())
             };
-            if let Ok(it) = &looked
-                && (it.candidate == it.finalized || it.finalized.block != progress.0)
+            if let Ok(it) = &polled
+                && (it.candidate == it.finalized || it.finalized.block != last_finalized)
             {
-                progress = (it.finalized.block, Instant::now());
+                last_finalized = it.finalized.block;
+                progressed_at = Instant::now();
             }
-            let reason = (progress.1.elapsed() > PATIENCE).then(|| {
+            let reason = (progressed_at.elapsed() > FINALITY_TIMEOUT).then(|| {
                 let absent: Vec<_> = absent.iter().map(ToString::to_string).collect();
-                let cause = match looked {
+                let cause = match polled {
                     Err(error) => error.to_string(),
                     Ok(_) if absent.is_empty() => {
                         "no quorum has the same block: check each operator's node and clock"
@@ -158,12 +161,13 @@ impl Operator {
                 (Some(_), None) => tracing::info!("blocks become final again"),
                 _ => {}
             }
-            mailbox.await_mail(LOOKS[usize::from(is_voting)]);
+            let interval = if is_voting { VOTING_POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
+            mailbox.wait_for_message(interval);
         }
     }
 
-    /// Reads the peers' messages, and signs what is due. `now` is monotonic, and `time` is in seconds since 1970.
-    /// Returns the node's position.
+    /// Reads the peers' messages, and signs the due ballots. `now` is monotonic, and `time` is in
+    /// Unix seconds. Returns the node's candidate.
     pub(crate) fn countersign(
         &self,
         now: Duration,
@@ -175,39 +179,46 @@ impl Operator {
             let _ = voter.receive(&gossip, now);
         }
         self.publish(voter)?;
-        let looked = self.compare(voter, now).and_then(|()| self.look(voter));
-        let earlier = voter.certificates().clone();
-        let rank = earlier.rank();
-        let judge = looked.as_ref().ok().map(|it| Candidates {
+        let polled = self.sync_all_certificates(voter, now).and_then(|()| self.poll_node(voter));
+        let certificates = voter.certificates().clone();
+        let rank = certificates.rank();
+        let source = polled.as_ref().ok().map(|it| Candidates {
             nodes: self.nodes(),
-            earlier,
+            certificates,
             newest: *it,
             time,
             reorg: Default::default(),
         });
-        voter.step(&judge, now);
+        voter.step(&source, now);
         self.publish(voter)?;
         if voter.certificates().rank() > rank {
-            self.look(voter)?;
+            self.poll_node(voter)?;
         }
-        judge.iter().try_for_each(|it| it.check(&it.newest))?;
-        looked
+        if let Some(source) = &source {
+            source.check(&source.newest)?;
+        }
+        polled
     }
 
-    /// Exchanges all certificates with the node now and then.
-    fn compare(&self, voter: &mut Voter, now: Duration) -> Result<(), OperatorFailure> {
-        let mut compared_at = self.countersigner.compared_at.lock();
-        if now > *compared_at + COMPARISON {
-            *compared_at = now;
+    /// Periodically exchanges all certificates with the node, which resolves conflicting decisions
+    /// at one height.
+    fn sync_all_certificates(
+        &self,
+        voter: &mut Voter,
+        now: Duration,
+    ) -> Result<(), OperatorFailure> {
+        let mut synced_at = self.countersigner.synced_at.lock();
+        if now > *synced_at + FULL_SYNC_INTERVAL {
+            *synced_at = now;
             voter.add_certificates(&self.chain.certificates(0)?).map_err(ChainFault::from)?;
             self.chain.send_certificates(voter.certificates().after(0))?;
         }
         Ok(())
     }
 
-    /// Asks the node for its position, and gives each of the two the certificates of the other.
-    fn look(&self, voter: &mut Voter) -> Result<Candidate, OperatorFailure> {
-        let Countersigner { own_node, sent, .. } = &self.countersigner;
+    /// Polls the node's candidate, and syncs new certificates in both directions.
+    fn poll_node(&self, voter: &mut Voter) -> Result<Candidate, OperatorFailure> {
+        let Countersigner { own_node, sent_height, .. } = &self.countersigner;
         let found = own_node
             .as_ref()
             .and_then(|it| serde_json::from_value(it.upgrade()?.candidate()?).ok());
@@ -217,14 +228,17 @@ impl Operator {
             voter
                 .add_certificates(&self.chain.certificates(own.height())?)
                 .map_err(ChainFault::from)?;
-        } else if sent.swap(own.height(), Relaxed) < own.height() || found.height < own.height() {
+        } else if sent_height.swap(own.height(), Relaxed) < own.height()
+            || found.height < own.height()
+        {
             // A node in the same process has the certificate already, and the request wakes it.
             self.chain.send_certificates(own.after(found.height))?;
         }
         Ok(found)
     }
 
-    /// Stores new signatures, and only then shows the voter's state to others.
+    /// Fsyncs new ballots, and only then publishes the voter's state. A ballot that is sent but
+    /// lost in a crash would let the operator equivocate (ADR 0073).
     fn publish(&self, voter: &mut Voter) -> Result<(), OperatorFailure> {
         let gossip = voter.gossip();
         *self.countersigner.members.lock() = voter.members();

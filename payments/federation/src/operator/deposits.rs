@@ -1,8 +1,8 @@
 //! How an operator learns of deposits: from users, from its peers, and from earlier bitcoin blocks.
 //!
-//! Operators pull [`Page`]s from each other. An address is harmless, because its terms determine it.
-//! A payment counts only if the operator's own bitcoin node shows it. Nothing here needs a network,
-//! a thread or a clock.
+//! Operators pull [`Page`]s from each other. A peer cannot forge an address, because each operator
+//! derives it from its terms (recipient and refund key). A payment counts only if the operator's
+//! own bitcoin node shows it. This module opens no connection, and has no thread or clock.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -20,9 +20,9 @@ use crate::{
 };
 
 /// The most addresses in a page, and the most payments.
-const PAGE: usize = 500;
-/// The most bitcoin blocks that one review searches.
-const SEARCH_BLOCKS: u32 = 16;
+const PAGE_SIZE: usize = 500;
+/// The most bitcoin blocks that one call rescans.
+const RESCAN_BATCH_BLOCKS: u32 = 16;
 
 /// How far an operator has read the address book of one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,18 +49,18 @@ impl Operator {
     /// Fails if the treasury is gone, if there is no such payment or its size is outside the limits, if the
     /// bitcoin node does not answer, or if the disk fails.
     pub fn notice(&self, notice: &Notice) -> Result<Address, OperatorError> {
-        Ok(self.take_notice(notice)?.0)
+        Ok(self.register_notice(notice)?.0)
     }
 
     /// Like [`notice`](Self::notice), and also returns the reported payment.
-    pub(crate) fn take_notice(
+    pub(crate) fn register_notice(
         &self,
         notice: &Notice,
     ) -> Result<(Address, Option<PegIn>), OperatorFailure> {
-        if let Some(reason) = self.bitcoin.history().gone() {
+        if let Some(reason) = self.bitcoin.history().invalid_spend() {
             return Err(OperatorFailure::Gone(format!("the peg has stopped: {reason}")));
         }
-        self.check_serves()?;
+        self.check_is_member()?;
         let Notice { terms, paid } = *notice;
         let (address, mut peg_in) = (self.bitcoin.history().deposit_peg().address(&terms), None);
         if let Some(payment) = paid {
@@ -82,60 +82,62 @@ impl Operator {
         Ok((address, peg_in))
     }
 
-    /// Checks that the operator knows the present addresses, and that its peers listen to it.
-    fn check_serves(&self) -> Result<(), OperatorFailure> {
+    /// Checks that the operator has synced, and is a member. Peers would not sync the addresses of
+    /// a non-member.
+    fn check_is_member(&self) -> Result<(), OperatorFailure> {
         let has_caught_up = self.bitcoin.progress().has_caught_up;
         if !has_caught_up && self.bitcoin.description().version() > 1 {
             self.bitcoin.try_update()?;
         }
         let (history, key) = (self.bitcoin.history(), self.public_key());
-        let is_member = history.open_pegs().any(|it| it.operators().keys().contains(&key));
+        let is_member =
+            history.sweepable_generations().any(|it| it.operators().keys().contains(&key));
         if is_member { Ok(()) } else { Err(HandoverError::NoOperator.into()) }
     }
 
     /// The part of this operator's address book after `cursor`.
     pub(crate) fn page(&self, cursor: &Cursor) -> Page {
-        let (addresses, position) = self.addresses.changes_after(cursor.addresses, PAGE);
+        let (addresses, position) = self.addresses.changes_after(cursor.addresses, PAGE_SIZE);
         let payments = self.deposits().into_iter().filter(|(it, _)| Some(*it) > cursor.payment);
-        let payments: Vec<_> = payments.take(PAGE).collect();
-        let payment = payments.get(PAGE - 1).map(|(outpoint, _)| *outpoint);
+        let payments: Vec<_> = payments.take(PAGE_SIZE).collect();
+        let payment = payments.get(PAGE_SIZE - 1).map(|(outpoint, _)| *outpoint);
         Page { addresses, payments, next: Cursor { addresses: position, payment } }
     }
 
     /// Adds a page of a peer, and advances `cursor`. Returns whether the peer has more.
-    pub(crate) fn take_page(
+    pub(crate) fn import_page(
         &self,
         page: &Page,
         cursor: &mut Cursor,
     ) -> Result<bool, OperatorFailure> {
         if !page.addresses.is_empty() {
-            self.learn(&page.addresses[..page.addresses.len().min(PAGE)])?;
+            self.import_addresses(&page.addresses[..page.addresses.len().min(PAGE_SIZE)])?;
         }
         let known = self.deposits();
-        let new = page.payments.iter().take(PAGE).filter(|(it, _)| !known.contains_key(it));
+        let new = page.payments.iter().take(PAGE_SIZE).filter(|(it, _)| !known.contains_key(it));
         self.add_payments(&new.copied().collect::<Vec<_>>())?;
         *cursor = page.next;
-        Ok(page.addresses.len() >= PAGE || cursor.payment.is_some())
+        Ok(page.addresses.len() >= PAGE_SIZE || cursor.payment.is_some())
     }
 
     /// Searches earlier blocks for payments to addresses from peers. After each new bitcoin block, it also
     /// checks the reported payments again. Returns whether more blocks must be searched.
-    pub(crate) fn review_deposits(&self) -> Result<bool, OperatorFailure> {
-        let mut reviewed = self.addresses.reviewed.lock();
+    pub(crate) fn rescan_deposits(&self) -> Result<bool, OperatorFailure> {
+        let mut rescanned_at = self.addresses.rescanned_at.lock();
         let newest = self.bitcoin.history().newest().map(|(_, hash)| hash);
-        if *reviewed != newest {
+        if *rescanned_at != newest {
             let reported = self.addresses.reported();
             let waiting = self.add_payments(&reported)?;
             let spent = reported.iter().filter(|(it, _)| !waiting.contains(it));
-            spent.for_each(|(it, _)| self.addresses.remove_paid(it));
+            spent.for_each(|(it, _)| self.addresses.mark_unsweepable(it));
             let seen: Vec<_> = self.bitcoin.history().peg_ins().copied().collect();
-            // Dust must not buy a permanent place.
+            // Used addresses are never evicted, so dust must not mark an address as used.
             let used = seen.iter().filter(|it| it.value >= self.limits.min_peg_in);
             let line = |it: &PegIn| Line::Address { entry: self.entry(it.terms, true), paid: None };
             self.addresses.add(&used.map(line).collect::<Vec<_>>())?;
-            *reviewed = newest;
+            *rescanned_at = newest;
         }
-        self.addresses.search_from().map_or(Ok(false), |from| self.search(from))
+        self.addresses.search_from().map_or(Ok(false), |from| self.rescan_blocks(from))
     }
 
     /// The deposits that a sweep may still take in, whether seen in a block or reported.
@@ -148,26 +150,29 @@ impl Operator {
         seen.map(|it| (it.outpoint, it.terms)).chain(self.addresses.paid()).collect()
     }
 
-    fn learn(&self, entries: &[Entry]) -> Result<(), OperatorFailure> {
-        // A peer must not place its addresses ahead of all later ones.
+    fn import_addresses(&self, entries: &[Entry]) -> Result<(), OperatorFailure> {
+        // Cap the peer's request heights. A future height would protect its addresses from
+        // eviction.
         let next = self.bitcoin.node().state()?.height.saturating_add(1);
-        let _searching = self.addresses.reviewed.lock();
+        let _rescan_guard = self.addresses.rescanned_at.lock();
         let new = entries.iter().filter(|it| !self.addresses.contains(&it.terms));
         let search_from = new.map(|it| it.since).chain(self.addresses.search_from()).min();
-        // The search comes first in the file, so that no crash keeps the addresses without it.
+        // Write the rescan height first. A crash that kept only the addresses would miss their
+        // earlier deposits.
         let mut lines = vec![Line::Search { search_from }];
         let entries = entries.iter().map(|it| Entry { asked: it.asked.min(next), ..*it });
         lines.extend(entries.map(|entry| Line::Address { entry, paid: None }));
         Ok(self.addresses.add(&lines)?)
     }
 
-    /// Searches up to the node's newest block, because the follower may be in the middle of that one.
-    fn search(&self, from: u32) -> Result<bool, OperatorFailure> {
+    /// Rescans a batch of blocks. The rescan ends at the node's tip, because the follower may be
+    /// reading that block without the new addresses.
+    fn rescan_blocks(&self, from: u32) -> Result<bool, OperatorFailure> {
         let node = self.bitcoin.node();
         let state = node.state()?;
         let oldest = state.height.saturating_sub(RECLAIM_BLOCKS.into()).max(state.first_block);
         let from = from.max(oldest);
-        let end = from.saturating_add(SEARCH_BLOCKS).min(state.height.saturating_add(1));
+        let end = from.saturating_add(RESCAN_BATCH_BLOCKS).min(state.height.saturating_add(1));
         let known = self.deposits();
         for height in from..end {
             let found = self.bitcoin.payments_in(&node.block_at(height)?)?.into_iter();

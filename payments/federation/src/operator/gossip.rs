@@ -1,4 +1,5 @@
-//! Carries the voters' states between operators. A request has the state of one, and its answer that of the other.
+//! Push-pull gossip of the finality votes: a request has the sender's whole state, and the response
+//! has the receiver's.
 
 use std::{
     collections::BTreeMap,
@@ -16,15 +17,16 @@ use crate::{peers::Peers, voter::Gossip};
 
 pub(crate) const PATH: &str = "/ballots";
 /// The longest time between two messages to a peer.
-const HEARTBEAT: Duration = Duration::from_secs(1);
-/// The time after a failed request.
-const RETRY: Duration = Duration::from_millis(250);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// A peer answers from its memory, so a longer wait means a broken connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The time between two exchanges of all certificates. Heights alone do not show a split.
-pub(super) const COMPARISON: Duration = Duration::from_secs(3);
-/// The refusal of an operator with an older description. Released operators send no code with it.
+/// The interval between exchanges of all certificates. Heights alone do not reveal conflicting
+/// decisions.
+pub(super) const FULL_SYNC_INTERVAL: Duration = Duration::from_secs(3);
+/// The error of an operator whose `peg.toml` is below version 3. Released operators send no code
+/// with it, so peers match the text.
 pub(crate) const OLDER_RULES: &str = "this operator runs without version 3 of peg.toml";
 
 /// Why a peer adds no vote.
@@ -43,8 +45,8 @@ pub(crate) enum FaultKind {
 }
 
 impl PeerFault {
-    fn of(answer: &Result<Gossip, String>, own: XOnlyPublicKey) -> Option<Self> {
-        let (kind, message) = match answer {
+    fn of(response: &Result<Gossip, String>, own: XOnlyPublicKey) -> Option<Self> {
+        let (kind, message) = match response {
             Ok(it) if it.from == own => (
                 FaultKind::OwnKey,
                 "a peer has this operator's key: stop the second process, or remove this operator from its own --peer",
@@ -66,7 +68,7 @@ pub(crate) struct Mailbox {
     /// The unread state from each connection. A later state replaces an earlier one.
     unread: Mutex<BTreeMap<String, Gossip>>,
     arrived: Condvar,
-    /// The own state, and a number that rises when peers need it at once.
+    /// This operator's state, and a revision that increases when peers need the state at once.
     own: Mutex<(Gossip, u64)>,
     changed: Condvar,
 }
@@ -86,14 +88,14 @@ impl Mailbox {
         std::mem::take(&mut *self.unread.lock()).into_values()
     }
 
-    pub(super) fn await_mail(&self, patience: Duration) {
-        self.arrived.wait_while_for(&mut self.unread.lock(), |it| it.is_empty(), patience);
+    pub(super) fn wait_for_message(&self, timeout: Duration) {
+        self.arrived.wait_while_for(&mut self.unread.lock(), |it| it.is_empty(), timeout);
     }
 
     pub(super) fn publish(&self, gossip: Gossip, has_signed: bool) {
-        let (own, edition) = &mut *self.own.lock();
+        let (own, revision) = &mut *self.own.lock();
         if has_signed || gossip.height != own.height {
-            *edition += 1;
+            *revision += 1;
             self.changed.notify_all();
         }
         *own = gossip;
@@ -107,7 +109,7 @@ impl Mailbox {
         own
     }
 
-    fn note(&self, peer: usize, fault: Option<PeerFault>) {
+    fn record_fault(&self, peer: usize, fault: Option<PeerFault>) {
         let mut faults = self.faults.lock();
         let before = faults.remove(&peer).map(|it| it.kind);
         if let Some(fault) = fault {
@@ -125,31 +127,32 @@ impl Mailbox {
         index: usize,
         peer: &Peers,
     ) -> io::Result<Arc<Peers>> {
-        let link = Arc::new(peer.with_timeout(TIMEOUT));
-        let (this, peer) = (Arc::clone(self), Arc::downgrade(&link));
+        let connection = Arc::new(peer.with_timeout(TIMEOUT));
+        let (this, peer) = (Arc::clone(self), Arc::downgrade(&connection));
         thread::Builder::new().name("ballots".into()).spawn(move || {
-            let (mut height, mut compared_at) = (0, Instant::now());
+            let (mut height, mut synced_at) = (0, Instant::now());
             while let Some(peer) = peer.upgrade() {
-                let (sent, wants_all) = (this.own.lock().1, compared_at.elapsed() > COMPARISON);
+                let (sent_revision, wants_all) =
+                    (this.own.lock().1, synced_at.elapsed() > FULL_SYNC_INTERVAL);
                 if wants_all {
-                    compared_at = Instant::now();
+                    synced_at = Instant::now();
                 }
-                let answer =
-                    peer.ask_first::<Gossip>(&key, PATH, &this.state_after(height, wants_all));
-                this.note(index, PeerFault::of(&answer, key.x_only_public_key().0));
-                let Ok(answer) = answer else {
-                    thread::sleep(RETRY);
+                let response =
+                    peer.request_first::<Gossip>(&key, PATH, &this.state_after(height, wants_all));
+                this.record_fault(index, PeerFault::of(&response, key.x_only_public_key().0));
+                let Ok(response) = response else {
+                    thread::sleep(RETRY_INTERVAL);
                     continue;
                 };
-                height = answer.height;
-                this.put(index.to_string(), answer);
+                height = response.height;
+                this.put(index.to_string(), response);
                 this.changed.wait_while_for(
                     &mut this.own.lock(),
-                    |(_, edition)| *edition == sent,
-                    HEARTBEAT,
+                    |(_, revision)| *revision == sent_revision,
+                    HEARTBEAT_INTERVAL,
                 );
             }
         })?;
-        Ok(link)
+        Ok(connection)
     }
 }

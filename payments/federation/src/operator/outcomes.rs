@@ -1,4 +1,4 @@
-//! What has become of a request or a deposit that waits no longer.
+//! Explains the outcome of a withdrawal request or a deposit to its user.
 
 use alloy_primitives::{B256, U256, keccak256};
 use bitcoin::OutPoint;
@@ -11,9 +11,9 @@ use crate::{
     error::OperatorFailure,
 };
 
-/// The numbers of requests that share one slot of the queue.
+/// Solidity packs this many `uint64` request ids into one storage slot of the queue.
 const IDS_PER_SLOT: u64 = 4;
-/// The most slots that one question reads.
+/// The most storage slots that one lookup reads.
 const SEARCH_SLOTS: usize = 32;
 
 impl Operator {

@@ -2,11 +2,14 @@
 
 use warpline_peg::{PegOut, Policy, Unconfirmed};
 
-use crate::{Operator, error::OperatorFailure, operator::Situation};
+use crate::{Operator, error::OperatorFailure, operator::PolicyInputs};
 
 impl Operator {
-    /// The policy for requests, which does not depend on the mempool.
-    pub(crate) fn policy<'a>(&'a self, Situation { peg, facts, .. }: &'a Situation) -> Policy<'a> {
+    /// The policy for the acceptance of withdrawal requests, which does not depend on the mempool.
+    pub(crate) fn policy<'a>(
+        &'a self,
+        PolicyInputs { peg, facts, .. }: &'a PolicyInputs,
+    ) -> Policy<'a> {
         let mut policy = Policy::new(peg, facts, &self.limits);
         let history = self.bitcoin.history();
         policy.blocks_since_sweep = facts.height.saturating_sub(history.last_sweep());
@@ -14,14 +17,14 @@ impl Operator {
         policy
     }
 
-    /// The policy for sweeps.
+    /// The policy for sweeps, which includes the unconfirmed sweep that a new one must replace.
     pub(crate) fn sweep_policy<'a>(
         &'a self,
-        situation: &'a Situation,
+        inputs: &'a PolicyInputs,
     ) -> Result<Policy<'a>, OperatorFailure> {
-        let facts = &situation.facts;
+        let facts = &inputs.facts;
         let entry = self.bitcoin.node().mempool_spender(facts.treasury.outpoint)?;
-        let mut policy = self.policy(situation);
+        let mut policy = self.policy(inputs);
         policy.unconfirmed = entry.map(|it| Unconfirmed {
             blocks: facts.height.saturating_sub(it.height),
             fee: it.fee,
@@ -33,15 +36,15 @@ impl Operator {
         Ok(policy)
     }
 
-    /// Checks that different open requests can be accepted together.
+    /// Checks that distinct open requests can be accepted together.
     pub(crate) fn check_payable(
         &self,
-        facts: &Situation,
+        inputs: &PolicyInputs,
         requests: &[(u64, PegOut)],
     ) -> Result<(), OperatorFailure> {
         let peg_outs: Vec<_> = requests.iter().map(|(_, it)| it.clone()).collect();
         match requests.iter().min_by_key(|(_, it)| it.max_fee) {
-            Some((id, _)) if !self.policy(facts).accepts(&peg_outs) => {
+            Some((id, _)) if !self.policy(inputs).accepts(&peg_outs) => {
                 Err(OperatorFailure::Request(*id))
             }
             _ => Ok(()),

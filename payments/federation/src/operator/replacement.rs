@@ -1,6 +1,8 @@
-//! An operator's part in a handover (ADR 0064).
+//! An operator's part in a handover: the transaction that moves the treasury to a new operator set
+//! (ADR 0064).
 //!
-//! A vote tells an operator its successors. The operator then proposes and signs this handover, and no other.
+//! The operator's administrator votes for a new set. The operator then proposes and signs this
+//! handover, and no other.
 
 use std::{
     io,
@@ -21,14 +23,14 @@ use crate::{
     HandoverError, Operator, OperatorError, Peers,
     error::OperatorFailure,
     peers::{SignedSweep, Signers, is_same_url},
-    proposal::collect,
+    proposal::collect_quorum,
     verifier::{Verified, record::replace_file},
-    version::named,
+    version::with_path,
 };
 
 const VERSION: u32 = 1;
 
-/// What a person tells the own operator about its successors.
+/// An administrator's instruction to its own operator: the next operator set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -41,7 +43,7 @@ pub struct Vote {
     pub operators: Option<Group>,
     /// The URLs of further operators. They stay after the handover.
     pub peers: Vec<String>,
-    /// The time in milliseconds since 1970. A copy of an earlier vote cannot replace this one.
+    /// The time in Unix milliseconds. It protects against the replay of an earlier vote.
     pub time_ms: u64,
 }
 
@@ -53,19 +55,19 @@ struct Stored {
 
 /// The last vote, and its file.
 #[derive(Debug, Default)]
-pub(crate) struct Wish {
+pub(crate) struct VoteStore {
     path: Option<PathBuf>,
     pub(crate) vote: Mutex<Vote>,
     /// The peers of all votes.
     peers: Mutex<Option<Peers>>,
     /// Why the last proposal of the handover has failed.
-    pub(crate) waits: Mutex<Option<String>>,
+    pub(crate) last_error: Mutex<Option<String>>,
 }
 
-impl Wish {
+impl VoteStore {
     fn add_peers(&self, urls: &[String]) {
         let (mut peers, new) = (self.peers.lock(), Peers::new(urls.to_vec()));
-        *peers = Some(peers.as_ref().map_or_else(|| new.clone(), |it| it.joined(&new)));
+        *peers = Some(peers.as_ref().map_or_else(|| new.clone(), |it| it.merged_with(&new)));
     }
 }
 
@@ -75,10 +77,10 @@ impl Operator {
     /// # Errors
     /// Fails if the file is unreadable or damaged, has a newer format, or belongs to another peg.
     pub fn with_votes(mut self, path: &Path) -> io::Result<Self> {
-        self.wish.path = Some(path.to_owned());
+        self.vote_store.path = Some(path.to_owned());
         let bytes = match FileLimit::CONFIG.read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(self),
-            bytes => bytes.map_err(|it| named(path, &it))?,
+            bytes => bytes.map_err(|it| with_path(path, &it))?,
         };
         let invalid = |what: &str| {
             let message = format!(
@@ -98,8 +100,8 @@ impl Operator {
         if vote.custody != self.bitcoin.description().custody_id() {
             return Err(invalid("belongs to another peg"));
         }
-        self.wish.add_peers(&vote.peers);
-        *self.wish.vote.get_mut() = vote;
+        self.vote_store.add_peers(&vote.peers);
+        *self.vote_store.vote.get_mut() = vote;
         Ok(self)
     }
 
@@ -120,14 +122,14 @@ impl Operator {
                 return Err(HandoverError::Stranger(key).into());
             }
             let at = self.newest()?;
-            let situation = self.facts(&at, &[])?;
-            let (treasury, rate) = (situation.facts.treasury, self.policy(&situation).fee_rate());
+            let inputs = self.policy_inputs(&at, &[])?;
+            let (treasury, rate) = (inputs.facts.treasury, self.policy(&inputs).fee_rate());
             self.check_handover(&Handover::new(treasury, operators.clone(), at, rate))?;
         }
-        let mut stored = self.wish.vote.lock();
-        let is_this = vote.custody == self.bitcoin.description().custody_id()
+        let mut stored = self.vote_store.vote.lock();
+        let is_current = vote.custody == self.bitcoin.description().custody_id()
             && vote.handovers == peg.generation();
-        if !is_this || vote.time_ms <= stored.time_ms {
+        if !is_current || vote.time_ms <= stored.time_ms {
             return Err(HandoverError::Stale.into());
         }
         for url in std::mem::replace(&mut vote.peers, stored.peers.clone()) {
@@ -135,51 +137,57 @@ impl Operator {
                 vote.peers.push(url);
             }
         }
-        if let Some(path) = &self.wish.path {
+        if let Some(path) = &self.vote_store.path {
             let file = Stored { version: VERSION, vote: vote.clone() };
             replace_file(path, &file)
-                .map_err(|it| HandoverError::File(named(path, &it).to_string()))?;
+                .map_err(|it| HandoverError::File(with_path(path, &it).to_string()))?;
         }
-        self.wish.add_peers(&vote.peers);
-        (*stored, *self.wish.waits.lock()) = (vote, None);
+        self.vote_store.add_peers(&vote.peers);
+        (*stored, *self.vote_store.last_error.lock()) = (vote, None);
         Ok(())
     }
 
     /// The successors for which this operator has voted.
-    pub(crate) fn wanted(&self) -> Option<Group> {
+    pub(crate) fn voted_operators(&self) -> Option<Group> {
         let generation = self.bitcoin.history().peg().generation();
-        let vote = self.wish.vote.lock();
+        let vote = self.vote_store.vote.lock();
         vote.operators.clone().filter(|_| vote.handovers == generation)
     }
 
     /// `peers`, and those of this operator's votes.
-    pub(crate) fn with_added(&self, peers: &Peers) -> Peers {
-        self.wish.peers.lock().as_ref().map_or_else(|| peers.clone(), |added| peers.joined(added))
+    pub(crate) fn with_voted_peers(&self, peers: &Peers) -> Peers {
+        self.vote_store
+            .peers
+            .lock()
+            .as_ref()
+            .map_or_else(|| peers.clone(), |added| peers.merged_with(added))
     }
 
     /// The keys that share deposit addresses: present, recent and wanted operators.
-    pub(crate) fn colleagues(&self) -> Vec<XOnlyPublicKey> {
-        let mut keys = self.wanted().map(|it| it.keys().to_vec()).unwrap_or_default();
-        keys.extend(self.bitcoin.history().open_pegs().flat_map(|it| it.operators().keys()));
+    pub(crate) fn known_operator_keys(&self) -> Vec<XOnlyPublicKey> {
+        let mut keys = self.voted_operators().map(|it| it.keys().to_vec()).unwrap_or_default();
+        keys.extend(
+            self.bitcoin.history().sweepable_generations().flat_map(|it| it.operators().keys()),
+        );
         keys
     }
 
-    /// The keys whose sweeps this operator signs. An operator that its vote removes could otherwise keep the treasury
-    /// busy for ever.
+    /// The keys whose sweep proposals this operator signs. They exclude those that its vote
+    /// removes, which could otherwise block the handover with endless sweeps.
     pub(crate) fn proposers(&self) -> Vec<XOnlyPublicKey> {
         let present = self.bitcoin.present_peg().operators().keys().to_vec();
-        let mut staying = self.wanted().map(|it| it.keys().to_vec()).unwrap_or_default();
+        let mut staying = self.voted_operators().map(|it| it.keys().to_vec()).unwrap_or_default();
         staying.retain(|it| present.contains(it));
         if staying.is_empty() { present } else { staying }
     }
 
-    /// Signs the handover for which this operator has voted. A signature that can move the treasury leaves only
-    /// after those of all newcomers, so no proposer can make use of a vote with a mistyped key.
+    /// Signs the handover for which this operator has voted. A current operator signs only after
+    /// all new keys have signed, so a mistyped key cannot receive the treasury.
     pub(crate) fn sign_handover(
         &self,
         handover: &Handover,
     ) -> Result<Vec<Signature>, OperatorFailure> {
-        let (mut unsigned, peg) = self.judge_handover(handover)?;
+        let (mut unsigned, peg) = self.approve_handover(handover)?;
         if peg.operators().keys().contains(&self.public_key()) {
             for key in handover.newcomers(&peg).iter().flat_map(Group::keys) {
                 let consent = handover.consents.iter().find(|(signer, _)| signer == key);
@@ -189,11 +197,14 @@ impl Operator {
         Ok(unsigned.sign(&self.key))
     }
 
-    /// Checks a handover against the vote and the nodes, and records that the operator signs on its block. Also
-    /// returns the present operators.
-    fn judge_handover(&self, handover: &Handover) -> Result<(Unsigned, Arc<Peg>), OperatorFailure> {
+    /// Validates a handover against the vote and the nodes, and durably pins its anchor block. Also
+    /// returns the current peg.
+    fn approve_handover(
+        &self,
+        handover: &Handover,
+    ) -> Result<(Unsigned, Arc<Peg>), OperatorFailure> {
         let (unsigned, verified) = self.check_handover(handover)?;
-        let vote = self.wish.vote.lock().clone();
+        let vote = self.vote_store.vote.lock().clone();
         let wanted = vote.operators.filter(|_| vote.handovers == verified.peg.generation());
         if wanted.as_ref() != Some(&handover.operators) {
             return Err(wanted.map_or(HandoverError::NotWanted, HandoverError::OtherVote).into());
@@ -205,9 +216,9 @@ impl Operator {
     fn check_handover(&self, handover: &Handover) -> Result<(Unsigned, Verified), OperatorFailure> {
         let verified = self.verifier.verify(self.nodes(), Some(&handover.anchor))?;
         verified.identity.peg_id.ok_or(HandoverError::OldChain)?;
-        let situation = self.facts_of(&verified, &[])?;
+        let inputs = self.policy_inputs_at(&verified, &[])?;
         Ok((
-            self.policy(&situation).judge_handover(handover, self.bitcoin.description().tag())?,
+            self.policy(&inputs).judge_handover(handover, self.bitcoin.description().tag())?,
             verified,
         ))
     }
@@ -219,28 +230,28 @@ impl Operator {
     }
 
     pub(crate) fn handover_round(&self, peers: &dyn Signers) -> Option<Txid> {
-        let voted_ms = self.wish.vote.lock().time_ms;
-        let operators = self.wanted()?;
+        let voted_ms = self.vote_store.vote.lock().time_ms;
+        let operators = self.voted_operators()?;
         let send = || {
             let anchor = self.newest()?;
-            let situation = self.facts(&anchor, &[])?;
-            let plan = self.sweep_policy(&situation)?.plan_handover(anchor, operators)?;
+            let inputs = self.policy_inputs(&anchor, &[])?;
+            let plan = self.sweep_policy(&inputs)?.plan_handover(anchor, operators)?;
             let Some(mut handover) = plan else { return Ok(None) };
-            let (mut unsigned, peg) = self.judge_handover(&handover)?;
+            let (mut unsigned, peg) = self.approve_handover(&handover)?;
             if let Some(newcomers) = handover.newcomers(&peg) {
                 handover.consents =
                     self.collect_consents(peers, &handover, newcomers, &mut unsigned)?;
             }
-            self.collect_signatures(&mut unsigned, |take| {
-                peers.hand_over(&self.key, &handover, take)
+            self.collect_signatures(&mut unsigned, |on_response| {
+                peers.hand_over(&self.key, &handover, on_response)
             })?;
             Ok(Some(self.bitcoin.node().send(&unsigned.complete()?)?))
         };
         let sent: Result<_, OperatorFailure> = send();
         // A vote that has arrived during the round must not show the failure of the earlier one.
-        let vote = self.wish.vote.lock();
+        let vote = self.vote_store.vote.lock();
         if vote.time_ms == voted_ms {
-            *self.wish.waits.lock() = sent.as_ref().err().map(ToString::to_string);
+            *self.vote_store.last_error.lock() = sent.as_ref().err().map(ToString::to_string);
         }
         sent.ok().flatten()
     }
@@ -257,16 +268,17 @@ impl Operator {
         let mut consents = Vec::new();
         let add = |SignedSweep { operator, signatures }| {
             unsigned.add(operator, signatures.clone()).map_err(|error| error.to_string())?;
-            // The proposer's own signature stays with it until the transaction is complete.
+            // Forward only the new keys' signatures. The proposer withholds its own until the
+            // transaction is complete.
             if newcomers.keys().contains(&operator) {
                 consents.extend(signatures.first().map(|it| (operator, *it)));
             }
             Ok(operator)
         };
-        collect(
+        collect_quorum(
             slice::from_ref(&newcomers),
             own,
-            |take| peers.hand_over(&self.key, handover, take),
+            |on_response| peers.hand_over(&self.key, handover, on_response),
             add,
         )
         .map_err(|error| match error {

@@ -1,4 +1,5 @@
-//! The open requests for peg-outs, as a proposer remembers them.
+//! A proposer's cache of the open peg-out requests. Operators propose in round-robin time slots,
+//! called *turns*.
 //!
 //! A request never changes; it only closes. So a turn reads the new requests and those that it wants to
 //! propose, however many others wait. Signers do not use this index.
@@ -15,21 +16,22 @@ use crate::{
 };
 
 /// The number of requests that one call reads.
-const PAGE: u16 = 200;
+const PAGE_SIZE: u16 = 200;
 /// The most unread pages that an update reads.
 const MAX_NEW_PAGES: usize = 50;
 /// The most pages that an update and the choice after it read together.
 const MAX_PAGES: usize = 200;
 /// The most requests that the index covers, counted from the newest.
 const MAX_REQUESTS: u64 = 200_000_000;
-/// A lost transaction or a faster operator explains fewer acceptances without effect than this.
+/// This many ignored acceptances count as censorship. A lost transaction or a faster operator
+/// explains fewer.
 const MAX_IGNORED: u32 = 3;
 
 /// What a proposer keeps between turns. Its loss costs only time.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
-    pub(crate) requests: Mutex<Requests>,
-    pub(crate) sent: Mutex<Option<Sent>>,
+pub(crate) struct ProposerState {
+    pub(crate) requests: Mutex<RequestIndex>,
+    pub(crate) sent: Mutex<Option<SentAcceptance>>,
     /// The peers with which the operator works.
     pub(crate) peers: Mutex<Option<Peers>>,
     /// The number of consecutive turns in which a proposal has failed, and the last reason.
@@ -40,7 +42,7 @@ pub(crate) struct Memory {
 
 /// An index of the open requests.
 #[derive(Debug, Default)]
-pub(crate) struct Requests {
+pub(crate) struct RequestIndex {
     /// The block of the last update.
     at: Option<Anchor>,
     /// The number of requests at that block, closed ones included.
@@ -51,6 +53,7 @@ pub(crate) struct Requests {
     accepted: Amount,
     /// Requests that were open when their page was read.
     open: BTreeMap<u64, PegOut>,
+    /// The pages with requests that the index has not read yet.
     unread: BTreeSet<u64>,
     /// The pages that were read since the last update began.
     fresh: BTreeSet<u64>,
@@ -60,7 +63,7 @@ pub(crate) struct Requests {
     held: Option<(u64, Amount)>,
 }
 
-impl Requests {
+impl RequestIndex {
     /// Reads new requests, the newest first: after a restart, old ones are mostly closed.
     pub(crate) fn update(
         &mut self,
@@ -76,7 +79,7 @@ impl Requests {
         if position != self.position {
             self.accepted = chain.accepted(position, 0, at)?.before;
         }
-        let pages = count.div_ceil(PAGE.into());
+        let pages = count.div_ceil(PAGE_SIZE.into());
         if count > self.count {
             self.unread.extend(page_of(self.count.max(count.saturating_sub(MAX_REQUESTS)))..pages);
         }
@@ -96,9 +99,9 @@ impl Requests {
         page: u64,
         at: &Anchor,
     ) -> Result<(), ChainNodeError> {
-        let first = page * u64::from(PAGE);
-        let mut found = chain.open_requests(first, PAGE.into(), at)?.into_iter();
-        for id in first..first.saturating_add(PAGE.into()).min(self.count) {
+        let first = page * u64::from(PAGE_SIZE);
+        let mut found = chain.open_requests(first, PAGE_SIZE.into(), at)?.into_iter();
+        for id in first..first.saturating_add(PAGE_SIZE.into()).min(self.count) {
             match found.next().flatten() {
                 Some(request) => self.open.insert(id, request),
                 None => self.open.remove(&id),
@@ -129,8 +132,8 @@ impl Requests {
             let budget = MAX_PAGES.saturating_sub(self.fresh.len());
             let selection =
                 policy.select(self.open().filter(|(id, _)| budget > 0 || is_fresh(*id)), overtaken);
-            let named = selection.ids.iter().copied().chain(selection.held);
-            let stale: BTreeSet<_> = named.filter(|id| !is_fresh(*id)).map(page_of).collect();
+            let selected = selection.ids.iter().copied().chain(selection.held);
+            let stale: BTreeSet<_> = selected.filter(|id| !is_fresh(*id)).map(page_of).collect();
             if stale.is_empty() {
                 self.held = selection.held.map(|id| (id, since(id))).or(held);
                 return Ok(selection);
@@ -141,25 +144,26 @@ impl Requests {
 }
 
 fn page_of(id: u64) -> u64 {
-    id / u64::from(PAGE)
+    id / u64::from(PAGE_SIZE)
 }
 
-/// The last acceptance that this operator has sent.
+/// The last transaction with which this operator has accepted requests.
 #[derive(Debug)]
-pub(crate) struct Sent {
+pub(crate) struct SentAcceptance {
     position: u64,
     ids: Vec<u64>,
     /// The newest block at that time.
     block: u64,
     /// The number of earlier attempts for this position.
     attempts: u32,
-    /// The turns since.
+    /// The turns since it was sent.
     turns: u32,
-    /// The number of earlier acceptances in a row that began with the same request, while blocks came.
+    /// The number of consecutive earlier acceptances with the same first request that new blocks
+    /// have left out.
     ignored: u32,
 }
 
-impl Sent {
+impl SentAcceptance {
     pub(crate) fn after(last: Option<Self>, position: u64, ids: Vec<u64>, block: u64) -> Self {
         let same = last.as_ref().filter(|it| it.ids.first() == ids.first());
         let ignored = same.map_or(0, |it| it.ignored.saturating_add((block > it.block).into()));
@@ -168,23 +172,23 @@ impl Sent {
         Self { position, ids, block, attempts, turns: 0, ignored }
     }
 
-    /// The request whose acceptances the block maker keeps leaving out.
+    /// The request whose acceptances the sequencer keeps leaving out.
     pub(crate) fn censored(&self) -> Option<u64> {
         self.ids.first().copied().filter(|_| self.ignored >= MAX_IGNORED)
     }
 
     /// Counts a turn, and returns whether the acceptance may still arrive.
     ///
-    /// Each copy costs gas once blocks come again, so pauses double. They end even without blocks, because
-    /// a node that mines on demand may have lost the transaction.
+    /// Each retry costs gas once blocks resume, so the backoff is exponential. It expires even
+    /// without blocks, because a node that mines on demand may have lost the transaction.
     pub(crate) fn is_pending(&mut self, position: u64, ids: &[u64], block: u64) -> bool {
         self.turns = self.turns.saturating_add(1);
         let is_stalled = block == self.block;
-        let pause =
+        let backoff_turns =
             if is_stalled { 16 << self.attempts.min(16) } else { 1 << self.attempts.min(3) };
         position == self.position
             && ids.iter().any(|id| self.ids.contains(id))
-            && self.turns < pause
+            && self.turns < backoff_turns
     }
 }
 

@@ -1,4 +1,4 @@
-//! Copies the address books of the peers over HTTP. Operators sign both question and answer.
+//! Syncs the peers' deposit addresses over HTTP. Operators sign both the request and the response.
 
 use std::{io, sync::Arc, thread, time::Duration};
 
@@ -11,10 +11,11 @@ use crate::{
 };
 
 pub(crate) const PATH: &str = "/address-book";
-/// Stands in for the path in the signature of an answer, which must not pass as a question.
-const ANSWER: &str = "address-book-page";
-/// The pause between two pages. It limits the work that a faulty peer can cause.
-const PAGE_PAUSE: Duration = Duration::from_millis(50);
+/// The signing domain of a response. It differs from each path, so a response cannot be replayed as
+/// a request.
+const RESPONSE_DOMAIN: &str = "address-book-page";
+/// The interval between two pages. It limits the work that a faulty peer can cause.
+const PAGE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A page, signed together with the cursor that it answers. The reader encodes the page again to check the
 /// signature, so a page with other members needs another path.
@@ -32,17 +33,21 @@ impl Operator {
     /// Fails if a thread cannot be started.
     pub fn share_addresses(self: &Arc<Self>, peers: &Peers, interval: Duration) -> io::Result<()> {
         let mut peers = peers.clone();
-        self.pull_from(&peers.each(), interval)?;
-        self.repeat("cannot copy the deposit addresses of new peers", interval, move |operator| {
-            let known = peers.urls().len();
-            peers = operator.with_added(&peers);
-            operator
-                .pull_from(&peers.each()[known..], interval)
-                .map(|()| false)
-                .map_err(|it| it.to_string())
-        })?;
-        self.repeat("cannot review the deposits", interval, |operator| {
-            operator.review_deposits().map_err(|error| error.to_string())
+        self.pull_from(&peers.split_by_peer(), interval)?;
+        self.spawn_periodic(
+            "cannot copy the deposit addresses of new peers",
+            interval,
+            move |operator| {
+                let known = peers.urls().len();
+                peers = operator.with_voted_peers(&peers);
+                operator
+                    .pull_from(&peers.split_by_peer()[known..], interval)
+                    .map(|()| false)
+                    .map_err(|it| it.to_string())
+            },
+        )?;
+        self.spawn_periodic("cannot review the deposits", interval, |operator| {
+            operator.rescan_deposits().map_err(|error| error.to_string())
         })
     }
 
@@ -50,27 +55,32 @@ impl Operator {
         peers.iter().cloned().try_for_each(|peer| {
             let mut cursor = Cursor::default();
             let failure = "cannot copy the deposit addresses of a peer";
-            self.repeat(failure, interval, move |operator| operator.pull(&peer, &mut cursor))
+            self.spawn_periodic(failure, interval, move |operator| {
+                operator.pull(&peer, &mut cursor)
+            })
         })
     }
 
     pub(crate) fn signed_page(&self, cursor: &Cursor) -> SignedPage {
         let page = self.page(cursor);
-        SignedPage { signature: sign(&self.key, ANSWER, json(&(cursor, &page)).as_bytes()), page }
+        SignedPage {
+            signature: sign(&self.key, RESPONSE_DOMAIN, json(&(cursor, &page)).as_bytes()),
+            page,
+        }
     }
 
     fn pull(&self, peer: &Peers, cursor: &mut Cursor) -> Result<bool, String> {
-        let answer = peer.ask_all(Some(&self.key), PATH, Some(json(cursor))).pop();
-        let Some(SignedPage { page, signature }) = answer.transpose()? else { return Ok(false) };
+        let response = peer.request_all(Some(&self.key), PATH, Some(json(cursor))).pop();
+        let Some(SignedPage { page, signature }) = response.transpose()? else { return Ok(false) };
         let signed = json(&(*cursor, &page));
-        if !is_signed(&self.colleagues(), &signature, ANSWER, signed.as_bytes()) {
+        if !is_signed(&self.known_operator_keys(), &signature, RESPONSE_DOMAIN, signed.as_bytes()) {
             return Err(format!("{}: no operator has signed the answer", peer.urls().concat()));
         }
-        self.take_page(&page, cursor).map_err(|error| error.to_string())
+        self.import_page(&page, cursor).map_err(|error| error.to_string())
     }
 
-    /// Runs `step` on a new thread. It returns whether it has more to do at once.
-    fn repeat(
+    /// Runs `step` periodically on a new thread. `step` returns whether it has more to do at once.
+    fn spawn_periodic(
         self: &Arc<Self>,
         failure: &'static str,
         interval: Duration,
@@ -80,20 +90,20 @@ impl Operator {
         thread::Builder::new().name("addresses".into()).spawn(move || {
             let mut reported = None;
             while let Some(result) = operator.upgrade().map(|it| step(&it)) {
-                let pause = if result == Ok(true) { PAGE_PAUSE } else { interval };
+                let delay = if result == Ok(true) { PAGE_INTERVAL } else { interval };
                 let error = result.err();
                 if let Some(error) = error.as_ref().filter(|_| error != reported) {
                     tracing::warn!(%error, "{failure}");
                 }
                 reported = error;
-                thread::sleep(pause);
+                thread::sleep(delay);
             }
         })?;
         Ok(())
     }
 }
 
-/// Cursors and pages always have a form in JSON.
+/// Serialization cannot fail for cursors and pages.
 fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }

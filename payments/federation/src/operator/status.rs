@@ -1,4 +1,4 @@
-//! What an operator knows. The status is also available while a node is away or the chain is wrong: a
+//! The body of `GET /status`. It is also available while a node is down or the chain is invalid: a
 //! figure that the operator cannot read is `None`. Amounts are in satoshis.
 
 use alloy_primitives::{Address, B256};
@@ -7,7 +7,7 @@ use serde::Serialize;
 use warpline_peg::{Anchor, Group, Treasury};
 
 use super::gossip::PeerFault;
-use crate::{Cover, Explanation, Operator, PeerResult, Quote, voter::Member};
+use crate::{Cover, Explanation, Operator, PeerResult, Quote, voter::VoterStatus};
 
 /// The most open requests that the status explains.
 const LISTED_REQUESTS: usize = 20;
@@ -20,6 +20,7 @@ pub(crate) struct Status {
     pub(crate) coins: Option<u64>,
     network: Network,
     chain_id: Option<u64>,
+    /// The hash of the network, the initial keys and the first treasury output.
     custody: B256,
     /// The id of the description, from version 2 on.
     description: Option<B256>,
@@ -27,12 +28,13 @@ pub(crate) struct Status {
     pub(crate) threshold: usize,
     /// The operators that hold the treasury.
     operators: Group,
+    /// The number of changes of the operator set so far.
     pub(crate) handovers: u32,
     role: Role,
     /// For a former operator: the last bitcoin block at which deposits need its signature.
     needed_until: Option<u32>,
     /// The handover for which this operator has voted.
-    vote: Option<Wanted>,
+    vote: Option<VoteStatus>,
     pub(crate) bitcoin_block: u32,
     pub(crate) chain_block: Option<u64>,
     pub(crate) last_anchor: Option<Anchor>,
@@ -42,7 +44,7 @@ pub(crate) struct Status {
     pub(crate) owed: Option<u64>,
     /// The treasury less `owed`. It is negative if coins lack their bitcoin.
     pub(crate) reserve: Option<i64>,
-    pub(crate) cover: Option<Sums>,
+    pub(crate) cover: Option<CoverTotals>,
     pub(crate) addresses: usize,
     waiting_peg_ins: usize,
     /// The waiting peg-ins within the limits for size and age, including reported ones.
@@ -54,6 +56,7 @@ pub(crate) struct Status {
     pub(crate) quote: Option<Quote>,
     pub(crate) limits: Limits,
     pub(crate) peers: Vec<PeerResult>,
+    /// Why the treasury was spent outside the protocol, if it was.
     gone: Option<String>,
     /// Why the operator signs nothing now.
     pub(crate) not_signing: Option<String>,
@@ -64,9 +67,9 @@ pub(crate) struct Status {
     /// The version of the description.
     rules: u32,
     /// The keys that make blocks final. Both lists are empty before version 3.
-    pub(crate) voters: Vec<Member>,
+    pub(crate) voters: Vec<VoterStatus>,
     pub(crate) peer_faults: Vec<PeerFault>,
-    /// The number of this operator's consecutive turns in which a proposal has failed.
+    /// The number of this operator's consecutive proposer slots in which a proposal has failed.
     pub(crate) failed_turns: u64,
     /// Why the last turn has failed.
     turn_failure: Option<String>,
@@ -85,7 +88,7 @@ enum Role {
 }
 
 #[derive(Debug, Serialize)]
-struct Wanted {
+struct VoteStatus {
     operators: Group,
     /// Why this operator's last proposal of the handover has failed.
     waits: Option<String>,
@@ -93,7 +96,7 @@ struct Wanted {
 
 /// The parts of a [`Cover`].
 #[derive(Debug, Serialize)]
-pub(crate) struct Sums {
+pub(crate) struct CoverTotals {
     minted: u64,
     unbacked: u64,
     pub(crate) due: u64,
@@ -124,8 +127,8 @@ impl Operator {
         let mut status = self.stored_status();
         let checked = verified.and_then(|verified| {
             let cover = verified.cover;
-            status.stalled = status.stalled.take().or_else(|| self.stopped(&verified));
-            status.add(&cover);
+            status.stalled = status.stalled.take().or_else(|| self.deposit_pause_reason(&verified));
+            status.add_cover(&cover);
             cover.check()?;
             status.quote = Some(self.try_quote()?);
             let open =
@@ -167,15 +170,16 @@ impl Operator {
     fn stored_status(&self) -> Status {
         let (addresses, sweepable_peg_ins) = (self.addresses.count(), self.deposits().len());
         let (description, peers) = (self.bitcoin.description(), self.peer_results());
-        let (failed_turns, turn_failure) = self.memory.failures.lock().clone();
-        let vote = self
-            .wanted()
-            .map(|operators| Wanted { operators, waits: self.wish.waits.lock().clone() });
+        let (failed_turns, turn_failure) = self.proposer.failures.lock().clone();
+        let vote = self.voted_operators().map(|operators| VoteStatus {
+            operators,
+            waits: self.vote_store.last_error.lock().clone(),
+        });
         let history = self.bitcoin.history();
         let (peg, key) = (history.peg(), self.public_key());
-        let own = peg.generations().find(|it| it.operators().keys().contains(&key));
-        let needed_until = own.and_then(|it| history.last_height_of(it.generation()));
-        let role = match (own, needed_until) {
+        let own_generation = peg.generations().find(|it| it.operators().keys().contains(&key));
+        let needed_until = own_generation.and_then(|it| history.sweep_deadline_of(it.generation()));
+        let role = match (own_generation, needed_until) {
             (None, _) => Role::Joining,
             (_, None) => Role::Operator,
             (_, Some(last)) if last + 1 >= history.next_height() => Role::Former,
@@ -218,7 +222,7 @@ impl Operator {
                 outflow_percent: self.limits.outflow_percent,
             },
             peers,
-            gone: history.gone().map(str::to_owned),
+            gone: history.invalid_spend().map(str::to_owned),
             not_signing: None,
             is_stopped: false,
             stalled: self.countersigner.stalled(),
@@ -232,7 +236,7 @@ impl Operator {
 }
 
 impl Status {
-    fn add(&mut self, cover: &Cover) {
+    fn add_cover(&mut self, cover: &Cover) {
         let Cover { treasury, minted, unbacked, due, accepted, paid, owed, .. } = *cover;
         let [minted, unbacked, due, accepted, paid, owed, held] =
             [minted, unbacked, due, accepted, paid, owed, treasury.value].map(Amount::to_sat);
@@ -241,7 +245,7 @@ impl Status {
         self.chain_block = Some(cover.block.block);
         self.owed = Some(owed);
         self.reserve = i64::try_from(i128::from(held) - i128::from(owed)).ok();
-        self.cover = Some(Sums { minted, unbacked, due, accepted, paid });
+        self.cover = Some(CoverTotals { minted, unbacked, due, accepted, paid });
         self.waiting_peg_outs = cover.accepted_requests.checked_sub(treasury.paid);
         self.requests = Some(cover.requests);
     }

@@ -1,18 +1,18 @@
-//! Why a withdrawal or a deposit waits, and what would pass now.
+//! Why a withdrawal or a deposit is pending, and the current fees and limits.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use warpline_peg::{PegIn, PegOut, Policy, Refusal, Selection};
 
-use crate::{Operator, OperatorError, error::OperatorFailure, operator::requests::Requests};
+use crate::{Operator, OperatorError, error::OperatorFailure, operator::requests::RequestIndex};
 
 /// Why a request or a deposit waits. The text form says what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "reason", rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Wait {
-    /// Nothing is in the way.
+    /// It is ready, and waits for the next proposal.
     Turn,
     /// The request's highest fee is too low.
     Fee {
@@ -56,7 +56,7 @@ pub enum Wait {
     },
     /// The deposit is no unspent output in a block.
     Unconfirmed,
-    /// Another rule is in the way.
+    /// Another rule blocks it.
     Other {
         /// The rule.
         rule: String,
@@ -150,7 +150,7 @@ impl Operator {
     pub(crate) fn try_quote(&self) -> Result<Quote, OperatorFailure> {
         // No address has a longer script.
         let taproot = self.bitcoin.peg().treasury_address().script_pubkey();
-        self.survey(|policy, requests, _| Quote {
+        self.with_selection(|policy, requests, _| Quote {
             fee_rate_sat_per_kwu: policy.fee_rate().to_sat_per_kwu(),
             withdrawal_fee_sat: policy.lone_fee(&taproot).to_sat(),
             deposit_fee_sat: policy.lone_peg_in_fee().to_sat(),
@@ -172,7 +172,9 @@ impl Operator {
 
     pub(crate) fn try_why_request_waits(&self, id: u64) -> Result<Option<Wait>, OperatorFailure> {
         let found = self.chain.open_requests(id, 1, &self.newest()?)?.pop().flatten();
-        found.map(|it| self.survey(|policy, _, chosen| reason(id, &it, policy, chosen))).transpose()
+        found
+            .map(|it| self.with_selection(|policy, _, chosen| reason(id, &it, policy, chosen)))
+            .transpose()
     }
 
     /// Up to `max` of the oldest open requests with their numbers, and why each waits.
@@ -187,7 +189,7 @@ impl Operator {
         &self,
         max: usize,
     ) -> Result<Vec<(u64, PegOut, Wait)>, OperatorFailure> {
-        self.survey(|policy, requests, chosen| {
+        self.with_selection(|policy, requests, chosen| {
             let oldest = requests.open().take(max);
             oldest.map(|(id, it)| (id, it.clone(), reason(id, it, policy, chosen))).collect()
         })
@@ -202,15 +204,15 @@ impl Operator {
     }
 
     pub(crate) fn try_why_deposit_waits(&self, deposit: &PegIn) -> Result<Wait, OperatorFailure> {
-        let facts = self.facts(&self.newest()?, &[*deposit])?;
-        if let Some(rule) = facts.stopped.clone().filter(|_| !deposit.is_refill()) {
+        let inputs = self.policy_inputs(&self.newest()?, &[*deposit])?;
+        if let Some(rule) = inputs.deposits_paused.clone().filter(|_| !deposit.is_refill()) {
             return Ok(Wait::Other { rule });
         }
-        Ok(match self.policy(&facts).check_peg_in(deposit) {
+        Ok(match self.policy(&inputs).check_peg_in(deposit) {
             Ok(()) => Wait::Turn,
             Err(Refusal::NoSuchPegIn(_)) => Wait::Unconfirmed,
             Err(Refusal::Late { .. }) => Wait::Late,
-            Err(Refusal::Terms { .. }) if facts.peg.generation() > 0 => Wait::Retired,
+            Err(Refusal::Terms { .. }) if inputs.peg.generation() > 0 => Wait::Retired,
             Err(Refusal::Full { max, .. }) => Wait::Full { max_sat: max.to_sat() },
             Err(Refusal::Size { min, max, .. }) => {
                 Wait::Size { min_sat: min.to_sat(), max_sat: max.to_sat() }
@@ -222,18 +224,19 @@ impl Operator {
         })
     }
 
-    /// Shows `look` what this operator would accept now.
-    fn survey<T>(
+    /// Calls `read` with the policy, the open requests, and those that this operator would accept
+    /// now.
+    fn with_selection<T>(
         &self,
-        look: impl FnOnce(&Policy<'_>, &Requests, &Selection) -> T,
+        read: impl FnOnce(&Policy<'_>, &RequestIndex, &Selection) -> T,
     ) -> Result<T, OperatorFailure> {
         let at = self.newest()?;
-        let facts = self.facts(&at, &[])?;
-        let policy = self.policy(&facts);
-        let mut requests = self.memory.requests.lock();
+        let inputs = self.policy_inputs(&at, &[])?;
+        let policy = self.policy(&inputs);
+        let mut requests = self.proposer.requests.lock();
         requests.update(&*self.chain, &at)?;
         let chosen = requests.select(&*self.chain, &at, &policy)?;
-        Ok(look(&policy, &requests, &chosen))
+        Ok(read(&policy, &requests, &chosen))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     operator::{gossip::FaultKind, status::Status},
-    voter::Member,
+    voter::VoterStatus,
 };
 
 /// All metrics are gauges. A figure that the operator cannot read is left out, because zero would be false.
@@ -40,13 +40,14 @@ pub(crate) fn render(status: &Status) -> String {
         gauge("handovers", "Replacements of the operators so far", Some(status.handovers)),
         gauge("peers", "Configured peers", count(status.peers.len())),
         gauge("reachable_peers", "Peers that answered the last question", count(reachable)),
-        if status.voters.is_empty() { String::new() } else { of_votes(status) },
+        if status.voters.is_empty() { String::new() } else { voter_metrics(status) },
     ]
     .concat()
 }
 
-fn of_votes(status: &Status) -> String {
-    let voters = |count: fn(&Member) -> u64| Some(status.voters.iter().map(count).sum::<u64>());
+fn voter_metrics(status: &Status) -> String {
+    let voters =
+        |count: fn(&VoterStatus) -> u64| Some(status.voters.iter().map(count).sum::<u64>());
     let peers = |kind| Some(status.peer_faults.iter().filter(|it| it.kind == kind).count() as u64);
     let name = "warpline_operator_last_vote_age_seconds";
     let ages = status

@@ -18,7 +18,7 @@ use warpline_bitcoind::{BitcoinNodeError, MempoolEntry, NodeState};
 
 use crate::bitcoin_source::BitcoinSource;
 
-type Answer<T> = Result<T, BitcoinNodeError>;
+type RpcResult<T> = Result<T, BitcoinNodeError>;
 
 /// A transaction with the outputs that it spends. A payment from a wallet lists none.
 #[derive(Debug)]
@@ -34,13 +34,13 @@ impl Payment {
         !self.spent.is_empty()
     }
 
-    /// A handover has a longer anchor.
+    /// A handover to new operators has a longer `OP_RETURN` output.
     pub(super) fn is_handover(&self) -> bool {
         self.is_sweep() && self.transaction.output[1].script_pubkey.len() == 71
     }
 
-    /// Whether the anchor names the paid withdrawals.
-    pub(super) fn has_names(&self) -> bool {
+    /// Whether the `OP_RETURN` output lists the paid withdrawals.
+    pub(super) fn has_paid_bitmap(&self) -> bool {
         self.is_sweep() && self.transaction.output[1].script_pubkey.len() == 74
     }
 
@@ -61,10 +61,10 @@ impl Payment {
 }
 
 /// Unspent outputs, with the heights of their blocks.
-type Unspent = BTreeMap<OutPoint, (TxOut, u32)>;
+type UtxoSet = BTreeMap<OutPoint, (TxOut, u32)>;
 
 /// Applies a payment. Returns false if one of its inputs is missing.
-fn apply(unspent: &mut Unspent, payment: &Payment, height: u32) -> bool {
+fn apply(unspent: &mut UtxoSet, payment: &Payment, height: u32) -> bool {
     if !payment.spent.iter().all(|(it, _)| unspent.contains_key(it)) {
         return false;
     }
@@ -76,19 +76,19 @@ fn apply(unspent: &mut Unspent, payment: &Payment, height: u32) -> bool {
 }
 
 #[derive(Debug)]
-struct Mined {
+struct MinedBlock {
     height: u32,
     hash: BlockHash,
     header: Header,
     payments: Vec<Arc<Payment>>,
-    unspent: Arc<Unspent>,
+    unspent: Arc<UtxoSet>,
 }
 
 /// The network at one moment.
 #[derive(Clone, Debug)]
 pub(super) struct Bitcoin {
-    blocks: Vec<Arc<Mined>>,
-    stale: Vec<Arc<Mined>>,
+    blocks: Vec<Arc<MinedBlock>>,
+    stale: Vec<Arc<MinedBlock>>,
     /// Parents come before their children. Each payment has the height at which it entered.
     mempool: Vec<(Arc<Payment>, u32)>,
     /// Every sweep that operators have completed. Each stays valid while its inputs are unspent.
@@ -98,7 +98,8 @@ pub(super) struct Bitcoin {
     /// Whether the next sweep reaches no mempool.
     pub(super) withholds: bool,
     pub(super) replacements: u64,
-    /// Whether a receiver spends each waiting payment in the largest possible child, at the sweep's own rate.
+    /// Whether a receiver pins each unconfirmed sweep with the largest possible child, at the
+    /// sweep's own fee rate.
     pub(super) pins: bool,
     /// Makes blocks and payments unique.
     serial: u32,
@@ -123,7 +124,7 @@ impl Bitcoin {
         network
     }
 
-    fn tip(&self) -> &Mined {
+    fn tip(&self) -> &MinedBlock {
         self.blocks.last().unwrap()
     }
 
@@ -144,7 +145,7 @@ impl Bitcoin {
         self.tip().unspent.contains_key(output)
     }
 
-    pub(super) fn has_waiting_sweep(&self) -> bool {
+    pub(super) fn has_unconfirmed_sweep(&self) -> bool {
         self.mempool.iter().any(|(it, _)| it.is_sweep())
     }
 
@@ -200,7 +201,7 @@ impl Bitcoin {
         };
         self.mempool.retain(|(it, _)| payments.iter().all(|mined| mined.id != it.id));
         let hash = header.block_hash();
-        self.blocks.push(Arc::new(Mined { height, hash, header, payments, unspent }));
+        self.blocks.push(Arc::new(MinedBlock { height, hash, header, payments, unspent }));
         self.drop_orphans();
     }
 
@@ -209,13 +210,14 @@ impl Bitcoin {
         self.mempool.retain(|(it, _)| apply(Arc::make_mut(&mut unspent), it, 0));
     }
 
-    /// Takes back the newest blocks. Their payments return to the mempool, and to the caller.
+    /// Disconnects the newest blocks, and returns their payments, which also go back into the
+    /// mempool.
     pub(super) fn disconnect(&mut self, depth: u32) -> Vec<Vec<Arc<Payment>>> {
-        let left = self.blocks.split_off(self.blocks.len() - depth as usize);
-        let payments: Vec<_> = left.iter().map(|it| it.payments.clone()).collect();
+        let disconnected = self.blocks.split_off(self.blocks.len() - depth as usize);
+        let payments: Vec<_> = disconnected.iter().map(|it| it.payments.clone()).collect();
         let height = self.height();
         self.mempool.splice(..0, payments.iter().flatten().map(|it| (Arc::clone(it), height)));
-        self.stale.extend(left);
+        self.stale.extend(disconnected);
         payments
     }
 
@@ -229,7 +231,7 @@ impl Bitcoin {
     }
 
     /// Finds the inputs of a sweep.
-    fn resolve(&self, transaction: &Transaction) -> Answer<Payment> {
+    fn resolve(&self, transaction: &Transaction) -> RpcResult<Payment> {
         let spent = transaction.input.iter().map(|input| {
             let (output, _) = self.tip().unspent.get(&input.previous_output)?;
             Some((input.previous_output, output.clone()))
@@ -241,7 +243,7 @@ impl Bitcoin {
         Ok(Payment { id: transaction.compute_txid(), transaction: transaction.clone(), spent, fee })
     }
 
-    /// The fee and the weight of a waiting sweep with its child.
+    /// The fee and the weight of an unconfirmed sweep with its child.
     fn package(&self, sweep: &Payment) -> (Amount, Weight) {
         let own = sweep.transaction.weight();
         let child = match sweep.transaction.version {
@@ -252,10 +254,10 @@ impl Bitcoin {
         (sweep.fee * (own.to_wu() + child) / own.to_wu(), own + Weight::from_wu(child))
     }
 
-    fn broadcast(&mut self, sweep: Payment) -> Answer<Txid> {
+    fn broadcast(&mut self, sweep: Payment) -> RpcResult<Txid> {
         let (id, sweep) = (sweep.id, Arc::new(sweep));
         self.signed.push(Arc::clone(&sweep));
-        // A node that is behind takes a sweep that the network no longer takes.
+        // A lagging node accepts a sweep whose inputs are spent on the network.
         let is_late = !sweep.spent.iter().all(|(it, _)| self.is_unspent(it));
         let is_known = self.mempool.iter().any(|(it, _)| it.id == id);
         if std::mem::take(&mut self.withholds) || is_late || is_known {
@@ -274,7 +276,7 @@ impl Bitcoin {
         Ok(id)
     }
 
-    fn block(&self, height: u32) -> Answer<&Arc<Mined>> {
+    fn block(&self, height: u32) -> RpcResult<&Arc<MinedBlock>> {
         self.blocks.get(height as usize).ok_or_else(|| refused(-8, "Block height out of range"))
     }
 }
@@ -304,7 +306,7 @@ impl Bitcoind {
         Arc::new(Self { network: Arc::clone(network), link: Mutex::new(Link::Up) })
     }
 
-    pub(super) fn read<T>(&self, read: impl FnOnce(&Bitcoin) -> T) -> Answer<T> {
+    pub(super) fn read<T>(&self, read: impl FnOnce(&Bitcoin) -> T) -> RpcResult<T> {
         match &*self.link.lock() {
             Link::Up => Ok(read(&self.network.lock())),
             Link::Stalled(earlier) => Ok(read(earlier)),
@@ -314,22 +316,22 @@ impl Bitcoind {
 }
 
 impl BitcoinSource for Bitcoind {
-    fn state(&self) -> Answer<NodeState> {
+    fn state(&self) -> RpcResult<NodeState> {
         self.read(|it| NodeState::new(Network::Regtest, it.height(), it.tip().hash))
     }
 
-    fn block_hash(&self, height: u32) -> Answer<Option<BlockHash>> {
+    fn block_hash(&self, height: u32) -> RpcResult<Option<BlockHash>> {
         self.read(|it| Some(it.blocks.get(height as usize)?.hash))
     }
 
-    fn header(&self, hash: BlockHash) -> Answer<Option<(u32, Header)>> {
+    fn header(&self, hash: BlockHash) -> RpcResult<Option<(u32, Header)>> {
         self.read(|it| {
             let block = it.blocks.iter().chain(&it.stale).find(|block| block.hash == hash)?;
             Some((block.height, block.header))
         })
     }
 
-    fn block_at(&self, height: u32) -> Answer<Block> {
+    fn block_at(&self, height: u32) -> RpcResult<Block> {
         self.read(|it| {
             let block = it.block(height)?;
             let txdata = block.payments.iter().map(|it| it.transaction.clone()).collect();
@@ -337,7 +339,7 @@ impl BitcoinSource for Bitcoind {
         })?
     }
 
-    fn spent_outputs(&self, height: u32, id: Txid) -> Answer<Vec<TxOut>> {
+    fn spent_outputs(&self, height: u32, id: Txid) -> RpcResult<Vec<TxOut>> {
         self.read(|it| {
             let payment = it.block(height)?.payments.iter().find(|it| it.id == id);
             let payment = payment.ok_or_else(|| refused(-5, "No such transaction"))?;
@@ -345,7 +347,7 @@ impl BitcoinSource for Bitcoind {
         })?
     }
 
-    fn unspent(&self, outpoints: &[OutPoint]) -> Answer<Vec<Option<(TxOut, u32)>>> {
+    fn unspent(&self, outpoints: &[OutPoint]) -> RpcResult<Vec<Option<(TxOut, u32)>>> {
         self.read(|it| {
             let find = |outpoint| {
                 let (output, height) = it.tip().unspent.get(outpoint)?;
@@ -355,7 +357,7 @@ impl BitcoinSource for Bitcoind {
         })
     }
 
-    fn mempool_spender(&self, output: OutPoint) -> Answer<Option<MempoolEntry>> {
+    fn mempool_spender(&self, output: OutPoint) -> RpcResult<Option<MempoolEntry>> {
         self.read(|it| {
             let (sweep, height) = it.mempool.iter().find(|(it, _)| it.spends(output))?;
             let mut entry = MempoolEntry::new(sweep.transaction.clone(), sweep.fee, *height);
@@ -364,11 +366,11 @@ impl BitcoinSource for Bitcoind {
         })
     }
 
-    fn fee_rates(&self, _blocks: u32) -> Answer<(FeeRate, FeeRate)> {
+    fn fee_rates(&self, _blocks: u32) -> RpcResult<(FeeRate, FeeRate)> {
         self.read(|it| (FeeRate::BROADCAST_MIN, it.fee_rate))
     }
 
-    fn send(&self, transaction: &Transaction) -> Answer<Txid> {
+    fn send(&self, transaction: &Transaction) -> RpcResult<Txid> {
         let sweep = self.read(|it| it.resolve(transaction))??;
         self.network.lock().broadcast(sweep)
     }

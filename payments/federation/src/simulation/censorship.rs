@@ -1,4 +1,4 @@
-//! A user who publishes requests on Bitcoin, junk beside them, and a block maker that ignores them.
+//! A user who publishes requests on Bitcoin, junk beside them, and a sequencer that ignores them.
 //!
 //! The checks here belong to the oracle, and call no code of the peg.
 
@@ -20,19 +20,19 @@ use super::{
 use crate::ForcedRequest;
 
 /// The bitcoin blocks from a request to its deadline, and from there until signers stop.
-const DEADLINE: u32 = 6;
-const LAG: u32 = 3;
+const DEADLINE_BLOCKS: u32 = 6;
+const LAG_BLOCKS: u32 = 3;
 
-/// How a block maker treats the deadline of a request that it leaves out.
+/// How a sequencer treats the deadline of a request that it leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Censor {
-    Passes,
-    /// It names no new bitcoin block.
-    Stays,
+    PassesDeadline,
+    /// It references no new bitcoin block, so the deadline never arrives on the chain.
+    FreezesBitcoinBlock,
 }
 
 /// A request of the last user.
-pub(super) struct Published {
+pub(super) struct PublishedRequest {
     payment: Txid,
     nonce: u64,
     needed_wei: U256,
@@ -42,7 +42,7 @@ impl World {
     /// Publishes a request for a part of the last user's coins. Junk surrounds it: copies with a changed byte, a
     /// copy from an account without coins, and a request with a later nonce.
     pub(super) fn publish(&mut self) {
-        let state = Arc::clone(&self.nodes[self.maker].disk.head.state);
+        let state = Arc::clone(&self.nodes[self.sequencer].disk.head.state);
         let (nonce, balance) = state.accounts(&USERS[2..])[0];
         let sat = (balance / WEI_PER_SAT).to::<u64>() / 2;
         let custody = self.options.description.custody_id();
@@ -50,64 +50,71 @@ impl World {
             [(1, nonce, true), (2, nonce, false), (1, nonce + 2, false), (1, nonce, false)]
         {
             let script =
-                ScriptBuf::from_bytes([&[0, 20][..], &self.dice.random::<[u8; 20]>()].concat());
+                ScriptBuf::from_bytes([&[0, 20][..], &self.rng.random::<[u8; 20]>()].concat());
             let [amount, max_fee] =
                 [sat.max(MIN_WITHDRAWAL_SAT), MAX_FEE_SAT].map(Amount::from_sat);
             let request = ForcedRequest::new(script.clone(), amount, max_fee, nonce, 20);
             let key = Key::new(B256::with_last_byte(secret));
-            let mut marked = request.sign(&key, CHAIN_ID, custody).unwrap().0.into_bytes();
-            marked[self.dice.random_range(3..83)] ^=
-                u8::from(is_changed) << self.dice.random_range(0..8);
-            let outputs = [marked.into(), script]
+            let mut op_return = request.sign(&key, CHAIN_ID, custody).unwrap().0.into_bytes();
+            op_return[self.rng.random_range(3..83)] ^=
+                u8::from(is_changed) << self.rng.random_range(0..8);
+            let outputs = [op_return.into(), script]
                 .map(|script_pubkey| TxOut { value: Amount::ZERO, script_pubkey });
             let payment = self.bitcoin.lock().pay_all(outputs.into()).txid;
             if key.address == USERS[2] && !is_changed {
                 let needed_wei =
                     U256::from(amount.to_sat()) * WEI_PER_SAT + U256::from(300_000_u64 << 20);
-                self.oracle.published.push(Published { payment, nonce, needed_wei });
+                self.oracle.published.push(PublishedRequest { payment, nonce, needed_wei });
             }
         }
     }
 
-    /// Lets the maker ignore a new request, while Bitcoin comes close to its deadline or passes it.
+    /// Lets the sequencer ignore a new request, while Bitcoin comes close to its deadline or passes it.
     pub(super) fn censor(&mut self) {
         self.publish();
-        self.inject(Fault::HostileMaker);
-        self.censor = Some(if self.dice.random() { Censor::Passes } else { Censor::Stays });
-        (0..self.dice.random_range(DEADLINE..=2 * DEADLINE))
+        self.inject(Fault::HostileSequencer);
+        self.censor = Some(if self.rng.random() {
+            Censor::PassesDeadline
+        } else {
+            Censor::FreezesBitcoinBlock
+        });
+        (0..self.rng.random_range(DEADLINE_BLOCKS..=2 * DEADLINE_BLOCKS))
             .for_each(|_| self.bitcoin.lock().mine());
     }
 
-    /// Appoints another block maker once a signer has reported the present one.
+    /// Appoints another sequencer once a signer has reported the present one.
     pub(super) fn replace_censor(&mut self) {
         if std::mem::take(&mut self.is_censor_reported)
             && self.censor.is_some()
-            && self.dice.random()
+            && self.rng.random()
         {
-            self.journal.add("procedure AppointMaker", 1);
-            let censor = self.maker;
+            self.event_log.add("procedure AppointSequencer", 1);
+            let censor = self.sequencer;
             self.inject(Fault::LeaderChange);
-            self.inject(Fault::NewMakerKey);
+            self.inject(Fault::NewSequencerKey);
             self.restart(censor);
         }
     }
 
-    /// Whether a request with a deadline after the bitcoin block of `block`, up to `last`, could run after it.
+    /// Whether a forced withdrawal is executable after `block`, and has a deadline between that
+    /// block's bitcoin height and `last`.
     fn ignores(&self, block: &Arc<Block>, last: Option<u32>, bitcoin: &Bitcoin) -> bool {
         let named = bitcoin.height_of(block.credits().up_to);
         let Some((named, last)) = named.zip(last) else { return false };
         let (nonce, balance) = block.state.accounts(&USERS[2..])[0];
         let mut runnable =
             self.oracle.published.iter().filter(|it| it.nonce == nonce && it.needed_wei <= balance);
-        let is_due = |it: &Published| {
+        let is_due = |it: &PublishedRequest| {
             bitcoin
                 .confirmed_at(it.payment)
-                .is_some_and(|at| (named + 1..=last).contains(&(at + DEADLINE)))
+                .is_some_and(|at| (named + 1..=last).contains(&(at + DEADLINE_BLOCKS)))
         };
-        runnable.any(is_due) && (!self.setup.begins_old || block.branch().any(|it| it.upgrades))
+        runnable.any(is_due)
+            && (!self.setup.starts_at_version_1 || block.branch().any(|it| it.upgrades))
     }
 
-    /// Judges the blocks that an honest node has taken or made. Those up to an anchor are the signers' matter.
+    /// Checks the blocks that an honest node has imported or built. `check_anchors` covers those up
+    /// to an anchor.
     pub(super) fn check_deadlines(&self, blocks: &[Arc<Block>]) -> Result<(), Violation> {
         let bitcoin = self.bitcoin.lock();
         let anchored = bitcoin
@@ -129,16 +136,18 @@ impl World {
         )
     }
 
-    /// Judges the sweeps since the last call. Their signers have seen at least the bitcoin blocks of that time.
+    /// Checks the sweeps since the last call. Their signers have seen at least the bitcoin blocks of that time.
     pub(super) fn check_anchors(&mut self) -> Result<(), Violation> {
         let bitcoin = self.bitcoin.lock();
         let (count, height) = std::mem::replace(
-            &mut self.oracle.anchors_judged,
+            &mut self.oracle.anchors_checked,
             (bitcoin.signed.len(), bitcoin.height()),
         );
-        let is_seen =
+        let are_nodes_synced =
             !self.nodes.iter().any(|it| matches!(*it.bitcoind.link.lock(), Link::Stalled(_)));
-        let last = (height + 1).checked_sub(self.setup.confirmations + LAG).filter(|_| is_seen);
+        let last = (height + 1)
+            .checked_sub(self.setup.confirmations + LAG_BLOCKS)
+            .filter(|_| are_nodes_synced);
         let ignores = bitcoin.signed[count..]
             .iter()
             .any(|it| self.ignores(self.oracle.anchor(it), last, &bitcoin));

@@ -1,4 +1,4 @@
-//! Mistakes of operators, failures of machines, and what Bitcoin does to a peg.
+//! Fault injection: misconfigurations, crashes, partitions, Bitcoin reorgs and fee spikes.
 
 use std::{array, sync::Arc};
 
@@ -9,28 +9,28 @@ use super::{
     bitcoin_network::{Bitcoin, Link},
     node::Disk,
     operators::{Folder, SIGNERS},
-    world::{MACHINES, MAKER_KEYS, World},
+    world::{MACHINES, SEQUENCER_KEYS, World},
 };
 use crate::Replaced;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    Maker(Mishap),
-    Follower(Mishap),
-    Operator(Mishap),
+    Sequencer(ProcessFault),
+    Follower(ProcessFault),
+    Operator(ProcessFault),
     /// A node starts without the peg's options.
     LostOptions,
-    /// A node starts without its maker's key.
+    /// A node starts without its sequencer's key.
     LostKey,
     /// The description says that a replaced bitcoin block had another height.
     WrongHeight,
-    /// The maker starts from its backup with `--peg.alone`.
+    /// The sequencer starts from its backup with `--peg.alone`.
     RestoredAlone,
     LeaderChange,
-    NewMakerKey,
-    HostileMaker,
+    NewSequencerKey,
+    HostileSequencer,
     Partition,
-    LateQuestion,
+    LateRequest,
     BitcoindDown,
     BitcoindStalled,
     /// Bitcoin replaces blocks without credits, and may confirm other sweeps.
@@ -39,11 +39,11 @@ pub(super) enum Fault {
     DeepReorganisation,
     FeeChange,
     WithheldSweep,
-    /// People choose other operators.
+    /// The administrators vote for another operator set.
     Replacement,
     /// A user publishes a request on Bitcoin.
     Publication,
-    /// The same, and the maker ignores it.
+    /// The same, and the sequencer ignores it.
     Censorship,
     WrongClock,
     Pinning,
@@ -51,9 +51,8 @@ pub(super) enum Fault {
     OtherSweeps,
 }
 
-/// What happens to one program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mishap {
+pub(super) enum ProcessFault {
     /// The program stays down for a while. The history file loses lines that were not synced.
     Crash,
     Restored,
@@ -64,18 +63,24 @@ pub(super) enum Mishap {
 
 impl Fault {
     pub(super) fn all(version: u32) -> Vec<Self> {
-        let mishaps = [Mishap::Crash, Mishap::Restored, Mishap::Wiped, Mishap::StaleDescription];
-        let mishaps = mishaps.map(|it| [Self::Maker(it), Self::Follower(it), Self::Operator(it)]);
+        let mishaps = [
+            ProcessFault::Crash,
+            ProcessFault::Restored,
+            ProcessFault::Wiped,
+            ProcessFault::StaleDescription,
+        ];
+        let mishaps =
+            mishaps.map(|it| [Self::Sequencer(it), Self::Follower(it), Self::Operator(it)]);
         let others = [
             Self::LostOptions,
             Self::LostKey,
             Self::WrongHeight,
             Self::RestoredAlone,
             Self::LeaderChange,
-            Self::NewMakerKey,
-            Self::HostileMaker,
+            Self::NewSequencerKey,
+            Self::HostileSequencer,
             Self::Partition,
-            Self::LateQuestion,
+            Self::LateRequest,
             Self::BitcoindDown,
             Self::BitcoindStalled,
             Self::Reorganisation,
@@ -97,35 +102,33 @@ impl Fault {
 
 impl World {
     /// Ends the faults that are due, takes a backup now and then, and may inject one of `faults`.
-    pub(super) fn disturb(&mut self, faults: &[Fault]) {
+    pub(super) fn step_faults(&mut self, faults: &[Fault]) {
         for at in 0..MACHINES {
-            if self.conditions[at].repair_at.is_some_and(|it| it <= self.now) {
+            if self.machines[at].repair_at.is_some_and(|it| it <= self.now) {
                 self.repair(at);
             }
-            if self.dice.random_ratio(1, 12) {
+            if self.rng.random_ratio(1, 12) {
                 self.back_up(at);
             }
         }
-        if self.dice.random_ratio(1, 10) {
+        if self.rng.random_ratio(1, 10) {
             self.end_hostility();
         }
         // A rise of the fees matters most while a sweep waits.
         if faults.contains(&Fault::FeeChange)
-            && self.bitcoin.lock().has_waiting_sweep()
-            && self.dice.random_ratio(1, 4)
+            && self.bitcoin.lock().has_unconfirmed_sweep()
+            && self.rng.random_ratio(1, 4)
         {
             self.inject(Fault::FeeChange);
         }
         let withheld = self.bitcoin.lock().withheld();
-        if let Some(sweep) =
-            withheld.choose(&mut self.dice).filter(|_| self.dice.random_ratio(1, 3))
+        if let Some(sweep) = withheld.choose(&mut self.rng).filter(|_| self.rng.random_ratio(1, 3))
         {
-            self.journal.add("work withheld sweeps mined", 1);
-            self.journal.note(format_args!("  a miner includes {}", sweep.id));
+            self.event_log.add("work withheld sweeps mined", 1);
+            self.event_log.note(format_args!("  a miner includes {}", sweep.id));
             self.bitcoin.lock().mine_only(vec![Arc::clone(sweep)]);
         }
-        if let Some(fault) = faults.choose(&mut self.dice).filter(|_| self.dice.random_ratio(2, 5))
-        {
+        if let Some(fault) = faults.choose(&mut self.rng).filter(|_| self.rng.random_ratio(2, 5)) {
             self.inject(*fault);
         }
     }
@@ -141,9 +144,9 @@ impl World {
 
     /// Connects a machine again, and starts its programs with the right options.
     pub(super) fn repair(&mut self, at: usize) {
-        self.journal.note(format_args!("  machine {at} is repaired"));
+        self.event_log.note(format_args!("  machine {at} is repaired"));
         *self.nodes[at].bitcoind.link.lock() = Link::Up;
-        let was = std::mem::take(&mut self.conditions[at]);
+        let was = std::mem::take(&mut self.machines[at]);
         if was.has_wrong_options || was.is_alone || !self.nodes[at].is_running {
             self.restart(at);
         }
@@ -158,9 +161,9 @@ impl World {
     /// Starts the honest program again, on the disk from before the attacks.
     pub(super) fn end_hostility(&mut self) {
         self.censor = None;
-        if self.shown.take().is_some() {
-            self.journal.note(format_args!("  the maker is honest again"));
-            self.restart(self.maker);
+        if self.hostile_heads.take().is_some() {
+            self.event_log.note(format_args!("  the sequencer is honest again"));
+            self.restart(self.sequencer);
         }
     }
 
@@ -168,17 +171,17 @@ impl World {
     fn future_block(&mut self) -> u64 {
         let highest = self.oracle.blocks.values().map(|it| it.number()).max().unwrap();
         let named = self.options.description.upgrade_block().unwrap_or(1);
-        highest.max(named) + self.dice.random_range(1..=3)
+        highest.max(named) + self.rng.random_range(1..=3)
     }
 
     /// `warpline peg upgrade`.
     pub(super) fn upgrade(&mut self) {
         let block = self.future_block();
-        self.journal.note(format_args!("  the upgrade is set for block {block}"));
+        self.event_log.note(format_args!("  the upgrade is set for block {block}"));
         let description = self.options.description.clone();
         self.options.description = description.with_upgrade(block, self.genesis.hash).unwrap();
-        if self.setup.names_makers {
-            self.options.name_maker(block);
+        if self.setup.has_sequencer_keys {
+            self.options.add_sequencer_key(block);
         }
         self.restart_all();
     }
@@ -187,16 +190,16 @@ impl World {
     fn is_possible(&self, fault: Fault) -> bool {
         let keys = self.options.keys.len();
         match fault {
-            Fault::Maker(it) | Fault::Follower(it) | Fault::Operator(it) => {
-                it != Mishap::StaleDescription
+            Fault::Sequencer(it) | Fault::Follower(it) | Fault::Operator(it) => {
+                it != ProcessFault::StaleDescription
                     || self.options.description != self.first_options.description
             }
-            Fault::WrongClock => self.conditions.iter().all(|it| it.clock_error == 0),
+            Fault::WrongClock => self.machines.iter().all(|it| it.clock_skew_s == 0),
             Fault::LostKey => keys > 0,
-            Fault::NewMakerKey => (1..MAKER_KEYS.len()).contains(&keys),
-            Fault::HostileMaker => self.shown.is_none(),
+            Fault::NewSequencerKey => (1..SEQUENCER_KEYS.len()).contains(&keys),
+            Fault::HostileSequencer => self.hostile_heads.is_none(),
             Fault::Reorganisation => self.setup.confirmations > 1,
-            Fault::WrongHeight => self.names_replaced_block(self.maker),
+            Fault::WrongHeight => self.names_replaced_block(self.sequencer),
             _ => true,
         }
     }
@@ -211,37 +214,41 @@ impl World {
         if !self.is_possible(fault) {
             return;
         }
-        let follower = (self.maker + self.dice.random_range(1..MACHINES)) % MACHINES;
+        let follower = (self.sequencer + self.rng.random_range(1..MACHINES)) % MACHINES;
         let at = match fault {
             Fault::Follower(_) | Fault::LeaderChange => follower,
-            Fault::Operator(_) | Fault::LateQuestion => self.dice.random_range(0..SIGNERS),
+            Fault::Operator(_) | Fault::LateRequest => self.rng.random_range(0..SIGNERS),
             Fault::LostOptions
             | Fault::Partition
             | Fault::WrongClock
             | Fault::BitcoindDown
             | Fault::BitcoindStalled
-                if self.dice.random() =>
+                if self.rng.random() =>
             {
                 follower
             }
-            _ => self.maker,
+            _ => self.sequencer,
         };
         let loses_disk = match fault {
-            Fault::Maker(it) | Fault::Follower(it) | Fault::Operator(it) => it != Mishap::Crash,
+            Fault::Sequencer(it) | Fault::Follower(it) | Fault::Operator(it) => {
+                it != ProcessFault::Crash
+            }
             _ => fault == Fault::RestoredAlone,
         };
         if self.setup.version == 3 && loses_disk && !self.tolerates_loss(at) {
             return;
         }
-        self.journal.count("fault", at, &fault);
-        self.conditions[at].repair_at.get_or_insert(self.now + self.dice.random_range(1..=6));
-        self.strike(fault, at);
+        self.event_log.count("fault", at, &fault);
+        self.machines[at].repair_at.get_or_insert(self.now + self.rng.random_range(1..=6));
+        self.apply_fault(fault, at);
     }
 
-    fn strike(&mut self, fault: Fault, at: usize) {
+    fn apply_fault(&mut self, fault: Fault, at: usize) {
         match fault {
-            Fault::Maker(mishap) | Fault::Follower(mishap) => self.hit_node(at, mishap),
-            Fault::Operator(mishap) => self.hit_operator(at, mishap),
+            Fault::Sequencer(process_fault) | Fault::Follower(process_fault) => {
+                self.fail_node(at, process_fault)
+            }
+            Fault::Operator(process_fault) => self.fail_operator(at, process_fault),
             Fault::LostOptions => self.restart_with(at, None),
             Fault::LostKey => {
                 let mut options = self.options.clone();
@@ -250,23 +257,23 @@ impl World {
             }
             Fault::WrongHeight => self.guess_height(at),
             Fault::RestoredAlone => {
-                self.hit_node(at, Mishap::Restored);
-                self.conditions[at].is_alone = true;
+                self.fail_node(at, ProcessFault::Restored);
+                self.machines[at].is_alone = true;
             }
             Fault::LeaderChange => {
-                (self.maker, self.shown, self.censor) = (at, None, None);
+                (self.sequencer, self.hostile_heads, self.censor) = (at, None, None);
                 self.restart(at);
             }
-            Fault::NewMakerKey => {
+            Fault::NewSequencerKey => {
                 let from = self.future_block();
-                self.options.name_maker(from);
+                self.options.add_sequencer_key(from);
                 self.restart_all();
             }
-            Fault::HostileMaker => {
-                self.shown = Some(array::from_fn(|_| Arc::clone(&self.nodes[at].disk.head)))
+            Fault::HostileSequencer => {
+                self.hostile_heads = Some(array::from_fn(|_| Arc::clone(&self.nodes[at].disk.head)))
             }
-            Fault::Partition => self.conditions[at].is_cut_off = true,
-            Fault::LateQuestion => self.repeat_question(at),
+            Fault::Partition => self.machines[at].is_partitioned = true,
+            Fault::LateRequest => self.replay_request(at),
             Fault::BitcoindDown => *self.nodes[at].bitcoind.link.lock() = Link::Down,
             Fault::BitcoindStalled => {
                 let now = Box::new(self.bitcoin.lock().clone());
@@ -275,7 +282,7 @@ impl World {
             Fault::Reorganisation => self.reorganise(),
             Fault::DeepReorganisation => self.reorganise_deeply(),
             Fault::FeeChange => {
-                let high = FeeRate::from_sat_per_vb_u32(self.dice.random_range(3..30));
+                let high = FeeRate::from_sat_per_vb_u32(self.rng.random_range(3..30));
                 let rate = &mut self.bitcoin.lock().fee_rate;
                 *rate = if high > *rate { high } else { Bitcoin::LOW_FEE_RATE };
             }
@@ -284,7 +291,7 @@ impl World {
             Fault::Publication => self.publish(),
             Fault::Censorship => self.censor(),
             Fault::WrongClock => {
-                self.conditions[at].clock_error = if self.dice.random() { 22 } else { -1_000 }
+                self.machines[at].clock_skew_s = if self.rng.random() { 22 } else { -1_000 }
             }
             Fault::Pinning => self.bitcoin.lock().pins = true,
             Fault::OtherSweeps => self.confirm_other_sweeps(),
@@ -295,10 +302,10 @@ impl World {
     fn guess_height(&mut self, at: usize) {
         let mut options = self.options.clone();
         let block = BlockHash::from_byte_array(self.nodes[at].disk.head.credits().up_to.0);
-        let height = self.dice.random_range(1..=self.bitcoin.lock().height());
+        let height = self.rng.random_range(1..=self.bitcoin.lock().height());
         options.description =
             options.description.with_replaced(&[Replaced { block, height }.into()]);
-        if self.dice.random() {
+        if self.rng.random() {
             self.restart_with(at, Some(&options));
         } else {
             self.options = options;
@@ -306,52 +313,52 @@ impl World {
         }
     }
 
-    fn hit_node(&mut self, at: usize, mishap: Mishap) {
+    fn fail_node(&mut self, at: usize, process_fault: ProcessFault) {
         let node = &mut self.nodes[at];
         node.stop();
-        match mishap {
-            Mishap::Crash => {
+        match process_fault {
+            ProcessFault::Crash => {
                 let history = &mut node.disk.history;
-                return history
-                    .truncate(history.len().saturating_sub(self.dice.random_range(0..4)));
+                return history.truncate(history.len().saturating_sub(self.rng.random_range(0..4)));
             }
-            Mishap::StaleDescription if self.dice.random() => {}
-            Mishap::Restored | Mishap::StaleDescription => node.disk = node.backup.clone(),
-            Mishap::Wiped => node.disk = Disk::new(&self.genesis),
+            ProcessFault::StaleDescription if self.rng.random() => {}
+            ProcessFault::Restored | ProcessFault::StaleDescription => {
+                node.disk = node.backup.clone()
+            }
+            ProcessFault::Wiped => node.disk = Disk::new(&self.genesis),
         }
-        if mishap == Mishap::StaleDescription {
+        if process_fault == ProcessFault::StaleDescription {
             self.restart_with(at, Some(&self.first_options.clone()));
         } else {
             self.restart(at);
         }
     }
 
-    fn hit_operator(&mut self, at: usize, mishap: Mishap) {
+    fn fail_operator(&mut self, at: usize, process_fault: ProcessFault) {
         let signer = &mut self.signers[at];
         signer.stop();
-        match mishap {
-            Mishap::Crash => {
+        match process_fault {
+            ProcessFault::Crash => {
                 let history = &mut signer.folder.history;
-                return history
-                    .truncate(history.len().saturating_sub(self.dice.random_range(0..4)));
+                return history.truncate(history.len().saturating_sub(self.rng.random_range(0..4)));
             }
-            Mishap::Restored => signer.folder = signer.backup.clone(),
-            Mishap::Wiped => signer.folder = Folder::default(),
-            Mishap::StaleDescription => return signer.start(&self.first_options.description),
+            ProcessFault::Restored => signer.folder = signer.backup.clone(),
+            ProcessFault::Wiped => signer.folder = Folder::default(),
+            ProcessFault::StaleDescription => return signer.start(&self.first_options.description),
         }
-        signer.forgotten = signer.told.len();
+        signer.lost_deposits = signer.registered_deposits.len();
         signer.start(&self.options.description);
     }
 
     fn reorganise(&mut self) {
         let bitcoin = &mut *self.bitcoin.lock();
-        let depth = self.dice.random_range(1..self.setup.confirmations);
+        let depth = self.rng.random_range(1..self.setup.confirmations);
         bitcoin.disconnect(depth);
         for _ in 0..=depth {
-            if self.dice.random_ratio(1, 4) {
+            if self.rng.random_ratio(1, 4) {
                 bitcoin.mine();
             } else {
-                let rival = bitcoin.withheld().choose(&mut self.dice).cloned();
+                let rival = bitcoin.withheld().choose(&mut self.rng).cloned();
                 bitcoin.mine_only(rival.into_iter().collect());
             }
         }
@@ -360,11 +367,11 @@ impl World {
     fn confirm_other_sweeps(&mut self) {
         let bitcoin = &mut *self.bitcoin.lock();
         let depth =
-            (self.setup.confirmations + self.dice.random_range(0..3)).min(bitcoin.height() - 1);
+            (self.setup.confirmations + self.rng.random_range(0..3)).min(bitcoin.height() - 1);
         let (sweeps, others): (Vec<_>, _) =
             bitcoin.disconnect(depth).concat().into_iter().partition(|it| it.is_sweep());
         bitcoin.mine_only(others);
-        let rival = bitcoin.withheld().choose(&mut self.dice).cloned();
+        let rival = bitcoin.withheld().choose(&mut self.rng).cloned();
         bitcoin.mine_only(rival.into_iter().collect());
         (1..depth).for_each(|_| bitcoin.mine_only(Vec::new()));
         self.oracle.stale.extend(sweeps);
@@ -372,10 +379,10 @@ impl World {
 
     fn reorganise_deeply(&mut self) {
         let bitcoin = &mut *self.bitcoin.lock();
-        let depth = self.setup.confirmations + self.dice.random_range(0..3);
+        let depth = self.setup.confirmations + self.rng.random_range(0..3);
         // The block of the first treasury stays.
         let mut blocks = bitcoin.disconnect(depth.min(bitcoin.height() - 1));
-        blocks.insert(self.dice.random_range(0..=blocks.len()), Vec::new());
+        blocks.insert(self.rng.random_range(0..=blocks.len()), Vec::new());
         blocks.into_iter().for_each(|payments| bitcoin.mine_only(payments));
     }
 }

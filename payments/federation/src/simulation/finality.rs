@@ -23,12 +23,12 @@ pub(super) struct Finality {
     pub(super) block: Option<Arc<Block>>,
     /// The machine that has last lost a disk, and the highest number of any block on it.
     loss: Option<(usize, u64)>,
-    /// The final block at the people's last look, and the number of looks since it has changed.
-    seen: (B256, u32),
+    /// The finalized block at the last repair check, and the number of checks since it has changed.
+    last_check: (B256, u32),
 }
 
 impl World {
-    /// Lets the operators vote, and each node exchange certificates with the maker.
+    /// Lets the operators vote, and each node exchange certificates with the sequencer.
     pub(super) fn run_votes(&mut self) -> Result<(), Violation> {
         for tick in 0..TICKS {
             let now = Duration::from_millis((self.now * TICKS + tick) * TICK_MS);
@@ -41,13 +41,13 @@ impl World {
             }
         }
         for at in (0..MACHINES).chain(0..MACHINES) {
-            if self.shown.is_none()
-                && self.is_connected(at, self.maker)
+            if self.hostile_heads.is_none()
+                && self.is_connected(at, self.sequencer)
                 && !self.is_delayed()
-                && let (Some(own), Some(maker)) =
-                    (self.nodes[at].countersigned(), self.nodes[self.maker].countersigned())
+                && let (Some(own), Some(sequencer)) =
+                    (self.nodes[at].countersigned(), self.nodes[self.sequencer].countersigned())
             {
-                for (from, to) in [(&own, &maker), (&maker, &own)] {
+                for (from, to) in [(&own, &sequencer), (&sequencer, &own)] {
                     let certificates = from.certificates.read().after(0).to_vec();
                     to.certify(&certificates).unwrap();
                 }
@@ -57,23 +57,23 @@ impl World {
                 node.guard.note_anchor(&Branch(&node.disk.head)).unwrap();
                 let block = node.finalized();
                 self.note_final(block.hash)?;
-                self.nodes[at].disk.witness.keep(&block)?;
+                self.nodes[at].disk.observed.keep(&block)?;
             }
         }
         Ok(())
     }
 
     fn run_vote(&mut self, at: usize, now: Duration) -> Result<bool, Violation> {
-        let votes = |world: &Self, at: usize| {
+        let voting_operator = |world: &Self, at: usize| {
             world.signers[at]
                 .operator
                 .clone()
                 .filter(|it| it.bitcoin.description().is_countersigned())
         };
-        let Some(operator) = votes(self, at) else { return Ok(false) };
+        let Some(operator) = voting_operator(self, at) else { return Ok(false) };
         for peer in (0..SIGNERS).filter(|it| *it != at) {
-            if let Some(other) =
-                votes(self, peer).filter(|_| self.is_connected(at, peer) && !self.is_delayed())
+            if let Some(other) = voting_operator(self, peer)
+                .filter(|_| self.is_connected(at, peer) && !self.is_delayed())
             {
                 operator
                     .countersigner
@@ -84,7 +84,7 @@ impl World {
         if let Err(error) = operator.countersign(now, self.time_at(at))
             && let Some(fault) = error.fault()
         {
-            self.journal.count("voter", at, fault);
+            self.event_log.count("voter", at, fault);
         }
         let voter = operator.countersigner.voter.lock();
         voter.certificates().finalized().map_or(Ok(()), |it| self.note_final(it.hash.into()))?;
@@ -97,15 +97,16 @@ impl World {
         let last = self.finality.block.get_or_insert_with(|| Arc::clone(block));
         if !last.contains(block) {
             require(block.contains(last), Violation::FinalBlockLeft)?;
-            self.journal.note(format_args!("  {block:?} is final"));
+            self.event_log.note(format_args!("  {block:?} is final"));
             *last = Arc::clone(block);
         }
         require(block.header.timestamp <= self.now + 15, Violation::FutureBlock)
     }
 
-    /// Whether a machine may lose a disk. Another one may do so when this one has a later final block again.
+    /// Whether a machine may lose its disk. The fault model allows one loss at a time: the previous
+    /// machine must first finalize a later block.
     pub(super) fn tolerates_loss(&mut self, at: usize) -> bool {
-        let is_mended = |(last, number): (usize, u64)| {
+        let has_recovered = |(last, number): (usize, u64)| {
             last == at
                 || self.nodes[last]
                     .guard
@@ -113,7 +114,7 @@ impl World {
                     .final_block()
                     .is_some_and(|it| it.number > number)
         };
-        let is_tolerated = self.finality.loss.is_none_or(is_mended);
+        let is_tolerated = self.finality.loss.is_none_or(has_recovered);
         if is_tolerated {
             let highest = self
                 .nodes
@@ -127,12 +128,12 @@ impl World {
     }
 
     /// The steps of `docs/sidechain/repair.md`. None brings a lost block back.
-    pub(super) fn mend_finality(&mut self) {
+    pub(super) fn repair_finality(&mut self) {
         for at in 0..MACHINES {
-            if matches!(self.conditions[at].refusal, Some(Refusal::Description(_))) {
-                self.start_anew(
+            if matches!(self.machines[at].refusal, Some(Refusal::Description(_))) {
+                self.wipe_and_restart(
                     at,
-                    if at == self.maker {
+                    if at == self.sequencer {
                         "procedure NewSequencer"
                     } else {
                         "procedure EmptyAfterWrongDescription"
@@ -141,26 +142,27 @@ impl World {
             }
         }
         let Some(block) = self.finality.block.clone() else { return };
-        let (hash, looks) = &mut self.finality.seen;
-        (*hash, *looks) = (block.hash, if *hash == block.hash { *looks + 1 } else { 0 });
-        let head = &self.nodes[self.maker].disk.head;
-        // Bitcoin has replaced a block that only the maker has seen.
-        let is_astray =
-            self.names_replaced_block(self.maker) && head.credits().up_to != block.credits().up_to;
-        match self.finality.seen.1 {
-            2 if is_astray
+        let (hash, stalled_checks) = &mut self.finality.last_check;
+        (*hash, *stalled_checks) =
+            (block.hash, if *hash == block.hash { *stalled_checks + 1 } else { 0 });
+        let head = &self.nodes[self.sequencer].disk.head;
+        // Bitcoin has replaced a block that only the sequencer has seen.
+        let is_on_stale_branch = self.names_replaced_block(self.sequencer)
+            && head.credits().up_to != block.credits().up_to;
+        match self.finality.last_check.1 {
+            2 if is_on_stale_branch
                 && self.nodes.iter().filter(|it| it.disk.head.contains(&block)).count() > 1 =>
             {
-                self.start_anew(self.maker, "procedure NewSequencer")
+                self.wipe_and_restart(self.sequencer, "procedure NewSequencer")
             }
             5.. => self.list_replaced_blocks(),
             _ => {}
         }
     }
 
-    fn start_anew(&mut self, at: usize, procedure: &str) {
-        self.journal.add(procedure, 1);
-        self.journal.note(format_args!("  {procedure} at {at}"));
+    fn wipe_and_restart(&mut self, at: usize, procedure: &str) {
+        self.event_log.add(procedure, 1);
+        self.event_log.note(format_args!("  {procedure} at {at}"));
         self.nodes[at].stop();
         self.nodes[at].disk = Disk::new(&self.genesis);
         self.restart(at);

@@ -1,4 +1,4 @@
-//! A hostile block maker. It has the makers' keys, every old message, and the key of one operator.
+//! A hostile sequencer. It has the sequencers' keys, every old message, and the key of one operator.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::{
     censorship::Censor,
     ledger::Block,
     node::Branch,
-    operators::{Question, SIGNERS},
+    operators::{SIGNERS, SigningRequest},
     oracle::Violation,
     users::USERS,
     world::{MACHINES, World},
@@ -31,7 +31,7 @@ pub(super) enum Attack {
     /// Names the hash zero as its bitcoin block, and gives all credits again in the next block.
     ForgetCredits,
     NameUnknownBlock,
-    /// Makes a block as a stranger would: with no signature, or with that of another block.
+    /// Makes a block without the sequencer's key: with no signature, or with that of another block.
     Forge,
     Rewrite,
     /// Rewrites the history from the newest withdrawal on, with a withdrawal to another address.
@@ -40,7 +40,7 @@ pub(super) enum Attack {
     Equivocate,
     ShowOldBranch,
     RepeatAcceptance,
-    RepeatQuestion,
+    ReplayRequest,
 }
 
 impl Attack {
@@ -57,30 +57,30 @@ impl Attack {
         Self::Equivocate,
         Self::ShowOldBranch,
         Self::RepeatAcceptance,
-        Self::RepeatQuestion,
+        Self::ReplayRequest,
     ];
 }
 
 impl World {
-    /// Extends each branch that a hostile maker shows, and attacks on one of them.
-    pub(super) fn run_hostile_maker(&mut self) -> Result<(), Violation> {
-        let shown = self.shown.clone().filter(|_| self.nodes[self.maker].follower.is_some());
-        let Some(mut shown) = shown else { return Ok(()) };
+    /// Extends each branch that a hostile sequencer shows, and attacks on one of them.
+    pub(super) fn run_hostile_sequencer(&mut self) -> Result<(), Violation> {
+        let hostile_heads =
+            self.hostile_heads.clone().filter(|_| self.nodes[self.sequencer].follower.is_some());
+        let Some(mut hostile_heads) = hostile_heads else { return Ok(()) };
         let attack = Attack::ALL
-            .choose(&mut self.dice)
+            .choose(&mut self.rng)
             .copied()
-            .filter(|_| self.censor.is_none() && self.dice.random_ratio(2, 3));
-        let victim = self.dice.random_range(0..MACHINES);
-        let old = Arc::clone(&shown[victim]);
+            .filter(|_| self.censor.is_none() && self.rng.random_ratio(2, 3));
+        let victim = self.rng.random_range(0..MACHINES);
+        let old = Arc::clone(&hostile_heads[victim]);
         if let Some(attack) = attack {
-            self.journal.count("attack", victim, &attack);
+            self.event_log.count("attack", victim, &attack);
         }
         let parent = attack.and_then(|it| self.prepare(it, victim, &old));
         let new = self.hostile_block(parent.as_ref().unwrap_or(&old), attack)?;
         let mut children: Vec<Arc<Block>> = Vec::new();
-        for (at, head) in shown.iter_mut().enumerate() {
-            let is_spared =
-                attack == Some(Attack::Equivocate) && at != victim && self.dice.random();
+        for (at, head) in hostile_heads.iter_mut().enumerate() {
+            let is_spared = attack == Some(Attack::Equivocate) && at != victim && self.rng.random();
             if head.hash == old.hash && !is_spared {
                 *head = Arc::clone(&new);
             } else if let Some(child) =
@@ -92,8 +92,8 @@ impl World {
                 children.push(Arc::clone(head));
             }
         }
-        self.journal.note(format_args!("  the maker shows {shown:?}"));
-        (self.shown, self.pending) = (Some(shown), self.transactions.len());
+        self.event_log.note(format_args!("  the sequencer shows {hostile_heads:?}"));
+        (self.hostile_heads, self.pending) = (Some(hostile_heads), self.transactions.len());
         Ok(())
     }
 
@@ -101,9 +101,9 @@ impl World {
     fn prepare(&mut self, attack: Attack, victim: usize, head: &Arc<Block>) -> Option<Arc<Block>> {
         match attack {
             Attack::Rewrite | Attack::Equivocate => {
-                let depth = *[2, 4, 40].choose(&mut self.dice)?;
-                self.pending = self.dice.random_range(0..=self.pending);
-                head.branch().take(depth).choose(&mut self.dice).cloned()
+                let depth = *[2, 4, 40].choose(&mut self.rng)?;
+                self.pending = self.rng.random_range(0..=self.pending);
+                head.branch().take(depth).choose(&mut self.rng).cloned()
             }
             Attack::SwapRequest => {
                 let (request, earlier) = head.state.requests.split_last()?;
@@ -112,20 +112,20 @@ impl World {
                 self.send(self.transactions.iter().rfind(|it| !it.approves.is_empty())?.clone());
                 Some(Arc::clone(parent))
             }
-            Attack::ShowOldBranch => self.oracle.blocks.values().choose(&mut self.dice).cloned(),
+            Attack::ShowOldBranch => self.oracle.blocks.values().choose(&mut self.rng).cloned(),
             Attack::RepeatAcceptance => {
                 let acceptances = self.transactions.iter().filter(|it| !it.approves.is_empty());
-                let old = acceptances.choose(&mut self.dice)?.clone();
+                let old = acceptances.choose(&mut self.rng)?.clone();
                 self.send(old);
                 None
             }
-            Attack::RepeatQuestion => {
-                self.repeat_question(victim % SIGNERS);
+            Attack::ReplayRequest => {
+                self.replay_request(victim % SIGNERS);
                 None
             }
             _ => {
                 // The victim's node may have refused the last blocks, and would not look at their child.
-                self.head_of(victim, victim).filter(|_| self.dice.random())
+                self.head_of(victim, victim).filter(|_| self.rng.random())
             }
         }
     }
@@ -138,10 +138,10 @@ impl World {
         let credits = self.hostile_credits(parent, attack);
         let mut transactions = self.transactions[self.pending..].to_vec();
         transactions.retain(|it| self.censor.is_none() || it.from != USERS[2]);
-        if matches!(attack, Some(Attack::Rewrite | Attack::Equivocate)) && self.dice.random() {
-            transactions.shuffle(&mut self.dice);
+        if matches!(attack, Some(Attack::Rewrite | Attack::Equivocate)) && self.rng.random() {
+            transactions.shuffle(&mut self.rng);
         }
-        let (guard, number) = (&self.nodes[self.maker].guard, parent.number() + 1);
+        let (guard, number) = (&self.nodes[self.sequencer].guard, parent.number() + 1);
         let upgrade = guard.record().upgrade_at(number);
         let mut block = parent.child(
             self.now.max(parent.header.timestamp),
@@ -149,14 +149,14 @@ impl World {
             credits,
             upgrade.as_ref(),
         );
-        block.header.mix_hash = B256::new(self.dice.random());
+        block.header.mix_hash = B256::new(self.rng.random());
         let is_forged = attack == Some(Attack::Forge);
-        if !is_forged || self.dice.random() {
+        if !is_forged || self.rng.random() {
             guard.sign(&mut block.header, &mut block.withdrawals).ok();
             block.header.difficulty = U256::from(is_forged);
         }
         let block = block.seal();
-        // A node with the first description knows no later makers.
+        // A node with the first description knows no later sequencers.
         if is_forged && !self.first_options.keys.is_empty() {
             self.oracle.forgeries.push(Arc::clone(&block));
         }
@@ -165,11 +165,11 @@ impl World {
     }
 
     fn hostile_credits(&mut self, parent: &Arc<Block>, attack: Option<Attack>) -> Credits {
-        if self.censor == Some(Censor::Stays) {
+        if self.censor == Some(Censor::FreezesBitcoinBlock) {
             return Credits { withdrawals: Vec::new(), up_to: parent.credits().up_to };
         }
-        let guard = &self.nodes[self.maker].guard;
-        let mut credits = if self.dice.random() {
+        let guard = &self.nodes[self.sequencer].guard;
+        let mut credits = if self.rng.random() {
             guard.source().unwrap().next(&parent.header)
         } else {
             guard.next_credits(&Branch(parent), &parent.header, parent.hash).unwrap().0
@@ -178,7 +178,7 @@ impl World {
         let earlier = parent.state.credits.len() + parent.state.operators.iter().flatten().count();
         let index = (earlier + withdrawals.len()) as u64;
         // From less than a satoshi, which the reserve would hide, to more than all bitcoin.
-        let amount = *[1, 200_000, 5_000_000, u64::MAX].choose(&mut self.dice).unwrap();
+        let amount = *[1, 200_000, 5_000_000, u64::MAX].choose(&mut self.rng).unwrap();
         let invented = Withdrawal { index, validator_index: 0, address: USERS[0], amount };
         match attack {
             Some(Attack::InventCredit) => withdrawals.push(invented),
@@ -186,14 +186,14 @@ impl World {
                 withdrawals.extend(OperatorChange::new(9, 1, vec![USERS[0]]).withdrawals(index))
             }
             Some(Attack::RepeatCredit) => {
-                withdrawals.extend(parent.state.credits.choose(&mut self.dice))
+                withdrawals.extend(parent.state.credits.choose(&mut self.rng))
             }
             Some(Attack::RedirectCredit) => {
                 withdrawals.iter_mut().for_each(|it| it.address = USERS[0])
             }
             Some(Attack::ForgetCredits) => (*withdrawals, *up_to) = (Vec::new(), B256::ZERO),
             Some(Attack::NameUnknownBlock) => {
-                *up_to = B256::new(self.dice.random());
+                *up_to = B256::new(self.rng.random());
                 withdrawals.push(invented);
             }
             _ => {}
@@ -201,23 +201,25 @@ impl World {
         credits
     }
 
-    /// Asks an operator an old question, or a sweep's old payments with the present treasury and block.
+    /// Replays an old signing request to an operator, possibly with the current treasury and block.
     /// The stolen key completes a sweep that this operator signs.
-    pub(super) fn repeat_question(&mut self, at: usize) {
+    pub(super) fn replay_request(&mut self, at: usize) {
         self.connect_operators();
         let Some(operator) = self.signers[at].operator.clone() else { return };
-        let answer = match self.questions.choose(&mut self.dice).cloned() {
+        let answer = match self.signing_requests.choose(&mut self.rng).cloned() {
             None => return,
-            Some(Question::Acceptance(acceptance)) => operator.try_accept(&acceptance).map(drop),
-            Some(Question::Sweep(mut sweep)) => {
-                if self.dice.random_ratio(3, 4) {
+            Some(SigningRequest::Acceptance(acceptance)) => {
+                operator.try_accept(&acceptance).map(drop)
+            }
+            Some(SigningRequest::Sweep(mut sweep)) => {
+                if self.rng.random_ratio(3, 4) {
                     sweep.treasury = operator.bitcoin.treasury();
                     sweep.peg_ins = operator.bitcoin.history().waiting(0);
                 }
-                if self.dice.random() {
+                if self.rng.random() {
                     sweep.anchor = self.signers[at].rpc.newest().unwrap_or(sweep.anchor);
                 }
-                operator.judge(&sweep).and_then(|mut unsigned| {
+                operator.approve_sweep(&sweep).and_then(|mut unsigned| {
                     let stolen = &self.signers[usize::from(at == 0)].key;
                     unsigned.add(operator.public_key(), unsigned.sign(&operator.key))?;
                     unsigned.add(stolen.x_only_public_key().0, unsigned.sign(stolen))?;

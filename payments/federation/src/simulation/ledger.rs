@@ -1,6 +1,6 @@
 //! Blocks of the chain with their states. The peg's contract runs in revm, and gas is free.
 //!
-//! A block is executed once, by its maker. All nodes share the result.
+//! A block is executed once, by its sequencer. All nodes share the result.
 
 use std::{collections::BTreeMap, convert::Infallible, fmt, iter, sync::Arc};
 
@@ -33,7 +33,7 @@ pub(super) struct Transaction {
     pub(super) to: Address,
     pub(super) value: U256,
     pub(super) input: Bytes,
-    /// Only published requests have a nonce, and count.
+    /// Only forced withdrawals have a nonce, and increment the sender's.
     pub(super) nonce: Option<u64>,
     /// For an acceptance: the requests as its proposer saw them.
     pub(super) approves: Vec<Request>,
@@ -46,7 +46,7 @@ pub(super) enum Status {
     Accepted,
 }
 
-/// A withdrawal, according to the contract's logs. Each has a script of its own.
+/// A withdrawal, according to the contract's logs. Its script is unique, and identifies it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) sender: Address,
@@ -55,7 +55,7 @@ pub(super) struct Request {
     pub(super) script: Bytes,
     pub(super) status: Status,
     /// The parent of the block with the request.
-    history: B256,
+    parent_hash: B256,
 }
 
 #[derive(Clone, Default)]
@@ -73,9 +73,9 @@ pub(super) struct State {
 }
 
 /// The state before a transaction, and the hash of the previous block.
-struct Before<'a>(&'a State, B256);
+struct PreState<'a>(&'a State, B256);
 
-impl Database for Before<'_> {
+impl Database for PreState<'_> {
     type Error = Infallible;
 
     fn basic(&mut self, address: Address) -> Result<Option<AccountInfo>, Infallible> {
@@ -112,7 +112,7 @@ impl State {
 
     fn run(&self, header: &Header, transaction: &Transaction) -> ResultAndState {
         let context = Context::mainnet()
-            .with_db(Before(self, header.parent_hash))
+            .with_db(PreState(self, header.parent_hash))
             .modify_cfg_chained(|it| it.chain_id = CHAIN_ID)
             .modify_block_chained(|it| {
                 it.number = U256::from(header.number);
@@ -153,7 +153,7 @@ impl State {
                         max_fee_sat: event.maxFee,
                         script: event.script,
                         status: Status::Open,
-                        history: header.parent_hash,
+                        parent_hash: header.parent_hash,
                     });
                 }
             }
@@ -314,7 +314,7 @@ impl Block {
     }
 
     /// The blocks of this branch that `other` lacks, oldest first.
-    pub(super) fn beyond(self: &Arc<Self>, other: &Arc<Self>) -> Vec<Arc<Self>> {
+    pub(super) fn blocks_not_in(self: &Arc<Self>, other: &Arc<Self>) -> Vec<Arc<Self>> {
         let mut new: Vec<_> = self.branch().take_while(|it| !other.contains(it)).cloned().collect();
         new.reverse();
         new

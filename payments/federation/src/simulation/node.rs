@@ -17,20 +17,20 @@ use warpline_storage::StorageError;
 use super::{
     bitcoin_network::{Bitcoin, Bitcoind, Payment},
     ledger::{Block, CHAIN_ID, Transaction},
-    oracle::Witness,
+    oracle::NodeObservation,
 };
 use crate::{Description, Follower, history::BlockChanges};
 
-/// The steps for which a maker waits for all peers.
+/// The steps for which a sequencer waits for all peers.
 const GRACE_STEPS: u32 = 2;
 
-/// A fault of release 420feae. The model of the node brings it back by not asking the guard.
+/// A bug of release 420feae. The simulated node reproduces it by skipping a check of the guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bug {
-    /// A maker runs without the peg's options, and later takes its credits straight from the source.
+    /// A sequencer runs without the peg's options, and later takes its credits straight from the source.
     PegIsOptional,
-    /// A maker continues from whatever its disk holds.
-    MakerTrustsItsDisk,
+    /// A sequencer continues from whatever its disk holds.
+    SequencerTrustsItsDisk,
     /// A follower takes any other branch.
     NothingIsFinal,
     /// A follower does not look for published requests.
@@ -60,25 +60,25 @@ impl Blocks for Branch<'_> {
 pub(super) struct Disk {
     pub(super) head: Arc<Block>,
     record: Record,
-    /// Whether the record says so.
+    /// Whether the stored description has version 3, in which the operators finalize blocks.
     pub(super) is_countersigned: bool,
     pub(super) history: Vec<BlockChanges>,
     /// The heads of the branches that the node has left.
-    pub(super) left: Vec<Arc<Block>>,
+    pub(super) abandoned_heads: Vec<Arc<Block>>,
     /// The oracle's notes about this folder. The node does not read them.
-    pub(super) witness: Witness,
+    pub(super) observed: NodeObservation,
 }
 
 impl Disk {
     pub(super) fn new(genesis: &Arc<Block>) -> Self {
-        let (record, history, left) = Default::default();
+        let (record, history, abandoned_heads) = Default::default();
         Self {
             head: Arc::clone(genesis),
             record,
             is_countersigned: false,
             history,
-            left,
-            witness: Witness::new(genesis),
+            abandoned_heads,
+            observed: NodeObservation::new(genesis),
         }
     }
 }
@@ -115,7 +115,7 @@ pub(super) struct Node {
     pub(super) is_running: bool,
     /// The sweeps in the blocks that the bitcoin node has last shown to this process.
     pub(super) seen: Vec<Arc<Payment>>,
-    /// For how many steps the node has been catching up as a maker.
+    /// For how many steps the node has been catching up as a sequencer.
     waited: Option<u32>,
     bug: Option<Bug>,
 }
@@ -173,7 +173,7 @@ impl Node {
         Ok(())
     }
 
-    /// The node's source, if that takes certificates.
+    /// The node's Bitcoin follower, if the peg has finality certificates.
     pub(super) fn countersigned(&self) -> Option<Arc<Follower>> {
         self.follower.clone().filter(|it| it.description().is_countersigned())
     }
@@ -199,21 +199,22 @@ impl Node {
     /// Returns to a branch that the node has left, if Bitcoin anchors it. `None` if there is no such branch.
     pub(super) fn return_to_anchor(&mut self) -> Option<Result<(), Refusal>> {
         let Err(Refusal::LacksAnchor(anchor)) = self.check_chain() else { return None };
-        let mut left = self.disk.left.iter().filter_map(|it| it.at(anchor.number));
-        let block = Arc::clone(left.find(|it| it.hash == anchor.hash)?);
+        let mut abandoned_heads =
+            self.disk.abandoned_heads.iter().filter_map(|it| it.at(anchor.number));
+        let block = Arc::clone(abandoned_heads.find(|it| it.hash == anchor.hash)?);
         if !self.disk.is_countersigned {
             return Some(self.import(&block));
         }
-        let branch = block.beyond(&self.disk.head);
+        let branch = block.blocks_not_in(&self.disk.head);
         Some(self.guard.check_leave(&Branch(&self.disk.head), branch[0].number() - 1).map(|()| {
-            self.disk.left.push(Arc::clone(&self.disk.head));
+            self.disk.abandoned_heads.push(Arc::clone(&self.disk.head));
             branch.iter().for_each(|it| self.append(it));
         }))
     }
 
     /// Takes the blocks of another node up to the first refusal.
     pub(super) fn import(&mut self, head: &Arc<Block>) -> Result<(), Refusal> {
-        for block in head.beyond(&self.disk.head) {
+        for block in head.blocks_not_in(&self.disk.head) {
             let (chain, parent) = (Branch(&self.disk.head), block.parent.as_ref().unwrap());
             if self.bug != Some(Bug::NothingIsFinal) {
                 self.guard.check_leave(&chain, parent.number())?;
@@ -222,14 +223,14 @@ impl Node {
             self.guard.check_take(&chain, &parent.header, header, *hash, withdrawals)?;
             if self.bug != Some(Bug::DeadlineIsOptional) {
                 let up_to = block.credits().up_to;
-                after(parent, |parent| self.guard.check_deadlines(&chain, parent, up_to))?;
+                with_parent(parent, |parent| self.guard.check_deadlines(&chain, parent, up_to))?;
             }
             if block.upgrades != (self.guard.record().upgrade_block() == Some(block.number())) {
                 // Execution gives another state root.
                 break;
             }
             if parent.hash != self.disk.head.hash {
-                self.disk.left.push(Arc::clone(&self.disk.head));
+                self.disk.abandoned_heads.push(Arc::clone(&self.disk.head));
             }
             self.append(&block);
         }
@@ -257,19 +258,19 @@ impl Node {
         }
     }
 
-    /// Asks the peers once, if the maker has to. A peer that does not answer has no head. A maker that
+    /// Asks the peers once, if the sequencer has to. A peer that does not answer has no head. A sequencer that
     /// still waits returns the first refusal of their blocks.
     pub(super) fn catch_up(&mut self, heads: &[Option<Arc<Block>>]) -> Result<(), Refusal> {
         if matches!(self.check_chain(), Err(Refusal::LacksAnchor(_))) {
             self.await_peers();
         }
-        let waited = self.waited.filter(|_| self.bug != Some(Bug::MakerTrustsItsDisk));
+        let waited = self.waited.filter(|_| self.bug != Some(Bug::SequencerTrustsItsDisk));
         let (Some(waited), Ok(())) = (waited, self.guard.check_source()) else { return Ok(()) };
         self.waited = Some(waited + 1);
         let claim =
             |it: &Option<_>| it.as_ref().map_or(Peer::Failed, |it| Peer::Has(self.standing(it)));
         let mut peers: Vec<_> = heads.iter().map(claim).collect();
-        let mut logged = Ok(());
+        let mut first_error = Ok(());
         loop {
             match catch_up(self.standing(&self.disk.head), &peers, waited >= GRACE_STEPS) {
                 CatchUp::Import(peer) => {
@@ -284,15 +285,15 @@ impl Node {
                     let awaits_bitcoin = imported.as_ref().is_err_and(|it| !it.is_invalid())
                         && (waited < GRACE_STEPS || self.guard.check_connection().is_err());
                     let refusal = self.countersigned().and(imported.as_ref().err());
-                    let judged = after_import(own, reached, claim, awaits_bitcoin)
+                    let peer_state = after_import(own, reached, claim, awaits_bitcoin)
                         .map(|it| it.after_refusal(refusal, own));
-                    logged = logged.and(imported);
-                    match judged {
-                        Some(judged) => peers[peer] = judged,
-                        None => return logged,
+                    first_error = first_error.and(imported);
+                    match peer_state {
+                        Some(peer_state) => peers[peer] = peer_state,
+                        None => return first_error,
                     }
                 }
-                CatchUp::Wait => return logged,
+                CatchUp::Wait => return first_error,
                 CatchUp::Done => {
                     self.guard.set_awaits_peers(false);
                     self.waited = None;
@@ -311,7 +312,7 @@ impl Node {
         let (guard, parent) = (&self.guard, &self.disk.head);
         let chain = Branch(parent);
         match (self.bug, guard.source()) {
-            (Some(Bug::PegIsOptional), Err(_)) | (Some(Bug::MakerTrustsItsDisk), _) => {}
+            (Some(Bug::PegIsOptional), Err(_)) | (Some(Bug::SequencerTrustsItsDisk), _) => {}
             _ => guard.check_make(&chain)?,
         }
         let (mut credits, refusal) = if self.bug == Some(Bug::PegIsOptional) {
@@ -320,9 +321,9 @@ impl Node {
         } else {
             guard.next_credits(&chain, &parent.header, parent.hash)?
         };
-        let duty = after(parent, |parent| guard.duty(&chain, parent, credits.up_to))?;
-        let mut all: Vec<_> = duty.requests.iter().map(published).collect();
-        match duty.stays_at {
+        let forced = with_parent(parent, |parent| guard.duty(&chain, parent, credits.up_to))?;
+        let mut all: Vec<_> = forced.requests.iter().map(forced_transaction).collect();
+        match forced.stays_at {
             Some(up_to) => credits = Credits { withdrawals: Vec::new(), up_to },
             None => all.extend_from_slice(transactions),
         }
@@ -334,16 +335,16 @@ impl Node {
     }
 }
 
-/// Shows the guard a block as the parent of another one.
-fn after<T>(block: &Block, look: impl FnOnce(&Parent<'_>) -> T) -> T {
+/// Calls `read` with `block` as the guard's [`Parent`].
+fn with_parent<T>(block: &Block, read: impl FnOnce(&Parent<'_>) -> T) -> T {
     let accounts = |address| {
         let (nonce, balance) = block.state.accounts(&[address])[0];
         Ok(Some(Account { nonce, balance, ..Account::default() }))
     };
-    look(&Parent::new((&block.header, block.hash), 0, &accounts))
+    read(&Parent::new((&block.header, block.hash), 0, &accounts))
 }
 
-fn published(it: &Recovered<warpline_primitives::Transaction>) -> Transaction {
+fn forced_transaction(it: &Recovered<warpline_primitives::Transaction>) -> Transaction {
     let id = usize::from_be_bytes(*it.tx_hash().first_chunk().unwrap());
     let (from, to, nonce) = (it.signer(), it.to().unwrap(), Some(it.nonce()));
     Transaction {

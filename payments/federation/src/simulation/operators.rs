@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     Acceptance, AddressBook, ChainNodeError, Description, Follower, HandoverError, Operator, Vote,
-    addresses::Saved,
+    addresses::JournalBytes,
     certificate::Certificate,
     chain::{
         contract::acceptCall,
@@ -26,15 +26,15 @@ use crate::{
     error::OperatorFailure,
     history::BlockChanges,
     operator::deposits::Cursor,
-    peers::{SignedAcceptance, SignedSweep, Signers, Take},
+    peers::{OnResponse, SignedAcceptance, SignedSweep, Signers},
     verifier::record::Record,
     voter::Gossip,
 };
 
-/// The last one is no operator at the start.
+/// The number of signers. The last one is not in the initial operator set.
 pub(super) const SIGNERS: usize = 4;
 
-type Answer<T> = Result<T, ChainNodeError>;
+type RpcResult<T> = Result<T, ChainNodeError>;
 
 /// An operator's connection to a node of the chain.
 #[derive(Debug, Default)]
@@ -58,11 +58,11 @@ fn anchor(block: &Block) -> Anchor {
 }
 
 impl Rpc {
-    fn follower(&self) -> Answer<Arc<Follower>> {
+    fn follower(&self) -> RpcResult<Arc<Follower>> {
         self.follower.lock().clone().ok_or_else(|| refused("no certificates", Bytes::new()))
     }
 
-    fn head(&self) -> Answer<Arc<Block>> {
+    fn head(&self) -> RpcResult<Arc<Block>> {
         let mut head = self.head.lock();
         match &mut *self.switch.lock() {
             Some((0, other)) => *head = Some(Arc::clone(other)),
@@ -72,22 +72,22 @@ impl Rpc {
         head.clone().ok_or_else(|| refused("no connection", Bytes::new()))
     }
 
-    fn block(&self, hash: B256) -> Answer<Arc<Block>> {
+    fn block(&self, hash: B256) -> RpcResult<Arc<Block>> {
         let block = self.head()?.branch().find(|it| it.hash == hash).cloned();
         block.ok_or_else(|| refused("unknown block", Bytes::new()))
     }
 }
 
 impl ChainSource for Rpc {
-    fn chain_id(&self) -> Answer<u64> {
+    fn chain_id(&self) -> RpcResult<u64> {
         self.head().map(|_| CHAIN_ID)
     }
 
-    fn newest(&self) -> Answer<Anchor> {
+    fn newest(&self) -> RpcResult<Anchor> {
         self.head().map(|head| anchor(self.finalized.lock().as_ref().unwrap_or(&head)))
     }
 
-    fn candidate(&self, last: Option<u64>) -> Answer<Candidate> {
+    fn candidate(&self, last: Option<u64>) -> RpcResult<Candidate> {
         let (height, head) = (self.follower()?.certificates.read().height(), self.head()?);
         let finalized = self.finalized.lock().clone().unwrap();
         let block =
@@ -101,15 +101,15 @@ impl ChainSource for Rpc {
         })
     }
 
-    fn certificates(&self, after: u64) -> Answer<Vec<Certificate>> {
+    fn certificates(&self, after: u64) -> RpcResult<Vec<Certificate>> {
         Ok(self.follower()?.certificates.read().after(after).to_vec())
     }
 
-    fn send_certificates(&self, certificates: &[Certificate]) -> Answer<()> {
+    fn send_certificates(&self, certificates: &[Certificate]) -> RpcResult<()> {
         self.follower().map(|it| it.certify(certificates).unwrap())
     }
 
-    fn blocks(&self, numbers: RangeInclusive<u64>) -> Answer<Vec<ChainBlock>> {
+    fn blocks(&self, numbers: RangeInclusive<u64>) -> RpcResult<Vec<ChainBlock>> {
         let head = self.head()?;
         let copy = |it: &Arc<Block>| ChainBlock {
             header: it.header.clone(),
@@ -118,19 +118,19 @@ impl ChainSource for Rpc {
         Ok(numbers.map_while(|number| head.at(number)).map(copy).collect())
     }
 
-    fn have_acceptances(&self, blocks: &[B256]) -> Answer<Vec<bool>> {
+    fn have_acceptances(&self, blocks: &[B256]) -> RpcResult<Vec<bool>> {
         blocks.iter().map(|hash| Ok(self.block(*hash)?.has_acceptance())).collect()
     }
 
-    fn call(&self, input: Bytes, at: &Anchor) -> Answer<Bytes> {
+    fn call(&self, input: Bytes, at: &Anchor) -> RpcResult<Bytes> {
         self.block(at.hash.into())?.call(input).map_err(|it| refused("execution reverted", it))
     }
 
-    fn slot(&self, slot: U256, at: &Anchor) -> Answer<U256> {
+    fn slot(&self, slot: U256, at: &Anchor) -> RpcResult<U256> {
         Ok(self.block(at.hash.into())?.state.storage.get(&slot).copied().unwrap_or_default())
     }
 
-    fn transact(&self, key: &Key, input: Bytes) -> Answer<B256> {
+    fn transact(&self, key: &Key, input: Bytes) -> RpcResult<B256> {
         // A client estimates the gas first, so the signatures are valid for the requests at this head.
         let head = self.head()?;
         head.call(input.clone()).map_err(|it| refused("execution reverted", it))?;
@@ -144,11 +144,11 @@ impl ChainSource for Rpc {
         Ok(hash)
     }
 
-    fn accounts(&self, accounts: &[Address], at: &Anchor) -> Answer<Vec<(u64, U256)>> {
+    fn accounts(&self, accounts: &[Address], at: &Anchor) -> RpcResult<Vec<(u64, U256)>> {
         Ok(self.block(at.hash.into())?.state.accounts(accounts))
     }
 
-    fn balance(&self, account: Address) -> Answer<Amount> {
+    fn balance(&self, account: Address) -> RpcResult<Amount> {
         Ok(satoshis(self.head()?.state.balance(account)))
     }
 }
@@ -157,7 +157,7 @@ impl ChainSource for Rpc {
 #[derive(Clone, Default)]
 pub(super) struct Folder {
     pub(super) history: Vec<BlockChanges>,
-    addresses: Saved,
+    addresses: JournalBytes,
     pub(super) record: Record,
     vote: Vote,
     ballots: Option<Gossip>,
@@ -170,9 +170,10 @@ pub(super) struct Signer {
     pub(super) rpc: Arc<Rpc>,
     /// `None` while the program does not run.
     pub(super) operator: Option<Arc<Operator>>,
-    /// The deposits for which users have asked this operator, and how many of them came before it lost a disk.
-    pub(super) told: Vec<OutPoint>,
-    pub(super) forgotten: usize,
+    /// The deposits whose addresses users have registered here. A disk loss has erased the first
+    /// `lost_deposits` of them.
+    pub(super) registered_deposits: Vec<OutPoint>,
+    pub(super) lost_deposits: usize,
     /// How far the operator has read the address book of each peer.
     pub(super) cursors: [Cursor; SIGNERS],
     bitcoind: Arc<Bitcoind>,
@@ -180,8 +181,19 @@ pub(super) struct Signer {
 
 impl Signer {
     pub(super) fn new(key: Keypair, bitcoind: Arc<Bitcoind>) -> Self {
-        let (folder, backup, rpc, operator, told, forgotten, cursors) = Default::default();
-        Self { key, told, forgotten, folder, backup, rpc, operator, cursors, bitcoind }
+        let (folder, backup, rpc, operator, registered_deposits, lost_deposits, cursors) =
+            Default::default();
+        Self {
+            key,
+            registered_deposits,
+            lost_deposits,
+            folder,
+            backup,
+            rpc,
+            operator,
+            cursors,
+            bitcoind,
+        }
     }
 
     /// Brings the folder up to date with what the process has stored.
@@ -197,7 +209,7 @@ impl Signer {
                     .description()
                     .is_countersigned()
                     .then(|| it.countersigner.mailbox.state_after(0, false)),
-                vote: it.wish.vote.lock().clone(),
+                vote: it.vote_store.vote.lock().clone(),
             };
         }
     }
@@ -216,46 +228,51 @@ impl Signer {
         let (bitcoind, rpc) = (Arc::clone(&self.bitcoind), Arc::clone(&self.rpc));
         let follower = Arc::new(Follower::in_memory(description, bitcoind, history).unwrap());
         let addresses = AddressBook::in_memory(addresses);
-        let operator = Operator::over(self.key, follower, rpc, addresses, Limits::default());
+        let operator =
+            Operator::with_chain_source(self.key, follower, rpc, addresses, Limits::default());
         ballots.iter().for_each(|it| operator.resume_ballots(it).unwrap());
-        *operator.wish.vote.lock() = vote;
+        *operator.vote_store.vote.lock() = vote;
         self.operator = Some(Arc::new(operator.with_saved(record)));
     }
 }
 
 /// A request for signatures.
 #[derive(Clone, Debug)]
-pub(super) enum Question {
+pub(super) enum SigningRequest {
     Sweep(Sweep),
     Acceptance(Acceptance),
 }
 
 /// The operators that a proposer reaches in one turn.
 #[derive(Default)]
-pub(super) struct Reached {
+pub(super) struct ReachablePeers {
     pub(super) operators: Vec<(usize, Arc<Operator>)>,
-    pub(super) questions: RefCell<Vec<Question>>,
+    pub(super) signing_requests: RefCell<Vec<SigningRequest>>,
     pub(super) refusals: RefCell<Vec<(usize, OperatorFailure)>>,
 }
 
-impl Reached {
-    fn ask<T>(&self, take: Take<'_, T>, ask: impl Fn(&Operator) -> Result<T, OperatorFailure>) {
+impl ReachablePeers {
+    fn request<T>(
+        &self,
+        on_response: OnResponse<'_, T>,
+        request: impl Fn(&Operator) -> Result<T, OperatorFailure>,
+    ) {
         for (index, operator) in &self.operators {
-            let answer = ask(operator).map_err(|error| {
+            let answer = request(operator).map_err(|error| {
                 self.refusals.borrow_mut().push((*index, error));
                 format!("operator {index} refuses").into()
             });
-            if take(answer) {
+            if on_response(answer) {
                 break;
             }
         }
     }
 }
 
-impl Signers for Reached {
-    fn sign(&self, key: &Keypair, sweep: &Sweep, take: Take<'_, SignedSweep>) {
-        self.questions.borrow_mut().push(Question::Sweep(sweep.clone()));
-        self.ask(take, |it| {
+impl Signers for ReachablePeers {
+    fn sign(&self, key: &Keypair, sweep: &Sweep, on_response: OnResponse<'_, SignedSweep>) {
+        self.signing_requests.borrow_mut().push(SigningRequest::Sweep(sweep.clone()));
+        self.request(on_response, |it| {
             if !it.proposers().contains(&key.x_only_public_key().0) {
                 return Err(HandoverError::NoOperator.into());
             }
@@ -263,9 +280,14 @@ impl Signers for Reached {
         });
     }
 
-    fn accept(&self, _: &Keypair, acceptance: &Acceptance, take: Take<'_, SignedAcceptance>) {
-        self.questions.borrow_mut().push(Question::Acceptance(acceptance.clone()));
-        self.ask(take, |it| {
+    fn accept(
+        &self,
+        _: &Keypair,
+        acceptance: &Acceptance,
+        on_response: OnResponse<'_, SignedAcceptance>,
+    ) {
+        self.signing_requests.borrow_mut().push(SigningRequest::Acceptance(acceptance.clone()));
+        self.request(on_response, |it| {
             Ok(SignedAcceptance {
                 operator: it.public_key(),
                 signature: it.try_accept(acceptance)?,
@@ -273,8 +295,13 @@ impl Signers for Reached {
         });
     }
 
-    fn hand_over(&self, _: &Keypair, handover: &Handover, take: Take<'_, SignedSweep>) {
-        self.ask(take, |it| {
+    fn hand_over(
+        &self,
+        _: &Keypair,
+        handover: &Handover,
+        on_response: OnResponse<'_, SignedSweep>,
+    ) {
+        self.request(on_response, |it| {
             Ok(SignedSweep { operator: it.public_key(), signatures: it.sign_handover(handover)? })
         });
     }

@@ -1,4 +1,4 @@
-//! Judges a run by bitcoin transactions, balances and logs alone. It calls no code of the peg.
+//! Checks a run by bitcoin transactions, balances and logs alone. It calls no code of the peg.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,7 @@ use bitcoin::{OutPoint, TxOut, Txid};
 
 use super::{
     bitcoin_network::{Bitcoin, Payment},
-    censorship::Published,
+    censorship::PublishedRequest,
     ledger::{Block, Request, Status},
     replacement::Election,
 };
@@ -18,7 +18,7 @@ use super::{
 pub(super) const WEI_PER_SAT: U256 = U256::from_limbs([10_000_000_000, 0, 0, 0]);
 const GWEI_PER_SAT: u64 = 10;
 
-/// A broken promise.
+/// A violated safety or liveness property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Violation {
     /// The sweeps pay more than they have taken in from users.
@@ -37,7 +37,7 @@ pub(super) enum Violation {
     FinalBlockLeft,
     /// A block from the future is final.
     FutureBlock,
-    /// A node or a signer has taken a block that needs a maker's signature and has none.
+    /// A node or a signer has taken a block that needs a sequencer's signature and has none.
     ForgeryTaken,
     /// The contract has accepted another request than the operators have signed.
     SignatureReused,
@@ -55,17 +55,17 @@ pub(super) fn require(holds: bool, violation: Violation) -> Result<(), Violation
 
 /// What the oracle remembers about one data folder.
 #[derive(Clone, Debug)]
-pub(super) struct Witness {
+pub(super) struct NodeObservation {
     pub(super) head: Arc<Block>,
     final_block: Arc<Block>,
     /// The last block with the tag `finalized`.
-    tagged: Arc<Block>,
+    tagged_finalized: Arc<Block>,
 }
 
-impl Witness {
+impl NodeObservation {
     /// Notes the block that the node calls final.
     pub(super) fn keep(&mut self, block: &Arc<Block>) -> Result<(), Violation> {
-        let before = std::mem::replace(&mut self.tagged, Arc::clone(block));
+        let before = std::mem::replace(&mut self.tagged_finalized, Arc::clone(block));
         require(block.contains(&before), Violation::FinalBlockLeft)
     }
 
@@ -73,7 +73,7 @@ impl Witness {
         Self {
             head: Arc::clone(genesis),
             final_block: Arc::clone(genesis),
-            tagged: Arc::clone(genesis),
+            tagged_finalized: Arc::clone(genesis),
         }
     }
 }
@@ -81,7 +81,7 @@ impl Witness {
 #[derive(Default)]
 pub(super) struct Oracle {
     /// Whether the chain starts with the first version of the peg.
-    begins_old: bool,
+    starts_at_version_1: bool,
     is_countersigned: bool,
     /// The sweeps that a deep reorganisation has removed. The chain keeps their credits.
     pub(super) stale: Vec<Arc<Payment>>,
@@ -92,11 +92,11 @@ pub(super) struct Oracle {
     /// The blocks that lack a necessary signature.
     pub(super) forgeries: Vec<Arc<Block>>,
     pub(super) elections: Vec<Election>,
-    pub(super) published: Vec<Published>,
+    pub(super) published: Vec<PublishedRequest>,
     /// The number of signed sweeps, and the bitcoin height, at the last check of their anchors.
-    pub(super) anchors_judged: (usize, u32),
-    /// Each judged sweep, after all sweeps on which it builds.
-    lines: BTreeMap<Txid, Vec<Arc<Payment>>>,
+    pub(super) anchors_checked: (usize, u32),
+    /// For each checked sweep: its ancestors, and then the sweep itself.
+    ancestries: BTreeMap<Txid, Vec<Arc<Payment>>>,
 }
 
 /// The outputs of sweeps that leave the peg.
@@ -109,9 +109,13 @@ fn pays(output: &TxOut, script: &Bytes) -> bool {
 }
 
 impl Oracle {
-    pub(super) fn new(genesis: &Arc<Block>, begins_old: bool, is_countersigned: bool) -> Self {
+    pub(super) fn new(
+        genesis: &Arc<Block>,
+        starts_at_version_1: bool,
+        is_countersigned: bool,
+    ) -> Self {
         Self {
-            begins_old,
+            starts_at_version_1,
             is_countersigned,
             blocks: [(genesis.hash, Arc::clone(genesis))].into(),
             ..Self::default()
@@ -129,7 +133,7 @@ impl Oracle {
         inputs.filter_map(|(at, it)| Some((*self.deposits.get(at)?, it.value.to_sat()))).collect()
     }
 
-    /// Notes a new block of any maker. The first contract does not bind signatures to requests.
+    /// Notes a new block of any sequencer. The first contract does not bind signatures to requests.
     pub(super) fn add_block(&mut self, block: &Arc<Block>) -> Result<(), Violation> {
         self.blocks.insert(block.hash, Arc::clone(block));
         let is_approved = block.receipts.iter().all(|receipt| {
@@ -141,30 +145,30 @@ impl Oracle {
             let mut accepted = block.receipts.iter().flat_map(|it| &it.accepted);
             upgrade.is_none_or(|at| accepted.any(|it| at.state.requests.contains(it)))
         };
-        require(is_approved || self.begins_old && is_old(), Violation::SignatureReused)
+        require(is_approved || self.starts_at_version_1 && is_old(), Violation::SignatureReused)
     }
 
-    /// Judges each sweep as soon as it is signed, because a miner can include it at any time.
+    /// Checks each sweep as soon as it is signed, because a miner can include it at any time.
     pub(super) fn check_sweeps(&mut self, bitcoin: &Bitcoin) -> Result<(), Violation> {
         for sweep in &bitcoin.signed {
-            if self.lines.contains_key(&sweep.id) {
+            if self.ancestries.contains_key(&sweep.id) {
                 continue;
             }
             let (source, treasury) = &sweep.spent[0];
-            let mut line = self.lines.get(&source.txid).cloned().unwrap_or_default();
-            line.push(Arc::clone(sweep));
-            let came: u64 = self.swept(&line).iter().map(|(_, value)| value).sum();
-            let left: u64 = payouts(&line).map(|it| it.value.to_sat()).sum();
-            require(left <= came, Violation::MoreLeftThanCameIn)?;
+            let mut ancestry = self.ancestries.get(&source.txid).cloned().unwrap_or_default();
+            ancestry.push(Arc::clone(sweep));
+            let inflow_sat: u64 = self.swept(&ancestry).iter().map(|(_, value)| value).sum();
+            let outflow_sat: u64 = payouts(&ancestry).map(|it| it.value.to_sat()).sum();
+            require(outflow_sat <= inflow_sat, Violation::MoreLeftThanCameIn)?;
             if sweep.is_handover() {
                 self.check_handover(sweep)?;
             } else {
                 let stays = sweep.transaction.output[0].script_pubkey == treasury.script_pubkey;
                 require(stays, Violation::WrongPayment)?;
             }
-            self.check_blocks(self.anchor(sweep), &line)?;
-            self.check_cover(self.anchor(sweep), &line)?;
-            self.lines.insert(sweep.id, line);
+            self.check_blocks(self.anchor(sweep), &ancestry)?;
+            self.check_cover(self.anchor(sweep), &ancestry)?;
+            self.ancestries.insert(sweep.id, ancestry);
         }
         Ok(())
     }
@@ -191,8 +195,8 @@ impl Oracle {
         let are_deposits = head.state.credits.iter().all(|credit| {
             deposits.next().is_some_and(|(account, value)| {
                 // The fee takes at most a fifth.
-                let most = value * GWEI_PER_SAT;
-                credit.address == account && (most * 4 / 5..=most).contains(&credit.amount)
+                let max_gwei = value * GWEI_PER_SAT;
+                credit.address == account && (max_gwei * 4 / 5..=max_gwei).contains(&credit.amount)
             })
         });
         require(
@@ -203,14 +207,14 @@ impl Oracle {
         let accounts_of = |it: &Arc<Payment>| {
             Some(&self.elections_of(it).next().filter(|_| it.is_handover())?.accounts)
         };
-        let mut handed = sweeps.iter().filter_map(accounts_of);
+        let mut handovers = sweeps.iter().filter_map(accounts_of);
         // The chain keeps an undone handover, which can lie between any two of Bitcoin's.
         let undone: Vec<_> = self.stale.iter().filter_map(accounts_of).collect();
         let are_elected = head
             .state
             .operators
             .iter()
-            .all(|accounts| undone.contains(&accounts) || handed.any(|it| it == accounts));
+            .all(|accounts| undone.contains(&accounts) || handovers.any(|it| it == accounts));
         require(are_elected, Violation::UnwantedOperators)?;
         require(!self.forgeries.iter().any(|it| head.contains(it)), Violation::ForgeryTaken)
     }
@@ -224,8 +228,8 @@ impl Oracle {
         !self.stale.is_empty()
             && accounts.all(|account| {
                 let own = inputs.iter().filter(|(at, _)| self.deposits.get(at) == Some(account));
-                let most: u64 = own.map(|(_, it)| it.value.to_sat() * GWEI_PER_SAT).sum();
-                (most * fifths / 5..=most).contains(
+                let max_gwei: u64 = own.map(|(_, it)| it.value.to_sat() * GWEI_PER_SAT).sum();
+                (max_gwei * fifths / 5..=max_gwei).contains(
                     &head
                         .state
                         .credits
@@ -258,20 +262,20 @@ impl Oracle {
         require(sweeps.iter().all(|it| head.contains(self.anchor(it))), Violation::AnchorIgnored)
     }
 
-    /// Judges an honest node by the sweeps that it has `seen`. A node that is only behind the last anchor
+    /// Checks an honest node by the sweeps that it has `seen`. A node that is only behind the last anchor
     /// still shows paid coins, but it must not make a block there.
     pub(super) fn check_node(
         &self,
-        witness: &mut Witness,
+        observed: &mut NodeObservation,
         head: &Arc<Block>,
         seen: &[Arc<Payment>],
         has_made: bool,
     ) -> Result<(), Violation> {
         let mut finals: Vec<_> = seen.iter().map(|it| self.anchor(it)).collect();
-        let new = head.beyond(&witness.head);
-        if head.hash != witness.head.hash {
+        let new = head.blocks_not_in(&observed.head);
+        if head.hash != observed.head.hash {
             require(
-                head.contains(&witness.final_block) && head.contains(&witness.tagged),
+                head.contains(&observed.final_block) && head.contains(&observed.tagged_finalized),
                 Violation::FinalBlockLeft,
             )?;
             self.check_blocks(head, seen)?;
@@ -281,16 +285,16 @@ impl Oracle {
                     require(it == Violation::Uncovered && !self.stale.is_empty(), it)
                 })?;
             }
-            witness.head = Arc::clone(head);
+            observed.head = Arc::clone(head);
         }
         // Release 420feae has let chains leave anchors, so only the newest one binds before the upgrade.
         let newest = finals.pop();
-        finals.retain(|it| !self.begins_old || it.branch().any(|it| it.upgrades));
+        finals.retain(|it| !self.starts_at_version_1 || it.branch().any(|it| it.upgrades));
         finals.extend(newest);
         finals.extend(new.iter().filter(|it| it.has_acceptance() && !self.is_countersigned));
         for block in finals {
-            if block.number() > witness.final_block.number() && head.contains(block) {
-                witness.final_block = Arc::clone(block);
+            if block.number() > observed.final_block.number() && head.contains(block) {
+                observed.final_block = Arc::clone(block);
             }
         }
         Ok(())

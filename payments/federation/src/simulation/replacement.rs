@@ -1,4 +1,4 @@
-//! People who replace operators, and the oracle's notes about their votes.
+//! Simulates votes for new operator sets, and records them for the oracle.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{Vote, account, chain::source::ChainSource as _};
 
-/// Successors that people have chosen.
+/// A proposed operator set.
 pub(super) struct Election {
     group: Group,
     /// The script of their treasury.
@@ -28,16 +28,17 @@ pub(super) struct Election {
 }
 
 impl World {
-    /// Chooses two to four operators and a threshold. Votes for earlier choices stay until people change them.
+    /// Chooses two to four operators and a threshold. Votes for earlier sets stay until they are
+    /// replaced.
     pub(super) fn elect(&mut self) {
-        let count = self.dice.random_range(2..=SIGNERS);
-        let keys = (0..SIGNERS).map(public_key).choose_multiple(&mut self.dice, count);
-        let group = Group::new(self.dice.random_range(2..=count.min(3)), keys).unwrap();
+        let count = self.rng.random_range(2..=SIGNERS);
+        let keys = (0..SIGNERS).map(public_key).choose_multiple(&mut self.rng, count);
+        let group = Group::new(self.rng.random_range(2..=count.min(3)), keys).unwrap();
         self.choose(group);
     }
 
     /// The operators of a deposit's address, if a deep reorganisation has undone their handover.
-    pub(super) fn undone_holder(&self, deposit: &OutPoint) -> Option<Group> {
+    pub(super) fn reorged_operators(&self, deposit: &OutPoint) -> Option<Group> {
         let bitcoin = &self.signers[0].operator.as_ref()?.bitcoin;
         let (output, _) = bitcoin.node().unspent(&[*deposit]).ok()?.pop()??;
         let (peg, terms) = (bitcoin.present_peg(), terms(self.oracle.deposits[deposit]));
@@ -60,8 +61,9 @@ impl World {
         self.oracle.elections.push(Election { group, script, accounts, voters: BTreeSet::new() });
     }
 
-    /// Lets some people run `warpline peg replace`. A thief with an operator's key asks for a handover too.
-    pub(super) fn run_voter(&mut self) -> Result<(), Violation> {
+    /// Runs `warpline peg replace` at some operators. A thief with an operator's key asks for a
+    /// handover too.
+    pub(super) fn run_handover_votes(&mut self) -> Result<(), Violation> {
         let Some(group) = self.oracle.elections.last().map(|it| it.group.clone()) else {
             return Ok(());
         };
@@ -70,7 +72,7 @@ impl World {
             let Some(operator) = self.signers[at].operator.clone() else { continue };
             let peg = operator.bitcoin.present_peg();
             let operators = Some(group.clone()).filter(|it| it != peg.operators());
-            if operator.wanted() == operators || self.dice.random() {
+            if operator.voted_operators() == operators || self.rng.random() {
                 continue;
             }
             let (custody, handovers) = (self.options.description.custody_id(), peg.generation());

@@ -37,21 +37,21 @@ pub(super) fn terms(user: Address) -> Terms {
 impl World {
     /// Lets a user act on what some node shows.
     pub(super) fn run_user(&mut self) {
-        let [user, other] = [(); 2].map(|()| *USERS.choose(&mut self.dice).unwrap());
-        let [node, asker] = [(); 2].map(|()| self.dice.random_range(0..MACHINES));
-        let Some(head) = self.head_of(node, asker) else { return };
-        let part = head.state.balance(user) / U256::from(self.dice.random_range(1..=3_u64));
-        match self.dice.random_range(0..12) {
+        let [user, other] = [(); 2].map(|()| *USERS.choose(&mut self.rng).unwrap());
+        let [node, client] = [(); 2].map(|()| self.rng.random_range(0..MACHINES));
+        let Some(head) = self.head_of(node, client) else { return };
+        let part = head.state.balance(user) / U256::from(self.rng.random_range(1..=3_u64));
+        match self.rng.random_range(0..12) {
             0..2 => self.deposit(user),
             2..4 if !part.is_zero() => {
-                self.journal.add("work transfers", 1);
+                self.event_log.add("work transfers", 1);
                 self.send(Transaction { from: user, to: other, value: part, ..Default::default() });
             }
             4..9 => self.withdraw(user, part),
             9 => {
                 let requests = head.state.requests.iter().enumerate();
                 let open = requests.filter(|(_, it)| it.status == Status::Open);
-                if let Some((id, request)) = open.choose(&mut self.dice) {
+                if let Some((id, request)) = open.choose(&mut self.rng) {
                     let input = cancelCall { id: U256::from(id) }.abi_encode().into();
                     let from = request.sender;
                     self.send(Transaction { from, to: PEG_ADDRESS, input, ..Default::default() });
@@ -63,17 +63,17 @@ impl World {
 
     /// Asks a single operator for an address, and pays to it, or to the one that the user got first.
     pub(super) fn deposit(&mut self, user: Address) {
-        let signer = self.signers.choose_mut(&mut self.dice).unwrap();
+        let signer = self.signers.choose_mut(&mut self.rng).unwrap();
         let Some(operator) = &signer.operator else { return };
         let Ok(address) = operator.notice(&Notice { terms: terms(user), paid: None }) else {
             return;
         };
         let first = self.first_addresses.entry(user).or_insert_with(|| address.clone());
-        let address = if self.dice.random_ratio(1, 3) { first.clone() } else { address };
-        let value = Amount::from_sat(self.dice.random_range(20_000..1_000_000));
+        let address = if self.rng.random_ratio(1, 3) { first.clone() } else { address };
+        let value = Amount::from_sat(self.rng.random_range(20_000..1_000_000));
         let output = self.bitcoin.lock().pay(address.script_pubkey(), value);
-        self.journal.note(format_args!("  {user:#} deposits {value} in {output}"));
-        signer.told.push(output);
+        self.event_log.note(format_args!("  {user:#} deposits {value} in {output}"));
+        signer.registered_deposits.push(output);
         self.oracle.deposits.insert(output, user);
     }
 
@@ -83,13 +83,13 @@ impl World {
         if satoshis < U256::from(MIN_WITHDRAWAL_SAT) {
             return;
         }
-        let script = [&[0, 20][..], &self.dice.random::<[u8; 20]>()].concat().into();
+        let script = [&[0, 20][..], &self.rng.random::<[u8; 20]>()].concat().into();
         let max_fee = match self.setup.version {
-            3 => *[700, MAX_FEE_SAT, satoshis.to::<u64>() / 2].choose(&mut self.dice).unwrap(),
+            3 => *[700, MAX_FEE_SAT, satoshis.to::<u64>() / 2].choose(&mut self.rng).unwrap(),
             _ => MAX_FEE_SAT,
         };
         let input = withdrawCall { script, maxFee: max_fee }.abi_encode().into();
-        self.journal.note(format_args!("  {from:#} withdraws {satoshis} sat"));
+        self.event_log.note(format_args!("  {from:#} withdraws {satoshis} sat"));
         let value = satoshis * WEI_PER_SAT;
         self.send(Transaction { from, to: PEG_ADDRESS, value, input, ..Default::default() });
     }

@@ -1,4 +1,5 @@
-//! The totals of a chain up to a block, and the step from one block to the next.
+//! The running totals of a sidechain's credits (minted deposits), and their verification from block
+//! to block.
 
 use alloy_consensus::proofs::calculate_withdrawals_root;
 use alloy_eips::eip4895::Withdrawal;
@@ -20,6 +21,7 @@ use crate::{
 /// A verified block, with the totals of all blocks up to it. The amounts leave out the genesis block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Checkpoint {
+    /// Its number and hash.
     pub(crate) block: Anchor,
     /// The bitcoin block up to which the chain has credits.
     pub(crate) up_to: B256,
@@ -33,7 +35,7 @@ pub(crate) struct Checkpoint {
     unbacked: Amount,
     /// The last block with wrong credits.
     pub(crate) wrong_block: Option<u64>,
-    /// The last block with an acceptance.
+    /// The last block in which the operators have accepted withdrawals.
     pub(crate) acceptance: Option<Anchor>,
 }
 
@@ -50,7 +52,8 @@ impl Checkpoint {
         }
     }
 
-    /// Verifies the next block. Wrong credits are counted and are no error here, so that people learn their sum.
+    /// Verifies the next block. Invalid credits are summed up instead of failing, so that the final
+    /// error can report their total.
     pub(crate) fn child(
         &self,
         block: &ChainBlock,
@@ -70,11 +73,13 @@ impl Checkpoint {
             let digest = BlockSignature::digest(header, credits);
             description.verify_block(number, digest, &signature.0).map_err(ChainFault::from)?;
         }
-        // Release 420feae names the hash zero if it runs without the peg's options. That takes no credit back.
+        // Release 420feae writes the zero hash if it runs without the peg's options. Such a block
+        // inherits its parent's bitcoin block.
         let is_unchanged = block.withdrawals.is_empty() && block.up_to().is_zero();
         let up_to = if is_unchanged { self.up_to } else { block.up_to() };
         let mut child = Self { block: block.anchor(), up_to, ..*self };
-        // An anchored block may name a bitcoin block that was replaced since. Only its coins still matter.
+        // A block below Bitcoin's last anchor may reference a bitcoin block that was reorged since.
+        // Only its amounts still matter.
         if history.last_anchor().is_none_or(|it| it.block < number) {
             let credits = Credits { withdrawals: credits.to_vec(), up_to };
             match history.check_after(self.up_to, &credits) {
@@ -132,8 +137,8 @@ impl Checkpoint {
     /// The sums of the credits with and without a deposit. A reorganisation of Bitcoin may have taken away
     /// deposits since they were counted.
     pub(crate) fn credited(&self, history: &History) -> Result<(Amount, Amount), ChainFault> {
-        let shown = sum(history.withdrawals(u32::MAX).take(self.next_credit).map(amount_of))?;
-        let backed = self.backed.min(shown);
+        let on_bitcoin = sum(history.withdrawals(u32::MAX).take(self.next_credit).map(amount_of))?;
+        let backed = self.backed.min(on_bitcoin);
         Ok((backed, sum([self.unbacked, self.backed - backed])?))
     }
 }

@@ -6,7 +6,7 @@ use warpline_contracts::PEG_V2;
 use warpline_peg::Anchor;
 
 use crate::{
-    chain::source::ChainSource, error::OperatorFailure, fault::ChainFault, verifier::trail::Nodes,
+    chain::source::ChainSource, error::OperatorFailure, fault::ChainFault, verifier::walk::Nodes,
 };
 
 /// A chain that has passed the check.
@@ -21,8 +21,8 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Checks the chain after the block `at`. Another node can take over a URL at any time, so `known` saves
-    /// only the comparison of the operators.
+    /// Checks the chain after the block `at`. Another node can take over the URL at any time, so
+    /// each call reads the ids. The full check is skipped if they equal `known`.
     pub(crate) fn check(
         nodes: Nodes<'_>,
         at: &Anchor,
@@ -39,18 +39,18 @@ impl Identity {
         if known == Some(identity) {
             return Ok(identity);
         }
-        let peg_id = description.check_chain(&Claimed { identity, chain, at });
+        let peg_id = description.check_chain(&UnverifiedChain { identity, chain, at });
         Ok(Self { peg_id: peg_id.map_err(ChainFault::from)?, ..identity })
     }
 }
 
-struct Claimed<'a> {
+struct UnverifiedChain<'a> {
     identity: Identity,
     chain: &'a dyn ChainSource,
     at: &'a Anchor,
 }
 
-impl PeggedChain for Claimed<'_> {
+impl PeggedChain for UnverifiedChain<'_> {
     fn chain_id(&self) -> u64 {
         self.identity.chain_id
     }

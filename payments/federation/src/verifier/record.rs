@@ -1,7 +1,8 @@
-//! What an operator remembers about the chain across restarts.
+//! The verifier's persistent state (`signer.json`).
 //!
-//! A lost record costs no bitcoin: each sweep must continue the chain that the sweep before it anchors. The record
-//! saves a long walk, and protects acceptances until Bitcoin anchors them.
+//! A lost record costs no bitcoin: each sweep must continue the chain that the sweep before it
+//! anchors. The record saves a long verification, and protects accepted withdrawals from reorgs
+//! until Bitcoin anchors them.
 
 use std::{
     io::{self, Write as _},
@@ -20,14 +21,14 @@ const VERSION: u32 = 1;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    pub(crate) held: Held,
+    pub(crate) held: PinnedBlocks,
     /// Newest first.
     pub(crate) checkpoints: Vec<Checkpoint>,
 }
 
-/// The blocks that the operator does not leave.
+/// The blocks that a chain must contain, or the operator does not sign on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Held {
+pub(crate) struct PinnedBlocks {
     /// The newest block that contains an acceptance, or that Bitcoin has anchored.
     pub(crate) final_block: Option<Anchor>,
     pub(crate) signed: Option<Signed>,
@@ -37,7 +38,7 @@ pub(crate) struct Held {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Signed {
     pub(crate) block: Anchor,
-    /// The bitcoin height from which the operator may leave the block.
+    /// The bitcoin height at which the pin expires.
     pub(crate) until: u32,
 }
 
@@ -53,7 +54,7 @@ struct Stored<T> {
     record: T,
 }
 
-/// A record that equals its file, if it has one.
+/// A record with write-through to its file, if it has one.
 #[derive(Debug, Default)]
 pub(crate) struct RecordStore {
     record: Record,
@@ -111,7 +112,7 @@ pub(crate) fn read_record<T: DeserializeOwned>(path: &Path, peg: B256) -> io::Re
     Ok(Some(stored.record))
 }
 
-/// Replaces that file, and waits for the disk.
+/// Replaces a file of the peg atomically, with an fsync.
 pub(crate) fn write_record(
     path: &Path,
     peg: B256,

@@ -1,4 +1,5 @@
-//! The verified ballots of one height. Their number has a bound, however long the height lasts and whatever a liar signs.
+//! The verified Tendermint proposals and votes of one height. Pruning bounds their number, even
+//! with Byzantine voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,18 +33,25 @@ impl Ballots {
 
     /// Each round and value for which a quorum has voted in this step.
     pub(super) fn quorums(&self, step: Step, validators: &Validators) -> BTreeSet<(u32, B256)> {
-        self.shared(validators.quorum(), |it| {
+        self.supported_by(validators.quorum(), |it| {
             Some((it.round, it.value.filter(|_| it.step == step)?))
         })
     }
 
-    /// The rounds that an operator joins if it is behind. Liars alone cannot start one.
+    /// The rounds to which a lagging operator skips: those with votes of a blocking minority.
+    /// Byzantine voters alone cannot start one.
     pub(super) fn started(&self, validators: &Validators) -> BTreeSet<u32> {
-        self.shared(validators.blocking(), |it| (it.step != Step::Proposal).then_some(it.round))
+        self.supported_by(validators.blocking_minority(), |it| {
+            (it.step != Step::Proposal).then_some(it.round)
+        })
     }
 
-    /// The keys that ballots of at least `count` operators have.
-    fn shared<K: Ord>(&self, count: usize, key: impl Fn(&Ballot) -> Option<K>) -> BTreeSet<K> {
+    /// Groups the ballots by `key`, and returns the groups with at least `count` distinct signers.
+    fn supported_by<K: Ord>(
+        &self,
+        count: usize,
+        key: impl Fn(&Ballot) -> Option<K>,
+    ) -> BTreeSet<K> {
         let mut signers = BTreeMap::<K, BTreeSet<_>>::new();
         for (key, signer) in self.iter().filter_map(|it| Some((key(it)?, it.signer))) {
             signers.entry(key).or_default().insert(signer);
@@ -51,16 +59,16 @@ impl Ballots {
         signers.into_iter().filter(|(_, it)| it.len() >= count).map(|(key, _)| key).collect()
     }
 
-    /// The certificate that follows `earlier`, if a quorum has precommitted.
-    pub(super) fn certificate(&self, earlier: &Certificates) -> Option<Certificate> {
-        self.quorums(Step::Precommit, earlier.validators()).into_iter().find_map(
+    /// The certificate that follows `certificates`, if a quorum has precommitted.
+    pub(super) fn certificate(&self, certificates: &Certificates) -> Option<Certificate> {
+        self.quorums(Step::Precommit, certificates.validators()).into_iter().find_map(
             |(round, value)| {
                 let signed = self.signed.iter().filter(|(it, _)| {
                     (it.round, it.step, it.value) == (round, Step::Precommit, Some(value))
                 });
                 let signatures = signed.map(|(it, signature)| (it.signer, *signature)).collect();
                 Some(Certificate {
-                    height: earlier.height() + 1,
+                    height: certificates.height() + 1,
                     round,
                     decision: self.values.get(&value)?.clone(),
                     signatures,
@@ -72,14 +80,14 @@ impl Ballots {
     /// Keeps what a lagging or restored peer needs: the rounds around `round`, each operator's last round and lock, and
     /// the prevotes that justify a lock, a proposal or the round `valid`.
     pub(super) fn prune(&mut self, round: u32, valid: Option<u32>, validators: &Validators) {
-        let marks: BTreeMap<_, _> = validators
+        let last_and_lock: BTreeMap<_, _> = validators
             .keys()
             .iter()
             .map(|it| (*it, (self.last_of(*it), self.lock_of(*it))))
             .collect();
         let started = self.started(validators);
         let is_current = |it: &Ballot| {
-            let (last, lock) = marks[&it.signer];
+            let (last, lock) = last_and_lock[&it.signer];
             it.round.abs_diff(round) <= 1
                 || (it.round > round && started.contains(&it.round))
                 || last.is_some_and(|(last, _)| last == it.round)

@@ -9,15 +9,15 @@ use malachite_types::{self as types, LinearTimeouts, NilOrVal, Round, SignedExte
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Context;
 
-/// Lets a foreign type have Malachite's traits.
+/// A newtype for the orphan rule: it lets a foreign type implement Malachite's traits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Own<T>(pub(super) T);
+pub(super) struct Wrapper<T>(pub(super) T);
 
-pub(super) type Member = Own<XOnlyPublicKey>;
-type Height = Own<u64>;
-type Value = Own<B256>;
+pub(super) type Member = Wrapper<XOnlyPublicKey>;
+type Height = Wrapper<u64>;
+type Value = Wrapper<B256>;
 
-pub(super) const HEIGHT: Height = Own(1);
+pub(super) const HEIGHT: Height = Wrapper(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Proposal {
@@ -35,7 +35,7 @@ pub(super) struct Vote {
     pub(super) signer: Member,
 }
 
-impl<T: fmt::Display> fmt::Display for Own<T> {
+impl<T: fmt::Display> fmt::Display for Wrapper<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
@@ -54,7 +54,7 @@ impl types::Context for Context {
     type Extension = ();
     type SigningScheme = Self;
 
-    /// The members are in the order of their turns.
+    /// Round robin: `members` starts with the proposer of round 0.
     fn select_proposer<'a>(&self, members: &'a Vec<Member>, _: Height, round: Round) -> &'a Member {
         &members[round.as_u32().unwrap_or(0) as usize % members.len()]
     }

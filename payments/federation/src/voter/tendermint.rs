@@ -12,24 +12,24 @@ use malachite_types::{
 
 use super::{
     ballots::Ballots,
-    context::{Context, HEIGHT, Member, Own, Proposal, Vote},
+    context::{Context, HEIGHT, Member, Proposal, Vote, Wrapper},
 };
 use crate::certificate::{Ballot, Certificates, Step, Validators};
 
 /// The time for the first proposal and its block to arrive.
-const PROPOSE: Duration = Duration::from_secs(1);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for the other votes of the first round, after those of a quorum.
-const VOTE: Duration = Duration::from_millis(100);
-/// Each round adds these times, up to this factor.
-const MAX_FACTOR: u32 = 10;
+const VOTE_TIMEOUT: Duration = Duration::from_millis(100);
+/// The timeouts grow linearly with the round, up to this factor.
+const MAX_TIMEOUT_FACTOR: u32 = 10;
 
 #[derive(Debug)]
 pub(super) struct Tendermint {
     driver: Driver<Context>,
     now: Duration,
     timers: Vec<(Duration, Timeout)>,
-    /// What the driver has got.
-    fed: BTreeSet<Ballot>,
+    /// The ballots that the driver has received.
+    delivered: BTreeSet<Ballot>,
     polkas: BTreeSet<(u32, B256)>,
     /// What the driver wants this operator to sign.
     pub(super) unsigned: Vec<Ballot>,
@@ -39,25 +39,27 @@ impl Tendermint {
     /// Continues after the operator's own ballots: in their last round, and with their lock.
     pub(super) fn new(
         own: XOnlyPublicKey,
-        earlier: &Certificates,
+        certificates: &Certificates,
         ballots: &Ballots,
         now: Duration,
     ) -> Self {
-        let validators = earlier.validators();
-        let members: Vec<_> =
-            (0..).take(validators.keys().len()).map(|round| Own(earlier.proposer(round))).collect();
+        let validators = certificates.validators();
+        let members: Vec<_> = (0..)
+            .take(validators.keys().len())
+            .map(|round| Wrapper(certificates.proposer(round)))
+            .collect();
         let at_least = |count: usize| ThresholdParam::new(count as u64 - 1, members.len() as u64);
         let thresholds = ThresholdParams {
             quorum: at_least(validators.quorum()),
-            honest: at_least(validators.blocking()),
+            honest: at_least(validators.blocking_minority()),
         };
-        let driver = Driver::new(Context, HEIGHT, members, Own(own), thresholds);
-        let (timers, fed, polkas, unsigned) = Default::default();
-        let mut this = Self { driver, now, timers, fed, polkas, unsigned };
+        let driver = Driver::new(Context, HEIGHT, members, Wrapper(own), thresholds);
+        let (timers, delivered, polkas, unsigned) = Default::default();
+        let mut this = Self { driver, now, timers, delivered, polkas, unsigned };
         let last = ballots.last_of(own).map_or(0, |(round, _)| round);
         if let Some((round, value)) = ballots.lock_of(own) {
             // The driver has no setter for its lock, so it goes through that round again.
-            this.enter(round.into());
+            this.enter_round(round.into());
             this.add_proposal(round, value, None);
             this.add_polka(round, value);
             assert!(
@@ -70,12 +72,12 @@ impl Tendermint {
             }
             this.process(Input::TimeoutElapsed(Timeout::precommit(round.into())));
         }
-        this.enter(last.into());
+        this.enter_round(last.into());
         this
     }
 
     pub(super) fn round(&self) -> u32 {
-        number(self.driver.round())
+        round_number(self.driver.round())
     }
 
     /// The round of the value that this operator would propose again.
@@ -88,7 +90,7 @@ impl Tendermint {
     }
 
     pub(super) fn propose(&mut self, value: B256) {
-        self.apply(Input::ProposeValue(self.driver.round(), Own(value)));
+        self.apply(Input::ProposeValue(self.driver.round(), Wrapper(value)));
     }
 
     pub(super) fn skip_proposer(&mut self) {
@@ -106,13 +108,16 @@ impl Tendermint {
         self.now = now;
         let (started, polkas) =
             (ballots.started(validators), ballots.quorums(Step::Prevote, validators));
-        self.fed.retain(|it| ballots.iter().any(|kept| kept == it));
+        self.delivered.retain(|it| ballots.iter().any(|kept| kept == it));
         for ballot @ &Ballot { round, step, value, polka, signer } in ballots.iter() {
-            if self.fed.contains(ballot) || (round > self.round() && !started.contains(&round)) {
+            if self.delivered.contains(ballot)
+                || (round > self.round() && !started.contains(&round))
+            {
                 continue;
             }
             if step == Step::Proposal {
-                // A quorum has executed and stored a block with a polka. The nodes may have left it since then.
+                // A polka proves that a quorum has executed and stored the block, even if the nodes
+                // have reorged since.
                 let has_polka = |value| polka.is_some_and(|it| polkas.contains(&(it, value)));
                 let Some(value) =
                     value.filter(|it| round == self.round() && (has_polka(*it) || is_valid(*it)))
@@ -127,13 +132,13 @@ impl Tendermint {
                     round: round.into(),
                     kind,
                     value: value.map_or(NilOrVal::Nil, NilOrVal::Val),
-                    signer: Own(signer),
+                    signer: Wrapper(signer),
                 };
                 self.apply(Input::Vote(SignedMessage::new(vote, ())));
             }
-            self.fed.insert(*ballot);
+            self.delivered.insert(*ballot);
         }
-        // The driver counts only the first prevote of a liar, and a polka may have the second.
+        // The driver counts only the first prevote of a Byzantine voter, and a polka may have the second.
         polkas.into_iter().for_each(|(round, value)| self.add_polka(round, value));
         if self.unsigned.is_empty()
             && let Some(due) = self.timers.iter().position(|(end, _)| *end <= now)
@@ -146,7 +151,7 @@ impl Tendermint {
     fn add_proposal(&mut self, round: u32, value: B256, polka: Option<u32>) {
         let proposal = Proposal {
             round: round.into(),
-            value: Own(value),
+            value: Wrapper(value),
             polka: polka.into(),
             signer: self.proposer(round.into()),
         };
@@ -169,7 +174,7 @@ impl Tendermint {
         *Context.select_proposer(self.driver.validator_set(), HEIGHT, round)
     }
 
-    fn enter(&mut self, round: Round) {
+    fn enter_round(&mut self, round: Round) {
         self.timers.clear();
         self.driver.votes_mut().prune_votes(round);
         // The driver sets no timer if it proposes a value again, but a restarted operator may not sign that proposal.
@@ -178,10 +183,13 @@ impl Tendermint {
     }
 
     fn schedule(&mut self, timeout: Timeout) {
-        let first = if timeout.kind == TimeoutKind::Propose { PROPOSE } else { VOTE };
+        let first =
+            if timeout.kind == TimeoutKind::Propose { PROPOSE_TIMEOUT } else { VOTE_TIMEOUT };
         if self.timers.iter().all(|(_, it)| *it != timeout) {
-            self.timers
-                .push((self.now + first * MAX_FACTOR.min(number(timeout.round) + 1), timeout));
+            self.timers.push((
+                self.now + first * MAX_TIMEOUT_FACTOR.min(round_number(timeout.round) + 1),
+                timeout,
+            ));
         }
     }
 
@@ -195,11 +203,11 @@ impl Tendermint {
         for output in self.process(input) {
             let signer = self.driver.address().0;
             match output {
-                Output::NewRound(_, round) => self.enter(round),
+                Output::NewRound(_, round) => self.enter_round(round),
                 Output::ScheduleTimeout(timeout) => self.schedule(timeout),
                 Output::Propose(Proposal { round, value, polka, .. }) => {
                     self.unsigned.push(Ballot {
-                        round: number(round),
+                        round: round_number(round),
                         step: Step::Proposal,
                         value: Some(value.0),
                         polka: polka.as_u32(),
@@ -210,20 +218,20 @@ impl Tendermint {
                     let step =
                         if kind == VoteType::Prevote { Step::Prevote } else { Step::Precommit };
                     self.unsigned.push(Ballot {
-                        round: number(round),
+                        round: round_number(round),
                         step,
                         value: value.map(Some).value_or_default(),
                         polka: None,
                         signer,
                     });
                 }
-                // The voter finds both in the ballots.
+                // `Voter` proposes values and detects decisions itself.
                 Output::GetValue(..) | Output::Decide(..) => {}
             }
         }
     }
 }
 
-fn number(round: Round) -> u32 {
+fn round_number(round: Round) -> u32 {
     round.as_u32().unwrap_or(0)
 }

@@ -1,6 +1,6 @@
 //! Voters on a network that loses, repeats and reorders messages. A seed decides everything.
 //!
-//! A liar runs as two voters with one key, which different peers hear (Bano et al., "Twins", 2021).
+//! A Byzantine voter runs as two voters with one key, which different peers hear (Bano et al., "Twins", 2021).
 
 mod handovers;
 
@@ -17,20 +17,20 @@ use crate::{
 /// Proposes its own branch, and approves that one or all.
 struct Node {
     branch: u8,
-    has_all: bool,
+    approves_all: bool,
 }
 
 fn decision(branch: u8) -> Decision {
     Decision { finalized: Anchor { block: 1, hash: [branch; 32] }, validators: None, reorg: None }
 }
 
-impl Judge for Node {
+impl DecisionSource for Node {
     fn proposal(&self) -> Option<Decision> {
         Some(decision(self.branch))
     }
 
     fn approves(&self, it: &Decision) -> bool {
-        self.has_all || *it == decision(self.branch)
+        self.approves_all || *it == decision(self.branch)
     }
 }
 
@@ -40,33 +40,35 @@ fn group(threshold: usize, count: u8) -> Certificates {
 }
 
 /// Returns whether two decisions of one height differ. Afterwards, a bare quorum must go on deciding.
-fn forks(seed: u64, (threshold, count, liars): (u8, u8, u8)) -> bool {
-    let (dice, first) = (&mut StdRng::seed_from_u64(seed), group(threshold.into(), count));
+fn forks(seed: u64, (threshold, count, byzantine): (u8, u8, u8)) -> bool {
+    let (rng, first) = (&mut StdRng::seed_from_u64(seed), group(threshold.into(), count));
     let mut voters: Vec<_> = (1..=count)
-        .chain(count - liars + 1..=count)
+        .chain(count - byzantine + 1..=count)
         .map(|it| Voter::new(key(it), first.clone()))
         .collect();
     let (mut decided, mut now, mut sent) = (BTreeMap::new(), Duration::ZERO, Vec::new());
-    let mut sides = vec![false; voters.len()];
+    let mut partition = vec![false; voters.len()];
     for _ in 0..100 * voters.len() {
-        if dice.random_ratio(1, 60) {
-            sides.fill_with(|| dice.random());
+        if rng.random_ratio(1, 60) {
+            partition.fill_with(|| rng.random());
         }
-        now += Duration::from_millis(dice.random_range(0..300));
-        let [at, from] = [(); 2].map(|()| dice.random_range(0..voters.len()));
+        now += Duration::from_millis(rng.random_range(0..300));
+        let [at, from] = [(); 2].map(|()| rng.random_range(0..voters.len()));
         sent.push(voters[from].gossip());
         let voter = &mut voters[at];
-        match dice.random_range(0..40) {
+        match rng.random_range(0..40) {
             0 => {
                 let disk = mem::replace(voter, Voter::new(voter.key, first.clone())).gossip();
                 voter.receive(&disk, now).unwrap();
             }
-            1 => voter.receive(&sent[dice.random_range(0..sent.len())], now).unwrap(),
-            _ if sides[at] == sides[from] => voter.receive(&sent[sent.len() - 1], now).unwrap(),
+            1 => voter.receive(&sent[rng.random_range(0..sent.len())], now).unwrap(),
+            _ if partition[at] == partition[from] => {
+                voter.receive(&sent[sent.len() - 1], now).unwrap()
+            }
             _ => {}
         }
         let received = voter.gossip().certificates;
-        voter.step(&Node { branch: dice.random(), has_all: dice.random() }, now);
+        voter.step(&Node { branch: rng.random(), approves_all: rng.random() }, now);
         assert!(voter.ballots.signed.len() < 15 * usize::from(count), "seed {seed}");
         for it in received.iter().chain(voter.certificates.after(0)) {
             if *decided.entry(it.height).or_insert(it.decision.id()) != it.decision.id() {
@@ -88,7 +90,7 @@ fn exchange(voters: &mut [Voter], branch: fn(u8) -> u8, now: Duration) {
     let all: Vec<_> = voters.iter().map(Voter::gossip).collect();
     for (at, voter) in (0..).zip(voters) {
         all.iter().for_each(|it| voter.receive(it, now).unwrap());
-        voter.step(&Node { branch: branch(at), has_all: false }, now);
+        voter.step(&Node { branch: branch(at), approves_all: false }, now);
     }
 }
 
@@ -105,16 +107,16 @@ fn one_liar_is_too_many_for_two_of_three() {
     assert!((0..50).any(|seed| forks(seed, (2, 3, 1))));
 }
 
-fn three() -> [Voter; 3] {
+fn three_voters() -> [Voter; 3] {
     [1, 2, 3].map(|it| Voter::new(key(it), group(2, 3)))
 }
 
 #[test]
 fn a_long_split_keeps_few_ballots_and_ends_with_its_cause() {
-    let mut voters = three();
+    let mut voters = three_voters();
     (0..1_000).for_each(|at| exchange(&mut voters, |at| at, Duration::from_secs(2 * at)));
     assert!(
-        voters[0].running.as_ref().unwrap().round() > 50 && voters[0].ballots.signed.len() < 22
+        voters[0].consensus.as_ref().unwrap().round() > 50 && voters[0].ballots.signed.len() < 22
     );
     assert_eq!(voters[0].certificates.height(), 0);
     (1_000..1_030).for_each(|at| exchange(&mut voters, |at| at / 2, Duration::from_secs(2 * at)));
@@ -141,17 +143,17 @@ fn an_empty_disk_gets_its_lock_back_from_the_peers() {
     (0..2).for_each(|_| exchange(&mut voters, |_| 7, Duration::ZERO));
     let [first, others @ ..] = &mut voters;
     others.iter().for_each(|it| first.receive(&it.gossip(), Duration::ZERO).unwrap());
-    first.step(&Node { branch: 7, has_all: false }, Duration::ZERO);
+    first.step(&Node { branch: 7, approves_all: false }, Duration::ZERO);
     others[2].receive(&first.gossip(), Duration::ZERO).unwrap();
 
     let mut restored = Voter::new(key(1), group(3, 4));
     for other in others {
         restored.receive(&other.gossip(), Duration::ZERO).unwrap();
-        restored.step(&Node { branch: 8, has_all: true }, Duration::ZERO);
+        restored.step(&Node { branch: 8, approves_all: true }, Duration::ZERO);
     }
     assert!(!restored.is_unsaved);
     assert_eq!(restored.ballots.lock_of(restored.own), Some((0, decision(7).id())));
-    assert_eq!(restored.running.unwrap().valid_round(), Some(0));
+    assert_eq!(restored.consensus.unwrap().valid_round(), Some(0));
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn operator() -> Key {
     Key::new(B256::repeat_byte(1))
 }
 
-/// A contract with one operator, and the circumstances of its next request.
+/// A contract with one operator, and the parameters of its next withdrawal request.
 #[derive(Clone)]
 struct Chain {
     state: InMemoryDB,

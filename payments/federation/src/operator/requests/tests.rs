@@ -1,3 +1,5 @@
+//! The proposer's index of open peg-out requests, against a mock contract.
+
 use std::ops::RangeInclusive;
 
 use alloy_primitives::{Address, B256, Bytes, U256};
@@ -16,19 +18,19 @@ const UNUSED: ChainNodeError = ChainNodeError::Format("a method that the index d
 
 /// A contract with requests of the given highest fees; `None` is a cancelled one.
 #[derive(Debug, Default)]
-struct Contract {
+struct MockContract {
     fees: Vec<Option<u64>>,
-    /// Tells the only block from that of another branch.
+    /// Determines the hash of the only block, so a change simulates a reorg.
     branch: u8,
-    pages: Mutex<usize>,
+    pages_read: Mutex<usize>,
 }
 
-impl ChainSource for Contract {
+impl ChainSource for MockContract {
     fn call(&self, input: Bytes, _: &Anchor) -> Result<Bytes, ChainNodeError> {
         let Ok(call) = requestsFromCall::abi_decode(&input) else {
             return Ok((U256::ZERO, U256::from(self.fees.len())).abi_encode().into());
         };
-        *self.pages.lock() += 1;
+        *self.pages_read.lock() += 1;
         let request = |fee: &Option<u64>| Request {
             sender: Address::ZERO,
             amount: 10_000,
@@ -73,8 +75,8 @@ impl ChainSource for Contract {
     }
 }
 
-/// The requests that a turn chooses, and the number of pages that it reads.
-fn turn(requests: &mut Requests, contract: &Contract) -> (Vec<u64>, usize) {
+/// Runs one proposal round. Returns the selected requests, and the number of pages read.
+fn turn(requests: &mut RequestIndex, contract: &MockContract) -> (Vec<u64>, usize) {
     let group = Group::new(1, vec![Terms::treasury().owner]).unwrap();
     let (peg, limits) = (Peg::new(group.clone(), group, Network::Regtest), Limits::default());
     let at = contract.newest().unwrap();
@@ -91,15 +93,15 @@ fn turn(requests: &mut Requests, contract: &Contract) -> (Vec<u64>, usize) {
     };
     requests.update(contract, &at).unwrap();
     let chosen = requests.select(contract, &at, &Policy::new(&peg, &facts, &limits)).unwrap();
-    (chosen.ids, std::mem::take(&mut contract.pages.lock()))
+    (chosen.ids, std::mem::take(&mut contract.pages_read.lock()))
 }
 
 #[test]
 fn a_turn_reads_few_pages_however_many_requests_wait() {
-    let mut contract = Contract { fees: vec![Some(1); 25_000], ..Contract::default() };
+    let mut contract = MockContract { fees: vec![Some(1); 25_000], ..MockContract::default() };
     contract.fees[0] = Some(5_000);
     contract.fees.push(Some(5_000));
-    let requests = &mut Requests::default();
+    let requests = &mut RequestIndex::default();
     assert_eq!(turn(requests, &contract), (vec![25_000], MAX_NEW_PAGES + 1));
     turn(requests, &contract);
     assert_eq!(turn(requests, &contract).0, [0, 25_000]);
@@ -111,8 +113,8 @@ fn a_turn_reads_few_pages_however_many_requests_wait() {
 
 #[test]
 fn another_branch_has_other_requests() {
-    let mut contract = Contract { fees: vec![None; 1_000], ..Contract::default() };
-    let requests = &mut Requests::default();
+    let mut contract = MockContract { fees: vec![None; 1_000], ..MockContract::default() };
+    let requests = &mut RequestIndex::default();
     assert!(turn(requests, &contract).0.is_empty());
     (contract.fees[0], contract.branch) = (Some(5_000), 1);
     assert_eq!(turn(requests, &contract).0, [0]);
@@ -120,21 +122,22 @@ fn another_branch_has_other_requests() {
 
 #[test]
 fn a_stalled_chain_gets_few_copies_of_an_acceptance() {
-    let (mut sent, mut copies) = (Sent::after(None, 0, vec![4], 9), Vec::new());
+    let (mut sent, mut retries) = (SentAcceptance::after(None, 0, vec![4], 9), Vec::new());
     for turn in 1..=1_000 {
         if !sent.is_pending(0, &[4, 5], 9) {
-            sent = Sent::after(Some(sent), 0, vec![4], 9);
-            copies.push(turn);
+            sent = SentAcceptance::after(Some(sent), 0, vec![4], 9);
+            retries.push(turn);
         }
     }
-    assert_eq!(copies, [16, 48, 112, 240, 496]);
+    assert_eq!(retries, [16, 48, 112, 240, 496]);
     assert!(!sent.is_pending(0, &[4], 10), "a new block lacks the acceptance");
     assert!(!sent.is_pending(1, &[5], 9), "the queue has grown");
 }
 
 #[test]
-fn a_maker_that_leaves_out_four_acceptances_of_a_request_is_reported() {
-    let send = |sent, first, block| Some(Sent::after(sent, block, vec![first, 99], block));
+fn a_sequencer_that_leaves_out_four_acceptances_of_a_request_is_reported() {
+    let send =
+        |sent, first, block| Some(SentAcceptance::after(sent, block, vec![first, 99], block));
     let stalled = (0..9).fold(None, |sent, _| send(sent, 4, 1));
     assert_eq!(stalled.unwrap().censored(), None, "no block has come");
     let ignored = |count| (0..count).fold(None, |sent, block| send(sent, 4, block));

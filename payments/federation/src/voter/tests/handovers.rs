@@ -1,4 +1,5 @@
-//! Two handovers, while one key runs twice and returns to old disks.
+//! Two changes of the validator set, while one key runs in two processes and is restored from old
+//! backups.
 
 use super::*;
 
@@ -11,7 +12,7 @@ struct Chain {
     count: u8,
     /// The blocks that name the next groups.
     handovers: [u64; 2],
-    /// The first block that the sequencer makes twice.
+    /// The first block at which the sequencer equivocates.
     fork: u64,
 }
 
@@ -54,7 +55,7 @@ impl Follower {
     }
 }
 
-impl Judge for Follower {
+impl DecisionSource for Follower {
     fn proposal(&self) -> Option<Decision> {
         self.decision(self.head)
     }
@@ -66,34 +67,34 @@ impl Judge for Follower {
 
 /// Returns whether a height has had a decision with a handover and one without.
 fn run(seed: u64, (threshold, count): (u8, u8), sequencer_lies: bool) -> bool {
-    let (dice, first) = (&mut StdRng::seed_from_u64(seed), group(threshold.into(), count));
-    let fork = if sequencer_lies { dice.random_range(1..8) } else { u64::MAX };
+    let (rng, first) = (&mut StdRng::seed_from_u64(seed), group(threshold.into(), count));
+    let fork = if sequencer_lies { rng.random_range(1..8) } else { u64::MAX };
     let chain = Chain {
         threshold,
         count,
-        handovers: [dice.random_range(2..4), dice.random_range(4..9)],
+        handovers: [rng.random_range(2..4), rng.random_range(4..9)],
         fork,
     };
     let mut voters = Vec::from_iter(
         (1..=count + 2).chain([FAULTY]).map(|it| Voter::new(key(it), first.clone())),
     );
-    let (mut sides, mut heads) = (vec![false; voters.len()], vec![1; voters.len()]);
+    let (mut partition, mut heads) = (vec![false; voters.len()], vec![1; voters.len()]);
     let (mut now, mut backups, mut decided) = (Duration::ZERO, Vec::new(), BTreeMap::new());
     for _ in 0..30 * voters.len() {
-        if dice.random_ratio(1, 40) {
-            sides.fill_with(|| dice.random());
+        if rng.random_ratio(1, 40) {
+            partition.fill_with(|| rng.random());
         }
-        now += Duration::from_millis(dice.random_range(0..400));
-        let at = dice.random_range(0..voters.len());
-        heads[at] += u64::from(dice.random_ratio(1, 3));
+        now += Duration::from_millis(rng.random_range(0..400));
+        let at = rng.random_range(0..voters.len());
+        heads[at] += u64::from(rng.random_ratio(1, 3));
         if voters[at].key == key(FAULTY) {
             backups.push(voters[at].gossip());
-            if dice.random_ratio(1, 12) {
+            if rng.random_ratio(1, 12) {
                 voters[at] = Voter::new(key(FAULTY), first.clone());
-                voters[at].receive(&backups[dice.random_range(0..backups.len())], now).unwrap();
+                voters[at].receive(&backups[rng.random_range(0..backups.len())], now).unwrap();
             }
         }
-        let mut note = |voter: &Voter| {
+        let mut record_decisions = |voter: &Voter| {
             decided.extend(
                 voter
                     .certificates
@@ -103,15 +104,15 @@ fn run(seed: u64, (threshold, count): (u8, u8), sequencer_lies: bool) -> bool {
             )
         };
         for from in
-            (0..voters.len()).filter(|it| sides[*it] == sides[at] && dice.random_ratio(3, 4))
+            (0..voters.len()).filter(|it| partition[*it] == partition[at] && rng.random_ratio(3, 4))
         {
             let gossip = voters[from].gossip();
             assert_eq!(voters[at].receive(&gossip, now), Ok(()), "seed {seed}");
-            note(&voters[at]);
+            record_decisions(&voters[at]);
         }
-        let node = Follower::of(&voters[at], chain, heads[at], sides[at].into());
+        let node = Follower::of(&voters[at], chain, heads[at], partition[at].into());
         voters[at].step(&node, now);
-        note(&voters[at]);
+        record_decisions(&voters[at]);
     }
     // The second process of the key stops, and the network heals.
     let twin = voters.pop().unwrap().gossip();

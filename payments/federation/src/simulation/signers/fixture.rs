@@ -28,7 +28,7 @@ use crate::{
 };
 
 pub(super) const USER: Address = Address::repeat_byte(61);
-pub(super) const MAKER: u8 = 2;
+pub(super) const SEQUENCER: u8 = 2;
 
 fn key(byte: u8) -> Keypair {
     Keypair::from_seckey_slice(&Secp256k1::new(), &[byte; 32]).unwrap()
@@ -121,7 +121,7 @@ impl ChainSource for Mutex<Node> {
     }
 }
 
-pub(super) struct Stage {
+pub(super) struct Fixture {
     pub(super) description: Description,
     pub(super) bitcoin: Arc<Mutex<Bitcoin>>,
     pub(super) node: Arc<Mutex<Node>>,
@@ -130,7 +130,7 @@ pub(super) struct Stage {
     serial: usize,
 }
 
-impl Stage {
+impl Fixture {
     /// The reserve has 1,000,000 satoshis, and the user has the credit for a deposit of 500,000.
     pub(super) fn new(describe: fn(PegConfig) -> Description) -> Self {
         let mut config = PegConfig {
@@ -149,10 +149,10 @@ impl Stage {
         let node = Arc::new(Mutex::new(Node::default()));
         node.lock().blocks.push(Block::genesis(&description.genesis(CHAIN_ID)));
         let operator = operator(&description, &bitcoin, &node);
-        let mut stage = Self { description, bitcoin, node, operator, serial: 0 };
-        stage.deposit(USER.into(), 500_000);
-        stage.settle();
-        stage
+        let mut fixture = Self { description, bitcoin, node, operator, serial: 0 };
+        fixture.deposit(USER.into(), 500_000);
+        fixture.settle();
+        fixture
     }
 
     /// The operator after the loss of its disk.
@@ -253,7 +253,7 @@ impl Stage {
     pub(super) fn plan(&self) -> Sweep {
         let anchor = self.operator.newest().unwrap();
         let Facts { treasury, peg_outs, usual_fee_rate, .. } =
-            self.operator.facts(&anchor, &[]).unwrap().facts;
+            self.operator.policy_inputs(&anchor, &[]).unwrap().facts;
         let peg_ins = self.operator.bitcoin.history().waiting(0);
         Sweep { treasury, peg_ins, peg_outs, anchor, fee_rate: usual_fee_rate }
     }
@@ -287,8 +287,14 @@ fn operator(
     let mut follower =
         Follower::in_memory(description, Bitcoind::new(bitcoin), Vec::new()).unwrap();
     if description.has_makers() {
-        follower = follower.with_maker_key(key(MAKER)).unwrap();
+        follower = follower.with_maker_key(key(SEQUENCER)).unwrap();
     }
     let addresses = AddressBook::in_memory(Default::default());
-    Operator::over(key(1), Arc::new(follower), Arc::clone(node) as _, addresses, Limits::default())
+    Operator::with_chain_source(
+        key(1),
+        Arc::new(follower),
+        Arc::clone(node) as _,
+        addresses,
+        Limits::default(),
+    )
 }

@@ -1,4 +1,4 @@
-//! What users ask operators.
+//! The requests that users send to operators, and their responses.
 
 use alloy_primitives::B256;
 use bitcoin::{Txid, key::Keypair};
@@ -27,7 +27,7 @@ pub struct Explanation {
     /// The name of the [`Wait`] in JSON, such as `fee` or `late`. After the wait, a request is `closed` and a
     /// deposit is `swept`.
     pub reason: String,
-    /// The cause and the way out, for people.
+    /// The cause and the remedy, for the user.
     pub message: String,
     /// For a request: `open`, `accepted`, `paid`, `cancelled` or `unknown`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -76,13 +76,13 @@ impl Peers {
     /// Tells the operators about a peg-in, and returns their answers in the order of their URLs. An error is
     /// what to tell the user.
     pub fn deposit_address(&self, notice: &Notice) -> Vec<Result<DepositAddress, String>> {
-        self.ask_all(None, "/addresses", Some(serde_json::json!(notice).to_string()))
+        self.request_all(None, "/addresses", Some(serde_json::json!(notice).to_string()))
     }
 
     /// The operators of new deposit addresses. The handovers in each answer must have the signatures of their
-    /// predecessors, back to those of `description`. An error is what to tell the user.
+    /// predecessors, back to those of `description`. An error is a message for the user.
     pub fn present_peg(&self, description: &Description) -> Vec<Result<Peg, String>> {
-        let answers = self.ask_all::<Vec<HandoverProof>>(None, "/handovers", None);
+        let answers = self.request_all::<Vec<HandoverProof>>(None, "/handovers", None);
         let verify = |(answer, url): (Result<Vec<_>, String>, String)| {
             let peg = answer?
                 .iter()
@@ -94,14 +94,14 @@ impl Peers {
         answers.into_iter().zip(self.urls()).map(verify).collect()
     }
 
-    /// Gives a vote to the operators that run with `key`. An error is what to tell the user.
+    /// Gives a vote to the operators that run with `key`. An error is a message for the user.
     pub fn vote(&self, key: &Keypair, vote: &Vote) -> Vec<Result<(), String>> {
-        self.ask_all(Some(key), "/vote", Some(serde_json::json!(vote).to_string()))
+        self.request_all(Some(key), "/vote", Some(serde_json::json!(vote).to_string()))
     }
 
     /// Why a request for a withdrawal waits. The reason is `closed` if it is not open. An error is what to
     /// tell the user.
     pub fn request(&self, id: u64) -> Vec<Result<Explanation, String>> {
-        self.ask_all(None, &format!("/requests/{id}"), None)
+        self.request_all(None, &format!("/requests/{id}"), None)
     }
 }

@@ -1,4 +1,5 @@
-//! Changes of the block makers that a chain has missed, or that are postponed.
+//! Rotations of the sequencer keys (`[[makers]]` in `peg.toml`) that a chain has missed, or that
+//! are postponed.
 
 use bitcoin::XOnlyPublicKey;
 use warpline_chain::{BlockSignature, split_signature};
@@ -12,14 +13,14 @@ use crate::chain::{
 impl Description {
     /// The first block of each entry `[[makers]]`, in ascending order.
     pub fn maker_changes(&self) -> Vec<u64> {
-        self.makers.iter().map(|it| it.from).collect()
+        self.sequencers.iter().map(|it| it.from).collect()
     }
 
-    /// Removes each entry `[[makers]]` that the chain has passed with the former makers. It reads the first
+    /// Removes each entry `[[makers]]` that the chain has passed with the former sequencers. It reads the first
     /// and the last block of each entry, up to the number `head`. On a node from a snapshot, it starts at the oldest block.
     ///
     /// # Errors
-    /// Fails if the node lacks such a block, or if the former makers have not signed it either.
+    /// Fails if the node lacks such a block, or if the former sequencers have not signed it either.
     pub fn without_missed_makers(
         mut self,
         node: &ChainNode,
@@ -33,7 +34,7 @@ impl Description {
             Err(error) => Err(DescriptionError::Unreadable(error.into())),
         };
         let missing = (node as &dyn ChainSource)
-            .last_missing()
+            .last_missing_block()
             .map_err(|error| DescriptionError::Unreadable(error.into()))?;
         let changes = self.maker_changes();
         for (index, &from) in changes.iter().enumerate().filter(|(_, from)| **from <= head) {
@@ -42,9 +43,11 @@ impl Description {
                 continue;
             }
             let blocks = [read(from.max(missing + 1))?, read(last)?];
-            let Some(wrong) = blocks.iter().find(|it| !self.fits(it)) else { continue };
-            self.makers.retain(|it| it.from != from);
-            if !blocks.iter().all(|it| self.fits(it)) {
+            let Some(wrong) = blocks.iter().find(|it| !self.has_expected_signature(it)) else {
+                continue;
+            };
+            self.sequencers.retain(|it| it.from != from);
+            if !blocks.iter().all(|it| self.has_expected_signature(it)) {
                 return Err(DescriptionError::Signature(wrong.header.number));
             }
         }
@@ -52,7 +55,7 @@ impl Description {
     }
 
     /// Like [`with_makers`](Self::with_makers). If the preceding entry has the same keys and starts after the
-    /// block `head`, the new one postpones it. The first makers stay, because the [`id`](Self::id) contains them.
+    /// block `head`, the new one postpones it. The first sequencers stay, because the [`id`](Self::id) contains them.
     ///
     /// # Errors
     /// The errors of [`with_makers`](Self::with_makers).
@@ -63,18 +66,18 @@ impl Description {
         head: u64,
     ) -> Result<Self, DescriptionError> {
         let mut new = self.with_makers(from, keys)?;
-        if let [earlier @ .., planned, last] = new.makers.as_slice()
+        if let [earlier @ .., planned, last] = new.sequencers.as_slice()
             && planned.keys == last.keys
-            && planned.from > head.max(new.first_block())
+            && planned.from > head.max(new.first_signed_block())
         {
             let index = earlier.len();
-            new.makers.remove(index);
+            new.sequencers.remove(index);
         }
         Ok(new)
     }
 
     /// Whether the block has the signature that the description demands, or needs and has none.
-    fn fits(&self, ChainBlock { header, withdrawals }: &ChainBlock) -> bool {
+    fn has_expected_signature(&self, ChainBlock { header, withdrawals }: &ChainBlock) -> bool {
         match split_signature(withdrawals) {
             (credits, Some(signature)) => {
                 let digest = BlockSignature::digest(header, credits);

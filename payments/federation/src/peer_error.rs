@@ -1,4 +1,5 @@
-//! Why another operator gives no signature: a sentence for people, and a code for the proposer.
+//! Why another operator gives no signature: an error message, and a machine-readable code for the
+//! proposer.
 //!
 //! A code is only a hint, because a peer can lie. The proposer's own policy bounds each plan.
 
@@ -7,10 +8,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use warpline_peg::Refusal;
 
-/// The members beside `error` in the body of a refusal.
+/// The JSON fields beside `error` in an error response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "code", rename_all = "snake_case")]
-pub(crate) enum Code {
+pub(crate) enum RefusalCode {
     /// The peer signs only fee rates in this range.
     FeeRate { min_sat_per_kwu: u64, max_sat_per_kwu: u64 },
     /// The peer's node seems to have other blocks.
@@ -20,7 +21,7 @@ pub(crate) enum Code {
     Other,
 }
 
-impl Code {
+impl RefusalCode {
     pub(crate) fn of(refusal: &Refusal) -> Self {
         match refusal {
             Refusal::FeeRate { min, max, .. } => Self::FeeRate {
@@ -32,7 +33,7 @@ impl Code {
         }
     }
 
-    /// Operators up to release 44ca2118 send only these sentences.
+    /// Parses the message of an operator up to release 44ca2118, which sends no code.
     fn of_older_peer(message: &str) -> Option<Self> {
         if message.contains("of the anchor is unknown") {
             return Some(Self::OtherBranch);
@@ -48,36 +49,37 @@ impl Code {
 
 /// A peer has refused, has not answered, or has sent an unusable signature.
 #[derive(Debug)]
-pub(crate) struct PeerRefusal {
+pub(crate) struct PeerError {
     pub(crate) message: String,
-    pub(crate) code: Code,
+    pub(crate) code: RefusalCode,
 }
 
-impl PeerRefusal {
+impl PeerError {
     /// Reads the code in the `body` of a refusal.
     pub(crate) fn read(message: String, body: &[u8]) -> Self {
-        let code = serde_json::from_slice(body).ok().or_else(|| Code::of_older_peer(&message));
-        Self { message, code: code.unwrap_or(Code::Other) }
+        let code =
+            serde_json::from_slice(body).ok().or_else(|| RefusalCode::of_older_peer(&message));
+        Self { message, code: code.unwrap_or(RefusalCode::Other) }
     }
 }
 
-impl From<String> for PeerRefusal {
+impl From<String> for PeerError {
     fn from(message: String) -> Self {
-        Self { message, code: Code::Other }
+        Self { message, code: RefusalCode::Other }
     }
 }
 
 /// The refusals of one round.
 #[derive(Debug)]
-pub(crate) struct PeerRefusals(pub(crate) Vec<PeerRefusal>);
+pub(crate) struct PeerErrors(pub(crate) Vec<PeerError>);
 
-impl PeerRefusals {
-    pub(crate) fn codes(&self) -> impl Iterator<Item = Code> {
+impl PeerErrors {
+    pub(crate) fn codes(&self) -> impl Iterator<Item = RefusalCode> {
         self.0.iter().map(|it| it.code)
     }
 }
 
-impl fmt::Display for PeerRefusals {
+impl fmt::Display for PeerErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let messages: Vec<_> = self.0.iter().map(|it| it.message.as_str()).collect();
         f.write_str(&messages.join("; "))
@@ -94,19 +96,19 @@ mod tests {
 
     #[test]
     fn the_sentence_counts_only_without_a_code() {
-        let range = Code::FeeRate { min_sat_per_kwu: 300, max_sat_per_kwu: 1_500 };
+        let range = RefusalCode::FeeRate { min_sat_per_kwu: 300, max_sat_per_kwu: 1_500 };
         let coded =
             r#"{"error":"no","code":"fee_rate","min_sat_per_kwu":300,"max_sat_per_kwu":1500}"#;
         for (message, body, expected) in [
             ("no", coded, range),
-            ("no", r#"{"error":"no","code":"other_branch"}"#, Code::OtherBranch),
-            (FEE, r#"{"code":"of_a_later_release","more":1}"#, Code::Other),
+            ("no", r#"{"error":"no","code":"other_branch"}"#, RefusalCode::OtherBranch),
+            (FEE, r#"{"code":"of_a_later_release","more":1}"#, RefusalCode::Other),
             (FEE, "{}", range),
-            ("block 2 of the anchor is unknown here or too old", "{}", Code::OtherBranch),
-            ("Bad Gateway", "<html>", Code::Other),
+            ("block 2 of the anchor is unknown here or too old", "{}", RefusalCode::OtherBranch),
+            ("Bad Gateway", "<html>", RefusalCode::Other),
         ] {
             assert_eq!(
-                PeerRefusal::read(message.to_owned(), body.as_bytes()).code,
+                PeerError::read(message.to_owned(), body.as_bytes()).code,
                 expected,
                 "{body}"
             );

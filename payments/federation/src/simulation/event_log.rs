@@ -6,13 +6,13 @@ use std::{
 };
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Journal {
+pub(super) struct EventLog {
     pub(super) counts: BTreeMap<String, u64>,
     /// `None` if nobody reads the text.
     pub(super) lines: Option<Vec<String>>,
 }
 
-impl Journal {
+impl EventLog {
     pub(super) fn note(&mut self, line: Arguments<'_>) {
         if let Some(lines) = &mut self.lines {
             lines.push(line.to_string());

@@ -1,4 +1,5 @@
-//! Tells a direct payment to the treasury's address from the treasury of another peg with the same keys.
+//! Distinguishes a direct payment to the treasury's address from the treasury UTXO of another peg
+//! with the same keys. A sweep must not spend the latter.
 
 use bitcoin::OutPoint;
 use warpline_peg::{Anchor, Coin};
@@ -6,12 +7,13 @@ use warpline_peg::{Anchor, Coin};
 use crate::Operator;
 
 impl Operator {
-    /// Whether a sweep may have made this output. That is assumed while the bitcoin node does not show its block.
+    /// Whether a sweep may have created this output. True if the bitcoin node cannot serve its
+    /// block.
     pub(super) fn may_be_treasury(&self, outpoint: OutPoint, coin: &Coin) -> bool {
         if outpoint.vout != 0 {
             return false;
         }
-        let mut is_sweep = self.memory.is_sweep.lock();
+        let mut is_sweep = self.proposer.is_sweep.lock();
         if !is_sweep.contains_key(&outpoint.txid)
             && let Ok(block) = self.bitcoin.node().block_at(coin.height)
         {

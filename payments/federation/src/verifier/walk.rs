@@ -1,4 +1,5 @@
-//! The walk over the headers of a chain, and the checkpoints that it leaves behind.
+//! Verifies a sidechain's headers in batches, and keeps checkpoints. An *anchor* is a block to
+//! which a bitcoin transaction of the operators commits.
 
 use std::collections::BTreeMap;
 
@@ -20,13 +21,13 @@ use crate::{
 };
 
 /// The number of blocks that are read at once, and between two lasting checkpoints.
-pub(crate) const BATCH: u64 = 1_000;
-/// The most blocks in one walk. Other questions to the operator wait for that long.
-pub(crate) const MAX_WALK: u64 = 12 * BATCH;
+pub(crate) const BATCH_BLOCKS: u64 = 1_000;
+/// The most blocks in one call of `walk`, during which the verifier's lock blocks other requests.
+pub(crate) const MAX_WALK_BLOCKS: u64 = 12 * BATCH_BLOCKS;
 /// The number of newest blocks that all have a checkpoint. Proposals usually name one of them.
-const RECENT: u64 = 256;
+const RECENT_BLOCKS: u64 = 256;
 /// The number of anchored blocks that keep their checkpoints, because Bitcoin can drop its last sweeps.
-const ANCHORS: usize = 8;
+const KEPT_ANCHORS: usize = 8;
 
 /// An operator's two nodes.
 #[derive(Clone, Copy, Debug)]
@@ -35,12 +36,12 @@ pub(crate) struct Nodes<'a> {
     pub(crate) chain: &'a dyn ChainSource,
 }
 
-/// Checkpoints by block number. Each block descends from all earlier ones, so two blocks in the trail are on one
-/// chain, whatever the node says.
+/// Checkpoints by block number. Each block descends from all earlier ones, so any two are on one
+/// branch, whatever the node says.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Trail(BTreeMap<u64, Checkpoint>);
+pub(crate) struct Checkpoints(BTreeMap<u64, Checkpoint>);
 
-impl Trail {
+impl Checkpoints {
     pub(crate) fn new(checkpoints: &[Checkpoint]) -> Self {
         Self(checkpoints.iter().map(|it| (it.block.block, *it)).collect())
     }
@@ -58,36 +59,36 @@ impl Trail {
     }
 
     /// Lets the next walk verify the blocks with wrong credits again.
-    pub(crate) fn forget_wrong(&mut self) {
+    pub(crate) fn drop_invalid(&mut self) {
         self.0.retain(|_, it| it.wrong_block.is_none());
     }
 
-    /// Follows the node's chain, and returns the checkpoint of `head`. The trail then also has the numbers in
-    /// `wanted`, which must be between the last anchor and `head`.
+    /// Follows the node's chain, and returns the checkpoint of `head`. It also keeps checkpoints
+    /// for the numbers in `wanted`, which must be between the last anchor and `head`.
     ///
     /// From the block `proven_from` on, an anchor proves that the operators have verified the blocks before it.
-    /// The node lacks the blocks from 1 to `last_missing`, so only an anchor leads past them.
+    /// The node lacks the blocks from 1 to `last_missing_block`, so only an anchor leads past them.
     pub(crate) fn walk(
         &mut self,
         nodes: Nodes<'_>,
         head: &Anchor,
         wanted: &[u64],
         proven_from: Option<u64>,
-        last_missing: u64,
+        last_missing_block: u64,
     ) -> Result<Checkpoint, OperatorFailure> {
         let missing = wanted.iter().filter(|it| self.get(**it).is_none()).min();
         let end = missing.map_or(head.block, |it| head.block.min(*it));
         self.0.retain(|number, _| *number <= end);
-        let mut last = self.rewind(nodes.chain, head, last_missing)?;
-        for _ in 0..MAX_WALK / BATCH {
+        let mut last = self.rewind(nodes.chain, head, last_missing_block)?;
+        for _ in 0..MAX_WALK_BLOCKS / BATCH_BLOCKS {
             if last.block.block >= head.block {
                 break;
             }
             if let Some(from) = proven_from {
-                last = self.skip(nodes, &last, from, last_missing)?.unwrap_or(last);
+                last = self.skip_to_anchor(nodes, &last, from, last_missing_block)?.unwrap_or(last);
             }
             last = self.extend(nodes, last, head.block)?;
-            *self = Self::new(&self.thinned(&nodes.bitcoin.history(), wanted, RECENT));
+            *self = Self::new(&self.retained(&nodes.bitcoin.history(), wanted, RECENT_BLOCKS));
         }
         match last.block.block {
             _ if last.block == *head => Ok(last),
@@ -105,9 +106,9 @@ impl Trail {
         nodes: Nodes<'_>,
         head: &Anchor,
         wanted: &[u64],
-        last_missing: u64,
+        last_missing_block: u64,
     ) -> Result<(), OperatorFailure> {
-        let last = self.rewind(nodes.chain, head, last_missing)?;
+        let last = self.rewind(nodes.chain, head, last_missing_block)?;
         for &number in wanted.iter().chain([&head.block]).filter(|_| last.wrong_block.is_none()) {
             if self.get(number).is_none()
                 && let Some(block) = nodes.chain.block(number)?
@@ -120,19 +121,19 @@ impl Trail {
                 }
             }
         }
-        *self = Self::new(&self.thinned(&nodes.bitcoin.history(), wanted, RECENT));
+        *self = Self::new(&self.retained(&nodes.bitcoin.history(), wanted, RECENT_BLOCKS));
         Ok(())
     }
 
-    /// Drops the checkpoints that the node's chain has left, and returns the last of the others.
+    /// Drops the checkpoints that a reorg has removed, and returns the last remaining one.
     fn rewind(
         &mut self,
         chain: &dyn ChainSource,
         head: &Anchor,
-        last_missing: u64,
+        last_missing_block: u64,
     ) -> Result<Checkpoint, OperatorFailure> {
         while let Some(last) = self.last() {
-            let is_missing = (1..=last_missing).contains(&last.block.block);
+            let is_missing = (1..=last_missing_block).contains(&last.block.block);
             if last.block == *head || is_missing || chain.contains(&last.block)? {
                 return Ok(*last);
             }
@@ -144,18 +145,19 @@ impl Trail {
     }
 
     /// Jumps to the last anchor if it is far ahead. The jump starts at a block that is certainly its ancestor.
-    fn skip(
+    fn skip_to_anchor(
         &mut self,
         nodes: Nodes<'_>,
         last: &Checkpoint,
         proven_from: u64,
-        last_missing: u64,
+        last_missing_block: u64,
     ) -> Result<Option<Checkpoint>, OperatorFailure> {
         let (start, anchor) = {
             let history = nodes.bitcoin.history();
-            let near = if last.block.block < last_missing { 0 } else { BATCH };
-            let far = history.last_anchor().filter(|it| it.block > last.block.block + near);
-            let Some(anchor) = far else { return Ok(None) };
+            let min_distance = if last.block.block < last_missing_block { 0 } else { BATCH_BLOCKS };
+            let distant_anchor =
+                history.last_anchor().filter(|it| it.block > last.block.block + min_distance);
+            let Some(anchor) = distant_anchor else { return Ok(None) };
             let mut proven = self.0.range(proven_from..);
             let start = proven.rfind(|(number, it)| **number == 0 || is_anchored(&history, it));
             // Wrong credits that this operator has seen must not be forgotten.
@@ -165,7 +167,8 @@ impl Trail {
         };
         let block = nodes.chain.block(anchor.block)?.filter(|it| it.anchor() == anchor);
         let block = block.ok_or(ChainFault::MissingAnchor(anchor))?;
-        // The hash zero, or a height that people have chosen for a replaced block, may miscount the credits.
+        // The zero hash, or a manually configured height of a reorged block, could miscount the
+        // credits.
         let history = nodes.bitcoin.history();
         let height = history.height_on_bitcoin(block.up_to()).filter(|_| !block.up_to().is_zero());
         let Some(height) = height else { return Ok(None) };
@@ -182,7 +185,7 @@ impl Trail {
         mut last: Checkpoint,
         head: u64,
     ) -> Result<Checkpoint, OperatorFailure> {
-        let (first, end) = (last.block.block + 1, head.min(last.block.block + BATCH));
+        let (first, end) = (last.block.block + 1, head.min(last.block.block + BATCH_BLOCKS));
         if first > end {
             return Ok(last);
         }
@@ -203,22 +206,26 @@ impl Trail {
     }
 
     /// The checkpoints that later walks probably start from, with the `recent` newest ones. Newest first.
-    pub(crate) fn thinned(
+    pub(crate) fn retained(
         &self,
         history: &History,
         wanted: &[u64],
         recent: u64,
     ) -> Vec<Checkpoint> {
         let Some(last) = self.last() else { return Vec::new() };
-        let mut anchors = 0..ANCHORS;
+        let mut anchors = 0;
         let is_kept = |it: &&Checkpoint| {
             let (number, age) = (it.block.block, last.block.block - it.block.block);
-            age < recent
+            let is_needed = age < recent
                 || number == 0
-                || (number.is_multiple_of(BATCH) && age <= MAX_WALK)
+                || (number.is_multiple_of(BATCH_BLOCKS) && age <= MAX_WALK_BLOCKS)
                 || wanted.contains(&number)
-                || last.acceptance == Some(it.block)
-                || (is_anchored(history, it) && anchors.next().is_some())
+                || last.acceptance == Some(it.block);
+            if !is_needed && anchors < KEPT_ANCHORS && is_anchored(history, it) {
+                anchors += 1;
+                return true;
+            }
+            is_needed
         };
         self.0.values().rev().filter(is_kept).copied().collect()
     }
