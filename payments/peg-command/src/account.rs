@@ -1,4 +1,7 @@
 //! The coins of a key on the chain: `warpline peg balance` and `warpline peg move`.
+//!
+//! A key with an odd y coordinate has a second, *former* account: that of the negated secret (see
+//! `key`).
 
 pub(crate) mod history;
 
@@ -41,9 +44,10 @@ impl AccountArgs {
         let (accounts, node) = (Accounts::of(&read_key(&self.key)?), ChainNode::new(&self.rpc));
         let chain = node.chain_id()?;
         warn_if_syncing(&node);
-        let needed = node.require(PEG_ADDRESS);
-        match needed.and_then(|()| node.view(PEG_ADDRESS, &thresholdCall {}, node.newest()?.hash)) {
-            Ok(needed) if !needed.is_zero() => Ok((accounts, node)),
+        let deployed = node.require(PEG_ADDRESS);
+        match deployed.and_then(|()| node.view(PEG_ADDRESS, &thresholdCall {}, node.newest()?.hash))
+        {
+            Ok(threshold) if !threshold.is_zero() => Ok((accounts, node)),
             Err(error @ ChainNodeError::Connection { .. }) => Err(error.into()),
             _ => bail!(
                 "the chain {chain} at {} has no peg, so nothing was sent: name a node of the peg's chain \
@@ -98,7 +102,7 @@ pub(super) fn move_coins(args: &AccountArgs) -> anyhow::Result<()> {
     ensure!(!is_operator(&node, from)?, "{from} is an operator's account, and needs coins for gas");
     let before = node.funds(to)?;
     let has_waited = await_pending(&node, &accounts)?;
-    let value = node.funds(from)?.saturating_sub(gas_cost(&node, payment_limit(&node, to)?)?);
+    let value = node.funds(from)?.saturating_sub(gas_cost(&node, payment_gas_limit(&node, to)?)?);
     if has_waited && value.is_zero() && node.funds(to)? > before {
         note("the pending transaction has left no coins to move, so nothing more was sent");
         return balance(args);
@@ -113,7 +117,7 @@ fn is_operator(node: &ChainNode, account: Address) -> anyhow::Result<bool> {
     let at = node.newest()?.hash;
     for index in 0..warpline_peg::Group::MAX_KEYS {
         match node.view(PEG_ADDRESS, &operatorsCall { index: U256::from(index) }, at) {
-            // The getter reverts after the last one.
+            // The array getter reverts after the last operator.
             Err(ChainNodeError::Refused { .. }) => break,
             Err(error) => return Err(error.into()),
             Ok(operator) if operator == account => return Ok(true),
@@ -123,7 +127,7 @@ fn is_operator(node: &ChainNode, account: Address) -> anyhow::Result<bool> {
     Ok(false)
 }
 
-/// The request with this number.
+/// The peg-out request with this id.
 pub(super) fn request(node: &ChainNode, id: u64) -> anyhow::Result<Request> {
     let found = requests_from(node, id, 1)?.pop();
     found.with_context(|| format!("the chain has no request {id}: check --rpc"))
@@ -146,7 +150,7 @@ fn latest(node: &ChainNode) -> anyhow::Result<B256> {
 }
 
 /// The gas limit of a plain payment to `to`, with room for a rising base fee.
-pub(super) fn payment_limit(node: &ChainNode, to: Address) -> anyhow::Result<u64> {
+pub(super) fn payment_gas_limit(node: &ChainNode, to: Address) -> anyhow::Result<u64> {
     Ok(node.payment_gas(to)? * 10 / 7)
 }
 

@@ -14,7 +14,7 @@ use warpline_terminal::{Printer, complain};
 use super::{
     advice::{note, quoted, warn},
     key::{Accounts, read_key},
-    operators::{COMPARE, Status, check_started},
+    operators::{COMPARE_ADVICE, Status, check_started},
 };
 
 #[derive(Args, Debug)]
@@ -56,7 +56,7 @@ fn account(text: &str) -> Result<Account, &'static str> {
 pub(super) fn address(args: &AddressArgs) -> anyhow::Result<()> {
     let (peg, key) = (Description::read(&args.file)?, read_key(&args.key)?);
     check_started(&peg)?;
-    crate::weakness::of_rules(&peg).into_iter().for_each(warn);
+    crate::weakness::finality_warning(&peg).into_iter().for_each(warn);
     if let Some(recipient) = args.recipient {
         check_recipient(&peg, recipient)?;
         let Accounts { wallet, former } = Accounts::of(&key);
@@ -69,8 +69,8 @@ pub(super) fn address(args: &AddressArgs) -> anyhow::Result<()> {
     }
     let recipient = args.recipient.map_or(Terms::RESERVE, Into::into);
     let terms = Terms { recipient, owner: key.x_only_public_key().0 };
-    let told = tell_operators(args, &peg, terms);
-    if let Some(payment) = args.paid.filter(|_| !matches!(told, Ok((_, true)))) {
+    let registered = register_address(args, &peg, terms);
+    if let Some(payment) = args.paid.filter(|_| !matches!(registered, Ok((_, true)))) {
         let (file, key) = (quoted(args.file.display()), quoted(args.key.display()));
         note(format_args!(
             "if no sweep takes the payment in, take it back after {RECLAIM_BLOCKS} confirmations: `warpline peg \
@@ -78,7 +78,7 @@ pub(super) fn address(args: &AddressArgs) -> anyhow::Result<()> {
             Account::from(recipient)
         ));
     }
-    Ok(Printer::new(true).line(told?.0)?)
+    Ok(Printer::new(true).line(registered?.0)?)
 }
 
 /// Refuses accounts from which nobody can take coins.
@@ -97,7 +97,8 @@ fn check_recipient(peg: &Description, recipient: Account) -> anyhow::Result<()> 
     crate::pay::destination::refuse_sub_address(recipient)
 }
 
-/// The operators of new addresses. All that have answered must name the same ones.
+/// The peg with the current operator set. All operators that have answered must report the same
+/// set.
 fn present_peg(peg: &Description, urls: &[String], statuses: &[Status]) -> anyhow::Result<Peg> {
     let mut found = Vec::new();
     for (url, status) in urls.iter().zip(statuses) {
@@ -106,7 +107,7 @@ fn present_peg(peg: &Description, urls: &[String], statuses: &[Status]) -> anyho
             Some(_) => Peers::new(vec![url.clone()])
                 .present_peg(peg)
                 .remove(0)
-                .map_err(|it| anyhow!("{it}. {COMPARE}"))?,
+                .map_err(|it| anyhow!("{it}. {COMPARE_ADVICE}"))?,
         });
     }
     ensure!(
@@ -126,8 +127,9 @@ fn present_peg(peg: &Description, urls: &[String], statuses: &[Status]) -> anyho
     Ok(present)
 }
 
-/// Returns the address, and whether a sweep has taken the reported payment in.
-fn tell_operators(
+/// Registers the deposit address with the operators. Returns it, and whether the reported payment
+/// is swept.
+fn register_address(
     args: &AddressArgs,
     peg: &Description,
     terms: Terms,
@@ -143,7 +145,7 @@ fn tell_operators(
         }
     }
     check_state(args, &statuses)?;
-    // Not the operator's answer, which could be the address of a thief.
+    // Derive the address locally. A malicious operator could answer with its own.
     let address = present_peg(peg, &urls, &statuses)?.address(&terms);
     let answers = Peers::new(urls.clone()).deposit_address(&Notice { terms, paid: args.paid });
     let is_swept = |it: &Explanation| it.reason == "swept";
@@ -154,7 +156,7 @@ fn tell_operators(
                 ensure!(
                     answer.address == address.to_string()
                         && answer.custody.is_none_or(|it| it == peg.custody_id()),
-                    "{} has another description of the peg, and watches another address. {COMPARE}",
+                    "{} has another description of the peg, and watches another address. {COMPARE_ADVICE}",
                     shown(url)
                 );
                 is_known = true;
@@ -178,7 +180,7 @@ fn tell_operators(
     Ok((address, waits.as_ref().is_some_and(is_swept)))
 }
 
-/// Refuses a peg that takes no deposit, and names the amounts that it takes.
+/// Fails if the peg takes no deposits, and prints the deposit limits.
 fn check_state(args: &AddressArgs, statuses: &[Status]) -> anyhow::Result<()> {
     // One operator with a broken node does not stop the others.
     let status = statuses.iter().min_by_key(|it| match (&it.not_signing, it.custody) {
@@ -187,7 +189,7 @@ fn check_state(args: &AddressArgs, statuses: &[Status]) -> anyhow::Result<()> {
         _ => 2,
     });
     let status = status.context("no operator knows the address: do not pay to it")?;
-    // A payment to the reserve can mend the peg, and a report sends no new money.
+    // A refill of the reserve can restore solvency, and `--paid` only reports an earlier payment.
     let is_new_deposit = args.paid.is_none() && !args.reserve;
     if let Some(reason) = &status.not_signing {
         ensure!(!(status.is_stopped && is_new_deposit), "the peg has stopped: {reason}");
@@ -204,15 +206,19 @@ fn check_state(args: &AddressArgs, statuses: &[Status]) -> anyhow::Result<()> {
         warn("these operators run an older program, which cannot confirm your emergency keys");
     }
     let Limits { min_peg_in, max_peg_in, max_treasury, .. } = Limits::default();
-    let [min, max, most] = [min_peg_in, max_peg_in, max_treasury].map(|it| it.to_sat());
+    let [min, max, max_treasury_sat] = [min_peg_in, max_peg_in, max_treasury].map(|it| it.to_sat());
     note(format_args!("a deposit must have at least {min} and at most {max} satoshis"));
-    if let Some(now) = status.quote.as_ref().map(|it| it.min_deposit_sat).filter(|it| *it > min) {
-        warn(format_args!("fees are high: a deposit below {now} satoshis waits until they fall"));
-    }
-    let room = most.saturating_sub(status.treasury.value.to_sat());
-    if room < max {
+    if let Some(current_min_sat) =
+        status.quote.as_ref().map(|it| it.min_deposit_sat).filter(|it| *it > min)
+    {
         warn(format_args!(
-            "the treasury has room for {room} satoshis below its limit of {most}. A larger deposit waits for \
+            "fees are high: a deposit below {current_min_sat} satoshis waits until they fall"
+        ));
+    }
+    let capacity_sat = max_treasury_sat.saturating_sub(status.treasury.value.to_sat());
+    if capacity_sat < max {
+        warn(format_args!(
+            "the treasury has room for {capacity_sat} satoshis below its limit of {max_treasury_sat}. A larger deposit waits for \
              withdrawals, or for `warpline peg reclaim` after {RECLAIM_BLOCKS} confirmations"
         ));
     }

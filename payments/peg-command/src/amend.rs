@@ -1,4 +1,5 @@
-//! Changes to the description of a running chain.
+//! `warpline peg upgrade`, `makers` and `replaced`: changes to the `peg.toml` of a running chain.
+//! *Maker* in a flag means sequencer.
 
 use std::path::{Path, PathBuf};
 
@@ -13,11 +14,11 @@ use warpline_terminal::Printer;
 use super::{
     advice::note,
     options::BitcoinArgs,
-    setup::{advise_makers, rewrite},
+    setup::{rewrite, warn_of_unsigned_blocks},
 };
 
 /// The blocks until an upgrade, in which the operators restart their nodes.
-const NOTICE_BLOCKS: u64 = 600;
+const UPGRADE_DELAY_BLOCKS: u64 = 600;
 
 /// A description and its chain.
 #[derive(Args, Debug)]
@@ -75,14 +76,16 @@ pub(super) fn upgrade(args: &UpgradeArgs) -> anyhow::Result<()> {
         (Err(error), _) => return Err(error.into()),
     }
     let head = head(&node)?;
-    let block = args.block.unwrap_or_else(|| head.saturating_add(NOTICE_BLOCKS));
+    let block = args.block.unwrap_or_else(|| head.saturating_add(UPGRADE_DELAY_BLOCKS));
     check_future(block, head)?;
     let genesis = node.block(0)?.context("the node has no genesis block")?.hash;
     let mut new = old.clone().with_chain_id(node.chain_id()?).with_upgrade(block, genesis)?;
-    // A postponed upgrade keeps its makers.
-    match if args.makers.is_empty() { old.makers_at(u64::MAX) } else { &args.makers } {
-        [] => advise_makers(),
-        makers => new = new.with_makers(block, makers.to_vec())?,
+    // A postponed upgrade keeps its sequencers.
+    let sequencers = if args.makers.is_empty() { old.makers_at(u64::MAX) } else { &args.makers };
+    if sequencers.is_empty() {
+        warn_of_unsigned_blocks();
+    } else {
+        new = new.with_makers(block, sequencers.to_vec())?;
     }
     rewrite(file, &new)?;
     let printer = Printer::new(true);
@@ -181,7 +184,8 @@ pub(super) fn replaced(args: &ReplacedArgs) -> anyhow::Result<()> {
             "the operators of this peg settle a reorganisation by themselves. Use a changed file only if they cannot: see docs/sidechain/repair.md",
         );
     }
-    // The head comes first: a later block could name a bitcoin block that is merely new.
+    // Read the head before Bitcoin. A later head could reference a bitcoin block that the follower
+    // has not read, and that block would look reorged.
     let head = head(&node)?;
     let bitcoin =
         Follower::open_described(&old, args.bitcoin.node()?, &file.with_extension("history"))?;

@@ -1,13 +1,14 @@
 //! `warpline peg audit`: compares the treasury with the liabilities, and lists them at the last anchor or the last final block.
 //!
-//! The command trusts the bitcoin node, but not the chain's node. It executes all blocks up to there
-//! itself, which also finds the accounts that only contracts have paid. A snapshot can stand for them.
+//! The command trusts the bitcoin node, but not the chain's node. It executes all blocks up to the
+//! audited one itself, which also finds the accounts that only contracts have paid. A state
+//! snapshot can replace this replay.
 
 mod blocks;
-mod books;
-mod ledger;
+mod replay;
 mod report;
 mod requests;
+mod state;
 mod statement;
 mod text;
 
@@ -26,9 +27,9 @@ use warpline_limits::FileLimit;
 use warpline_terminal::{FAILURE, Printer, SUCCESS, Target, ensure_other, is_broken_pipe};
 
 use self::{
-    books::Books,
-    ledger::{InvalidChain, Ledger},
+    replay::{InvalidChain, Replay},
     report::{Liabilities, Report},
+    state::AuditedState,
     statement::Statement,
 };
 use super::{advice::note, options::BitcoinArgs};
@@ -84,7 +85,7 @@ pub(super) fn run(args: &AuditArgs) -> anyhow::Result<u8> {
 fn audit(args: &AuditArgs, description: &Description) -> anyhow::Result<Report> {
     let node = ChainNode::new(&args.rpc);
     super::progress::warn_if_syncing(&node);
-    let ledger = ledger_at_genesis(args, description, &node)?;
+    let replay = replay_from_genesis(args, description, &node)?;
     if args.snapshot.is_none() {
         node.block(1)
             .context("cannot read block 1: choose a node with all blocks, or add --snapshot")?;
@@ -103,7 +104,7 @@ fn audit(args: &AuditArgs, description: &Description) -> anyhow::Result<Report> 
     match cover {
         Ok(cover) => {
             let extra_sat =
-                ledger.minted_sat().saturating_sub(description.genesis_coins().to_sat());
+                replay.minted_sat().saturating_sub(description.genesis_coins().to_sat());
             report.problems.extend(cover.check().err().map(|fault| fault.to_string()));
             report.compare(Liabilities::new(&cover, extra_sat));
         }
@@ -114,26 +115,27 @@ fn audit(args: &AuditArgs, description: &Description) -> anyhow::Result<Report> 
         }
         Err(error) => return Err(error.into()),
     }
-    let listed = listed_block(args, &bitcoin, &record)?;
-    let books = match &args.snapshot {
+    let audited = audited_block(args, &bitcoin, &record)?;
+    let state = match &args.snapshot {
         Some(path) => {
-            let anchor = listed.context("no sweep anchors a block yet: remove --snapshot")?;
-            Books::read(path, anchor, &ledger, &bitcoin).with_context(|| path.display().to_string())
+            let anchor = audited.context("no sweep anchors a block yet: remove --snapshot")?;
+            AuditedState::read(path, anchor, &replay, &bitcoin)
+                .with_context(|| path.display().to_string())
         }
         None => {
             // The final block must descend from the anchor.
-            let mut stops = anchor_of(&record).into_iter().chain(listed);
-            stops
-                .try_fold(ledger, |ledger, it| advance(ledger, &node, it, &bar))
-                .and_then(|it| Books::of(&it))
+            let mut targets = anchor_of(&record).into_iter().chain(audited);
+            targets
+                .try_fold(replay, |replay, it| replay_to(replay, &node, it, &bar))
+                .and_then(|it| AuditedState::of(&it))
         }
     };
-    match books {
-        Ok(books) => {
+    match state {
+        Ok(state) => {
             let unknown = "the balances lack the uncredited deposits: the snapshot names an unknown bitcoin block";
-            report.problems.extend(books.credits.is_none().then(|| unknown.to_owned()));
+            report.problems.extend(state.credits.is_none().then(|| unknown.to_owned()));
             let paid = (record.treasury.paid, record.deferred.as_slice());
-            report.add(Statement::new(&books, paid, &record.credits, description.network)?);
+            report.add(Statement::new(&state, paid, &record.credits, description.network)?);
         }
         Err(error) if error.is::<InvalidChain>() => report.problems.push(error.to_string()),
         Err(error) => return Err(error),
@@ -142,25 +144,27 @@ fn audit(args: &AuditArgs, description: &Description) -> anyhow::Result<Report> 
 }
 
 /// Starts with the genesis file whose accounts give the state root of the chain's first block.
-fn ledger_at_genesis(
+fn replay_from_genesis(
     args: &AuditArgs,
     description: &Description,
     node: &ChainNode,
-) -> anyhow::Result<Ledger> {
+) -> anyhow::Result<Replay> {
     let id = description.check_node(node)?;
     let first = blocks::fetch(node, 0..=0)?.pop().context("the node has no genesis block")?;
-    let start = |json: &str| -> anyhow::Result<Option<Ledger>> {
-        Ledger::new(&Genesis::from_json(json.as_bytes())?, &first, description.contract_upgrade())
+    let start = |json: &str| -> anyhow::Result<Option<Replay>> {
+        Replay::new(&Genesis::from_json(json.as_bytes())?, &first, description.contract_upgrade())
     };
     if let Some(path) = &args.chain {
-        let named = || path.display().to_string();
-        let json = FileLimit::GENESIS.read_text(path).with_context(named)?;
-        let ledger = start(&json).with_context(named)?;
-        return ledger.with_context(|| format!("{} is not the genesis file of the chain", named()));
+        let file_name = || path.display().to_string();
+        let json = FileLimit::GENESIS.read_text(path).with_context(file_name)?;
+        let replay = start(&json).with_context(file_name)?;
+        return replay
+            .with_context(|| format!("{} is not the genesis file of the chain", file_name()));
     }
-    // A genesis file that is older than the first treasury has another id, which `check_node` has verified.
-    let [own, id] = [description.id(), id.unwrap_or_default()].map(|id| id.to_string());
-    start(&description.genesis(node.chain_id()?).to_string().replace(&own, &id))?.context(
+    // A genesis file from before `peg start` has a peg id without the first treasury. `check_node`
+    // has verified that id.
+    let [described_id, id] = [description.id(), id.unwrap_or_default()].map(|id| id.to_string());
+    start(&description.genesis(node.chain_id()?).to_string().replace(&described_id, &id))?.context(
         "the chain starts with other accounts than `warpline peg genesis` gives it: pass its genesis \
          file with --chain",
     )
@@ -171,7 +175,7 @@ fn anchor_of(record: &TreasuryRecord) -> Option<BlockNumHash> {
 }
 
 /// The block whose balances the audit lists; `None` for the genesis block. `bitcoin` has verified the node's certificates.
-fn listed_block(
+fn audited_block(
     args: &AuditArgs,
     bitcoin: &Follower,
     record: &TreasuryRecord,
@@ -191,26 +195,26 @@ fn listed_block(
 }
 
 /// Executes the blocks up to `last`.
-fn advance(
-    mut ledger: Ledger,
+fn replay_to(
+    mut replay: Replay,
     node: &ChainNode,
     last: BlockNumHash,
     bar: &ProgressBar,
-) -> anyhow::Result<Ledger> {
-    let lacks = InvalidChain::LacksAnchor { number: last.number, hash: last.hash };
-    if ledger.head() == last {
-        return Ok(ledger);
+) -> anyhow::Result<Replay> {
+    let missing_anchor = InvalidChain::LacksAnchor { number: last.number, hash: last.hash };
+    if replay.head() == last {
+        return Ok(replay);
     } else if node.block(last.number)?.is_none_or(|block| block.hash != last.hash) {
-        return Err(lacks.into());
+        return Err(missing_anchor.into());
     }
     bar.set_length(last.number);
-    blocks::for_each(node, ledger.head().number + 1..=last.number, |block| {
+    blocks::for_each(node, replay.head().number + 1..=last.number, |block| {
         bar.set_position(block.number());
-        Ok(ledger.execute(block)?)
+        Ok(replay.execute(block)?)
     })?;
-    if ledger.head() != last {
-        return Err(lacks.into());
+    if replay.head() != last {
+        return Err(missing_anchor.into());
     }
-    ledger.check_state_root()?;
-    Ok(ledger)
+    replay.check_state_root()?;
+    Ok(replay)
 }

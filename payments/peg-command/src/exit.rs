@@ -77,9 +77,10 @@ pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
     let (output, confirmations) = found.with_context(|| {
         format!("{outpoint} is not an unspent output in a block. Has a sweep taken it in, or have you reclaimed it?")
     })?;
-    // The payment may have been for the other account of the same key.
-    let own: Vec<_> = Accounts::of(&key).all().map(|it| it.address).collect();
-    let accounts = if own.contains(&args.account) { own } else { vec![args.account] };
+    // A key with an odd y coordinate has two accounts, and the deposit may be for either.
+    let own_accounts: Vec<_> = Accounts::of(&key).all().map(|it| it.address).collect();
+    let accounts =
+        if own_accounts.contains(&args.account) { own_accounts } else { vec![args.account] };
     let owner = key.x_only_public_key().0;
     let find = |peg: &Peg| {
         let terms = accounts.iter().map(|it| Terms { recipient: (*it).into(), owner });
@@ -94,9 +95,11 @@ pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
              account that you gave to `warpline peg address`"
         )
     };
-    // A deposit to later operators needs their keys, or all bitcoin blocks since the first treasury.
-    let named = args.threshold.map(|it| Group::new(it, args.operators.clone())).transpose()?;
-    let mut known = named.map_or_else(|| config.peg(), |it| config.peg().handed_to(it));
+    // An address from after a handover needs that operator set: from the flags, or from a scan of
+    // all bitcoin blocks since the first treasury.
+    let given_operators =
+        args.threshold.map(|it| Group::new(it, args.operators.clone())).transpose()?;
+    let mut known = given_operators.map_or_else(|| config.peg(), |it| config.peg().handed_to(it));
     if find(&known).is_none() {
         let history = args.exit.bitcoin.history(&config, &args.exit.file).with_context(|| {
             format!("{outpoint} does not pay to an address of the known operators for this key and account. If \

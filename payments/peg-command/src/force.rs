@@ -1,4 +1,5 @@
-//! `warpline peg force`: publishes a request for a withdrawal on Bitcoin, where no block maker can hide it.
+//! `warpline peg force`: publishes a withdrawal request on Bitcoin, where the sequencer cannot
+//! censor it (ADR 0065).
 
 use std::path::PathBuf;
 
@@ -29,10 +30,12 @@ use super::{
     progress::warn_if_syncing,
 };
 
-/// The request offers up to 2 to this power in wei for gas, about a gwei. It pays only the base fee.
-const MOST_PRICE_BITS: u8 = 30;
-/// The request offers at least 2 to this power, so that a block maker burns much to outbid it.
-const LEAST_PRICE_BITS: u8 = 24;
+/// The preferred `max_fee_per_gas` is 2 to this power in wei, about a gwei. The request pays only
+/// the base fee.
+const MAX_PRICE_BITS: u8 = 30;
+/// The lowest such exponent. To price the request out, a sequencer must burn coins until the base
+/// fee is higher.
+const MIN_PRICE_BITS: u8 = 24;
 /// The smallest withdrawal after its fee, as the contract has it.
 const DUST: Amount = Amount::from_sat(546);
 
@@ -78,10 +81,11 @@ pub(super) fn force(args: &ForceArgs) -> anyhow::Result<()> {
     check_started(&peg)?;
     let (to, printer) = (payee(&args.to, &peg.peg())?, Printer::new(true));
     let signed = (!args.abandon).then(|| sign(args, &peg, &to, &key)).transpose()?;
-    let marked =
+    let op_return =
         signed.iter().map(|it| TxOut { value: Amount::ZERO, script_pubkey: it.script.clone() });
-    let mut outputs: Vec<_> =
-        marked.chain([TxOut { value: Amount::ZERO, script_pubkey: to.script_pubkey() }]).collect();
+    let mut outputs: Vec<_> = op_return
+        .chain([TxOut { value: Amount::ZERO, script_pubkey: to.script_pubkey() }])
+        .collect();
 
     let bitcoin = args.bitcoin.node_on(peg.network)?;
     let rate = match args.fee_rate {
@@ -91,7 +95,8 @@ pub(super) fn force(args: &ForceArgs) -> anyhow::Result<()> {
     let lengths = outputs.iter().map(|it| it.script_pubkey.len());
     let weight = predict_weight([InputWeightPrediction::P2TR_KEY_DEFAULT_SIGHASH], lengths);
     let fee = rate.fee_vb(weight.to_vbytes_ceil()).context("--fee-rate is too high")?;
-    let own = Address::p2tr(&Secp256k1::new(), key.x_only_public_key().0, None, peg.network);
+    let funding_address =
+        Address::p2tr(&Secp256k1::new(), key.x_only_public_key().0, None, peg.network);
     let Some(payment) = args.payment else {
         note(format_args!(
             "nothing is published yet. Pay {} satoshis or more to this address of your key. After a confirmation, \
@@ -101,27 +106,30 @@ pub(super) fn force(args: &ForceArgs) -> anyhow::Result<()> {
             signed.map_or(0, |it| it.nonce),
             fee.to_sat()
         ));
-        return Ok(printer.line(own)?);
+        return Ok(printer.line(funding_address)?);
     };
     let found = bitcoin
         .unspent(&[payment])?
         .pop()
         .flatten()
-        .filter(|(it, _)| it.script_pubkey == own.script_pubkey());
-    let (coin, _) = found
-        .with_context(|| format!("{payment} is no unspent output in a block that pays to {own}"))?;
-    let rest = coin.value.checked_sub(fee).filter(|it| *it >= DUST).with_context(|| {
+        .filter(|(it, _)| it.script_pubkey == funding_address.script_pubkey());
+    let (coin, _) = found.with_context(|| {
+        format!("{payment} is no unspent output in a block that pays to {funding_address}")
+    })?;
+    let change = coin.value.checked_sub(fee).filter(|it| *it >= DUST).with_context(|| {
         format!(
             "the payment is too small for a fee of {} satoshis: lower --fee-rate, or pay more",
             fee.to_sat()
         )
     })?;
-    outputs.last_mut().into_iter().for_each(|it| it.value = rest);
+    if let Some(output) = outputs.last_mut() {
+        output.value = change;
+    }
     if args.abandon {
         args.bitcoin.refuse_later_treasuries(&to, &peg, &args.file)?;
     }
     let sent = bitcoin.send(&spend(&key, payment, &coin, outputs)?)?;
-    let Some(Signed { sender, hash, .. }) = signed else {
+    let Some(SignedRequest { sender, hash, .. }) = signed else {
         return Ok(printer.line(format_args!("sent: {sent}"))?);
     };
     printer.line(format_args!("published: {sent}"))?;
@@ -134,8 +142,8 @@ pub(super) fn force(args: &ForceArgs) -> anyhow::Result<()> {
 }
 
 /// A request that is ready for Bitcoin.
-struct Signed {
-    /// The output with the request.
+struct SignedRequest {
+    /// The `OP_RETURN` script with the request.
     script: ScriptBuf,
     sender: Account,
     nonce: u64,
@@ -148,7 +156,7 @@ fn sign(
     peg: &Description,
     to: &Address,
     key: &Keypair,
-) -> anyhow::Result<Signed> {
+) -> anyhow::Result<SignedRequest> {
     let node = ChainNode::new(&args.rpc);
     ensure!(
         peg.check_node(&node)?.is_some(),
@@ -163,28 +171,28 @@ fn sign(
     let signed = request.sign(&sender, node.chain_id()?, peg.custody_id());
     let (script, hash) =
         signed.context("the amount or --max-fee is too large for a published request")?;
-    Ok(Signed { script, sender: sender.address, nonce: request.nonce, hash })
+    Ok(SignedRequest { script, sender: sender.address, nonce: request.nonce, hash })
 }
 
-/// The request from the richer account of the key. It has the nonce of any transaction that the block maker
-/// ignores, so the chain can never run both.
+/// Builds the request from the key's account with the higher balance. It reuses the nonce of a
+/// censored pending transaction, so the chain cannot execute both.
 fn request(
     args: &ForceArgs,
     to: &Address,
     accounts: &Accounts,
     node: &ChainNode,
 ) -> anyhow::Result<(Key, ForcedRequest)> {
-    let least = args.max_fee.checked_add(DUST).unwrap_or(Amount::MAX);
+    let minimum = args.max_fee.checked_add(DUST).unwrap_or(Amount::MAX);
     ensure!(
-        args.amount >= least,
+        args.amount >= minimum,
         "the amount must be at least {} satoshis with this --max-fee",
-        least.to_sat()
+        minimum.to_sat()
     );
-    let always = Limits::default().max_peg_in;
-    if args.amount > always {
+    let min_daily_limit = Limits::default().max_peg_in;
+    if args.amount > min_daily_limit {
         warn(format_args!(
             "a request above {} satoshis can exceed the daily limit, and then waits",
-            always.to_sat()
+            min_daily_limit.to_sat()
         ));
     }
     ensure!(
@@ -211,14 +219,15 @@ fn request(
     );
     // The base fee may rise before the request arrives.
     let base_fee = node.latest()?.base_fee_per_gas.saturating_mul(4.try_into()?);
-    let least = LEAST_PRICE_BITS.max(base_fee.bit_len().try_into()?);
+    let minimum = MIN_PRICE_BITS.max(base_fee.bit_len().try_into()?);
     let gas = |bits: u8| U256::from(ForcedRequest::GAS) << bits;
-    let bits = (least..=MOST_PRICE_BITS.max(least))
+    let bits = (minimum..=MAX_PRICE_BITS.max(minimum))
         .rfind(|it| wei(args.amount).saturating_add(gas(*it)) <= funds);
     let bits = bits.with_context(|| {
-        let [has, most] = [funds, funds.saturating_sub(gas(least))].map(|it| satoshis(it).to_sat());
+        let [balance_sat, max_sat] =
+            [funds, funds.saturating_sub(gas(minimum))].map(|it| satoshis(it).to_sat());
         format!(
-            "{} has {has} satoshis, and needs some for gas: withdraw at most {most}",
+            "{} has {balance_sat} satoshis, and needs some for gas: withdraw at most {max_sat}",
             key.address
         )
     })?;

@@ -1,9 +1,9 @@
-//! Key files, and the accounts that a key opens.
+//! Key files, and the accounts that a key controls.
 //!
-//! Bitcoin's public keys have no sign (BIP 340), but Ethereum's have one. So a secret with an odd
-//! public key opens two accounts: the one that wallets show, and the *former* account of the negated
-//! secret. Release 420feae printed the former account, and the contract knows operators by it. New
-//! keys are even, and have one account.
+//! Bitcoin's x-only public keys drop the parity of y (BIP 340), but Ethereum's addresses depend on
+//! it. So a secret with an odd y controls two accounts: the one that wallets show, and the *former*
+//! account of the negated secret. Release 420feae printed the former account, and the contract
+//! knows operators by it. New keys have an even y, and one account.
 //!
 //! A file holds its key as plain text, or as an encrypted keystore.
 
@@ -57,13 +57,13 @@ pub struct KeyArgs {
 
 /// The content of a key file.
 #[derive(Debug)]
-enum Content {
+enum KeyFile {
     Plain(Keypair),
     Encrypted(Keystore),
 }
 
 /// A key, and the password of its file.
-struct Opened {
+struct UnlockedKey {
     key: Keypair,
     password: Option<String>,
 }
@@ -109,27 +109,29 @@ fn create(args: &KeyArgs) -> anyhow::Result<Keypair> {
     let password = args.encrypt.then(|| Password::new_for(&args.file, true)).transpose()?;
     let (context, password) = (Secp256k1::new(), password.map(|it| it.text));
     let even = account_key(&Keypair::from_seckey_slice(&context, &rand::random::<[u8; 32]>())?);
-    write_new(&args.file, &text_of(&even, password.as_deref())?, true)?;
+    write_new(&args.file, &encode_key_file(&even, password.as_deref())?, true)?;
     Ok(Keypair::from_seckey_slice(&context, even.secret().as_slice())?)
 }
 
-/// Opens an existing file, and obeys the options. The file itself changes last.
+/// Opens an existing key file, and applies the options. The file is replaced last, so an earlier
+/// error leaves it intact.
 fn update(args: &KeyArgs) -> anyhow::Result<Keypair> {
     let (path, name) = (&args.file, args.file.display().to_string());
     let text = read_text(path)?;
     let content = parse(&text).context(name.clone())?;
     let sets_password = sets_password(args, &content, &text).context(name.clone())?;
-    let Opened { key, mut password } = content.open(path).context(name.clone())?;
+    let UnlockedKey { key, mut password } = content.open(path).context(name.clone())?;
     let Accounts { wallet, former } = Accounts::of(&key);
     ensure!(args.former.is_none() || former.is_some(), "{} has no former account", quoted(&name));
     if sets_password {
         password = Some(Password::new_for(path, password.is_none())?.text);
     }
     if let (Some(path), Some(former)) = (&args.former, former) {
-        write_new(path, &text_of(&former, password.as_deref())?, true)?;
+        write_new(path, &encode_key_file(&former, password.as_deref())?, true)?;
     }
     if sets_password {
-        replace(path, &text, &text_of(&wallet, password.as_deref())?).context(name.clone())?;
+        replace(path, &text, &encode_key_file(&wallet, password.as_deref())?)
+            .context(name.clone())?;
         note(format_args!(
             "{name} has its new password. Earlier copies and backups stay as they are"
         ));
@@ -139,10 +141,11 @@ fn update(args: &KeyArgs) -> anyhow::Result<Keypair> {
     Ok(key)
 }
 
-/// Whether the options replace the file. A keystore holds only the key, so other content forbids that.
-fn sets_password(args: &KeyArgs, content: &Content, text: &str) -> anyhow::Result<bool> {
+/// Whether the options encrypt the file with a new password. Fails if that would discard other
+/// content of the file.
+fn sets_password(args: &KeyArgs, content: &KeyFile, text: &str) -> anyhow::Result<bool> {
     match content {
-        Content::Plain(key) => {
+        KeyFile::Plain(key) => {
             ensure!(!args.change_password, "the key has no password: use --encrypt");
             let is_expendable = |word: &str| {
                 secret(word) == Some(key.secret_bytes())
@@ -156,7 +159,7 @@ fn sets_password(args: &KeyArgs, content: &Content, text: &str) -> anyhow::Resul
             );
             Ok(args.encrypt)
         }
-        Content::Encrypted(keystore) => {
+        KeyFile::Encrypted(keystore) => {
             ensure!(
                 !(args.change_password && keystore.has_seed_phrase),
                 "the keystore also holds a seed phrase, which would be lost: change the password with ethers"
@@ -166,8 +169,9 @@ fn sets_password(args: &KeyArgs, content: &Content, text: &str) -> anyhow::Resul
     }
 }
 
-/// The text of a key file. A keystore must open again before a file gets it.
-fn text_of(key: &Key, password: Option<&str>) -> anyhow::Result<String> {
+/// Encodes a key file. It decrypts a new keystore once as a check, because the file may become the
+/// only copy of the key.
+fn encode_key_file(key: &Key, password: Option<&str>) -> anyhow::Result<String> {
     let Some(password) = password else { return Ok(format!("{}\n", hex::encode(key.secret()))) };
     let text = keystore::encrypt(key, password)?;
     let found = Keystore::parse(&text)?.decrypt(password)?;
@@ -187,7 +191,7 @@ pub fn read_key(path: &Path) -> anyhow::Result<Keypair> {
 
 fn read_text(path: &Path) -> anyhow::Result<String> {
     let name = path.display().to_string();
-    // The usual error would print the secret.
+    // The error for a missing file would print its name, which here is a secret.
     ensure!(
         path.exists() || secret(&name).is_none(),
         "expected the name of a file, but found a private key: save the key in a file"
@@ -195,16 +199,16 @@ fn read_text(path: &Path) -> anyhow::Result<String> {
     FileLimit::KEY.read_text(path).context(name)
 }
 
-impl Content {
-    fn open(self, path: &Path) -> anyhow::Result<Opened> {
+impl KeyFile {
+    fn open(self, path: &Path) -> anyhow::Result<UnlockedKey> {
         let keystore = match self {
-            Self::Plain(key) => return Ok(Opened { key, password: None }),
+            Self::Plain(key) => return Ok(UnlockedKey { key, password: None }),
             Self::Encrypted(keystore) => keystore,
         };
         let password = Password::of(path)?;
-        for spelling in password.spellings() {
-            if let Some(key) = keystore.decrypt(&spelling)? {
-                return Ok(Opened { key, password: Some(spelling) });
+        for variant in password.variants() {
+            if let Some(key) = keystore.decrypt(&variant)? {
+                return Ok(UnlockedKey { key, password: Some(variant) });
             }
         }
         bail!("{} is wrong, or the keystore is damaged", password.origin())
@@ -216,7 +220,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Finds the private key in `text`. No error quotes a key.
-fn parse(text: &str) -> anyhow::Result<Content> {
+fn parse(text: &str) -> anyhow::Result<KeyFile> {
     let lines = text.split(['\n', '\r']).filter_map(|line| line.split('#').next());
     let words: Vec<_> = lines.flat_map(words).collect();
     let is_bare = words.iter().all(|word| secret(word).is_some());
@@ -232,10 +236,10 @@ fn parse(text: &str) -> anyhow::Result<Content> {
     ensure!(found.len() <= 1, "found {} private keys: keep one in each file", found.len());
     if let Some(secret) = found.first() {
         let key = Keypair::from_seckey_slice(&Secp256k1::new(), secret).ok();
-        return key.map(Content::Plain).context("the number is not a private key of secp256k1");
+        return key.map(KeyFile::Plain).context("the number is not a private key of secp256k1");
     }
     if words.contains(&"cipher") || words.contains(&"ciphertext") {
-        return Keystore::parse(text).map(Content::Encrypted);
+        return Keystore::parse(text).map(KeyFile::Encrypted);
     }
     ensure!(
         bip39::Mnemonic::parse_normalized(&words.join(" ")).is_err(),
@@ -270,7 +274,7 @@ mod tests {
             &format!("0X{}", SECRET.to_uppercase()),
             "5HueCGU8rMjxEXxiPuD5BDku4MkFqeZyd4dZ1jvhTVqvbTLvyTJ",
         ] {
-            let Ok(Content::Plain(key)) = parse(&form.replace('@', SECRET)) else {
+            let Ok(KeyFile::Plain(key)) = parse(&form.replace('@', SECRET)) else {
                 panic!("{form}")
             };
             assert_eq!(hex::encode(key.secret_bytes()), SECRET, "{form}");

@@ -1,4 +1,16 @@
-//! `warpline peg`: bitcoin as the coin of a chain.
+//! The commands `warpline peg` and `warpline confidential`, for a sidechain whose coin is bitcoin.
+//!
+//! | Modules | Content |
+//! |---|---|
+//! | `setup`, `amend`, `weakness` | create and change `peg.toml`, and warn of weak settings |
+//! | `operate`, `replace` | run an operator, and vote for a handover |
+//! | `key`, `address`, `account`, `pay`, `user` | a user's keys, deposits, payments and withdrawals |
+//! | `force`, `exit`, `payout` | forced withdrawals, refunds, and payouts of the treasury |
+//! | `audit` | proof of reserves |
+//! | `page` | the wallet page |
+//! | `confidential` | confidential payments |
+//!
+//! The wallet page holds no user's key, and shares `pay` with `warpline peg pay` (ADR 0066).
 #![doc(hidden)] // Only the program uses these names, so they are not part of the Rust API.
 
 mod account;

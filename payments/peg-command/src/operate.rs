@@ -1,4 +1,4 @@
-//! `warpline peg operate`.
+//! `warpline peg operate`: opens an operator's files, and runs its signer and its HTTP server.
 
 use std::{
     ffi::OsString,
@@ -24,8 +24,9 @@ use warpline_terminal::{Printer, duration, lock_folder, logs, signals};
 
 use super::{key::read_key, options::BitcoinArgs, page::PageArgs};
 
-/// The shortest and the longest time between two looks at a peer's deposit addresses.
-const SHARE_EVERY: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
+/// The bounds of the interval at which the operator polls a peer's deposit addresses.
+const MIN_SYNC_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_SYNC_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Args, Debug)]
 pub struct OperateArgs {
@@ -90,7 +91,7 @@ impl OperateArgs {
         let has = |name: &str| {
             self.node.iter().any(|it| it.to_string_lossy().split('=').next() == Some(name))
         };
-        let own = [
+        let flags = [
             "--key",
             "--bitcoin",
             "--cookie",
@@ -102,13 +103,13 @@ impl OperateArgs {
             "--page",
         ];
         // Only a sequencer's node has the option `--peer` too.
-        for name in own.into_iter().chain(has("--follow").then_some("--peer")) {
+        for name in flags.into_iter().chain(has("--follow").then_some("--peer")) {
             ensure!(!has(name), "{name} is an option of the operator: give it before `--`");
         }
         self.bitcoin.node()?;
         warpline_coin::chosen_gas_cap().map_err(anyhow::Error::msg)?;
-        let own = ["--http".into(), "--peg.config".into(), self.file.clone().into()];
-        Ok(own.into_iter().chain(self.bitcoin.node_options()).chain(self.node.clone()).collect())
+        let flags = ["--http".into(), "--peg.config".into(), self.file.clone().into()];
+        Ok(flags.into_iter().chain(self.bitcoin.node_options()).chain(self.node.clone()).collect())
     }
 
     fn files(&self) -> [PathBuf; 4] {
@@ -124,7 +125,9 @@ pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
         Err(DescriptionError::Unreadable(error)) => {
             tracing::warn!(%error, "cannot check the chain yet")
         }
-        checked => drop(checked.context("--rpc")?),
+        checked => {
+            checked.context("--rpc")?;
+        }
     }
     let [history, ..] = args.files();
     let bitcoin = Follower::open_described(&signer.peg, args.bitcoin.node()?, &history)?;
@@ -158,7 +161,7 @@ impl<'a> Signer<'a> {
         logs::init(&args.logs)?;
         let (peg, key) = (Description::read(&args.file)?, read_key(&args.key)?);
         args.page.check(peg.network)?;
-        if let Some(weakness) = crate::weakness::of_rules(&peg) {
+        if let Some(weakness) = crate::weakness::finality_warning(&peg) {
             tracing::warn!("{weakness}: docs/upgrading.md has the steps to version 3");
         }
         fs::create_dir_all(&args.datadir).with_context(|| args.datadir.display().to_string())?;
@@ -211,17 +214,21 @@ impl<'a> Signer<'a> {
         if !args.join {
             check_member(args, &bitcoin, operator.public_key())?;
         }
-        let needed = bitcoin.present_peg().operators().threshold();
-        if args.peers.len() + 1 < needed {
-            tracing::warn!("a sweep needs {needed} operators: name each other one with --peer");
+        let threshold = bitcoin.present_peg().operators().threshold();
+        if args.peers.len() + 1 < threshold {
+            tracing::warn!("a sweep needs {threshold} operators: name each other one with --peer");
         }
         bitcoin.follow()?;
         let (operator, peers) = (Arc::new(operator), Peers::new(args.peers.clone()));
         let routes = args.page.routes(&self.peg, rpc, Arc::clone(&operator))?;
-        let listener = TcpListener::bind(args.listen)
-            .with_context(|| format!("cannot listen at {}", args.listen))?;
+        let listener = TcpListener::bind(args.listen).with_context(|| {
+            format!(
+                "the operator's server cannot listen at {}: choose a free address with --listen",
+                args.listen
+            )
+        })?;
         listener.set_nonblocking(true)?;
-        operator.share_addresses(&peers, args.turn.clamp(SHARE_EVERY[0], SHARE_EVERY[1]))?;
+        operator.share_addresses(&peers, args.turn.clamp(MIN_SYNC_INTERVAL, MAX_SYNC_INTERVAL))?;
         Ok(Opened {
             operator,
             peers,
@@ -258,13 +265,13 @@ impl Opened {
 fn check_member(args: &OperateArgs, bitcoin: &Follower, key: XOnlyPublicKey) -> anyhow::Result<()> {
     let is_member =
         || bitcoin.present_peg().generations().any(|it| it.operators().keys().contains(&key));
-    let refusal = || {
+    let not_member = || {
         format!("{} is not the key of an operator. To become one, add --join", args.key.display())
     };
     if !is_member() {
-        bitcoin.update().with_context(refusal)?;
+        bitcoin.update().with_context(not_member)?;
     }
-    ensure!(is_member(), refusal());
+    ensure!(is_member(), not_member());
     Ok(())
 }
 

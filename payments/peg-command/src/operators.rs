@@ -9,12 +9,15 @@ use warpline_federation::{Description, Quote};
 use warpline_http::shown;
 use warpline_peg::{Group, Treasury};
 
-/// The used members of a status. Release 420feae sends only the first three.
+/// The fields of an operator's `GET /status` that the commands read. Release 420feae sends only the
+/// first three.
 #[derive(Debug, Deserialize)]
 pub(super) struct Status {
     pub(super) operator: XOnlyPublicKey,
     pub(super) treasury: Treasury,
+    /// Why the treasury was spent outside the protocol, if it was.
     gone: Option<String>,
+    /// The hash of the network, the initial keys and the first treasury output.
     pub(super) custody: Option<B256>,
     description: Option<B256>,
     confirmations: Option<u32>,
@@ -24,6 +27,7 @@ pub(super) struct Status {
     #[serde(default)]
     pub(super) is_stopped: bool,
     pub(super) quote: Option<Quote>,
+    /// The operator's balance for gas, in satoshis.
     pub(super) coins: Option<u64>,
     pub(super) operators: Option<Group>,
     pub(super) handovers: Option<u32>,
@@ -36,7 +40,8 @@ impl Status {
         let status: Self = serde_json::from_value(answer)
             .with_context(|| format!("--operator: {url} is not an operator"))?;
         let first = peg.treasury.map(|it| it.output);
-        // The custody id covers the first operators, so a later one need not be among them.
+        // The custody id commits to the initial operators. If the status has one, this operator may
+        // have joined later.
         let is_same = (status.custody.is_some() || peg.operators.keys().contains(&status.operator))
             && (status.treasury.sweep > 0 || Some(status.treasury.outpoint) == first)
             && status.custody.is_none_or(|it| it == peg.custody_id())
@@ -44,14 +49,14 @@ impl Status {
             // A file from before `peg upgrade` gives the same addresses.
             && status.description.is_none_or(|it| peg.version() == 1 || it == peg.id())
             && status.chain_id.zip(peg.chain_id()).is_none_or(|(found, own)| found == own);
-        ensure!(is_same, "{url} has another description of the peg. {COMPARE}");
+        ensure!(is_same, "{url} has another description of the peg. {COMPARE_ADVICE}");
         let gone = status.gone.as_deref();
         ensure!(gone.is_none(), "{url}: the peg has stopped: {}", gone.unwrap_or_default());
         Ok(status)
     }
 }
 
-pub(super) const COMPARE: &str =
+pub(super) const COMPARE_ADVICE: &str =
     "Pay nothing, and compare your file with the copies of several operators";
 
 /// Refuses a description without a treasury.

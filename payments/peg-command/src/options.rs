@@ -23,14 +23,16 @@ pub(crate) struct BitcoinArgs {
 }
 
 impl BitcoinArgs {
-    /// Reads the sweeps from Bitcoin. They stay beside the description in `file`, because the next run continues there.
+    /// Reads the sweeps from Bitcoin, and caches them beside `file`, so that the next run continues
+    /// there.
     pub(crate) fn history(&self, peg: &Description, file: &Path) -> anyhow::Result<Follower> {
         let history = Follower::open_described(peg, self.node()?, &file.with_extension("history"))?;
         history.update()?;
         Ok(history)
     }
 
-    /// Refuses the treasury of later operators, because it would keep a payment. Only Bitcoin has their keys.
+    /// Fails if `to` is the treasury address after any handover, because a payment there credits
+    /// nobody. `peg.toml` has only the initial operators, so the check scans Bitcoin.
     pub(crate) fn refuse_later_treasuries(
         &self,
         to: &Address,
@@ -46,7 +48,7 @@ impl BitcoinArgs {
         );
         match self.present_peg(peg, file) {
             Ok(present) => _ = payee(to.as_unchecked(), &present)?,
-            // A pruned bitcoin node must not keep a user from leaving.
+            // A pruned bitcoin node must not block a user's exit.
             Err(error) if is_pruned(&error) => warn(format_args!(
                 "your bitcoin node has pruned these blocks, so the command assumes that {to} is yours"
             )),
@@ -57,7 +59,8 @@ impl BitcoinArgs {
         Ok(())
     }
 
-    /// The peg after all handovers. It needs no saved history, because a user's folder may be read-only or have another peg's.
+    /// The peg after all handovers. Falls back to a temporary cache, because the user's folder may
+    /// be read-only or have another peg's history.
     fn present_peg(&self, peg: &Description, file: &Path) -> anyhow::Result<Peg> {
         let read = |file: &Path| anyhow::Ok(Peg::clone(&self.history(peg, file)?.present_peg()));
         read(file).or_else(|error| match error.downcast_ref() {
@@ -118,17 +121,17 @@ pub(crate) fn amount(text: &str) -> Result<Amount, String> {
 }
 
 /// Reads a bitcoin address of the peg's network.
-pub(crate) fn checked(
+pub(crate) fn address_on_network(
     address: &Address<NetworkUnchecked>,
     network: Network,
 ) -> anyhow::Result<Address> {
-    let checked = address.clone().require_network(network);
-    checked.with_context(|| format!("the peg is on the network `{network}`"))
+    let address_on_network = address.clone().require_network(network);
+    address_on_network.with_context(|| format!("the peg is on the network `{network}`"))
 }
 
 /// Reads the bitcoin address to which a user sends own money. It must be none of the treasuries that `peg` knows.
 pub(crate) fn payee(address: &Address<NetworkUnchecked>, peg: &Peg) -> anyhow::Result<Address> {
-    let address = checked(address, peg.network())?;
+    let address = address_on_network(address, peg.network())?;
     ensure!(
         !peg.is_treasury(&address.script_pubkey()),
         "{address} is the treasury, and nobody is credited for a payment to it: use an address of your wallet"

@@ -1,8 +1,8 @@
 //! The wallet page that `warpline peg operate --page` serves (docs/sidechain/wallet-page.md, ADR 0066).
 //!
-//! The page's scripts hold no key: a browser wallet signs. The operator answers their questions, and speaks
-//! only to the servers that its own flags name. A few permits bound the work that visitors can cause, so
-//! that the operator keeps signing.
+//! The page's scripts hold no key: a browser wallet signs. The operator answers their requests, and
+//! connects only to the servers that its own flags name. A semaphore bounds the work that visitors
+//! can cause, so that the operator keeps signing.
 
 mod api;
 mod files;
@@ -33,15 +33,15 @@ pub use self::testing::test_accounts;
 use crate::pay::swap::Hub;
 
 /// The most requests of visitors that run at once.
-const MAX_RUNNING: usize = 8;
-/// How long a request waits for its turn.
-const MAX_WAIT: Duration = Duration::from_secs(10);
+const MAX_CONCURRENT_REQUESTS: usize = 8;
+/// The timeout for a semaphore permit, and for a relayed request.
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest request in bytes. It has room for the largest transaction of a mempool, in hexadecimal.
-const MAX_REQUEST: usize = 300 << 10;
+const MAX_REQUEST_BYTES: usize = 300 << 10;
 /// The longest answer of the node that the relay passes on, in bytes.
-const MAX_ANSWER: u64 = 4 << 20;
-/// The routes that the pages of other sites may call. None of them trusts its caller.
-const PUBLIC: [&str; 8] = [
+const MAX_RESPONSE_BYTES: u64 = 4 << 20;
+/// The routes that allow cross-origin requests. None of them trusts its caller.
+const CORS_PATHS: [&str; 8] = [
     "/status",
     "/requests",
     "/addresses",
@@ -65,13 +65,13 @@ pub(crate) struct PageArgs {
     #[arg(long = "page.hub", value_name = "URL", requires = "page", value_parser = web)]
     page_hub: Option<String>,
     /// The lending market from which the page borrows.
-    #[arg(long = "page.market", value_name = "ACCOUNT", requires = "page", value_parser = market)]
+    #[arg(long = "page.market", value_name = "ACCOUNT", requires = "page", value_parser = contract_address)]
     page_market: Option<Address>,
     /// A stablecoin that the page shows and spends, beside the market's own. Repeat the option for several.
-    #[arg(long = "page.token", value_name = "ADDRESS", requires = "page", value_parser = market)]
+    #[arg(long = "page.token", value_name = "ADDRESS", requires = "page", value_parser = contract_address)]
     page_token: Vec<Address>,
     /// The confidential pool in which the page keeps a private balance.
-    #[arg(long = "page.pool", value_name = "ADDRESS", requires = "page", value_parser = market)]
+    #[arg(long = "page.pool", value_name = "ADDRESS", requires = "page", value_parser = contract_address)]
     page_pool: Option<Address>,
     /// A shop without HTTPS whose invoice links the page may read. Links with HTTPS always work.
     #[arg(long = "page.shop", value_name = "URL", requires = "page", value_parser = origin)]
@@ -84,6 +84,7 @@ pub(crate) struct PageArgs {
     page_faucet: Option<String>,
 }
 
+/// Validates an HTTP or HTTPS URL.
 pub(crate) fn web(url: &str) -> Result<String, &'static str> {
     origin(url).map(|_| url.to_owned())
 }
@@ -100,12 +101,12 @@ fn origin(url: &str) -> Result<String, &'static str> {
     read().ok_or("expected a URL such as http://127.0.0.1:9743")
 }
 
-fn market(text: &str) -> Result<Address, String> {
+fn contract_address(text: &str) -> Result<Address, String> {
     crate::pay::destination::account(text).map_err(|error| error.to_string())
 }
 
 impl PageArgs {
-    /// Refuses the aids for tests on every network but regtest.
+    /// Refuses test accounts and the faucet on every network but regtest.
     pub(crate) fn check(&self, network: Network) -> anyhow::Result<()> {
         ensure!(
             network == Network::Regtest || !(self.page_test_accounts || self.page_faucet.is_some()),
@@ -130,11 +131,13 @@ impl PageArgs {
                 Some(Err(DescriptionError::Unreadable(error))) => {
                     tracing::warn!(%error, "cannot check the chain of --page.rpc");
                 }
-                checked => drop(checked.transpose().context("--page.rpc")?),
+                checked => {
+                    checked.transpose().context("--page.rpc")?;
+                }
             }
             let rpc = self.page_rpc.as_deref().unwrap_or(rpc);
             let settings =
-                Settings { max_bytes: MAX_ANSWER, retries: 0, ..Settings::within(MAX_WAIT) };
+                Settings { max_bytes: MAX_RESPONSE_BYTES, retries: 0, ..Settings::within(TIMEOUT) };
             let page = Page {
                 peg: peg.clone(),
                 operator,
@@ -146,18 +149,19 @@ impl PageArgs {
                 pool: self.page_pool,
                 has_test_accounts: self.page_test_accounts,
                 faucet: self.page_faucet.clone(),
-                permits: Arc::new(Semaphore::new(MAX_RUNNING)),
+                permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
             };
-            let mut questions =
+            let mut api_routes =
                 api::routes().merge(tokens::routes()).route(relay::PATH, post(relay::relay));
             if self.page_test_accounts {
-                questions = questions.merge(testing::account_routes());
+                api_routes = api_routes.merge(testing::account_routes());
             }
             if self.page_faucet.is_some() {
-                questions = questions.merge(testing::faucet_routes());
+                api_routes = api_routes.merge(testing::faucet_routes());
             }
-            let questions = questions.layer(DefaultBodyLimit::max(MAX_REQUEST));
-            // On a test network, a sponsor runs on the visitor's own machine.
+            let api_routes = api_routes.layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES));
+            // On a test network, the gas sponsor of confidential payments runs on the visitor's own
+            // machine.
             let sponsors = (self.page_test_accounts && self.page_pool.is_some())
                 .then_some("http://127.0.0.1:*");
             let files = files::routes(
@@ -165,9 +169,9 @@ impl PageArgs {
                 peg.to_toml(),
                 self.page_pool.is_some(),
             );
-            routes = routes.merge(questions.with_state(Arc::new(page))).merge(files);
+            routes = routes.merge(api_routes.with_state(Arc::new(page))).merge(files);
         }
-        Ok(routes.layer(from_fn(allow_browsers)))
+        Ok(routes.layer(from_fn(cors)))
     }
 }
 
@@ -187,17 +191,17 @@ struct Page {
     permits: Arc<Semaphore>,
 }
 
-/// A status, and a sentence for the visitor.
-struct Refusal(StatusCode, String);
+/// An HTTP status, and a message for the visitor.
+struct ApiError(StatusCode, String);
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         (self.0, Json(json!({ "error": self.1 }))).into_response()
     }
 }
 
-impl From<anyhow::Error> for Refusal {
-    /// The addresses of the operator's own servers stay in its log.
+impl From<anyhow::Error> for ApiError {
+    /// Keeps the URLs of the operator's own servers out of the response.
     fn from(error: anyhow::Error) -> Self {
         let message = match error.downcast_ref() {
             Some(ChainNodeError::Connection { .. }) => {
@@ -212,13 +216,14 @@ impl From<anyhow::Error> for Refusal {
 }
 
 impl Page {
-    /// Runs `work` on a thread. The thread holds the permit, because a visitor who hangs up does not stop it.
+    /// Runs `work` on a blocking thread. The thread holds the semaphore permit, because a client's
+    /// disconnect does not cancel it.
     async fn run<T: Send + 'static>(
         self: Arc<Self>,
         work: impl FnOnce(&Self) -> anyhow::Result<T> + Send + 'static,
-    ) -> Result<Json<T>, Refusal> {
-        let busy = || Refusal(StatusCode::SERVICE_UNAVAILABLE, "the operator is busy".to_owned());
-        let permit = timeout(MAX_WAIT, Arc::clone(&self.permits).acquire_owned()).await;
+    ) -> Result<Json<T>, ApiError> {
+        let busy = || ApiError(StatusCode::SERVICE_UNAVAILABLE, "the operator is busy".to_owned());
+        let permit = timeout(TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await;
         let permit = permit.map_err(|_| busy())?;
         let task = spawn_blocking(move || {
             let _permit = permit;
@@ -240,11 +245,11 @@ impl Page {
 }
 
 /// Answers the preflight of browsers for the public routes, and lets other sites read their answers (CORS).
-async fn allow_browsers(request: Request, next: Next) -> Response {
+async fn cors(request: Request, next: Next) -> Response {
     let path = request.uri().path();
-    let is_below =
+    let is_prefix =
         |it: &&str| path.strip_prefix(it).is_some_and(|it| it.is_empty() || it.starts_with('/'));
-    if !PUBLIC.iter().any(is_below) {
+    if !CORS_PATHS.iter().any(is_prefix) {
         return next.run(request).await;
     }
     let mut response = if request.method() == Method::OPTIONS {
@@ -270,13 +275,13 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Parser)]
-    struct Line {
+    struct CommandLine {
         #[command(flatten)]
         page: PageArgs,
     }
 
     fn parse(line: &str) -> Result<PageArgs, clap::Error> {
-        Line::try_parse_from(format!("operate {line}").split(' ')).map(|it| it.page)
+        CommandLine::try_parse_from(format!("operate {line}").split(' ')).map(|it| it.page)
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! `warpline peg pay`. It looks for an equal payment on the chain first, because a payment cannot be undone.
+//! `warpline peg pay`. It first searches the chain for a duplicate, because a payment cannot be
+//! undone.
 
 pub(crate) mod destination;
 pub(crate) mod swap;
@@ -29,20 +30,21 @@ use super::{
     account::{
         AccountArgs, gas_cost,
         history::{Search, Transaction},
-        payment_limit,
+        payment_gas_limit,
     },
     advice::{note, warn},
     options::amount,
     progress::{PATIENCE, POLL, await_pending, explain, succeed},
 };
 
-/// How many blocks with transactions of the account are searched for an equal payment, and for a lock.
-const PAYMENT_BLOCKS: usize = 20;
-const LOCK_BLOCKS: usize = 1_000;
-/// How far the clock of an invoice's maker may be ahead, in seconds.
-const CLOCK_S: u64 = 3_600;
-/// For this long, in seconds, an equal payment needs `--again`.
-const REPEAT_S: u64 = 24 * 3_600;
+/// How many blocks with transactions of the account are searched for a duplicate payment, and for a
+/// swap's HTLC.
+const DUPLICATE_SEARCH_BLOCKS: usize = 20;
+const HTLC_SEARCH_BLOCKS: usize = 1_000;
+/// How far the clock of an invoice's issuer may be ahead.
+const MAX_CLOCK_SKEW_S: u64 = 3_600;
+/// For this long, a duplicate payment needs `--again`.
+const DUPLICATE_WINDOW_S: u64 = 24 * 3_600;
 /// Upper bound for the gas limits of a lock and of its refund.
 const SWAP_GAS: GasBudget = GasBudget::new(140_000, 300_000);
 
@@ -79,12 +81,12 @@ struct Payment<'a> {
     node: ChainNode,
     key: Key,
     /// The account's nonce when the command started. Transactions from it on were pending.
-    first_pending: u64,
+    first_pending_nonce: u64,
 }
 
 pub(super) fn pay(args: &PayArgs) -> anyhow::Result<u8> {
     let peg = Description::read(&args.file)?;
-    if let Some(weakness) = crate::weakness::of_rules(&peg) {
+    if let Some(weakness) = crate::weakness::finality_warning(&peg) {
         ensure!(
             args.final_within.is_none(),
             "nothing was sent, because --final-within needs version 3: {weakness}"
@@ -96,12 +98,14 @@ pub(super) fn pay(args: &PayArgs) -> anyhow::Result<u8> {
     let (network, has_hub) = (peg.network, args.hub.is_some());
     let payer = Payer { network, chain_id: node.chain_id()?, has_hub };
     let destination = match payer.read(&args.to)? {
-        Destination::Shop { url } => ask_shop(payer, &url)?,
+        Destination::Shop { url } => fetch_payment_method(payer, &url)?,
         destination => destination,
     };
-    let first_pending = node.transactions_of(accounts.wallet.address, "latest")?;
+    let first_pending_nonce = node.transactions_of(accounts.wallet.address, "latest")?;
+    // An interrupted run may have left this payment in the mempool, where the search for a
+    // duplicate would miss it.
     await_pending(&node, &accounts)?;
-    let payment = Payment { args, node, key: accounts.wallet, first_pending };
+    let payment = Payment { args, node, key: accounts.wallet, first_pending_nonce };
     match destination {
         Destination::Account { account, value, .. } => payment.to_account(account, value),
         Destination::Lightning(invoice) => payment.by_lightning(&invoice).map(|()| SUCCESS),
@@ -111,26 +115,30 @@ pub(super) fn pay(args: &PayArgs) -> anyhow::Result<u8> {
     }
 }
 
-/// The way to pay a shop's invoice: with coins if the shop is on this chain, or else by Lightning.
-fn ask_shop(payer: Payer, url: &str) -> anyhow::Result<Destination> {
+/// Chooses a payment method for a shop's invoice: coins if the shop is on this chain, or else
+/// Lightning.
+fn fetch_payment_method(payer: Payer, url: &str) -> anyhow::Result<Destination> {
     #[derive(Deserialize)]
-    struct Ways {
+    struct PaymentMethods {
         status: String,
         coins: Option<String>,
         lightning: Option<String>,
     }
     let client = Client::new(Settings::within(Duration::from_secs(30)));
     let answer = client.fetch(&Request::get(url)).context("the shop does not show this invoice")?;
-    let Ways { status, coins, lightning } =
+    let PaymentMethods { status, coins, lightning } =
         serde_json::from_slice(&answer.body).ok().context("the link is no invoice of a shop")?;
     ensure!(status == "New", "nothing was sent, because the invoice has the status {status:?}");
-    let mut ways = [coins, lightning].into_iter().flatten().filter_map(|it| payer.read(&it).ok());
-    ways.next().context("the shop takes neither coins of this chain nor Lightning for this invoice")
+    let mut methods =
+        [coins, lightning].into_iter().flatten().filter_map(|it| payer.read(&it).ok());
+    methods
+        .next()
+        .context("the shop takes neither coins of this chain nor Lightning for this invoice")
 }
 
 impl Payment<'_> {
-    fn to_account(&self, to: Address, asked: Option<U256>) -> anyhow::Result<u8> {
-        let value = self.value(asked)?;
+    fn to_account(&self, to: Address, requested: Option<U256>) -> anyhow::Result<u8> {
+        let value = self.value(requested)?;
         ensure!(to != self.key.address, "{to} is your own account");
         let report = |hash: B256| {
             let sat = in_satoshis(value);
@@ -150,27 +158,27 @@ impl Payment<'_> {
         };
         let tips = self.node.tips()?;
         let now = tips.finalized.timestamp.to::<u64>();
-        let sent = self.sent(PAYMENT_BLOCKS, now.saturating_sub(REPEAT_S))?;
-        let equal = sent.iter().find(|(time, it)| {
-            it.to == Some(to) && it.value == value && now.saturating_sub(*time) < REPEAT_S
+        let sent = self.sent(DUPLICATE_SEARCH_BLOCKS, now.saturating_sub(DUPLICATE_WINDOW_S))?;
+        let duplicate = sent.iter().find(|(time, it)| {
+            it.to == Some(to) && it.value == value && now.saturating_sub(*time) < DUPLICATE_WINDOW_S
         });
-        match equal {
-            Some((_, it)) if it.nonce.to::<u64>() >= self.first_pending => {
+        match duplicate {
+            Some((_, it)) if it.nonce.to::<u64>() >= self.first_pending_nonce => {
                 note("the pending transaction has made this payment, so nothing more was sent");
                 report(it.hash)
             }
             Some((_, it))
                 if !self.args.again && self.node.wait(it.hash, Duration::ZERO)?.is_none() =>
             {
-                let said = format!(
+                let message = format!(
                     "nothing was sent: the transaction {} has the same amount and account, and is not final yet",
                     it.hash
                 );
                 ensure!(
                     self.args.final_within.is_some(),
-                    "{said}. To pay a second time, add --again"
+                    "{message}. To pay a second time, add --again"
                 );
-                note(said);
+                note(message);
                 report(it.hash)
             }
             Some((time, it)) if !self.args.again => bail!(
@@ -180,7 +188,7 @@ impl Payment<'_> {
                 tips.now.saturating_sub(*time)
             ),
             _ => {
-                self.check_funds(value, payment_limit(&self.node, to)?)?;
+                self.check_funds(value, payment_gas_limit(&self.node, to)?)?;
                 report(match self.args.final_within {
                     Some(_) => self
                         .node
@@ -198,7 +206,8 @@ impl Payment<'_> {
             self.value(Some(U256::from(invoice.amount_msat) * U256::from(WEI_PER_SAT / 1_000)))?;
         ensure!(!self.args.again, "--again: a Lightning invoice can be paid only once");
         let hub = self.args.hub.as_deref().map(Hub::new);
-        let sent = self.sent(LOCK_BLOCKS, invoice.created_at.saturating_sub(CLOCK_S))?;
+        let sent =
+            self.sent(HTLC_SEARCH_BLOCKS, invoice.created_at.saturating_sub(MAX_CLOCK_SKEW_S))?;
         let locks = sent.iter().filter(|(_, it)| it.to == Some(SWAP_ADDRESS));
         let mut swaps = locks.filter_map(|(_, it)| Swap::locked_by(it.from, it.value, &it.input));
         let swap = match swaps.find(|it| it.terms.hash == invoice.hash) {
@@ -211,7 +220,8 @@ impl Payment<'_> {
                 self.lock(hub, invoice, value)?
             }
         };
-        // The hub forgets an order whose lock takes more than ten minutes.
+        // Repeat the order, because the hub drops it if the HTLC takes more than ten minutes to
+        // confirm.
         if let (Some(hub), State::Locked) = (&hub, swap.state(&self.node)?)
             && let Err(error) = hub.order(&invoice.bolt11, &swap.terms)
         {
@@ -226,13 +236,15 @@ impl Payment<'_> {
 
     fn lock(&self, hub: &Hub, invoice: &Invoice, value: U256) -> anyhow::Result<Swap> {
         let (swap, fee) = hub.quote(&self.node, self.key.address, invoice)?;
-        let usual = value / U256::from(50) + wei(Amount::from_sat(100));
+        let default_max_fee = value / U256::from(50) + wei(Amount::from_sat(100));
         ensure!(
-            fee <= self.args.max_fee.map_or(usual, wei),
+            fee <= self.args.max_fee.map_or(default_max_fee, wei),
             "nothing was sent: the hub asks for a fee of {} satoshis. To pay it, raise --max-fee",
             in_satoshis(fee)
         );
         self.check_funds(swap.terms.amount, self.node.gas(SWAP_GAS)?)?;
+        // Order before locking: if the hub refused afterwards, the coins would stay locked until
+        // the deadline.
         hub.order(&invoice.bolt11, &swap.terms).context("nothing was sent")?;
         self.send(SWAP_ADDRESS, swap.terms.amount, swap.lock.clone())?;
         Ok(swap)
@@ -265,8 +277,7 @@ impl Payment<'_> {
     /// The account's successful transactions with their times, newest first.
     fn sent(&self, max_blocks: usize, since: u64) -> anyhow::Result<Vec<(u64, Transaction)>> {
         let (node, account) = (&self.node, self.key.address);
-        let history =
-            Search { node, account, is_only_sent: true, max_blocks, since }.run(0, None)?;
+        let history = Search { node, account, sent_only: true, max_blocks, since }.run(0, None)?;
         if history.is_pruned {
             warn("the node has pruned old states, so the command sees only your latest payments");
         }
@@ -276,9 +287,9 @@ impl Payment<'_> {
     }
 
     /// The amount in wei, from the destination or from the command line.
-    fn value(&self, asked: Option<U256>) -> anyhow::Result<U256> {
+    fn value(&self, requested: Option<U256>) -> anyhow::Result<U256> {
         let given = self.args.amount.map(wei);
-        let value = asked.or(given).context("name the amount after the account")?;
+        let value = requested.or(given).context("name the amount after the account")?;
         ensure!(
             given.is_none_or(|it| it == value),
             "the request asks for {} satoshis: leave the amount out",
@@ -290,11 +301,11 @@ impl Payment<'_> {
 
     fn check_funds(&self, value: U256, gas: u64) -> anyhow::Result<()> {
         let account = self.key.address;
-        let most = self.node.funds(account)?.saturating_sub(gas_cost(&self.node, gas)?);
+        let spendable = self.node.funds(account)?.saturating_sub(gas_cost(&self.node, gas)?);
         ensure!(
-            value <= most,
+            value <= spendable,
             "nothing was sent: {account} can pay at most {} satoshis, because gas needs coins too",
-            most / U256::from(WEI_PER_SAT)
+            spendable / U256::from(WEI_PER_SAT)
         );
         Ok(())
     }

@@ -19,7 +19,7 @@ use super::{
     advice::{note, quoted, warn},
     exit::ExitArgs,
     key::read_key,
-    options::{BitcoinArgs, checked},
+    options::{BitcoinArgs, address_on_network},
 };
 
 #[derive(Args, Debug)]
@@ -50,25 +50,26 @@ pub(super) fn emergency(
     let (config, key) = (Description::read(&exit.file)?, read_key(&exit.key)?);
     let fee_rate =
         exit.fee_rate.context("add --fee-rate: all keys must sign the same transaction")?;
-    let (own, ExitArgs { file, bitcoin, to, .. }) = (key.x_only_public_key().0, exit);
+    let (own_key, ExitArgs { file, bitcoin, to, .. }) = (key.x_only_public_key().0, exit);
     let command =
         format!("emergency {} --key {}", quoted(file.display()), quoted(exit.key.display()));
-    let order = Order { config: &config, file, bitcoin, payments, to, fee_rate, command };
-    let Plan { mut transactions, due, confirmations } = order.plan(Signers::Emergency)?;
+    let params = PayoutParams { config: &config, file, bitcoin, payments, to, fee_rate, command };
+    let Plan { mut transactions, broadcastable, confirmations } =
+        params.plan(Signers::Emergency)?;
     ensure!(
-        config.emergency.keys().contains(&own),
+        config.emergency.keys().contains(&own_key),
         "{} is not an emergency key of this peg",
         exit.key.display()
     );
     let signed: Vec<_> =
         transactions.iter().flat_map(|it| it.sign(&key)).map(|it| it.to_string()).collect();
-    let printed = format!("{own}:{}", signed.join(","));
-    for text in signatures.iter().chain([&printed]) {
+    let own_signatures = format!("{own_key}:{}", signed.join(","));
+    for text in signatures.iter().chain([&own_signatures]) {
         add_signatures(&mut transactions, text).context("--signature")?;
     }
     let printer = Printer::new(true);
     if signatures.len() + 1 < config.emergency.threshold() {
-        return Ok(printer.line(format_args!("--signature {printed}"))?);
+        return Ok(printer.line(format_args!("--signature {own_signatures}"))?);
     }
     if let Some(confirmations) = confirmations {
         let what = if payments.direct.is_some() { "payment" } else { "last sweep" };
@@ -77,7 +78,7 @@ pub(super) fn emergency(
             "the {what} has {confirmations} confirmations, and the emergency keys can spend it after {EMERGENCY_BLOCKS}"
         );
     }
-    due.into_iter().try_for_each(|at| exit.send(&transactions[at]))?;
+    broadcastable.into_iter().try_for_each(|at| exit.send(&transactions[at]))?;
     if confirmations.is_some() && transactions.len() > 1 {
         warn("no user is paid yet: repeat this command when the transaction has a confirmation");
     }
@@ -137,8 +138,9 @@ pub(super) fn payout(args: &PayoutArgs) -> anyhow::Result<()> {
     };
     let (config, command) =
         (&Description::read(file)?, format!("payout {} --signers {name}", quoted(file.display())));
-    let plan = Order { config, file, bitcoin, payments, to, fee_rate: args.fee_rate, command }
-        .plan(signers)?;
+    let plan =
+        PayoutParams { config, file, bitcoin, payments, to, fee_rate: args.fee_rate, command }
+            .plan(signers)?;
     if payments.direct.is_none() {
         warn("a payout ends the peg for ever");
     }
@@ -181,8 +183,8 @@ pub(super) fn descriptor(args: &DescriptorArgs) -> anyhow::Result<()> {
     Ok(Printer::new(true).line(text)?)
 }
 
-/// What all signers must agree on.
-struct Order<'a> {
+/// The parameters of a payout. All signers must use the same ones to get the same transactions.
+struct PayoutParams<'a> {
     config: &'a Description,
     file: &'a Path,
     bitcoin: &'a BitcoinArgs,
@@ -196,16 +198,16 @@ struct Order<'a> {
 
 struct Plan {
     transactions: Vec<Unsigned>,
-    /// The transactions whose input is an unspent output in a block.
-    due: Vec<usize>,
-    /// Those of the treasury; `None` if the first transaction has spent it.
+    /// The indexes of the transactions whose input is a confirmed UTXO.
+    broadcastable: Vec<usize>,
+    /// The confirmations of the treasury; `None` if the first transaction has spent it.
     confirmations: Option<u32>,
 }
 
-impl Order<'_> {
+impl PayoutParams<'_> {
     fn plan(&self, signers: Signers) -> anyhow::Result<Plan> {
-        let (peg, treasury, confirmations) = self.coin()?;
-        let to = checked(self.to, self.config.network)?;
+        let (peg, treasury, confirmations) = self.input_utxo()?;
+        let to = address_on_network(self.to, self.config.network)?;
         let payments = self.payments.payments.as_deref().map(|path| payments::read(path, &peg));
         let payments = payments.transpose()?.unwrap_or_default();
         let fee_rate = FeeRate::from_sat_per_vb_u32(self.fee_rate);
@@ -214,27 +216,28 @@ impl Order<'_> {
         let inputs: Vec<_> =
             transactions.iter().map(|it| it.transaction().input[0].previous_output).collect();
         let found = self.bitcoin.node()?.unspent(&inputs)?.into_iter().enumerate();
-        let due: Vec<_> = found.filter_map(|(at, it)| it.map(|_| at)).collect();
+        let broadcastable: Vec<_> = found.filter_map(|(at, it)| it.map(|_| at)).collect();
         ensure!(
-            !due.is_empty(),
+            !broadcastable.is_empty(),
             "{} is spent. If a payout is unfinished, use its payments, --to and --fee-rate",
             treasury.outpoint
         );
         let paid: u64 = payments.iter().map(|it| it.value.to_sat()).sum();
-        let rest = transactions[0].transaction().output.last().map_or(0, |it| it.value.to_sat());
-        let (count, fee) = (payments.len(), treasury.value.to_sat() - paid - rest);
+        let change_sat =
+            transactions[0].transaction().output.last().map_or(0, |it| it.value.to_sat());
+        let (count, fee) = (payments.len(), treasury.value.to_sat() - paid - change_sat);
         note(format_args!(
-            "{paid} satoshis go to {}, {fee} to the fees, and {rest} to {to}",
+            "{paid} satoshis go to {}, {fee} to the fees, and {change_sat} to {to}",
             counted(count, "payment")
         ));
-        Ok(Plan { transactions, due, confirmations })
+        Ok(Plan { transactions, broadcastable, confirmations })
     }
 
     /// The output to spend, with its operators, and its confirmations unless it is spent.
-    fn coin(&self) -> anyhow::Result<(Peg, Treasury, Option<u32>)> {
+    fn input_utxo(&self) -> anyhow::Result<(Peg, Treasury, Option<u32>)> {
         let (node, direct) = (self.bitcoin.node_on(self.config.network)?, self.payments.direct);
         let history = self.bitcoin.history(self.config, self.file)?;
-        let (treasury, strays, present) =
+        let (treasury, direct_payments, present) =
             (history.treasury(), history.strays(), history.present_peg());
         let outpoint = direct.unwrap_or(treasury.outpoint);
         ensure!(
@@ -243,12 +246,13 @@ impl Order<'_> {
         );
         let unknown = || format!("{outpoint} is spent, or does not pay to this peg's treasury");
         let Some((output, confirmations)) = node.unspent(&[outpoint])?.pop().flatten() else {
-            let strays = strays.iter().map(|it| Treasury::first(it.outpoint, it.value));
-            let spent = strays.chain([treasury]).find(|it| it.outpoint == outpoint);
+            let candidates =
+                direct_payments.iter().map(|it| Treasury::first(it.outpoint, it.value));
+            let spent = candidates.chain([treasury]).find(|it| it.outpoint == outpoint);
             return Ok((Peg::clone(&present), spent.with_context(unknown)?, None));
         };
         let others: Vec<_> =
-            strays.iter().map(|it| it.outpoint).filter(|it| *it != outpoint).collect();
+            direct_payments.iter().map(|it| it.outpoint).filter(|it| *it != outpoint).collect();
         let (Self { command, fee_rate, .. }, to) = (self, self.to.assume_checked_ref());
         for (other, found) in others.iter().zip(node.unspent(&others)?) {
             let Some((TxOut { value, .. }, _)) = found else { continue };

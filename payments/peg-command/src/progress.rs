@@ -1,4 +1,4 @@
-//! Transactions that wait for a block, and nodes that lack blocks.
+//! Waits for the inclusion and the finality of a user's transactions.
 
 use std::{
     thread::sleep,
@@ -15,14 +15,14 @@ use super::{
     key::Accounts,
 };
 
-/// How long a command waits for a block with a transaction.
+/// The timeout for a transaction's inclusion in a block.
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 /// How long it then waits for the operators to make that block final.
-const FINALITY: Duration = Duration::from_secs(5);
-/// The time between two looks at the chain.
+const FINALITY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which a command polls the node.
 pub(super) const POLL: Duration = Duration::from_millis(250);
 
-/// Warns if the node says that it lacks blocks. A gateway may refuse the question.
+/// Warns if the node is syncing. An RPC gateway may refuse the method, which is no error.
 pub(super) fn warn_if_syncing(node: &ChainNode) {
     if node.ask::<Value>("eth_syncing", json!([])).is_ok_and(|it| it.is_object()) {
         warn(
@@ -56,24 +56,23 @@ pub(super) fn await_pending(node: &ChainNode, accounts: &Accounts) -> anyhow::Re
     Ok(has_waited)
 }
 
-/// Says that the transaction is sent, and waits until a block has it. Shows its fee.
+/// Waits for the receipt of a sent transaction, and prints its fee. Fails if the transaction has
+/// reverted.
 pub(super) fn succeed(node: &ChainNode, transaction: B256) -> anyhow::Result<()> {
     note(format_args!(
         "the transaction {transaction} is sent, and stays valid if you interrupt the command"
     ));
-    let unknown = || {
+    let not_included = || {
         format!(
             "no block has the transaction {transaction} yet: look for it before you repeat the command"
         )
     };
     let start = Instant::now();
     let receipt = loop {
-        let included = node.receipt(transaction).with_context(unknown)?;
-        match (
-            node.wait(transaction, if included.is_some() { FINALITY } else { POLL })
-                .with_context(unknown)?,
-            included,
-        ) {
+        let included = node.receipt(transaction).with_context(not_included)?;
+        let timeout = if included.is_some() { FINALITY_TIMEOUT } else { POLL };
+        let finalized = node.wait(transaction, timeout).with_context(not_included)?;
+        match (finalized, included) {
             (Some(receipt), _) => break receipt,
             (None, Some(receipt)) => {
                 warn(
@@ -81,7 +80,7 @@ pub(super) fn succeed(node: &ChainNode, transaction: B256) -> anyhow::Result<()>
                 );
                 break receipt;
             }
-            (None, None) => ensure!(start.elapsed() < PATIENCE, unknown()),
+            (None, None) => ensure!(start.elapsed() < PATIENCE, not_included()),
         }
     };
     let msat = receipt.fee().saturating_to::<u128>().div_ceil((WEI_PER_SAT / 1_000).into());
@@ -90,7 +89,8 @@ pub(super) fn succeed(node: &ChainNode, transaction: B256) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Adds a `shortage` of coins to a refusal that does not come from the contract.
+/// Adds advice to a send error. `shortage` describes insufficient funds, and applies unless the
+/// contract has reverted.
 pub(super) fn explain(error: ChainNodeError, shortage: Option<String>) -> anyhow::Error {
     match (&error, shortage) {
         (ChainNodeError::Refused { reason, .. }, Some(shortage)) if reason.is_empty() => {

@@ -1,4 +1,4 @@
-//! `warpline peg replace`: gives an operator the vote for its successors.
+//! `warpline peg replace`: tells the user's own operator to vote for a new operator set.
 
 use std::{
     path::PathBuf,
@@ -17,10 +17,11 @@ use super::{
     advice::{note, url_argument, warn},
     key::read_key,
     operators::Status,
-    weakness::of_operators,
+    weakness::operator_warnings,
 };
 
-/// An acceptance costs about 7 satoshis.
+/// The command warns below this gas balance. A transaction that accepts withdrawals costs about 7
+/// satoshis.
 const LOW_COINS_SAT: u64 = 1_000;
 
 #[derive(Args, Debug)]
@@ -62,8 +63,8 @@ fn peer(text: &str) -> Result<String, &'static str> {
 pub(super) fn replace(args: &ReplaceArgs) -> anyhow::Result<()> {
     let operators = args.threshold.map(|it| Group::new(it, args.operators.clone())).transpose()?;
     let (peg, key) = (Description::read(&args.file)?, read_key(&args.key)?);
-    let (own, url) = (Peers::new(vec![args.operator.clone()]), shown(&args.operator));
-    let status = own
+    let (own_operator, url) = (Peers::new(vec![args.operator.clone()]), shown(&args.operator));
+    let status = own_operator
         .status()
         .remove(0)
         .map_err(|it| anyhow!("{it}: start your operator first, or name it with --operator"))?;
@@ -83,24 +84,24 @@ pub(super) fn replace(args: &ReplaceArgs) -> anyhow::Result<()> {
         (handovers, operators.clone(), args.peers.clone());
     vote.custody = peg.custody_id();
     vote.time_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
-    own.vote(&key, &vote).remove(0).map_err(anyhow::Error::msg)?;
+    own_operator.vote(&key, &vote).remove(0).map_err(anyhow::Error::msg)?;
 
     let printer = Printer::new(true);
-    let Some(wanted) = operators else {
+    let Some(successors) = operators else {
         return Ok(printer.line("Your operator has no vote. A handover that it has signed stays valid until the next sweep.")?);
     };
-    let (threshold, count) = (wanted.threshold(), wanted.keys().len());
+    let (threshold, count) = (successors.threshold(), successors.keys().len());
     printer.line(format_args!("Your operator votes for {threshold} of these {count} keys:"))?;
-    for it in wanted.keys() {
+    for it in successors.keys() {
         printer.line(format_args!(
             "  {it}  {}",
             if present.keys().contains(it) { "stays" } else { "joins" }
         ))?;
     }
-    for it in present.keys().iter().filter(|it| !wanted.keys().contains(it)) {
+    for it in present.keys().iter().filter(|it| !successors.keys().contains(it)) {
         printer.line(format_args!("It removes {it}."))?;
     }
-    of_operators(&wanted, &peg.emergency).for_each(warn);
+    operator_warnings(&successors, &peg.emergency).for_each(warn);
     for (url, status) in args.peers.iter().zip(Peers::new(args.peers.clone()).status()) {
         if !status.is_ok_and(|it| Status::check(it, url, &peg).is_ok()) {
             warn(format_args!(
@@ -110,7 +111,7 @@ pub(super) fn replace(args: &ReplaceArgs) -> anyhow::Result<()> {
             ));
         }
     }
-    if wanted.keys().contains(&public) && status.coins.is_some_and(|it| it < LOW_COINS_SAT) {
+    if successors.keys().contains(&public) && status.coins.is_some_and(|it| it < LOW_COINS_SAT) {
         warn(format_args!(
             "your operator needs coins for gas: send 10000 satoshis to {}",
             account(&public)

@@ -1,4 +1,5 @@
-//! The description that all operators and nodes share.
+//! `warpline peg init`, `create`, `start` and `genesis`: create `peg.toml`, the description that
+//! all operators and nodes share.
 
 use std::{
     fs,
@@ -114,15 +115,15 @@ pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
             description.with_confidential_time(0).context("--confidential needs --rules 3")?;
     }
     write_new(&custody.file, &description.to_toml(), false)?;
-    super::weakness::of_peg(&description).for_each(warn);
+    super::weakness::peg_warnings(&description).for_each(warn);
     if args.makers.is_empty() {
-        advise_makers();
+        warn_of_unsigned_blocks();
     }
-    match super::weakness::of_rules(&description) {
+    match super::weakness::finality_warning(&description) {
         Some(it) => warn(format_args!(
             "{it}. For final blocks, use `warpline peg init`, which has --rules 3"
         )),
-        None => super::weakness::of_quorum(&description.operators)
+        None => super::weakness::quorum_warning(&description.operators)
             .into_iter()
             .for_each(super::advice::note),
     }
@@ -137,7 +138,7 @@ pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
     ))?)
 }
 
-pub(super) fn advise_makers() {
+pub(super) fn warn_of_unsigned_blocks() {
     warn(
         "without --makers, blocks are unsigned, and a node trusts the server that it follows to order \
          them. `warpline peg makers` can name sequencers later",
@@ -149,7 +150,7 @@ fn smallest_reserve(config: &PegConfig) -> Amount {
     config.genesis_coins() * 2
 }
 
-/// Replaces the file in one step, so that a crash or a full disk leaves the former description.
+/// Replaces the file atomically, so that a crash or a full disk leaves the former description.
 pub(super) fn rewrite(path: &Path, description: &Description) -> anyhow::Result<()> {
     let write = || -> io::Result<()> {
         // A symbolic link keeps pointing to the description.
@@ -189,7 +190,7 @@ pub(super) fn start(args: &StartArgs) -> anyhow::Result<()> {
     let (newest, found) = loop {
         let best = node.best_block()?;
         let found = node.unspent(&[args.output])?.pop().flatten();
-        // A block between the two questions would give the wrong height.
+        // A new block between the two RPC calls would give the wrong height.
         if node.best_block()? == best {
             break (best.0, found);
         }
@@ -233,8 +234,11 @@ pub(super) fn genesis(args: &GenesisArgs) -> anyhow::Result<()> {
     let (description, file) = (Description::read(&args.file)?, args.file.display());
     let chain_id = args.chain_id.or_else(|| description.chain_id());
     let chain_id = chain_id.with_context(|| format!("{file} names no chain id: add --chain-id"))?;
-    let named = description.chain_id().unwrap_or(chain_id);
-    ensure!(named == chain_id, "--chain-id {chain_id}: {file} names the chain id {named}");
+    let described_id = description.chain_id().unwrap_or(chain_id);
+    ensure!(
+        described_id == chain_id,
+        "--chain-id {chain_id}: {file} names the chain id {described_id}"
+    );
     if description.version() > 1 && description.treasury.is_none() {
         warn(
             "after `peg start`, this command prints another genesis file, which also names the first \

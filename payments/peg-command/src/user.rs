@@ -35,8 +35,8 @@ pub struct WithdrawArgs {
     #[arg(value_name = "ADDRESS")]
     to: Address<NetworkUnchecked>,
     /// The amount: satoshis, or with a unit such as `0.1 BTC`. `all` leaves only the gas for a cancellation.
-    #[arg(value_parser = share)]
-    amount: Share,
+    #[arg(value_parser = withdraw_amount)]
+    amount: WithdrawAmount,
     /// The highest fee that you pay. Operators accept the request when fees are low enough.
     #[arg(long, value_name = "AMOUNT", default_value = "5000", value_parser = amount)]
     max_fee: Amount,
@@ -49,16 +49,16 @@ pub struct WithdrawArgs {
 
 /// How much of the balance a withdrawal takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Share {
+enum WithdrawAmount {
     All,
-    Part(Amount),
+    Exact(Amount),
 }
 
-fn share(text: &str) -> Result<Share, String> {
+fn withdraw_amount(text: &str) -> Result<WithdrawAmount, String> {
     if ["all", "max"].iter().any(|it| text.trim().eq_ignore_ascii_case(it)) {
-        return Ok(Share::All);
+        return Ok(WithdrawAmount::All);
     }
-    amount(text).map(Share::Part).map_err(|error| format!("{error}, or `all`"))
+    amount(text).map(WithdrawAmount::Exact).map_err(|error| format!("{error}, or `all`"))
 }
 
 pub(super) fn withdraw(args: &WithdrawArgs) -> anyhow::Result<()> {
@@ -71,8 +71,8 @@ pub(super) fn withdraw(args: &WithdrawArgs) -> anyhow::Result<()> {
         return report(args, &to, request(&node, id).map(|it| Amount::from_sat(it.amount))?, id);
     }
     let amount = match args.amount {
-        Share::Part(amount) => amount,
-        Share::All => everything(args, &accounts, &node)?,
+        WithdrawAmount::Exact(amount) => amount,
+        WithdrawAmount::All => max_amount(args, &accounts, &node)?,
     };
     check_limits(args, amount, &peg)?;
     let sent = send_request(args, amount, &to, &accounts, &node)?;
@@ -84,7 +84,7 @@ pub(super) fn withdraw(args: &WithdrawArgs) -> anyhow::Result<()> {
 }
 
 /// The largest amount that leaves the gas for the request and for its cancellation.
-fn everything(
+fn max_amount(
     args: &WithdrawArgs,
     accounts: &Accounts,
     node: &ChainNode,
@@ -100,8 +100,8 @@ fn everything(
     amounts.pop().with_context(|| format!("{} has no coins to withdraw", accounts.wallet.address))
 }
 
-/// Waits for pending transactions, and returns the request if one of them has made it. Warns of an equal
-/// request that a block had before.
+/// Waits for pending transactions, and returns the request's id if an interrupted run has sent it.
+/// Warns of an identical earlier request.
 fn interrupted_request(
     args: &WithdrawArgs,
     to: &Address,
@@ -111,13 +111,15 @@ fn interrupted_request(
     let next = next_request(node)?;
     let has_waited = await_pending(node, accounts)?;
     let (first, script) = (next.saturating_sub(RECENT_REQUESTS), to.script_pubkey());
-    let equal = (first..u64::MAX).zip(requests_from(node, first, u64::MAX)?).filter(|(_, it)| {
-        it.state != State::Cancelled
-            && [Share::All, Share::Part(Amount::from_sat(it.amount))].contains(&args.amount)
-            && it.script[..] == *script.as_bytes()
-            && accounts.all().any(|key| key.address == it.sender)
-    });
-    let Some((id, found)) = equal.last() else { return Ok(None) };
+    let duplicates =
+        (first..u64::MAX).zip(requests_from(node, first, u64::MAX)?).filter(|(_, it)| {
+            it.state != State::Cancelled
+                && [WithdrawAmount::All, WithdrawAmount::Exact(Amount::from_sat(it.amount))]
+                    .contains(&args.amount)
+                && it.script[..] == *script.as_bytes()
+                && accounts.all().any(|key| key.address == it.sender)
+        });
+    let Some((id, found)) = duplicates.last() else { return Ok(None) };
     if has_waited && id >= next {
         note(format_args!(
             "the pending transaction has made this request with --max-fee {}, so nothing more was sent. \
@@ -126,7 +128,7 @@ fn interrupted_request(
         ));
         return Ok(Some(id));
     }
-    if args.amount != Share::All {
+    if args.amount != WithdrawAmount::All {
         warn(format_args!(
             "your request {id} has the same address and amount. If you want only one withdrawal, cancel \
              the new request at once"
@@ -150,7 +152,8 @@ fn check_limits(args: &WithdrawArgs, amount: Amount, peg: &Description) -> anyho
     let (limits, sat) = (Limits::default(), amount.to_sat());
     let (mut treasury, mut quote) = (None, None);
     if let Some(url) = &args.operator {
-        let status = Status::check(only(Peers::new(vec![url.clone()]).status())?, url, peg)?;
+        let status =
+            Status::check(single_response(Peers::new(vec![url.clone()]).status())?, url, peg)?;
         if let Some(reason) = &status.not_signing {
             ensure!(!status.is_stopped, "the peg has stopped: {reason}");
             warn(format_args!("the operator signs nothing now: {reason}"));
@@ -162,15 +165,15 @@ fn check_limits(args: &WithdrawArgs, amount: Amount, peg: &Description) -> anyho
         }
         (treasury, quote) = (Some(status.treasury.value), status.quote);
     }
-    let (percent, always) = (limits.outflow_percent, limits.max_peg_in.to_sat());
+    let (percent, min_daily_limit_sat) = (limits.outflow_percent, limits.max_peg_in.to_sat());
     let rule = format!(
-        "the daily limit is {percent} % of the treasury, or {always} satoshis if that is more"
+        "the daily limit is {percent} % of the treasury, or {min_daily_limit_sat} satoshis if that is more"
     );
     let largest = limits.max_treasury.max(peg.treasury.map_or(Amount::ZERO, |it| it.value));
     let max = limits.max_outflow(treasury.unwrap_or(largest)).to_sat();
     let max = quote.as_ref().map_or(max, |it| it.max_withdrawal_sat);
     ensure!(sat <= max, "{rule}. No request above {max} satoshis is paid: withdraw in parts");
-    if treasury.is_none() && sat > always {
+    if treasury.is_none() && sat > min_daily_limit_sat {
         warn(format_args!(
             "{rule}. This request waits until the treasury holds {} satoshis. To avoid that, cancel it and \
              withdraw in parts. With --operator, the command checks the treasury first",
@@ -255,17 +258,17 @@ pub(super) fn cancel(args: &CancelArgs) -> anyhow::Result<()> {
 
 fn send_cancellation(node: &ChainNode, key: &Key, wallet: &Key, id: u64) -> anyhow::Result<()> {
     let (gas, sender) = (gas_cost(node, node.gas(CANCEL_GAS)?)?, key.address);
-    let mut is_short = node.funds(sender)? < gas;
-    // `peg move` leaves the former account without gas.
-    if is_short
+    let mut lacks_gas = node.funds(sender)? < gas;
+    // `peg move` empties the key's second account, so the main account funds the gas.
+    if lacks_gas
         && sender != wallet.address
         && node.funds(wallet.address)? >= gas.saturating_add(gas)
     {
         succeed(node, node.send(wallet, sender, gas, Bytes::new())?)?;
-        is_short = false;
+        lacks_gas = false;
     }
     let sat = satoshis(gas).to_sat().saturating_add(1);
-    let shortage = is_short
+    let shortage = lacks_gas
         .then(|| format!("{sender} has no coins left for gas: send {sat} satoshis to it first"));
     succeed(node, node.cancel(key, id).map_err(|error| explain(error, shortage))?)
 }
@@ -283,8 +286,8 @@ pub struct StatusArgs {
 pub(super) fn status(args: &StatusArgs) -> anyhow::Result<()> {
     let operator = Peers::new(vec![args.operator.clone()]);
     let answer = match args.request {
-        Some(id) => serde_json::to_value(only(operator.request(id))?)?,
-        None => only(operator.status())?,
+        Some(id) => serde_json::to_value(single_response(operator.request(id))?)?,
+        None => single_response(operator.status())?,
     };
     Printer::new(true).line(format_args!("{answer:#}"))?;
     if let Some(reason) = answer["not_signing"].as_str() {
@@ -294,6 +297,6 @@ pub(super) fn status(args: &StatusArgs) -> anyhow::Result<()> {
 }
 
 /// The answer of a single operator.
-fn only<T>(mut answers: Vec<Result<T, String>>) -> anyhow::Result<T> {
+fn single_response<T>(mut answers: Vec<Result<T, String>>) -> anyhow::Result<T> {
     answers.pop().context("the operator does not answer")?.map_err(anyhow::Error::msg)
 }

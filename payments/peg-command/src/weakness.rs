@@ -5,10 +5,10 @@ use warpline_federation::{Description, PegConfig};
 use warpline_peg::Group;
 
 /// The warnings for a new peg. Test networks get none.
-pub(super) fn of_peg(peg: &PegConfig) -> impl Iterator<Item = String> {
+pub(super) fn peg_warnings(peg: &PegConfig) -> impl Iterator<Item = String> {
     let PegConfig { operators, emergency, confirmations, .. } = peg;
     let (threshold, count) = (emergency.threshold(), emergency.keys().len());
-    let fixed = [
+    let permanent = [
         (threshold == 1 || 2 * threshold <= count).then(|| format!(
             "{threshold} of {count} emergency keys can take all bitcoin after 90 days without a sweep: name \
              several keys, and a majority in --emergency-threshold"
@@ -18,11 +18,17 @@ pub(super) fn of_peg(peg: &PegConfig) -> impl Iterator<Item = String> {
             "with --confirmations {confirmations}, a short reorganisation of Bitcoin can leave coins without cover: use 6"
         )),
     ];
-    let fixed = fixed.into_iter().flatten().map(|it| it + ". This setting can never change");
-    of_operators(operators, emergency).chain(fixed).filter(|_| peg.network == Network::Bitcoin)
+    let permanent =
+        permanent.into_iter().flatten().map(|it| it + ". This setting can never change");
+    operator_warnings(operators, emergency)
+        .chain(permanent)
+        .filter(|_| peg.network == Network::Bitcoin)
 }
 
-pub(super) fn of_operators(operators: &Group, emergency: &Group) -> impl Iterator<Item = String> {
+pub(super) fn operator_warnings(
+    operators: &Group,
+    emergency: &Group,
+) -> impl Iterator<Item = String> {
     let (threshold, count) = (operators.threshold(), operators.keys().len());
     let shared = operators.keys().iter().find(|it| emergency.keys().contains(it));
     let all = [
@@ -41,14 +47,14 @@ pub(super) fn of_operators(operators: &Group, emergency: &Group) -> impl Iterato
 }
 
 /// The warning for a peg without final blocks.
-pub(super) fn of_rules(peg: &Description) -> Option<String> {
+pub(super) fn finality_warning(peg: &Description) -> Option<String> {
     (peg.version() < 3).then(|| {
         format!("this peg has version {}, where the sequencer can undo payments", peg.version())
     })
 }
 
-/// The advice for operators of whom none may be away, or none may break the rules.
-pub(super) fn of_quorum(operators: &Group) -> Option<String> {
+/// The warning for a quorum that tolerates no offline operator, or no Byzantine one.
+pub(super) fn quorum_warning(operators: &Group) -> Option<String> {
     let count = operators.keys().len();
     let quorum = operators.threshold().max(count / 2 + 1);
     let weakness = match (count - quorum, 2 * quorum - count) {
@@ -95,13 +101,13 @@ mod tests {
                 replaced: Vec::new(),
                 treasury: None,
             };
-            let found: Vec<_> = of_peg(&peg).collect();
+            let found: Vec<_> = peg_warnings(&peg).collect();
             assert!(
                 found.len() == expected.iter().len()
                     && expected.is_none_or(|it| found[0].contains(it)),
                 "{found:?}"
             );
-            assert_eq!(of_peg(&PegConfig { network: Network::Signet, ..peg }).count(), 0);
+            assert_eq!(peg_warnings(&PegConfig { network: Network::Signet, ..peg }).count(), 0);
         }
     }
 }

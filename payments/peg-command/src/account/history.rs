@@ -13,13 +13,13 @@ use warpline_coin::{ChainNode, ChainNodeError, Receipt};
 /// The most transactions of one block that get an entry. The others are summed up in one.
 const MAX_PER_BLOCK: usize = 100;
 /// The most bytes of an input that an entry keeps. The calls of a wallet are shorter.
-const MAX_INPUT: usize = 512;
+const MAX_INPUT_BYTES: usize = 512;
 /// The unit of withdrawals (EIP-4895).
 const WEI_PER_GWEI: u64 = 1_000_000_000;
 
-/// An account after a block.
+/// The state of an account after a block.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Point {
+pub(crate) struct AccountState {
     block: u64,
     /// In wei.
     balance: U256,
@@ -53,7 +53,7 @@ pub(crate) struct Entry {
     fee: U256,
     pub(crate) transaction: Option<Transaction>,
     pub(crate) has_failed: bool,
-    /// The first topic after the name in the first log, which is the number of a withdrawal request.
+    /// The first indexed argument of the first log. For a withdrawal, that is the request id.
     #[serde(skip)]
     pub(crate) topic: Option<B256>,
 }
@@ -73,8 +73,8 @@ pub(crate) struct Transaction {
 #[derive(Debug, Serialize)]
 pub(crate) struct History {
     /// Where the search has ended.
-    from: Point,
-    to: Point,
+    from: AccountState,
+    to: AccountState,
     pub(crate) entries: Vec<Entry>,
     /// Whether the node lacks the states before `from`.
     pub(crate) is_pruned: bool,
@@ -86,7 +86,7 @@ pub(crate) struct Search<'n> {
     pub(crate) node: &'n ChainNode,
     pub(crate) account: Address,
     /// Whether to skip the blocks in which the account has sent nothing.
-    pub(crate) is_only_sent: bool,
+    pub(crate) sent_only: bool,
     /// The search ends after this many blocks with entries.
     pub(crate) max_blocks: usize,
     /// It also ends after an entry from before this time, in Unix seconds.
@@ -102,7 +102,7 @@ struct Block {
 }
 
 #[derive(Deserialize)]
-struct Outcome {
+struct ReceiptWithLogs {
     #[serde(flatten)]
     receipt: Receipt,
     logs: Vec<Log>,
@@ -118,43 +118,43 @@ impl Search<'_> {
     pub(crate) fn run(self, after: u64, up_to: Option<u64>) -> anyhow::Result<History> {
         let newest = self.node.ask::<U64>("eth_blockNumber", json!([]))?.to::<u64>();
         let last = up_to.map_or(newest, |it| it.min(newest));
-        let to = self.point(last)?.context("the node no longer has the state of this block")?;
+        let to = self.state_at(last)?.context("the node no longer has the state of this block")?;
         let mut history = History { from: to, to, entries: Vec::new(), is_pruned: false };
         // The states that are known below `history.from`, the nearest one last.
-        let mut below = vec![(after.min(last), self.point(after.min(last))?)];
+        let mut lower_bounds = vec![(after.min(last), self.state_at(after.min(last))?)];
         let mut found = 0;
-        while let Some(&(block, point)) = below.last() {
+        while let Some(&(block, state)) = lower_bounds.last() {
             let upper = history.from;
-            let is_same = |it: &Point| {
-                it.nonce == upper.nonce && (self.is_only_sent || it.balance == upper.balance)
+            let is_same = |it: &AccountState| {
+                it.nonce == upper.nonce && (self.sent_only || it.balance == upper.balance)
             };
             let is_old = history.entries.last().is_some_and(|it| it.time < self.since);
-            match point {
-                Some(point) if is_same(&point) => history.from = point,
+            match state {
+                Some(state) if is_same(&state) => history.from = state,
                 _ if found == self.max_blocks || is_old => break,
                 _ if upper.block - block > 1 => {
                     let middle = block.midpoint(upper.block);
-                    below.push((middle, self.point(middle)?));
+                    lower_bounds.push((middle, self.state_at(middle)?));
                     continue;
                 }
-                Some(point) => {
-                    history.entries.extend(self.entries(point, upper)?.into_iter().rev());
-                    (history.from, found) = (point, found + 1);
+                Some(state) => {
+                    history.entries.extend(self.entries(state, upper)?.into_iter().rev());
+                    (history.from, found) = (state, found + 1);
                 }
                 None => return Ok(History { is_pruned: true, ..history }),
             }
-            below.pop();
+            lower_bounds.pop();
         }
         Ok(history)
     }
 
     /// `None` if the node lacks the state.
-    fn point(self, block: u64) -> Result<Option<Point>, ChainNodeError> {
+    fn state_at(self, block: u64) -> Result<Option<AccountState>, ChainNodeError> {
         let params = json!([self.account, U64::from(block)]);
         let read = || {
             let balance = self.node.ask("eth_getBalance", params.clone())?;
             let nonce = self.node.ask::<U64>("eth_getTransactionCount", params.clone())?.to();
-            Ok(Some(Point { block, balance, nonce }))
+            Ok(Some(AccountState { block, balance, nonce }))
         };
         match read() {
             Err(ChainNodeError::Refused { .. }) => Ok(None),
@@ -163,19 +163,19 @@ impl Search<'_> {
     }
 
     /// The entries of the block between two states, oldest first.
-    fn entries(self, before: Point, after: Point) -> anyhow::Result<Vec<Entry>> {
+    fn entries(self, before: AccountState, after: AccountState) -> anyhow::Result<Vec<Entry>> {
         let (Self { node, account, .. }, block) = (self, after.block);
         let Block { timestamp, mut transactions, withdrawals } =
             node.ask("eth_getBlockByNumber", json!([U64::from(block), true]))?;
         transactions.retain(|it| it.from == account || it.to == Some(account));
-        // Payments from strangers must not hide the account's own transactions.
+        // Spam from other accounts must not displace the account's own transactions.
         if transactions.len() > MAX_PER_BLOCK {
             transactions.sort_by_key(|it| it.from != account);
             transactions.truncate(MAX_PER_BLOCK);
         }
         let hashes = transactions.iter().map(|it| json!([it.hash]));
-        let outcomes: Vec<Outcome> = node.ask_all("eth_getTransactionReceipt", hashes)?;
-        let plain = |kind, change| Entry {
+        let receipts: Vec<ReceiptWithLogs> = node.ask_all("eth_getTransactionReceipt", hashes)?;
+        let new_entry = |kind, change| Entry {
             kind,
             block,
             time: timestamp.to(),
@@ -186,27 +186,29 @@ impl Search<'_> {
             topic: None,
         };
         let mut entries = Vec::new();
-        for (mut transaction, Outcome { receipt, logs }) in transactions.into_iter().zip(outcomes) {
+        for (mut transaction, ReceiptWithLogs { receipt, logs }) in
+            transactions.into_iter().zip(receipts)
+        {
             let (is_own, has_failed) = (transaction.from == account, !receipt.has_succeeded());
-            let moves = !has_failed && transaction.to != Some(transaction.from);
-            let value = if moves { I256::from_raw(transaction.value) } else { I256::ZERO };
-            transaction.input.truncate(MAX_INPUT);
+            let moves_value = !has_failed && transaction.to != Some(transaction.from);
+            let value = if moves_value { I256::from_raw(transaction.value) } else { I256::ZERO };
+            transaction.input.truncate(MAX_INPUT_BYTES);
             let mut entry = match is_own {
-                true => Entry { fee: receipt.fee(), ..plain(Kind::Sent, -value) },
-                // Thieves send nothing from similar addresses, and hope that the user copies one.
+                true => Entry { fee: receipt.fee(), ..new_entry(Kind::Sent, -value) },
+                // Hide zero-value transfers, which address poisoning uses.
                 false if value.is_zero() => continue,
-                false => plain(Kind::Received, value),
+                false => new_entry(Kind::Received, value),
             };
             entry.topic = logs.first().and_then(|it| it.topics.get(1).copied());
             entries.push(Entry { transaction: Some(transaction), has_failed, ..entry });
         }
         for credit in withdrawals.iter().filter(|it| it.address == account && it.amount > 0) {
             let wei = U256::from(credit.amount) * U256::from(WEI_PER_GWEI);
-            entries.push(plain(Kind::Deposit, I256::from_raw(wei)));
+            entries.push(new_entry(Kind::Deposit, I256::from_raw(wei)));
         }
         let explained: I256 = entries.iter().map(|it| it.change - I256::from_raw(it.fee)).sum();
         let rest = I256::from_raw(after.balance) - I256::from_raw(before.balance) - explained;
-        entries.extend((!rest.is_zero()).then(|| plain(Kind::Other, rest)));
+        entries.extend((!rest.is_zero()).then(|| new_entry(Kind::Other, rest)));
         Ok(entries)
     }
 }

@@ -31,6 +31,7 @@ pub(super) struct Treasury {
     pub(super) is_spent: bool,
 }
 
+/// The sidechain block to which the last sweep commits on Bitcoin.
 #[derive(Debug, Serialize)]
 pub(super) struct Anchor {
     pub(super) block: u64,
@@ -100,9 +101,10 @@ impl Report {
 
     /// Adds the balances at the anchor.
     pub(super) fn add(&mut self, statement: Statement) {
-        let lacking = statement.owed_sat.saturating_sub(self.treasury.value_sat);
-        if lacking > 0 {
-            self.problems.push(format!("the listed balances exceed the treasury by {lacking} sat"));
+        let shortfall_sat = statement.owed_sat.saturating_sub(self.treasury.value_sat);
+        if shortfall_sat > 0 {
+            self.problems
+                .push(format!("the listed balances exceed the treasury by {shortfall_sat} sat"));
         }
         self.balances = Some(statement);
     }

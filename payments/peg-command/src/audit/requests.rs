@@ -26,7 +26,7 @@ pub(super) struct Request {
     is_open: bool,
 }
 
-/// The contract in a state.
+/// A reader of the peg contract's storage.
 pub(super) struct Contract<'s> {
     /// The values, by the hash of their slot.
     pub(super) slots: &'s BTreeMap<B256, U256>,
@@ -37,20 +37,21 @@ impl Contract<'_> {
     /// The requests that are neither accepted nor cancelled.
     pub(super) fn open(&self) -> anyhow::Result<Vec<Request>> {
         let all = (0..self.slot(REQUESTS).saturating_to()).map(|id| self.request(id));
-        all.filter(|request| !request.as_ref().is_ok_and(|it| !it.is_open)).collect()
+        all.filter(|request| matches!(request, Ok(Request { is_open: true, .. }) | Err(_)))
+            .collect()
     }
 
     /// The accepted requests, in the order of their payment.
     pub(super) fn accepted(&self) -> anyhow::Result<Vec<Request>> {
         let request = |position: usize| {
-            let ids = self.slot(content_of(QUEUE) + U256::from(position / 4));
+            let ids = self.slot(array_data_slot(QUEUE) + U256::from(position / 4));
             self.request(ids.as_limbs()[position % 4])
         };
         (0..self.slot(QUEUE).saturating_to()).map(request).collect()
     }
 
     fn request(&self, id: u64) -> anyhow::Result<Request> {
-        let first = content_of(REQUESTS) + U256::from(id) * U256::from(REQUEST_SLOTS);
+        let first = array_data_slot(REQUESTS) + U256::from(id) * U256::from(REQUEST_SLOTS);
         let packed = self.slot(first);
         ensure!(!packed.is_zero(), "the storage of the peg's contract lacks request {id}");
         let script = self.script(first + U256::from(2));
@@ -68,7 +69,7 @@ impl Contract<'_> {
 
     /// Reads `bytes` with at most two slots. Solidity keeps up to 31 bytes in the slot of the length.
     fn script(&self, slot: U256) -> Bytes {
-        let (head, content) = (self.slot(slot), content_of(slot));
+        let (head, content) = (self.slot(slot), array_data_slot(slot));
         let words = match head.bit(0) {
             true => [self.slot(content), self.slot(content + U256::ONE)],
             false => [head, U256::ZERO],
@@ -83,6 +84,6 @@ impl Contract<'_> {
 }
 
 /// The first slot of the dynamic array whose length is in `slot`.
-fn content_of(slot: U256) -> U256 {
+fn array_data_slot(slot: U256) -> U256 {
     keccak256(B256::from(slot)).into()
 }

@@ -10,9 +10,9 @@ use warpline_chain::PEG_ADDRESS;
 use warpline_peg::Credit;
 
 use super::{
-    books::Books,
-    ledger::SATOSHI,
+    replay::WEI_PER_SAT,
     requests::{Contract, Request},
+    state::AuditedState,
 };
 
 /// The member `balances` of the report. `docs/engine/json.md` describes the fields.
@@ -71,14 +71,15 @@ pub(super) struct Supply {
 }
 
 impl Statement {
-    /// The sweeps have paid `paid` requests, have passed over the positions `deferred`, and have the deposits `swept`.
+    /// `paid` is the number of paid peg-outs, `deferred` has the queue positions that sweeps have
+    /// skipped, and `swept` has all swept deposits.
     pub(super) fn new(
-        books: &Books,
+        state: &AuditedState,
         (paid, deferred): (u64, &[u64]),
         swept: &[Credit],
         network: Network,
     ) -> anyhow::Result<Self> {
-        let contract = Contract { slots: &books.slots, network };
+        let contract = Contract { slots: &state.slots, network };
         let (open, accepted) = (contract.open()?, contract.accepted()?);
         // The contract keeps the coins of a request also after its payment.
         let withdrawals_wei = open.iter().chain(&accepted).map(|it| wei(it.amount_sat)).sum();
@@ -87,16 +88,16 @@ impl Statement {
         let unpaid = (0..).zip(accepted).filter(|(at, _)| *at >= end || deferred.contains(at));
         let unpaid: Vec<_> = unpaid.map(|(_, it)| it).collect();
         let (deposits, unbacked_credits) =
-            books.credits.as_ref().map(|it| unmatched(it, swept)).unwrap_or_default();
+            state.credits.as_ref().map(|it| unmatched(it, swept)).unwrap_or_default();
 
         let (mut accounts, peg) = (BTreeMap::new(), keccak256(PEG_ADDRESS));
-        for (&hash, &(balance, is_contract)) in &books.accounts {
+        for (&hash, &(balance, is_contract)) in &state.accounts {
             let balance_wei =
                 subtract(balance, if hash == peg { withdrawals_wei } else { U256::ZERO })?;
             accounts.insert(hash, Creditor { is_contract, balance_wei, ..Creditor::default() });
         }
         let recipients = swept.iter().map(|it| Address::new(it.recipient));
-        for address in books.addresses.iter().copied().chain(senders).chain(recipients) {
+        for address in state.addresses.iter().copied().chain(senders).chain(recipients) {
             accounts.entry(keccak256(address)).or_default().address = Some(address);
         }
         for request in open.iter().chain(&unpaid) {
@@ -108,7 +109,8 @@ impl Statement {
             *total = total.saturating_add(deposit.amount_sat);
         }
         for (hash, it) in &mut accounts {
-            (it.address_hash, it.balance_sat) = (*hash, (it.balance_wei / SATOSHI).saturating_to());
+            (it.address_hash, it.balance_sat) =
+                (*hash, (it.balance_wei / WEI_PER_SAT).saturating_to());
             it.owed_sat = sum([it.balance_sat, it.deposits_sat, it.withdrawals_sat]);
         }
         accounts.retain(|_, it| it.owed_sat > 0 || !it.balance_wei.is_zero());
@@ -118,7 +120,7 @@ impl Statement {
 
         let accounts_wei =
             accounts.iter().map(|it| it.balance_wei).fold(U256::ZERO, U256::saturating_add);
-        let supply = books.supply.map(|(minted_wei, burnt_wei)| {
+        let supply = state.supply.map(|(minted_wei, burnt_wei)| {
             let destroyed_wei = [burnt_wei, accounts_wei, withdrawals_wei]
                 .into_iter()
                 .try_fold(minted_wei, subtract)?;
@@ -131,8 +133,8 @@ impl Statement {
             })
         });
         Ok(Self {
-            block: books.block.number,
-            hash: books.block.hash,
+            block: state.block.number,
+            hash: state.block.hash,
             owed_sat: sum(accounts.iter().map(|it| it.owed_sat)),
             accounts,
             open_withdrawals: open,
@@ -147,9 +149,9 @@ impl Statement {
 /// Returns the swept deposits without a credit, and the credits without a deposit.
 ///
 /// Recipients and amounts are compared instead of indexes, because a faulty chain can repeat or skip those.
-fn unmatched(given: &[Withdrawal], swept: &[Credit]) -> (Vec<Deposit>, Vec<Unbacked>) {
+fn unmatched(minted: &[Withdrawal], swept: &[Credit]) -> (Vec<Deposit>, Vec<Unbacked>) {
     let mut credits = BTreeMap::<(Address, U256), usize>::new();
-    for credit in given {
+    for credit in minted {
         *credits.entry((credit.address, credit.amount_wei())).or_default() += 1;
     }
     let mut deposits = Vec::new();
@@ -162,7 +164,7 @@ fn unmatched(given: &[Withdrawal], swept: &[Credit]) -> (Vec<Deposit>, Vec<Unbac
         }
     }
     let unbacked = credits.into_iter().flat_map(|((address, amount), count)| {
-        let amount_sat = amount.div_ceil(SATOSHI).saturating_to();
+        let amount_sat = amount.div_ceil(WEI_PER_SAT).saturating_to();
         (0..count).map(move |_| Unbacked { address, amount_sat })
     });
     // After a deep reorganisation, a credit and its deposit can differ by a fee. The account is owed only the rest.
@@ -180,7 +182,7 @@ fn unmatched(given: &[Withdrawal], swept: &[Credit]) -> (Vec<Deposit>, Vec<Unbac
 }
 
 fn wei(sat: u64) -> U256 {
-    U256::from(sat) * SATOSHI
+    U256::from(sat) * WEI_PER_SAT
 }
 
 /// A saturated sum exceeds all bitcoin, so it fails the audit.
@@ -193,7 +195,7 @@ fn subtract(whole: U256, part: U256) -> anyhow::Result<U256> {
     Ok(whole - part)
 }
 
-/// Many readers of JSON round numbers of this size.
+/// Writes a decimal string, because many JSON parsers round numbers of this size.
 fn decimal<S: Serializer>(wei: &U256, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(wei)
 }
@@ -207,27 +209,27 @@ mod tests {
     use warpline_storage::{Database, DatabaseOptions};
 
     use super::*;
-    use crate::audit::ledger::Ledger;
+    use crate::audit::replay::Replay;
 
     /// Executes a chain with one credit, and with an accepted, an open and a cancelled request.
-    fn ledger(forge: fn(&mut Vec<RecoveredBlock>)) -> anyhow::Result<Ledger> {
+    fn replay(forge: fn(&mut Vec<RecoveredBlock>)) -> anyhow::Result<Replay> {
         let sample = warpline_testkit::sample("420feae/peg");
         let genesis = Genesis::from_json(&fs::read(sample.path().join("genesis.json"))?)?;
         let database = Database::open(&sample.path().join("node"), DatabaseOptions::default())?;
         let view = database.view()?;
         let mut blocks = (0..).map_while(|number| view.block(number).unwrap()).collect();
         forge(&mut blocks);
-        let mut ledger = Ledger::new(&genesis, &blocks[0], None)?.unwrap();
-        blocks[1..].iter().try_for_each(|block| ledger.execute(block))?;
-        ledger.check_state_root()?;
-        Ok(ledger)
+        let mut replay = Replay::new(&genesis, &blocks[0], None)?.unwrap();
+        blocks[1..].iter().try_for_each(|block| replay.execute(block))?;
+        replay.check_state_root()?;
+        Ok(replay)
     }
 
     #[test]
     fn an_accepted_withdrawal_is_owed_until_a_sweep_pays_it() {
-        let books = Books::of(&ledger(|_| {}).unwrap()).unwrap();
+        let state = AuditedState::of(&replay(|_| {}).unwrap()).unwrap();
         let [unpaid, paid] =
-            [0, 1].map(|paid| Statement::new(&books, (paid, &[]), &[], Network::Regtest).unwrap());
+            [0, 1].map(|paid| Statement::new(&state, (paid, &[]), &[], Network::Regtest).unwrap());
         let amounts = |requests: &[Request]| requests.iter().map(|it| it.amount_sat).collect();
         let lists = [&unpaid.unpaid_withdrawals, &paid.unpaid_withdrawals, &paid.open_withdrawals];
         let lists: [Vec<u64>; 3] = lists.map(|list| amounts(list));
@@ -238,7 +240,7 @@ mod tests {
 
     #[test]
     fn forged_blocks_give_no_balances() {
-        let error = |forge| ledger(forge).err().unwrap().to_string();
+        let error = |forge| replay(forge).err().unwrap().to_string();
         assert!(error(|blocks| _ = blocks.remove(1)).contains("does not follow"));
         let without = error(|blocks| blocks.iter_mut().for_each(|it| it.transactions.clear()));
         assert!(without.contains("is invalid"), "{without}");

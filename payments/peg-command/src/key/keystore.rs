@@ -78,7 +78,7 @@ struct KdfParams {
 }
 
 impl Keystore {
-    /// Checks all that needs no password.
+    /// Parses the file, and validates everything that needs no password.
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
         const DAMAGED: &str = "the keystore is damaged, so use your backup";
         let json: Value = serde_json::from_str(text).context(DAMAGED)?;
@@ -117,7 +117,7 @@ impl Keystore {
     }
 }
 
-/// The text of a new keystore. It keeps the sign of the key, so wallets show the same account.
+/// The text of a new keystore. It never negates the key, so wallets show the same account.
 pub(super) fn encrypt(key: &Key, password: &str) -> anyhow::Result<String> {
     let (log_n, r, p) = NEW_COST;
     let (salt, iv) = (rand::random::<[u8; 32]>(), B128::new(rand::random()));

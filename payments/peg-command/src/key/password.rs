@@ -12,9 +12,9 @@ use unicode_normalization::{UnicodeNormalization as _, is_nfkc};
 use warpline_limits::FileLimit;
 
 /// Names a file with the password, or a folder with a file `NAME.password` for each key file `NAME`.
-const PRESENT: &str = "WARPLINE_PASSWORD_FILE";
+const PASSWORD_VARIABLE: &str = "WARPLINE_PASSWORD_FILE";
 /// The same for the password that `peg key` sets.
-const NEW: &str = "WARPLINE_NEW_PASSWORD_FILE";
+const NEW_PASSWORD_VARIABLE: &str = "WARPLINE_NEW_PASSWORD_FILE";
 
 /// A password. It has no `Debug`, so that no log shows it.
 pub(super) struct Password {
@@ -26,26 +26,31 @@ pub(super) struct Password {
 impl Password {
     /// The password that opens the file `key`.
     pub(super) fn of(key: &Path) -> anyhow::Result<Self> {
-        let typed = || Self::typed(&format!("Password of {}: ", key.display()), PRESENT);
-        Self::named_by(PRESENT, key)?.map_or_else(typed, Ok)
+        let from_terminal =
+            || Self::from_terminal(&format!("Password of {}: ", key.display()), PASSWORD_VARIABLE);
+        Self::from_variable(PASSWORD_VARIABLE, key)?.map_or_else(from_terminal, Ok)
     }
 
     /// The password that the file `key` gets. `is_first` says that it has none yet.
     pub(super) fn new_for(key: &Path, is_first: bool) -> anyhow::Result<Self> {
-        let variable = if is_first && path_in(NEW).is_none() { PRESENT } else { NEW };
-        if let Some(password) = Self::named_by(variable, key)? {
-            return password.checked();
+        let variable = if is_first && path_from_env(NEW_PASSWORD_VARIABLE).is_none() {
+            PASSWORD_VARIABLE
+        } else {
+            NEW_PASSWORD_VARIABLE
+        };
+        if let Some(password) = Self::from_variable(variable, key)? {
+            return password.validate_new();
         }
         let prompt = format!("New password of {}: ", key.display());
-        let password = Self::typed(&prompt, variable)?.checked()?;
-        let again = Self::typed("Repeat it: ", variable)?;
+        let password = Self::from_terminal(&prompt, variable)?.validate_new()?;
+        let again = Self::from_terminal("Repeat it: ", variable)?;
         ensure!(again.text == password.text, "the two passwords differ");
         Ok(password)
     }
 
-    /// What other programs make of this password: geth takes it as it is, foundry drops spaces at the
-    /// end of a file, and ethers normalises it.
-    pub(super) fn spellings(&self) -> Vec<String> {
+    /// The forms that other programs may have used: geth takes a password as it is, foundry trims
+    /// trailing whitespace, and ethers applies NFKC.
+    pub(super) fn variants(&self) -> Vec<String> {
         let text = &self.text;
         let mut all = vec![text.clone()];
         for other in [text.trim_end().to_owned(), text.nfkc().collect()] {
@@ -64,7 +69,7 @@ impl Password {
     }
 
     /// Refuses a new password that protects nothing, or with which another wallet could not open the file.
-    fn checked(self) -> anyhow::Result<Self> {
+    fn validate_new(self) -> anyhow::Result<Self> {
         let (text, origin) = (&self.text, self.origin());
         ensure!(!text.is_empty(), "{origin} would protect nothing");
         ensure!(text.trim_end() == text, "{origin} ends with a space, which some wallets drop");
@@ -76,9 +81,9 @@ impl Password {
         Ok(self)
     }
 
-    fn named_by(variable: &str, key: &Path) -> anyhow::Result<Option<Self>> {
-        let Some(mut file) = path_in(variable) else { return Ok(None) };
-        // The usual error would print a password that stands in the variable by mistake.
+    fn from_variable(variable: &str, key: &Path) -> anyhow::Result<Option<Self>> {
+        let Some(mut file) = path_from_env(variable) else { return Ok(None) };
+        // The error omits the variable's value, which may be the password by mistake.
         let found = file.metadata();
         let found = found.with_context(|| format!("{variable} must name a file or a folder"))?;
         if found.is_dir() {
@@ -86,19 +91,19 @@ impl Password {
             name.push(".password");
             file.push(name);
         }
-        let named = || format!("{variable}: {}", file.display());
-        let text = FileLimit::KEY.read_text(&file).with_context(named)?;
+        let context = || format!("{variable}: {}", file.display());
+        let text = FileLimit::KEY.read_text(&file).with_context(context)?;
         let (line, rest) = text.split_once(['\r', '\n']).unwrap_or((&text, ""));
         ensure!(
             rest.trim().is_empty(),
             "{}: expected one line. For several keys, name a folder with a file NAME.password for \
              each key file NAME",
-            named()
+            context()
         );
         Ok(Some(Self { text: line.to_owned(), file: Some(file) }))
     }
 
-    fn typed(prompt: &str, variable: &str) -> anyhow::Result<Self> {
+    fn from_terminal(prompt: &str, variable: &str) -> anyhow::Result<Self> {
         ensure!(
             io::stdin().is_terminal(),
             "there is no terminal to ask for the password: set {variable} to a file that contains it"
@@ -108,6 +113,6 @@ impl Password {
     }
 }
 
-fn path_in(variable: &str) -> Option<PathBuf> {
+fn path_from_env(variable: &str) -> Option<PathBuf> {
     env::var_os(variable).filter(|it| !it.is_empty()).map(PathBuf::from)
 }

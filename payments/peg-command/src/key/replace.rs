@@ -20,8 +20,10 @@ pub(super) fn replace(path: &Path, old: &str, new: &str) -> anyhow::Result<()> {
     let mut file = tempfile::NamedTempFile::new_in(folder).context("cannot write in its folder")?;
     inherit_access(file.as_file(), &before)?;
     file.write_all(new.as_bytes())?;
+    // Without an fsync before the rename, a power failure could leave an empty key file.
     file.as_file().sync_all()?;
-    // A prompt can wait for hours. The name may belong to another key by now.
+    // The password prompt can wait for hours. The rename must not destroy a key that another
+    // program has written meanwhile.
     ensure!(FileLimit::KEY.read_text(&path)? == old, "another program has changed the file");
     file.persist(&path).map_err(|it| it.error).context("cannot replace the file")?;
     sync_folder(folder).context("the file is replaced, but a power failure may undo that")

@@ -1,4 +1,5 @@
-//! The questions of the page's scripts. They are no interface for other programs: page and routes change together.
+//! The JSON endpoints of the wallet page. They are no public API: the page and the routes change
+//! together.
 //!
 //! The operator does the work that needs cryptography or a parser, so the scripts need no library.
 
@@ -31,35 +32,35 @@ use crate::{
 
 /// The most blocks with entries in one page of a history.
 const HISTORY_BLOCKS: usize = 20;
-/// The light border that scanners need, in dots.
+/// The quiet zone around a QR code, in modules.
 const QR_BORDER: usize = 3;
 
 pub(super) fn routes() -> Router<Arc<Page>> {
     Router::new()
-        .route("/wallet/settings", question(settings))
-        .route("/wallet/history", question(history))
-        .route("/wallet/deposits", question(deposits))
-        .route("/wallet/owner", question(owner))
-        .route("/wallet/has-key", question(has_key))
-        .route("/wallet/destination", question(destination))
-        .route("/wallet/quote", question(quote))
-        .route("/wallet/order", question(order))
-        .route("/wallet/qr", question(qr))
+        .route("/wallet/settings", json_route(settings))
+        .route("/wallet/history", json_route(history))
+        .route("/wallet/deposits", json_route(deposits))
+        .route("/wallet/owner", json_route(owner))
+        .route("/wallet/has-key", json_route(has_key))
+        .route("/wallet/destination", json_route(destination))
+        .route("/wallet/quote", json_route(quote))
+        .route("/wallet/order", json_route(order))
+        .route("/wallet/qr", json_route(qr))
 }
 
 /// A route with JSON in both directions. Other sites cannot call it, because its content type needs a preflight.
-pub(super) fn question<Q: DeserializeOwned + Send + 'static>(
-    answer: fn(&Page, Q) -> anyhow::Result<Value>,
+pub(super) fn json_route<Q: DeserializeOwned + Send + 'static>(
+    handler: fn(&Page, Q) -> anyhow::Result<Value>,
 ) -> MethodRouter<Arc<Page>> {
-    post(move |State(page): State<Arc<Page>>, Json(question): Json<Q>| {
-        page.run(move |page| answer(page, question))
+    post(move |State(page): State<Arc<Page>>, Json(params): Json<Q>| {
+        page.run(move |page| handler(page, params))
     })
 }
 
 #[derive(Deserialize)]
-struct Nothing {}
+struct NoParams {}
 
-fn settings(page: &Page, Nothing {}: Nothing) -> anyhow::Result<Value> {
+fn settings(page: &Page, NoParams {}: NoParams) -> anyhow::Result<Value> {
     let test_accounts = test_accounts().map(|it| it.address.to_string());
     let cap = warpline_coin::chosen_gas_cap().map_err(anyhow::Error::msg)?;
     let cap = cap.or((page.peg.version() > 2).then_some(warpline_coin::USUAL_CAP));
@@ -83,14 +84,17 @@ fn settings(page: &Page, Nothing {}: Nothing) -> anyhow::Result<Value> {
 }
 
 #[derive(Deserialize)]
-struct Range {
+struct HistoryParams {
     account: Address,
     after: u64,
     up_to: Option<u64>,
 }
 
-/// The history, in which the scripts also get swaps, withdrawal requests and the checksums of accounts.
-fn history(page: &Page, Range { account, after, up_to }: Range) -> anyhow::Result<Value> {
+/// An account's history, with decoded swaps and withdrawal requests, and with EIP-55 addresses.
+fn history(
+    page: &Page,
+    HistoryParams { account, after, up_to }: HistoryParams,
+) -> anyhow::Result<Value> {
     let up_to = match up_to {
         None if page.peg.version() > 2 => Some(page.node.newest()?.number.to()),
         chosen => chosen,
@@ -98,29 +102,29 @@ fn history(page: &Page, Range { account, after, up_to }: Range) -> anyhow::Resul
     let search = Search {
         node: &page.node,
         account,
-        is_only_sent: false,
+        sent_only: false,
         max_blocks: HISTORY_BLOCKS,
         since: 0,
     };
     let history = search.run(after, up_to)?;
-    let mut answer = json!(history);
+    let mut response = json!(history);
     for (index, entry) in history.entries.iter().enumerate() {
         let Some(it) = &entry.transaction else { continue };
-        let shown = &mut answer["entries"][index];
+        let row = &mut response["entries"][index];
         let other = if it.from == account { it.to } else { Some(it.from) };
-        shown["other"] = json!(other.map(|it| it.to_string()));
+        row["other"] = json!(other.map(|it| it.to_string()));
         match it.to {
             Some(SWAP_ADDRESS) => {
-                shown["swap"] = json!(Swap::locked_by(it.from, it.value, &it.input))
+                row["swap"] = json!(Swap::locked_by(it.from, it.value, &it.input))
             }
             Some(PEG_ADDRESS) => {
-                shown["withdrawal"] = json!(withdrawal(page, &it.input, entry.topic))
+                row["withdrawal"] = json!(withdrawal(page, &it.input, entry.topic))
             }
             _ => {}
         }
     }
-    answer["account"] = account.to_string().into();
-    Ok(answer)
+    response["account"] = account.to_string().into();
+    Ok(response)
 }
 
 /// The request that a call of the peg's contract has made. `topic` has its number.
@@ -133,23 +137,26 @@ fn withdrawal(page: &Page, input: &[u8], topic: Option<B256>) -> Option<Value> {
 }
 
 #[derive(Deserialize)]
-struct Account {
+struct AccountParams {
     account: Address,
 }
 
-fn deposits(page: &Page, Account { account }: Account) -> anyhow::Result<Value> {
+fn deposits(page: &Page, AccountParams { account }: AccountParams) -> anyhow::Result<Value> {
     Ok(json!(page.operator.deposits_of(account)))
 }
 
 #[derive(Deserialize)]
-struct Signed {
+struct SignedMessage {
     account: Address,
     message: Bytes,
     signature: Bytes,
 }
 
 /// The x-only public key of an account. Wallets do not tell it, but a signature (EIP-191) reveals it.
-fn owner(_: &Page, Signed { account, message, signature }: Signed) -> anyhow::Result<Value> {
+fn owner(
+    _: &Page,
+    SignedMessage { account, message, signature }: SignedMessage,
+) -> anyhow::Result<Value> {
     let key = Signature::from_raw(&signature).and_then(|it| it.recover_from_msg(&message)).ok();
     let key = key.filter(|key| Address::from_public_key(key) == account).context(
         "the signature is not from this account's own key, so you could not reclaim a deposit. Use an \
@@ -159,14 +166,18 @@ fn owner(_: &Page, Signed { account, message, signature }: Signed) -> anyhow::Re
 }
 
 #[derive(Deserialize)]
-struct Probe {
+struct HasKeyParams {
     account: Address,
     purpose: String,
     signature: Bytes,
 }
 
-/// Whether the account's own key has signed a test message. A Safe answers with the signature of an owner, who can change.
-fn has_key(page: &Page, Probe { account, purpose, signature }: Probe) -> anyhow::Result<Value> {
+/// Whether the account's own key has signed a test message. A Safe multisig answers with an owner's
+/// signature instead, and its owners can change.
+fn has_key(
+    page: &Page,
+    HasKeyParams { account, purpose, signature }: HasKeyParams,
+) -> anyhow::Result<Value> {
     sol! {
         struct Check {
             string purpose;
@@ -183,7 +194,7 @@ fn has_key(page: &Page, Probe { account, purpose, signature }: Probe) -> anyhow:
 }
 
 #[derive(Deserialize)]
-struct Text {
+struct TextParams {
     text: String,
 }
 
@@ -192,7 +203,7 @@ fn read(page: &Page, text: &str) -> anyhow::Result<Destination> {
     Payer { network, chain_id: page.chain_id()?, has_hub }.read(text)
 }
 
-fn destination(page: &Page, Text { text }: Text) -> anyhow::Result<Value> {
+fn destination(page: &Page, TextParams { text }: TextParams) -> anyhow::Result<Value> {
     let destination = read(page, &text)?;
     if let Destination::Bitcoin { script, .. } = &destination {
         ensure!(
@@ -204,12 +215,12 @@ fn destination(page: &Page, Text { text }: Text) -> anyhow::Result<Value> {
 }
 
 #[derive(Deserialize)]
-struct Wish {
+struct QuoteParams {
     account: Address,
     bolt11: String,
 }
 
-fn quote(page: &Page, Wish { account, bolt11 }: Wish) -> anyhow::Result<Value> {
+fn quote(page: &Page, QuoteParams { account, bolt11 }: QuoteParams) -> anyhow::Result<Value> {
     let Destination::Lightning(invoice) = read(page, &bolt11)? else {
         bail!("expected a Lightning invoice")
     };
@@ -217,17 +228,17 @@ fn quote(page: &Page, Wish { account, bolt11 }: Wish) -> anyhow::Result<Value> {
 }
 
 #[derive(Deserialize)]
-struct Order {
+struct OrderParams {
     bolt11: String,
     terms: Terms,
 }
 
-fn order(page: &Page, Order { bolt11, terms }: Order) -> anyhow::Result<Value> {
+fn order(page: &Page, OrderParams { bolt11, terms }: OrderParams) -> anyhow::Result<Value> {
     page.hub()?.order(&bolt11, &terms).map(|()| Value::Null)
 }
 
 /// A QR code as the path of an SVG picture with `size` dots on each side.
-fn qr(_: &Page, Text { text }: Text) -> anyhow::Result<Value> {
+fn qr(_: &Page, TextParams { text }: TextParams) -> anyhow::Result<Value> {
     let code = QrCode::with_error_correction_level(text, EcLevel::M).ok();
     let code = code.context("the text is too long for a QR code")?;
     let (width, mut path) = (code.width(), String::new());

@@ -2,9 +2,9 @@
 
 use axum::{Router, http::header, routing::get};
 
-/// Scripts come only from the operator, and can turn no text into markup. They may read the invoices of
-/// shops, whose addresses follow.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
+/// The content security policy: same-origin scripts only, and Trusted Types against DOM injection.
+/// `connect-src` comes last, so that [`routes`] can append origins.
+const BASE_CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       require-trusted-types-for 'script'; connect-src 'self' https:";
 
@@ -57,14 +57,14 @@ pub(super) fn routes(origins: &[Option<&str>], description: String, has_prover: 
         .chain(has_prover.then(|| {
             ("/wallet/prover.wasm", include_bytes!("files/prover.wasm").as_slice().into())
         }));
-    let policy = origins.iter().flatten().fold(POLICY.to_owned(), |policy, it| policy + " " + it);
+    let policy = origins.iter().flatten().fold(BASE_CSP.to_owned(), |policy, it| policy + " " + it);
     let policy = if has_prover {
         policy.replace("script-src 'self'", "script-src 'self' 'wasm-unsafe-eval'")
     } else {
         policy
     };
     files.fold(Router::new(), |routes, (path, content): (&str, axum::body::Bytes)| {
-        let kind = match path.rsplit('.').next() {
+        let content_type = match path.rsplit('.').next() {
             Some("mjs") => "text/javascript; charset=utf-8",
             Some("wasm") => "application/wasm",
             Some("css") => "text/css; charset=utf-8",
@@ -73,14 +73,14 @@ pub(super) fn routes(origins: &[Option<&str>], description: String, has_prover: 
             _ => "text/html; charset=utf-8",
         };
         let headers = [
-            (header::CONTENT_TYPE, kind),
+            (header::CONTENT_TYPE, content_type),
             (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
             (header::REFERRER_POLICY, "no-referrer"),
             // After an upgrade, a browser must not mix old and new scripts.
             (header::CACHE_CONTROL, "no-store"),
         ];
-        let answer = (headers, [(header::CONTENT_SECURITY_POLICY, policy.clone())], content);
-        routes.route(path, get(move || async move { answer }))
+        let response = (headers, [(header::CONTENT_SECURITY_POLICY, policy.clone())], content);
+        routes.route(path, get(move || async move { response }))
     })
 }
 

@@ -10,7 +10,7 @@ use axum::{Json, body::Bytes, extract::State};
 use serde_json::{Value, json};
 use warpline_limits::JsonLimit;
 
-use super::{MAX_ANSWER, Page, Refusal};
+use super::{ApiError, MAX_RESPONSE_BYTES, Page};
 
 pub(super) const PATH: &str = "/wallet/rpc";
 /// The most calls in a batch.
@@ -20,7 +20,8 @@ const MAX_GAS: u64 = 5_000_000;
 /// The most blocks of `eth_feeHistory`.
 const MAX_FEE_BLOCKS: u64 = 128;
 
-/// The relayed methods, and their most parameters. Further parameters would replace code and state.
+/// The allowed methods, each with its maximum number of parameters. Further parameters would be
+/// state overrides.
 const METHODS: [(&str, usize); 18] = [
     ("eth_blockNumber", 0),
     ("eth_call", 2),
@@ -45,7 +46,7 @@ const METHODS: [(&str, usize); 18] = [
 pub(super) async fn relay(
     State(page): State<Arc<Page>>,
     body: Bytes,
-) -> Result<Json<Value>, Refusal> {
+) -> Result<Json<Value>, ApiError> {
     page.run(move |page| {
         JsonLimit::PAYMENT.check(&body)?;
         match serde_json::from_slice(&body).context("the request is not JSON")? {
@@ -54,33 +55,36 @@ pub(super) async fn relay(
                     (1..=MAX_CALLS).contains(&calls.len()),
                     "a batch has 1 to {MAX_CALLS} calls"
                 );
-                Ok(answer(page, &calls)?.into())
+                Ok(forward(page, &calls)?.into())
             }
-            call => Ok(answer(page, &[call])?.swap_remove(0)),
+            call => Ok(forward(page, &[call])?.swap_remove(0)),
         }
     })
     .await
 }
 
-/// One answer for each call.
-fn answer(page: &Page, calls: &[Value]) -> anyhow::Result<Vec<Value>> {
+/// Forwards the allowed calls, and returns one response for each call.
+fn forward(page: &Page, calls: &[Value]) -> anyhow::Result<Vec<Value>> {
     let checked: Vec<_> = calls.iter().map(check).collect();
     let allowed: Vec<_> =
         checked.iter().flatten().map(|(method, params)| (*method, params)).collect();
-    let answers = match allowed.is_empty() {
+    let responses = match allowed.is_empty() {
         true => Vec::new(),
         false => {
             page.rpc.send(&allowed).context("the chain's node gives no answer within the limits")?
         }
     };
     // The client splits a batch whose answer is too long, so its own limit does not bound the sum.
-    let bytes: u64 = answers.iter().flatten().map(|it| it.get().len() as u64).sum();
-    ensure!(bytes <= MAX_ANSWER, "the answer is longer than {MAX_ANSWER} bytes: ask for less");
-    let (mut answers, mut all) = (answers.into_iter(), Vec::new());
+    let bytes: u64 = responses.iter().flatten().map(|it| it.get().len() as u64).sum();
+    ensure!(
+        bytes <= MAX_RESPONSE_BYTES,
+        "the answer is longer than {MAX_RESPONSE_BYTES} bytes: ask for less"
+    );
+    let (mut responses, mut all) = (responses.into_iter(), Vec::new());
     for (call, checked) in calls.iter().zip(&checked) {
         let (member, value) = match checked {
             Err((code, message)) => ("error", json!({ "code": code, "message": message })),
-            Ok(_) => match answers.next().context("the chain's node has left out an answer")? {
+            Ok(_) => match responses.next().context("the chain's node has left out an answer")? {
                 Ok(result) => ("result", serde_json::from_str(result.get())?),
                 Err(it) => {
                     ("error", json!({ "code": it.code, "message": it.message, "data": it.data }))
@@ -95,15 +99,15 @@ fn answer(page: &Page, calls: &[Value]) -> anyhow::Result<Vec<Value>> {
 /// The method and the parameters for the node, or the code and the message of an error.
 fn check(call: &Value) -> Result<(&'static str, Value), (i64, String)> {
     let known = METHODS.iter().find(|(name, _)| call["method"] == *name);
-    let &(method, most) =
+    let &(method, max_params) =
         known.ok_or((-32601, "the operator does not relay this method".to_owned()))?;
     let invalid = |message: String| Err((-32602, message));
     let mut params = match &call["params"] {
         Value::Null => Vec::new(),
-        Value::Array(params) if params.len() <= most => params.clone(),
+        Value::Array(params) if params.len() <= max_params => params.clone(),
         _ => {
             return invalid(format!(
-                "the operator relays {method} with a list of at most {most} parameters"
+                "the operator relays {method} with a list of at most {max_params} parameters"
             ));
         }
     };

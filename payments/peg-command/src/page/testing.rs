@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use warpline_http::{Client, Request, Settings};
 use warpline_primitives::Key;
 
-use super::{Page, api::question};
+use super::{Page, api::json_route};
 
 /// The keys of `--page.test-accounts`: the Keccak-256 hashes of `warpline test account 1`, `… 2` and `… 3`.
 pub fn test_accounts() -> [Key; 3] {
@@ -24,17 +24,20 @@ pub fn test_accounts() -> [Key; 3] {
 
 pub(super) fn account_routes() -> Router<Arc<Page>> {
     Router::new()
-        .route("/wallet/test/sign", question(sign))
-        .route("/wallet/test/typed", question(sign_typed))
-        .route("/wallet/test/send", question(send))
+        .route("/wallet/test/sign", json_route(sign))
+        .route("/wallet/test/typed", json_route(sign_typed))
+        .route("/wallet/test/send", json_route(send))
 }
 
 pub(super) fn faucet_routes() -> Router<Arc<Page>> {
     Router::new()
-        .route("/wallet/faucet/bitcoin", question(|page, body| faucet(page, "/bitcoin", &body)))
-        .route("/wallet/faucet/address", question(|page, body| faucet(page, "/address", &body)))
-        .route("/wallet/faucet/invoice", question(|page, body| faucet(page, "/invoice", &body)))
-        .route("/wallet/faucet/lightning", question(|page, body| faucet(page, "/lightning", &body)))
+        .route("/wallet/faucet/bitcoin", json_route(|page, body| faucet(page, "/bitcoin", &body)))
+        .route("/wallet/faucet/address", json_route(|page, body| faucet(page, "/address", &body)))
+        .route("/wallet/faucet/invoice", json_route(|page, body| faucet(page, "/invoice", &body)))
+        .route(
+            "/wallet/faucet/lightning",
+            json_route(|page, body| faucet(page, "/lightning", &body)),
+        )
 }
 
 fn key(account: Address) -> anyhow::Result<Key> {
@@ -42,30 +45,33 @@ fn key(account: Address) -> anyhow::Result<Key> {
 }
 
 #[derive(Deserialize)]
-struct Message {
+struct SignParams {
     account: Address,
     message: Bytes,
 }
 
 /// Answers as `personal_sign` does.
-fn sign(_: &Page, Message { account, message }: Message) -> anyhow::Result<Value> {
+fn sign(_: &Page, SignParams { account, message }: SignParams) -> anyhow::Result<Value> {
     Ok(json!(Bytes::from(key(account)?.sign_hash(eip191_hash_message(message)).as_bytes())))
 }
 
 #[derive(Deserialize)]
-struct Typed {
+struct SignTypedParams {
     account: Address,
     typed: alloy_dyn_abi::TypedData,
 }
 
 /// Answers as `eth_signTypedData_v4` does.
-fn sign_typed(_: &Page, Typed { account, typed }: Typed) -> anyhow::Result<Value> {
+fn sign_typed(
+    _: &Page,
+    SignTypedParams { account, typed }: SignTypedParams,
+) -> anyhow::Result<Value> {
     Ok(json!(Bytes::from(key(account)?.sign_hash(typed.eip712_signing_hash()?).as_bytes())))
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Unsigned {
+struct TransactionRequest {
     from: Address,
     to: Address,
     value: U256,
@@ -77,7 +83,7 @@ struct Unsigned {
 }
 
 /// Answers as `eth_sendTransaction` does.
-fn send(page: &Page, it: Unsigned) -> anyhow::Result<Value> {
+fn send(page: &Page, it: TransactionRequest) -> anyhow::Result<Value> {
     let signed = key(it.from)?.sign(TxEip1559 {
         chain_id: page.chain_id()?,
         nonce: it.nonce.to(),
@@ -97,9 +103,9 @@ fn faucet(page: &Page, path: &str, body: &Value) -> anyhow::Result<Value> {
     let url = page.faucet.as_deref().context("this operator has no faucet")?;
     let client = Client::new(Settings { retries: 0, ..Settings::within(Duration::from_secs(20)) });
     let request = Request::post(url, body.to_string()).path(path);
-    let answer = client.send(&request).context("the faucet does not answer")?;
-    let document: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    if !answer.is_success() {
+    let response = client.send(&request).context("the faucet does not answer")?;
+    let document: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    if !response.is_success() {
         bail!("{}", document["error"].as_str().unwrap_or("the faucet refuses"));
     }
     Ok(document)

@@ -1,4 +1,5 @@
-//! The latest movements of an account in a token and in the confidential pool. Only the browser decrypts the latter.
+//! An account's latest transfers of an ERC-20 token or in the confidential pool. Only the browser
+//! decrypts confidential amounts.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -12,14 +13,14 @@ use warpline_coin::{
     confidential::{Contract::ContractEvents as Event, Pool, bytes_of},
 };
 
-use super::{Page, api::question};
+use super::{Page, api::json_route};
 
-const SHOWN: usize = 20;
+const MAX_ROWS: usize = 20;
 
 pub(super) fn routes() -> Router<Arc<Page>> {
     Router::new()
-        .route("/wallet/movements", question(movements))
-        .route("/wallet/pool-version", question(pool_version))
+        .route("/wallet/movements", json_route(movements))
+        .route("/wallet/pool-version", json_route(pool_version))
 }
 
 fn pool_version(page: &Page, _: serde::de::IgnoredAny) -> anyhow::Result<Value> {
@@ -27,16 +28,19 @@ fn pool_version(page: &Page, _: serde::de::IgnoredAny) -> anyhow::Result<Value> 
 }
 
 #[derive(Deserialize)]
-struct Question {
+struct MovementsParams {
     account: Address,
     contract: Address,
 }
 
-fn movements(page: &Page, Question { account, contract }: Question) -> anyhow::Result<Value> {
+fn movements(
+    page: &Page,
+    MovementsParams { account, contract }: MovementsParams,
+) -> anyhow::Result<Value> {
     let row = |is_received: bool, other: Address, amount: String| json!({ "is_received": is_received, "other": other.to_string(), "amount": amount });
     if page.pool != Some(contract) {
         return latest(page, |blocks| {
-            // Thieves send nothing from similar addresses, and hope that the user copies one.
+            // Hide zero-value transfers, which address poisoning uses.
             let found = page
                 .node
                 .token_transfers(contract, account, blocks)?
@@ -73,7 +77,7 @@ fn latest(
     find: impl Fn(RangeInclusive<u64>) -> Result<Vec<(u64, Value)>, ChainNodeError>,
 ) -> anyhow::Result<Value> {
     let (mut end, mut length, mut found) = (page.node.newest()?.number.to::<u64>(), 16, Vec::new());
-    while end > 0 && found.len() < SHOWN {
+    while end > 0 && found.len() < MAX_ROWS {
         let before = end.saturating_sub(length);
         match find(before + 1..=end) {
             // The node has pruned these blocks.
@@ -82,7 +86,7 @@ fn latest(
         }
         (end, length) = (before, length.saturating_mul(4));
     }
-    let dated = |(block, mut row): (u64, Value)| {
+    let with_timestamp = |(block, mut row): (u64, Value)| {
         row["time"] = page
             .node
             .block(block)?
@@ -92,5 +96,5 @@ fn latest(
             .into();
         Ok(row)
     };
-    found.into_iter().take(SHOWN).map(dated).collect()
+    found.into_iter().take(MAX_ROWS).map(with_timestamp).collect()
 }

@@ -65,9 +65,9 @@ impl Payer {
     /// Reads a destination. An error tells the payer the cause.
     pub(crate) fn read(self, text: &str) -> anyhow::Result<Destination> {
         ensure!(text.len() <= MAX_BYTES, "the text is longer than {MAX_BYTES} bytes");
-        // Chat programs and word processors add these marks around what people copy.
-        let is_mark = |it: char| it.is_whitespace() || "<>\"'“”\u{200b}\u{feff}".contains(it);
-        let text = text.trim_matches(is_mark);
+        // Chat programs and word processors add these characters around copied text.
+        let is_wrapper = |it: char| it.is_whitespace() || "<>\"'“”\u{200b}\u{feff}".contains(it);
+        let text = text.trim_matches(is_wrapper);
         let (scheme, rest) = text.split_once(':').unwrap_or(("", text));
         let rest = rest.trim_start_matches("//");
         let starts = |start: &str| rest.to_ascii_lowercase().starts_with(start);
@@ -109,11 +109,11 @@ impl Payer {
         let (target, chain) =
             target.split_once('@').map_or((target, None), |it| (it.0, Some(it.1)));
         if let Some(chain) = chain {
-            let own = self.chain_id;
+            let expected = self.chain_id;
             let found: U256 = chain.parse().ok().context("the request has no valid chain ID")?;
             ensure!(
-                found == U256::from(own),
-                "the request is for the chain {found}, but this is the chain {own}"
+                found == U256::from(expected),
+                "the request is for the chain {found}, but this is the chain {expected}"
             );
         }
         let account = account(target)?;
@@ -175,9 +175,10 @@ impl Payer {
             "the Lightning invoice is incomplete or has a wrong checksum: copy it again",
         )?;
         // Both test networks have the same prefix.
-        let own = if self.network == Network::Testnet4 { Network::Testnet } else { self.network };
+        let expected =
+            if self.network == Network::Testnet4 { Network::Testnet } else { self.network };
         ensure!(
-            invoice.network() == own,
+            invoice.network() == expected,
             "the invoice is for another network: this chain is on `{}`",
             self.network
         );
@@ -236,8 +237,8 @@ pub(crate) fn refuse_sub_address(account: Account) -> anyhow::Result<()> {
 fn parameters(query: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let mut all = BTreeMap::new();
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
-        let known = all.insert(name.to_ascii_lowercase(), value.into_owned());
-        ensure!(known.is_none(), "the request has the parameter {name:?} twice");
+        let previous = all.insert(name.to_ascii_lowercase(), value.into_owned());
+        ensure!(previous.is_none(), "the request has the parameter {name:?} twice");
     }
     Ok(all)
 }

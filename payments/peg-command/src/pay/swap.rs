@@ -1,7 +1,8 @@
 //! Pays a Lightning invoice with coins, through a hub (docs/shop/hub-api.md).
 //!
-//! The payer locks coins under the invoice's hash. The hub gets them only for the preimage, which proves the
-//! payment. The lock's transaction contains all terms, so a refund needs no file and no hub.
+//! This is a submarine swap. The payer locks coins in an HTLC under the invoice's payment hash, and
+//! the hub claims them with the preimage. The lock's transaction contains all terms, so a refund
+//! needs no file and no hub.
 //!
 //! The crate of the hub has the same calls, but it would bring a whole Lightning node into the feature `peg`.
 
@@ -19,8 +20,8 @@ use warpline_http::{Client, Request, Settings};
 use super::destination::Invoice;
 
 const WEI_PER_MSAT: u64 = WEI_PER_SAT / 1_000;
-/// How long the coins are locked at most, in seconds. The hub needs this time for the longest routes.
-const LOCK_S: u64 = 10 * 24 * 3_600;
+/// The HTLC's timeout. The hub needs this time for the longest routes.
+const HTLC_TIMEOUT_S: u64 = 10 * 24 * 3_600;
 
 sol! {
     #[derive(Debug, Serialize, Deserialize)]
@@ -38,7 +39,7 @@ sol! {
     function statesOf(bytes32[] ids) returns (bytes32[] found);
 }
 
-/// A swap, with the inputs of its two transactions.
+/// A swap, with the calldata of its two transactions.
 #[derive(Debug, Serialize)]
 pub(crate) struct Swap {
     pub(crate) id: B256,
@@ -92,9 +93,9 @@ impl Swap {
     }
 }
 
-/// The used members of a hub's terms. Amounts are millisatoshis.
+/// The fields of a hub's `GET /v1` that a quote needs. Amounts are millisatoshis.
 #[derive(Deserialize)]
-struct Info {
+struct HubInfo {
     chain_id: u64,
     account: Address,
     fee_ppm: u32,
@@ -124,7 +125,7 @@ impl Hub {
     ) -> anyhow::Result<(Swap, U256)> {
         let now = node.newest()?.timestamp.to::<u64>();
         ensure!(now < invoice.expires_at, "the invoice has expired: ask for a new one");
-        let Info { chain_id, account, fee_ppm, base_fee, max } =
+        let HubInfo { chain_id, account, fee_ppm, base_fee, max } =
             self.send(&Request::get(&self.url).path("/v1"))?;
         ensure!(chain_id == node.chain_id()?, "the hub works on another chain, {chain_id}");
         ensure!(
@@ -132,38 +133,39 @@ impl Hub {
             "the hub pays at most {} satoshis at once",
             max / 1_000
         );
-        // Without the contract, the coins would go to an account that nobody has.
+        // A call to an address without code succeeds, and would lose the coins.
         node.require(SWAP_ADDRESS)?;
-        let share = (u128::from(invoice.amount_msat) * u128::from(fee_ppm)).div_ceil(1_000_000);
+        let proportional_msat =
+            (u128::from(invoice.amount_msat) * u128::from(fee_ppm)).div_ceil(1_000_000);
         let in_wei = |msat: u128| U256::from(msat) * U256::from(WEI_PER_MSAT);
-        let fee = in_wei(share + u128::from(base_fee));
+        let fee = in_wei(proportional_msat + u128::from(base_fee));
         let terms = Terms {
             hash: invoice.hash,
             payer,
             claimant: account,
             amount: in_wei(invoice.amount_msat.into()) + fee,
             tip: U256::ZERO,
-            deadline: U256::from(now.saturating_add(LOCK_S)),
+            deadline: U256::from(now.saturating_add(HTLC_TIMEOUT_S)),
         };
         Ok((Swap::new(terms), fee))
     }
 
-    /// Asks the hub to pay once the coins are locked. Asking again changes nothing.
+    /// Asks the hub to pay once the coins are locked. The request is idempotent.
     pub(crate) fn order(&self, bolt11: &str, terms: &Terms) -> anyhow::Result<()> {
         let order = json!({ "bolt11": bolt11, "terms": terms }).to_string();
         self.send(&Request::post(&self.url, order).path("/v1/send"))
     }
 
     fn send<T: DeserializeOwned>(&self, request: &Request) -> anyhow::Result<T> {
-        let answer = self.client.send(request).context("the hub does not answer")?;
-        if !answer.is_success() {
+        let response = self.client.send(request).context("the hub does not answer")?;
+        if !response.is_success() {
             let refusal: serde_json::Value =
-                serde_json::from_slice(&answer.body).unwrap_or_default();
+                serde_json::from_slice(&response.body).unwrap_or_default();
             match refusal["error"].as_str() {
                 Some(reason) => bail!("the hub refuses: {}", request.quote(reason)),
-                None => bail!("the hub refuses: {}", answer.refusal(request)),
+                None => bail!("the hub refuses: {}", response.refusal(request)),
             }
         }
-        serde_json::from_slice(&answer.body).ok().context("the hub's answer has an unknown form")
+        serde_json::from_slice(&response.body).ok().context("the hub's answer has an unknown form")
     }
 }

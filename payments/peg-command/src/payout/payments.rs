@@ -1,4 +1,4 @@
-//! Reads the list of a payout.
+//! Reads the CSV file with the addresses and amounts of a treasury payout.
 
 use std::{collections::HashMap, path::Path};
 
@@ -16,10 +16,10 @@ pub(super) fn read(path: &Path, peg: &Peg) -> anyhow::Result<Vec<TxOut>> {
     let mut reader = csv::ReaderBuilder::new();
     reader.has_headers(false).flexible(true).trim(csv::Trim::All).delimiter(delimiter);
     let (mut payments, mut columns, mut width) = (Vec::new(), [0, 1], None);
-    let (mut rows, mut repeats) = (HashMap::new(), Vec::new());
+    let (mut rows, mut duplicates) = (HashMap::new(), Vec::new());
     for (index, row) in reader.from_reader(text.as_bytes()).records().enumerate() {
-        let place = || format!("{name}, row {}", index + 1);
-        let row = row.with_context(place)?;
+        let location = || format!("{name}, row {}", index + 1);
+        let row = row.with_context(location)?;
         if row.as_slice().is_empty() {
             continue;
         }
@@ -27,13 +27,13 @@ pub(super) fn read(path: &Path, peg: &Peg) -> anyhow::Result<Vec<TxOut>> {
         ensure!(
             row.len() == width,
             "{}: expected {width} columns, with `address` and `satoshis`",
-            place()
+            location()
         );
         // In a file without a header, the first row is a user's payment.
         if is_first && !row.iter().take(2).any(|it| it.contains(char::is_numeric)) {
-            let named = ["address", "satoshis"]
+            let header_columns = ["address", "satoshis"]
                 .map(|name| row.iter().position(|it| it.eq_ignore_ascii_case(name)));
-            if let [Some(address), Some(sat)] = named {
+            if let [Some(address), Some(sat)] = header_columns {
                 columns = [address, sat];
             }
             continue;
@@ -43,36 +43,36 @@ pub(super) fn read(path: &Path, peg: &Peg) -> anyhow::Result<Vec<TxOut>> {
             continue;
         }
         let next = row.get(columns[1] + 1).unwrap_or_default();
-        let is_thousands = next.bytes().take_while(u8::is_ascii_digit).count() == 3
+        let may_be_digit_group = next.bytes().take_while(u8::is_ascii_digit).count() == 3
             && columns[0] != columns[1] + 1;
         ensure!(
-            delimiter != b',' || sat.len() > 3 || !is_thousands,
+            delimiter != b',' || sat.len() > 3 || !may_be_digit_group,
             "{}: `{sat},{next}` could be one amount: write satoshis without commas, or use semicolons between columns",
-            place()
+            location()
         );
         let parsed = address
             .parse()
             .ok()
-            .with_context(|| format!("{}: {address:?} is no bitcoin address", place()))?;
-        let to = payee(&parsed, peg).with_context(place)?;
+            .with_context(|| format!("{}: {address:?} is no bitcoin address", location()))?;
+        let to = payee(&parsed, peg).with_context(location)?;
         let sat = sat
             .parse()
-            .with_context(|| format!("{}: expected whole satoshis, not {sat:?}", place()))?;
+            .with_context(|| format!("{}: expected whole satoshis, not {sat:?}", location()))?;
         let min = to.script_pubkey().minimal_non_dust().to_sat();
         ensure!(
             sat >= min,
             "{}: bitcoin nodes forward no payment below {min} satoshis to this address: remove the row",
-            place()
+            location()
         );
         if let Some(earlier) = rows.insert((to.script_pubkey(), sat), index + 1) {
-            repeats.push((index + 1, earlier));
+            duplicates.push((index + 1, earlier));
         }
         payments.push(TxOut { value: Amount::from_sat(sat), script_pubkey: to.script_pubkey() });
     }
-    if let Some((row, earlier)) = repeats.first() {
+    if let Some((row, earlier)) = duplicates.first() {
         warn(format_args!(
             "{name}, row {row} repeats row {earlier}, and each row is paid (repeats in all: {})",
-            repeats.len()
+            duplicates.len()
         ));
     }
     if payments.is_empty() {

@@ -1,4 +1,5 @@
-//! The part of the anchored state that says whom the treasury owes, from executed blocks or from a snapshot.
+//! The balances and the peg contract's storage at the audited block, from a replay or from a
+//! snapshot.
 //!
 //! A snapshot has only the hashes of addresses and slots, so these are the keys.
 
@@ -23,9 +24,9 @@ use warpline_federation::Follower;
 use warpline_primitives::{Account, StateSource as _};
 use warpline_storage::{StateEntry, StoredAccount};
 
-use super::ledger::Ledger;
+use super::replay::Replay;
 
-pub(super) struct Books {
+pub(super) struct AuditedState {
     pub(super) block: BlockNumHash,
     /// Each balance in wei, and whether a contract has it.
     pub(super) accounts: BTreeMap<B256, (U256, bool)>,
@@ -33,40 +34,42 @@ pub(super) struct Books {
     pub(super) addresses: Vec<Address>,
     /// The storage of the peg's contract.
     pub(super) slots: BTreeMap<B256, U256>,
-    /// `None` if a snapshot names an unknown bitcoin block.
+    /// All minted deposits; `None` if a snapshot references an unknown bitcoin block.
     pub(super) credits: Option<Vec<Withdrawal>>,
-    /// The minted and the burnt coins in wei. Only all blocks show them.
+    /// The minted and the burnt coins in wei; `None` for a snapshot.
     pub(super) supply: Option<(U256, U256)>,
 }
 
-impl Books {
-    pub(super) fn of(ledger: &Ledger) -> anyhow::Result<Self> {
+impl AuditedState {
+    pub(super) fn of(replay: &Replay) -> anyhow::Result<Self> {
         let (mut accounts, mut slots) = (BTreeMap::new(), BTreeMap::new());
-        for (address, account, storage) in ledger.state.accounts() {
-            let is_contract = account.has_code() && !has_key(&ledger.code(account.code_hash)?);
+        for (address, account, storage) in replay.state.accounts() {
+            let is_contract =
+                account.has_code() && !is_delegation(&replay.code(account.code_hash)?);
             accounts.insert(keccak256(address), (account.balance, is_contract));
             let storage = storage.filter(|_| *address == PEG_ADDRESS).into_iter().flatten();
             slots.extend(storage.map(|(slot, value)| (keccak256(B256::from(*slot)), *value)));
         }
         Ok(Self {
-            block: ledger.head(),
+            block: replay.head(),
             accounts,
-            addresses: addresses(ledger),
+            addresses: addresses(replay),
             slots,
-            credits: Some(ledger.credits.clone()),
-            supply: Some((ledger.minted_wei, ledger.burnt_wei)),
+            credits: Some(replay.credits.clone()),
+            supply: Some((replay.minted_wei, replay.burnt_wei)),
         })
     }
 
-    /// Reads the snapshot of the block `anchor`, and verifies all that it keeps against that block's hash.
+    /// Reads the snapshot of the block `anchor`, and verifies its accounts and the peg's storage
+    /// against that block's hash.
     pub(super) fn read(
         path: &Path,
         anchor: BlockNumHash,
-        genesis: &Ledger,
+        genesis: &Replay,
         bitcoin: &Follower,
     ) -> anyhow::Result<Self> {
         let (mut accounts, mut slots) = (BTreeMap::new(), BTreeMap::new());
-        let (mut with_key, mut is_peg) = (HashSet::from([KECCAK256_EMPTY]), false);
+        let (mut eoa_code_hashes, mut is_peg) = (HashSet::from([KECCAK256_EMPTY]), false);
         let (peg, mut file) = (keccak256(PEG_ADDRESS), BufReader::new(File::open(path)?));
         let headers = warpline_node::snapshot::read_unverified(&mut file, |entry| match entry {
             StateEntry::Account(key, StoredAccount { account, storage_root }) => {
@@ -74,7 +77,9 @@ impl Books {
                 accounts.insert(key, TrieAccount { nonce, balance, storage_root, code_hash });
                 is_peg = key == peg;
             }
-            StateEntry::Code(code) => with_key.extend(has_key(&code).then(|| keccak256(code))),
+            StateEntry::Code(code) => {
+                eoa_code_hashes.extend(is_delegation(&code).then(|| keccak256(code)))
+            }
             StateEntry::Slot(key, value) => slots.extend(is_peg.then_some((key, value))),
         })?;
         let (head, number) = (headers.first().context("the snapshot has no block")?, anchor.number);
@@ -87,10 +92,13 @@ impl Books {
             && state_root(accounts.clone()) == head.state_root
             && accounts.get(&peg).is_some_and(|it| it.storage_root == storage_root(slots.clone()));
         ensure!(is_intact, "the snapshot does not match its block: get it again");
-        let mut named = headers.iter().filter_map(|it| it.parent_beacon_block_root);
-        let is_whole = headers.len() as u64 == number;
-        let up_to = named.find(|it| !it.is_zero()).or(is_whole.then_some(B256::ZERO));
-        let holding = |it: TrieAccount| (it.balance, !with_key.contains(&it.code_hash));
+        // On a sidechain, this header field has the bitcoin block up to which deposits are
+        // credited.
+        let mut bitcoin_blocks = headers.iter().filter_map(|it| it.parent_beacon_block_root);
+        let has_all_headers = headers.len() as u64 == number;
+        let up_to =
+            bitcoin_blocks.find(|it| !it.is_zero()).or(has_all_headers.then_some(B256::ZERO));
+        let holding = |it: TrieAccount| (it.balance, !eoa_code_hashes.contains(&it.code_hash));
         Ok(Self {
             block: anchor,
             accounts: accounts.into_iter().map(|(key, it)| (key, holding(it))).collect(),
@@ -102,11 +110,11 @@ impl Books {
     }
 }
 
-/// An account with a delegation (EIP-7702) still has a key.
-fn has_key(code: &[u8]) -> bool {
+/// An account with a delegation (EIP-7702) has code, but is still an EOA.
+fn is_delegation(code: &[u8]) -> bool {
     code.starts_with(&EIP7702_DELEGATION_DESIGNATOR)
 }
 
-fn addresses(ledger: &Ledger) -> Vec<Address> {
-    ledger.state.accounts().map(|(address, ..)| *address).collect()
+fn addresses(replay: &Replay) -> Vec<Address> {
+    replay.state.accounts().map(|(address, ..)| *address).collect()
 }

@@ -12,8 +12,7 @@ use warpline_engine::{Engine, EngineConfig, Ethereum};
 use warpline_primitives::{Account, MemoryState, MissingState, RecoveredBlock, StateSource};
 use warpline_trie::StateTrie;
 
-/// A satoshi in wei.
-pub(super) const SATOSHI: U256 = U256::from_limbs([10_000_000_000, 0, 0, 0]);
+pub(super) const WEI_PER_SAT: U256 = U256::from_limbs([10_000_000_000, 0, 0, 0]);
 /// The number of blocks that `BLOCKHASH` can read.
 const RECENT_HASHES: usize = 256;
 
@@ -34,7 +33,7 @@ pub(super) enum InvalidChain {
 }
 
 /// A chain after its last executed block.
-pub(super) struct Ledger {
+pub(super) struct Replay {
     engine: Engine,
     rules: Arc<ChainSpec>,
     upgrade: Option<ContractUpgrade>,
@@ -51,7 +50,7 @@ pub(super) struct Ledger {
     pub(super) burnt_wei: U256,
 }
 
-impl Ledger {
+impl Replay {
     /// Starts at the block `first`. `None` if `genesis` has other accounts.
     pub(super) fn new(
         genesis: &Genesis,
@@ -82,7 +81,7 @@ impl Ledger {
 
     /// The minted coins, rounded up.
     pub(super) fn minted_sat(&self) -> u64 {
-        self.minted_wei.div_ceil(SATOSHI).saturating_to()
+        self.minted_wei.div_ceil(WEI_PER_SAT).saturating_to()
     }
 
     /// Executes the next block.
@@ -103,13 +102,14 @@ impl Ledger {
                 .storage()
                 .for_each(|(slot, value)| self.state.insert_storage(PEG_ADDRESS, slot, value));
         }
-        // The withdrawals without an amount carry new operators, and the block maker's signature.
+        // Withdrawals of zero encode a new operator set or the sequencer's signature, and mint
+        // nothing.
         for credit in block.withdrawals.iter().flatten().filter(|it| it.amount > 0) {
             self.minted_wei = self.minted_wei.saturating_add(credit.amount_wei());
             self.credits.push(*credit);
         }
         let base_fee = U256::from(header.base_fee_per_gas.unwrap_or_default());
-        // Since Amsterdam, the header has other gas than the senders pay for.
+        // From Amsterdam on, the header's `gas_used` differs from the gas that senders pay for.
         let paid_gas = output.receipts.last().map_or(0, |it| it.cumulative_gas_used());
         self.burnt_wei += base_fee * U256::from(paid_gas);
         let blob_fee =
@@ -140,7 +140,7 @@ impl Ledger {
 }
 
 /// [`MemoryState`] alone would keep the hashes of all blocks.
-impl StateSource for Ledger {
+impl StateSource for Replay {
     type Error = MissingState;
 
     fn account(&self, address: Address) -> Result<Option<Account>, MissingState> {
