@@ -1,4 +1,4 @@
-//! Chooses the requests that the operators accept.
+//! Selects the open peg-out requests that the operators accept for payment.
 //!
 //! An accepted request cannot be cancelled. So the requests of one acceptance must pay for a whole sweep
 //! by themselves: other payments may have left in an earlier sweep.
@@ -12,14 +12,14 @@ use bitcoin::{Amount, FeeRate, Script, Weight};
 use crate::{
     policy::Policy,
     rules::MAX_PEG_OUTS,
-    sweep::{PegOut, Sweep, excess, fee_at, rate_of, sum},
+    sweep::{PegOut, Sweep, fee_at, rate_of, saturating_sub, sum},
 };
 
 /// The most requests that operators accept at once.
 pub const MAX_ACCEPTED: usize = 100;
-/// A request must offer this many times the fee of its own output. Otherwise, a crowd of requests with the
-/// barest fee would hold the queue up after the slightest rise.
-const HEADROOM: u64 = 3;
+/// A request must offer this many times the fee of its own output. Otherwise, many requests with
+/// the minimum fee would block the queue after a small rise in fee rates.
+const FEE_HEADROOM_FACTOR: u64 = 3;
 
 /// The result of [`Policy::select`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,9 +32,9 @@ pub struct Selection {
 }
 
 impl Policy<'_> {
-    /// The fee with which a request for this script pays for a sweep of its own now.
+    /// The current fee of a sweep whose only payment goes to `script`.
     pub fn lone_fee(&self, script: &Script) -> Amount {
-        lone_fee(self.fee_rate(), self.named_weight(), script)
+        lone_fee(self.fee_rate(), self.empty_weight_with_bitmap(), script)
     }
 
     /// The largest request that fits into the daily limit after a day without peg-outs.
@@ -48,7 +48,7 @@ impl Policy<'_> {
         let before = sum([facts.treasury.value, facts.paid_recently]);
         let used = sum(facts.peg_outs.iter().map(|it| it.amount).chain([facts.paid_recently]));
         match (before, used) {
-            (Ok(before), Ok(used)) => excess(self.limits.max_outflow(before), used),
+            (Ok(before), Ok(used)) => saturating_sub(self.limits.max_outflow(before), used),
             _ => Amount::ZERO,
         }
     }
@@ -58,73 +58,79 @@ impl Policy<'_> {
         self.peg.is_treasury(&request.script)
     }
 
-    /// Whether the operator signs the acceptance of these requests. Half of its own estimate suffices.
+    /// Whether the operator signs the acceptance of these requests. Half of its own fee estimate
+    /// suffices, because the proposer's estimate can differ.
     pub fn accepts(&self, requests: &[PegOut]) -> bool {
-        requests.len() <= self.places()
+        requests.len() <= self.free_queue_slots()
             && !requests.iter().any(|it| self.pays_treasury(it))
-            && self.pay_together(requests, self.modest_fee_rate())
-            && self.can_follow_queue(requests)
+            && self.cover_fee_together(requests, self.lowest_plausible_fee_rate())
+            && self.is_payable_after_queue(requests)
     }
 
     /// Chooses among open requests, which come with their numbers in ascending order.
     ///
-    /// Requests that pay for a sweep alone go first, by age. The others follow by their fee, as far as
-    /// each can pay its part. `overtaken` gives the sum that was accepted while a request was
-    /// [held](Selection::held).
+    /// Requests whose `max_fee` covers a whole sweep go first, oldest first. The others follow by
+    /// fee rate, as long as each can pay its share. `overtaken` gives the amount that was accepted
+    /// while a request was [held](Selection::held).
     pub fn select<'r>(
         &self,
         open: impl IntoIterator<Item = (u64, &'r PegOut)>,
         overtaken: impl Fn(u64) -> Amount,
     ) -> Selection {
-        let (rate, empty, max) = (self.fee_rate(), self.named_weight(), self.max_peg_out());
+        let (rate, empty, max) =
+            (self.fee_rate(), self.empty_weight_with_bitmap(), self.max_peg_out());
         let open = open.into_iter().filter(|(_, it)| {
             has_headroom(it, rate) && it.check(0).is_ok() && !self.pays_treasury(it)
         });
-        let pays_alone = |it: &PegOut| it.max_fee >= lone_fee(rate, empty, &it.script);
-        let (alone, mut sharing): (Vec<_>, Vec<_>) = open.partition(|(_, it)| pays_alone(it));
-        sharing.sort_by_key(|(_, it)| Reverse(rate_of(it.max_fee, output_weight(&it.script))));
+        let covers_whole_fee = |it: &PegOut| it.max_fee >= lone_fee(rate, empty, &it.script);
+        let (self_funding, mut fee_sharing): (Vec<_>, Vec<_>) =
+            open.partition(|(_, it)| covers_whole_fee(it));
+        fee_sharing.sort_by_key(|(_, it)| Reverse(rate_of(it.max_fee, output_weight(&it.script))));
 
-        let (mut selection, mut chosen, mut room) =
+        let (mut selection, mut chosen, mut remaining_limit) =
             (Selection::default(), Vec::new(), self.available());
-        for (id, request) in alone.into_iter().chain(sharing) {
-            if chosen.len() == self.places() {
+        for (id, request) in self_funding.into_iter().chain(fee_sharing) {
+            if chosen.len() == self.free_queue_slots() {
                 break;
             }
-            if let Some(rest) = room.checked_sub(request.amount) {
-                room = rest;
+            if let Some(rest) = remaining_limit.checked_sub(request.amount) {
+                remaining_limit = rest;
                 selection.ids.push(id);
                 chosen.push(request.clone());
-            } else if selection.held.is_none() && request.amount <= max && pays_alone(request) {
-                // A day later, only the requests that have overtaken this one count against the limit.
+            } else if selection.held.is_none() && request.amount <= max && covers_whole_fee(request)
+            {
+                // Reserve part of the daily limit, so that small requests cannot starve this one. A
+                // day later, only the requests that have overtaken it count against the limit.
                 selection.held = Some(id);
-                room = room.min(excess(excess(max, request.amount), overtaken(id)));
+                remaining_limit = remaining_limit
+                    .min(saturating_sub(saturating_sub(max, request.amount), overtaken(id)));
             }
         }
-        while !chosen.is_empty() && !self.pay_together(&chosen, rate) {
+        while !chosen.is_empty() && !self.cover_fee_together(&chosen, rate) {
             chosen.pop();
         }
-        selection.ids.truncate(if self.can_follow_queue(&chosen) { chosen.len() } else { 0 });
+        selection.ids.truncate(if self.is_payable_after_queue(&chosen) { chosen.len() } else { 0 });
         selection
     }
 
-    fn places(&self) -> usize {
+    fn free_queue_slots(&self) -> usize {
         MAX_PEG_OUTS.saturating_sub(self.facts.peg_outs.len()).min(MAX_ACCEPTED)
     }
 
-    fn pay_together(&self, requests: &[PegOut], rate: FeeRate) -> bool {
-        let sweep = Sweep { peg_outs: requests.to_vec(), ..self.empty(rate) };
+    fn cover_fee_together(&self, requests: &[PegOut], rate: FeeRate) -> bool {
+        let sweep = Sweep { peg_outs: requests.to_vec(), ..self.empty_sweep(rate) };
         requests.iter().all(|it| has_headroom(it, rate))
             && sweep.paid_by_reserve(self.peg) == Ok(Amount::ZERO)
     }
 
     /// Whether a sweep can be sent with the accepted peg-outs and these. Behind a queue that cannot be
     /// paid, a request stays open, so that its sender can cancel it. From version 3 on, only the daily limit counts.
-    fn can_follow_queue(&self, requests: &[PegOut]) -> bool {
+    fn is_payable_after_queue(&self, requests: &[PegOut]) -> bool {
         if self.peg.has_version_3 {
             return sum(requests.iter().map(|it| it.amount)).is_ok_and(|it| it <= self.available());
         }
         let peg_outs = [&self.facts.peg_outs, requests].concat();
-        self.can_pay(&Sweep { peg_outs, ..self.empty(self.facts.min_fee_rate()) })
+        self.can_pay(&Sweep { peg_outs, ..self.empty_sweep(self.facts.min_fee_rate()) })
     }
 }
 
@@ -133,11 +139,13 @@ pub(crate) fn output_weight(script: &Script) -> Weight {
     Weight::from_wu((script.len() as u64).saturating_add(9).saturating_mul(4))
 }
 
+/// The fee of a sweep whose only payment goes to `script`. `empty` is the weight without that
+/// output.
 pub(crate) fn lone_fee(rate: FeeRate, empty: Weight, script: &Script) -> Amount {
     fee_at(rate, empty.checked_add(output_weight(script)).unwrap_or(Weight::MAX))
 }
 
 fn has_headroom(request: &PegOut, rate: FeeRate) -> bool {
-    let needed = fee_at(rate, output_weight(&request.script)).checked_mul(HEADROOM);
+    let needed = fee_at(rate, output_weight(&request.script)).checked_mul(FEE_HEADROOM_FACTOR);
     needed.is_some_and(|needed| request.max_fee >= needed)
 }

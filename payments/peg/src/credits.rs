@@ -1,4 +1,4 @@
-//! What the chain owes to its accounts, from the transactions on Bitcoin alone.
+//! Derives the sidechain's credits (minted coins) from a confirmed sweep transaction.
 
 use std::collections::HashSet;
 
@@ -16,7 +16,7 @@ pub struct Credit {
     /// The peg-in.
     pub source: OutPoint,
     /// The account.
-    #[serde(with = "crate::text")]
+    #[serde(with = "crate::serde_hex")]
     pub recipient: [u8; 20],
     /// The value of the peg-in, less its part of the fee.
     #[serde(with = "as_sat")]
@@ -37,8 +37,8 @@ pub struct Settlement {
 
 /// A transaction is not the next sweep, so it gives no credits.
 ///
-/// If the transaction spends the treasury and is in a block, then the operators or the emergency keys
-/// have left the rules. The chain must not continue to make credits.
+/// If such a transaction spends the treasury and confirms, the operators or the emergency keys have
+/// broken the protocol. The chain must mint no further credits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotASweep {
     /// The first input is not the treasury.
@@ -103,16 +103,18 @@ impl Peg {
             return Err(NotASweep::NoTreasury);
         }
         let sweep = treasury.sweep.saturating_add(1);
-        let is_named = !peg_outs.is_empty() && Self::named_by(transaction).len() == peg_outs.len();
+        let has_paid_bitmap =
+            !peg_outs.is_empty() && Self::named_by(transaction).len() == peg_outs.len();
         let anchor = Anchor::read(&anchor.script_pubkey).filter(|(_, number, extra)| {
-            *number == sweep && extra.is_empty() == (next.is_none() && !is_named)
+            *number == sweep && extra.is_empty() == (next.is_none() && !has_paid_bitmap)
         });
         let (anchor, ..) = anchor.ok_or(NotASweep::NoAnchor { expected: sweep })?;
-        // The other outputs of a handover are keys.
+        // The remaining outputs of a handover publish the new operators' keys, and pay no peg-outs.
         let peg_outs = if next.is_some() { &[] } else { peg_outs };
 
-        let different: HashSet<_> = inputs.iter().map(|input| input.previous_output).collect();
-        let fee = fee(spent, outputs).filter(|_| different.len() == inputs.len());
+        let distinct_inputs: HashSet<_> =
+            inputs.iter().map(|input| input.previous_output).collect();
+        let fee = fee(spent, outputs).filter(|_| distinct_inputs.len() == inputs.len());
         let split = FeeSplit::new(self, fee.ok_or(NotASweep::Invalid)?, inputs.len() - 1, peg_outs);
         let peg_ins = inputs.iter().zip(spent).skip(1);
         let credits = peg_ins.filter_map(|(input, spent)| self.credit(input, spent, split));
@@ -125,6 +127,8 @@ impl Peg {
         Ok(Settlement { treasury, anchor, credits: credits.collect() })
     }
 
+    /// The credit for one input. The recipient comes from the tapscript in the witness, so a node
+    /// needs no list of deposit addresses.
     fn credit(&self, input: &TxIn, spent: &TxOut, split: FeeSplit) -> Option<Credit> {
         let witness = &input.witness;
         let (script, control) = (witness.second_to_last()?, witness.last()?);

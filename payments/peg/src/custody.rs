@@ -25,14 +25,13 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) static SECP: LazyLock<Secp256k1<All>> = LazyLock::new(Secp256k1::new);
 
-/// The point of BIP 341 without a known private key.
-const NO_KEY: &str = "50929b74c1a04954b78b4b6035e97a5e078a5a0f28ec96d547bfee9ace803ac0";
+/// The NUMS point of BIP 341. As the internal key, it disables key path spends.
+const NUMS_POINT: &str = "50929b74c1a04954b78b4b6035e97a5e078a5a0f28ec96d547bfee9ace803ac0";
 /// The point with the x coordinate 1. Its private key is unknown, so no real peg-in has this owner.
 static NO_OWNER: LazyLock<XOnlyPublicKey> =
     LazyLock::new(|| format!("{:064x}", 1).parse().expect("a point on the curve"));
-/// The proof that an output contains a leaf at depth 1: version, internal key, and the hash of the other
-/// leaf.
-const CONTROL_BYTES: usize = 65;
+/// The size of a control block at depth 1: leaf version, internal key and sibling hash (BIP 341).
+const CONTROL_BLOCK_BYTES: usize = 65;
 /// `OP_PUSHBYTES_20`, which precedes the recipient in the leaf of a peg-in.
 const PUSH_20: u8 = 20;
 
@@ -41,7 +40,7 @@ pub const RECLAIM_BLOCKS: u16 = 2_016;
 /// The number of blocks without a sweep after which the emergency keys can spend the treasury: 90 days.
 pub const EMERGENCY_BLOCKS: u16 = 12_960;
 
-/// Keys of which a given number must sign.
+/// A k-of-n multisig: keys and a threshold.
 ///
 /// The order of the keys does not matter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +50,7 @@ pub struct Group {
     keys: Vec<XOnlyPublicKey>,
 }
 
-/// A group that was not checked yet.
+/// A deserialized [`Group`] before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Members {
@@ -125,7 +124,7 @@ impl Group {
         &self.keys
     }
 
-    /// Whether these different keys include enough members.
+    /// Whether `signers` reach the threshold. They must be distinct.
     pub fn is_met_by<'k>(&self, signers: impl IntoIterator<Item = &'k XOnlyPublicKey>) -> bool {
         self.count(signers) >= self.threshold
     }
@@ -148,7 +147,7 @@ impl fmt::Display for Group {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Terms {
     /// The account on the chain that receives the bitcoin, or [`RESERVE`](Self::RESERVE).
-    #[serde(with = "crate::text")]
+    #[serde(with = "crate::serde_hex")]
     pub recipient: [u8; 20],
     /// The key that can take the bitcoin back after [`RECLAIM_BLOCKS`].
     pub owner: XOnlyPublicKey,
@@ -190,9 +189,11 @@ pub struct Peg {
     treasury_key: TweakedPublicKey,
     /// The operators before the last handover.
     pub(crate) former: Option<Arc<Self>>,
+    /// The number of handovers before these operators.
     pub(crate) generation: u32,
     /// The generation of each known peg-in that former operators hold.
-    pub(crate) holders: HashMap<OutPoint, u32>,
+    pub(crate) peg_in_generations: HashMap<OutPoint, u32>,
+    /// Whether the peg uses version 3 of the sweep rules (ADR 0074).
     pub(crate) has_version_3: bool,
     /// The unpaid peg-outs, with their positions.
     pub(crate) queue: Arc<[(u64, PegOut)]>,
@@ -208,31 +209,31 @@ impl Peg {
             operators,
             emergency,
             network,
-            NO_KEY.parse().expect("a point on the curve"),
+            NUMS_POINT.parse().expect("a point on the curve"),
         )
     }
 
     /// A new peg with the rules of version 3 (ADR 0074). Pegs with different salts share no address.
     ///
-    /// The salt shifts the internal key by a known amount, so its private key stays unknown (BIP 341).
+    /// The salt tweaks the internal key, whose private key stays unknown (BIP 341).
     #[doc(hidden)]
     #[must_use]
     pub fn with_version_3(self, salt: Option<[u8; 32]>) -> Self {
         let key = *self.treasury.internal_key();
-        let shift = |salt: [u8; 32]| key.tap_tweak(&SECP, Some(TapNodeHash::hash(&salt))).0.into();
+        let tweak = |salt: [u8; 32]| key.tap_tweak(&SECP, Some(TapNodeHash::hash(&salt))).0.into();
         Self {
             has_version_3: true,
             ..Self::with_internal_key(
                 self.operators,
                 self.emergency,
                 self.network,
-                salt.map_or(key, shift),
+                salt.map_or(key, tweak),
             )
         }
     }
 
-    /// The same kind of peg with other operators, and without a past.
-    pub(crate) fn held_by(&self, operators: Group) -> Self {
+    /// A peg with the same parameters, other operators and no handover history.
+    pub(crate) fn with_operators(&self, operators: Group) -> Self {
         let peg = Self::with_internal_key(
             operators,
             self.emergency.clone(),
@@ -242,7 +243,8 @@ impl Peg {
         Self { has_version_3: self.has_version_3, ..peg }
     }
 
-    /// The version of sweeps and handovers. In version 3, a child in the mempool has at most 1,000 vB (BIP 431).
+    /// The `nVersion` of sweeps and handovers. TRUC (version 3, BIP 431) limits an unconfirmed
+    /// child to 1,000 vB, which bounds pinning.
     pub(crate) const fn transaction_version(&self) -> Version {
         if self.has_version_3 { Version(3) } else { Version::TWO }
     }
@@ -253,8 +255,8 @@ impl Peg {
         network: Network,
         key: XOnlyPublicKey,
     ) -> Self {
-        let late = format!("and_v(v:older({EMERGENCY_BLOCKS}),{emergency})");
-        let descriptor = format!("tr({key},{{{operators},{late}}})");
+        let timelocked = format!("and_v(v:older({EMERGENCY_BLOCKS}),{emergency})");
+        let descriptor = format!("tr({key},{{{operators},{timelocked}}})");
         let treasury: Tr<XOnlyPublicKey> = descriptor.parse().expect("a valid descriptor");
         let info = treasury.spend_info();
         let scripts = treasury.iter_scripts().zip([&operators, &emergency]);
@@ -273,7 +275,7 @@ impl Peg {
             treasury_key,
             former: None,
             generation: 0,
-            holders: HashMap::new(),
+            peg_in_generations: HashMap::new(),
             has_version_3: false,
             queue: Arc::default(),
         }
@@ -344,14 +346,18 @@ impl Peg {
         if *terms == Terms::treasury() {
             return (self.treasury_script(), self.treasury_leaf.clone());
         }
-        let info = self.peg_in(terms);
+        let info = self.peg_in_spend_info(terms);
         let leaf = Leaf::new(self.sweep_script(terms.recipient), &info, &self.operators);
         (ScriptBuf::new_p2tr_tweaked(info.output_key()), leaf)
     }
 
     /// The leaf by which the owner takes a peg-in back.
     pub(crate) fn reclaim_leaf(&self, terms: &Terms) -> Leaf {
-        Leaf::new(reclaim_script(terms.owner), &self.peg_in(terms), &Group::single(terms.owner))
+        Leaf::new(
+            reclaim_script(terms.owner),
+            &self.peg_in_spend_info(terms),
+            &Group::single(terms.owner),
+        )
     }
 
     /// The weight of a peg-in as an input. It is the same for all terms.
@@ -383,11 +389,11 @@ impl Peg {
         if *terms == Terms::treasury() {
             self.treasury_key
         } else {
-            self.peg_in(terms).output_key()
+            self.peg_in_spend_info(terms).output_key()
         }
     }
 
-    fn peg_in(&self, terms: &Terms) -> TaprootSpendInfo {
+    fn peg_in_spend_info(&self, terms: &Terms) -> TaprootSpendInfo {
         let builder = TaprootBuilder::new().add_leaf(1, self.sweep_script(terms.recipient));
         let builder = builder.and_then(|it| it.add_leaf(1, reclaim_script(terms.owner)));
         let internal = self.treasury.internal_key();
@@ -395,10 +401,11 @@ impl Peg {
         info.expect("two leaves at depth 1 are a tree")
     }
 
-    /// The recipient, dropped by the script, and then the signatures. So the sweep shows the recipient.
+    /// `<recipient> OP_DROP`, and then the operators' multisig. The sweep's witness thus reveals
+    /// the recipient to every node.
     fn sweep_script(&self, recipient: [u8; 20]) -> ScriptBuf {
-        let shown = Builder::new().push_slice(recipient).push_opcode(OP_DROP).into_bytes();
-        ScriptBuf::from_bytes([&shown, self.treasury_leaf.script.as_bytes()].concat())
+        let prefix = Builder::new().push_slice(recipient).push_opcode(OP_DROP).into_bytes();
+        ScriptBuf::from_bytes([&prefix, self.treasury_leaf.script.as_bytes()].concat())
     }
 }
 
@@ -407,7 +414,7 @@ fn reclaim_script(owner: XOnlyPublicKey) -> ScriptBuf {
     signed.push_int(RECLAIM_BLOCKS.into()).push_opcode(OP_CSV).into_script()
 }
 
-/// One way to spend an output: a script, and the proof that the output contains it.
+/// A tapscript leaf with its control block and its signers.
 #[derive(Clone, Debug)]
 pub(crate) struct Leaf {
     pub(crate) script: ScriptBuf,
@@ -434,7 +441,7 @@ impl Group {
     pub(crate) fn input(&self, script_bytes: usize) -> InputWeightPrediction {
         let signature = |index| if index < self.threshold { 64 } else { 0 };
         let signatures = (0..self.keys.len()).map(signature);
-        InputWeightPrediction::new(0, signatures.chain([script_bytes, CONTROL_BYTES]))
+        InputWeightPrediction::new(0, signatures.chain([script_bytes, CONTROL_BLOCK_BYTES]))
     }
 }
 
@@ -446,8 +453,8 @@ mod tests {
 
     #[test]
     fn the_leaf_of_the_owner_is_miniscript() {
-        let text = format!("and_v(v:pk({NO_KEY}),older({RECLAIM_BLOCKS}))");
+        let text = format!("and_v(v:pk({NUMS_POINT}),older({RECLAIM_BLOCKS}))");
         let expected: Miniscript<XOnlyPublicKey, Tap> = text.parse().unwrap();
-        assert_eq!(reclaim_script(NO_KEY.parse().unwrap()), expected.encode());
+        assert_eq!(reclaim_script(NUMS_POINT.parse().unwrap()), expected.encode());
     }
 }

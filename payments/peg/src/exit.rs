@@ -1,4 +1,5 @@
-//! Ways out without the chain.
+//! Transactions that recover bitcoin without the sidechain: timelocked refunds of peg-ins, and
+//! payouts of the treasury.
 
 use bitcoin::{
     Amount, FeeRate, OutPoint, ScriptBuf, Sequence, TxOut,
@@ -10,7 +11,7 @@ use bitcoin::{
 use crate::{
     custody::{EMERGENCY_BLOCKS, Leaf, Peg, RECLAIM_BLOCKS},
     signing::Unsigned,
-    sweep::{BuildError, PegIn, Treasury, remainder, sum},
+    sweep::{BuildError, PegIn, Treasury, change_value, sum},
 };
 
 /// A standard transaction holds this many payments, even with the longest addresses and the largest group.
@@ -46,7 +47,7 @@ impl Peg {
         spend(Sequence::from_height(RECLAIM_BLOCKS), input, Vec::new(), to, fee_rate)
     }
 
-    /// Pays out the treasury with the emergency keys. What `payments` leave goes to `rest`.
+    /// Pays out the treasury with the emergency keys. The change goes to `rest`.
     ///
     /// Bitcoin nodes accept the transaction when the treasury has [`EMERGENCY_BLOCKS`] confirmations.
     /// The balances at the last anchored block show what each account owns.
@@ -89,9 +90,9 @@ impl Peg {
             Err(BuildError::Weight { .. }) => {}
             whole => return Ok(vec![whole?]),
         }
-        let holder = self.held_by(leaf.signers.clone());
+        let holder = self.with_operators(leaf.signers.clone());
         let (parts, leaf) = (payments.chunks(PAYMENTS_PER_PART), holder.treasury_leaf());
-        let funds = parts.clone().map(|part| {
+        let part_outputs = parts.clone().map(|part| {
             // Nodes round the size up to whole virtual bytes, and a part has no change that could add to its fee.
             let size = predict_weight([leaf.input()], part.iter().map(|it| it.script_pubkey.len()))
                 .to_vbytes_ceil();
@@ -101,13 +102,21 @@ impl Peg {
                 script_pubkey: holder.treasury_script(),
             })
         });
-        let funds = funds.collect::<Result<Vec<_>, _>>()?;
-        // Another list with the same sums would otherwise spend the same parts, and pay some users twice.
-        let list = sha256::Hash::hash(&serialize(&payments.to_vec())).to_byte_array();
-        let list = TxOut { value: Amount::ZERO, script_pubkey: ScriptBuf::new_op_return(list) };
-        let split = spend(sequence, input, [funds.as_slice(), &[list]].concat(), rest, fee_rate)?;
+        let part_outputs = part_outputs.collect::<Result<Vec<_>, _>>()?;
+        // The split commits to the payment list. Otherwise, another list with the same sums would
+        // give the same txid, and a mix of both lists' parts would pay some users twice.
+        let commitment = sha256::Hash::hash(&serialize(&payments.to_vec())).to_byte_array();
+        let commitment =
+            TxOut { value: Amount::ZERO, script_pubkey: ScriptBuf::new_op_return(commitment) };
+        let split = spend(
+            sequence,
+            input,
+            [part_outputs.as_slice(), &[commitment]].concat(),
+            rest,
+            fee_rate,
+        )?;
         let id = split.transaction().compute_txid();
-        let parts = (0..).zip(funds).zip(parts).map(|((at, coin), part)| {
+        let parts = (0..).zip(part_outputs).zip(parts).map(|((at, coin), part)| {
             let input = (OutPoint::new(id, at), coin, leaf.clone());
             Unsigned::new(
                 Version::TWO,
@@ -124,7 +133,7 @@ impl Peg {
     }
 }
 
-/// Spends one output.
+/// Spends one UTXO to `outputs`, and sends the change to `rest`.
 fn spend(
     sequence: Sequence,
     input: (OutPoint, TxOut, Leaf),
@@ -136,6 +145,6 @@ fn spend(
     let weight = predict_weight([input.2.input()], lengths);
     let fee: Amount = fee_rate.fee_wu(weight).ok_or(BuildError::Impossible)?;
     let used = sum(outputs.iter().map(|it| it.value).chain([fee]))?;
-    outputs.push(TxOut { value: remainder(input.1.value, used, &rest)?, script_pubkey: rest });
+    outputs.push(TxOut { value: change_value(input.1.value, used, &rest)?, script_pubkey: rest });
     Unsigned::new(Version::TWO, sequence, vec![input], outputs)
 }

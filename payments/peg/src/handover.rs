@@ -26,11 +26,11 @@ use serde::{Deserialize, Serialize};
 use crate::{
     custody::{Group, Peg, SECP},
     policy::{Objection, Policy},
-    rules::{Coin, check_fee_rate, check_position},
+    rules::{Coin, check_fee_rate, check_treasury_and_anchor},
     signing::Unsigned,
     sweep::{
-        Anchor, BuildError, HANDOVER_BYTES, PegIn, Sweep, Treasury, excess, fee_at, fraction,
-        remainder, sum,
+        Anchor, BuildError, HANDOVER_BYTES, PegIn, Sweep, Treasury, change_value, fee_at, fraction,
+        saturating_sub, sum,
     },
 };
 
@@ -45,7 +45,7 @@ pub const FORMER_BLOCKS: u32 = 2_160;
 pub struct Handover {
     /// The treasury to spend.
     pub treasury: Treasury,
-    /// The new operators.
+    /// The operators after the handover.
     pub operators: Group,
     /// The newest final block of the chain.
     pub anchor: Anchor,
@@ -75,7 +75,7 @@ impl HandoverProof {
 }
 
 impl Handover {
-    /// A plan that is not [judged](Policy::judge_handover) yet.
+    /// A plan that is not [validated](Policy::judge_handover) yet.
     pub const fn new(
         treasury: Treasury,
         operators: Group,
@@ -92,7 +92,7 @@ impl Handover {
         Group::new(keys.len(), keys).ok()
     }
 
-    /// Builds the transaction. `tag` tells this peg from others with the same keys.
+    /// Builds the transaction. `tag` distinguishes this peg from others with the same keys.
     ///
     /// It is complete when enough old operators, enough new ones and all newcomers have signed. Bitcoin
     /// needs only the old ones. The others show that no key is mistyped or lost.
@@ -102,12 +102,13 @@ impl Handover {
     pub fn build(&self, peg: &Peg, tag: [u8; 16]) -> Result<Unsigned, BuildError> {
         let next = peg.handed_to(self.operators.clone());
         let threshold = u8::try_from(self.operators.threshold()).unwrap_or(u8::MAX);
-        let named = [&next.generation.to_be_bytes()[..], &[threshold], &tag].concat();
-        let anchor = self.anchor.script(self.treasury.sweep.saturating_add(1), &named);
-        let own = [next.treasury_script(), anchor];
-        let own = own.map(|script_pubkey| TxOut { value: Amount::ZERO, script_pubkey });
+        let payload = [&next.generation.to_be_bytes()[..], &[threshold], &tag].concat();
+        let anchor = self.anchor.script(self.treasury.sweep.saturating_add(1), &payload);
+        let first_outputs = [next.treasury_script(), anchor];
+        let first_outputs =
+            first_outputs.map(|script_pubkey| TxOut { value: Amount::ZERO, script_pubkey });
         let mut outputs: Vec<_> =
-            own.into_iter().chain(self.operators.keys().iter().map(key_output)).collect();
+            first_outputs.into_iter().chain(self.operators.keys().iter().map(key_output)).collect();
         let coin = TxOut { value: self.treasury.value, script_pubkey: peg.treasury_script() };
         let input = vec![(self.treasury.outpoint, coin, peg.treasury_leaf().clone())];
         let spend = |outputs| {
@@ -120,7 +121,7 @@ impl Handover {
         };
         let fee = fee_at(self.fee_rate, spend(outputs.clone())?.weight());
         let used = sum(outputs.iter().map(|it| it.value).chain([fee]))?;
-        outputs[0].value = remainder(self.treasury.value, used, &outputs[0].script_pubkey)?;
+        outputs[0].value = change_value(self.treasury.value, used, &outputs[0].script_pubkey)?;
 
         let mut unsigned = spend(outputs)?;
         self.newcomers(peg).into_iter().for_each(|it| unsigned.require(it));
@@ -135,8 +136,9 @@ fn key_output(key: &XOnlyPublicKey) -> TxOut {
     TxOut::minimal_non_dust(script)
 }
 
-/// The bytes of a handover in its anchor.
-fn named(transaction: &Transaction) -> Option<&[u8; HANDOVER_BYTES]> {
+/// The handover's payload in the anchor's `OP_RETURN`: generation (4 bytes), threshold (1) and tag
+/// (16).
+fn handover_payload(transaction: &Transaction) -> Option<&[u8; HANDOVER_BYTES]> {
     Anchor::read(&transaction.output.get(1)?.script_pubkey)?.2.try_into().ok()
 }
 
@@ -144,7 +146,7 @@ impl Peg {
     /// The same peg after a handover to `operators`.
     #[must_use]
     pub fn handed_to(&self, operators: Group) -> Self {
-        let mut next = self.held_by(operators);
+        let mut next = self.with_operators(operators);
         next.generation = self.generation.saturating_add(1);
         next.former = Some(Arc::new(self.clone()));
         next
@@ -169,14 +171,14 @@ impl Peg {
     /// The peg after `transaction`, if that has the form of these operators' handover. This function
     /// checks no signature.
     pub fn after(&self, transaction: &Transaction) -> Option<Self> {
-        let named = named(transaction).filter(|_| transaction.input.len() == 1)?;
+        let payload = handover_payload(transaction).filter(|_| transaction.input.len() == 1)?;
         let key = |output: &TxOut| {
             let script = Some(&output.script_pubkey).filter(|it| it.is_p2tr())?;
             XOnlyPublicKey::from_slice(&script.as_bytes()[2..]).ok()
         };
         let keys = transaction.output[2..].iter().map(key).collect::<Option<_>>()?;
-        let next = self.handed_to(Group::new(named[4].into(), keys).ok()?);
-        let is_next = named[..4] == next.generation.to_be_bytes()
+        let next = self.handed_to(Group::new(payload[4].into(), keys).ok()?);
+        let is_next = payload[..4] == next.generation.to_be_bytes()
             && transaction.output[0].script_pubkey == next.treasury_script();
         is_next.then_some(next)
     }
@@ -187,10 +189,10 @@ impl Peg {
         let HandoverProof { transaction, spent } = proof;
         let next = self
             .after(transaction)
-            .filter(|_| named(transaction).is_some_and(|it| it.ends_with(&tag)))?;
+            .filter(|_| handover_payload(transaction).is_some_and(|it| it.ends_with(&tag)))?;
         let coins = [TxOut { value: *spent, script_pubkey: self.treasury_script() }];
         let leaf = TapLeafHash::from_script(&self.treasury_leaf().script, LeafVersion::TapScript);
-        // Bitcoin lets each signer choose its own type of signature hash.
+        // Each signer can choose its own sighash type (BIP 341).
         let is_valid = |(key, element): &(&XOnlyPublicKey, &[u8])| {
             taproot::Signature::from_slice(element).is_ok_and(|it| {
                 let mut cache = SighashCache::new(transaction);
@@ -230,13 +232,13 @@ impl Peg {
         };
         let peg_ins = if oldest < self.generation { peg_ins } else { &[] };
         let mut peg = self.clone();
-        peg.holders = peg_ins.iter().filter_map(find).collect();
+        peg.peg_in_generations = peg_ins.iter().filter_map(find).collect();
         peg
     }
 
     /// The operators that sign for a peg-in: [former ones](Self::with_former_peg_ins), or else these.
     pub fn holder(&self, peg_in: &PegIn) -> &Self {
-        let generation = self.holders.get(&peg_in.outpoint);
+        let generation = self.peg_in_generations.get(&peg_in.outpoint);
         let holder =
             generation.and_then(|wanted| self.generations().find(|it| it.generation == *wanted));
         holder.unwrap_or(self)
@@ -258,15 +260,19 @@ impl Policy<'_> {
         if handover.operators == *self.peg.operators() {
             return Err(Objection::SameOperators);
         }
-        check_position(&Sweep { treasury, anchor, ..self.empty(fee_rate) }, self.facts)?;
-        check_fee_rate(fee_rate, self.min_fee_rate(), self.ceiling())?;
+        check_treasury_and_anchor(
+            &Sweep { treasury, anchor, ..self.empty_sweep(fee_rate) },
+            self.facts,
+        )?;
+        check_fee_rate(fee_rate, self.min_fee_rate(), self.fee_rate_cap())?;
         let unsigned = handover.build(self.peg, tag)?;
-        let found = excess(treasury.value, unsigned.transaction().output[0].value);
+        let found = saturating_sub(treasury.value, unsigned.transaction().output[0].value);
         let max = fraction(self.reserve(), 1, 2);
         if found > max { Err(Objection::Subsidy { max, found }) } else { Ok(unsigned) }
     }
 
-    /// The handover to `operators`; `None` while the sweep in the mempool still has time.
+    /// The handover to `operators`; `None` while a sweep in the mempool is not yet due for a fee
+    /// bump.
     ///
     /// # Errors
     /// Fails if the treasury does not suffice for the fee.
@@ -276,11 +282,11 @@ impl Policy<'_> {
         operators: Group,
     ) -> Result<Option<Handover>, Objection> {
         let Some(rate) = self.next_fee_rate() else { return Ok(None) };
-        let rate = rate.min(self.ceiling()).max(self.floor());
+        let rate = rate.min(self.fee_rate_cap()).max(self.min_proposed_fee_rate());
         let mut handover = Handover::new(self.facts.treasury, operators, anchor, rate);
-        if let Some(waiting) = self.unconfirmed {
+        if let Some(unconfirmed_sweep) = self.unconfirmed {
             let weight = handover.build(self.peg, [0; 16])?.weight();
-            handover.fee_rate = rate.max(waiting.replacement_rate(weight));
+            handover.fee_rate = rate.max(unconfirmed_sweep.replacement_rate(weight));
         }
         Ok(Some(handover))
     }

@@ -12,8 +12,19 @@
 //!
 //! A [`Handover`] moves the treasury to other operators.
 //!
-//! This crate has no network, clock or disk. It builds the transactions, and [`Policy`] has the rules by
-//! which an operator decides whether to sign.
+//! This crate has no network, clock or disk, and depends on no other Warpline crate. It builds the
+//! transactions, and [`Policy`] has the rules by which an operator decides whether to sign.
+//!
+//! Each sweep spends the treasury output of the previous one. So Bitcoin confirms only one sweep
+//! with a given number, and pays each peg-out once (ADR 0039).
+//!
+//! | Modules | Content |
+//! |---|---|
+//! | `custody`, `signing` | taproot scripts, sighashes and witnesses |
+//! | `sweep`, `handover`, `exit` | the transactions |
+//! | `credits` | the credits of a confirmed sweep |
+//! | `rules`, `policy`, `queue` | a signer's validation and fee limits |
+//! | `plan`, `acceptance` | a proposer's selection of peg-ins, peg-outs and fee rate |
 //!
 //! # Who can take or freeze the money
 //!
@@ -103,9 +114,9 @@ mod plan;
 mod policy;
 mod queue;
 mod rules;
+mod serde_hex;
 mod signing;
 mod sweep;
-mod text;
 
 pub use acceptance::{MAX_ACCEPTED, Selection};
 pub use credits::{Credit, NotASweep, Settlement};

@@ -9,25 +9,26 @@ use bitcoin::{Amount, FeeRate, Weight};
 use crate::{
     custody::Peg,
     policy::{Objection, Policy, is_empty},
-    rules::{Refusal, check_inflow, check_peg_in, raised},
+    rules::{Refusal, add_fraction, check_inflow, check_peg_in},
     signing::max_weight,
-    sweep::{Anchor, PegIn, PegOut, Sweep, excess, fee_at, rate_of, sum},
+    sweep::{Anchor, PegIn, PegOut, Sweep, fee_at, rate_of, saturating_sub, sum},
 };
 
-/// The number of blocks after which a waiting sweep gets a higher fee.
-const PATIENCE: u32 = 3;
+/// The number of blocks after which an unconfirmed sweep gets a fee bump (BIP 125).
+const FEE_BUMP_AFTER_BLOCKS: u32 = 3;
 /// 1 sat/vB, the incremental relay fee of older nodes.
-const STEP_SAT_PER_KWU: u64 = 250;
-/// From 253 inputs on, their number takes two more bytes.
-const LONG_COUNT_WU: u64 = 8;
+const INCREMENTAL_FEE_SAT_PER_KWU: u64 = 250;
+/// From 253 inputs on, the `CompactSize` input count takes two more bytes.
+const INPUT_COUNT_GROWTH_WU: u64 = 8;
 
 impl Policy<'_> {
-    /// The rate that the next sweep should have; `None` while the sweep in the mempool still has time.
+    /// The fee rate for the next sweep; `None` while the sweep in the mempool is not yet due for a
+    /// fee bump.
     pub fn next_fee_rate(&self) -> Option<FeeRate> {
         let Some(waiting) = self.unconfirmed else { return Some(self.fee_rate()) };
-        let higher = raised(rate_of(waiting.fee, waiting.weight), 4).to_sat_per_kwu();
-        let higher = FeeRate::from_sat_per_kwu(higher.saturating_add(STEP_SAT_PER_KWU));
-        (waiting.blocks >= PATIENCE).then(|| higher.max(self.fee_rate()))
+        let higher = add_fraction(rate_of(waiting.fee, waiting.weight), 4).to_sat_per_kwu();
+        let higher = FeeRate::from_sat_per_kwu(higher.saturating_add(INCREMENTAL_FEE_SAT_PER_KWU));
+        (waiting.blocks >= FEE_BUMP_AFTER_BLOCKS).then(|| higher.max(self.fee_rate()))
     }
 
     /// The next sweep, with a rate as close to `fee_rate` as the payers and the mempool allow. `None` if
@@ -47,19 +48,25 @@ impl Policy<'_> {
             check_peg_in(it, self.peg, self.facts, self.limits).is_ok() && seen.insert(it.outpoint)
         });
         waiting.sort_by_key(|it| !it.is_refill());
-        let fee_rate = fee_rate.min(self.ceiling()).max(self.floor());
-        let with = |peg_outs: &[PegOut], peg_ins: &[PegIn]| {
-            self.complete(
-                Sweep { anchor, peg_outs: peg_outs.to_vec(), ..self.empty(fee_rate) },
+        let fee_rate = fee_rate.min(self.fee_rate_cap()).max(self.min_proposed_fee_rate());
+        let plan_with = |peg_outs: &[PegOut], peg_ins: &[PegIn]| {
+            self.fill_and_price(
+                Sweep { anchor, peg_outs: peg_outs.to_vec(), ..self.empty_sweep(fee_rate) },
                 peg_ins,
             )
         };
-        let enough = if self.is_urgent() { fee_rate } else { self.modest_fee_rate().min(fee_rate) };
+        let sufficient_rate = if self.is_urgent() {
+            fee_rate
+        } else {
+            self.lowest_plausible_fee_rate().min(fee_rate)
+        };
         let rate_of_plan = |plan: &Result<Option<Sweep>, _>| {
             plan.as_ref().ok().and_then(|it| Some(it.as_ref()?.fee_rate))
         };
-        let mut plans =
-            self.choices(fee_rate).into_iter().map(|peg_outs| with(&peg_outs, &waiting));
+        let mut plans = self
+            .candidate_selections(fee_rate)
+            .into_iter()
+            .map(|peg_outs| plan_with(&peg_outs, &waiting));
         let mut best = plans.next().unwrap_or(Ok(None));
         while rate_of_plan(&best) < Some(fee_rate.min(self.fee_rate()))
             && let Some(next) = plans.next()
@@ -68,14 +75,15 @@ impl Policy<'_> {
                 best = next;
             }
         }
-        // Peg-outs that cannot afford the rate stay behind, and then the peg-ins too.
+        // If the rate is still too low, retry without the peg-outs, and then also without the
+        // peg-ins.
         for peg_ins in [waiting.as_slice(), &[]] {
-            let reached = rate_of_plan(&best);
-            if reached < Some(enough)
-                && let Ok(Some(sweep)) = with(&[], peg_ins)
-                && Some(sweep.fee_rate) > reached
-                // Only an urgent anchor takes the place of slow payments.
-                && (!is_empty(&sweep) || self.is_urgent() || (reached.is_none() && self.unconfirmed.is_none()))
+            let best_rate = rate_of_plan(&best);
+            if best_rate < Some(sufficient_rate)
+                && let Ok(Some(sweep)) = plan_with(&[], peg_ins)
+                && Some(sweep.fee_rate) > best_rate
+                // An empty sweep displaces low-fee payments only if the emergency timelock is near.
+                && (!is_empty(&sweep) || self.is_urgent() || (best_rate.is_none() && self.unconfirmed.is_none()))
             {
                 best = Ok(Some(sweep));
             }
@@ -86,16 +94,21 @@ impl Policy<'_> {
         best.or_else(|objection| if can_wait { Ok(None) } else { Err(objection) })
     }
 
-    /// Adds peg-ins to `sweep`, and adjusts its rate.
-    fn complete(&self, mut sweep: Sweep, waiting: &[PegIn]) -> Result<Option<Sweep>, Objection> {
+    /// Adds peg-ins to `sweep`. If the payers cannot afford its fee rate, a binary search finds the
+    /// highest valid one.
+    fn fill_and_price(
+        &self,
+        mut sweep: Sweep,
+        waiting: &[PegIn],
+    ) -> Result<Option<Sweep>, Objection> {
         let mut waiting = waiting.to_vec();
         // A higher rate can push peg-ins out, and a smaller replacement needs a still higher rate.
         // `waiting` shrinks until the weight stays the same.
         let lowest = loop {
-            let weight = self.take_in(&mut sweep, waiting)?;
+            let weight = self.select_peg_ins(&mut sweep, waiting)?;
             let needed = self.unconfirmed.map_or(FeeRate::ZERO, |it| it.replacement_rate(weight));
             if needed <= sweep.fee_rate {
-                break needed.max(self.floor());
+                break needed.max(self.min_proposed_fee_rate());
             }
             sweep.fee_rate = needed;
             waiting = std::mem::take(&mut sweep.peg_ins);
@@ -103,63 +116,78 @@ impl Policy<'_> {
         if self.check_amounts(&sweep).is_ok() {
             return Ok(Some(sweep));
         }
-        let (mut good, mut bad) = (lowest.to_sat_per_kwu(), sweep.fee_rate.to_sat_per_kwu());
+        let (mut valid_rate, mut invalid_rate) =
+            (lowest.to_sat_per_kwu(), sweep.fee_rate.to_sat_per_kwu());
         sweep.fee_rate = lowest;
         if let Err(objection) = self.check_amounts(&sweep) {
             return if is_empty(&sweep) && !self.is_urgent() { Ok(None) } else { Err(objection) };
         }
-        while bad.abs_diff(good) > 1 {
-            let middle = good.midpoint(bad);
+        while invalid_rate.abs_diff(valid_rate) > 1 {
+            let middle = valid_rate.midpoint(invalid_rate);
             sweep.fee_rate = FeeRate::from_sat_per_kwu(middle);
-            if self.check_amounts(&sweep).is_ok() { good = middle } else { bad = middle }
+            if self.check_amounts(&sweep).is_ok() {
+                valid_rate = middle
+            } else {
+                invalid_rate = middle
+            }
         }
-        Ok(Some(Sweep { fee_rate: FeeRate::from_sat_per_kwu(good), ..sweep }))
+        Ok(Some(Sweep { fee_rate: FeeRate::from_sat_per_kwu(valid_rate), ..sweep }))
     }
 
-    /// Gives a sweep without peg-ins those that have room and can bear their fee. Returns its weight.
-    fn take_in(&self, sweep: &mut Sweep, mut waiting: Vec<PegIn>) -> Result<Weight, Objection> {
+    /// Selects the peg-ins that fit the weight and treasury limits, and can afford their fee share.
+    /// `sweep` must have no peg-ins yet. Returns its new weight.
+    fn select_peg_ins(
+        &self,
+        sweep: &mut Sweep,
+        mut waiting: Vec<PegIn>,
+    ) -> Result<Weight, Objection> {
         let Self { peg, facts, limits, .. } = *self;
-        let free = Sweep { fee_rate: FeeRate::ZERO, ..sweep.clone() }.price(peg)?;
-        let spare = max_weight(peg.transaction_version())
+        let without_fee = Sweep { fee_rate: FeeRate::ZERO, ..sweep.clone() }.price(peg)?;
+        let spare_wu = max_weight(peg.transaction_version())
             .to_wu()
-            .saturating_sub(free.weight.to_wu().saturating_add(LONG_COUNT_WU));
+            .saturating_sub(without_fee.weight.to_wu().saturating_add(INPUT_COUNT_GROWTH_WU));
         let heaviest = waiting
             .iter()
             .map(|it| peg.holder(it))
             .max_by_key(|it| it.treasury_leaf().input().weight());
-        let count = spare.checked_div(input_weight(heaviest.unwrap_or(peg)).to_wu()).unwrap_or(0);
+        let count =
+            spare_wu.checked_div(input_weight(heaviest.unwrap_or(peg)).to_wu()).unwrap_or(0);
         // The parts of the fee are rounded up, which adds at most a satoshi for each peg-out.
-        let held = sum([free.treasury, Amount::from_sat(sweep.peg_outs.len() as u64)])?;
-        let is_covered = facts.treasury.value >= facts.owed;
+        let treasury_value =
+            sum([without_fee.treasury, Amount::from_sat(sweep.peg_outs.len() as u64)])?;
+        let is_solvent = facts.treasury.value >= facts.owed;
         // Each round removes at least one peg-in.
         loop {
-            let mut room =
-                if is_covered { excess(limits.max_treasury, held) } else { Amount::ZERO };
+            let mut room = if is_solvent {
+                saturating_sub(limits.max_treasury, treasury_value)
+            } else {
+                Amount::ZERO
+            };
             let has_room = |it: &&PegIn| {
                 let has_room = it.is_refill() || it.value <= room;
                 if has_room {
-                    room = excess(room, it.value);
+                    room = saturating_sub(room, it.value);
                 }
                 has_room
             };
             sweep.peg_ins =
                 waiting.iter().filter(has_room).zip(0..count).map(|(it, _)| *it).collect();
-            let (weight, part) = sweep.peg_in_fee(peg);
-            let can_bear = |it: &PegIn| part <= limits.max_fee(it, facts);
-            if sweep.peg_ins.iter().all(can_bear) {
+            let (weight, fee_share) = sweep.peg_in_fee(peg);
+            let can_afford = |it: &PegIn| fee_share <= limits.max_fee(it, facts);
+            if sweep.peg_ins.iter().all(can_afford) {
                 return Ok(weight);
             }
-            waiting.retain(can_bear);
+            waiting.retain(can_afford);
         }
     }
 
-    /// Checks that a sweep can take this peg-in in now, without other payments to share the fee.
+    /// Checks that a sweep can spend this peg-in now, without other payments to share the fee.
     ///
     /// # Errors
     /// Fails with the rule that keeps the peg-in out.
     pub fn check_peg_in(&self, peg_in: &PegIn) -> Result<(), Refusal> {
         check_peg_in(peg_in, self.peg, self.facts, self.limits)?;
-        let sweep = Sweep { peg_ins: vec![*peg_in], ..self.empty(self.fee_rate()) };
+        let sweep = Sweep { peg_ins: vec![*peg_in], ..self.empty_sweep(self.fee_rate()) };
         check_inflow(&sweep, &sweep.price(self.peg)?, self.facts, self.limits)
     }
 

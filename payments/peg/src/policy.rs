@@ -1,4 +1,5 @@
-//! Who pays how much for a sweep.
+//! The fee policy: limits on each payer's share of a sweep's fee. The *reserve* is the part of the
+//! treasury that the chain does not owe.
 //!
 //! Each payer has a bound, whatever the proposer or a receiver does:
 //!
@@ -11,7 +12,7 @@
 //! | the reserve, after [`URGENT_BLOCKS`] | the fee of an empty sweep |
 //! | the reserve, for the child of a replaced sweep, from version 3 on | the child's fee; at most a tenth |
 //!
-//! The bounds follow from the blocks of Bitcoin, so operators agree on them without a record.
+//! The bounds follow from block heights, so operators agree on them without stored state.
 
 #![deny(clippy::arithmetic_side_effects)]
 
@@ -20,11 +21,11 @@ use bitcoin::{Amount, FeeRate, Weight};
 use crate::{
     custody::{EMERGENCY_BLOCKS, Peg},
     rules::{
-        Facts, Limits, Refusal, check_cover, check_fee_rate, check_inflow, check_outflow,
-        check_peg_in, check_peg_outs, check_position, raised,
+        Facts, Limits, Refusal, add_fraction, check_fee_rate, check_inflow, check_outflow,
+        check_peg_in, check_peg_outs, check_solvency, check_treasury_and_anchor,
     },
     signing::Unsigned,
-    sweep::{Anchor, BuildError, Priced, Sweep, excess, fee_at, fraction, rate_of},
+    sweep::{Anchor, BuildError, PricedSweep, Sweep, fee_at, fraction, rate_of, saturating_sub},
 };
 
 /// The number of blocks after which a sweep is useful without any payment: a week. Such a sweep names a
@@ -33,17 +34,18 @@ pub const ANCHOR_BLOCKS: u32 = 1_008;
 /// The number of blocks without a sweep after which the reserve pays for one at any price: 60 days.
 pub const URGENT_BLOCKS: u32 = 8_640;
 const _: () = assert!(ANCHOR_BLOCKS < URGENT_BLOCKS && URGENT_BLOCKS < EMERGENCY_BLOCKS as u32);
-/// Peg-outs can use one such part of the reserve for each block: 1 % a day.
-const PEG_OUT_PARTS: u64 = 14_400;
-/// Empty sweeps can use one such part of the reserve for each block: 1 % a week.
-const ANCHOR_PARTS: u64 = 100_800;
-/// Descendants raise the highest rate for peg-ins and the reserve by at most this factor.
+/// The fee subsidy for peg-outs grows by `reserve / divisor` per block: 1 % a day.
+const PEG_OUT_SUBSIDY_DIVISOR: u64 = 14_400;
+/// The fee subsidy for an empty sweep grows by `reserve / divisor` per block: 1 % a week.
+const ANCHOR_SUBSIDY_DIVISOR: u64 = 100_800;
+/// If descendants pin a sweep, the fee rate cap for peg-ins and the reserve rises by at most this
+/// factor.
 const PINNING_FACTOR: u64 = 4;
 
 /// The sweep in the mempool of an operator's own node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unconfirmed {
-    /// The number of blocks that have left the sweep out.
+    /// The number of blocks since the sweep entered the mempool.
     pub blocks: u32,
     /// The sweep's fee.
     pub fee: Amount,
@@ -73,7 +75,7 @@ impl Unconfirmed {
     }
 }
 
-/// Why a [`Policy`] forbids a sweep.
+/// A violation of the [`Policy`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Objection {
@@ -115,7 +117,7 @@ pub struct Policy<'a> {
     pub(crate) limits: &'a Limits,
     /// The number of blocks after that of the last sweep.
     pub blocks_since_sweep: u32,
-    /// The number of blocks after that of the last sweep that has paid the oldest peg-out of its time.
+    /// The number of blocks since a sweep last paid the head of the peg-out queue.
     pub blocks_since_peg_out: u32,
     /// The sweep in the mempool.
     pub unconfirmed: Option<Unconfirmed>,
@@ -136,7 +138,7 @@ impl<'a> Policy<'a> {
 
     /// The rate that the operator proposes for a new sweep.
     pub fn fee_rate(&self) -> FeeRate {
-        self.facts.usual_fee_rate.max(raised(self.facts.lowest_fee_rate, 4))
+        self.facts.usual_fee_rate.max(add_fraction(self.facts.lowest_fee_rate, 4))
     }
 
     /// The part of the treasury that the chain does not owe; zero if the chain owes all or more.
@@ -145,21 +147,21 @@ impl<'a> Policy<'a> {
     }
 
     /// A quarter above the node's lowest rate, because other operators may see a slightly higher one.
-    pub(crate) fn floor(&self) -> FeeRate {
-        raised(self.facts.lowest_fee_rate, 4).max(self.min_fee_rate())
+    pub(crate) fn min_proposed_fee_rate(&self) -> FeeRate {
+        add_fraction(self.facts.lowest_fee_rate, 4).max(self.min_fee_rate())
     }
 
     /// The lowest rate that the operator signs. One proposer's low estimate must not leave the treasury in the mempool.
     pub(crate) fn min_fee_rate(&self) -> FeeRate {
         if self.peg.has_version_3 && !self.is_urgent() {
-            self.modest_fee_rate()
+            self.lowest_plausible_fee_rate()
         } else {
             self.facts.min_fee_rate()
         }
     }
 
-    /// Half of the own estimate: another operator's estimate may be that low.
-    pub(crate) fn modest_fee_rate(&self) -> FeeRate {
+    /// Half of this operator's fee estimate: another operator's estimate may be that low.
+    pub(crate) fn lowest_plausible_fee_rate(&self) -> FeeRate {
         let half = FeeRate::from_sat_per_kwu(self.fee_rate().to_sat_per_kwu() / 2);
         half.max(self.facts.min_fee_rate())
     }
@@ -174,22 +176,23 @@ impl<'a> Policy<'a> {
     /// Fails with the first broken rule.
     pub fn judge(&self, sweep: &Sweep) -> Result<Unsigned, Objection> {
         let Self { peg, facts, limits, .. } = *self;
-        check_position(sweep, facts)?;
+        check_treasury_and_anchor(sweep, facts)?;
         // This bounds the size of the sweep, and so the time of the other checks.
         let priced = self.check_amounts(sweep)?;
         sweep.peg_ins.iter().try_for_each(|it| check_peg_in(it, peg, facts, limits))?;
         Ok(sweep.build_priced(peg, priced)?)
     }
 
-    /// The rules that depend on the fee rate. They need no operation on keys.
-    pub(crate) fn check_amounts(&self, sweep: &Sweep) -> Result<Priced, Objection> {
+    /// The rules that depend on the fee rate. They need no elliptic-curve operation, so the planner
+    /// can repeat them.
+    pub(crate) fn check_amounts(&self, sweep: &Sweep) -> Result<PricedSweep, Objection> {
         if is_empty(sweep) && self.blocks_since_sweep < ANCHOR_BLOCKS {
             return Err(Objection::Useless);
         }
         if self.peg.has_version_3 {
-            self.check_choice(&sweep.peg_outs)?;
+            self.check_peg_out_selection(&sweep.peg_outs)?;
         } else if !sweep.peg_outs.is_empty() || (!self.is_urgent() && self.can_pay_queue()) {
-            check_peg_outs(&sweep.peg_outs, self.facts.due())?;
+            check_peg_outs(&sweep.peg_outs, self.facts.due_peg_outs())?;
         }
         let priced = sweep.price(self.peg)?;
         check_fee_rate(sweep.fee_rate, self.min_fee_rate(), self.max_fee_rate(sweep, &priced))?;
@@ -200,94 +203,100 @@ impl<'a> Policy<'a> {
 
     /// Whether a sweep of the accepted peg-outs alone is possible at the usual rate.
     fn can_pay_queue(&self) -> bool {
-        self.can_pay(&Sweep { peg_outs: self.facts.due().to_vec(), ..self.empty(self.fee_rate()) })
+        self.can_pay(&Sweep {
+            peg_outs: self.facts.due_peg_outs().to_vec(),
+            ..self.empty_sweep(self.fee_rate())
+        })
     }
 
     pub(crate) fn can_pay(&self, sweep: &Sweep) -> bool {
         sweep.price(self.peg).is_ok_and(|priced| self.check_payment(sweep, &priced).is_ok())
     }
 
-    fn check_payment(&self, sweep: &Sweep, priced: &Priced) -> Result<(), Objection> {
-        // The limit binds acceptances, and shrinks with the treasury. Twice its size keeps each accepted peg-out payable,
-        // and still bounds what a lying node can take.
+    fn check_payment(&self, sweep: &Sweep, priced: &PricedSweep) -> Result<(), Objection> {
+        // In version 3, the daily limit applies at acceptance, and shrinks with the treasury
+        // afterwards. Twice the limit keeps each accepted peg-out payable, and still bounds what a
+        // malicious node can take.
         let factor = if self.peg.has_version_3 { 2 } else { 1 };
         let limits = Limits {
             outflow_percent: self.limits.outflow_percent.saturating_mul(factor),
             ..*self.limits
         };
         check_outflow(&sweep.peg_outs, self.facts, &limits)?;
-        check_cover(sweep, priced, self.facts)?;
-        let (max, found) = (self.allowance(sweep), priced.by_reserve);
+        check_solvency(sweep, priced, self.facts)?;
+        let (max, found) = (self.max_subsidy(sweep), priced.reserve_fee);
         if found > max { Err(Objection::Subsidy { max, found }) } else { Ok(()) }
     }
 
     /// The most that the reserve pays for this sweep.
-    fn allowance(&self, sweep: &Sweep) -> Amount {
+    fn max_subsidy(&self, sweep: &Sweep) -> Amount {
         let reserve = self.reserve();
-        let saved = if sweep.fee_rate > self.limits.max_fee_rate {
+        let accrued = if sweep.fee_rate > self.limits.max_fee_rate {
             Amount::ZERO
         } else if sweep.peg_outs.is_empty() {
-            fraction(reserve, self.blocks_since_sweep.into(), ANCHOR_PARTS)
+            fraction(reserve, self.blocks_since_sweep.into(), ANCHOR_SUBSIDY_DIVISOR)
         } else if self
             .facts
             .peg_outs
             .first()
             .is_none_or(|oldest| sweep.peg_outs.first() == Some(oldest))
         {
-            fraction(reserve, self.blocks_since_peg_out.into(), PEG_OUT_PARTS)
+            fraction(reserve, self.blocks_since_peg_out.into(), PEG_OUT_SUBSIDY_DIVISOR)
         } else {
             Amount::ZERO
         };
-        let child = self
+        let child_fee = self
             .unconfirmed
             .filter(|_| self.peg.has_version_3)
-            .map(|it| excess(it.descendant_fee, it.fee));
-        let child = child.unwrap_or_default().min(fraction(reserve, 1, 10));
-        let saved = saved.checked_add(child).unwrap_or(saved).min(fraction(reserve, 1, 2));
+            .map(|it| saturating_sub(it.descendant_fee, it.fee));
+        let child_fee = child_fee.unwrap_or_default().min(fraction(reserve, 1, 10));
+        let accrued =
+            accrued.checked_add(child_fee).unwrap_or(accrued).min(fraction(reserve, 1, 2));
         if self.is_urgent() {
-            saved.max(fee_at(sweep.fee_rate, self.empty_weight()))
+            accrued.max(fee_at(sweep.fee_rate, self.empty_weight()))
         } else {
-            saved
+            accrued
         }
     }
 
+    /// Whether a sweep must confirm soon, before the emergency keys' timelock expires.
     pub(crate) const fn is_urgent(&self) -> bool {
         self.blocks_since_sweep >= URGENT_BLOCKS
     }
 
-    /// The highest rate without descendants to pay for.
-    pub(crate) fn ceiling(&self) -> FeeRate {
-        self.facts.plausible_fee_rate().min(self.hard_ceiling())
+    /// The highest fee rate, unless descendants pin the unconfirmed sweep.
+    pub(crate) fn fee_rate_cap(&self) -> FeeRate {
+        self.facts.highest_plausible_fee_rate().min(self.hard_fee_rate_cap())
     }
 
-    fn hard_ceiling(&self) -> FeeRate {
-        self.limits.max_fee_rate.max(raised(self.fee_rate(), 2))
+    fn hard_fee_rate_cap(&self) -> FeeRate {
+        self.limits.max_fee_rate.max(add_fraction(self.fee_rate(), 2))
     }
 
-    fn max_fee_rate(&self, sweep: &Sweep, priced: &Priced) -> FeeRate {
-        let ceiling = self.ceiling();
+    fn max_fee_rate(&self, sweep: &Sweep, priced: &PricedSweep) -> FeeRate {
+        let cap = self.fee_rate_cap();
         // Without this condition, each replacement would justify a more expensive one.
         let Some(pinned) = self.unconfirmed.filter(|it| it.descendant_fee > it.fee) else {
-            return ceiling;
+            return cap;
         };
         // The proposer's node may have a higher incremental fee.
-        let needed = raised(pinned.replacement_rate(priced.weight), 4);
-        let is_agreed = sweep.peg_ins.is_empty() && priced.by_reserve == Amount::ZERO;
-        if is_agreed || (self.is_urgent() && sweep.peg_ins.is_empty()) {
-            return needed.max(ceiling);
+        let needed = add_fraction(pinned.replacement_rate(priced.weight), 4);
+        let is_paid_by_peg_outs = sweep.peg_ins.is_empty() && priced.reserve_fee == Amount::ZERO;
+        if is_paid_by_peg_outs || (self.is_urgent() && sweep.peg_ins.is_empty()) {
+            return needed.max(cap);
         }
-        let bound = ceiling.checked_mul(PINNING_FACTOR).unwrap_or(FeeRate::MAX);
-        needed.min(bound).min(self.hard_ceiling()).max(ceiling)
+        let bound = cap.checked_mul(PINNING_FACTOR).unwrap_or(FeeRate::MAX);
+        needed.min(bound).min(self.hard_fee_rate_cap()).max(cap)
     }
 
     /// A sweep without payments, to compute fees. All anchors have the same weight.
-    pub(crate) const fn empty(&self, fee_rate: FeeRate) -> Sweep {
+    pub(crate) const fn empty_sweep(&self, fee_rate: FeeRate) -> Sweep {
         let (treasury, anchor) = (self.facts.treasury, Anchor { block: 0, hash: [0; 32] });
         Sweep { treasury, peg_ins: Vec::new(), peg_outs: Vec::new(), anchor, fee_rate }
     }
 
     pub(crate) fn empty_weight(&self) -> Weight {
-        self.empty(FeeRate::ZERO).weight(self.peg, &[])
+        self.empty_sweep(FeeRate::ZERO).weight(self.peg, &[])
     }
 }
 

@@ -1,8 +1,9 @@
 //! Which accepted peg-outs a sweep pays, from version 3 of a peg on (ADR 0074).
 //!
-//! A sweep passes over peg-outs that cannot bear its fee, and a later sweep pays them. Its anchor then names the paid
-//! positions of the queue: the first in 8 bytes, and a bit for it and each of the next 127, both big-endian. A sweep
-//! without names pays the oldest unpaid ones.
+//! A sweep skips peg-outs that cannot afford their fee share, and a later sweep pays them. Its
+//! anchor (the `OP_RETURN` output) then lists the paid queue positions: the first in 8 bytes, and a
+//! 128-bit bitmap that starts there, both big-endian. A sweep without a bitmap pays the oldest
+//! unpaid peg-outs.
 
 use bitcoin::{FeeRate, Transaction, Weight};
 
@@ -11,7 +12,7 @@ use crate::{
     custody::Peg,
     policy::Policy,
     rules::Refusal,
-    sweep::{Anchor, FeeSplit, NAMES_BYTES, PegOut, Sweep, fee_at},
+    sweep::{Anchor, BITMAP_BYTES, FeeSplit, PegOut, Sweep, fee_at},
 };
 
 /// The peg-outs of a sweep lie within this many positions.
@@ -26,7 +27,8 @@ impl Peg {
         self
     }
 
-    /// The positions that a sweep names, in the order of its outputs. Empty if it pays the oldest unpaid peg-outs.
+    /// The queue positions in a sweep's bitmap, in the order of its outputs. Empty if it pays the
+    /// oldest unpaid peg-outs.
     #[doc(hidden)]
     pub fn named_by(transaction: &Transaction) -> Vec<u64> {
         let read = || {
@@ -41,8 +43,8 @@ impl Peg {
             .collect()
     }
 
-    /// The bytes with which an anchor names these peg-outs.
-    pub(crate) fn names(&self, peg_outs: &[PegOut]) -> Vec<u8> {
+    /// Encodes the queue positions of `peg_outs` for the anchor. Empty if they are the oldest ones.
+    pub(crate) fn paid_bitmap(&self, peg_outs: &[PegOut]) -> Vec<u8> {
         let positions = self.positions(peg_outs).filter(|_| self.has_version_3).unwrap_or_default();
         if positions.iter().zip(self.queue.iter()).all(|(paid, (oldest, _))| paid == oldest) {
             return Vec::new();
@@ -51,7 +53,8 @@ impl Peg {
         [&positions[0].to_be_bytes()[..], &bits.to_be_bytes()].concat()
     }
 
-    /// The earliest positions in one window that have these peg-outs. Equal peg-outs can stand for each other.
+    /// The earliest queue positions of `peg_outs` within one window. Equal peg-outs are
+    /// interchangeable.
     fn positions(&self, peg_outs: &[PegOut]) -> Option<Vec<u64>> {
         let Some(first) = peg_outs.first() else { return Some(Vec::new()) };
         (0..self.queue.len()).filter(|start| self.queue[*start].1 == *first).find_map(|start| {
@@ -66,26 +69,27 @@ impl Peg {
 }
 
 impl Policy<'_> {
-    /// Checks that the chain has accepted the peg-outs, and that the sweep passes over none that pays for a sweep alone.
-    pub(crate) fn check_choice(&self, peg_outs: &[PegOut]) -> Result<(), Refusal> {
+    /// Checks that the chain has accepted the peg-outs, and that the sweep skips none whose
+    /// `max_fee` covers a whole sweep. Otherwise, a proposer could censor a withdrawal.
+    pub(crate) fn check_peg_out_selection(&self, peg_outs: &[PegOut]) -> Result<(), Refusal> {
         let unknown = || {
             let index =
                 peg_outs.iter().position(|it| !self.facts.peg_outs.contains(it)).unwrap_or(0);
             Refusal::UnknownPegOut { index, found: peg_outs[index].clone() }
         };
         let paid = self.peg.positions(peg_outs).ok_or_else(unknown)?;
-        let (end, pays_alone) =
-            (paid.first().map_or(u64::MAX, |it| it + WINDOW), self.pays_alone());
-        let passed = self
+        let (end, covers_whole_fee) =
+            (paid.first().map_or(u64::MAX, |it| it + WINDOW), self.covers_whole_fee());
+        let skipped = self
             .peg
             .queue
             .iter()
-            .find(|(at, it)| *at < end && !paid.contains(at) && pays_alone(it));
-        // Without cover, no peg-out can be paid, and a refill must still come in.
+            .find(|(at, it)| *at < end && !paid.contains(at) && covers_whole_fee(it));
+        // An insolvent treasury can pay no peg-out, and must still take in a refill of the reserve.
         let is_due = |it: &PegOut| {
-            self.can_pay(&Sweep { peg_outs: vec![it.clone()], ..self.empty(self.fee_rate()) })
+            self.can_pay(&Sweep { peg_outs: vec![it.clone()], ..self.empty_sweep(self.fee_rate()) })
         };
-        match passed.filter(|(_, it)| !self.is_urgent() && is_due(it)) {
+        match skipped.filter(|(_, it)| !self.is_urgent() && is_due(it)) {
             Some((at, it)) => Err(Refusal::MissingPegOut {
                 index: paid.partition_point(|it| it < at),
                 expected: it.clone(),
@@ -94,53 +98,57 @@ impl Policy<'_> {
         }
     }
 
-    /// The lists of peg-outs that a proposer tries for `rate`, best first. The reserve can help those with the oldest one.
-    pub(crate) fn choices(&self, rate: FeeRate) -> Vec<Vec<PegOut>> {
-        let (queue, pays_alone) = (&self.peg.queue, self.pays_alone());
+    /// The sets of peg-outs that a proposer tries at `rate`, best first. The reserve subsidises
+    /// only sets that contain the oldest peg-out.
+    pub(crate) fn candidate_selections(&self, rate: FeeRate) -> Vec<Vec<PegOut>> {
+        let (queue, covers_whole_fee) = (&self.peg.queue, self.covers_whole_fee());
         let (Some((_, oldest)), Some((last, _)), true) =
             (queue.first(), queue.last(), self.peg.has_version_3)
         else {
-            return vec![self.facts.due().to_vec()];
+            return vec![self.facts.due_peg_outs().to_vec()];
         };
         let newest = queue.partition_point(|it| last - it.0 >= WINDOW);
-        let start = queue.iter().position(|it| pays_alone(&it.1)).unwrap_or(newest);
+        let start = queue.iter().position(|it| covers_whole_fee(&it.1)).unwrap_or(newest);
         let window = |start| self.peg.window(start).map(|it| it.1.clone()).collect::<Vec<_>>();
         let mut choices = vec![window(0)];
         for rate in [rate.min(self.fee_rate()), rate] {
-            let others = self.bearing(window(0).split_off(1), rate);
+            let others = self.retain_affordable(window(0).split_off(1), rate);
             choices.push([std::slice::from_ref(oldest), &others].concat());
-            choices.extend([others, self.bearing(window(start), rate)]);
+            choices.extend([others, self.retain_affordable(window(start), rate)]);
         }
         choices.retain(|it| !it.is_empty());
         choices.dedup();
         choices
     }
 
-    /// The largest part of `peg_outs` in which each bears its share of the fee, or must be paid anyway.
-    fn bearing(&self, mut peg_outs: Vec<PegOut>, rate: FeeRate) -> Vec<PegOut> {
-        let pays_alone = self.pays_alone();
+    /// Removes peg-outs until each remaining one can afford its fee share, or must not be skipped.
+    fn retain_affordable(&self, mut peg_outs: Vec<PegOut>, rate: FeeRate) -> Vec<PegOut> {
+        let covers_whole_fee = self.covers_whole_fee();
         loop {
-            let payments = Sweep { peg_outs: peg_outs.clone(), ..self.empty(rate) }.payments();
-            let weight = self.named_weight() + payments.iter().map(bitcoin::TxOut::weight).sum();
+            let payments =
+                Sweep { peg_outs: peg_outs.clone(), ..self.empty_sweep(rate) }.payments();
+            let weight =
+                self.empty_weight_with_bitmap() + payments.iter().map(bitcoin::TxOut::weight).sum();
             let split = FeeSplit::new(self.peg, fee_at(rate, weight), 0, &payments);
-            peg_outs
-                .retain(|it| pays_alone(it) || split.part(output_weight(&it.script)) <= it.max_fee);
+            peg_outs.retain(|it| {
+                covers_whole_fee(it) || split.share(output_weight(&it.script)) <= it.max_fee
+            });
             if peg_outs.len() == payments.len() {
                 return peg_outs;
             }
         }
     }
 
-    fn pays_alone(&self) -> impl Fn(&PegOut) -> bool {
-        let (rate, empty) = (self.fee_rate(), self.named_weight());
+    fn covers_whole_fee(&self) -> impl Fn(&PegOut) -> bool {
+        let (rate, empty) = (self.fee_rate(), self.empty_weight_with_bitmap());
         move |it| it.max_fee >= lone_fee(rate, empty, &it.script)
     }
 
-    /// The weight of a sweep without payments, but with names if this peg has them.
-    pub(crate) fn named_weight(&self) -> Weight {
+    /// The weight of a sweep without payments, plus that of the bitmap from version 3 on.
+    pub(crate) fn empty_weight_with_bitmap(&self) -> Weight {
         self.empty_weight()
             + Weight::from_non_witness_data_size(if self.peg.has_version_3 {
-                NAMES_BYTES as u64
+                BITMAP_BYTES as u64
             } else {
                 0
             })

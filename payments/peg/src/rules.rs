@@ -12,16 +12,22 @@ use bitcoin::{Amount, FeeRate, OutPoint, ScriptBuf, TxOut};
 use crate::{
     custody::{Peg, RECLAIM_BLOCKS, Terms},
     signing::Unsigned,
-    sweep::{Anchor, BuildError, PegIn, PegOut, Priced, Sweep, Treasury, excess, fraction, sum},
+    sweep::{
+        Anchor, BuildError, PegIn, PegOut, PricedSweep, Sweep, Treasury, fraction, saturating_sub,
+        sum,
+    },
 };
 
 /// The largest number of peg-outs in a sweep.
 pub const MAX_PEG_OUTS: usize = 1_000;
-/// A fee rate that is never too high. When fees are low, a waiting sweep could not be replaced otherwise: nodes want
-/// another satoshi for each virtual byte (BIP 125).
-const ALWAYS_ALLOWED: FeeRate = FeeRate::from_sat_per_kwu(1_250);
-/// The number of blocks that a sweep may wait before the owner of a peg-in can take it back.
-const SPARE_BLOCKS: u32 = 144;
+/// A signer always finds 5 sat/vB plausible. Otherwise, low estimates would forbid a fee bump,
+/// which must add the incremental relay fee (BIP 125).
+const ALWAYS_PLAUSIBLE_FEE_RATE: FeeRate = FeeRate::from_sat_per_kwu(1_250);
+/// The least number of blocks before a peg-in's refund timelock expires. A refund would conflict
+/// with the sweep, and evict it.
+const RECLAIM_MARGIN_BLOCKS: u32 = 144;
+const _: () =
+    assert!(RECLAIM_MARGIN_BLOCKS < RECLAIM_BLOCKS as u32, "a new peg-in must be sweepable");
 
 /// An unspent output in a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,8 +45,7 @@ pub struct Facts {
     pub height: u32,
     /// The treasury after the last sweep in a block.
     pub treasury: Treasury,
-    /// The unspent outputs in blocks that the sweep names as peg-ins. Leave out rewards of miners that
-    /// cannot be spent yet.
+    /// The confirmed UTXOs of the sweep's peg-ins, without immature coinbase outputs.
     pub coins: HashMap<OutPoint, Coin>,
     /// The newest final blocks of the chain.
     pub blocks: Vec<Anchor>,
@@ -52,37 +57,37 @@ pub struct Facts {
     pub owed: Amount,
     /// The amounts of the peg-outs in the last 144 bitcoin blocks.
     pub paid_recently: Amount,
-    /// The lowest fee rate that the bitcoin node forwards now.
+    /// The bitcoin node's minimum relay fee rate, or its mempool minimum if that is higher.
     pub lowest_fee_rate: FeeRate,
-    /// The fee rate for a confirmation within some blocks.
+    /// The bitcoin node's fee estimate.
     pub usual_fee_rate: FeeRate,
 }
 
 impl Facts {
     pub(crate) fn reserve(&self) -> Amount {
-        excess(self.treasury.value, self.owed)
+        saturating_sub(self.treasury.value, self.owed)
     }
 
     /// The accepted peg-outs that the next sweep pays.
-    pub(crate) fn due(&self) -> &[PegOut] {
+    pub(crate) fn due_peg_outs(&self) -> &[PegOut] {
         &self.peg_outs[..self.peg_outs.len().min(MAX_PEG_OUTS)]
     }
 
-    /// The rate must be above what nodes forward, or else the sweep blocks all later ones.
+    /// 20 % above the minimum relay fee rate. A sweep that is not relayed blocks all later ones.
     pub(crate) const fn min_fee_rate(&self) -> FeeRate {
-        raised(self.lowest_fee_rate, 5)
+        add_fraction(self.lowest_fee_rate, 5)
     }
 
     /// The highest rate that another operator's estimate can explain.
-    pub(crate) fn plausible_fee_rate(&self) -> FeeRate {
-        self.usual_fee_rate.checked_mul(3).unwrap_or(FeeRate::MAX).max(ALWAYS_ALLOWED)
+    pub(crate) fn highest_plausible_fee_rate(&self) -> FeeRate {
+        self.usual_fee_rate.checked_mul(3).unwrap_or(FeeRate::MAX).max(ALWAYS_PLAUSIBLE_FEE_RATE)
     }
 }
 
-/// `rate` and one `parts`th of it, rounded up.
-pub(crate) const fn raised(rate: FeeRate, parts: u64) -> FeeRate {
+/// `rate + rate / divisor`, rounded up.
+pub(crate) const fn add_fraction(rate: FeeRate, divisor: u64) -> FeeRate {
     let rate = rate.to_sat_per_kwu();
-    FeeRate::from_sat_per_kwu(rate.saturating_add(rate.div_ceil(parts)))
+    FeeRate::from_sat_per_kwu(rate.saturating_add(rate.div_ceil(divisor)))
 }
 
 /// Limits that the operators agree on.
@@ -116,7 +121,7 @@ impl Limits {
         if !peg_in.is_refill() {
             return usual;
         }
-        usual.max(excess(peg_in.value, facts.reserve().max(Amount::ONE_SAT)))
+        usual.max(saturating_sub(peg_in.value, facts.reserve().max(Amount::ONE_SAT)))
     }
 }
 
@@ -154,7 +159,7 @@ impl Default for Limits {
     }
 }
 
-/// An operator does not sign a sweep.
+/// The validation rule that a proposed sweep breaks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The sweep does not spend the newest treasury.
@@ -316,23 +321,23 @@ pub fn judge(
     facts: &Facts,
     limits: &Limits,
 ) -> Result<Unsigned, Refusal> {
-    check_position(sweep, facts)?;
-    check_peg_outs(&sweep.peg_outs, facts.due())?;
+    check_treasury_and_anchor(sweep, facts)?;
+    check_peg_outs(&sweep.peg_outs, facts.due_peg_outs())?;
     // This bounds the size of the sweep, and so the time of the other checks.
     let priced = sweep.price(peg)?;
     check_fee_rate(
         sweep.fee_rate,
         facts.min_fee_rate(),
-        facts.plausible_fee_rate().min(limits.max_fee_rate),
+        facts.highest_plausible_fee_rate().min(limits.max_fee_rate),
     )?;
     sweep.peg_ins.iter().try_for_each(|it| check_peg_in(it, peg, facts, limits))?;
     check_inflow(sweep, &priced, facts, limits)?;
     check_outflow(&sweep.peg_outs, facts, limits)?;
-    check_cover(sweep, &priced, facts)?;
+    check_solvency(sweep, &priced, facts)?;
     Ok(sweep.build_priced(peg, priced)?)
 }
 
-pub(crate) fn check_position(sweep: &Sweep, facts: &Facts) -> Result<(), Refusal> {
+pub(crate) fn check_treasury_and_anchor(sweep: &Sweep, facts: &Facts) -> Result<(), Refusal> {
     if sweep.treasury != facts.treasury {
         return Err(Refusal::Treasury { expected: facts.treasury, found: sweep.treasury });
     }
@@ -378,23 +383,24 @@ pub(crate) fn check_peg_in(
     if *found != expected {
         return Err(Refusal::Terms { peg_in, expected, found: found.clone() });
     }
-    let opens = coin.height.saturating_add(RECLAIM_BLOCKS.into());
-    let (min, found) = (SPARE_BLOCKS, opens.saturating_sub(facts.height));
+    let reclaim_height = coin.height.saturating_add(RECLAIM_BLOCKS.into());
+    let (min, found) = (RECLAIM_MARGIN_BLOCKS, reclaim_height.saturating_sub(facts.height));
     if found < min && it.terms != Terms::treasury() {
         return Err(Refusal::Late { peg_in, min, found });
     }
     Ok(())
 }
 
-/// Each peg-in can bear its fee, and the treasury has room. Refills always have room.
+/// Checks that each peg-in can afford its fee share, and that the treasury stays within its cap.
+/// Refills of the reserve are exempt from the cap.
 pub(crate) fn check_inflow(
     sweep: &Sweep,
-    priced: &Priced,
+    priced: &PricedSweep,
     facts: &Facts,
     limits: &Limits,
 ) -> Result<(), Refusal> {
     for it in &sweep.peg_ins {
-        let (max, found) = (limits.max_fee(it, facts), priced.split.peg_in_part());
+        let (max, found) = (limits.max_fee(it, facts), priced.split.peg_in_share());
         if found > max {
             return Err(Refusal::Expensive { peg_in: it.outpoint, max, found });
         }
@@ -420,15 +426,20 @@ pub(crate) fn check_outflow(
 }
 
 /// The sweep pays only what the chain owes, and the new treasury covers the rest.
-pub(crate) fn check_cover(sweep: &Sweep, priced: &Priced, facts: &Facts) -> Result<(), Refusal> {
-    // The peg-ins of this sweep have no coins yet, so they cannot justify a peg-out.
+pub(crate) fn check_solvency(
+    sweep: &Sweep,
+    priced: &PricedSweep,
+    facts: &Facts,
+) -> Result<(), Refusal> {
+    // The chain has not minted coins for this sweep's peg-ins yet, so they cannot fund a peg-out.
     let paid = sum(sweep.peg_outs.iter().map(|it| it.amount))?;
-    let rest =
+    let still_owed =
         facts.owed.checked_sub(paid).ok_or(Refusal::Outflow { max: facts.owed, found: paid })?;
     let deposits = sweep.peg_ins.iter().filter(|it| !it.is_refill());
-    let owed = sum(deposits.map(|it| priced.split.credit(it.value)).chain([rest]))?;
+    let owed = sum(deposits.map(|it| priced.split.credit(it.value)).chain([still_owed]))?;
     let found = priced.treasury;
-    let only_refills = sweep.peg_outs.is_empty() && owed == rest && found > facts.treasury.value;
+    let only_refills =
+        sweep.peg_outs.is_empty() && owed == still_owed && found > facts.treasury.value;
     if found < owed && !only_refills {
         return Err(Refusal::Reserve { owed, found });
     }

@@ -1,4 +1,4 @@
-//! Transactions that wait for signatures.
+//! Collects Schnorr signatures for a taproot script path spend, and builds its witnesses.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::{
     sweep::BuildError,
 };
 
-/// The largest transaction of this version that bitcoin nodes forward (BIP 431).
+/// The standardness limit on the weight. TRUC transactions have a lower one (BIP 431).
 pub(crate) const fn max_weight(version: Version) -> Weight {
     Weight::from_wu(if version.0 == 3 { 40_000 } else { 400_000 })
 }
@@ -34,8 +34,8 @@ pub struct Unsigned {
     groups: Vec<Group>,
     spent: Vec<TxOut>,
     leaves: Vec<Leaf>,
-    /// What each input's signature covers.
-    messages: Vec<Message>,
+    /// One for each input.
+    sighashes: Vec<Message>,
     /// The signatures of each signer, one for each input.
     signatures: BTreeMap<XOnlyPublicKey, Vec<Signature>>,
 }
@@ -99,13 +99,13 @@ impl Unsigned {
             return Err(BuildError::Weight { max: max_weight(version), found: weight });
         }
         let mut cache = SighashCache::new(&transaction);
-        let mut message = |(index, leaf): (usize, &Leaf)| {
+        let mut sighash = |(index, leaf): (usize, &Leaf)| {
             let leaf = TapLeafHash::from_script(&leaf.script, LeafVersion::TapScript);
             let (spent, kind) = (Prevouts::All(&spent), TapSighashType::Default);
             let hash = cache.taproot_script_spend_signature_hash(index, &spent, leaf, kind);
             Message::from_digest(hash.expect("each input has its output").to_byte_array())
         };
-        let messages = leaves.iter().enumerate().map(&mut message).collect();
+        let sighashes = leaves.iter().enumerate().map(&mut sighash).collect();
         let (signers, signatures) = (leaves[0].signers.clone(), BTreeMap::new());
         let mut groups = Vec::new();
         for leaf in &leaves {
@@ -113,7 +113,7 @@ impl Unsigned {
                 groups.push(leaf.signers.clone());
             }
         }
-        Ok(Self { transaction, weight, signers, groups, spent, leaves, messages, signatures })
+        Ok(Self { transaction, weight, signers, groups, spent, leaves, sighashes, signatures })
     }
 
     /// Also demands the signatures of a group that no input needs. They show that its members agree.
@@ -131,7 +131,7 @@ impl Unsigned {
         self.signatures.keys()
     }
 
-    /// The transaction without its witnesses. Its identifier is final.
+    /// The transaction without its witnesses. Its txid is final.
     pub const fn transaction(&self) -> &Transaction {
         &self.transaction
     }
@@ -146,7 +146,7 @@ impl Unsigned {
         self.weight
     }
 
-    /// The keys of which some must sign the first input. There can be further [`groups`](Self::groups).
+    /// The multisig of the first input. There can be further [`groups`](Self::groups).
     pub const fn signers(&self) -> &Group {
         &self.signers
     }
@@ -169,7 +169,7 @@ impl Unsigned {
 
     /// Signs all inputs. The same key always makes the same signatures.
     pub fn sign(&self, key: &Keypair) -> Vec<Signature> {
-        self.messages.iter().map(|message| SECP.sign_schnorr_no_aux_rand(message, key)).collect()
+        self.sighashes.iter().map(|sighash| SECP.sign_schnorr_no_aux_rand(sighash, key)).collect()
     }
 
     /// Adds the signatures by one key.
@@ -184,13 +184,13 @@ impl Unsigned {
         if !self.groups.iter().any(|it| it.keys().contains(&signer)) {
             return Err(SignatureError::NotASigner(signer));
         }
-        let (expected, found) = (self.messages.len(), signatures.len());
+        let (expected, found) = (self.sighashes.len(), signatures.len());
         if found != expected {
             return Err(SignatureError::Count { signer, expected, found });
         }
-        let mut checks = signatures.iter().zip(&self.messages);
-        let is_wrong = |(signature, message): (&Signature, &Message)| {
-            SECP.verify_schnorr(signature, message, &signer).is_err()
+        let mut checks = signatures.iter().zip(&self.sighashes);
+        let is_wrong = |(signature, sighash): (&Signature, &Message)| {
+            SECP.verify_schnorr(signature, sighash, &signer).is_err()
         };
         if let Some(input) = checks.position(is_wrong) {
             return Err(SignatureError::Wrong { signer, input });
@@ -199,7 +199,8 @@ impl Unsigned {
         Ok(())
     }
 
-    /// The complete transaction. Further signatures than necessary are left out.
+    /// The signed transaction. It omits surplus signatures, because `multi_a` needs exactly the
+    /// threshold.
     ///
     /// # Errors
     /// Fails if too few keys have signed.

@@ -23,15 +23,20 @@ use crate::{
     signing::{Unsigned, max_weight},
 };
 
-const ANCHOR_MARK: [u8; 4] = *b"WARP";
-/// The bytes that an anchor has before the block: the mark, and the number of the sweep.
-const ANCHOR_HEAD: usize = 8;
-/// The bytes of the block: its number and its hash.
-const ANCHOR_TAIL: usize = 40;
-/// The bytes that a handover has between both.
+const ANCHOR_MAGIC: [u8; 4] = *b"WARP";
+/// The size of the anchor's prefix: the magic bytes and the sweep number.
+const ANCHOR_PREFIX_BYTES: usize = 8;
+/// The size of the anchor's suffix: the block number and the block hash.
+const ANCHOR_SUFFIX_BYTES: usize = 40;
+/// The size of a handover's payload, between prefix and suffix.
 pub(crate) const HANDOVER_BYTES: usize = 21;
-/// The bytes in the same place that name the paid peg-outs.
-pub(crate) const NAMES_BYTES: usize = 24;
+/// The size of the other possible payload: the bitmap of paid queue positions.
+pub(crate) const BITMAP_BYTES: usize = 24;
+const _: () = assert!(HANDOVER_BYTES < BITMAP_BYTES, "the length identifies the payload");
+const _: () = assert!(
+    ANCHOR_PREFIX_BYTES + BITMAP_BYTES + ANCHOR_SUFFIX_BYTES <= 75,
+    "`Anchor::read` expects a one-byte push opcode"
+);
 
 /// The output that holds all bitcoin of the chain, after a sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,13 +72,13 @@ pub struct PegIn {
     pub terms: Terms,
 }
 
-/// A block of the chain that a sweep names. Bitcoin then proves that the block existed.
+/// A sidechain block to which a sweep commits in an `OP_RETURN` output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Anchor {
     /// The number of the block.
     pub block: u64,
     /// The hash of the block.
-    #[serde(with = "crate::text")]
+    #[serde(with = "crate::serde_hex")]
     pub hash: [u8; 32],
 }
 
@@ -83,24 +88,25 @@ impl Anchor {
         Self::read(&transaction.output.get(1)?.script_pubkey).map(|(anchor, ..)| anchor)
     }
 
-    /// `OP_RETURN` with a mark, the number of the sweep, the bytes of a handover or of names, and the block. Numbers
-    /// are big-endian.
-    pub(crate) fn script(&self, sweep: u32, handover: &[u8]) -> ScriptBuf {
+    /// `OP_RETURN <magic | sweep number | payload | block number | block hash>`. Numbers are
+    /// big-endian.
+    pub(crate) fn script(&self, sweep: u32, payload: &[u8]) -> ScriptBuf {
         let (sweep, block) = (sweep.to_be_bytes(), self.block.to_be_bytes());
-        let data = [&ANCHOR_MARK[..], &sweep, handover, &block, &self.hash].concat();
+        let data = [&ANCHOR_MAGIC[..], &sweep, payload, &block, &self.hash].concat();
         ScriptBuf::new_op_return(PushBytesBuf::try_from(data).expect("at most 72 bytes"))
     }
 
-    /// The anchor, the number of its sweep, and the bytes of a handover or of names, which may be none.
+    /// Decodes the anchor, the sweep number and the payload, which may be empty.
     pub(crate) fn read(script: &ScriptBuf) -> Option<(Self, u32, &[u8])> {
-        let (head, rest) = script.as_bytes().get(2..)?.split_first_chunk::<ANCHOR_HEAD>()?;
-        let (handover, tail) = rest.split_last_chunk::<ANCHOR_TAIL>()?;
+        let (head, rest) =
+            script.as_bytes().get(2..)?.split_first_chunk::<ANCHOR_PREFIX_BYTES>()?;
+        let (payload, tail) = rest.split_last_chunk::<ANCHOR_SUFFIX_BYTES>()?;
         let sweep = u32::from_be_bytes(*head.last_chunk()?);
         let block = u64::from_be_bytes(*tail.first_chunk()?);
         let anchor = Self { block, hash: *tail.last_chunk()? };
-        let is_anchor = matches!(handover.len(), 0 | HANDOVER_BYTES | NAMES_BYTES)
-            && anchor.script(sweep, handover) == *script;
-        is_anchor.then_some((anchor, sweep, handover))
+        let is_anchor = matches!(payload.len(), 0 | HANDOVER_BYTES | BITMAP_BYTES)
+            && anchor.script(sweep, payload) == *script;
+        is_anchor.then_some((anchor, sweep, payload))
     }
 }
 
@@ -168,7 +174,7 @@ pub enum BuildError {
 pub(crate) struct FeeSplit {
     pub(crate) fee: Amount,
     peg_in: Weight,
-    all: Weight,
+    total_weight: Weight,
 }
 
 impl FeeSplit {
@@ -176,34 +182,34 @@ impl FeeSplit {
     pub(crate) fn new(peg: &Peg, fee: Amount, peg_ins: usize, peg_outs: &[TxOut]) -> Self {
         let peg_in = peg.peg_in_input().weight();
         let outputs: Weight = peg_outs.iter().map(TxOut::weight).sum();
-        Self { fee, peg_in, all: peg_in * peg_ins as u64 + outputs }
+        Self { fee, peg_in, total_weight: peg_in * peg_ins as u64 + outputs }
     }
 
-    /// What remains of a peg-in.
+    /// The value of a peg-in less its fee share.
     pub(crate) fn credit(&self, value: Amount) -> Amount {
-        excess(value, self.peg_in_part())
+        saturating_sub(value, self.peg_in_share())
     }
 
-    pub(crate) fn peg_in_part(&self) -> Amount {
-        self.part(self.peg_in)
+    pub(crate) fn peg_in_share(&self) -> Amount {
+        self.share(self.peg_in)
     }
 
-    pub(crate) fn part(&self, weight: Weight) -> Amount {
+    pub(crate) fn share(&self, weight: Weight) -> Amount {
         let parts = u128::from(self.fee.to_sat()) * u128::from(weight.to_wu());
-        let part = parts.div_ceil(u128::from(self.all.to_wu().max(1)));
+        let part = parts.div_ceil(u128::from(self.total_weight.to_wu().max(1)));
         Amount::from_sat(u64::try_from(part).unwrap_or(u64::MAX))
     }
 }
 
 /// A sweep with all amounts computed.
 #[derive(Debug)]
-pub(crate) struct Priced {
+pub(crate) struct PricedSweep {
     pub(crate) split: FeeSplit,
     /// The value of the new treasury.
     pub(crate) treasury: Amount,
     pub(crate) weight: Weight,
     /// The part of the fee that no peg-in or peg-out pays.
-    pub(crate) by_reserve: Amount,
+    pub(crate) reserve_fee: Amount,
     payments: Vec<TxOut>,
 }
 
@@ -216,7 +222,11 @@ impl Sweep {
         self.price(peg).and_then(|priced| self.build_priced(peg, priced))
     }
 
-    pub(crate) fn build_priced(&self, peg: &Peg, priced: Priced) -> Result<Unsigned, BuildError> {
+    pub(crate) fn build_priced(
+        &self,
+        peg: &Peg,
+        priced: PricedSweep,
+    ) -> Result<Unsigned, BuildError> {
         let script_pubkey = peg.treasury_script();
         let treasury = TxOut { value: self.treasury.value, script_pubkey: script_pubkey.clone() };
         let mut inputs = vec![(self.treasury.outpoint, treasury, peg.treasury_leaf().clone())];
@@ -237,28 +247,29 @@ impl Sweep {
     /// # Errors
     /// Fails as [`build`](Self::build).
     pub fn paid_by_reserve(&self, peg: &Peg) -> Result<Amount, BuildError> {
-        Ok(self.price(peg)?.by_reserve)
+        Ok(self.price(peg)?.reserve_fee)
     }
 
     fn anchor(&self, peg: &Peg) -> TxOut {
-        let script_pubkey =
-            self.anchor.script(self.treasury.sweep.saturating_add(1), &peg.names(&self.peg_outs));
+        let script_pubkey = self
+            .anchor
+            .script(self.treasury.sweep.saturating_add(1), &peg.paid_bitmap(&self.peg_outs));
         TxOut { value: Amount::ZERO, script_pubkey }
     }
 
     /// The weight of the signed transaction.
     pub(crate) fn weight(&self, peg: &Peg, payments: &[TxOut]) -> Weight {
-        let (treasury, direct, usual) =
+        let (treasury, direct, peg_in_weight) =
             (peg.treasury_leaf().input(), Terms::treasury(), peg.peg_in_input());
         let input = |it: &PegIn| match peg.holder(it) {
             holder if it.terms == direct => holder.treasury_leaf().input(),
             holder if holder.generation() < peg.generation() => holder.peg_in_input(),
-            _ => usual,
+            _ => peg_in_weight,
         };
         let inputs = [treasury].into_iter().chain(self.peg_ins.iter().map(input));
-        let own = [peg.treasury_script().len(), self.anchor(peg).script_pubkey.len()];
+        let first_output_lens = [peg.treasury_script().len(), self.anchor(peg).script_pubkey.len()];
         let payments = payments.iter().map(|it| it.script_pubkey.len());
-        predict_weight(inputs, own.into_iter().chain(payments))
+        predict_weight(inputs, first_output_lens.into_iter().chain(payments))
     }
 
     /// The weight and the fee of each peg-in, also if the inputs do not suffice.
@@ -266,7 +277,7 @@ impl Sweep {
         let payments = self.payments();
         let weight = self.weight(peg, &payments);
         let fee = fee_at(self.fee_rate, weight);
-        (weight, FeeSplit::new(peg, fee, self.peg_ins.len(), &payments).peg_in_part())
+        (weight, FeeSplit::new(peg, fee, self.peg_ins.len(), &payments).peg_in_share())
     }
 
     /// The outputs of the peg-outs before fees.
@@ -275,11 +286,11 @@ impl Sweep {
         self.peg_outs.iter().map(output).collect()
     }
 
-    /// Computes fee and amounts. The plan may be hostile, so no sum can overflow.
-    pub(crate) fn price(&self, peg: &Peg) -> Result<Priced, BuildError> {
+    /// Computes the fee and the amounts. The plan is untrusted, so each sum is checked.
+    pub(crate) fn price(&self, peg: &Peg) -> Result<PricedSweep, BuildError> {
         let mut seen = HashSet::from([self.treasury.outpoint]);
-        if let Some(again) = self.peg_ins.iter().find(|it| !seen.insert(it.outpoint)) {
-            return Err(BuildError::Repeated(again.outpoint));
+        if let Some(duplicate) = self.peg_ins.iter().find(|it| !seen.insert(it.outpoint)) {
+            return Err(BuildError::Repeated(duplicate.outpoint));
         }
         self.peg_outs.iter().enumerate().try_for_each(|(index, it)| it.check(index))?;
         let mut payments = self.payments();
@@ -290,24 +301,24 @@ impl Sweep {
         }
         let fee = sum([fee_at(self.fee_rate, found)])?;
         let split = FeeSplit::new(peg, fee, self.peg_ins.len(), &payments);
-        let mut by_users = sum(self.peg_ins.iter().map(|_| split.peg_in_part()))?;
+        let mut user_fees = sum(self.peg_ins.iter().map(|_| split.peg_in_share()))?;
         for (payment, peg_out) in payments.iter_mut().zip(&self.peg_outs) {
-            let part = split.part(payment.weight()).min(peg_out.max_fee);
+            let part = split.share(payment.weight()).min(peg_out.max_fee);
             payment.value = payment.value.checked_sub(part).ok_or(BuildError::Impossible)?;
-            by_users = sum([by_users, part])?;
+            user_fees = sum([user_fees, part])?;
         }
         let values = self.peg_ins.iter().map(|it| it.value);
         let available = sum([self.treasury.value].into_iter().chain(values))?;
         let used = sum(payments.iter().map(|it| it.value).chain([fee]))?;
-        let treasury = remainder(available, used, &peg.treasury_script())?;
-        // Parts are rounded up, so users can pay a little more than the fee.
-        let by_reserve = excess(fee, by_users);
+        let treasury = change_value(available, used, &peg.treasury_script())?;
+        // Shares are rounded up, so users can pay a little more than the fee.
+        let reserve_fee = saturating_sub(fee, user_fees);
         assert_eq!(
             sum(payments.iter().map(|it| it.value).chain([fee, treasury])),
             Ok(available),
             "a sweep loses no satoshi"
         );
-        Ok(Priced { split, treasury, weight: found, by_reserve, payments })
+        Ok(PricedSweep { split, treasury, weight: found, reserve_fee, payments })
     }
 }
 
@@ -328,14 +339,13 @@ impl PegOut {
     }
 }
 
-/// The sum of amounts, none of which can be trusted.
+/// Adds untrusted amounts. Fails above 21 million bitcoin.
 pub(crate) fn sum(amounts: impl IntoIterator<Item = Amount>) -> Result<Amount, BuildError> {
     let sum = amounts.into_iter().try_fold(Amount::ZERO, Amount::checked_add);
     sum.filter(|sum| *sum <= Amount::MAX_MONEY).ok_or(BuildError::Impossible)
 }
 
-/// How much `amount` is above `other`; zero if it is not.
-pub(crate) fn excess(amount: Amount, other: Amount) -> Amount {
+pub(crate) fn saturating_sub(amount: Amount, other: Amount) -> Amount {
     amount.checked_sub(other).unwrap_or(Amount::ZERO)
 }
 
@@ -346,8 +356,8 @@ pub(crate) fn fraction(amount: Amount, numerator: u64, denominator: u64) -> Amou
     part.map_or(amount, Amount::from_sat).min(amount)
 }
 
-/// The value that remains for an output with `script`.
-pub(crate) fn remainder(
+/// The value of the change output to `script`. Fails below the dust limit.
+pub(crate) fn change_value(
     available: Amount,
     used: Amount,
     script: &ScriptBuf,

@@ -1,4 +1,4 @@
-//! Bytes as hexadecimal text, for formats that people read.
+//! Serializes byte arrays as hexadecimal strings with the prefix `0x`.
 
 use bitcoin::hex::{DisplayHex as _, FromHex as _};
 use serde::{Deserialize as _, Deserializer, Serializer, de::Error as _};
