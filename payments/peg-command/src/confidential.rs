@@ -1,4 +1,4 @@
-//! `warpline confidential`: issued money with encrypted amounts (docs/confidential.md).
+//! `warpline confidential`: stablecoin payments with encrypted amounts (docs/confidential.md).
 
 mod audit;
 mod issuer;
@@ -88,7 +88,7 @@ pub fn run(command: &Command) -> anyhow::Result<u8> {
         Command::Register(args) => Wallet::open(args)?.register()?,
         Command::Deposit { amount, wallet } => Wallet::open(wallet)?.deposit(amount)?,
         Command::Balance(args) => {
-            Wallet::open(args).and_then(|it| Ok(it.money.show(it.total()?)))?
+            Wallet::open(args).and_then(|it| Ok(it.money.format(it.total()?)))?
         }
         Command::Pay(args) => pay::pay(args)?,
         Command::PayList(args) => return list::pay(args).map(|()| SUCCESS),

@@ -25,7 +25,7 @@ use crate::{
 
 /// The most blocks in one `eth_getLogs` request.
 const MAX_BLOCKS: u16 = 2_000;
-const ADVICE: &str =
+const MISMATCH_ADVICE: &str =
     "Use a node with all logs. If this one has them, tell the issuer to freeze the pool";
 
 #[derive(Args, Debug)]
@@ -61,7 +61,7 @@ struct Movement {
     tag: B256,
 }
 
-/// The balances that the events give.
+/// The balances, rebuilt from the pool's events. A balance is `None` if it needs a missing auditor's key.
 struct Ledger {
     keys: Vec<ViewKey>,
     /// The public key for which the next payment is encrypted.
@@ -114,10 +114,10 @@ impl Ledger {
         };
         key.amount(&bytes_of(amount), Party::Auditor)
             .map(Some)
-            .with_context(|| format!("its amount cannot be decrypted. {ADVICE}"))
+            .with_context(|| format!("its amount cannot be decrypted. {MISMATCH_ADVICE}"))
     }
 
-    /// Applies an event. A forged proof shows as an unreadable amount, an overdraft, or a balance that changes with its key.
+    /// Applies an event. A forged proof shows as an unreadable amount, an overdraft, or a balance that changes in a key rotation.
     fn apply(&mut self, event: Event) -> anyhow::Result<Option<Movement>> {
         let (event, parties @ [from, to], units, tag) = match event {
             Event::Deposited(it) => {
@@ -137,7 +137,7 @@ impl Ledger {
                 let (moved, balance) = (self.decrypt(&it.balance)?, self.balance(it.owner));
                 ensure!(
                     moved.zip(*balance).is_none_or(|(new, old)| new == old),
-                    "the new key of {} has another balance. {ADVICE}",
+                    "the new key of {} has another balance. {MISMATCH_ADVICE}",
                     it.owner
                 );
                 *balance = balance.or(moved);
@@ -153,7 +153,7 @@ impl Ledger {
             let known = self.balance(from).zip(units);
             ensure!(
                 known.is_none_or(|(balance, units)| units <= balance),
-                "{from} spends more than it has. {ADVICE}"
+                "{from} spends more than it has. {MISMATCH_ADVICE}"
             );
             *self.balance(from) = known.map(|(balance, units)| balance - units);
         }
@@ -172,8 +172,9 @@ pub(super) fn audit(args: &AuditArgs) -> anyhow::Result<()> {
     let node = ChainNode::new(&args.rpc);
     let (pool, money) = open_pool(&node, args.pool)?;
     let mut ledger = Ledger::open(args, &pool)?;
-    let number =
-        |units: Option<u64>| units.map_or_else(|| "unknown".to_owned(), |it| money.number(it));
+    let number = |units: Option<u64>| {
+        units.map_or_else(|| "unknown".to_owned(), |it| money.format_number(it))
+    };
     warn_if_syncing(&node);
     let last = args
         .block
@@ -228,8 +229,8 @@ pub(super) fn audit(args: &AuditArgs) -> anyhow::Result<()> {
     let unknown = ledger.balances.values().filter(|it| it.is_none()).count();
     let summary = format!(
         "after block {end}, the balances add up to {}, and the pool holds {}",
-        money.show(sum),
-        money.show(tokens)
+        money.format(sum),
+        money.format(tokens)
     );
     if unknown > 0 && sum <= total && total <= tokens {
         warn(format_args!(
@@ -237,7 +238,7 @@ pub(super) fn audit(args: &AuditArgs) -> anyhow::Result<()> {
         ));
         return Ok(());
     }
-    ensure!(sum == total && total <= tokens, "{summary}. {ADVICE}");
+    ensure!(sum == total && total <= tokens, "{summary}. {MISMATCH_ADVICE}");
     note(if total < tokens {
         summary + ". The rest came by plain transfers, and belongs to nobody"
     } else {

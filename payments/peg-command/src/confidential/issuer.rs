@@ -9,7 +9,7 @@ use warpline_coin::{ChainNode, confidential::Contract, issued::IssuedMoney::allo
 use warpline_contracts::{CONFIDENTIAL_MONEY, CONFIDENTIAL_MONEY_V2};
 
 use super::{
-    money::{Money, open_pool, require_version_2},
+    money::{Denomination, open_pool, require_version_2},
     send::{connect, explain, transact},
 };
 use crate::{
@@ -75,10 +75,10 @@ fn issuer_of(node: &ChainNode, token: Address) -> anyhow::Result<Address> {
 pub(super) fn deploy(args: &CreateArgs, version: u8) -> anyhow::Result<String> {
     let (token, auditor) = (args.token, parse_auditor(&args.auditor).context("--auditor")?);
     let (key, node) = connect(&args.account)?;
-    let (money, issuer) = (Money::of(&node, token)?, issuer_of(&node, token)?);
+    let (money, issuer) = (Denomination::of(&node, token)?, issuer_of(&node, token)?);
     let limits = [
-        money.read(&args.cap).context("--cap")?,
-        money.read(&args.daily_limit).context("--daily-limit")?,
+        money.parse(&args.cap).context("--cap")?,
+        money.parse(&args.daily_limit).context("--daily-limit")?,
     ];
     let is_issuer = key.address == issuer;
     let contract = if version == 1 {
@@ -94,9 +94,9 @@ pub(super) fn deploy(args: &CreateArgs, version: u8) -> anyhow::Result<String> {
         &CONFIDENTIAL_MONEY_V2
     };
     let arguments = (token, auditor, if is_issuer { limits } else { [0; 2] }).abi_encode_params();
-    let (sent, pool) =
+    let (tx_hash, pool) =
         node.create(&key, [&contract.bytecode[..], &arguments].concat().into()).map_err(explain)?;
-    succeed(&node, sent)?;
+    succeed(&node, tx_hash)?;
     let allow = allowCall { account: pool };
     if is_issuer {
         transact(&node, &key, token, &allow).with_context(|| {
@@ -105,22 +105,22 @@ pub(super) fn deploy(args: &CreateArgs, version: u8) -> anyhow::Result<String> {
         return Ok(pool.to_string());
     }
     let [cap, daily_limit] = limits.map(U48::from);
-    let open = Contract::setLimitsCall { cap, dailyLimit: daily_limit };
-    let [allow, open] = [allow.abi_encode(), open.abi_encode()].map(Bytes::from);
+    let set_limits = Contract::setLimitsCall { cap, dailyLimit: daily_limit };
+    let [allow, set_limits] = [allow.abi_encode(), set_limits.abi_encode()].map(Bytes::from);
     note(format_args!(
         "the pool takes no money until the issuer {issuer} sends `allow` and `setLimits`. The last two lines have their addresses and calldata"
     ));
-    Ok(format!("{pool}\n{token} {allow}\n{pool} {open}"))
+    Ok(format!("{pool}\n{token} {allow}\n{pool} {set_limits}"))
 }
 
 pub(super) fn set_auditor(args: &AuditorArgs) -> anyhow::Result<String> {
     let call = Contract::setAuditorCall { keyAndProof: parse_auditor(&args.auditor)? };
     let (pool, _) = open_pool(&ChainNode::new(&args.rpc), args.pool)?;
     require_version_2(&pool)?;
-    let present =
+    let current_auditor =
         pool.node.view(pool.address, &Contract::auditorCall {}, pool.node.latest()?.hash)?;
     ensure!(
-        present != call.keyAndProof[0],
+        current_auditor != call.keyAndProof[0],
         "this is the present auditor's key: `auditor-key` makes a new one"
     );
     if let Some(key) = args.key.clone() {

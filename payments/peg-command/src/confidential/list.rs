@@ -1,4 +1,5 @@
-//! `warpline confidential pay-list`. The tags on the chain tell which rows are paid, so the command keeps no file.
+//! `warpline confidential pay-list`. Each payment carries a tag, a keyed hash of the run's name. The tags
+//! on the chain tell which rows are paid, so the command is idempotent and keeps no file.
 
 mod spellings;
 
@@ -13,12 +14,12 @@ use warpline_terminal::Printer;
 
 use super::{
     rows::{self, Row},
-    wallet::{NotReady, Wallet, WalletArgs},
+    wallet::{RecipientNotReady, Wallet, WalletArgs},
 };
 use crate::advice::warn;
 
 /// A longer name is not typed by hand, and has too many spellings.
-const MAX_TYPED_NAME: usize = 100;
+const MAX_TYPO_CHECK_BYTES: usize = 100;
 
 #[derive(Args, Debug)]
 pub struct ListArgs {
@@ -40,7 +41,7 @@ pub struct ListArgs {
     wallet: WalletArgs,
 }
 
-struct Run {
+struct PaymentRun {
     wallet: Wallet,
     tag: B256,
     /// The earlier payments of this run.
@@ -48,42 +49,45 @@ struct Run {
     /// The payments of runs with nearly this name, and their names.
     similar: Vec<(Paid, String)>,
     /// The final block up to which both lists are complete.
-    searched: u64,
+    scanned_to_block: u64,
     can_skip: bool,
 }
 
 pub(super) fn pay(args: &ListArgs) -> anyhow::Result<()> {
-    let (run, printer) = (Run::open(args)?, Printer::new(true));
-    let (money, unpaid) =
+    let (run, printer) = (PaymentRun::open(args)?, Printer::new(true));
+    let (money, file_context) =
         (&run.wallet.money, || format!("nothing was sent: {}", args.file.display()));
-    let rows = rows::read(&FileLimit::LIST.read(&args.file).with_context(unpaid)?, money)
-        .with_context(unpaid)?;
-    let (mut open, mut paid_before) = (Vec::new(), 0);
+    let rows = rows::read(&FileLimit::LIST.read(&args.file).with_context(file_context)?, money)
+        .with_context(file_context)?;
+    let (mut to_pay, mut paid_before) = (Vec::new(), 0);
     for row in &rows {
-        let place = || format!("{}: row {}", unpaid(), row.number);
-        if run.has_paid(row).with_context(place)? {
+        let row_context = || format!("{}: row {}", file_context(), row.number);
+        if run.has_paid(row).with_context(row_context)? {
             paid_before += 1;
-        } else if run.unless_skipped(row, run.wallet.key_of(row.to)).with_context(place)?.is_some()
+        } else if run
+            .skip_if_not_ready(row, run.wallet.recipient_key(row.to))
+            .with_context(row_context)?
+            .is_some()
         {
-            open.push(row);
+            to_pay.push(row);
         }
     }
     let (needed, total) =
-        (open.iter().fold(0, |sum: u64, it| sum.saturating_add(it.units)), run.wallet.total()?);
+        (to_pay.iter().fold(0, |sum: u64, it| sum.saturating_add(it.units)), run.wallet.total()?);
     ensure!(
         needed <= total,
         "{} needs {}, but your private balance is {}",
-        unpaid(),
-        money.show(needed),
-        money.show(total)
+        file_context(),
+        money.format(needed),
+        money.format(total)
     );
     // Everybody sees the order of the payments, and a file may be sorted by salary.
-    open.sort_by_key(|it| it.to);
+    to_pay.sort_by_key(|it| it.to);
     let (mut count, mut sum) = (0, 0);
-    for row @ Row { number, to, units, name } in open {
+    for row @ Row { number, to, units, name } in to_pay {
         let line = match args.dry_run {
-            true => Some(format!("would pay {} to {to}", money.show(*units))),
-            false => run.unless_skipped(row, run.pay(row)).with_context(|| {
+            true => Some(format!("would pay {} to {to}", money.format(*units))),
+            false => run.skip_if_not_ready(row, run.pay(row)).with_context(|| {
                 format!("row {number} has stopped the run, which the same command continues")
             })?,
         };
@@ -94,7 +98,7 @@ pub(super) fn pay(args: &ListArgs) -> anyhow::Result<()> {
     let verb = if args.dry_run { "to pay" } else { "paid now" };
     printer.line(format!(
         "rows {verb}: {count}, with {}; rows paid before: {paid_before}",
-        money.show(sum)
+        money.format(sum)
     ))?;
     let skipped = rows.len() - paid_before - count;
     ensure!(
@@ -104,7 +108,7 @@ pub(super) fn pay(args: &ListArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Run {
+impl PaymentRun {
     fn open(args: &ListArgs) -> anyhow::Result<Self> {
         let name = args.run.trim().to_lowercase();
         ensure!(!name.is_empty(), "--run needs a name");
@@ -112,13 +116,13 @@ impl Run {
         // The secret hides the name. It is that of the first view key, so a run keeps its tag after `replace-key`.
         let secret = wallet.pool.secret_of(&wallet.key, B256::ZERO)?;
         let tag_of = |name: &str| keccak256([secret.as_slice(), name.as_bytes()].concat());
-        let names = if args.again || name.len() > MAX_TYPED_NAME {
+        let names = if args.again || name.len() > MAX_TYPO_CHECK_BYTES {
             Vec::new()
         } else {
             spellings::of(&name)
         };
         let names: HashMap<_, _> = names.into_iter().map(|it| (tag_of(&it), it)).collect();
-        let (tag, searched) = (tag_of(&name), wallet.pool.node.newest()?.number.to());
+        let (tag, scanned_to_block) = (tag_of(&name), wallet.pool.node.newest()?.number.to());
         let (paid, others): (_, Vec<_>) =
             wallet.payments(0, None)?.into_iter().map(|(_, it)| it).partition(|it| it.tag == tag);
         let similar = others
@@ -131,11 +135,11 @@ impl Run {
             tag,
             paid,
             similar,
-            searched,
+            scanned_to_block,
         })
     }
 
-    /// Fails if an earlier payment makes the row doubtful.
+    /// Fails if this run has paid the account another amount, or a run with a similar name has paid it within 10 % of this one.
     fn has_paid(&self, &Row { to, units, .. }: &Row) -> anyhow::Result<bool> {
         let money = &self.wallet.money;
         if let Some(payment) = self.paid.iter().rfind(|it| it.to == to) {
@@ -143,7 +147,7 @@ impl Run {
             ensure!(
                 paid == units,
                 "this run has paid {} to {to}: pay a difference under another --run",
-                money.show(paid)
+                money.format(paid)
             );
             return Ok(true);
         }
@@ -152,16 +156,20 @@ impl Run {
             ensure!(
                 paid.abs_diff(units) > paid / 10,
                 "the run {name:?} has paid {} to {to}. To continue that run, use its name. To pay a second time, add --again",
-                money.show(paid)
+                money.format(paid)
             );
         }
         Ok(false)
     }
 
     /// Turns the error of a receiver that is not ready into a warning.
-    fn unless_skipped<T>(&self, row: &Row, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+    fn skip_if_not_ready<T>(
+        &self,
+        row: &Row,
+        result: anyhow::Result<T>,
+    ) -> anyhow::Result<Option<T>> {
         match result {
-            Err(error) if error.is::<NotReady>() => {
+            Err(error) if error.is::<RecipientNotReady>() => {
                 ensure!(self.can_skip, "{error}. To pay the others, add --skip-unregistered");
                 warn(format_args!("row {} is not paid: {error}", row.number));
                 Ok(None)
@@ -171,10 +179,11 @@ impl Run {
     }
 
     fn pay(&self, row: &Row) -> anyhow::Result<String> {
-        let holding = self.wallet.ready_for(row.units)?;
-        // A second command that pays after this check changes the balance, so only one of both proofs holds.
-        let meanwhile = self.wallet.payments(self.searched, Some((row.to, self.tag)))?;
-        ensure!(meanwhile.is_empty(), "another command is paying this run");
+        let holding = self.wallet.prepare_spend(row.units)?;
+        // A second command that pays after this check changes the balance, so only one of the two proofs verifies.
+        let concurrent_payments =
+            self.wallet.payments(self.scanned_to_block, Some((row.to, self.tag)))?;
+        ensure!(concurrent_payments.is_empty(), "another command is paying this run");
         self.wallet.pay(&holding, row.to, self.tag, row.units)
     }
 }

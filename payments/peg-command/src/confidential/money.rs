@@ -14,9 +14,12 @@ sol! {
     function symbol() returns (string);
 }
 
-pub(super) fn open_pool(node: &ChainNode, address: Address) -> anyhow::Result<(Pool, Money)> {
+pub(super) fn open_pool(
+    node: &ChainNode,
+    address: Address,
+) -> anyhow::Result<(Pool, Denomination)> {
     match Pool::open(node, address) {
-        Ok(pool) => Money::of(node, pool.token).map(|money| (pool, money)),
+        Ok(pool) => Denomination::of(node, pool.token).map(|money| (pool, money)),
         Err(error @ ChainNodeError::Connection { .. }) => Err(error.into()),
         Err(_) => bail!("{address} is no confidential pool on this chain: check --pool and --rpc"),
     }
@@ -30,12 +33,13 @@ pub(super) fn require_version_2(pool: &Pool) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(super) struct Money {
+/// Parses and formats the amounts of a token.
+pub(super) struct Denomination {
     pub(super) symbol: String,
     pub(super) decimals: u8,
 }
 
-impl Money {
+impl Denomination {
     pub(super) fn of(node: &ChainNode, token: Address) -> anyhow::Result<Self> {
         node.require(token)?;
         let at = node.newest()?.hash;
@@ -46,22 +50,23 @@ impl Money {
         Ok(Self { symbol: symbol.replace(char::is_control, ""), decimals })
     }
 
-    pub(super) fn number(&self, units: u64) -> String {
+    pub(super) fn format_number(&self, units: u64) -> String {
         format_units(units, self.decimals).unwrap_or_default()
     }
 
-    pub(super) fn show(&self, units: u64) -> String {
-        format!("{} {}", self.number(units), self.symbol)
+    pub(super) fn format(&self, units: u64) -> String {
+        format!("{} {}", self.format_number(units), self.symbol)
     }
 
     /// Reads an amount. It can name the symbol, or the currency whose code is part of the symbol.
-    pub(super) fn read(&self, text: &str) -> anyhow::Result<u64> {
+    pub(super) fn parse(&self, text: &str) -> anyhow::Result<u64> {
         let (symbol, text) = (self.symbol.to_uppercase(), text.trim().to_uppercase());
         let number = text.strip_suffix(&symbol).or(text.strip_prefix(&symbol)).unwrap_or(&text);
         let currency =
             (0..symbol.len()).find_map(|at| Currency::from_code(symbol.get(at..at + 3)?));
-        // The code CHW has two decimals, and no sign that a text could mean.
+        // The parser needs a currency. CHW (ISO 4217) is the placeholder, because it has two decimals and no currency sign.
         let unit = Unit::Currency(currency.unwrap_or(Currency::CHW));
+        // The error must name the token, and not the placeholder or the units of the parser's examples.
         let price = Price::read(number, Some(unit)).map_err(|it| {
             anyhow::anyhow!(
                 it.to_string().replace("CHW", &self.symbol).replace(" EUR` or `500 sat", "")
@@ -80,7 +85,7 @@ impl Money {
         let units = U256::from(amount.mantissa())
             .saturating_mul(U256::from(10).saturating_pow(U256::from(zeros)))
             .saturating_to();
-        ensure!(units <= MAX_UNITS, "a pool holds at most {}", self.show(MAX_UNITS));
+        ensure!(units <= MAX_UNITS, "a pool holds at most {}", self.format(MAX_UNITS));
         Ok(units)
     }
 }
@@ -91,8 +96,9 @@ mod tests {
 
     #[test]
     fn amounts_are_in_the_tokens_own_unit() {
-        let read =
-            |symbol: &str, text| Money { symbol: symbol.to_owned(), decimals: 6 }.read(text).ok();
+        let read = |symbol: &str, text| {
+            Denomination { symbol: symbol.to_owned(), decimals: 6 }.parse(text).ok()
+        };
         for text in ["1234.5", "1.234,50 €", "1,234.50 teur", "EUR 1 234,5"] {
             assert_eq!(read("TEUR", text), Some(1_234_500_000), "{text}");
         }

@@ -12,7 +12,7 @@ use super::wallet::{Wallet, WalletArgs};
 use crate::pay::destination::{Destination, Payer, account};
 
 /// For this long, in seconds, an equal payment needs `--again`.
-const REPEAT_S: u64 = 24 * 3_600;
+const DUPLICATE_WINDOW_S: u64 = 24 * 3_600;
 
 #[derive(Args, Debug)]
 pub struct PayArgs {
@@ -29,18 +29,20 @@ pub struct PayArgs {
 
 pub(super) fn pay(args: &PayArgs) -> anyhow::Result<String> {
     let wallet = Wallet::open(&args.wallet)?;
-    let given = args.amount.as_deref().map(|it| wallet.money.read(it)).transpose()?;
+    let given_units = args.amount.as_deref().map(|it| wallet.money.parse(it)).transpose()?;
     let (to, tag, units) = match args.to.trim() {
-        link if link.contains(':') => request(&wallet, link)?,
-        text => (account(text)?, B256::ZERO, given.context("name the amount after the account")?),
+        link if link.contains(':') => resolve_invoice(&wallet, link)?,
+        text => {
+            (account(text)?, B256::ZERO, given_units.context("name the amount after the account")?)
+        }
     };
     ensure!(
-        given.is_none_or(|it| it == units),
+        given_units.is_none_or(|it| it == units),
         "nothing was sent: the invoice asks for {}",
-        wallet.money.show(units)
+        wallet.money.format(units)
     );
-    wallet.key_of(to)?;
-    let refuse_repeat = |first_block| {
+    wallet.recipient_key(to)?;
+    let reject_duplicate = |first_block| {
         if !args.again
             && let Some((log, paid)) = wallet.payments(first_block, Some((to, tag)))?.pop()
             && wallet.amount(&paid)? == units
@@ -49,26 +51,28 @@ pub(super) fn pay(args: &PayArgs) -> anyhow::Result<String> {
                 wallet.pool.node.block(log.block_number.to())?.map_or(0, |it| it.timestamp.to());
             let age_s = wallet.latest()?.timestamp.to::<u64>().saturating_sub(paid_at);
             ensure!(
-                age_s > REPEAT_S,
+                age_s > DUPLICATE_WINDOW_S,
                 "nothing was sent: the transaction {} has made the same payment. To pay a second time, add --again",
                 log.transaction_hash
             );
         }
         Ok(())
     };
-    let searched = wallet.pool.node.newest()?.number.to();
-    refuse_repeat(0)?;
-    let holding = wallet.ready_for(units)?;
-    // A sponsor may just have sent the call of an interrupted command. If it does so later, this proof fails.
-    refuse_repeat(searched)?;
+    let scanned_to_block = wallet.pool.node.newest()?.number.to();
+    reject_duplicate(0)?;
+    let holding = wallet.prepare_spend(units)?;
+    // A sponsor may just have sent the call of an interrupted command. If it does so later, the balance
+    // changes, and the contract rejects the proof of the second payment.
+    reject_duplicate(scanned_to_block)?;
     wallet.pay(&holding, to, tag, units)
 }
 
 /// The receiver, the tag and the amount that an invoice or its payment URI asks for.
-fn request(wallet: &Wallet, link: &str) -> anyhow::Result<(Address, B256, u64)> {
+fn resolve_invoice(wallet: &Wallet, link: &str) -> anyhow::Result<(Address, B256, u64)> {
     #[derive(Deserialize)]
     struct PaymentMethods {
         status: String,
+        /// The payment URIs for stablecoins.
         #[serde(default)]
         issued: Vec<String>,
     }
@@ -87,9 +91,9 @@ fn request(wallet: &Wallet, link: &str) -> anyhow::Result<(Address, B256, u64)> 
         ensure!(status == "New", "nothing was sent, because the invoice has the status {status:?}");
         uris = issued;
     }
-    let start = format!("ethereum:{}@{chain_id}/pay?address=", wallet.pool.address);
+    let prefix = format!("ethereum:{}@{chain_id}/pay?address=", wallet.pool.address);
     let read = |uri: &String| {
-        let (to, rest) = uri.strip_prefix(&start)?.split_once("&bytes32=")?;
+        let (to, rest) = uri.strip_prefix(&prefix)?.split_once("&bytes32=")?;
         let (tag, units) = rest.split_once("&uint256=")?;
         Some((to.parse().ok()?, tag.parse().ok()?, units.parse().ok()?))
     };

@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use warpline_bank::TableRow;
 use warpline_limits::FileLimit;
 
-use super::money::Money;
+use super::money::Denomination;
 use crate::pay::destination::account;
 
 const COLUMNS: [&str; 3] = ["account", "amount", "name"];
@@ -25,7 +25,7 @@ pub(super) fn read_accounts(file: &Path) -> anyhow::Result<Vec<Address>> {
     read().with_context(|| file.display().to_string())
 }
 
-pub(super) fn read(file: &[u8], money: &Money) -> anyhow::Result<Vec<Row>> {
+pub(super) fn read(file: &[u8], money: &Denomination) -> anyhow::Result<Vec<Row>> {
     let mut seen = BTreeMap::new();
     let rows = map_rows(file, 2, |row, [(_, to), (amount_at, amount), (name_at, name)]| {
         let number = row.number;
@@ -43,7 +43,7 @@ pub(super) fn read(file: &[u8], money: &Money) -> anyhow::Result<Vec<Row>> {
         Ok(Row {
             number,
             to,
-            units: money.read(amount)?,
+            units: money.parse(amount)?,
             name: name.replace(char::is_control, " "),
         })
     })?;
@@ -52,12 +52,12 @@ pub(super) fn read(file: &[u8], money: &Money) -> anyhow::Result<Vec<Row>> {
 }
 
 /// Whether the comma between two cells could mark decimals or thousands, as in `12,50 €` or `3,100.50`.
-fn can_be_one_amount(left: &str, right: &str, money: &Money) -> bool {
+fn can_be_one_amount(left: &str, right: &str, money: &Denomination) -> bool {
     let (digits, rest) =
         right.split_at(right.find(|it: char| !it.is_ascii_digit()).unwrap_or(right.len()));
     let is_word =
-        rest.starts_with(char::is_alphabetic) && money.read(&format!("1 {rest}")).is_err();
-    let is_amount = |end| money.read(&format!("{left},{digits}{end}")).is_ok();
+        rest.starts_with(char::is_alphabetic) && money.parse(&format!("1 {rest}")).is_err();
+    let is_amount = |end| money.parse(&format!("{left},{digits}{end}")).is_ok();
     // `3100,500` groups its digits badly, and still means more than 3100.
     let is_group = digits.len() == 3 && left.bytes().all(|it| it.is_ascii_digit());
     !left.is_empty()
@@ -66,40 +66,43 @@ fn can_be_one_amount(left: &str, right: &str, money: &Money) -> bool {
         && (is_group || is_amount("") || is_amount(".00"))
 }
 
-/// Gives `read` each row, and the position and the cell of each of [`COLUMNS`]. The first `needed` columns must exist.
+/// Gives `read` each row, and the position and the cell of each of [`COLUMNS`]. The first `required` columns must exist.
 fn map_rows<T>(
     file: &[u8],
-    needed: usize,
+    required: usize,
     mut read: impl FnMut(&TableRow, [(usize, &str); 3]) -> anyhow::Result<T>,
 ) -> anyhow::Result<Vec<T>> {
     let column = |cell: &str| COLUMNS.iter().position(|it| cell.eq_ignore_ascii_case(it));
     let table = warpline_bank::read_table(file, |it| column(it).is_some())?;
     let (headings, lines) = table.split_first().context("the file is empty")?;
-    let mut places = [None; 3];
-    for (place, heading) in headings.cells.iter().enumerate().filter(|(_, it)| !it.is_empty()) {
+    let mut positions = [None; 3];
+    for (position, heading) in headings.cells.iter().enumerate().filter(|(_, it)| !it.is_empty()) {
         let known = column(heading).with_context(|| {
             format!(
                 "{:?} is no heading: use `account`, `amount` and optionally `name`",
                 &heading[..heading.floor_char_boundary(50)]
             )
         })?;
-        ensure!(places[known].replace(place).is_none(), "the column {heading:?} appears twice");
+        ensure!(
+            positions[known].replace(position).is_none(),
+            "the column {heading:?} appears twice"
+        );
     }
     ensure!(
-        !places[..needed].contains(&None),
+        !positions[..required].contains(&None),
         "the list needs the columns `{}`",
-        COLUMNS[..needed].join("` and `")
+        COLUMNS[..required].join("` and `")
     );
     let mut read_row = |row @ TableRow { cells, .. }: &TableRow| {
-        let has_more = cells
+        let has_extra_cell = cells
             .iter()
             .enumerate()
-            .any(|(place, it)| !it.is_empty() && !places.contains(&Some(place)));
+            .any(|(position, it)| !it.is_empty() && !positions.contains(&Some(position)));
         ensure!(
-            !has_more,
+            !has_extra_cell,
             "a cell has no heading: put an amount with a comma into quotation marks"
         );
-        let known @ [.., (_, name)] = places
+        let known @ [.., (_, name)] = positions
             .map(|it| it.map_or((0, ""), |at| (at, cells.get(at).map_or("", String::as_str))));
         ensure!(!name.contains("0x"), "the name contains an account: check its quotation marks");
         read(row, known)
@@ -122,7 +125,7 @@ mod tests {
         let read = |text: &str| {
             read(
                 text.replace('@', &to.to_string()).as_bytes(),
-                &Money { symbol: "EURC".to_owned(), decimals: 2 },
+                &Denomination { symbol: "EURC".to_owned(), decimals: 2 },
             )
         };
         for text in [

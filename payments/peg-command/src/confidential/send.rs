@@ -30,8 +30,8 @@ sol! {
 }
 
 /// How long a sponsor can send a signed call.
-const VALIDITY: Duration = Duration::from_secs(600);
-const UNKNOWN: &str = "the sponsor has not confirmed the call, but can send it for ten minutes: check your balance after that time, before you pay in another way";
+const SIGNATURE_VALIDITY: Duration = Duration::from_secs(600);
+const OUTCOME_UNKNOWN: &str = "the sponsor has not confirmed the call, but can send it for ten minutes: check your balance after that time, before you pay in another way";
 
 /// The body of a sponsor's `POST /calls`.
 #[derive(Deserialize, Serialize)]
@@ -47,9 +47,10 @@ pub(super) fn connect(args: &AccountArgs) -> anyhow::Result<(Key, ChainNode)> {
     let (accounts, node) = (Accounts::of(&read_key(&args.key)?), ChainNode::new(&args.rpc));
     await_pending(&node, &accounts)?;
     warn_if_syncing(&node);
-    let sum_of_zeros = json!({ "to": warpline_chain::ChainSpec::CONFIDENTIAL_PRECOMPILE, "input": format!("0x03{}", "00".repeat(256)) });
+    // The probe adds two encrypted zeros. Without the precompile, the call succeeds and returns nothing.
+    let probe = json!({ "to": warpline_chain::ChainSpec::CONFIDENTIAL_PRECOMPILE, "input": format!("0x03{}", "00".repeat(256)) });
     ensure!(
-        !node.ask::<Bytes>("eth_call", json!([sum_of_zeros, "pending"]))?.is_empty(),
+        !node.ask::<Bytes>("eth_call", json!([probe, "pending"]))?.is_empty(),
         "this chain lacks the precompile for confidential payments: check --rpc. A development node needs --confidential, also for a fork or a saved state"
     );
     Ok((accounts.wallet, node))
@@ -81,12 +82,12 @@ pub(super) fn transact(
     to: Address,
     call: &impl SolCall,
 ) -> anyhow::Result<B256> {
-    let sent = node.send(key, to, U256::ZERO, call.abi_encode().into()).map_err(explain)?;
-    succeed(node, sent).map(|()| sent)
+    let tx_hash = node.send(key, to, U256::ZERO, call.abi_encode().into()).map_err(explain)?;
+    succeed(node, tx_hash).map(|()| tx_hash)
 }
 
 /// Signs a call of the pool, and waits until the sponsor at `url` has sent it with success.
-pub(super) fn ask_sponsor(
+pub(super) fn send_via_sponsor(
     url: &str,
     pool: &Pool,
     key: &Key,
@@ -102,7 +103,7 @@ pub(super) fn ask_sponsor(
         &domain(node.chain_id()?, pool.address),
         call,
         nonce,
-        now.saturating_add(VALIDITY.as_secs()),
+        now.saturating_add(SIGNATURE_VALIDITY.as_secs()),
     );
     let body = json!(SignedCall { pool: pool.address, input: signed.abi_encode().into() });
     let require_unused_nonce = || {
@@ -116,25 +117,26 @@ pub(super) fn ask_sponsor(
     require_unused_nonce()?;
     estimated.map_err(explain)?;
     let client = Client::new(Settings { retries: 0, ..Settings::within(PATIENCE) });
-    let response =
-        client.send(&Request::post(url, body.to_string()).path("/calls")).context(UNKNOWN)?;
+    let response = client
+        .send(&Request::post(url, body.to_string()).path("/calls"))
+        .context(OUTCOME_UNKNOWN)?;
     let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-    let Ok(sent) = B256::deserialize(&answer["transaction"]) else {
+    let Ok(tx_hash) = B256::deserialize(&answer["transaction"]) else {
         require_unused_nonce()?;
         let reason = answer["error"]
             .as_str()
             .unwrap_or("this server is no sponsor")
             .replace(char::is_control, " ");
-        ensure!(response.status < 500, "{UNKNOWN} (status {})", response.status);
+        ensure!(response.status < 500, "{OUTCOME_UNKNOWN} (status {})", response.status);
         bail!("--sponsor: {reason}")
     };
-    succeed(node, sent)?;
+    succeed(node, tx_hash)?;
     // The sponsor could name any successful transaction.
-    let found: Value = node.ask("eth_getTransactionByHash", json!([sent]))?;
+    let transaction: Value = node.ask("eth_getTransactionByHash", json!([tx_hash]))?;
     ensure!(
-        Address::deserialize(&found["to"]).ok() == Some(pool.address)
-            && found["input"] == body["input"],
-        UNKNOWN
+        Address::deserialize(&transaction["to"]).ok() == Some(pool.address)
+            && transaction["input"] == body["input"],
+        OUTCOME_UNKNOWN
     );
-    Ok(sent)
+    Ok(tx_hash)
 }

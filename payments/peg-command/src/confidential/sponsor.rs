@@ -74,10 +74,10 @@ struct Sponsor {
     key: Key,
     file: PathBuf,
     /// The last readable content of that file.
-    accounts: Mutex<Vec<Address>>,
+    allowlist: Mutex<Vec<Address>>,
     calls_per_day: usize,
     /// When each account's transactions of the last day were sent.
-    sent: Mutex<HashMap<Address, Vec<Instant>>>,
+    send_times: Mutex<HashMap<Address, Vec<Instant>>>,
     /// The accounts with a call in progress, and its start. A second copy of a call would revert, and still cost gas.
     in_flight: Mutex<HashMap<Address, Instant>>,
 }
@@ -91,9 +91,9 @@ pub(super) fn serve(args: &SponsorArgs) -> anyhow::Result<()> {
         pool,
         key,
         file: args.file.clone(),
-        accounts: read_accounts(&args.file)?.into(),
+        allowlist: read_accounts(&args.file)?.into(),
         calls_per_day: args.calls_per_day,
-        sent: Mutex::default(),
+        send_times: Mutex::default(),
         in_flight: Mutex::default(),
     };
     sponsor.check_health()?;
@@ -109,7 +109,7 @@ pub(super) fn serve(args: &SponsorArgs) -> anyhow::Result<()> {
             it.check_health().map(|()| json!({}))
         })
     };
-    // The wallet page is on another site. Only a signature authorises a call, so each site may ask.
+    // The wallet page is on another site. Only a signature authorises a call, so CORS allows any origin.
     let cors = [header::ACCESS_CONTROL_ALLOW_ORIGIN, header::ACCESS_CONTROL_ALLOW_HEADERS]
         .map(|it| (it, "*"));
     let routes = Router::new()
@@ -164,37 +164,39 @@ async fn respond(
 
 impl Sponsor {
     fn reload(&self) -> anyhow::Result<()> {
-        *self.accounts.lock() = read_accounts(&self.file)
+        *self.allowlist.lock() = read_accounts(&self.file)
             .context("the sponsor cannot read its list, and keeps the last one")?;
         Ok(())
     }
 
     /// Takes over the transactions that an earlier process has left in the mempool.
     fn resume(self: Arc<Self>) -> anyhow::Result<()> {
-        let (node, own, mut waiting) = (&self.pool.node, self.key.address, Vec::new());
-        for nonce in node.transactions_of(own, "latest")?..node.transactions_of(own, "pending")? {
+        let (node, sender, mut pending) = (&self.pool.node, self.key.address, Vec::new());
+        for nonce in
+            node.transactions_of(sender, "latest")?..node.transactions_of(sender, "pending")?
+        {
             let found: Value =
-                node.ask("eth_getTransactionBySenderAndNonce", json!([own, U64::from(nonce)]))?;
+                node.ask("eth_getTransactionBySenderAndNonce", json!([sender, U64::from(nonce)]))?;
             let hash = serde_json::from_value(found["hash"].clone())?;
-            waiting.push(SignedTransaction {
+            pending.push(SignedTransaction {
                 encoded: node.ask("eth_getRawTransactionByHash", json!([hash]))?,
                 hash,
                 nonce,
             });
         }
-        self.in_flight.lock().insert(own, Instant::now());
+        self.in_flight.lock().insert(sender, Instant::now());
         thread::spawn(move || {
-            waiting.iter().filter_map(|it| self.await_block(it).err()).for_each(warn);
-            self.in_flight.lock().remove(&own);
+            pending.iter().filter_map(|it| self.await_inclusion(it).err()).for_each(warn);
+            self.in_flight.lock().remove(&sender);
         });
         Ok(())
     }
 
     fn check_health(&self) -> anyhow::Result<()> {
-        let (node, own) = (&self.pool.node, self.key.address);
+        let (node, sender) = (&self.pool.node, self.key.address);
         ensure!(
-            node.funds(own)? >= node.gas_price()?.saturating_mul(U256::from(2 * MAX_GAS)),
-            "the sponsor's account {own} needs more coins for gas"
+            node.funds(sender)? >= node.gas_price()?.saturating_mul(U256::from(2 * MAX_GAS)),
+            "the sponsor's account {sender} needs more coins for gas"
         );
         ensure!(
             self.in_flight.lock().values().all(|it| it.elapsed() < PATIENCE),
@@ -220,24 +222,24 @@ impl Sponsor {
             .node
             .estimate(&json!({ "from": self.key.address, "to": call.pool, "input": call.input }))
         {
-            Err(refusal @ ChainNodeError::Refused { .. }) => return Err(explain(refusal)),
+            Err(error @ ChainNodeError::Refused { .. }) => return Err(explain(error)),
             estimate => estimate?,
         };
         self.reload().unwrap_or_else(|it| warn(format_args!("{it:#}")));
-        ensure!(self.accounts.lock().contains(&owner), "{owner} is not on this sponsor's list");
+        ensure!(self.allowlist.lock().contains(&owner), "{owner} is not on this sponsor's list");
         {
             let mut in_flight = self.in_flight.lock();
             ensure!(!in_flight.contains_key(&owner), "your last call still waits for a block");
             in_flight.insert(owner, Instant::now());
         }
-        let included = self.send(owner, call).and_then(|it| self.await_block(&it));
+        let included = self.send(owner, call).and_then(|it| self.await_inclusion(&it));
         self.in_flight.lock().remove(&owner);
         included.inspect(|it| note(format_args!("sent a call of {owner}: {it}")))
     }
 
     fn send(&self, owner: Address, call: &SignedCall) -> anyhow::Result<SignedTransaction> {
-        let mut sent = self.sent.lock();
-        let times = sent.entry(owner).or_default();
+        let mut send_times = self.send_times.lock();
+        let times = send_times.entry(owner).or_default();
         times.retain(|it| it.elapsed() < DAY);
         ensure!(
             times.len() < self.calls_per_day,
@@ -245,17 +247,21 @@ impl Sponsor {
             self.calls_per_day
         );
         let mut signed = None;
-        let keep = |it: &SignedTransaction| {
+        let check_and_record = |it: &SignedTransaction| {
             let gas_limit = TxEnvelope::decode_2718_exact(&it.encoded)?.gas_limit();
             ensure!(gas_limit <= MAX_GAS, "this sponsor pays at most {MAX_GAS} gas for a call");
             signed = Some(it.clone());
             Ok(())
         };
-        if let Err(error) =
-            self.pool.node.send_after(&self.key, call.pool, U256::ZERO, call.input.clone(), keep)
-        {
+        if let Err(error) = self.pool.node.send_after(
+            &self.key,
+            call.pool,
+            U256::ZERO,
+            call.input.clone(),
+            check_and_record,
+        ) {
             match error.downcast_ref() {
-                // The node may have the transaction although its answer is lost. Unwatched, it could block all later nonces.
+                // The node may have the transaction although its answer is lost. Without fee bumps, it could block all later nonces.
                 Some(ChainNodeError::Connection { .. }) if signed.is_some() => {}
                 Some(_) => {
                     return Err(error.context(
@@ -269,8 +275,8 @@ impl Sponsor {
         signed.context("no transaction was signed")
     }
 
-    /// Raises the fee when the chain does, because an underpriced transaction would block all later ones.
-    fn await_block(&self, first: &SignedTransaction) -> anyhow::Result<B256> {
+    /// Bumps the fee when the gas price rises, because an underpriced transaction would block all later ones.
+    fn await_inclusion(&self, first: &SignedTransaction) -> anyhow::Result<B256> {
         let (node, mut replacements) = (&self.pool.node, Vec::new());
         loop {
             match node

@@ -1,4 +1,4 @@
-//! An account in a pool. It registers and collects when an action needs that.
+//! An account in a pool. It registers its view key and collects its pending payments on demand.
 
 use std::path::PathBuf;
 
@@ -18,12 +18,12 @@ use warpline_limits::FileLimit;
 use warpline_primitives::Key;
 
 use super::{
-    money::{Money, open_pool, require_version_2},
-    send::{Token, ask_sponsor, connect, transact},
+    money::{Denomination, open_pool, require_version_2},
+    send::{Token, connect, send_via_sponsor, transact},
 };
 use crate::{account::AccountArgs, pay::destination::account};
 
-const OTHER_KEY: &str = "this account has registered another view key, so only that key can read its balance: check --view-key";
+const WRONG_VIEW_KEY: &str = "this account has registered another view key, so only that key can read its balance: check --view-key";
 
 #[derive(Args, Debug)]
 pub struct WalletArgs {
@@ -53,7 +53,7 @@ pub(super) fn read_secret(file: &std::path::Path) -> anyhow::Result<B512> {
 
 /// The receiver must act before it can be paid.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NotReady {
+pub(super) enum RecipientNotReady {
     #[error(
         "{0} has not registered: its owner must open Private on the wallet page, or run `warpline confidential register`"
     )]
@@ -64,7 +64,7 @@ pub(super) enum NotReady {
 
 pub(super) struct Wallet {
     pub(super) pool: Pool,
-    pub(super) money: Money,
+    pub(super) money: Denomination,
     /// The secret of the present view key.
     pub(super) secret: B512,
     pub(super) key: Key,
@@ -86,8 +86,8 @@ impl Wallet {
         };
         let view = pool.with_earlier_keys(&ViewKey::new(&secret), key.address, at)?;
         match pool.holding(key.address, at)?.key() {
-            Some(registered) => ensure!(registered == view.public(), OTHER_KEY),
-            // The money would be lost with that file.
+            Some(registered) => ensure!(registered == view.public(), WRONG_VIEW_KEY),
+            // The account's signature cannot derive a key from a file again, so losing the file would lose the money.
             None => ensure!(
                 args.view_key.is_none(),
                 "{} has not registered: remove --view-key, or check --key",
@@ -106,11 +106,11 @@ impl Wallet {
         Ok(self.pool.holding(self.key.address, self.latest()?.hash)?)
     }
 
-    fn ask_token<C: SolCall>(&self, call: &C) -> anyhow::Result<C::Return> {
+    fn view_token<C: SolCall>(&self, call: &C) -> anyhow::Result<C::Return> {
         Ok(self.pool.node.view(self.pool.token, call, self.latest()?.hash)?)
     }
 
-    fn ask_pool(&self, call: &impl SolCall<Return = U48>) -> anyhow::Result<u64> {
+    fn view_pool(&self, call: &impl SolCall<Return = U48>) -> anyhow::Result<u64> {
         Ok(self.pool.node.view(self.pool.address, call, self.latest()?.hash)?.to())
     }
 
@@ -124,7 +124,7 @@ impl Wallet {
 
     fn send(&self, call: &impl SolCall) -> anyhow::Result<B256> {
         match &self.sponsor {
-            Some(url) => ask_sponsor(url, &self.pool, &self.key, call),
+            Some(url) => send_via_sponsor(url, &self.pool, &self.key, call),
             None => transact(&self.pool.node, &self.key, self.pool.address, call),
         }
     }
@@ -138,13 +138,15 @@ impl Wallet {
 
     pub(super) fn replace_key(&self) -> anyhow::Result<String> {
         require_version_2(&self.pool)?;
-        // A page that has stolen one signature could also have asked for those of predictable seeds.
+        // The seed is random, because a phishing page could have collected signatures for predictable seeds in advance.
         let seed = B256::new(rand::random());
         let next = ViewKey::new(&self.pool.secret_of(&self.key, seed)?.0);
         self.send(&Contract::beginKeyChangeCall {})?;
-        let (wrapped, proof) =
-            self.view.hand_over(&self.holding()?, &next, self.auditor()?).context(OTHER_KEY)?;
-        let sent = self
+        let (wrapped, proof) = self
+            .view
+            .hand_over(&self.holding()?, &next, self.auditor()?)
+            .context(WRONG_VIEW_KEY)?;
+        let tx_hash = self
             .send(&Contract::replaceKeyCall {
                 keyAndProof: registration(&next),
                 seed,
@@ -155,17 +157,21 @@ impl Wallet {
         crate::advice::note(
             "exported keys read no later payment: give your shop a new file from `view-key`, and restart it",
         );
-        Ok(format!("replaced the view key: {sent}"))
+        Ok(format!("replaced the view key: {tx_hash}"))
     }
 
-    /// The available and the pending money.
+    /// The sum of the available and the pending balance.
     pub(super) fn total(&self) -> anyhow::Result<u64> {
-        let Some(holding) = Some(self.holding()?).filter(|it| it.key().is_some()) else {
+        let holding = self.holding()?;
+        if holding.key().is_none() {
             crate::advice::note(format!("{} has not registered in this pool", self.key.address));
             return Ok(0);
-        };
-        let (available, pending) =
-            self.view.available(&holding).zip(self.view.pending(&holding)).context(OTHER_KEY)?;
+        }
+        let (available, pending) = self
+            .view
+            .available(&holding)
+            .zip(self.view.pending(&holding))
+            .context(WRONG_VIEW_KEY)?;
         Ok(available + pending)
     }
 
@@ -174,27 +180,27 @@ impl Wallet {
             self.sponsor.is_none(),
             "a sponsor cannot send the token's `approve`, so a deposit needs your own coins: remove --sponsor"
         );
-        let units = self.money.read(amount)?;
+        let units = self.money.parse(amount)?;
         let public = self
-            .ask_token(&IssuedMoney::accountOfCall { owner: self.key.address })?
+            .view_token(&IssuedMoney::accountOfCall { owner: self.key.address })?
             .balance
             .saturating_to();
         ensure!(
             units <= public,
             "nothing was sent: {} has only {}",
             self.key.address,
-            self.money.show(public)
+            self.money.format(public)
         );
-        let cap = self.ask_pool(&Contract::capCall {})?;
+        let cap = self.view_pool(&Contract::capCall {})?;
         ensure!(
             cap > 0,
             "nothing was sent: the pool's cap is 0 until the issuer calls `setLimits`"
         );
-        let room = cap.saturating_sub(self.ask_pool(&Contract::totalCall {})?);
+        let room = cap.saturating_sub(self.view_pool(&Contract::totalCall {})?);
         ensure!(
             units <= room,
             "nothing was sent: the pool's cap leaves room for {}",
-            self.money.show(room)
+            self.money.format(room)
         );
         self.register()?;
         transact(
@@ -203,20 +209,20 @@ impl Wallet {
             self.pool.token,
             &Token::approveCall { spender: self.pool.address, amount: U256::from(units) },
         )?;
-        let sent = self.send(&Contract::depositCall { amount: U48::from(units) })?;
-        Ok(format!("deposited {}: {sent}", self.money.show(units)))
+        let tx_hash = self.send(&Contract::depositCall { amount: U48::from(units) })?;
+        Ok(format!("deposited {}: {tx_hash}", self.money.format(units)))
     }
 
-    /// The account's state, after `units` have become available.
-    pub(super) fn ready_for(&self, units: u64) -> anyhow::Result<Holding> {
+    /// Checks that the balance covers `units`, collects the pending payments, and returns the state for the proof.
+    pub(super) fn prepare_spend(&self, units: u64) -> anyhow::Result<Holding> {
         let total = self.total()?;
         ensure!(
             units <= total,
             "this needs {}, but your private balance is {}",
-            self.money.show(units),
-            self.money.show(total)
+            self.money.format(units),
+            self.money.format(total)
         );
-        // A wallet that collected only when it needs the money would publish a bound on the amount.
+        // A wallet that collected only when it needs the money would leak a bound on the amount.
         if self.holding()?.has_pending() {
             self.send(&Contract::collectCall {})?;
         }
@@ -227,40 +233,41 @@ impl Wallet {
         let units = if amount.eq_ignore_ascii_case("all") {
             self.total()?
         } else {
-            self.money.read(amount)?
+            self.money.parse(amount)?
         };
         ensure!(units > 0, "your private balance is empty");
-        let proven = self
+        let spending = self
             .view
-            .withdraw(&self.ready_for(units)?, units)
+            .withdraw(&self.prepare_spend(units)?, units)
             .context("the balance has changed: try again")?;
         let call = Contract::withdrawCall {
             amount: U48::from(units),
-            copy: proven.copy.map(B256::new),
-            proof: proven.proof.into(),
+            copy: spending.copy.map(B256::new),
+            proof: spending.proof.into(),
         };
         match self.send(&call) {
             Err(error) if error.to_string().contains("daily limit") => anyhow::bail!(
                 "{error}: all users share {} until midnight UTC. Withdraw less, or wait",
-                self.money.show(self.ask_pool(&Contract::dailyLimitCall {})?)
+                self.money.format(self.view_pool(&Contract::dailyLimitCall {})?)
             ),
-            sent => Ok(format!("withdrew {}: {}", self.money.show(units), sent?)),
+            result => Ok(format!("withdrew {}: {}", self.money.format(units), result?)),
         }
     }
 
     /// The public key of an account that can be paid.
-    pub(super) fn key_of(&self, to: Address) -> anyhow::Result<[u8; 32]> {
+    pub(super) fn recipient_key(&self, to: Address) -> anyhow::Result<[u8; 32]> {
         ensure!(to != self.key.address, "{to} is your own account");
         let at = self.latest()?;
-        let key = self.pool.holding(to, at.hash)?.key().ok_or(NotReady::Unregistered(to))?;
+        let key =
+            self.pool.holding(to, at.hash)?.key().ok_or(RecipientNotReady::Unregistered(to))?;
         ensure!(
             self.pool.status(to, at.hash)?.closedUntil <= at.timestamp.to(),
-            NotReady::ReplacingKey(to)
+            RecipientNotReady::ReplacingKey(to)
         );
-        let known = self.ask_token(&IssuedMoney::accountOfCall { owner: to })?;
-        ensure!(!known.isFrozen, "the issuer has frozen {to}");
+        let recipient = self.view_token(&IssuedMoney::accountOfCall { owner: to })?;
+        ensure!(!recipient.isFrozen, "the issuer has frozen {to}");
         ensure!(
-            known.isAllowed || self.ask_token(&isOpenCall {})?,
+            recipient.isAllowed || self.view_token(&isOpenCall {})?,
             "the issuer has not allowed {to} to receive the token"
         );
         Ok(key)
@@ -273,27 +280,27 @@ impl Wallet {
         tag: B256,
         units: u64,
     ) -> anyhow::Result<String> {
-        let receiver = self.key_of(to)?;
-        let proven = self
+        let receiver = self.recipient_key(to)?;
+        let spending = self
             .view
             .pay(holding, receiver, self.auditor()?, units)
             .context("the balance has changed: try again")?;
-        let sent = self.send(&Contract::payCall {
+        let tx_hash = self.send(&Contract::payCall {
             to,
             tag,
-            copy: proven.copy.map(B256::new),
-            proof: proven.proof.into(),
+            copy: spending.copy.map(B256::new),
+            proof: spending.proof.into(),
         })?;
-        Ok(format!("paid {} to {to}: {sent}", self.money.show(units)))
+        Ok(format!("paid {} to {to}: {tx_hash}", self.money.format(units)))
     }
 
-    /// The account's payments from the block `first` on, oldest first. `only` selects a receiver and a tag.
+    /// The account's payments from the block `first` on, oldest first. `filter` selects a receiver and a tag.
     pub(super) fn payments(
         &self,
         first: u64,
-        only: Option<(Address, B256)>,
+        filter: Option<(Address, B256)>,
     ) -> anyhow::Result<Vec<(Log, Contract::Paid)>> {
-        let (to, tag) = only.map(|(to, tag)| (to.into_word(), tag)).unzip();
+        let (to, tag) = filter.map(|(to, tag)| (to.into_word(), tag)).unzip();
         let topics = json!([Contract::Paid::SIGNATURE_HASH, self.key.address.into_word(), to, tag]);
         let logs =
             self.pool.node.logs(self.pool.address, &topics, first..=self.latest()?.number.to());
@@ -309,6 +316,6 @@ impl Wallet {
 
     /// Decrypts one of the account's payments.
     pub(super) fn amount(&self, paid: &Contract::Paid) -> anyhow::Result<u64> {
-        self.view.amount(&bytes_of(&paid.amount), Party::Sender).context(OTHER_KEY)
+        self.view.amount(&bytes_of(&paid.amount), Party::Sender).context(WRONG_VIEW_KEY)
     }
 }

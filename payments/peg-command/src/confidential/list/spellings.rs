@@ -1,4 +1,5 @@
-//! Other spellings of a run's name. The chain has only hashes of names, so a search must try each spelling.
+//! Other spellings of the name of a payment run (`pay-list --run`), so that a typo does not pay a list twice.
+//! The chain has only hashes of names, so a search must try each spelling.
 
 const MONTHS: [&str; 12] = [
     "january",
@@ -17,7 +18,7 @@ const MONTHS: [&str; 12] = [
 const SEPARATORS: [&str; 7] = ["", "-", " ", "_", "/", ".", " - "];
 /// Bounds the combinations of a long name.
 const MAX_SPELLINGS: usize = 20_000;
-/// Short words that differ in one letter are usually meant to, as `mar` and `may` are.
+/// Short words that differ in one letter are usually different words, as `mar` and `may` are.
 const MIN_LETTERS_FOR_TYPOS: usize = 5;
 
 /// Names that mean the same as `name`, which is in lower case. Another number or month is another run.
@@ -28,20 +29,20 @@ pub(super) fn of(name: &str) -> Vec<String> {
     let (mut reversed, mut swapped) = (words.clone(), words.clone());
     reversed.reverse();
     swapped[words.len().saturating_sub(2)..].reverse();
-    let mut all = [words, reversed, swapped].map(|it| combine(&it)).concat();
-    // `salary 2027-02` and `2027-o2` have one word more than `2027-02`.
+    let mut variants = [words, reversed, swapped].map(|it| combine(&it)).concat();
+    // Also try the date alone: without their letters, `salary 2027-02` and `2027-o2` both mean `2027-02`.
     let is_date = |it: &&str| {
         it.starts_with(char::is_alphanumeric) && synonyms(it)[0].starts_with(char::is_numeric)
     };
-    all.extend(combine(&Vec::from_iter(parts.iter().copied().filter(is_date))));
+    variants.extend(combine(&Vec::from_iter(parts.iter().copied().filter(is_date))));
     for (at, part) in parts.iter().enumerate() {
         let (before, after) = (parts[..at].concat(), parts[at + 1..].concat());
-        all.extend(
+        variants.extend(
             synonyms(part).into_iter().chain(typos(part)).map(|it| format!("{before}{it}{after}")),
         );
     }
-    all.retain(|it| it != name);
-    all
+    variants.retain(|it| it != name);
+    variants
 }
 
 /// Splits a name into words, numbers and separators. A date such as `202701` has several numbers.
@@ -61,6 +62,7 @@ fn split(mut name: &str) -> Vec<&str> {
     parts
 }
 
+/// Joins the synonyms of `words` in all combinations, with each separator.
 fn combine(words: &[&str]) -> Vec<String> {
     let Some((last, earlier)) = words.split_last() else { return Vec::new() };
     let ends = synonyms(last);
@@ -85,33 +87,35 @@ fn synonyms(part: &str) -> Vec<String> {
     let Some(number) = month.map(|it| it + 1).or(part.parse().ok()) else {
         return vec![part.to_owned()];
     };
-    let mut all = vec![number.to_string(), format!("{number:02}"), format!("{number:03}")];
-    all.dedup();
+    let mut variants = vec![number.to_string(), format!("{number:02}"), format!("{number:03}")];
+    variants.dedup();
     match number {
-        1..=12 => all.extend([MONTHS[number - 1], &MONTHS[number - 1][..3]].map(str::to_owned)),
-        20..100 => all.push(format!("20{number}")),
-        2020..2100 => all.push((number - 2000).to_string()),
+        1..=12 => {
+            variants.extend([MONTHS[number - 1], &MONTHS[number - 1][..3]].map(str::to_owned))
+        }
+        20..100 => variants.push(format!("20{number}")),
+        2020..2100 => variants.push((number - 2000).to_string()),
         _ => {}
     }
-    all
+    variants
 }
 
 /// The word with one letter missing, added, changed or moved.
 fn typos(word: &str) -> Vec<String> {
-    let mut all = Vec::new();
+    let mut variants = Vec::new();
     if word.len() < MIN_LETTERS_FOR_TYPOS || !word.bytes().all(|it| it.is_ascii_alphabetic()) {
-        return all;
+        return variants;
     }
     for at in 0..=word.len() {
         let (start, end) = word.split_at(at);
         let rest = end.get(1..).unwrap_or_default();
-        all.push(format!("{start}{rest}"));
-        all.extend(
+        variants.push(format!("{start}{rest}"));
+        variants.extend(
             ('a'..='z').flat_map(|letter| [end, rest].map(|it| format!("{start}{letter}{it}"))),
         );
-        all.extend(end.get(2..).map(|it| [start, &end[1..2], &end[..1], it].concat()));
+        variants.extend(end.get(2..).map(|it| [start, &end[1..2], &end[..1], it].concat()));
     }
-    all
+    variants
 }
 
 #[cfg(test)]
