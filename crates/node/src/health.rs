@@ -1,8 +1,8 @@
 //! Whether a node can serve clients: the source of `/ready` and `eth_syncing`.
 //!
-//! Each part of the node raises and clears its own [`Concern`], so no part hides the fault of another.
-//! A concern counts from a deadline on. Readers compare that deadline with the clock, so a part that
-//! hangs need not report anything.
+//! Each component raises and clears its own [`Concern`], a failed readiness check, so no component hides the fault
+//! of another. A concern becomes active at its deadline. Readers compare that deadline with the clock, so a
+//! component that hangs need not report anything.
 
 use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 
@@ -12,12 +12,12 @@ use tokio::{sync::watch, time::Instant};
 use crate::knowledge::Stage;
 
 /// The longest silence of a working consensus client: five slots of Ethereum.
-const CONSENSUS_SILENCE: Duration = Duration::from_secs(60);
+const CONSENSUS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time in which a start or an election usually ends.
-const BRIEF_SYNC: Duration = Duration::from_secs(5);
-/// For this long after the start, calls wait for a node that lacks at most [`FEW_BLOCKS`].
-const FIRST_SYNC: Duration = Duration::from_secs(30);
-const FEW_BLOCKS: u64 = 64;
+const SYNC_GRACE: Duration = Duration::from_secs(5);
+/// For this long after the start, calls wait for a node that lacks at most [`MAX_FIRST_SYNC_LAG`].
+const FIRST_SYNC_WINDOW: Duration = Duration::from_secs(30);
+const MAX_FIRST_SYNC_LAG: u64 = 64;
 
 /// Tells the servers of a node whether it can serve clients. Clones share the condition.
 #[derive(Clone, Debug, Default)]
@@ -32,22 +32,22 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    concerns: BTreeMap<Concern, Raised>,
+    concerns: BTreeMap<Concern, RaisedConcern>,
     highest_block: u64,
-    /// Whether the node has a reason to think that other nodes are ahead. It counts while the node is syncing.
+    /// Whether the node has a reason to think that other nodes are ahead. It applies only while the node is syncing.
     is_behind: bool,
-    /// Since when the node is not [whole](Stage::Whole).
+    /// Since when the node is not [synced](Stage::Whole).
     out_of_sync_since: Option<Instant>,
-    was_whole: bool,
+    was_synced: bool,
     /// The head at the start of the current sync.
     starting_block: Option<u64>,
-    /// The concerns that the log has named, and that have not ended.
+    /// The concerns that were active at the last logging.
     logged: Vec<Concern>,
 }
 
 #[derive(Debug)]
-struct Raised {
-    from: Instant,
+struct RaisedConcern {
+    deadline: Instant,
     reason: String,
 }
 
@@ -74,13 +74,13 @@ pub enum Concern {
     Database,
     /// A write to the block log fails or hangs.
     BlockLog,
-    /// The disk does not confirm the block log.
+    /// An fsync of the block log (the write-ahead log) fails or hangs.
     BlockLogSync,
     /// An import runs or has failed. The node is syncing.
     Import,
     /// A follower is behind its upstream node, or cannot reach it. The node is syncing.
     Upstream,
-    /// The node lacks the last anchor, or waits for the blocks of its peers. It is syncing.
+    /// The node lacks the last block that is anchored on Bitcoin, or waits for the blocks of its peers. It is syncing.
     CatchUp,
     /// The node lacks blocks that its consensus client has named. It is syncing.
     Payloads,
@@ -96,7 +96,7 @@ pub enum Concern {
     Mempool,
     /// A sequencer waits for its peers. It is syncing.
     Peers,
-    /// The node lacks blocks that it has confirmed. It is syncing.
+    /// The node has lost blocks that it had confirmed. It is syncing.
     Healing,
     /// The saved mempool waits until the node has caught up. It is syncing.
     SavedMempool,
@@ -129,14 +129,14 @@ impl Concern {
 
 impl State {
     fn has_just_lost_sync(&self) -> bool {
-        self.out_of_sync_since.is_none_or(|since| since.elapsed() < BRIEF_SYNC)
+        self.out_of_sync_since.is_none_or(|since| since.elapsed() < SYNC_GRACE)
     }
 
-    /// The concerns that count now, with their reasons.
-    fn due(&self) -> impl Iterator<Item = (Concern, &str)> {
+    /// The concerns whose deadline has passed, with their reasons.
+    fn active(&self) -> impl Iterator<Item = (Concern, &str)> {
         let now = Instant::now();
-        let due = self.concerns.iter().filter(move |(_, raised)| raised.from <= now);
-        due.map(|(concern, raised)| (*concern, raised.reason.as_str()))
+        let active = self.concerns.iter().filter(move |(_, raised)| raised.deadline <= now);
+        active.map(|(concern, raised)| (*concern, raised.reason.as_str()))
     }
 }
 
@@ -148,7 +148,7 @@ impl Health {
             Condition::NotReady(reason) => vec![reason.clone()],
             out_of_service => return out_of_service.clone(),
         };
-        reasons.extend(self.0.state.lock().due().map(|(_, reason)| reason.to_owned()));
+        reasons.extend(self.0.state.lock().active().map(|(_, reason)| reason.to_owned()));
         if reasons.is_empty() { Condition::Ready } else { Condition::NotReady(reasons.join("; ")) }
     }
 
@@ -179,16 +179,17 @@ impl Health {
     /// Makes the node not ready unless the concern is [cleared](Self::clear) within `grace`. A repeated
     /// call replaces the reason, and keeps the earlier deadline.
     pub fn raise_after(&self, concern: Concern, grace: Duration, reason: impl Display) {
-        let Some(from) = Instant::now().checked_add(grace) else { return };
+        let Some(deadline) = Instant::now().checked_add(grace) else { return };
         let reason = reason.to_string();
         let concerns = &mut self.0.state.lock().concerns;
-        let from = concerns.get(&concern).map_or(from, |raised| raised.from.min(from));
-        concerns.insert(concern, Raised { from, reason });
+        let deadline =
+            concerns.get(&concern).map_or(deadline, |raised| raised.deadline.min(deadline));
+        concerns.insert(concern, RaisedConcern { deadline, reason });
     }
 
     /// Replaces the deadline and the reason of a concern.
-    pub(crate) fn postpone(&self, concern: Concern, from: Instant, reason: impl Display) {
-        let raised = Raised { from, reason: reason.to_string() };
+    pub(crate) fn postpone(&self, concern: Concern, deadline: Instant, reason: impl Display) {
+        let raised = RaisedConcern { deadline, reason: reason.to_string() };
         self.0.state.lock().concerns.insert(concern, raised);
     }
 
@@ -221,15 +222,16 @@ impl Health {
         }
     }
 
-    /// Runs a write to the disk. The concern counts if the write fails or takes longer than `limit`.
+    /// Runs a write to the disk. The concern becomes active if the write fails or takes longer than `limit`.
     pub(crate) fn watch_write<T, E: Display>(
         &self,
         concern: Concern,
         limit: Duration,
         write: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
-        let hangs = || Raised { from: Instant::now() + limit, reason: "the disk hangs".into() };
-        self.0.state.lock().concerns.entry(concern).or_insert_with(hangs);
+        let hung_write =
+            || RaisedConcern { deadline: Instant::now() + limit, reason: "the disk hangs".into() };
+        self.0.state.lock().concerns.entry(concern).or_insert_with(hung_write);
         let written = write();
         match &written {
             Ok(_) => self.clear(concern),
@@ -247,14 +249,14 @@ impl Health {
                 .0
                 .state
                 .lock()
-                .due()
+                .active()
                 .any(|it| matches!(it.0, Database | BlockLog | DiskSpace | Mining | Clock))
     }
 
     /// Reports that the head is the block that the consensus client has just chosen.
     pub(crate) fn hears_consensus(&self) {
         let reason = "the consensus client has chosen no valid head for a minute";
-        self.postpone(Concern::Consensus, Instant::now() + CONSENSUS_SILENCE, reason);
+        self.postpone(Concern::Consensus, Instant::now() + CONSENSUS_TIMEOUT, reason);
     }
 
     /// As [`hears_consensus`](Self::hears_consensus), if the node lacks no block that the client has named.
@@ -287,24 +289,24 @@ impl Health {
         self.0.state.lock().is_behind
     }
 
-    /// The reason of the first of these concerns that counts now.
+    /// The reason of the first of these concerns that is active.
     pub(crate) fn reason(&self, concerns: &[Concern]) -> Option<String> {
-        self.0.state.lock().due().find(|it| concerns.contains(&it.0)).map(|it| it.1.to_owned())
+        self.0.state.lock().active().find(|it| concerns.contains(&it.0)).map(|it| it.1.to_owned())
     }
 
-    /// Whether the node would be in step, if it were not for `concern`.
+    /// Whether the node would be synced, if it were not for `concern`.
     pub(crate) fn is_in_step_without(&self, concern: Concern) -> bool {
         *self.0.condition.borrow() == Condition::Ready
-            && !self.0.state.lock().due().any(|it| it.0 != concern && it.0.is_syncing())
+            && !self.0.state.lock().active().any(|it| it.0 != concern && it.0.is_syncing())
     }
 
     /// Whether a node that has just started lacks only a few announced blocks. It may still wait for its bitcoin node.
     pub(crate) fn is_in_first_sync(&self, stage: Stage, head: u64) -> bool {
         let state = self.0.state.lock();
         stage == Stage::CatchingUp
-            && !state.was_whole
-            && (1..=FEW_BLOCKS).contains(&state.highest_block.saturating_sub(head))
-            && state.out_of_sync_since.is_some_and(|since| since.elapsed() < FIRST_SYNC)
+            && !state.was_synced
+            && (1..=MAX_FIRST_SYNC_LAG).contains(&state.highest_block.saturating_sub(head))
+            && state.out_of_sync_since.is_some_and(|since| since.elapsed() < FIRST_SYNC_WINDOW)
     }
 
     /// Whether the node has been out of sync for no longer than an ordinary start or election takes.
@@ -313,23 +315,23 @@ impl Health {
     }
 
     /// The stage of a node with this head, which has confirmed the blocks up to `confirmed`. The second value says
-    /// whether it is [directed](crate::knowledge::Knowledge::is_directed).
+    /// whether a consensus client or an import [chooses the head](crate::knowledge::Knowledge::is_directed).
     pub(crate) fn stage(&self, head: u64, confirmed: u64) -> (Stage, bool) {
         use Concern::{Consensus, DiskSpace, Import, Payloads, SavedMempool};
-        let is_in_step = *self.0.condition.borrow() == Condition::Ready;
+        let is_cluster_ready = *self.0.condition.borrow() == Condition::Ready;
         let state = &mut *self.0.state.lock();
         let has = |concern| state.concerns.contains_key(&concern);
         // Until its first contact, a node that was stopped has probably missed blocks.
-        let is_starting = !state.was_whole && state.has_just_lost_sync();
+        let is_starting = !state.was_synced && state.has_just_lost_sync();
         let (stage, is_directed) = if confirmed > head {
             (Stage::Healing(confirmed), has(Consensus))
         } else if has(DiskSpace) && state.highest_block > head {
             (Stage::CatchingUp, has(Consensus))
-        } else if is_in_step && !state.due().any(|(concern, _)| concern.is_syncing()) {
+        } else if is_cluster_ready && !state.active().any(|(concern, _)| concern.is_syncing()) {
             (Stage::Whole, false)
         } else if state.is_behind
             || is_starting && !has(Import) && !has(Consensus)
-            || !is_in_step && state.highest_block > head
+            || !is_cluster_ready && state.highest_block > head
         {
             (Stage::CatchingUp, false)
         } else if has(Import) || has(Payloads) || has(SavedMempool) {
@@ -339,7 +341,7 @@ impl Health {
         };
         let is_out_of_sync = stage != Stage::Whole;
         state.is_behind &= is_out_of_sync;
-        state.was_whole |= !is_out_of_sync;
+        state.was_synced |= !is_out_of_sync;
         state.out_of_sync_since =
             is_out_of_sync.then(|| state.out_of_sync_since.unwrap_or_else(Instant::now));
         (stage, is_directed)
@@ -347,9 +349,10 @@ impl Health {
 
     /// The progress of a node with this head; `None` if the node is not syncing.
     pub(crate) fn sync_progress(&self, head: u64) -> Option<SyncProgress> {
-        let is_in_step = *self.0.condition.borrow() == Condition::Ready;
+        let is_cluster_ready = *self.0.condition.borrow() == Condition::Ready;
         let mut state = self.0.state.lock();
-        let is_syncing = !is_in_step || state.due().any(|(concern, _)| concern.is_syncing());
+        let is_syncing =
+            !is_cluster_ready || state.active().any(|(concern, _)| concern.is_syncing());
         state.starting_block = is_syncing.then(|| state.starting_block.unwrap_or(head).min(head));
         let highest = state.highest_block.max(head);
         Some(SyncProgress { starting: state.starting_block?, current: head, highest })
@@ -359,10 +362,11 @@ impl Health {
     pub(crate) fn review(&self, head: u64) {
         self.sync_progress(head);
         let mut state = self.0.state.lock();
-        let due: BTreeMap<_, _> = state.due().map(|(it, reason)| (it, reason.to_owned())).collect();
-        let logged = std::mem::replace(&mut state.logged, due.keys().copied().collect());
+        let active: BTreeMap<_, _> =
+            state.active().map(|(it, reason)| (it, reason.to_owned())).collect();
+        let logged = std::mem::replace(&mut state.logged, active.keys().copied().collect());
         drop(state);
-        for (_, reason) in due.iter().filter(|(concern, _)| !logged.contains(concern)) {
+        for (_, reason) in active.iter().filter(|(concern, _)| !logged.contains(concern)) {
             tracing::warn!(reason, "not ready");
         }
         if !logged.is_empty() && self.condition() == Condition::Ready {
@@ -421,7 +425,7 @@ mod tests {
         health.set_highest_block(100);
         let waits = |head| health.is_in_first_sync(health.stage(head, 0).0, head);
         assert_eq!([0, 99, 100].map(waits), [false, true, false]);
-        advance(FIRST_SYNC - SECOND).await;
+        advance(FIRST_SYNC_WINDOW - SECOND).await;
         assert!(waits(99));
         advance(SECOND).await;
         assert!(!waits(99));
@@ -461,7 +465,7 @@ mod tests {
         let health = Health::default();
         for _ in 0..3 {
             health.follows_consensus();
-            advance(CONSENSUS_SILENCE - SECOND).await;
+            advance(CONSENSUS_TIMEOUT - SECOND).await;
             assert_eq!(health.condition(), Condition::Ready);
         }
         advance(SECOND).await;

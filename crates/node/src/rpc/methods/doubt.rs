@@ -1,7 +1,7 @@
 //! Withholds the answers that a node with missing blocks could get wrong.
 //!
 //! A receipt of `null` or a nonce of 0 invites a payer to pay again. So the [`Knowledge`] of the node decides which
-//! answers leave it. An answer about a block with a given number or hash is true at any time.
+//! answers it returns. An answer about a block with a given number or hash is true at any time.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The longest time that one call waits for the node to catch up.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 
-/// What a method tells about the chain.
+/// The kind of chain data that a method reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Subject {
     /// A transaction that can be in any block.
@@ -36,7 +36,7 @@ pub(super) enum Subject {
 }
 
 impl Subject {
-    /// `None` for a method that says nothing about missing blocks.
+    /// `None` for a method whose result missing blocks cannot falsify.
     pub(super) fn of(method: &str) -> Option<Self> {
         let (namespace, name) = method.split_once('_')?;
         Some(match (namespace, name) {
@@ -77,7 +77,7 @@ impl Subject {
     }
 
     /// Whether each answer to these `params` depends on blocks that the node may lack.
-    fn is_unknown(self, params: &Params<'_>, known: &Knowledge) -> bool {
+    fn needs_missing_blocks(self, params: &Params<'_>, known: &Knowledge) -> bool {
         // The method itself refuses other parameters, and those that are too large.
         let argument = |index: usize| {
             let mut list = params.sequence();
@@ -86,7 +86,7 @@ impl Subject {
         };
         match self {
             Self::Transaction => false,
-            // The latest block has its number, which shows the progress.
+            // `latest` is allowed, because its number shows the client how far the node is.
             Self::Block => {
                 known.is_outdated()
                     && !known.is_directed
@@ -107,8 +107,8 @@ impl Subject {
         }
     }
 
-    /// Whether `answer` denies something that a missing block may have.
-    fn is_denied(self, answer: &Answer, known: &Knowledge) -> bool {
+    /// Whether `answer` says "not found" about something that a missing block may have.
+    fn may_be_false_negative(self, answer: &Answer, known: &Knowledge) -> bool {
         let may_exist = self == Self::Transaction || !known.is_directed;
         may_exist
             && match answer {
@@ -124,14 +124,14 @@ impl Subject {
             }
     }
 
-    fn refusal(self, known: &Knowledge) -> Fault {
-        // After these words of geth, web3.py goes on waiting for a receipt.
-        let start =
+    fn syncing_error(self, known: &Knowledge) -> Fault {
+        // After this message of Geth, web3.py goes on waiting for a receipt.
+        let prefix =
             if self == Self::Transaction { "transaction indexing is in progress: " } else { "" };
-        // viem and our released clients retry after this code. They would take -32000 for the chain's verdict.
+        // viem and our released clients retry after this code. They would take -32000 for a definite rejection.
         Fault::new(
             LIMIT_EXCEEDED,
-            format_args!("{start}{known}. Ask again later, or ask another node"),
+            format_args!("{prefix}{known}. Ask again later, or ask another node"),
         )
     }
 }
@@ -169,13 +169,13 @@ pub(super) async fn answer(
 ) -> Answer {
     let (reader, arrived) = (&node.context.reader, Instant::now());
     loop {
-        let is_recent = reader.health().has_just_lost_sync();
+        let has_just_lost_sync = reader.health().has_just_lost_sync();
         // The method takes its view later, so that view has at least these blocks.
         let known = reader.knowledge();
         if known.is_whole() && !known.has_gap {
             return start(Arc::clone(node), params).await;
         }
-        if known.is_whole() || !subject.is_unknown(&params, &known) {
+        if known.is_whole() || !subject.needs_missing_blocks(&params, &known) {
             let mut answer = start(Arc::clone(node), params.clone()).await;
             if expired::is_unplaced(&answer)
                 && let Ok(hash) = params.sequence().next()
@@ -183,14 +183,14 @@ pub(super) async fn answer(
             {
                 answer = not_found(method, subject, hash);
             }
-            if known.is_whole() || !subject.is_denied(&answer, &known) {
+            if known.is_whole() || !subject.may_be_false_negative(&answer, &known) {
                 return answer;
             }
         }
-        let may_end_soon =
-            is_recent || reader.health().is_in_first_sync(known.stage, *known.blocks.end());
+        let may_end_soon = has_just_lost_sync
+            || reader.health().is_in_first_sync(known.stage, *known.blocks.end());
         if !may_end_soon || arrived.elapsed() >= MAX_WAIT {
-            return Err(subject.refusal(&known));
+            return Err(subject.syncing_error(&known));
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -229,8 +229,8 @@ mod tests {
                 (Subject::of(method).unwrap(), Ok(RawValue::from_string(result.into()).unwrap()));
             for (index, (stage, is_directed)) in stages.into_iter().enumerate() {
                 let known = Knowledge { stage, blocks: 0..=3, has_gap: false, is_directed };
-                let found = subject.is_unknown(&Params::new(Some(params)), &known)
-                    || subject.is_denied(&answer, &known);
+                let found = subject.needs_missing_blocks(&Params::new(Some(params)), &known)
+                    || subject.may_be_false_negative(&answer, &known);
                 assert_eq!(found, index < withheld, "{method} {params} {known:?}");
             }
         }
