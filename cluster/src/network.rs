@@ -54,7 +54,7 @@ impl<C: Connect> Network<C> {
     }
 
     /// A client for machines outside of the cluster.
-    pub(crate) fn stranger(&self, address: &str) -> Client<C> {
+    pub(crate) fn non_member_client(&self, address: &str) -> Client<C> {
         Client::new(self.connector.clone(), Hello::Operator, address.to_owned())
     }
 

@@ -18,7 +18,7 @@ use crate::{
 
 /// The time in which a new machine must answer.
 const ANSWER: Duration = Duration::from_secs(5);
-/// The pause between two looks at the progress of a new machine.
+/// The time between two polls of the progress of a new machine.
 const PAUSE: Duration = Duration::from_millis(100);
 /// A new machine gets a vote when it lacks at most this number of log entries.
 const NEARLY_THERE: u64 = 4;
@@ -115,7 +115,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
     async fn add(&self, address: String) -> Result<(), Failure> {
         let identity = self.identity();
         let cluster = identity.cluster.ok_or(NO_CLUSTER)?;
-        let mut client = self.network.stranger(&address);
+        let mut client = self.network.non_member_client(&address);
         self.check_history(&mut client).await?;
         let join = Request::Order(Order::Join { cluster, rules: identity.rules });
         let Response::Joined(id) = client.call(&join, ANSWER).await? else {

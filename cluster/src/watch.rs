@@ -23,8 +23,8 @@ use crate::{
     wire::{CallError, Connect, Request, Response},
 };
 
-/// The time between two looks at the other machines.
-const LOOK: Duration = Duration::from_millis(100);
+/// The time between two polls of the other machines.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time in which another machine must answer.
 const ANSWER: Duration = Duration::from_secs(1);
 /// A machine whose chain is this many blocks behind serves no clients, and does not stand for election.
@@ -77,7 +77,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                 }
             }
             self.review(&membership, &mut contact)?;
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -102,7 +102,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                     self.peers.record(id, index, &answer, ahead);
                 }
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! The signature of a block maker, in a form that keeps the block valid for any Ethereum client.
+//! The signature of a sequencer, in a form that keeps the block valid for any Ethereum client.
 //!
 //! The extra data of a header has no room for 64 bytes. So a signed block ends with four withdrawals
 //! (EIP-4895) of nothing to the peg's contract, and their two indexes carry the signature. Execution
@@ -10,7 +10,7 @@ use alloy_primitives::{B256, B512, keccak256};
 
 use crate::peg::PEG_ADDRESS;
 
-/// A block maker's signature.
+/// A sequencer's signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockSignature(pub B512);
 
@@ -18,7 +18,7 @@ impl BlockSignature {
     /// Takes the place of the signature while a new block executes.
     pub const PLACEHOLDER: Self = Self(B512::ZERO);
 
-    /// What a maker signs: the whole header, with `credits` as its only withdrawals. The digest is the
+    /// What a sequencer signs: the whole header, with `credits` as its only withdrawals. The digest is the
     /// same before and after the signature is added.
     pub fn digest(header: &Header, credits: &[Withdrawal]) -> B256 {
         let withdrawals_root = Some(calculate_withdrawals_root(credits));

@@ -1,4 +1,4 @@
-//! Transactions that users have published on Bitcoin, so that no block maker can leave them out (ADR 0065).
+//! Transactions that users have published on Bitcoin, so that no sequencer can leave them out (ADR 0065).
 
 use alloy_consensus::{Transaction as _, transaction::Recovered};
 use alloy_primitives::U256;
@@ -21,7 +21,7 @@ impl Forced {
     }
 
     /// Whether a block with `base_fee` can start with the request, if its sender has this nonce and balance.
-    /// Amounts are in wei. Only such a request binds a block maker.
+    /// Amounts are in wei. Only such a request binds a sequencer.
     pub fn is_executable(&self, nonce: u64, balance: U256, base_fee: u64) -> bool {
         let it = &self.transaction;
         let cost = U256::from(it.max_fee_per_gas()) * U256::from(it.gas_limit());

@@ -64,19 +64,19 @@ pub trait PegRules: fmt::Debug + Send + Sync {
         Err("this peg has no certificates".into())
     }
 
-    /// Whether a block maker must sign the block with this number.
+    /// Whether a sequencer must sign the block with this number.
     fn needs_signature(&self, number: u64) -> bool;
 
     /// Signs the digest of a new block.
     ///
     /// # Errors
-    /// Fails if this node has no key of a block maker for this number.
+    /// Fails if this node has no key of a sequencer for this number.
     fn sign(&self, number: u64, digest: B256) -> Result<B512, PegError>;
 
     /// Checks the signature of a block.
     ///
     /// # Errors
-    /// Fails if no block maker for this number has signed the digest.
+    /// Fails if no sequencer for this number has signed the digest.
     fn verify(&self, number: u64, digest: B256, signature: &B512) -> Result<(), PegError>;
 
     /// The hard fork of a chain that started with the first version of the contract, if it has one.

@@ -24,7 +24,7 @@ use super::{
 };
 
 /// Time between two requests for the newest block.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A node without progress for this long has failed.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// Delay before a refused transaction is sent again.
@@ -32,7 +32,7 @@ const RETRY: Duration = Duration::from_millis(50);
 /// Maximum number of connections for `eth_call`. With only one, a slow call would delay all others.
 const MAX_CALLERS: u32 = 16;
 /// Shortest time between two requests for a receipt.
-const SHORTEST_LOOK: Duration = Duration::from_millis(1);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A block of the node.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +42,7 @@ pub(super) struct Seen {
     pub(super) at: Instant,
 }
 
-/// The blocks since the first look.
+/// The blocks since the first poll.
 pub(super) struct Heads {
     peer: Peer,
     newest: u64,
@@ -56,7 +56,7 @@ impl Heads {
     }
 
     /// Notes new blocks, and returns the number of their transactions.
-    pub(super) fn look(&mut self) -> Result<u64, LoadError> {
+    pub(super) fn poll(&mut self) -> Result<u64, LoadError> {
         let head = self.peer.ask::<U64>("eth_blockNumber", json!([]))?.to::<u64>();
         let at = Instant::now();
         if head <= self.newest {
@@ -226,7 +226,7 @@ impl<'a> Drive<'a> {
         self.lanes.iter().map(|(_, lane)| lane)
     }
 
-    /// Sends until `is_over` returns true. It is called after each look at the node's blocks.
+    /// Sends until `is_over` returns true. It is called after each poll of the node's blocks.
     pub(super) fn run(
         &mut self,
         mut is_over: impl FnMut(&[Seen], &Window) -> bool,
@@ -294,7 +294,7 @@ fn watch(
 ) -> Result<(), LoadError> {
     let mut progress = Instant::now();
     while !window.is_closed() {
-        let count = heads.look()?;
+        let count = heads.poll()?;
         window.leave(count);
         if is_over(&heads.seen, window) {
             return Ok(());
@@ -304,7 +304,7 @@ fn watch(
         } else if progress.elapsed() > PATIENCE {
             return Err(LoadError::Stalled { seconds: PATIENCE.as_secs() });
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
@@ -395,7 +395,7 @@ fn wait(peer: &Peer, lane: &mut Lane<'_>, window: &Window) -> Result<Tally, Load
                 break;
             }
             // The delay adds at most 5 % to the latency, and saves the node most of the requests.
-            thread::sleep((begun.elapsed() / 20).max(SHORTEST_LOOK));
+            thread::sleep((begun.elapsed() / 20).max(MIN_POLL_INTERVAL));
         }
     }
     Ok(tally)

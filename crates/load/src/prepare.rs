@@ -23,7 +23,7 @@ use super::{
 /// Maximum time until a block contains the prepared transactions.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Time between two requests for a receipt.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum gas of a transaction (EIP-7825).
 const MAX_GAS: u64 = 1 << 24;
 /// Maximum number of prepared transactions in a block. Pools limit what one account may have.
@@ -244,7 +244,7 @@ impl Site<'_> {
                 // A node can show a receipt a moment before its pool has room again.
                 self.await_receipts(&payloads[settled..index])?;
                 settled = index;
-                thread::sleep(LOOK);
+                thread::sleep(POLL_INTERVAL);
             }
         }
         self.await_receipts(&payloads[settled..])
@@ -260,7 +260,7 @@ impl Site<'_> {
             if begun.elapsed() > PATIENCE {
                 return Err(LoadError::NoReceipt { hash, seconds: PATIENCE.as_secs() });
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         self.peer.check(hashes)
     }

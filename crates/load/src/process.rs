@@ -19,8 +19,8 @@ use super::peer::Peer;
 
 /// Maximum time until a node answers, and until it ends.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Time between two looks at a node that starts or ends.
-const LOOK: Duration = Duration::from_millis(50);
+/// Time between two polls of a node that starts or ends.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Milliseconds in a tick of `/proc` (proc(5)). It is the same on all common processors.
 const TICK_MS: u64 = 10;
 /// These lie below the ephemeral ports, which any connection could take before the node listens.
@@ -74,7 +74,7 @@ impl Spawned {
             if begun.elapsed() > PATIENCE {
                 return Err(error).with_context(|| format!("`{line}` is not ready"));
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -91,7 +91,7 @@ impl Drop for Spawned {
         let begun = Instant::now();
         while ask.is_ok() && begun.elapsed() < PATIENCE && matches!(self.child.try_wait(), Ok(None))
         {
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         // Errors here have no remedy.
         let _ = self.child.kill();
@@ -195,7 +195,7 @@ mod tests {
         let mut child = Command::new("sh").args(["-c", "sleep 60 & wait"]).spawn().unwrap();
         let begun = Instant::now();
         while family(child.id()).len() < 2 && begun.elapsed() < PATIENCE {
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         let family = family(child.id());
         assert_eq!(family.len(), 2, "the shell and `sleep`");

@@ -30,14 +30,14 @@ pub struct PoolLimits {
     pub queue_time: Duration,
     /// Which transactions a new block takes first.
     pub order: Order,
-    /// Whether the pool defends itself against strangers: a replacement must pay 10% more, or twice
+    /// Whether the pool defends itself against anonymous clients: a replacement must pay 10% more, or twice
     /// the prices if blobs are replaced; the next block must be able to contain transactions with
     /// blobs; and an account that delegates to a contract (EIP-7702) has one transaction at a time.
     pub strict: bool,
 }
 
 impl PoolLimits {
-    /// The limits of a node that strangers can reach.
+    /// The limits of a node that anonymous clients can reach.
     pub const fn operator() -> Self {
         Self {
             transactions: 10_000,

@@ -43,8 +43,8 @@ fn the_parent_of_an_ommer_is_the_second_to_seventh_ancestor() {
             assert_eq!(found, Err(OmmerError::Kinship { hash, parent }), "{generation}");
         }
     }
-    let stranger = Header { parent_hash: B256::repeat_byte(9), ..child(&spec, &ancestors[2], 1) };
-    let error = spec.validate_ommers(&block, &[stranger], &ancestors, &[]).unwrap_err();
+    let unrelated = Header { parent_hash: B256::repeat_byte(9), ..child(&spec, &ancestors[2], 1) };
+    let error = spec.validate_ommers(&block, &[unrelated], &ancestors, &[]).unwrap_err();
     assert!(matches!(error, OmmerError::Kinship { .. }));
 }
 

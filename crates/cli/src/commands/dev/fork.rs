@@ -108,7 +108,7 @@ impl ForkArgs {
         longest_delay_s.saturating_mul(retries.into()).min(MAX_S)
     }
 
-    /// Returns the maker of forks, and the first fork if the options ask for one. Adds remarks and the
+    /// Returns the factory of forks, and the first fork if the options ask for one. Adds remarks and the
     /// gas price of the other chain to `genesis`.
     pub(super) fn start(
         &self,

@@ -97,8 +97,8 @@ mod tests {
     fn a_line_is_due_every_ten_seconds() {
         let mut pace = Pace { next: EVERY };
         let mut due = |seconds: &f64| pace.is_due(Duration::from_secs_f64(*seconds));
-        let looks = [0.0, 9.9, 10.0, 10.1, 19.9, 35.0, 36.0, 44.9, 45.0, 45.0];
-        let printed: Vec<f64> = looks.into_iter().filter(|seconds| due(seconds)).collect();
+        let poll_times = [0.0, 9.9, 10.0, 10.1, 19.9, 35.0, 36.0, 44.9, 45.0, 45.0];
+        let printed: Vec<f64> = poll_times.into_iter().filter(|seconds| due(seconds)).collect();
         assert_eq!(printed, [10.0, 35.0, 45.0]);
     }
 

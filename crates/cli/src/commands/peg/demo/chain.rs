@@ -30,7 +30,7 @@ pub(super) fn create(parts: &Parts, bitcoin: &Bitcoin) -> anyhow::Result<()> {
     let key =
         |name: &str| word_after(&parts.run(&format!("peg key keys/{name}.key"))?, "public key:");
     let operators = [key("operator-1")?, key("operator-2")?, key("operator-3")?].join(",");
-    let (emergency, maker) = (key("emergency")?, key("maker")?);
+    let (emergency, sequencer) = (key("emergency")?, key("maker")?);
     key("faucet")?;
     key("merchant")?;
     parts.run("confidential auditor-key keys/auditor.key")?;
@@ -40,7 +40,7 @@ pub(super) fn create(parts: &Parts, bitcoin: &Bitcoin) -> anyhow::Result<()> {
     }
     parts.run(&format!(
         "peg init peg.toml --network regtest --confirmations 1 --chain-id {CHAIN_ID} --threshold 2 \
-         --operators {operators} --emergency {emergency} --makers {maker} --confidential"
+         --operators {operators} --emergency {emergency} --makers {sequencer} --confidential"
     ))?;
     let treasury = Description::read(&parts.folder.join("peg.toml"))?.peg().treasury_address();
     let reserve = bitcoin.pay(&treasury, RESERVE)?;
@@ -59,7 +59,7 @@ pub(super) fn key(parts: &Parts, name: &str) -> anyhow::Result<Key> {
     Ok(Key::new(B256::new(key.secret_bytes())))
 }
 
-/// Starts the block maker, and waits for its JSON-RPC.
+/// Starts the sequencer, and waits for its JSON-RPC.
 pub(super) fn start_node(
     parts: &Parts,
     ports: Ports,

@@ -56,7 +56,7 @@ pub(super) type Slot = Arc<OnceLock<Faucet>>;
 /// A route, with the members of its request.
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-enum Wish {
+enum FaucetRequest {
     Address {},
     Balance { address: String },
     Bitcoin { address: String, amount_sat: u64 },
@@ -87,7 +87,7 @@ async fn answer(
 ) -> (StatusCode, Json<Value>) {
     let granted = tokio::task::spawn_blocking(move || {
         let faucet = slot.get()?;
-        Some(read(&name, &body).and_then(|wish| faucet.grant(wish)))
+        Some(read(&name, &body).and_then(|request| faucet.grant(request)))
     });
     let (status, error) = match granted.await {
         Ok(Some(Ok(answer))) => return (StatusCode::OK, Json(answer)),
@@ -98,31 +98,31 @@ async fn answer(
     (status, Json(json!({ "error": error })))
 }
 
-fn read(name: &str, body: &[u8]) -> anyhow::Result<Wish> {
+fn read(name: &str, body: &[u8]) -> anyhow::Result<FaucetRequest> {
     let members: serde_json::Map<_, _> = match body.trim_ascii() {
         [] => serde_json::Map::new(),
         body => serde_json::from_slice(body).context("expected a JSON object")?,
     };
-    Wish::deserialize(json!({ name: members })).with_context(|| format!("POST /{name}"))
+    FaucetRequest::deserialize(json!({ name: members })).with_context(|| format!("POST /{name}"))
 }
 
 impl Faucet {
-    fn grant(&self, wish: Wish) -> anyhow::Result<Value> {
+    fn grant(&self, request: FaucetRequest) -> anyhow::Result<Value> {
         let Self { parts, bitcoin, node, key, shop, peer } = self;
         let invoiced = |sat: Option<u64>| within(sat.unwrap_or(USUAL_INVOICE_SAT), INVOICE_SAT);
-        Ok(match wish {
-            Wish::Address {} => {
+        Ok(match request {
+            FaucetRequest::Address {} => {
                 let script = Builder::new().push_slice(rand::random::<[u8; 32]>()).into_script();
                 json!({ "address": Address::p2wsh(&script, Network::Regtest) })
             }
-            Wish::Balance { address: text } => {
+            FaucetRequest::Balance { address: text } => {
                 json!({ "balance_sat": bitcoin.balance(&address(&text)?)?.to_sat() })
             }
-            Wish::Bitcoin { address: text, amount_sat } => {
+            FaucetRequest::Bitcoin { address: text, amount_sat } => {
                 let paid = bitcoin.pay(&address(&text)?, within(amount_sat, BITCOIN_SAT)?)?;
                 json!({ "transaction": paid.txid })
             }
-            Wish::Coins { account, amount_sat } => {
+            FaucetRequest::Coins { account, amount_sat } => {
                 let amount = within(amount_sat, COINS_SAT)?;
                 ensure!(
                     node.balance(key.address)? >= amount + KEPT,
@@ -132,12 +132,12 @@ impl Faucet {
                 confirm(parts, node, hash)?;
                 json!({ "transaction": hash })
             }
-            Wish::Invoice { amount_sat } => shop.invoice(invoiced(amount_sat)?)?,
-            Wish::Lightning { amount_sat } => {
+            FaucetRequest::Invoice { amount_sat } => shop.invoice(invoiced(amount_sat)?)?,
+            FaucetRequest::Lightning { amount_sat } => {
                 json!({ "bolt11": peer.invoice(parts, invoiced(amount_sat)?)? })
             }
-            Wish::LightningBalance {} => json!({ "balance_msat": peer.balance_msat() }),
-            Wish::Pay { bolt11 } => {
+            FaucetRequest::LightningBalance {} => json!({ "balance_msat": peer.balance_msat() }),
+            FaucetRequest::Pay { bolt11 } => {
                 let invoice = bolt11.trim().parse();
                 peer.pay(
                     parts,

@@ -76,7 +76,7 @@ impl Peer {
         })?;
         bitcoin.mine(CONFIRMATIONS)?;
         self.connect(parts)?;
-        // LDK has stored the hub's address. After a restart on other ports, it would call a stranger there.
+        // LDK has stored the hub's address. After a restart on other ports, it would connect to an unknown peer there.
         Ok(ldk.disconnect(hub)?)
     }
 

@@ -30,7 +30,7 @@ use super::{
 pub(super) const USER: &str = "user";
 pub(super) const PASSWORD: &str = "password";
 /// The longest time for which a transaction waits in the mempool.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The time between two empty blocks. Timelocks count blocks, so a faster miner would end them within minutes.
 const IDLE: Duration = Duration::from_secs(10);
 /// The blocks whose rewards become test bitcoin.
@@ -148,7 +148,7 @@ impl Bitcoin {
     pub(super) fn keep_mining(&self, parts: &Parts) -> anyhow::Result<()> {
         let mut last = Instant::now();
         loop {
-            parts.pause(LOOK)?;
+            parts.pause(POLL_INTERVAL)?;
             if last.elapsed() >= IDLE || !self.node.pool()?.is_empty() {
                 self.mine(1)?;
                 last = Instant::now();

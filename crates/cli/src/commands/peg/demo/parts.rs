@@ -16,7 +16,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The time that a part gets to write its data and stop.
 const GRACE: Duration = Duration::from_secs(15);
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The lines of a dead part's log that the error shows.
 const LAST_LINES: usize = 8;
 /// The part that stops last, because the others read from it.
@@ -77,17 +77,17 @@ impl Parts {
         })
     }
 
-    /// Repeats `look` until it succeeds. Fails if the demo ends, or with the last error after two minutes.
+    /// Repeats `poll` until it succeeds. Fails if the demo ends, or with the last error after two minutes.
     pub(super) fn wait<T>(
         &self,
         what: &str,
-        mut look: impl FnMut() -> anyhow::Result<T>,
+        mut poll: impl FnMut() -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let start = Instant::now();
         loop {
             self.check()?;
-            match look() {
-                Err(_) if start.elapsed() < PATIENCE => sleep(LOOK),
+            match poll() {
+                Err(_) if start.elapsed() < PATIENCE => sleep(POLL_INTERVAL),
                 result => return result.with_context(|| format!("{what} takes too long")),
             }
         }
@@ -97,7 +97,7 @@ impl Parts {
     pub(super) fn pause(&self, time: Duration) -> anyhow::Result<()> {
         let start = Instant::now();
         while start.elapsed() < time {
-            sleep(LOOK);
+            sleep(POLL_INTERVAL);
             self.check()?;
         }
         Ok(())
@@ -125,7 +125,7 @@ impl Parts {
     /// Ends the demo because of `error`. A dead part takes its place, as the likely cause.
     pub(super) fn fail(&self, error: &anyhow::Error) {
         // A request fails a moment before the system reports the end of its server.
-        let _ = self.pause(LOOK);
+        let _ = self.pause(POLL_INTERVAL);
         self.end.get_or_init(|| Err(format!("{error:#}")));
     }
 
@@ -138,7 +138,7 @@ impl Parts {
             let start = Instant::now();
             for (_, mut child) in group {
                 while matches!(child.try_wait(), Ok(None)) && start.elapsed() < GRACE {
-                    sleep(LOOK);
+                    sleep(POLL_INTERVAL);
                 }
                 // Both fail only if the process has ended already.
                 let _ = (child.kill(), child.wait());
@@ -204,7 +204,7 @@ pub(super) fn end_group(worker: u32) {
                 let _ = kill_process_group(group, Signal::KILL);
                 break;
             }
-            sleep(LOOK);
+            sleep(POLL_INTERVAL);
         }
     }
     #[cfg(not(unix))]
