@@ -1,47 +1,26 @@
-"""A shop that reaches only this machine, for `dev/measure-shop` and `dev/try-server`.
+"""A shop that reaches only this machine, for the scripts in this folder.
 
 One small server is its bitcoin node and its source of rates. The node's blocks have no proof of work.
 """
 
 import hashlib
 import http.client
-import http.server
 import json
 import os
 import pathlib
-import re
-import socket
 import struct
 import subprocess
-import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
-# The public key of a wallet on a test network.
-TPUB = "tpubDC5FSnBiZDMmhiuCmWAYsLwgLYrrT9rAqvTySfuCCrgsWz8wxMXUS9Tb9iVMvcRbvFcAHGkMD5Kx8koh4GquNGNTfohfk7pgjhaPCdXpoba"
-STORE = "/api/v1/stores/till/"
+from harness.net import free_port, serve
+from harness.processes import Process, kill, run, spawn, stop
+from harness.till import STORE, TPUB, api_key, use_loopback
+from harness.waiting import wait_for
+
 # At the server's rate, an invoice over 50 EUR costs this many satoshis.
 PRICE_SAT = 100_000
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
-
-
-def wait_for(what: str, is_true: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 300
-    while not is_true():
-        if time.monotonic() > deadline:
-            raise SystemExit(f"{what}: not within five minutes")
-        time.sleep(0.02)
-
-
-def is_listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def payment(address: str) -> bytes:
@@ -52,14 +31,16 @@ def payment(address: str) -> bytes:
     return struct.pack("<I", 2) + b"\x01" + spent + b"\x01" + output + bytes(4)
 
 
-class Network(http.server.ThreadingHTTPServer):
+class Network:
     def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), Handler)
         self.hashes: list[str] = []
         self.blocks: dict[str, bytes] = {}
         self.mine([])
         self.mine([])
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+        self.port = serve(self.respond)
+
+    def respond(self, _: str, body: bytes) -> tuple[int, bytes]:
+        return 200, json.dumps([self.answer(it) for it in json.loads(body)] if body else {"price": 50_000}).encode()
 
     def mine(self, addresses: Sequence[str]) -> None:
         """Adds a block that pays each address."""
@@ -91,27 +72,6 @@ class Network(http.server.ThreadingHTTPServer):
         return {"id": call["id"], "result": result}
 
 
-class Handler(http.server.BaseHTTPRequestHandler):
-    server: Network
-
-    def do_GET(self) -> None:
-        self.reply({"price": 50_000})
-
-    def do_POST(self) -> None:
-        calls = json.loads(self.rfile.read(int(self.headers["content-length"])))
-        self.reply([self.server.answer(call) for call in calls])
-
-    def reply(self, document: object) -> None:
-        body = json.dumps(document).encode()
-        self.send_response(200)
-        self.send_header("content-length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, format: str, *args: object) -> None:
-        pass
-
-
 def till(program: str) -> list[str]:
     """The command for a shop. `program` is `warpline` or `till`."""
     has_till = subprocess.run([program, "till", "--help"], capture_output=True).returncode == 0
@@ -124,42 +84,34 @@ class Shop:
     def __init__(self, command: Sequence[str], folder: pathlib.Path, public_url: str = "http://localhost") -> None:
         self.folder, self.network, self.log = folder, Network(), folder.with_suffix(".log")
         self.pages_port, self.api_port, self.key = free_port(), free_port(), ""
-        self.process: subprocess.Popen[bytes] | None = None
-        server = f"127.0.0.1:{self.network.server_port}"
+        self.process: Process | None = None
+        server = f"127.0.0.1:{self.network.port}"
         settings = ["--network", "regtest", "--payout", TPUB, "--currency", "EUR", "--public-url", public_url]
         node = ["--node", server, "--node-login", "user:password"]
-        subprocess.run([*command, "init", folder, *settings, *node], check=True, stdout=subprocess.DEVNULL)
-        text = (folder / "till.toml").read_text()
-        for name, port in ("pages", self.pages_port), ("api", self.api_port):
-            text = re.sub(f"(?m)^{name} = .*", f'{name} = "127.0.0.1:{port}"', text)
-        rates = f'\n[[rates]]\nurl = "http://{server}/{{CODE}}"\npath = "price"\ntrusted = true\n'
-        (folder / "till.toml").write_text(text + rates)
+        run(*command, "init", folder, *settings, *node)
+        use_loopback(folder, self.pages_port, self.api_port, f"http://{server}/{{CODE}}")
 
     def __enter__(self) -> "Shop":
         return self
 
     def __exit__(self, *_: object) -> None:
         if self.process:
-            self.process.kill()
-            self.process.wait()
+            kill(self.process)
 
     def start(self, command: Sequence[str]) -> int:
         """Runs a command that serves the shop. Returns its process ID when the API answers."""
-        with self.log.open("w") as log:
-            process = self.process = subprocess.Popen(command, stdout=log, stderr=log)
-        wait_for("the shop's start", lambda: process.poll() is not None or "/api/v1" in self.log.read_text())
+        process = self.process = spawn(command, self.log)
+        wait_for("the shop's start", lambda: process.poll() is not None or "/api/v1" in self.log.read_text(), 0.02, 300)
         if process.poll() is not None:
             raise SystemExit(f"the shop does not start: {self.log.read_text()}")
-        self.key = json.loads((self.folder / "api.json").read_text())["key"]
+        self.key = api_key(self.folder)
         self.call(self.connect(), "")
         return process.pid
 
     def stop(self) -> None:
         """Sends SIGTERM, as systemd does."""
-        if self.process:
-            self.process.terminate()
-            if self.process.wait(60) != 0:
-                raise SystemExit(f"the shop does not stop cleanly: {self.log.read_text()}")
+        if self.process and stop(self.process, 60) != 0:
+            raise SystemExit(f"the shop does not stop cleanly: {self.log.read_text()}")
 
     def connect(self) -> http.client.HTTPConnection:
         return http.client.HTTPConnection("127.0.0.1", self.api_port, timeout=300)
@@ -167,7 +119,7 @@ class Shop:
     def call(self, connection: http.client.HTTPConnection, path: str, body: object = None) -> bytes:
         """Calls a route of the store, which must succeed."""
         method, data = ("GET", None) if body is None else ("POST", json.dumps(body).encode())
-        connection.request(method, (STORE + path).rstrip("/"), data, {"authorization": f"token {self.key}"})
+        connection.request(method, f"{STORE}/{path}".rstrip("/"), data, {"authorization": f"token {self.key}"})
         answer = connection.getresponse()
         content = answer.read()
         if answer.status != 200:

@@ -44,13 +44,13 @@ class File:
     def sync(self) -> None:
         self.synced = bytes(self.data)
 
-    def save(self, path: Path, dice: random.Random, kept: float) -> None:
+    def save(self, path: Path, rng: random.Random, kept: float) -> None:
         """Each change after the last sync stays with the probability `kept`."""
         lengths = sorted([len(self.synced), len(self.data)])
-        length = len(self.data) if kept == 1 else dice.randint(*lengths) if dice.random() < kept else len(self.synced)
+        length = len(self.data) if kept == 1 else rng.randint(*lengths) if rng.random() < kept else len(self.synced)
         left = bytearray(self.synced[:length].ljust(length, b"\0"))
         for start in range(0, min(length, len(self.data)), SECTOR):
-            if dice.random() < kept:
+            if rng.random() < kept:
                 sector = self.data[start : min(length, start + SECTOR)]
                 left[start : start + len(sector)] = sector
         path.write_bytes(left)
@@ -67,11 +67,11 @@ class Folder:
     def sync(self) -> None:
         del self.versions[:-1]
 
-    def save(self, path: Path, dice: random.Random, kept: float) -> None:
+    def save(self, path: Path, rng: random.Random, kept: float) -> None:
         path.mkdir()
-        names = self.versions[-1] if kept == 1 else dice.choice(self.versions) if kept else self.versions[0]
+        names = self.versions[-1] if kept == 1 else rng.choice(self.versions) if kept else self.versions[0]
         for name, entry in names.items():
-            entry.save(path / name, dice, kept)
+            entry.save(path / name, rng, kept)
 
 
 class Disk:

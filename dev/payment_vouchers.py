@@ -7,13 +7,14 @@ import asyncio
 import base64
 import dataclasses
 import json
-import re
 import statistics
 import time
 from typing import Any
 
-from loopback_shop import free_port, is_listening
-from payment_world import CHAIN_ID, PATIENCE_S, PAYER, Refused, World, until
+from harness.net import free_port, is_listening
+from harness.till import use_loopback
+from harness.waiting import CallError, until
+from payment_world import CHAIN_ID, PAYER, World
 
 CHANNELS = "0x4020074e9dF2ce1deE5A9C1b5c3f541D02a10003"
 COLLECTOR = "0x4020806089470a89826cB9fB1f4059150b550004"
@@ -72,9 +73,7 @@ def sign(world: World, offer: Any, salt: int, count: int) -> list[bytes]:
     )
     totals = [str(PRICE * (number + 1)) for number in range(count)]
     domain, fields = ("x402 Batch Settlement", CHANNELS), "bytes32 channelId,uint128 maxClaimableAmount"
-    signatures = world.wallet.each(
-        "eth_signTypedData_v4", [typed(domain, "Voucher", fields, channel, it) for it in totals]
-    )
+    signatures = world.wallet.call_all([("eth_signTypedData_v4", typed(domain, "Voucher", fields, channel, it)) for it in totals])
     payloads: list[dict[str, object]] = [
         {
             "type": "voucher",
@@ -123,7 +122,7 @@ async def buy(port: int, headers: list[bytes], status: bytes = b"200") -> list[t
         writer.write(b"GET /item HTTP/1.1\r\nhost: 127.0.0.1\r\n%s\r\n" % header)
         head = await reader.readuntil(b"\r\n\r\n")
         if head.split(maxsplit=2)[1] != status:
-            raise Refused(f"the gate answers: {head.decode()}")
+            raise CallError(f"the gate answers: {head.decode()}")
         answers.append((time.monotonic() - begun, head))
     writer.close()
     return answers
@@ -133,9 +132,7 @@ def start_gate(world: World, service: str) -> int:
     """Returns the gate's port. The shop knows only servers on loopback."""
     processes, port = world.processes, free_port()
     processes.run(f"till init --network regtest --chain {world.peg.url}")
-    settings = processes.folder / "till/till.toml"
-    text = re.sub("(?m)^(pages|api) = .*", lambda it: f'{it[1]} = "127.0.0.1:{free_port()}"', settings.read_text())
-    settings.write_text(f'{text}\n[[rates]]\nurl = "{service}/{{CODE}}"\npath = "price"\n')
+    use_loopback(processes.folder / "till", free_port(), free_port(), f"{service}/{{CODE}}", trusted=False)
     line = f"till gate --price 1sat --upstream {service} --listen 127.0.0.1:{port}"
     processes.start("gate", f"{line} --chain {world.peg.url} --receiver {SELLER}")
     until("the gate's start", lambda: processes.log("gate") and is_listening(port))
@@ -146,7 +143,7 @@ async def measure_vouchers(world: World, each: int) -> VoucherFigures:
     """`each` is the number of vouchers that each channel sends while all send."""
     processes, service = world.processes, await asyncio.start_server(serve, "127.0.0.1", 0)
     port = start_gate(world, f"http://127.0.0.1:{service.sockets[0].getsockname()[1]}")
-    async with asyncio.timeout(5 * PATIENCE_S):
+    async with asyncio.timeout(600):
         [(_, head)] = await buy(port, [b""], b"402")
         offer = json.loads(base64.b64decode(head.split(b"payment-required: ")[1].split()[0]))["accepts"][0]["extra"]
         gas_account, total = offer["receiverAuthorizer"], PAYERS * (1 + each) + ALONE
@@ -165,7 +162,7 @@ async def measure_vouchers(world: World, each: int) -> VoucherFigures:
     processes.run(f"till claim --chain {world.peg.url}")
     funds.append(world.balance_sat(gas_account))
     if (found := int(view(world, TOKEN, "balanceOf(address)", SELLER), 16)) != total * PRICE:
-        raise Refused(f"the seller has {found} thousandths of a satoshi after {total} vouchers")
+        raise CallError(f"the seller has {found} thousandths of a satoshi after {total} vouchers")
     processes.stop("gate")
     service.close()
     return VoucherFigures(

@@ -1,25 +1,24 @@
 """Bitcoin Core, a peg of version 3 with four operators, and a plain chain on loopback. For `dev/measure-payments`."""
 
-import base64
 import contextlib
-import http.client
 import json
 import os
-import pathlib
 import signal
-import subprocess
 import threading
 import time
-import urllib.parse
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+from collections.abc import Iterator
+from typing import Any
 
-from loopback_shop import free_port
+from harness.bitcoin import Core, btc
+from harness.net import Rpc, free_port
+from harness.node import FUNDED
+from harness.processes import Machine, Process, processor_s, stop
+from harness.waiting import CallError, until
 
 CHAIN_ID = 7001
 WEI_PER_SAT = 10**10
 # The first account of development nodes. `warpline load` pays with it, and `warpline dev` signs for it.
-PAYER = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266"
+PAYER = FUNDED
 PAYER_KEY = "ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80"
 # The secret keys 1 and 2 as WIF.
 BITCOIN_KEYS = [
@@ -30,99 +29,33 @@ OPERATORS = ["operator-a", "operator-b", "operator-c", "operator-d"]
 # With the usual gas limit and one block a second, the gas limit or the mempool would decide the rate of both chains.
 BLOCK_MS = 250
 GAS_LIMIT = 10**9
-PATIENCE_S = 120
-
-T = TypeVar("T")
-
-
-class Refused(Exception):
-    """A server or a command reports an error."""
-
-
-def until(what: str, look: Callable[[], T | None], pause_s: float = 0.1) -> T:
-    """The first true result of `look`. Servers may be down meanwhile."""
-    end, failure = time.monotonic() + PATIENCE_S, "none"
-    while time.monotonic() < end:
-        try:
-            if found := look():
-                return found
-        except (OSError, Refused) as error:
-            failure = str(error)
-        time.sleep(pause_s)
-    raise Refused(f"{what}: not within {PATIENCE_S} s; last error: {failure}")
-
-
-def request(url: str, body: object = None, headers: dict[str, str] | None = None) -> Any:
-    """Gets or posts JSON. It uses no proxy."""
-    parts = urllib.parse.urlsplit(url)
-    with contextlib.closing(
-        http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=PATIENCE_S)
-    ) as connection:
-        method, data = ("GET", None) if body is None else ("POST", json.dumps(body))
-        connection.request(method, parts.path or "/", data, {"content-type": "application/json", **(headers or {})})
-        answer = connection.getresponse()
-        if answer.status != 200:
-            raise Refused(f"{parts.path}: status {answer.status}: {answer.read().decode()}")
-        return json.load(answer)
-
-
-class Rpc:
-    """A server of JSON-RPC on a free port."""
-
-    def __init__(self, login: str = "") -> None:
-        self.port = free_port()
-        self.url = f"http://{login and login + '@'}127.0.0.1:{self.port}"
-        self.headers = {"authorization": "Basic " + base64.b64encode(login.encode()).decode()} if login else {}
-
-    def __call__(self, method: str, *params: object) -> Any:
-        return self.each(method, [params])[0]
-
-    def each(self, method: str, all_params: Sequence[Sequence[object]]) -> list[Any]:
-        """Calls a method with each list of parameters, in one batch."""
-        calls = [{"jsonrpc": "2.0", "id": at, "method": method, "params": it} for at, it in enumerate(all_params)]
-        answers = sorted(request(self.url, calls, self.headers), key=lambda it: it["id"])
-        for answer in answers:
-            if answer.get("error"):
-                raise Refused(f"{method}: {answer['error']}")
-        return [answer["result"] for answer in answers]
 
 
 class Processes:
-    """Runs programs in one folder. `close` ends all of them."""
+    """The processes of the benchmark, by name."""
 
-    def __init__(self, program: str, folder: pathlib.Path) -> None:
-        self.program, self.folder = program, folder
-        self.running: dict[str, subprocess.Popen[bytes]] = {}
+    def __init__(self, machine: Machine, program: str) -> None:
+        self.machine, self.program, self.folder = machine, program, machine.folder
+        self.running: dict[str, Process] = {}
         # The user's settings must not change what is measured.
-        self.environment = {"PATH": os.environ["PATH"], "HOME": str(folder), "TMPDIR": str(folder), "WARPLINE_DNS": ""}
+        machine.environment = {"PATH": os.environ["PATH"], "HOME": str(self.folder), "TMPDIR": str(self.folder), "WARPLINE_DNS": ""}
 
     def run(self, line: str) -> str:
         """The output of a command of `warpline`."""
-        command = [self.program, *line.split()]
-        done = subprocess.run(
-            command, cwd=self.folder, env=self.environment, capture_output=True, text=True, timeout=600
-        )
-        if done.returncode:
-            raise Refused(f"warpline {line}: {done.stderr}")
-        return done.stdout
+        return self.machine.run(self.program, *line.split(), timeout_s=600)
 
-    def start(self, name: str, line: str, program: str | None = None) -> None:
-        with (self.folder / f"{name}.log").open("w") as log:
-            command = [program or self.program, *line.split()]
-            self.running[name] = subprocess.Popen(
-                command, cwd=self.folder, env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
-            )
+    def start(self, name: str, line: str) -> None:
+        self.running[name] = self.machine.spawn(name, [self.program, *line.split()])
 
     def log(self, name: str) -> str:
-        text = (self.folder / f"{name}.log").read_text()
+        text = self.machine.log(name)
         if self.running[name].poll() is not None:
             raise SystemExit(f"{name} has ended: {text[-2000:]}")
         return text
 
     def cpu_s(self, *names: str) -> float:
         """The processor time of these processes so far."""
-        rows = [pathlib.Path(f"/proc/{self.running[it].pid}/stat").read_text().rsplit(")")[-1].split() for it in names]
-        return sum(int(row[11]) + int(row[12]) for row in rows) / os.sysconf("SC_CLK_TCK")
+        return sum(processor_s(self.running[it].pid) for it in names)
 
     @contextlib.contextmanager
     def only(self, *names: str) -> Iterator[None]:
@@ -138,38 +71,27 @@ class Processes:
 
     def stop(self, name: str) -> None:
         """Lets a process write its data and end."""
-        self.running[name].terminate()
-        self.running[name].wait(PATIENCE_S)
-        del self.running[name]
-
-    def close(self) -> None:
-        for process in self.running.values():
-            process.kill()
-            process.wait()
+        stop(self.running.pop(name))
 
 
 class Bitcoin:
     """Bitcoin Core on regtest, with a wallet of one P2WPKH coin."""
 
     def __init__(self, processes: Processes, program: str) -> None:
-        self.rpc = Rpc("user:password")
-        (processes.folder / "bitcoin").mkdir()
-        line = f"-regtest -listen=0 -connect=0 -datadir=bitcoin -rpcuser=user -rpcpassword=password -rpcport={self.rpc.port}"
-        processes.start("bitcoind", line, program)
-        until("Bitcoin Core's start", lambda: processes.log("bitcoind") and self.rpc("getblockchaininfo"))
+        self.rpc = Core(processes.machine, program)
+        processes.running["bitcoind"] = self.rpc.process
         self.address = self.address_of(f"wpkh({BITCOIN_KEYS[0]})")
-        self.coin = ({"txid": self.rpc("getblock", self.mine(101)[0])["tx"][0], "vout": 0}, 50 * 10**8)
+        funds_sat = 49 * 10**8
+        self.coin = ({"txid": self.rpc.pay(self.address, funds_sat).removesuffix(":0"), "vout": 0}, funds_sat)
+        self.rpc.mine()
 
     def address_of(self, descriptor: str) -> str:
         checksum = self.rpc("getdescriptorinfo", descriptor)["checksum"]
         return str(self.rpc("deriveaddresses", f"{descriptor}#{checksum}")[0])
 
-    def mine(self, blocks: int = 1) -> Any:
-        return self.rpc("generatetoaddress", blocks, self.address)
-
     def send(self, coin: dict[str, Any], outputs: dict[str, int], *details: dict[str, Any]) -> str:
         """Spends a coin, and returns the transaction's ID."""
-        raw = self.rpc("createrawtransaction", [coin], [{to: f"{sat / 1e8:.8f}"} for to, sat in outputs.items()])
+        raw = self.rpc("createrawtransaction", [coin], [{to: btc(sat)} for to, sat in outputs.items()])
         signed = self.rpc("signrawtransactionwithkey", raw, BITCOIN_KEYS, details)
         return str(self.rpc("sendrawtransaction", signed["hex"]))
 
@@ -187,12 +109,13 @@ class Bitcoin:
 
 
 class World:
-    """Three of four operators sign. They all read the block maker's node, because each further node would execute
+    """Three of four operators sign. They all read the sequencer's node, because each further node would execute
     all blocks again on the same cores."""
 
     def __init__(self, processes: Processes, bitcoind: str) -> None:
         self.processes, self.bitcoin = processes, Bitcoin(processes, bitcoind)
-        self.peg, self.plain, self.wallet = Rpc(), Rpc(), Rpc()
+        self.ports = {name: free_port() for name in ("peg", "plain", "wallet")}
+        self.peg, self.plain, self.wallet = (Rpc(f"http://127.0.0.1:{it}") for it in self.ports.values())
         self.operators = {name: f"127.0.0.1:{free_port()}" for name in OPERATORS}
         self.describe()
         self.start()
@@ -202,13 +125,13 @@ class World:
     def describe(self) -> None:
         run, folder = self.processes.run, self.processes.folder
         (folder / "payer.key").write_text(PAYER_KEY)
-        keys = [run(f"peg key {name}.key").split()[2] for name in ["maker", "emergency", *OPERATORS]]
+        keys = [run(f"peg key {name}.key").split()[2] for name in ["sequencer", "emergency", *OPERATORS]]
         created = run(
             f"peg init peg.toml --network regtest --confirmations 1 --chain-id {CHAIN_ID} --threshold 3"
             f" --makers {keys[0]} --emergency {keys[1]} --operators {','.join(keys[2:])}"
         )
         treasury = self.bitcoin.pay(created.split("treasury: ")[1].split()[0], 1_000_000)
-        self.bitcoin.mine()
+        self.bitcoin.rpc.mine()
         run(f"peg start peg.toml {treasury}:0 --bitcoin {self.bitcoin.rpc.url}")
         genesis = json.loads(run("peg genesis peg.toml"))
         genesis["gasLimit"], genesis["config"]["equalTimestamps"] = hex(GAS_LIMIT), True
@@ -221,11 +144,11 @@ class World:
 
     def start(self) -> None:
         processes, bitcoin = self.processes, self.bitcoin.rpc.url
-        peg = f"--peg.config peg.toml --peg.maker-key maker.key --peg.alone --peg.bitcoin {bitcoin}"
-        for name, node, more in ("peg", self.peg, peg), ("plain", self.plain, ""):
-            line = f"node --chain {name}.json --datadir {name} --http --http.port {node.port} --mine {BLOCK_MS}ms"
+        peg = f"--peg.config peg.toml --peg.maker-key sequencer.key --peg.alone --peg.bitcoin {bitcoin}"
+        for name, more in ("peg", peg), ("plain", ""):
+            line = f"node --chain {name}.json --datadir {name} --http --http.port {self.ports[name]} --mine {BLOCK_MS}ms"
             processes.start(name, f"{line} {more}")
-        processes.start("wallet", f"dev --port {self.wallet.port} --chain-id {CHAIN_ID} --base-fee 1")
+        processes.start("wallet", f"dev --port {self.ports['wallet']} --chain-id {CHAIN_ID} --base-fee 1")
         nodes = {"peg": self.peg, "plain": self.plain, "wallet": self.wallet}
         until(
             "the nodes' start", lambda: all([processes.log(name), node("eth_chainId")] for name, node in nodes.items())
@@ -247,11 +170,11 @@ class World:
 
         until(f"the finality of block {number}", is_final, 0.005)
 
-    def finality_lags(self, stop: threading.Event) -> list[float]:
-        """The seconds from the appearance of each block with transactions to its finality, until `stop` is set."""
+    def finality_lags(self, done: threading.Event) -> list[float]:
+        """The seconds from the appearance of each block with transactions to its finality, until `done` is set."""
         waiting: dict[int, float] = {}
         lags, head = [], int(self.peg("eth_blockNumber"), 16)
-        while not stop.wait(0.05):
+        while not done.wait(0.05):
             last, head = head, int(self.peg("eth_blockNumber"), 16)
             waiting |= dict.fromkeys(range(last + 1, head + 1), time.monotonic())
             # A full block is too large to ask for it so often.
@@ -266,7 +189,7 @@ class World:
         """Mines the next sweep, and returns its size in virtual bytes."""
         (sweep,) = until("a sweep", lambda: self.bitcoin.rpc("getrawmempool"))
         vsize = self.bitcoin.vsize(sweep)
-        self.bitcoin.mine()
+        self.bitcoin.rpc.mine()
         return vsize
 
     def send(self, to: str, sat: int, gas: int = 21_000) -> tuple[float, Any]:
@@ -281,6 +204,6 @@ class World:
         sent = self.peg("eth_sendRawTransaction", raw)
         receipt = until("a receipt", lambda: self.peg("eth_getTransactionReceipt", sent), 0.005)
         if receipt["status"] != "0x1":
-            raise Refused(f"a transaction has failed: {receipt}")
+            raise CallError(f"a transaction has failed: {receipt}")
         self.await_final(int(receipt["blockNumber"], 16))
         return time.monotonic() - begun, receipt

@@ -1,35 +1,20 @@
 """A chain of real processes for `try-repairs`: one node that is harmed, and an archive node that knows the right answers."""
 
 import contextlib
-import http.client
 import shutil
 import signal
-import socket
 import subprocess
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from loopback_node import CHAIN_ID, FUNDED, Node, Question, write_genesis
+from harness.net import Call, Port, Rpc, request
+from harness.node import CHAIN_ID, FUNDED, Node, write_genesis
+from harness.processes import run
+from harness.waiting import TRANSIENT, wait_for
 
 PAYEE = "0x" + "77" * 20
-PATIENCE_S = 180
-OFFLINE = (OSError, ValueError, http.client.HTTPException)
-
-
-def wait_for(what: str, condition: Callable[[], object]) -> None:
-    end = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < end, f"waited in vain for {what}"
-        time.sleep(0.1)
-
-
-def run(*command: str | Path) -> str:
-    done = subprocess.run(command, text=True, capture_output=True, timeout=PATIENCE_S, check=False)
-    assert done.returncode == 0, f"{' '.join(map(str, command))}: {done.stderr}"
-    return done.stdout
 
 
 @dataclass
@@ -48,59 +33,53 @@ def make_template(program: str, folder: Path, blocks: int) -> Template:
     write_genesis(folder / "genesis.json", 30_000_000, accounts=100)
     same = {"from": FUNDED, "to": PAYEE, "chainId": hex(CHAIN_ID), "gas": "0x5208", "gasPrice": hex(10**10), "value": "0x7"}
     with Node(program, "dev", "--port", "0") as signer:
-        signed = [signer.ask("eth_signTransaction", same | {"nonce": hex(it)}) for it in range(120)]
+        signed = [signer.call("eth_signTransaction", same | {"nonce": hex(it)}) for it in range(120)]
     data, hashes = folder / "data", list[str]()
     with Node.on([program], data, "--chain", folder / "genesis.json", "--mine", "1ms") as node:
         for nonce in range(6):
-            while int(node.ask("eth_blockNumber"), 16) < blocks * nonce // 5:
-                time.sleep(0.01)
-            hashes.append(node.ask("eth_sendRawTransactionSync", signed[nonce], 25_000)["transactionHash"])
+            node.await_block(blocks * nonce // 5)
+            hashes.append(node.call("eth_sendRawTransactionSync", signed[nonce], 25_000)["transactionHash"])
         node.stop()
     run(program, "db", "backup", folder / "backup", "--datadir", data)
     run(program, "db", "snapshot", folder / "snapshot", "--datadir", data)
     with Node.on([program], data, "--mine", "auto") as node:
-        snapshot_hash = node.ask("eth_getBlockByNumber", "latest", False)["hash"]
-        hashes += [node.ask("eth_sendRawTransactionSync", it, 25_000)["transactionHash"] for it in signed[6:8]]
+        snapshot_hash = node.call("eth_getBlockByNumber", "latest", False)["hash"]
+        hashes += [node.call("eth_sendRawTransactionSync", it, 25_000)["transactionHash"] for it in signed[6:8]]
         node.stop()
     return Template(program, folder, signed, hashes, snapshot_hash)
 
 
-class Machine:
+class Host:
     """A node that keeps its ports through restarts."""
 
     def __init__(self, template: Template, data: Path) -> None:
-        # A bound socket that does not listen keeps its port from other programs.
-        self.sockets = [socket.socket() for _ in range(3)]
-        for it in self.sockets:
-            it.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            it.bind(("127.0.0.1", 0))
-        self.rpc, self.metrics, self.raft = (f"127.0.0.1:{it.getsockname()[1]}" for it in self.sockets)
+        self.ports = [Port() for _ in range(3)]
+        self.rpc, self.metrics, self.raft = (f"127.0.0.1:{it.number}" for it in self.ports)
         self.data, self.url, self.role, self.runs = data, f"http://{self.rpc}", list[str](), list[Node]()
         self.command = [template.program, "node", "--chain", str(template.folder / "genesis.json"), "--datadir", str(data)]
         self.command += ["--http", "--http.port", self.rpc.split(":")[1], "--metrics", self.metrics, "--db.cache", "64"]
 
     def start(self, *options: str, prefix: Sequence[str] = ()) -> None:
-        self.runs.append(Node(*prefix, *self.command, *self.role, *options))
+        self.runs.append(Node(*prefix, *self.command, *self.role, *options, may_fail=True))
 
     def stop(self, how: int = signal.SIGTERM) -> None:
         if self.runs:
             self.runs[-1].stop(how)
 
-    def ask_all(self, questions: Sequence[Question]) -> list[Any]:
+    def batch(self, questions: Sequence[Call]) -> list[Any]:
         """An answer has no member `result` if the node gives an error or does not run."""
-        with contextlib.suppress(*OFFLINE), contextlib.closing(self.runs[-1].link):
+        with contextlib.suppress(*TRANSIENT):
             if self.runs[-1].address:
-                return self.runs[-1].ask_all(questions)
+                return Rpc(self.url, timeout_s=300).batch(questions)
         return [{} for _ in questions]
 
-    def ask(self, method: str, *params: Any) -> Any:
-        return self.ask_all([(method, list(params))])[0].get("result")
+    def call(self, method: str, *params: Any) -> Any:
+        return self.batch([(method, list(params))])[0].get("result")
 
     def is_ready(self) -> bool:
         assert self.runs[-1].process.poll() is None, f"{self.data.name} has ended"
-        with contextlib.suppress(*OFFLINE), contextlib.closing(http.client.HTTPConnection(self.metrics, timeout=20)) as link:
-            link.request("GET", "/ready")
-            return link.getresponse().status == 200
+        with contextlib.suppress(*TRANSIENT):
+            return request(f"http://{self.metrics}/ready", timeout_s=20)[0] == 200
         return False
 
 
@@ -109,8 +88,8 @@ class Chain:
 
     def __init__(self, template: Template, role: str, disk: Path, elsewhere: Path) -> None:
         self.template, self.program, self.role = template, template.program, role
-        self.subject = Machine(template, disk / "subject")
-        self.others = [Machine(template, elsewhere / it) for it in ("archive", "third")[: 2 if role == "member" else 1]]
+        self.subject = Host(template, disk / "subject")
+        self.others = [Host(template, elsewhere / it) for it in ("archive", "third")[: 2 if role == "member" else 1]]
         self.archive, self.machines = self.others[0], [*self.others, self.subject]
         self.hashes, self.nonce = set(template.hashes), len(template.hashes)
         for it in self.others:
@@ -123,7 +102,7 @@ class Chain:
         else:
             self.archive.role, self.subject.role = ["--follow", self.subject.url], ["--mine", "auto", "--peer", self.archive.url]
 
-    def order(self, *words: str) -> None:
+    def administer(self, *words: str) -> None:
         command = [self.program, "cluster", *words, "--at", self.archive.raft]
         wait_for(f"cluster {words[0]}", lambda: subprocess.run(command, capture_output=True, check=False).returncode == 0)
 
@@ -131,38 +110,38 @@ class Chain:
         for it in self.machines:
             it.start()
         if self.role == "member":
-            self.order("init")
+            self.administer("init")
             for it in self.machines[1:]:
-                self.order("add", it.raft)
+                self.administer("add", it.raft)
         for it in self.machines:
             wait_for(f"{it.data.name} to be ready", it.is_ready)
 
-    def pay(self, machines: Sequence[Machine]) -> None:
+    def pay(self, machines: Sequence[Host]) -> None:
         """Sends the next payment to the last machine until all have it. An earlier attempt may have arrived."""
         def has_arrived() -> bool:
-            machines[-1].ask("eth_sendRawTransaction", self.template.signed[self.nonce])
-            return all(it.ask("eth_getTransactionCount", FUNDED, "finalized") == hex(self.nonce + 1) for it in machines)
+            machines[-1].call("eth_sendRawTransaction", self.template.signed[self.nonce])
+            return all(it.call("eth_getTransactionCount", FUNDED, "finalized") == hex(self.nonce + 1) for it in machines)
 
         wait_for(f"payment {self.nonce}", has_arrived)
-        self.hashes.add(self.archive.ask("web3_sha3", self.template.signed[self.nonce]))
+        self.hashes.add(self.archive.call("web3_sha3", self.template.signed[self.nonce]))
         self.nonce += 1
 
-    def truth(self) -> list[tuple[Question, Any]]:
+    def truth(self) -> list[tuple[Call, Any]]:
         """What the archive answers. Each node that is ready must answer the first three questions."""
         wait_for("the archive", self.archive.is_ready)
-        head = int(self.archive.ask("eth_blockNumber"), 16)
-        questions: list[Question] = [("eth_getBalance", [PAYEE, it]) for it in ("latest", "finalized")]
+        head = int(self.archive.call("eth_blockNumber"), 16)
+        questions: list[Call] = [("eth_getBalance", [PAYEE, it]) for it in ("latest", "finalized")]
         questions += [("eth_getTransactionCount", [FUNDED, "pending"])]
         questions += [("eth_getTransactionReceipt", [it]) for it in sorted(self.hashes)]
         questions += [("eth_getTransactionBySenderAndNonce", [FUNDED, hex(it)]) for it in range(self.nonce + 1)]
         for number in map(hex, (1, head - 1100, head - 300, head - 64, head - 2, head)):
-            block = self.archive.ask("eth_getBlockByNumber", number, False)["hash"]
+            block = self.archive.call("eth_getBlockByNumber", number, False)["hash"]
             questions += [("eth_getBlockByHash", [block, True]), ("eth_getBlockReceipts", [number])]
             questions += [("eth_getBalance", [PAYEE, number])]
         answers = list[Any]()
 
         def are_complete() -> bool:
-            answers[:] = self.archive.ask_all(questions)
+            answers[:] = self.archive.batch(questions)
             return all("result" in it for it in answers)
 
         wait_for("the answers of the archive", are_complete)

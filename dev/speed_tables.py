@@ -15,7 +15,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from loopback_node import write_genesis
+from harness.node import write_genesis
 
 DEV = Path(__file__).parent
 STEPS = {"decode": "decoding", "witness": "witness", "senders": "senders", "execution": "execution",

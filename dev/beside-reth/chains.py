@@ -9,7 +9,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from nodes import Client, Program, request, run, serving, started
+from harness.net import encode_call
+from nodes import Client, Program, serving, started, timed
 from snapshots import Snapshot
 from transactions import as_bytes, keccak, words
 from world import CONTRACTS, World
@@ -48,8 +49,8 @@ class Chain:
         """Gives `to` a database with the genesis block. Each program reads a large genesis file into one only once."""
         original = originals / f"{self.folder.name}-{keccak(program.path.encode()).hex()}"
         if not original.exists():
-            run(program.init(original, self.genesis))
-        run(["cp", "--archive", str(original), str(to)])
+            timed(program.init(original, self.genesis))
+        timed(["cp", "--archive", str(original), str(to)])
 
     def requests(self) -> Iterator[tuple[bytes, bytes]]:
         """The two calls of the Engine API for each block."""
@@ -81,8 +82,8 @@ class Chains:
 
     def genesis(self, fork: str, chain_id: int, gas_limit: int, alloc: dict[str, Any]) -> dict[str, Any]:
         forks, dev = FORKS[: FORKS.index(fork) + 1], Client()
-        with serving([self.program.path, "dev", "--hardfork", fork, "--port", str(dev.port)], self.work / "log", dev):
-            codes = {it: dev.ask("eth_getCode", it, "latest") for it in dev.ask("eth_config")["current"]["systemContracts"].values()}
+        with serving([self.program.path, "dev", "--hardfork", fork, "--port", str(dev.port.number)], self.work / "log", dev):
+            codes = {it: dev.call("eth_getCode", it, "latest") for it in dev.call("eth_config")["current"]["systemContracts"].values()}
         system = {it.lower(): {"balance": "0x0", "nonce": "0x1", "code": code} for it, code in codes.items() if code != "0x"}
         blobs = {it: dict(zip(["target", "max", "baseFeeUpdateFraction"], BLOBS[it], strict=True)) for it in forks if it in BLOBS}
         starts = {f"{it}Block": 0 for it in OLD_FORKS} | {f"{it}Time": 0 for it in forks}
@@ -118,19 +119,19 @@ class Chains:
             new, blocks = Chain(Path(temporary) / "chain"), []
             new.folder.mkdir()
             new.genesis.write_text(json.dumps(genesis))
-            run(self.program.init(Path(temporary, "data"), new.genesis))
+            timed(self.program.init(Path(temporary, "data"), new.genesis))
             with (started(self.program, new.genesis, Path(temporary), "--http.api", "all") as node,
                   (new.folder / "requests").open("wb") as requests, (new.folder / "chain.rlp").open("wb") as exported):
-                hashes = [node.rpc.ask("eth_getBlockByNumber", "0x0", False)["hash"]]
+                hashes = [node.rpc.call("eth_getBlockByNumber", "0x0", False)["hash"]]
                 for transactions, attributes in bodies:
                     calls = next_block(node.rpc, fork, hashes, (transactions, attributes))
                     node.accept(*calls)
                     requests.writelines(it + b"\n" for it in calls)
-                    exported.write(as_bytes(node.rpc.ask("debug_getRawBlock", "latest")))
-                    receipts = node.rpc.ask("eth_getBlockReceipts", "latest")
+                    exported.write(as_bytes(node.rpc.call("debug_getRawBlock", "latest")))
+                    receipts = node.rpc.call("eth_getBlockReceipts", "latest")
                     failed = sum(it["status"] != "0x1" for it in receipts)
                     assert attributes or not failed, "each generated transaction succeeds"
-                    gas = int(node.rpc.ask("eth_getBlockByNumber", "latest", False)["gasUsed"], 16)
+                    gas = int(node.rpc.call("eth_getBlockByNumber", "latest", False)["gasUsed"], 16)
                     blocks.append({"gas": gas, "transactions": len(receipts), "failed": failed})
             (new.folder / "blocks.json").write_text(json.dumps(blocks))
             new.folder.rename(chain.folder)
@@ -142,9 +143,9 @@ def next_block(rpc: Client, fork: str, hashes: list[str], body: Body) -> tuple[b
     noise = "0x" + keccak(words(number)).hex()
     usual = {"timestamp": hex(SLOT_S * number), "prevRandao": noise, "parentBeaconBlockRoot": noise, "withdrawals": [],
              "suggestedFeeRecipient": "0x" + "fe" * 20, **({"slotNumber": hex(number)} if fork == "amsterdam" else {})}
-    built = rpc.ask("testing_buildBlockV1", hashes[-1], {**usual, **attributes}, ["0x" + it.hex() for it in transactions], "0x")
+    built = rpc.call("testing_buildBlockV1", hashes[-1], {**usual, **attributes}, ["0x" + it.hex() for it in transactions], "0x")
     hashes.append(built["executionPayload"]["blockHash"])
     final, requests = hashes[max(0, number - FINAL_DEPTH)], [] if fork == "cancun" else [built["executionRequests"]]
     choice = {"headBlockHash": hashes[-1], "safeBlockHash": final, "finalizedBlockHash": final}
-    return (request(f"engine_newPayloadV{new}", built["executionPayload"], [], noise, *requests),
-            request(f"engine_forkchoiceUpdatedV{choose}", choice, None))
+    return (encode_call(f"engine_newPayloadV{new}", [built["executionPayload"], [], noise, *requests]),
+            encode_call(f"engine_forkchoiceUpdatedV{choose}", [choice, None]))

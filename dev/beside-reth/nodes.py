@@ -2,19 +2,19 @@
 
 import base64
 import hmac
-import http.client
 import json
 import os
 import shlex
-import socket
-import subprocess
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+
+from harness.net import Port, Rpc, result_of
+from harness.processes import peak_kib, run, spawn
+from harness.waiting import until
 
 SECRET = bytes(range(32))
 START_S = 600
@@ -42,58 +42,38 @@ class Program:
         return self.command("init", data, *(["--chain"] if self.is_reth else []), genesis)
 
 
-def run(command: list[str]) -> tuple[float, str]:
+def timed(command: list[str]) -> tuple[float, str]:
     """Returns the seconds that a command takes, and its output."""
     start = time.perf_counter()
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode:
-        sys.exit(f"error: {shlex.join(command)} has failed:\n{(done.stdout + done.stderr)[-2000:]}")
-    return time.perf_counter() - start, done.stdout
+    output = run(*command, timeout_s=None)
+    return time.perf_counter() - start, output
 
 
-def request(method: str, *params: object) -> bytes:
-    return json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}, separators=(",", ":")).encode()
-
-
-class Client:
-    """A connection to one port, which the system chooses."""
+class Client(Rpc):
+    """A connection to a free port. Each request has the JWT of the Engine API."""
 
     def __init__(self) -> None:
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            self.port = probe.getsockname()[1]
-        self.link = http.client.HTTPConnection("127.0.0.1", self.port, timeout=300)
+        self.port = Port()
+        super().__init__(f"http://127.0.0.1:{self.port.number}", keep_alive=True)
 
-    def send(self, body: bytes) -> Any:
+    def post(self, body: bytes) -> tuple[int, bytes]:
         def text(data: bytes) -> bytes:
             return base64.urlsafe_b64encode(data).rstrip(b"=")
 
         claims = text(b'{"alg":"HS256"}') + b"." + text(b'{"iat":%d}' % time.time())
         token = claims + b"." + text(hmac.digest(SECRET, claims, "sha256"))
-        self.link.request("POST", "/", body, {"Content-Type": "application/json", "Authorization": b"Bearer " + token})
-        answer = json.load(self.link.getresponse())
-        if "result" not in answer:
-            sys.exit(f"error: {json.loads(body)['method']} has failed: {answer}")
-        return answer["result"]
-
-    def ask(self, method: str, *params: object) -> Any:
-        return self.send(request(method, *params))
+        self.headers["authorization"] = f"Bearer {token.decode()}"
+        return super().post(body)
 
 
 @contextmanager
 def serving(command: list[str], log: Path, *clients: Client) -> Iterator[int]:
     """Runs a server until the block ends, and gives its process id when it answers all clients."""
-    with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
+    with spawn(command, log) as process:
         try:
-            waiting, deadline = list(clients), time.monotonic() + START_S
-            while waiting:
-                if process.poll() is not None or time.monotonic() > deadline:
-                    sys.exit(f"error: {shlex.join(command)} does not start:\n{log.read_text()[-2000:]}")
-                try:
-                    waiting[-1].ask("eth_chainId")
-                    waiting.pop()
-                except OSError:
-                    waiting[-1].link.close()
-                    time.sleep(0.05)
+            until("the node's start", lambda: process.poll() is not None or all(it.call("eth_chainId") for it in clients), 0.05, START_S)
+            if process.poll() is not None:
+                sys.exit(f"error: {shlex.join(command)} does not start:\n{log.read_text()[-2000:]}")
             yield process.pid
         finally:
             process.kill()
@@ -109,15 +89,15 @@ class Node:
     def accept(self, payload: bytes, choice: bytes) -> float:
         """Makes a block the head, and returns the seconds for both requests."""
         start = time.perf_counter()
-        answers = [self.engine.send(payload), self.engine.send(choice)["payloadStatus"]]
+        answers = [result_of("newPayload", self.engine.exchange(payload)),
+                   result_of("forkchoiceUpdated", self.engine.exchange(choice))["payloadStatus"]]
         took = time.perf_counter() - start
         if any(it["status"] != "VALID" for it in answers):
             sys.exit(f"error: {self.name} does not accept block {int(json.loads(payload)['params'][0]['blockNumber'], 16)}: {answers}")
         return took
 
     def peak_mib(self) -> int:
-        status = Path(f"/proc/{self.pid}/status").read_text().split()
-        return int(status[status.index("VmHWM:") + 1]) // 1024
+        return peak_kib(self.pid) // 1024
 
 
 @contextmanager
@@ -126,7 +106,7 @@ def started(program: Program, genesis: Path, folder: Path, *options: object) -> 
     data, secret, rpc, engine = folder / "data", folder / "secret", Client(), Client()
     secret.write_text(SECRET.hex())
     os.sync()
-    ports = ["--http", "--http.port", rpc.port, "--authrpc.port", engine.port, "--authrpc.jwtsecret", secret]
+    ports = ["--http", "--http.port", rpc.port.number, "--authrpc.port", engine.port.number, "--authrpc.jwtsecret", secret]
     chain = ["--chain", genesis] if program.is_reth else []
     with serving(program.command("node", data, *chain, *ports, *options), folder / "log", rpc, engine) as pid:
         # This resets the peak of the memory, which could be that of parsing the genesis file.

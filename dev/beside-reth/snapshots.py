@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from nodes import run
+from nodes import timed
 from transactions import items, keccak, rlp, sender_of, words
 from zstandard import ZstdDecompressor
 
@@ -60,7 +60,7 @@ def snapshots_in(folder: Path, program: str) -> list[Snapshot]:
     """The blocks that can run under Cancun."""
     found = []
     with tempfile.TemporaryDirectory() as captures:
-        run([program, "convert", str(folder), "--out", captures])
+        timed([program, "convert", str(folder), "--out", captures])
         for row in csv.DictReader(Path(captures, "index.csv").read_text().splitlines()):
             if row["chain_id"] == "1" and int(row["block_number"]) in SHANGHAI_TO_PRAGUE and int(row["gas_used"]) >= LEAST_GAS:
                 with Path(captures, row["file"]).open("rb") as file:

@@ -3,20 +3,21 @@
 
 import argparse
 import json
-import socket
-import tempfile
 from pathlib import Path
 
-from electrum_world import LOGIN, Core, Machine, Shop
+from electrum_world import Shop
+from harness.bitcoin import LOGIN, Core
+from harness.net import free_port, is_listening
+from harness.processes import Machine, kill
 
 SALE = 50_000
 
 
 def run(machine, options):
-    peer, port = f"127.0.0.1:{machine.port()}", machine.port()
+    peer, port = f"127.0.0.1:{free_port()}", free_port()
     # electrs gets blocks as a peer, and needs these members of the mempool's answers.
     old = ["-deprecatedrpc=bip125", "-deprecatedrpc=fullrbf"]
-    core = Core(machine, options.bitcoind.resolve(), "-listen=1", "-listenonion=0", "-natpmp=0", f"-bind={peer}", *old)
+    core = Core(machine, options.bitcoind.resolve(), "-txindex", "-listen=1", "-listenonion=0", "-natpmp=0", f"-bind={peer}", *old)
     settings = {"network": "regtest", "auth": LOGIN, "db_dir": str(machine.folder / "index"), "wait_duration_secs": 1}
     settings |= {"daemon_rpc_addr": f"127.0.0.1:{core.port}", "daemon_p2p_addr": peer}
     settings |= {"electrum_rpc_addr": f"127.0.0.1:{port}"}
@@ -24,7 +25,7 @@ def run(machine, options):
 
     def start_server():
         server = machine.spawn("electrs", [options.electrs.resolve(), "--skip-default-conf-files", "--conf", file])
-        machine.until("electrs runs", lambda: socket.create_connection(("127.0.0.1", port))).close()
+        machine.until("electrs runs", lambda: is_listening(port))
         return server
 
     def is_blind():
@@ -46,8 +47,7 @@ def run(machine, options):
     machine.until("a reorganisation", lambda: shop.api(path)["status"] == "Processing")
 
     later, address = shop.invoice(SALE, "BTC-CHAIN")
-    server.kill()
-    server.wait()
+    kill(server)
     machine.until("an outage", is_blind)
     core.pay(address, SALE)
     core.mine()
@@ -63,15 +63,8 @@ def main():
     for program in ("warpline", "bitcoind", "electrs"):
         parser.add_argument(program, type=Path)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="electrs-") as folder:
-        machine = Machine(Path(folder))
-        try:
-            run(machine, options)
-        except BaseException:
-            machine.show_logs()
-            raise
-        finally:
-            machine.end()
+    with Machine("electrs") as machine:
+        run(machine, options)
 
 
 if __name__ == "__main__":

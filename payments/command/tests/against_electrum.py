@@ -9,24 +9,14 @@ programs.
 import argparse
 import csv
 import shutil
-import signal
-import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from electrum_world import (
-    LOGIN,
-    Core,
-    Electrum,
-    LossyNode,
-    Machine,
-    Shop,
-    btc,
-    sat,
-    start_server,
-)
+from electrum_world import Electrum, LossyNode, Shop, start_server
+from harness.bitcoin import LOGIN, Core, btc, sat
+from harness.net import free_port
+from harness.processes import Machine
 
 CHANNEL = 1_000_000
 SALE = 90_000
@@ -40,13 +30,13 @@ MAX_FEES = 3_000
 class World:
     def __init__(self, machine: Machine, options: argparse.Namespace) -> None:
         self.machine = machine
-        self.core = Core(machine, options.bitcoind.resolve())
+        self.core = Core(machine, options.bitcoind.resolve(), "-txindex")
         self.lossy = LossyNode(self.core)
         server_port = start_server(machine, options.electrumx.absolute(), self.core)
         self.electrum = Electrum(machine, server_port)
         self.by_server = ["--electrum", f"tcp://127.0.0.1:{server_port}"]
         self.by_core = ["--node", f"127.0.0.1:{self.core.port}", "--node-login", LOGIN]
-        by_lossy = ["--node", f"127.0.0.1:{self.lossy.server_port}", "--node-login", LOGIN]
+        by_lossy = ["--node", f"127.0.0.1:{self.lossy.port}", "--node-login", LOGIN]
         program = [options.warpline.resolve(), "till"]
         sources = {"agreed": self.by_server, "forced": by_lossy, "lost": self.by_core, "restored": self.by_core}
         self.shops = {name: Shop(machine, program, self.core, name, branch) for branch, name in enumerate(sources)}
@@ -128,7 +118,7 @@ def forced(world: World, shop: Shop) -> None:
     world.machine.until("a reserve", lambda: f"reserve   {RESERVE} sat" in shop.till("reserve", shop.folder))
     shop.stop()
     settings = shop.folder / "till.toml"
-    settings.write_text(settings.read_text().replace(f":{shop.lightning_port}", f":{world.machine.port()}"))
+    settings.write_text(settings.read_text().replace(f":{shop.lightning_port}", f":{free_port()}"))
     world.lossy.marked.update(shop.addresses())
     waiting = shop.begin("withdraw", shop.folder)
     world.machine.until("the cause", lambda: "is not connected" in shop.printed("withdraw"))
@@ -150,7 +140,7 @@ def lost(world: World, shop: Shop) -> None:
     words = (shop.folder / "words").read_text()
     (paper := world.machine.folder / "paper").write_text(words)
     shutil.rmtree(shop.folder)
-    shop.lightning_port = world.machine.port()
+    shop.lightning_port = free_port()
     shop.init(world.by_server, "--words", paper)
     printed = shop.printed("init") + shop.till("recover", shop.folder, "--peer", world.electrum.node)
     assert " ".join(words.split()[:2]) not in printed, "the words were printed"
@@ -182,16 +172,16 @@ def run(machine: Machine, options: argparse.Namespace) -> None:
     world.trade()
     print("Electrum has opened four channels, paid four shops, and got a payment", flush=True)
     with ThreadPoolExecutor(len(world.shops)) as pool:
-        stories = [pool.submit(it, world, world.shops[it.__name__]) for it in (agreed, forced, lost, restored)]
+        scenarios = [pool.submit(it, world, world.shops[it.__name__]) for it in (agreed, forced, lost, restored)]
         try:
-            while stories:
+            while scenarios:
                 world.core.mine(3)
-                # ElectrumX tells its clients nothing while blocks come faster than it looks at the mempool.
+                # ElectrumX tells its clients nothing while blocks come faster than it polls the mempool.
                 world.await_blocks()
                 time.sleep(1)
-                for story in [it for it in stories if it.done()]:
-                    stories.remove(story)
-                    story.result()
+                for scenario in [it for it in scenarios if it.done()]:
+                    scenarios.remove(scenario)
+                    scenario.result()
         finally:
             machine.has_ended.set()
 
@@ -201,17 +191,9 @@ def main() -> None:
     parser.add_argument("warpline", type=Path, help="a build with the feature `payments`")
     parser.add_argument("bitcoind", type=Path)
     parser.add_argument("electrumx", type=Path, help="a virtual environment with the package e-x")
-    options, machine = parser.parse_args(), Machine(Path(tempfile.mkdtemp(prefix="electrum-")))
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended from outside"))
-    try:
+    options = parser.parse_args()
+    with Machine("electrum") as machine:
         run(machine, options)
-    except BaseException:
-        machine.show_logs()
-        print(f"The logs and the shops are in {machine.folder}.", file=sys.stderr)
-        raise
-    finally:
-        machine.end()
-    shutil.rmtree(machine.folder)
 
 
 if __name__ == "__main__":

@@ -6,12 +6,12 @@ import base64
 import http.client
 import json
 import os
-import tempfile
 import threading
 from pathlib import Path
 
 import requests
-from electrum_world import DEADLINE_S, Machine
+from harness.net import REQUEST_TIMEOUT_S, free_port
+from harness.processes import Machine
 from stablecoin_world import PRICE, SELLER, Service, World
 
 TOOLS = Path(__file__).resolve().parents[3] / "dev/tools"
@@ -23,10 +23,10 @@ class CountingService(Service):
     def do_GET(self):
         if not (purchase := self.server.purchases.get(self.path.split("/")[1])):
             return super().do_GET()
-        self.rfile.read(int(self.headers.get("content-length", 0)))
+        self.read_body()
         fault, purchase.fault = purchase.fault, None
         purchase.actions.append(body := os.urandom(purchase.size))
-        purchase.may_answer.wait(DEADLINE_S)
+        purchase.may_answer.wait(REQUEST_TIMEOUT_S)
         if fault != "no status line":
             self.send_response(500 if fault == "status 500" else 200)
             self.send_header("content-length", len(body))
@@ -49,7 +49,7 @@ class Purchase:
         world.service.purchases[self.payer.address] = self
 
     def send(self, path="tea", body=b"green", indent=None):
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=DEADLINE_S)
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=REQUEST_TIMEOUT_S)
         headers = {"payment-signature": base64.b64encode(json.dumps(self.payment, indent=indent).encode())}
         connection.request(self.method, f"/{self.payer.address}/{path}", body if self.method == "POST" else None, headers)
         return connection
@@ -85,7 +85,7 @@ class Purchase:
 
 
 def offer(world, port):
-    header = requests.get(f"http://127.0.0.1:{port}/forecast", timeout=DEADLINE_S).headers["payment-required"]
+    header = requests.get(f"http://127.0.0.1:{port}/forecast", timeout=REQUEST_TIMEOUT_S).headers["payment-required"]
     offers = json.loads(base64.b64decode(header))["accepts"]
     return next(it for it in offers if (it["scheme"], it["asset"]) == ("exact", world.token.lower()))
 
@@ -114,12 +114,12 @@ def hang_ups(purchase):
 
 def before_block(purchase):
     world, nonce = purchase.world, purchase.payment["payload"]["authorization"]["nonce"][2:]
-    world.ask("evm_setAutomine", False)
+    world.rpc("evm_setAutomine", False)
     first = purchase.send()
-    world.machine.until("the payment is in the mempool", lambda: nonce in str(world.ask("txpool_content")))
+    world.machine.until("the payment is in the mempool", lambda: nonce in str(world.rpc("txpool_content")))
     second = purchase.begin()
-    world.ask("evm_setAutomine", True)
-    world.ask("evm_mine")
+    world.rpc("evm_setAutomine", True)
+    world.rpc("evm_mine")
     purchase.finish(first, second)
 
 
@@ -133,7 +133,7 @@ def broken_download(purchase):
 
 
 def cases(method):
-    """Yields a name, a story, its options, and the gate's actions, charges and statuses."""
+    """Yields a name, a scenario, its options, and the gate's actions, charges and statuses."""
     yield "plain sale", sale, {}, (1, 1, [200])
     yield "repeat after the answer", repeat, {}, (1, 1, [200] * 2)
     yield "three concurrent repeats", concurrent, {"repeats": 3}, (1, 1, [200] * 4)
@@ -154,10 +154,10 @@ def cases(method):
 def compare(world, express_port):
     rows, failures = [], 0
     for method in "GET", "POST":
-        for name, story, options, expected in cases(method):
+        for name, scenario, options, expected in cases(method):
             purchases = [Purchase(world, port, method) for port in (express_port, world.gate)]
             for purchase in purchases:
-                story(purchase, **options)
+                scenario(purchase, **options)
             assert purchases[0].actions, f"Express refuses the payment: {purchases[0].statuses}"
             rows.append((f"{method} {name}", expected, *purchases))
     # Counting at the end includes late actions and charges.
@@ -181,22 +181,15 @@ def main():
     parser.add_argument("warpline", type=Path, help="a build with the feature `payments`")
     program = parser.parse_args().warpline.resolve()
     os.environ["no_proxy"] = "127.0.0.1"
-    with tempfile.TemporaryDirectory(prefix="express-") as folder:
-        machine = Machine(Path(folder))
-        try:
-            world, port = World(machine, program), machine.port()
-            world.service.purchases, world.service.RequestHandlerClass = {}, CountingService
-            world.transact(to=world.sponsor, value=hex(10**18))
-            service = f"http://127.0.0.1:{world.service.server_port}"
-            terms = json.dumps(offer(world, world.gate) | {"payTo": SELLER})
-            machine.spawn("express", ["node", TOOLS / "express.test.mjs", port, service, world.chain, terms])
-            machine.until("Express runs", lambda: offer(world, port))
-            compare(world, port)
-        except BaseException:
-            machine.show_logs()
-            raise
-        finally:
-            machine.end()
+    with Machine("express") as machine:
+        world, port = World(machine, program), free_port()
+        world.service.purchases, world.service.RequestHandlerClass = {}, CountingService
+        world.transact(to=world.sponsor, value=hex(10**18))
+        service = f"http://127.0.0.1:{world.service.server_port}"
+        terms = json.dumps(offer(world, world.gate) | {"payTo": SELLER})
+        machine.spawn("express", ["node", TOOLS / "express.test.mjs", port, service, world.chain, terms])
+        machine.until("Express runs", lambda: offer(world, port))
+        compare(world, port)
 
 
 if __name__ == "__main__":

@@ -9,14 +9,16 @@ import os
 import shutil
 import sys
 import sysconfig
-import tempfile
 import time
-import urllib.request
 from pathlib import Path
 
 import bolt11
 import coincurve
-from electrum_world import DEADLINE_S, WITHOUT_PROXY, Machine, Shop, post
+from electrum_world import WalletShop
+from harness.net import fetch, free_port, request
+from harness.processes import Machine, kill
+from harness.till import call_store, use_loopback
+from harness.waiting import CallError
 from websockets.sync.client import connect
 
 TOOLS = Path(__file__).resolve().parents[3] / "dev/tools"
@@ -41,21 +43,14 @@ uvicorn.run("lnbits.__main__:app", host="127.0.0.1", port=int(os.environ["PORT"]
 """
 
 
-def ask(method, url, headers, body=None):
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(url, data, {"content-type": "application/json", **headers}, method=method)
-    with WITHOUT_PROXY.open(request, timeout=DEADLINE_S) as answer:
-        return answer.read().decode()
-
-
 class LNbits:
     def __init__(self, machine, extension):
         self.machine, self.folder, self.login, self.process = machine, machine.folder / "lnbits", {}, None
-        self.port, control, relay = (machine.port() for _ in range(3))
+        self.port, control, relay = (free_port() for _ in range(3))
         self.url, self.relay = f"http://127.0.0.1:{self.port}", f"ws://127.0.0.1:{relay}"
         # Only the relay of this script is used.
         machine.spawn("relay", ["node", TOOLS / "wallet.test.mjs", control, relay])
-        machine.until("the relay runs", lambda: post(f"http://127.0.0.1:{control}", "", b"{}"))
+        machine.until("the relay runs", lambda: request(f"http://127.0.0.1:{control}", {}))
         shutil.copytree(extension, self.folder / "extensions/nwcprovider")
         self.restart()
         admin = {"username": "admin", "password": "a test password", "password_repeat": "a test password"}
@@ -69,8 +64,7 @@ class LNbits:
     def restart(self):
         if self.process:
             assert self.process.poll() is None, "LNbits has ended"
-            self.process.kill()
-            self.process.wait()
+            kill(self.process)
         nowhere = f"{self.url}/static/missing"
         settings = {
             "BACKEND_WALLET_CLASS": "FakeWallet",
@@ -89,28 +83,31 @@ class LNbits:
         }
         variables = {f"LNBITS_{name}": str(value) for name, value in settings.items()}
         self.process = self.machine.spawn("lnbits", [sys.executable, "-c", START_LNBITS], PORT=str(self.port), **variables)
-        self.machine.until("LNbits runs", lambda: self.process.poll() is not None or post(self.url, "", None))
+        self.machine.until("LNbits runs", lambda: self.process.poll() is not None or request(self.url))
 
     def api(self, method, path, body=None, wallet=None):
         assert self.process.poll() is None, "LNbits has ended"
-        return json.loads(ask(method, self.url + path, {"x-api-key": wallet["adminkey"]} if wallet else self.login, body))
+        status, content = request(self.url + path, body, {"x-api-key": wallet["adminkey"]} if wallet else self.login, method)
+        if status >= 300:
+            raise CallError(f"{path}: status {status}: {content}")
+        return json.loads(content)
 
     def wallet(self):
         wallet = self.api("POST", "/api/v1/wallet", {"name": "test"})
         self.api("PUT", "/users/api/v1/balance", {"id": wallet["id"], "amount": 10**6})
         return wallet
 
-    def statuses(self, wallet, request):
+    def statuses(self, wallet, invoice):
         """The status of each payment of a BOLT 11 invoice. LNbits first asks its funding source about pending ones."""
         payments = self.api("GET", "/api/v1/payments/paginated?recheck_pending=true&limit=200", wallet=wallet)["data"]
-        return [it["status"] for it in payments if it["bolt11"] == request]
+        return [it["status"] for it in payments if it["bolt11"] == invoice]
 
 
-class Merchant(Shop):
+class Merchant(WalletShop):
     """A shop with a wallet of its own in LNbits."""
 
     def __init__(self, lnbits, program, name, permissions):
-        super().__init__(lnbits.machine, [program, "till"], None, name, 0)
+        super().__init__(lnbits.machine, program, name)
         secret = coincurve.PrivateKey()
         self.lnbits, self.wallet, self.key = lnbits, lnbits.wallet(), secret.public_key.format()[1:].hex()
         terms = {"permissions": permissions, "description": name, "expires_at": 0, "budgets": []}
@@ -119,47 +116,37 @@ class Merchant(Shop):
         pasted.write_text(lnbits.api("GET", f"/nwcprovider/api/v1/pairing/{secret.to_hex()}"))
         # FakeWallet knows only mainnet. Without a node or a payout wallet, the shop needs no blocks and no gossip.
         self.till("init", self.folder, "--network", "bitcoin", "--public-url", url, "--lightning-wallet", pasted)
-        settings = self.folder / "till.toml"
-        text = settings.read_text().replace(':9740"', f':{self.pages}"').replace(':9741"', f':{self.api_port}"')
+        use_loopback(self.folder, self.pages, self.api_port, url)
+        text = (self.folder / "till.toml").read_text()
         assert not [line for line in text.splitlines() if "https://" in line.split("#")[0]], text
-        settings.write_text(f'{text}[[rates]]\nurl = "{url}"\npath = "rate"\ntrusted = true\n')
         self.start()
-
-    def start(self):
-        self.process = self.begin("serve", self.folder)
-        self.machine.until("the shop runs", lambda: self.process.poll() is not None or self.api("/concerns"))
-        assert self.process.poll() is None, self.printed("serve")
 
     def restart(self):
         self.stop()
         self.start()
 
-    def ask(self, method, path):
-        key = json.loads((self.folder / "api.json").read_text())["key"]
-        return ask(method, f"http://127.0.0.1:{self.api_port}/api/v1/stores/till{path}", {"authorization": f"token {key}"})
-
     def booked(self, path):
         """The satoshis of each row in the books about an invoice or a payout."""
-        rows = csv.DictReader(self.ask("GET", "/books.csv").splitlines())
+        rows = csv.DictReader(call_store(self.folder, self.api_port, "/books.csv").splitlines())
         return [int(it["satoshis"]) for it in rows if it["document"] == path.split("/")[-1]]
 
-    def refund(self, request):
+    def refund(self, invoice):
         """Sells, and claims the refund for a BOLT 11 invoice. Returns the payout's identifier."""
         path = sale(self)
         self.machine.until("a balance", lambda: int(self.api("/lightning/BTC/balance")["offchain"]["local"]))
         payout = self.api(f"{path}/refund", {})["id"]
-        self.api(f"/pull-payments/{payout}/payouts", {"destination": request, "payoutMethodId": "BTC-LN"})
+        self.api(f"/pull-payments/{payout}/payouts", {"destination": invoice, "payoutMethodId": "BTC-LN"})
         return payout
 
     def abandon(self, minutes):
         terms = {"amount": "5000", "currency": "SATS", "checkout": {"expirationMinutes": minutes}}
         path = "/invoices/" + self.machine.until("an invoice", lambda: self.api("/invoices", terms))["id"]
-        return path, self.machine.until("a way to pay", lambda: self.api(f"{path}/payment-methods"))[0]["destination"]
+        return path, self.machine.until("a payment method", lambda: self.api(f"{path}/payment-methods"))[0]["destination"]
 
 
 def sale(shop):
-    path, request = shop.invoice(5_000, "BTC-LN")
-    shop.lnbits.api("POST", "/api/v1/payments", {"out": True, "bolt11": request}, shop.lnbits.customer)
+    path, invoice = shop.invoice(5_000, "BTC-LN")
+    shop.lnbits.api("POST", "/api/v1/payments", {"out": True, "bolt11": invoice}, shop.lnbits.customer)
     shop.await_settled(path)
     assert shop.booked(path) == [5_000]
     return path
@@ -168,12 +155,12 @@ def sale(shop):
 def refund(shop):
     """The customer gets a refund once, also across a restart."""
     lnbits = shop.lnbits
-    request = lnbits.api("POST", "/api/v1/payments", {"out": False, "amount": 5_000}, lnbits.customer)["bolt11"]
-    path = f"/payouts/{shop.refund(request)}"
+    invoice = lnbits.api("POST", "/api/v1/payments", {"out": False, "amount": 5_000}, lnbits.customer)["bolt11"]
+    path = f"/payouts/{shop.refund(invoice)}"
     shop.machine.until("the refund is paid", lambda: shop.api(path)["state"] == "Completed")
     shop.restart()
     sale(shop)
-    assert lnbits.statuses(shop.wallet, request) == lnbits.statuses(lnbits.customer, request) == ["success"]
+    assert lnbits.statuses(shop.wallet, invoice) == lnbits.statuses(lnbits.customer, invoice) == ["success"]
     assert (shop.api(path)["state"], shop.booked(path)) == ("Completed", [5_000])
 
 
@@ -184,7 +171,7 @@ def abandoned_invoices(shop):
     short, long = ([(it, *it.abandon(minutes)) for it in (shop, blind)] for minutes in (1, 600))
     # FakeWallet forgets its invoices, so even the open ones fail.
     lnbits.restart()
-    until("the invoices fail", lambda: all(lnbits.statuses(it.wallet, request) == ["failed"] for it, _, request in short + long))
+    until("the invoices fail", lambda: all(lnbits.statuses(it.wallet, invoice) == ["failed"] for it, _, invoice in short + long))
     sale(shop)
     for it in shop, blind:
         it.restart()
@@ -205,7 +192,7 @@ def open_checkouts(shop):
 
         def has_a_minute():
             for link in links:
-                ask("GET", link, {})
+                fetch(link)
             with contextlib.suppress(TimeoutError):
                 while message := json.loads(relay.recv(timeout=0)):
                     if message[0] == "EVENT":
@@ -221,43 +208,36 @@ def open_checkouts(shop):
 def refund_without_route(shop):
     """LNbits does not prove that a payment has failed, so the owner decides."""
     tags = {"payment_hash": "01" * 32, "payment_secret": "02" * 32, "description": "refund", "features": FEATURES}
-    invoice = bolt11.Bolt11("bc", int(time.time()), bolt11.Tags.from_dict(tags), bolt11.MilliSatoshi(5_000_000))
-    payout = shop.refund(request := bolt11.encode(invoice, "03" * 32))
+    unsigned = bolt11.Bolt11("bc", int(time.time()), bolt11.Tags.from_dict(tags), bolt11.MilliSatoshi(5_000_000))
+    payout = shop.refund(invoice := bolt11.encode(unsigned, "03" * 32))
     path, until = f"/payouts/{payout}", shop.machine.until
 
     def is_concern():
         return any(it["kind"] == "money" and payout in it["subjects"] for it in shop.api("/concerns"))
 
-    until("the payment fails", lambda: shop.lnbits.statuses(shop.wallet, request) == ["failed"])
+    until("the payment fails", lambda: shop.lnbits.statuses(shop.wallet, invoice) == ["failed"])
     until("the refund is a concern", is_concern)
-    shop.ask("DELETE", path)
+    call_store(shop.folder, shop.api_port, path, method="DELETE")
     until("the concern ends", lambda: not is_concern())
     assert (shop.api(path)["state"], shop.booked(path)) == ("Cancelled", [])
-    assert shop.lnbits.statuses(shop.wallet, request) == ["failed"]
+    assert shop.lnbits.statuses(shop.wallet, invoice) == ["failed"]
 
 
 def main():
-    stories = {it.__name__: it for it in (sale, refund, abandoned_invoices, open_checkouts, refund_without_route)}
+    scenarios = {it.__name__: it for it in (sale, refund, abandoned_invoices, open_checkouts, refund_without_route)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("warpline", type=Path, help="a build with the feature `payments`")
     parser.add_argument("nwcprovider", type=Path, help="the folder of the extension")
-    parser.add_argument("--only", choices=stories, nargs="+")
+    parser.add_argument("--only", choices=scenarios, nargs="+")
     arguments = parser.parse_args()
-    os.environ.update(no_proxy="*", WARPLINE_DNS="")
-    with tempfile.TemporaryDirectory(prefix="lnbits-") as folder:
-        machine = Machine(Path(folder))
-        try:
-            lnbits = LNbits(machine, arguments.nwcprovider)
-            permissions = ["info", "invoice", "lookup", "history", "pay", "balance"]
-            shop = Merchant(lnbits, arguments.warpline.resolve(), "shop", permissions)
-            for name in arguments.only or stories:
-                stories[name](shop)
-                print(f"{name}: passed", flush=True)
-        except BaseException:
-            machine.show_logs()
-            raise
-        finally:
-            machine.end()
+    os.environ.update(no_proxy="*")
+    with Machine("lnbits") as machine:
+        lnbits = LNbits(machine, arguments.nwcprovider)
+        permissions = ["info", "invoice", "lookup", "history", "pay", "balance"]
+        shop = Merchant(lnbits, arguments.warpline.resolve(), "shop", permissions)
+        for name in arguments.only or scenarios:
+            scenarios[name](shop)
+            print(f"{name}: passed", flush=True)
 
 
 if __name__ == "__main__":

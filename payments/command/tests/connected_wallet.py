@@ -5,42 +5,37 @@ import argparse
 import email
 import email.policy
 import json
-import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from electrum_world import Machine, Shop, post
+from electrum_world import WalletShop
+from harness.net import fetch, fetch_json, free_port
+from harness.processes import Machine
+from harness.till import configure, use_loopback
 
 TOOLS = Path(__file__).resolve().parents[3] / "dev/tools"
 NAME = "Thé <b>&\r\nBcc: thief@example.org"
 
 
-class Merchant(Shop):
+class Merchant(WalletShop):
     """A shop with a wallet and a mailbox of its own."""
 
     def __init__(self, machine, program, name):
-        super().__init__(machine, [program, "till"], None, name, 0)
-        self.control, smtp, self.mailbox = machine.port(), machine.port(), machine.folder / f"{name}-mail"
-        machine.spawn(f"{name}-wallet", ["node", TOOLS / "wallet.test.mjs", self.control, machine.port()])
+        super().__init__(machine, program, name)
+        self.control, smtp, self.mailbox = free_port(), free_port(), machine.folder / f"{name}-mail"
+        machine.spawn(f"{name}-wallet", ["node", TOOLS / "wallet.test.mjs", self.control, free_port()])
         server = [TOOLS / "python/bin/python", "-m", "aiosmtpd", "-n", "-l", f"127.0.0.1:{smtp}"]
         machine.spawn(f"{name}-smtp", [*server, "-c", "aiosmtpd.handlers.Mailbox", self.mailbox])
         connection = machine.until("the wallet runs", self.tell_wallet)["connection"]
         self.secret = connection.split("secret=")[1]
         (pasted := machine.folder / f"{name}.txt").write_text(f"\ufeff{connection}\r\n")
         self.till("init", self.folder, "--network", "regtest", "--name", "NAME", "--lightning-wallet", pasted)
-        settings = self.folder / "till.toml"
-        text = settings.read_text().replace(':9740"', f':{self.pages}"').replace(':9741"', f':{self.api_port}"')
-        text += f'[[rates]]\nurl = "http://127.0.0.1:{self.pages}"\npath = "rate"\ntrusted = true\n'
-        text += f'[mail]\nserver = "smtp://127.0.0.1:{smtp}"\nfrom = "till@example.org"\nto = "owner@example.org"\n'
-        settings.write_text(text.replace('"NAME"', json.dumps(NAME)))
+        use_loopback(self.folder, self.pages, self.api_port, f"http://127.0.0.1:{self.pages}")
+        mail = f'[mail]\nserver = "smtp://127.0.0.1:{smtp}"\nfrom = "till@example.org"\nto = "owner@example.org"\n'
+        configure(self.folder, mail, name=NAME)
 
     def tell_wallet(self, **changes):
-        return json.loads(post(f"http://127.0.0.1:{self.control}", "", json.dumps(changes).encode())[1])
-
-    def start(self):
-        self.process = self.begin("serve", self.folder)
-        self.machine.until("the shop runs", lambda: self.process.poll() is not None or self.api("/concerns"))
-        assert self.process.poll() is None, self.printed("serve")
+        return fetch_json(f"http://127.0.0.1:{self.control}", changes)
 
     def stop(self):
         shown = json.dumps(self.api("/concerns"))
@@ -72,8 +67,8 @@ def sales(shop):
     shop.await_settled(path)
     assert shop.api(unpaid)["status"] in ("New", "Expired")
     link = shop.api(f"{path}/refund", {})["viewLink"].split("/", 3)[3]
-    status, page = post(f"http://127.0.0.1:{shop.pages}/{link}", "", None)
-    assert status == 200 and b"Lightning" not in page, page
+    page = fetch(f"http://127.0.0.1:{shop.pages}/{link}")
+    assert "Lightning" not in page, page
 
 
 def stateless(shop):
@@ -108,7 +103,7 @@ def relays(shop):
     """A payment reaches the wallet once, behind a dead relay and one on which the wallet does not listen."""
     shop.stop()
     wallet = shop.tell_wallet(canPay=True, bill=2_000_000)
-    others = f"?relay=ws://127.0.0.1:{shop.machine.port()}&relay={wallet['unusedRelay']}&"
+    others = f"?relay=ws://127.0.0.1:{free_port()}&relay={wallet['unusedRelay']}&"
     (shop.folder / "wallet-connect").write_text(wallet["connection"].replace("?", others))
     shop.start()
     shop.machine.until("a balance", lambda: int(shop.api("/lightning/BTC/balance")["offchain"]["local"]))
@@ -144,9 +139,9 @@ def outage(shop, fault):
     assert len(shop.mails("needs attention", words)) == 1
 
 
-def run(shop, story):
+def run(shop, scenario):
     shop.start()
-    story(shop)
+    scenario(shop)
     shop.stop()
     print(f"{shop.name}: passed", flush=True)
 
@@ -155,7 +150,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("warpline", type=Path, help="a build with the feature `payments`")
     program = parser.parse_args().warpline.resolve()
-    stories = {
+    scenarios = {
         "sales": sales,
         "stateless": stateless,
         "payments": payments,
@@ -165,15 +160,8 @@ def main():
         "refusing-wallet": lambda shop: outage(shop, "refuses"),
         "silent-wallet": lambda shop: outage(shop, "isSilent"),
     }
-    with tempfile.TemporaryDirectory(prefix="wallet-") as folder, ThreadPoolExecutor(len(stories)) as pool:
-        machine = Machine(Path(folder))
-        try:
-            list(pool.map(run, [Merchant(machine, program, name) for name in stories], stories.values()))
-        except BaseException:
-            machine.show_logs()
-            raise
-        finally:
-            machine.end()
+    with ThreadPoolExecutor(len(scenarios)) as pool, Machine("wallet") as machine:
+        list(pool.map(run, [Merchant(machine, program, name) for name in scenarios], scenarios.values()))
 
 
 if __name__ == "__main__":

@@ -2,7 +2,6 @@
 
 import contextlib
 import hashlib
-import http.server
 import itertools
 import json
 import socket
@@ -11,7 +10,9 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from electrum_world import Core, Refusal, sat
+from harness.bitcoin import Core, sat
+from harness.net import serve
+from harness.waiting import CallError
 
 DELAY_S = 0.2
 REFUSE_EACH = 10
@@ -31,26 +32,7 @@ class Faults:
 
 def serve_http(faults: Faults, answer: Callable[[str, bytes], tuple[int, bytes]]) -> int:
     """Starts a server whose `answer` gets the path and the body. Returns its port."""
-
-    class Handler(http.server.BaseHTTPRequestHandler):
-        def do_GET(self) -> None:
-            body = self.rfile.read(int(self.headers["content-length"] or 0))
-            status, content = answer(self.path, body) if faults.admit() else (429, b"Too Many Requests")
-            with contextlib.suppress(OSError):
-                self.send_response(status)
-                self.send_header("content-length", str(len(content)))
-                self.send_header("connection", "close")
-                self.end_headers()
-                self.wfile.write(content)
-
-        do_POST = do_GET
-
-        def log_message(self, format: str, *args: object) -> None:
-            pass
-
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    return server.server_port
+    return serve(lambda path, body: answer(path, body) if faults.admit() else (429, b"Too Many Requests"))
 
 
 def serve_stream(port: int, forward: Callable[[socket.socket, socket.socket], None]) -> int:
@@ -80,7 +62,7 @@ def serve_stream(port: int, forward: Callable[[socket.socket, socket.socket], No
 
 
 def distant_peer(port: int) -> int:
-    """A slow way to a Lightning node. Its protocol has no refusals."""
+    """A slow proxy for a Lightning node. Its protocol has no refusals."""
 
     def forward(client: socket.socket, server: socket.socket) -> None:
         while data := client.recv(1 << 16):
@@ -91,7 +73,7 @@ def distant_peer(port: int) -> int:
 
 
 def distant_electrum(port: int, faults: Faults) -> int:
-    """A slow way to an Electrum server. It refuses as ElectrumX does under load."""
+    """A slow proxy for an Electrum server. It refuses as ElectrumX does under load."""
 
     def forward(client: socket.socket, server: socket.socket) -> None:
         for line in client.makefile("rb"):
@@ -108,15 +90,15 @@ class Esplora:
     """Esplora's API for the chain of a Bitcoin Core, with the answers of Blockstream's electrs. It has no pages."""
 
     def __init__(self, core: Core) -> None:
-        self.core, self.turn = core, threading.Lock()
+        self.core, self.lock = core, threading.Lock()
         self.height = 0
         self.confirmed: dict[str, Any] = {}
 
     def answer(self, path: str, body: bytes) -> tuple[int, bytes]:
         try:
-            with self.turn:
+            with self.lock:
                 found = self.core("sendrawtransaction", body.decode()) if body else self.find(path.strip("/").split("/"))
-        except (Refusal, KeyError) as error:
+        except (CallError, KeyError) as error:
             return 400 if body else 404, str(error).encode()
         return 200, found if isinstance(found, bytes) else (found if isinstance(found, str) else json.dumps(found)).encode()
 

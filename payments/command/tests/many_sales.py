@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Sells in a row, while every outside service needs 200 ms and refuses each tenth request.
 
-The services are the source of bitcoin news, four sources of rates and the web shop that gets the webhooks. Debian's Electrum
+The services are the chain source, four sources of rates and the web shop that gets the webhooks. Debian's Electrum
 pays each second sale by Lightning, over a slow connection. The others are paid on chain. No invoice is asked for twice. At
 the end, the books must agree with Bitcoin Core and with Electrum's side of the channel.
 """
@@ -9,25 +9,14 @@ the end, the books must agree with Bitcoin Core and with Electrum's side of the 
 import argparse
 import csv
 import json
-import shutil
-import signal
 import statistics
-import sys
-import tempfile
 import time
 from pathlib import Path
 
 from distant_servers import Esplora, Faults, distant_electrum, distant_peer, serve_http
-from electrum_world import (
-    LOGIN,
-    Core,
-    Electrum,
-    Machine,
-    Shop,
-    btc,
-    post_rpc,
-    start_server,
-)
+from electrum_world import Electrum, Shop, start_server
+from harness.bitcoin import LOGIN, Core, btc
+from harness.processes import Machine
 
 CHANNEL = 16_000_000
 # At this price in EUR, a cent is ten satoshis.
@@ -36,7 +25,7 @@ RATE = 100_000
 
 def source_options(name: str, core: Core, server_port: int, faults: Faults) -> list[str]:
     if name == "node":
-        port = serve_http(faults, lambda _, body: post_rpc(core.port, body))
+        port = serve_http(faults, lambda _, body: core.post(body))
         return ["--node", f"127.0.0.1:{port}", "--node-login", LOGIN]
     if name == "electrum":
         return ["--electrum", f"tcp://127.0.0.1:{distant_electrum(server_port, faults)}"]
@@ -48,7 +37,7 @@ class Market:
 
     def __init__(self, machine: Machine, options: argparse.Namespace) -> None:
         self.machine, self.faults = machine, Faults()
-        self.core = core = Core(machine, options.bitcoind.resolve())
+        self.core = core = Core(machine, options.bitcoind.resolve(), "-txindex")
         server_port = start_server(machine, options.electrumx.absolute(), core)
         self.electrum = electrum = Electrum(machine, server_port)
         self.shop = shop = Shop(machine, [options.warpline.resolve(), "till"], core, "shop", 0)
@@ -125,16 +114,9 @@ def main() -> None:
     parser.add_argument("--source", choices=["node", "electrum", "esplora"], default="esplora")
     # Each payment on chain spends one reward of 50 bitcoin, and regtest has 149 of these.
     parser.add_argument("--sales", type=int, choices=range(2, 291), default=200, metavar="2..290")
-    options, machine = parser.parse_args(), Machine(Path(tempfile.mkdtemp(prefix="sales-")))
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended from outside"))
-    try:
+    options = parser.parse_args()
+    with Machine("sales") as machine:
         run(machine, options)
-    except BaseException:
-        print(f"The logs and the shop are in {machine.folder}.", file=sys.stderr)
-        raise
-    finally:
-        machine.end()
-    shutil.rmtree(machine.folder)
 
 
 if __name__ == "__main__":

@@ -8,14 +8,15 @@ import json
 import os
 import random
 import subprocess
-import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 from pathlib import Path
 
 import requests
-from electrum_world import Machine
+from harness.net import free_port
+from harness.processes import Machine
+from harness.till import configure
 from stablecoin_world import ISSUER, PRICE, SAT, SELLER, World
 from x402 import x402ClientSync
 from x402.http.clients import x402_requests
@@ -83,7 +84,7 @@ def refusals(world):
 
 
 def sent_by_another(world):
-    """A stranger sends the same transfer first. Or the payer uses its nonce for a smaller one."""
+    """A third party sends the same transfer first. Or the payer uses its nonce for a smaller one."""
     payer = world.payer(2)
     for value, status in (1, 402), (PRICE, 200):
         payment = world.payment(payer)
@@ -101,29 +102,29 @@ def rising_fees(world):
     payment = world.payment(payer)
 
     def mine(base_fee=20_000_000):
-        world.ask("anvil_setNextBlockBaseFeePerGas", hex(base_fee))
-        world.ask("evm_mine")
+        world.rpc("anvil_setNextBlockBaseFeePerGas", hex(base_fee))
+        world.rpc("evm_mine")
         return True
 
-    world.configure(daily_fee_budget_sat=spent_wei(world) // 10**10 + 40)
+    configure(world.folder, daily_fee_budget_sat=spent_wei(world) // 10**10 + 40)
     world.restart()
-    world.ask("evm_setAutomine", False)
+    world.rpc("evm_setAutomine", False)
     with ThreadPoolExecutor(1) as pool:
         pool.submit(world.get, "/forecast", payment)
-        world.machine.until("a transaction", lambda: int(world.ask("txpool_status")["pending"], 16))
+        world.machine.until("a transaction", lambda: int(world.rpc("txpool_status")["pending"], 16))
         world.machine.until("a concern", lambda: mine() and "holds up all others" in world.store("concerns"))
-        world.configure(daily_fee_budget_sat=100_000)
+        configure(world.folder, daily_fee_budget_sat=100_000)
         world.restart()
     world.machine.until("the transfer", lambda: mine() and world.balance(payer.address) == 0)
     answer = world.get("/forecast", payment)
     sent = json.loads(base64.b64decode(answer.headers["payment-response"]))["transaction"]
-    assert (answer.text, world.ask("eth_getTransactionReceipt", sent)["status"]) == ("Sunny", "0x1")
+    assert (answer.text, world.rpc("eth_getTransactionReceipt", sent)["status"]) == ("Sunny", "0x1")
     mine(500_000)
-    world.ask("evm_setAutomine", True)
+    world.rpc("evm_setAutomine", True)
 
 
 def spent_wei(world):
-    return COINS - int(world.ask("eth_getBalance", world.sponsor, "latest"), 16)
+    return COINS - int(world.rpc("eth_getBalance", world.sponsor, "latest"), 16)
 
 
 def check_books(world):
@@ -135,7 +136,7 @@ def check_books(world):
         sales, fees = [it for it in books if it["from"] == "customers"], [it for it in books if it["to"] == "fees"]
         euros = total([it for it in sales if it["to"] == "issued money"], "value")
         found = euros * 10**18, total(sales, "satoshis") * 1000, len(fees)
-        sent = int(world.ask("eth_getTransactionCount", world.sponsor, "pending"), 16)
+        sent = int(world.rpc("eth_getTransactionCount", world.sponsor, "pending"), 16)
         return found == (world.balance(SELLER), world.balance(world.sponsor, SAT), sent)
 
     world.machine.until("the books have each payment and each fee once", agrees)
@@ -143,10 +144,10 @@ def check_books(world):
 
 def kills(world, count):
     """Payers repeat what got no answer. The budget ends in the last quarter, and the kills go on."""
-    payer, dice = world.payer(10_000), random.Random(1)
+    payer, rng = world.payer(10_000), random.Random(1)
     world.transact(to=SAT, value=hex(COINS))
     world.call("transfer(address,uint256)", payer.address, 10**11, token=SAT)
-    world.ask("evm_setAutomine", False)
+    world.rpc("evm_setAutomine", False)
     unanswered, sold, budget_sat, window_s = [], 0, None, 0.4
 
     def buy(payment):
@@ -156,19 +157,19 @@ def kills(world, count):
 
     def mine():
         while not has_ended.wait(0.1):
-            world.ask("anvil_setNextBlockBaseFeePerGas", hex(500_000))
-            world.ask("evm_mine")
+            world.rpc("anvil_setNextBlockBaseFeePerGas", hex(500_000))
+            world.rpc("evm_mine")
 
     has_ended, miner = threading.Event(), threading.Thread(target=mine, daemon=True)
     miner.start()
-    for turn in range(count + 1):
-        if turn == count * 3 // 4:
+    for number in range(count + 1):
+        if number == count * 3 // 4:
             budget_sat = (spent_wei(world) - world.claims_wei) // 10**10 + 250
-            world.configure(daily_fee_budget_sat=budget_sat)
+            configure(world.folder, daily_fee_budget_sat=budget_sat)
         world.restart()
-        payments = unanswered[:8] + [world.payment(payer, it) for it in (None, SAT) * (2 if turn < count else 60)]
-        if turn < count:
-            threading.Timer(dice.uniform(0, window_s), world.process.kill).start()
+        payments = unanswered[:8] + [world.payment(payer, it) for it in (None, SAT) * (2 if number < count else 60)]
+        if number < count:
+            threading.Timer(rng.uniform(0, window_s), world.process.kill).start()
         else:
             payments += unanswered[8:]
         with ThreadPoolExecutor(8) as pool:
@@ -180,7 +181,7 @@ def kills(world, count):
     check_books(world)
     has_ended.set()
     miner.join()
-    world.ask("evm_setAutomine", True)
+    world.rpc("evm_setAutomine", True)
     paid = 10_000 - world.balance(payer.address) // PRICE + world.balance(world.sponsor, SAT) // 500_000
     assert paid == sold > 0, (paid, sold)
     fees_sat = (spent_wei(world) - world.claims_wei) / 10**10
@@ -191,21 +192,21 @@ def kills(world, count):
 def idle_chain_without_channels(world):
     """`warpline node` estimates in its newest block, which is here older than the transfer."""
     payer = world.payer(1)
-    state = json.loads(gzip.decompress(bytes.fromhex(world.ask("anvil_dumpState")[2:])))
+    state = json.loads(gzip.decompress(bytes.fromhex(world.rpc("anvil_dumpState")[2:])))
     token = state["accounts"][world.token]
     storage = {f"{int(slot, 16):#066x}": f"{int(value, 16):#066x}" for slot, value in token["storage"].items()}
     alloc = {world.token: {"balance": "0x0", "code": token["code"], "storage": storage}, world.sponsor: {"balance": hex(COINS)}}
     config = {"chainId": 31337, "terminalTotalDifficulty": 0, "shanghaiTime": 0, "cancunTime": 0}
-    machine, world.node = world.machine, world.machine.port()
+    machine, world.node = world.machine, free_port()
     (genesis := machine.folder / "genesis.json").write_text(json.dumps({"config": config, "gasLimit": "0x1c9c380", "alloc": alloc}))
     places = ["--chain", genesis, "--datadir", machine.folder / "idle", "--http", "--http.port", world.node]
     machine.spawn("idle", [world.program, "node", "--mine", "auto", *places])
-    machine.until("the node runs", lambda: world.ask("eth_chainId"))
+    machine.until("the node runs", lambda: world.rpc("eth_chainId"))
     world.chain, old, world.folder = f"http://127.0.0.1:{world.node}", world.folder, machine.folder / "second"
     world.till("init", world.folder, "--network", "regtest", "--chain", world.chain)
     for name in "words", "till.toml":
         (world.folder / name).write_text((old / name).read_text())
-    world.configure(node=world.chain, daily_fee_budget_sat=10**8)
+    configure(world.folder, node=world.chain, daily_fee_budget_sat=10**8)
     world.restart()
     assert [it["scheme"] for it in world.offers] == ["exact"]
     assert world.get("/forecast", world.payment(payer, validAfter="1000")).text == "Sunny"
@@ -218,20 +219,13 @@ def main():
     parser.add_argument("--kills", type=int, default=100)
     arguments = parser.parse_args()
     os.environ["no_proxy"] = "127.0.0.1"
-    with tempfile.TemporaryDirectory(prefix="stablecoin-") as folder:
-        machine = Machine(Path(folder))
-        try:
-            world = World(machine, arguments.warpline.resolve())
-            for story in empty_account, official_clients, refusals, sent_by_another, rising_fees, check_books:
-                story(world)
-                print(f"{story.__name__}: passed", flush=True)
-            kills(world, arguments.kills)
-            idle_chain_without_channels(world)
-        except BaseException:
-            machine.show_logs()
-            raise
-        finally:
-            machine.end()
+    with Machine("stablecoin") as machine:
+        world = World(machine, arguments.warpline.resolve())
+        for scenario in empty_account, official_clients, refusals, sent_by_another, rising_fees, check_books:
+            scenario(world)
+            print(f"{scenario.__name__}: passed", flush=True)
+        kills(world, arguments.kills)
+        idle_chain_without_channels(world)
 
 
 if __name__ == "__main__":

@@ -2,19 +2,18 @@
 
 import base64
 import csv
-import http.server
 import json
 import os
 import re
-import subprocess
-import threading
 import time
 
 import eth_abi
 import requests
-from electrum_world import rpc
 from eth_account import Account
 from eth_utils import keccak
+from harness.net import Handler, MockServer, Rpc, free_port
+from harness.processes import kill
+from harness.till import call_store, configure, use_loopback
 
 ISSUER = Account.from_key("0xac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80")
 SELLER = "0x" + "5e" * 20
@@ -38,83 +37,60 @@ http {
 """
 
 
-class Service(http.server.BaseHTTPRequestHandler):
+class Service(Handler):
     def do_GET(self):
-        self.rfile.read(int(self.headers.get("content-length", 0)))
+        self.read_body()
         status = {"/missing": 404, "/moved": 301, "/order": 303}.get(self.path, 200)
         body = b'{"price": 100000}' if self.path == "/rate" else b"Sunny" * (status == 200)
-        headers = {"content-length": len(body), "cache-control": "public, max-age=600", "x-accel-expires": 600}
+        headers = {"cache-control": "public, max-age=600", "x-accel-expires": "600"}
         headers |= {"access-control-allow-origin": "*", "location": f"http://{self.headers['host']}/forecast"}
         if self.path.startswith("/used/"):
             headers["settlement-overrides"] = json.dumps({"amount": self.path[6:] + "%"})
         if self.path == "/slow":
             self.server.meanwhile()
-        self.send_response(status)
-        for header in headers.items():
-            self.send_header(*header)
-        self.end_headers()
-        self.wfile.write(body)
+        self.reply(status, body, headers)
 
     do_POST = do_OPTIONS = do_GET
-
-    def log_message(self, *_):
-        pass
-
-
-class Server(http.server.ThreadingHTTPServer):
-    request_queue_size = 256
-
-    def handle_error(self, *_):
-        """A killed gate breaks its connections."""
 
 
 class World:
     def __init__(self, machine, program):
         self.machine, self.program, self.folder = machine, program, machine.folder / "till"
-        self.node, self.gate, self.proxy, self.api = (machine.port() for _ in range(4))
+        self.node, self.gate, self.proxy, self.api = (free_port() for _ in range(4))
         self.url, self.chain, self.process = f"http://127.0.0.1:{self.proxy}", f"http://127.0.0.1:{self.node}", None
         (state := machine.folder / "contracts.json").write_text(self.till("contracts", "--set", "2"))
         machine.spawn("node", [program, "dev", "--port", self.node, "--base-fee", 500_000, "--no-priority-fee", "--load-state", state])
-        machine.until("the node runs", lambda: self.ask("eth_chainId"))
+        machine.until("the node runs", lambda: self.rpc("eth_chainId"))
         arguments = eth_abi.encode(["string", "string", "uint8", "bool"], ["Test Euro", "TEUR", 18, False])
         self.token = self.transact(data=self.till("contracts", "--issued-money").strip() + arguments.hex())["contractAddress"]
         for account in SELLER, *CHANNELS:
             self.call("allow(address)", account)
-        self.service = Server(("127.0.0.1", 0), Service)
-        threading.Thread(target=self.service.serve_forever, daemon=True).start()
+        self.service = MockServer(Service)
         self.till("init", self.folder, "--network", "regtest", "--currency", "EUR", "--chain", self.chain)
-        self.configure(pages=f"127.0.0.1:{machine.port()}", api=f"127.0.0.1:{self.api}")
-        with open(self.folder / "till.toml", "a") as settings:
-            settings.write(f'[[chain.tokens]]\naddress = "{self.token}"\ncurrency = "EUR"\nreceiver = "{SELLER}"\n')
-            settings.write(f'[[rates]]\nurl = "http://127.0.0.1:{self.service.server_port}/rate"\npath = "price"\ntrusted = true\n')
+        configure(self.folder, f'[[chain.tokens]]\naddress = "{self.token}"\ncurrency = "EUR"\nreceiver = "{SELLER}"\n')
+        use_loopback(self.folder, free_port(), self.api, f"http://127.0.0.1:{self.service.server_port}/rate")
         (machine.folder / "nginx.conf").write_text(NGINX % (self.proxy, self.gate, self.service.server_port))
         machine.spawn("nginx", ["nginx", "-p", machine.folder, "-c", "nginx.conf", "-e", "stderr"])
         self.restart()
         self.sponsor = re.search(r"fees +(\w+)", machine.log("gate"))[1]
 
     def till(self, *words):
-        return subprocess.check_output([self.program, "till", *words], text=True)
-
-    def configure(self, **values):
-        for name, value in values.items():
-            path = self.folder / "till.toml"
-            path.write_text(re.sub(f"(?m)^{name} = .*", f"{name} = {json.dumps(value)}", path.read_text()))
+        return self.machine.run(self.program, "till", *words, timeout_s=600)
 
     def restart(self):
         if self.process:
-            self.process.kill()
-            self.process.wait()
+            kill(self.process)
         places = ["--upstream", f"http://127.0.0.1:{self.service.server_port}", "--listen", f"127.0.0.1:{self.gate}", "--chain", self.chain]
         self.process = self.machine.spawn("gate", [self.program, "till", "gate", self.folder, "--price", "0.50 EUR", *places])
         header = self.machine.until("the gate runs", lambda: self.get("/forecast").headers.get("payment-required"))
         self.offers = json.loads(base64.b64decode(header))["accepts"]
 
-    def ask(self, method, *params):
-        return rpc(self.node, method, params)
+    def rpc(self, method, *params):
+        return Rpc(f"http://127.0.0.1:{self.node}").call(method, *params)
 
     def transact(self, **fields):
-        sent = self.ask("eth_sendTransaction", {"from": ISSUER.address, **fields})
-        receipt = self.machine.until("a block", lambda: self.ask("eth_getTransactionReceipt", sent))
+        sent = self.rpc("eth_sendTransaction", {"from": ISSUER.address, **fields})
+        receipt = self.machine.until("a block", lambda: self.rpc("eth_getTransactionReceipt", sent))
         assert receipt["status"] == "0x1", receipt
         return receipt
 
@@ -123,7 +99,7 @@ class World:
         self.transact(to=token or self.token, data="0x" + data.hex())
 
     def balance(self, account, token=None):
-        return int(self.ask("eth_call", {"to": token or self.token, "data": "0x70a08231" + account[2:].zfill(64)}, "latest"), 16)
+        return int(self.rpc("eth_call", {"to": token or self.token, "data": "0x70a08231" + account[2:].zfill(64)}, "latest"), 16)
 
     def payer(self, purchases):
         """An account with euros, and without coins."""
@@ -146,8 +122,7 @@ class World:
         return requests.get(f"http://127.0.0.1:{self.gate}{path}", headers=headers, timeout=600)
 
     def store(self, path):
-        key = json.loads((self.folder / "api.json").read_text())["key"]
-        return requests.get(f"http://127.0.0.1:{self.api}/api/v1/stores/till/{path}", headers={"authorization": f"token {key}"}).text
+        return call_store(self.folder, self.api, f"/{path}")
 
     def books(self):
         return list(csv.DictReader(self.store("books.csv").splitlines()))

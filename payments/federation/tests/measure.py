@@ -11,20 +11,15 @@ import contextlib
 import json
 import os
 import random
-import re
-import shutil
 import statistics
-import tempfile
 import threading
 import time
-import urllib.request
-from pathlib import Path
 
-from kills import Bitcoin, rpc
-from mistakes_world import NODES, OPERATORS, USERS, World, free_port, until
-
-# The account that pays for `warpline load`.
-FUNDED = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266"
+from harness.net import fetch_json, free_port, rpc
+from harness.node import FUNDED
+from harness.processes import Machine, kill, peak_kib, processor_s
+from harness.waiting import until
+from mistakes_world import NODES, OPERATORS, USERS, World
 
 
 def relay(port, delay_s):
@@ -68,7 +63,7 @@ class Distant(World):
 
     def node(self, name, more):
         self.spawn(name, f"node --chain genesis.json --datadir {name} --http --http.port {self.ports[name]}"
-                         f" --peg.config peg.toml --peg.bitcoin {self.bitcoin_url} {more}")
+                         f" --peg.config peg.toml --peg.bitcoin {self.bitcoin.url} {more}")
 
     def sequence(self, mine):
         self.node("sequencer", f"--mine {mine} --peg.maker-key node-a.key --builder.gaslimit 1000000000"
@@ -76,7 +71,7 @@ class Distant(World):
 
     def operate(self, name, peers=OPERATORS):
         others = " ".join(f"--peer {self.far[it]}" for it in peers if it != name)
-        self.spawn(name, f"peg operate peg.toml --key {name}.key --bitcoin {self.bitcoin_url} --datadir {name} {others}"
+        self.spawn(name, f"peg operate peg.toml --key {name}.key --bitcoin {self.bitcoin.url} --datadir {name} {others}"
                          f" --listen 127.0.0.1:{self.ports[name]} -- --datadir node-{name}"
                          f" --http.port {self.ports['node-' + name]} --follow {self.far['sequencer']}")
 
@@ -86,9 +81,6 @@ class Distant(World):
 
     def pay_at(self, node):
         self.run(f"peg pay peg.toml {FUNDED} 1000 --again --key {USERS[0]}.key --rpc {self.url(node)}")
-
-    def processor_ticks(self, name):
-        return sum(map(int, Path(f"/proc/{self.processes[name].pid}/stat").read_text().split()[13:15]))
 
 
 def latency(world, _):
@@ -107,38 +99,37 @@ def processor(world, arguments):
     world.sequence("1s")
     world.agree()
     world.run(f"peg pay peg.toml {FUNDED} 80000000 --key {USERS[0]}.key --rpc {world.url('sequencer')}")
-    before = {name: world.processor_ticks(name) for name in ["follower", *OPERATORS]}
-    print(world.run(f"load {world.url('sequencer')} --rate {arguments.rate} --for 60s --max-fee 1000000"))
+    before = {name: processor_s(world.processes[name].pid) for name in ["follower", *OPERATORS]}
+    print(world.run(f"load {world.url('sequencer')} --rate {arguments.rate} --for {arguments.seconds}s --max-fee 1000000"))
     head = world.agree()
     until("the follower", lambda: world.block("follower", head))
     until("the final block", lambda: int(rpc(world.url(NODES[0]), "eth_getCandidate")["finalized"]["block"]) >= head)
-    follower, *operators = (world.processor_ticks(name) - ticks for name, ticks in before.items())
-    print(f"processor time of the follower: {follower / os.sysconf('SC_CLK_TCK'):.1f} s;"
+    follower, *operators = (processor_s(world.processes[name].pid) - seconds for name, seconds in before.items())
+    print(f"processor time of the follower: {follower:.1f} s;"
           f" of each operator with its node: {', '.join(f'{it / follower:.2f}x' for it in operators)}")
 
 
-def addresses(world, _):
+def addresses(world, arguments):
     def start():
         """The seconds until the operator has found a new deposit, and its peak memory in MiB."""
         world.deposit(USERS[0], 100_000)
         world.bitcoin.mine(1)
         world.operate("a", peers=[])
-        begin, waiting = time.monotonic(), None
-        while waiting != len(world.deposits) - 1:
-            assert world.processes["a"].poll() is None
-            time.sleep(0.01)
-            with contextlib.suppress(OSError):
-                waiting = json.load(urllib.request.urlopen(world.url("a") + "/status"))["waiting_peg_ins"]
-        seconds, process = time.monotonic() - begin, world.processes.pop("a")
-        peak = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())[1]
-        process.kill()
-        process.wait()
-        return seconds, int(peak) >> 10
+        begin, process = time.monotonic(), world.processes.pop("a")
+
+        def has_found_it():
+            assert process.poll() is None
+            return fetch_json(world.url("a") + "/status")["waiting_peg_ins"] == len(world.deposits) - 1
+
+        until("the operator finds the deposit", has_found_it, interval_s=0.01, timeout_s=3600)
+        seconds, peak_mib = time.monotonic() - begin, peak_kib(process.pid) >> 10
+        kill(process)
+        return seconds, peak_mib
 
     for name in OPERATORS:
         world.processes[name].kill()
     owner, written = world.run("peg key a.key").split()[2], 0
-    for count in (100_000, 1_000_000):
+    for count in (arguments.addresses // 10, arguments.addresses):
         with open(world.folder / "a/addresses.jsonl", "a") as file:
             for _ in range(written, count):
                 print(json.dumps({"terms": {"recipient": f"0x{os.urandom(20).hex()}", "owner": owner}}), file=file)
@@ -153,14 +144,12 @@ def main():
     parser.add_argument("--only", choices=parts, action="append")
     parser.add_argument("--delay-ms", type=int, default=50, help="in each direction")
     parser.add_argument("--rate", type=int, default=2_000, help="token transfers per second")
+    parser.add_argument("--seconds", type=int, default=60, help="the length of the load")
+    parser.add_argument("--addresses", type=int, default=1_000_000, help="deposit addresses of the operator")
     parser.add_argument("warpline", type=os.path.abspath)
     parser.add_argument("bitcoind", type=os.path.abspath)
     arguments = parser.parse_args()
-    folder = Path(tempfile.mkdtemp(prefix="warpline-measure-"))
-    print(f"after a failure, the logs stay in {folder}", flush=True)
-    bitcoin = Bitcoin(arguments.bitcoind, folder / "bitcoin")
-    world = Distant(arguments.warpline, bitcoin, folder, "joint")
-    try:
+    with Machine("measure") as machine, Distant(machine, arguments.warpline, arguments.bitcoind, "joint") as world:
         world.set_up()
         world.deposit(USERS[0], 90_000_000)
         world.mine_until("the credit", lambda: all(world.balance(node, USERS[0]) for node in NODES))
@@ -168,9 +157,6 @@ def main():
         for name, part in parts.items():
             if name in (arguments.only or parts):
                 part(world, arguments)
-    finally:
-        world.close()
-    shutil.rmtree(folder)
 
 
 if __name__ == "__main__":

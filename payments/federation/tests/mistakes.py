@@ -15,23 +15,14 @@ import os
 import random
 import shutil
 import signal
-import tempfile
 import time
-import urllib.request
-from pathlib import Path
 
-from kills import PEG, WEI_PER_SAT, ZERO, Bitcoin, rpc
+from harness.bitcoin import sat
+from harness.net import request, rpc
+from harness.processes import Machine
+from harness.waiting import CallError, until
 from mistakes_hub import HUB_COINS, Sales
-from mistakes_world import (
-    CONFIRMATIONS,
-    NODES,
-    OPERATORS,
-    RESERVE,
-    USERS,
-    Recorder,
-    World,
-    until,
-)
+from mistakes_world import CONFIRMATIONS, NODES, OPERATORS, PEG, RESERVE, USERS, WEI_PER_SAT, ZERO, Recorder, World
 
 GENESIS_COINS = 10_000 * len(OPERATORS)
 MAX_FEE = 5_000
@@ -39,44 +30,40 @@ MAX_FEE = 5_000
 MAX_ROUNDS = 400
 
 
-def sat(btc):
-    return round(btc * 1e8)
-
-
-def happens(look):
+def happens(poll):
     """Gives an event 15 seconds. The caller must accept both answers."""
     end = time.monotonic() + 15
-    until("an answer", lambda: look() or time.monotonic() > end)
-    return look()
+    until("an answer", lambda: poll() or time.monotonic() > end)
+    return poll()
 
 
-def lost_options(world, choose):
-    name = choose.choice([world.leader(), *NODES])
+def lost_options(world, rng):
+    name = rng.choice([world.leader(), *NODES])
     world.kill(name)
     try:
         world.run(" ".join(word for word in world.line(name).split() if not word.startswith("--peg.")))
         raise AssertionError(f"{name} ran without the options of the peg")
-    except RuntimeError as error:
+    except CallError as error:
         assert "--peg.config" in str(error), error
     world.start(name)
 
 
-def restored_maker(world, _):
+def restored_sequencer(world, _):
     world.replace_disk(world.leader(), from_backup=True)
 
 
-def wiped_maker(world, _):
+def wiped_sequencer(world, _):
     world.replace_disk(world.leader(), from_backup=False)
 
 
-def lost_computer(world, choose):
+def lost_computer(world, rng):
     """An operator and its node get an old or an empty disk."""
-    name, from_backup = choose.choice(OPERATORS), choose.random() < 0.5
+    name, from_backup = rng.choice(OPERATORS), rng.random() < 0.5
     world.replace_disk(f"node-{name}", from_backup)
     world.replace_disk(name, from_backup)
 
 
-def leader_change(world, choose):
+def leader_change(world, rng):
     old = world.leader()
     if world.layout == "cluster":
         world.kill(old)
@@ -85,85 +72,84 @@ def leader_change(world, choose):
         until("a block of a new leader", lambda: world.block(other, head + 3))
         world.start(old)
         return
-    world.maker = choose.choice([it for it in NODES if it != old])
+    world.sequencer = rng.choice([it for it in NODES if it != old])
     for name in sorted(NODES, key=lambda it: it != old):
         world.kill(name)
         world.start(name)
 
 
-def reorganisation(world, choose):
+def reorganisation(world, rng):
     """Empty blocks replace those that have too few confirmations for credits."""
-    call, depth = world.bitcoin.call, choose.randrange(1, CONFIRMATIONS)
+    call, depth = world.bitcoin.call, rng.randrange(1, CONFIRMATIONS)
     call("invalidateblock", call("getblockhash", call("getblockcount") + 1 - depth))
     for _ in range(depth + 1):
-        call("generateblock", f"raw(6a08{choose.randbytes(8).hex()})", [])
+        call("generateblock", f"raw(6a08{rng.randbytes(8).hex()})", [])
 
 
-def old_messages(world, choose):
+def old_messages(world, rng):
     """Repeats proposals to the operators, and sweeps to Bitcoin."""
-    for path, signature, body in choose.choices(Recorder.messages, k=10):
-        request = urllib.request.Request(world.url(choose.choice(OPERATORS)) + path, body, {"x-operator": signature})
+    for path, signature, body in rng.choices(Recorder.messages, k=10):
         with contextlib.suppress(OSError):
-            urllib.request.urlopen(request, timeout=60).close()
+            request(world.url(rng.choice(OPERATORS)) + path, body, {"x-operator": signature}, timeout_s=60)
     for sweep in sweeps(world):
-        with contextlib.suppress(RuntimeError):
+        with contextlib.suppress(CallError):
             world.bitcoin.call("sendrawtransaction", sweep["hex"])
 
 
-def rewritten_history(world, choose):
-    """The maker goes back behind an acceptance, and asks nobody."""
-    world.back_up(world.maker)
-    number = world.withdraw(choose.choice(USERS), 25_000, world.maker)
+def rewritten_history(world, rng):
+    """The sequencer goes back behind an acceptance, and asks nobody."""
+    world.back_up(world.sequencer)
+    number = world.withdraw(rng.choice(USERS), 25_000, world.sequencer)
 
     def accepted(node):
         return int(rpc(world.url(node), "eth_getStorageAt", PEG, "0x3", "finalized"), 16)
 
     until("the acceptance", lambda: all(accepted(node) > number for node in NODES))
     final, longest = min(map(world.final, NODES)), world.agree()
-    world.replace_disk(world.maker, from_backup=True, is_alone=True)
+    world.replace_disk(world.sequencer, from_backup=True, is_alone=True)
 
     def knows_its_gap():
-        certificates = rpc(world.url(world.maker), "eth_getCertificates")
+        certificates = rpc(world.url(world.sequencer), "eth_getCertificates")
         return certificates and any(it["decision"]["finalized"]["block"] >= final for it in certificates["certificates"])
 
-    until("a longer branch, or a halt", lambda: world.block(world.maker, longest + 3) or knows_its_gap())
-    assert all(accepted(node) > number for node in NODES if node != world.maker), "a follower has left an acceptance"
-    world.kill(world.maker)
-    world.start(world.maker)
+    until("a longer branch, or a halt", lambda: world.block(world.sequencer, longest + 3) or knows_its_gap())
+    assert all(accepted(node) > number for node in NODES if node != world.sequencer), "a follower has left an acceptance"
+    world.kill(world.sequencer)
+    world.start(world.sequencer)
 
 
-def invented_credit(world, choose):
-    """The maker's copy of Bitcoin's history gives a deposit to a thief."""
-    user, other = choose.choice(USERS), next(it for it in NODES if it != world.maker)
+def invented_credit(world, rng):
+    """The sequencer's copy of Bitcoin's history gives a deposit to a thief."""
+    user, other = rng.choice(USERS), next(it for it in NODES if it != world.sequencer)
     # The operators sweep deposits only while the chain has most confirmed bitcoin blocks.
     stolen = world.deposit(user, 100_000)
     history = world.folder / other / "treasury.jsonl"
     world.mine_until("the sweep", lambda: f'"source":"{stolen}"' in history.read_text())
-    world.kill(world.maker)
+    world.kill(world.sequencer)
     # A follower that lacks the last block could not sign the next sweep.
-    while len({world.block(it)["hash"] for it in NODES if it != world.maker}) > 1:
-        world.start(world.maker)
+    while len({world.block(it)["hash"] for it in NODES if it != world.sequencer}) > 1:
+        world.start(world.sequencer)
         until("equal heads", lambda: len({world.block(it)["hash"] for it in NODES}) == 1)
-        world.kill(world.maker)
-    # The maker compares its newest sweep with Bitcoin, so the forged one must be older.
+        world.kill(world.sequencer)
+    # The sequencer compares its newest sweep with Bitcoin, so the forged one must be older.
     later = world.deposit(user, 100_000)
     world.bitcoin.mine(1)
     until("the next sweep", lambda: f'"source":"{later}"' in history.read_text()
           or (world.bitcoin.call("getrawmempool") and world.bitcoin.mine(1) and None))
     credit, forged = (f'"source":"{stolen}","recipient":"{world.accounts[it]}"' for it in (user, "emergency"))
-    (world.folder / world.maker / "treasury.jsonl").write_text(history.read_text().replace(credit, forged))
-    world.start(world.maker)
+    (world.folder / world.sequencer / "treasury.jsonl").write_text(history.read_text().replace(credit, forged))
+    world.start(world.sequencer)
     world.bitcoin.mine(CONFIRMATIONS)
-    until("the invented credit", lambda: world.balance(world.maker, "emergency"))
-    head = int(world.block(world.maker)["number"], 16)
-    until("later blocks", lambda: world.block(world.maker, head + 2))
-    assert not any(world.balance(it, "emergency") for it in NODES if it != world.maker), "a follower took the credit"
-    world.replace_disk(world.maker, from_backup=False)
+    until("the invented credit", lambda: world.balance(world.sequencer, "emergency"))
+    head = int(world.block(world.sequencer)["number"], 16)
+    until("later blocks", lambda: world.block(world.sequencer, head + 2))
+    assert not any(world.balance(it, "emergency") for it in NODES if it != world.sequencer), "a follower took the credit"
+    world.replace_disk(world.sequencer, from_backup=False)
 
 
-def absent_quorum(world, choose):
+def absent_quorum(world, rng):
     """Two operators leave between the hub's lock and the shop's claim, and return after Lightning's deadline."""
-    sales, shop, absent = world.sales, world.processes["shop"], choose.sample(OPERATORS, 2)
+    sales, shop, absent = world.sales, world.processes["shop"], rng.sample(OPERATORS, 2)
     sales.account()
     locked = world.balance(NODES[1], "swap")
     payment = sales.sell(30_000, before_paying=lambda: shop.send_signal(signal.SIGSTOP))
@@ -213,11 +199,11 @@ def finish_handover(world, leaver):
     world.addresses = {user: world.address(user, leaver) for user in USERS}
 
 
-def restored_in_handover(world, choose):
+def restored_in_handover(world, rng):
     """The leaving operator forgets its last votes. It then meets only the peer that has missed them."""
-    witness = world.maker[-1]
-    leaver, late = choose.sample([it for it in OPERATORS if it != witness], 2)
-    newcomer = start_handover(world, leaver, world.maker)
+    witness = world.sequencer[-1]
+    leaver, late = rng.sample([it for it in OPERATORS if it != witness], 2)
+    newcomer = start_handover(world, leaver, world.sequencer)
 
     def each(action, *operators):
         for name in dict.fromkeys(world.process_of(it) for own in operators for it in (f"node-{own}", own)):
@@ -230,8 +216,8 @@ def restored_in_handover(world, choose):
     each(world.kill, late)
     for name in (f"node-{leaver}", leaver):
         world.back_up(name)
-    final = world.final(world.maker)
-    until("final blocks after the backup", lambda: world.final(world.maker) > final + 3)
+    final = world.final(world.sequencer)
+    until("final blocks after the backup", lambda: world.final(world.sequencer) > final + 3)
     world.kill("newcomer")
     each(world.kill, witness, leaver)
     for name in (f"node-{leaver}", leaver):
@@ -245,9 +231,9 @@ def restored_in_handover(world, choose):
     finish_handover(world, leaver)
 
 
-def key_runs_twice(world, choose):
+def key_runs_twice(world, rng):
     """An operator's machine starts with the key of another operator, and an empty folder."""
-    name, other = choose.sample(OPERATORS, 2)
+    name, other = rng.sample(OPERATORS, 2)
     world.kill(name)
     world.spawn(name, world.line(name).replace(f"--key {name}.key", f"--key {other}.key").replace(f"--datadir {name}", "--datadir twin"))
     until("the twin", lambda: world.status(name))
@@ -260,7 +246,7 @@ def key_runs_twice(world, choose):
 
 
 def mistakes_of(world):
-    mistakes = [lost_options, restored_maker, wiped_maker, lost_computer, leader_change, reorganisation, old_messages]
+    mistakes = [lost_options, restored_sequencer, wiped_sequencer, lost_computer, leader_change, reorganisation, old_messages]
     if world.layout != "cluster":
         mistakes += [rewritten_history, invented_credit] + [restored_in_handover] * world.has_finality
     # These need the node of an absent operator.
@@ -281,7 +267,7 @@ def move(world, program):
             yield True
 
 
-def play(world, rounds, choose, moves, only):
+def play(world, rounds, rng, moves, only):
     """Returns how often each mistake was made."""
     mistakes = [it for it in mistakes_of(world) if not only or it.__name__ in only]
     assert len(mistakes) >= len(only), f"--only: this layout has {[it.__name__ for it in mistakes_of(world)]}"
@@ -294,17 +280,17 @@ def play(world, rounds, choose, moves, only):
         world.back_up(name)
     made, order = collections.Counter(), []
     for number in range(rounds):
-        order = order or choose.sample(mistakes, len(mistakes))
+        order = order or rng.sample(mistakes, len(mistakes))
         # The last two mistakes need a quorum with one version.
-        mistake = choose.choice(mistakes[:7]) if number >= 3 and next(moves, False) else order.pop()
+        mistake = rng.choice(mistakes[:7]) if number >= 3 and next(moves, False) else order.pop()
         print(f"{time.strftime('%X')} round {number + 1}: {mistake.__name__}", flush=True)
-        world.back_up(choose.choice(NODES + OPERATORS))
-        world.deposit(choose.choice(USERS), choose.randrange(50_000, 400_000))
-        world.withdraw(choose.choice(USERS), choose.randrange(20_000, 60_000), choose.choice(NODES))
-        world.bitcoin.mine(choose.randrange(1, 3))
+        world.back_up(rng.choice(NODES + OPERATORS))
+        world.deposit(rng.choice(USERS), rng.randrange(50_000, 400_000))
+        world.withdraw(rng.choice(USERS), rng.randrange(20_000, 60_000), rng.choice(NODES))
+        world.bitcoin.mine(rng.randrange(1, 3))
         if world.sales:
-            world.sales.sell(choose.randrange(2_000, 8_000))
-        mistake(world, choose)
+            world.sales.sell(rng.randrange(2_000, 8_000))
+        mistake(world, rng)
         made[mistake.__name__] += 1
         world.finalize()
         if world.sales:
@@ -390,9 +376,9 @@ def account_for_all(world, operators=OPERATORS):
         accounts = [PEG, ZERO, *world.accounts.values()]
         balances = [int(rpc(world.url(node), "eth_getBalance", it, hex(head)), 16) for it in accounts]
         assert balances[0] == withdrawn * WEI_PER_SAT and sum(balances) + burnt == minted * WEI_PER_SAT, (node, balances)
-    world.run(f"peg audit peg.toml --bitcoin {world.bitcoin_url} --rpc {world.url(NODES[1])}")
+    world.run(f"peg audit peg.toml --bitcoin {world.bitcoin.url} --rpc {world.url(NODES[1])}")
     for name in operators:
-        until(f"{name} is ready", lambda name=name: urllib.request.urlopen(world.url(name) + "/ready", timeout=60))
+        until(f"{name} is ready", lambda name=name: request(world.url(name) + "/ready", timeout_s=60)[0] == 200)
     return (f"{len(world.deposits)} deposits were credited once, and {len(world.requests)} withdrawals paid once. "
             f"Treasury {treasury} = coins {minted - withdrawn} + reserve {reserve}; miners got {fees} satoshis.")
 
@@ -403,7 +389,7 @@ def main():
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--only", action="append", default=[], metavar="MISTAKE", help="make only the mistakes with these names")
     parser.add_argument("--layout", choices=["plain", "signed", "joint", "cluster"], default="signed",
-                        help="one block maker without or with signatures, each operator and its node in one process, or a Raft cluster")
+                        help="one sequencer without or with signatures, each operator and its node in one process, or a Raft cluster")
     parser.add_argument("--move-from", type=os.path.abspath, metavar="RELEASE",
                         help="start with this older program, and move to WARPLINE and version 3 in rounds 4 to 15")
     parser.add_argument("warpline", type=os.path.abspath)
@@ -413,11 +399,8 @@ def main():
         parser.error(f"--rounds: at most {MAX_ROUNDS}; run again with another --seed")
     if arguments.move_from and (arguments.rounds < 16 or arguments.layout == "joint"):
         parser.error("--move-from needs at least 16 rounds, and a layout of that release")
-    folder = Path(tempfile.mkdtemp(prefix="warpline-mistakes-"))
-    print(f"seed {arguments.seed}; after a failure, the logs stay in {folder}", flush=True)
-    bitcoin = Bitcoin(arguments.bitcoind, folder / "bitcoin")
-    world = World(arguments.move_from or arguments.warpline, bitcoin, folder, arguments.layout)
-    try:
+    print(f"seed {arguments.seed}", flush=True)
+    with Machine("mistakes") as machine, World(machine, arguments.move_from or arguments.warpline, arguments.bitcoind, arguments.layout) as world:
         world.set_up("create" if arguments.layout == "plain" or arguments.move_from else "init")
         world.sales = Sales(world, arguments.bitcoind) if world.has_finality else None
         moves = move(world, arguments.warpline) if arguments.move_from else iter([])
@@ -425,9 +408,6 @@ def main():
         print(dict(made), account_for_all(world), sep="\n")
         if world.sales:
             print(world.sales.account())
-    finally:
-        world.close()
-    shutil.rmtree(folder)
 
 
 if __name__ == "__main__":

@@ -6,21 +6,15 @@ Bitcoin Core, because the demo mines each transaction at once. All settings name
 
 import concurrent.futures
 import json
-import re
-import urllib.request
 
-from kills import WEI_PER_SAT, rpc
-from mistakes_world import NODES, free_port, until
+from harness.bitcoin import LOGIN
+from harness.net import fetch_json, free_port, rpc
+from harness.till import call_store, use_loopback
+from harness.waiting import until
+from mistakes_world import NODES, WEI_PER_SAT
 
 HUB_COINS = 4_000_000
 SWAP = "0x0000000000000000000000000000000053574150"
-
-
-def fetch(url, body=None, key=""):
-    headers = {"content-type": "application/json", "authorization": f"token {key}"}
-    request = urllib.request.Request(url, None if body is None else json.dumps(body).encode(), headers)
-    with urllib.request.urlopen(request, timeout=300) as answer:
-        return json.load(answer)
 
 
 class Sales:
@@ -32,13 +26,11 @@ class Sales:
         world = self.world
         self.start_hub()
         world.run(f"till init shop --network regtest --chain {world.url(NODES[1])} --lightning-hub {self.demo['hub']}"
-                  f" --node {world.bitcoin.url.removeprefix('http://')} --node-login {world.bitcoin.login}")
-        settings, self.api = world.folder / "shop/till.toml", f"127.0.0.1:{free_port()}"
-        ports = {"pages": f"127.0.0.1:{free_port()}", "api": self.api}
-        text = re.sub("(?m)^(pages|api) = .*", lambda it: f'{it[1]} = "{ports[it[1]]}"', settings.read_text())
-        settings.write_text(f'{text}\n[[rates]]\nurl = "{self.demo["faucet"]}/rate"\npath = "price"\n')
+                  f" --node {world.bitcoin.address} --node-login {LOGIN}")
+        self.api_port = free_port()
+        use_loopback(world.folder / "shop", free_port(), self.api_port, self.demo["faucet"] + "/rate", trusted=False)
         world.spawn("shop", "till serve shop")
-        world.accounts["hub"] = until("the hub", lambda: fetch(self.demo["hub"] + "/v1"))["account"].lower()
+        world.accounts["hub"] = until("the hub", lambda: fetch_json(self.demo["hub"] + "/v1"))["account"].lower()
         world.accounts["swap"] = SWAP
         world.pay("hub", HUB_COINS)
         self.first_msat = self.payer_msat()
@@ -63,16 +55,14 @@ class Sales:
         self.start_demo(self.demo["operators"][0].split(":")[-1])
 
     def shop(self, path, body=None):
-        key = json.loads((self.world.folder / "shop/api.json").read_text())["key"]
-        return fetch(f"http://{self.api}/api/v1/stores/till/invoices{path}", body, key)
+        return json.loads(call_store(self.world.folder / "shop", self.api_port, f"/invoices{path}", body))
 
     def payer_msat(self):
-        return fetch(self.demo["faucet"] + "/lightning-balance", {})["balance_msat"]
+        return fetch_json(self.demo["faucet"] + "/lightning-balance", {})["balance_msat"]
 
     def mine(self, blocks):
         """Mines on the network of the channel."""
-        login, address = self.demo["bitcoin"].removeprefix("http://").split("@")
-        rpc(f"http://{address}", "generatetoaddress", blocks, self.world.bitcoin.miner, login=login)
+        rpc(self.demo["bitcoin"], "generatetoaddress", blocks, self.world.bitcoin.miner)
 
     def sell(self, sat, before_paying=lambda: None):
         """Starts a Lightning payment to the shop, and returns its future."""
@@ -82,7 +72,7 @@ class Sales:
 
         [(name, bolt11)] = until("a Lightning invoice", invoices)
         before_paying()
-        payment = self.payer.submit(fetch, self.demo["faucet"] + "/pay", {"bolt11": bolt11})
+        payment = self.payer.submit(fetch_json, self.demo["faucet"] + "/pay", {"bolt11": bolt11})
         self.open.append((name, sat, payment))
         return payment
 
@@ -91,7 +81,7 @@ class Sales:
         while self.open:
             name, sat, payment = self.open.pop()
             if error := payment.exception():
-                assert b"the payment has failed" in (reason := error.read()), reason
+                assert "the payment has failed" in str(error), error
                 self.failed.append(name)
             else:
                 until("the settled invoice", lambda name=name: self.shop(f"/{name}")["status"] == "Settled")

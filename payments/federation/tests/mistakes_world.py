@@ -1,75 +1,45 @@
-"""Three nodes and three operators as processes, for `mistakes.py`."""
+"""Three nodes and three operators as processes, for the scripts in this folder."""
 
 import contextlib
-import http.server
 import json
-import os
 import shutil
-import socket
-import subprocess
-import threading
 import time
 
-from kills import WEI_PER_SAT, rpc
+from harness.bitcoin import Core
+from harness.net import Handler, MockServer, free_port, is_listening, rpc
+from harness.processes import kill, stop
+from harness.waiting import until
 
 NODES = ["node-a", "node-b", "node-c"]
 OPERATORS = ["a", "b", "c"]
 USERS = ["user-1", "user-2", "user-3"]
 CONFIRMATIONS = 6
 RESERVE = 1_000_000
-PATIENCE_S = 180
-PORT_LOCKS = []
+PEG = "0x0000000000000000000000000000000000504547"
+ZERO = "0x" + 40 * "0"
+WEI_PER_SAT = 10**10
 
 
-def free_port():
-    """A port below the ephemeral ones. As in the Rust tests, its UDP twin keeps other tests away."""
-    for port in range(20_000, 27_000):
-        with contextlib.suppress(OSError):
-            lock = socket.socket(type=socket.SOCK_DGRAM)
-            lock.bind(("127.0.0.1", port))
-            socket.create_server(("127.0.0.1", port)).close()
-            PORT_LOCKS.append(lock)
-            return port
-    raise AssertionError("no port is free")
-
-
-def until(what, look):
-    """The first true result of `look`. Servers may be down meanwhile."""
-    end, failure = time.monotonic() + PATIENCE_S, None
-    while time.monotonic() < end:
-        try:
-            if found := look():
-                return found
-        except (OSError, RuntimeError, ValueError) as error:
-            failure = error
-        time.sleep(0.1)
-    raise AssertionError(f"{what}: not within {PATIENCE_S} s; last error: {failure}")
-
-
-class Recorder(http.server.BaseHTTPRequestHandler):
+class Recorder(Handler):
     """A peer that keeps the signed proposals of the operators, and refuses them."""
 
     messages = []
 
     def do_POST(self):
-        body = self.rfile.read(int(self.headers["content-length"]))
+        body = self.read_body()
         if self.path in ("/sweeps", "/acceptances", "/ballots"):
             self.messages.append((self.path, self.headers["x-operator"], body))
-        with contextlib.suppress(OSError):
-            self.send_error(404)
-
-    def log_message(self, *_):
-        pass
+        self.send_error(404)
 
 
-class World:
+class World(contextlib.AbstractContextManager):
     """Each operator has its own node, and two must sign. `layout` is `plain`, `signed`, `joint` or `cluster`."""
 
-    def __init__(self, program, bitcoin, folder, layout):
-        self.program, self.bitcoin, self.folder, self.layout = program, bitcoin, folder, layout
-        self.maker, self.processes, self.deposits, self.requests = NODES[0], {}, {}, {}
-        self.bitcoin_url = bitcoin.url.replace("//", f"//{bitcoin.login}@")
-        self.ports = {name: free_port() for name in [*NODES, *OPERATORS, "recorder", "newcomer"]}
+    def __init__(self, machine, program, bitcoind, layout):
+        self.machine, self.program, self.folder, self.layout = machine, program, machine.folder, layout
+        self.sequencer, self.processes, self.deposits, self.requests = NODES[0], {}, {}, {}
+        self.bitcoin = Core(machine, bitcoind)
+        self.ports = {name: free_port() for name in [*NODES, *OPERATORS, "newcomer"]}
         self.raft = {name: f"127.0.0.1:{free_port()}" for name in NODES}
         # The processes that run another program than `program`.
         self.programs = {}
@@ -81,23 +51,22 @@ class World:
         self.interval = "500ms" if self.has_finality else "1s"
         printed = {name: self.run(f"peg key {name}.key").split() for name in [*NODES, *OPERATORS, *USERS, "emergency"]}
         self.accounts = {name: words[4].lower() for name, words in printed.items()}
-        operators, makers = (",".join(printed[name][2] for name in group) for group in (OPERATORS, NODES))
+        operators, sequencers = (",".join(printed[name][2] for name in group) for group in (OPERATORS, NODES))
         created = self.run(
             f"peg {command} peg.toml --network regtest --operators {operators} --threshold 2"
             f" --emergency {printed['emergency'][2]} --confirmations {CONFIRMATIONS}"
-            + ("" if self.layout == "plain" else f" --makers {makers}")
+            + ("" if self.layout == "plain" else f" --makers {sequencers}")
             + (" --chain-id 7001" if self.has_finality else ""))
         self.first_treasury = self.bitcoin.pay(created.split("treasury: ")[1].split()[0], RESERVE)
         self.bitcoin.mine(1)
-        self.run(f"peg start peg.toml {self.first_treasury} --bitcoin {self.bitcoin_url}")
+        self.run(f"peg start peg.toml {self.first_treasury} --bitcoin {self.bitcoin.url}")
         (self.folder / "genesis.json").write_text(self.run("peg genesis peg.toml --chain-id 7001"))
-        recorder = http.server.ThreadingHTTPServer(("127.0.0.1", self.ports["recorder"]), Recorder)
-        threading.Thread(target=recorder.serve_forever, daemon=True).start()
+        self.ports["recorder"] = MockServer(Recorder).server_port
         for name in NODES:
             self.start(name)
         if self.layout == "cluster":
-            for order in ["init", *(f"add {self.raft[name]}" for name in NODES[1:])]:
-                self.order(order, NODES[0])
+            for verb in ["init", *(f"add {self.raft[name]}" for name in NODES[1:])]:
+                self.administer(verb, NODES[0])
         for name in OPERATORS:
             self.start(name)
         self.addresses = {user: self.address(user, operator) for user, operator in zip(USERS, OPERATORS, strict=True)}
@@ -110,12 +79,8 @@ class World:
         return f"http://127.0.0.1:{self.ports[name]}"
 
     def run(self, line):
-        """Runs `warpline`, and returns its output. Raises `RuntimeError` if it fails."""
-        command = [self.program, *line.split()]
-        done = subprocess.run(command, cwd=self.folder, capture_output=True, text=True, timeout=PATIENCE_S)
-        if done.returncode:
-            raise RuntimeError(done.stderr)
-        return done.stdout
+        """Runs `warpline`, and returns its output. Raises `CallError` if it fails."""
+        return self.machine.run(self.program, *line.split())
 
     def public_key(self, name):
         return self.run(f"peg key {name}.key").split()[2]
@@ -123,19 +88,19 @@ class World:
     def status(self, name):
         return json.loads(self.run(f"peg status {self.url(name)}"))
 
-    def order(self, line, node):
+    def administer(self, line, node):
         return until(f"cluster {line}", lambda: [self.run(f"cluster {line} --at {self.raft[node]}")])[0]
 
     def leader(self):
         """The node that makes the blocks."""
         if self.layout != "cluster":
-            return self.maker
-        line = until("a leader", lambda: [it for it in self.order("status", NODES[0]).splitlines() if "leads" in it])
+            return self.sequencer
+        line = until("a leader", lambda: [it for it in self.administer("status", NODES[0]).splitlines() if "leads" in it])
         return next(name for name in NODES if self.raft[name] in line[0])
 
     def operator_line(self, name, node):
         peers = " ".join(f"--peer {self.url(it)}" for it in [*OPERATORS, "recorder"] if it != name)
-        return (f"peg operate peg.toml --key {name}.key --bitcoin {self.bitcoin_url} --datadir {name} {peers}"
+        return (f"peg operate peg.toml --key {name}.key --bitcoin {self.bitcoin.url} --datadir {name} {peers}"
                 f" --rpc {self.url(node)} --listen 127.0.0.1:{self.ports[name]} --turn 1s --sweep-every 1")
 
     def line(self, name, is_alone=False):
@@ -143,9 +108,9 @@ class World:
         if name in OPERATORS:
             return self.operator_line(name, f"node-{name}")
         line = (f"node --chain genesis.json --datadir {name} --http --http.port {self.ports[name]}"
-                f" --peg.config=peg.toml --peg.bitcoin={self.bitcoin_url}")
-        if self.layout != "cluster" and name != self.maker:
-            return f"{line} --follow {self.url(self.maker)}"
+                f" --peg.config=peg.toml --peg.bitcoin={self.bitcoin.url}")
+        if self.layout != "cluster" and name != self.sequencer:
+            return f"{line} --follow {self.url(self.sequencer)}"
         line += f" --mine {self.interval}" + ("" if self.layout == "plain" else f" --peg.maker-key={name}.key")
         if self.layout == "cluster":
             return f"{line} --cluster.listen {self.raft[name]}"
@@ -163,30 +128,23 @@ class World:
             operator = self.line(name[-1]).replace(f"--rpc {self.url(name)}", "").split()
             words = [*operator, "--", *(it for it in words[1:] if not it.startswith(("--peg.config", "--peg.bitcoin")))]
         self.spawn(name, " ".join(words))
-        until(f"{name} listens", lambda: not socket.create_connection(("127.0.0.1", self.ports[name])).close())
+        until(f"{name} listens", lambda: is_listening(self.ports[name]))
 
     def spawn(self, name, line):
-        command, environment = [self.programs.get(name, self.program), *line.split()], os.environ | {"WARPLINE_DNS": ""}
-        with open(self.folder / f"{name}.log", "a") as log:
-            self.processes[name] = subprocess.Popen(command, cwd=self.folder, env=environment, stdout=log, stderr=log)
+        self.processes[name] = self.machine.spawn(name, [self.programs.get(name, self.program), *line.split()], append=True)
 
     def stop(self, name):
         if process := self.processes.pop(name, None):
-            process.terminate()
-            process.wait(PATIENCE_S)
+            stop(process)
 
-    def close(self):
+    def __exit__(self, *_):
         # After a kill, the demo's parts would still write to the folder for a moment.
         self.stop("demo")
-        for process in [self.bitcoin.process, *self.processes.values()]:
-            process.kill()
-            process.wait()
 
     def kill(self, name):
         process = self.processes.pop(self.process_of(name))
         assert process.poll() is None, f"{name} has ended"
-        process.kill()
-        process.wait()
+        kill(process)
 
     def back_up(self, name):
         """Copies the data of a running node or operator."""
@@ -209,8 +167,8 @@ class World:
         self.start(name, is_alone)
         if name in NODES and self.layout == "cluster":
             other = next(it for it in NODES if it != name)
-            for order in ("remove", "add"):
-                self.order(f"{order} {self.raft[name]}", other)
+            for verb in ("remove", "add"):
+                self.administer(f"{verb} {self.raft[name]}", other)
 
     def block(self, node, number=None):
         return rpc(self.url(node), "eth_getBlockByNumber", "latest" if number is None else hex(number), False)
@@ -249,8 +207,8 @@ class World:
         self.run(f"peg pay peg.toml {self.accounts[name]} {sat} --again --key {USERS[0]}.key --rpc {self.url(NODES[0])}")
         until("the final payment", lambda: all(self.balance(it, name, "finalized") == expected for it in NODES))
 
-    def mine_until(self, what, look):
-        until(what, lambda: look() or self.bitcoin.mine(1) or time.sleep(1))
+    def mine_until(self, what, poll):
+        until(what, lambda: poll() or self.bitcoin.mine(1) or time.sleep(1))
 
     def deposit(self, user, sat):
         """Returns the output."""

@@ -7,12 +7,9 @@ must complete. Two handovers happen while old and new operators are mixed.
 
 import argparse
 import os
-import shutil
-import tempfile
 import time
-from pathlib import Path
 
-from kills import Bitcoin
+from harness.processes import Machine
 from mistakes import account_for_all, finish_handover, start_handover
 from mistakes_world import NODES, OPERATORS, USERS, World
 
@@ -50,14 +47,8 @@ def main():
     for name in ("release", "warpline", "bitcoind"):
         parser.add_argument(name, type=os.path.abspath)
     arguments = parser.parse_args()
-    folder = Path(tempfile.mkdtemp(prefix="warpline-upgrade-"))
-    print(f"after a failure, the logs stay in {folder}", flush=True)
-    world = World(arguments.release, Bitcoin(arguments.bitcoind, folder / "bitcoin"), folder, "signed")
-    try:
+    with Machine("upgrade") as machine, World(machine, arguments.release, arguments.bitcoind, "signed") as world:
         print(play(world, arguments.warpline))
-    finally:
-        world.close()
-    shutil.rmtree(folder)
 
 
 if __name__ == "__main__":

@@ -9,12 +9,12 @@ import json
 import socket
 import sys
 import tempfile
-import time
 from contextlib import ExitStack
 from pathlib import Path
 from random import Random
 
 from contracts import CODE, STORE, word
+from harness.waiting import wait_for
 from nodes import TIME_LIMIT_S, Node, WallClock
 from run import seeds
 from world import SIGNERS
@@ -52,12 +52,10 @@ class Subscription:
 
 def changes(node, filter):
     """Polls until there is a change, because anvil mines after it has answered."""
-    deadline = time.monotonic() + TIME_LIMIT_S
-    while time.monotonic() < deadline:
-        if found := [it for it in node.call("eth_getFilterChanges", filter) if isinstance(it, str) or not it["removed"]]:
-            return found
-        time.sleep(0.002)
-    raise TimeoutError("the filter has lost a change")
+    def poll():
+        return [it for it in node.call("eth_getFilterChanges", filter) if isinstance(it, str) or not it["removed"]]
+
+    return wait_for("a change of the filter", poll, 0.002, TIME_LIMIT_S)
 
 
 def observe(node, random, fork):

@@ -5,11 +5,13 @@ import json
 import os
 import re
 import socket
-import subprocess
 import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
+
+from harness.processes import kill, spawn
+from harness.waiting import wait_for
 
 Json = Any
 Request = tuple[str, Sequence[Json]]
@@ -49,20 +51,13 @@ class WallClock:
 
 
 class Node:
-    """A program that runs under the name `anvil`."""
+    """A program that runs under the name `anvil`. Sending and receiving are apart, so that two nodes work at once."""
 
     def __init__(self, program: Path, options: list[str], home: Path, clock: WallClock) -> None:
         home.mkdir(exist_ok=True)
         self.log = home / "log"
-        with self.log.open("w") as log:
-            self.process = subprocess.Popen(
-                ["anvil", "--port", "0", *options],
-                executable=program,
-                cwd=home,
-                env={"HOME": str(home), "PATH": os.defpath, **clock.environment()},
-                stdout=log,
-                stderr=subprocess.STDOUT,
-            )
+        environment = {"HOME": str(home), "PATH": os.defpath, **clock.environment()}
+        self.process = spawn(["anvil", "--port", "0", *options], self.log, executable=program, cwd=home, env=environment)
         try:
             self.socket = socket.create_connection(("127.0.0.1", self.port()), TIME_LIMIT_S)
         except BaseException:
@@ -72,12 +67,12 @@ class Node:
         self.reader = self.socket.makefile("rb")
 
     def port(self) -> int:
-        deadline = time.monotonic() + TIME_LIMIT_S
-        while self.process.poll() is None and time.monotonic() < deadline:
-            if found := re.search(r"Listening on 127.0.0.1:(\d+)\n", self.log.read_text()):
-                return int(found[1])
-            time.sleep(0.005)
-        raise ConnectionError(f"the node did not start: {self.log.read_text()[-500:]}")
+        def printed() -> re.Match[str] | None:
+            if self.process.poll() is not None:
+                raise ConnectionError(f"the node did not start: {self.log.read_text()[-500:]}")
+            return re.search(r"Listening on 127.0.0.1:(\d+)\n", self.log.read_text())
+
+        return int(wait_for("the node's start", printed, 0.005, TIME_LIMIT_S)[1])
 
     def post(self, body: str) -> None:
         head = "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
@@ -107,8 +102,7 @@ class Node:
     def stop(self) -> None:
         self.reader.close()
         self.socket.close()
-        self.process.kill()
-        self.process.wait()
+        kill(self.process)
         # libfaketime removes these files only at an orderly exit.
         for name in (f"faketime_shm_{self.process.pid}", f"sem.faketime_sem_{self.process.pid}"):
             Path("/dev/shm", name).unlink(missing_ok=True)

@@ -24,11 +24,11 @@ class Setup:
     folder: Path
     clock: WallClock
     # How long the nodes may take to agree after a change. anvil mines after it has answered.
-    patience_s: float
+    timeout_s: float
 
 
 def wait(pause_s: float) -> float:
-    """Sleeps, and returns the next pause."""
+    """Sleeps, and returns the next backoff."""
     time.sleep(pause_s)
     return min(2 * pause_s, 0.1)
 
@@ -138,13 +138,13 @@ class Pair:
         if has_fee_history:
             requests += [("eth_gasPrice", []), ("eth_feeHistory", ["0x1", "latest", [0, 50, 100]])]
         known = int(self.head["number"], 16) if self.head else -1
-        deadline, pause = time.monotonic() + self.setup.patience_s, 0.001
+        deadline, backoff = time.monotonic() + self.setup.timeout_s, 0.001
         while True:
             anvil, text = self.exchange(requests)
             head, pool = anvil[0].get("result"), anvil[1]["result"]
             # anvil answers with parts of two states while it mines.
             if mines_at_once and pool["pending"] and time.monotonic() < deadline:
-                pause = wait(pause)
+                backoff = wait(backoff)
                 continue
             self.link_blocks(anvil, text)
             between = range(known + 1, int(head["number"], 16) if head else 0)
@@ -162,7 +162,7 @@ class Pair:
                 break
             if time.monotonic() > deadline:
                 raise Mismatch("\n".join(found))
-            pause = wait(pause)
+            backoff = wait(backoff)
         self.answers += len(requests) + len(earlier)
         self.head, self.pool = head, pool
         self.gas_price = int(anvil[3]["result"], 16) if has_fee_history else 0

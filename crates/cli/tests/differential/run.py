@@ -145,13 +145,13 @@ def main() -> int:
     parser.add_argument("warpline", type=Path)
     parser.add_argument("--seeds", type=seeds, default="0..100", help="N, or FIRST..END without END")
     parser.add_argument("--failures", type=int, default=1, help="stop after this many failures")
-    parser.add_argument("--patience", type=float, default=20, help="seconds for the nodes to agree")
+    parser.add_argument("--timeout", type=float, default=20, help="seconds for the nodes to agree")
     parser.add_argument("--verbose", action="store_true", help="print the steps of all sequences")
     arguments = parser.parse_args()
     failed, passed = [], 0
     with tempfile.TemporaryDirectory() as name:
         folder, programs = Path(name), (arguments.anvil.resolve(), arguments.warpline.resolve())
-        runner = Runner(Setup(*programs, folder, WallClock(folder), arguments.patience))
+        runner = Runner(Setup(*programs, folder, WallClock(folder), arguments.timeout))
         try:
             for seed in arguments.seeds:
                 try:
