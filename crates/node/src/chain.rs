@@ -415,16 +415,33 @@ impl Chain {
         block: Arc<RecentBlock>,
         trie: StateTrie,
     ) -> Result<Arc<EventBlock>, StorageError> {
+        self.log_and_show(&block)?;
+        self.adopt_head(&block, trie)
+    }
+
+    /// Logs a child of the head, and shows it to readers. After a failure, the chain is unchanged.
+    fn log_and_show(&mut self, block: &Arc<RecentBlock>) -> Result<(), StorageError> {
         // Crash recovery may use the reserved disk space. Otherwise a node with a full disk could
         // not start.
         if !self.replays_log {
             self.reader().check_space()?;
         }
-        self.changed_nodes += block.changed_nodes();
         // Recovery executes logged blocks again, which cannot reproduce edits. So a block with
         // edits skips the log, and is flushed at once.
+        self.view = self.writer.publish(Arc::clone(block), self.edited.is_empty())?;
+        Ok(())
+    }
+
+    /// Updates all that depends on the head, once `block` is [visible](Self::log_and_show).
+    fn adopt_head(
+        &mut self,
+        block: &RecentBlock,
+        trie: StateTrie,
+    ) -> Result<Arc<EventBlock>, StorageError> {
+        // This comes before any step that can fail, so that no sibling stays a descendant.
+        self.side_blocks.add(self.descendants.rebase(block.header.hash));
+        self.changed_nodes += block.changed_nodes();
         let has_edits = !mem::take(&mut self.edited).is_empty();
-        self.view = self.writer.publish(Arc::clone(&block), !has_edits)?;
         if has_edits && self.writer.has_log() {
             self.finish()?;
         }
@@ -432,7 +449,6 @@ impl Chain {
         metrics::head(block.number());
         self.update_peg_record([(&*block.contents.block, &block.contents.receipts[..])])?;
         self.announce(Vec::new(), vec![Arc::clone(&block.contents)]);
-        self.side_blocks.add(self.descendants.rebase(block.header.hash));
         self.side_blocks.enforce_limits(&self.view, None)?;
         self.shrink_trie();
         Ok(Arc::clone(&block.contents))

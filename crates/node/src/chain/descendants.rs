@@ -226,10 +226,15 @@ impl Chain {
         let branch = self.descendants.branch(hash);
         if !branch.is_empty() {
             branch.iter().try_for_each(|it| self.check_anchor(&it.block.contents.block))?;
-            let hashes: Vec<_> = branch.iter().map(|block| block.block.header.hash).collect();
-            for hash in hashes {
-                if let Some(Descendant { block, trie, .. }) = self.descendants.0.remove(&hash) {
-                    self.append(block, trie)?;
+            debug_assert_eq!(branch[0].parent(), self.head().hash, "descendants continue the head");
+            let blocks: Vec<_> = branch.iter().map(|it| Arc::clone(&it.block)).collect();
+            for block in blocks {
+                // A block that a full disk refuses stays a descendant. Otherwise the client's retry would
+                // append its child to the wrong head.
+                self.log_and_show(&block)?;
+                if let Some(Descendant { trie, .. }) = self.descendants.0.remove(&block.header.hash)
+                {
+                    self.adopt_head(&block, trie)?;
                 }
             }
             return Ok(Some(Imported::Extended));

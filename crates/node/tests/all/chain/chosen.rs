@@ -32,6 +32,25 @@ fn a_chosen_child_of_the_head_does_not_wait_for_the_disk() {
 }
 
 #[test]
+fn a_choice_that_the_disk_refuses_keeps_its_whole_branch() {
+    let (builder, disk) = (Builder::new(true), Disk::default());
+    let mut chain = builder.chain_on(disk.clone());
+    let blocks = branch(&builder, &builder.genesis(), 1, 3);
+    for block in &blocks {
+        chain.verify(block.incoming()).unwrap();
+    }
+    let [first, second, third] = [0, 1, 2].map(|it| blocks[it].block.hash);
+    let hanging = disk.hang();
+    chain.set_head(first).unwrap();
+    disk.fail();
+    chain.finish().unwrap_err();
+    chain.set_head(third).unwrap_err();
+    assert_eq!(chain.head().hash, first);
+    assert!(matches!(chain.header_of(second), Ok(Some(_))), "the third block has lost its parent");
+    drop(hanging);
+}
+
+#[test]
 fn an_unknown_or_invalid_block_cannot_be_chosen() {
     let builder = Builder::new(true);
     let mut chain = builder.chain(OPTIONS);
