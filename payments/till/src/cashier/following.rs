@@ -154,12 +154,15 @@ impl Cashier {
                             Evidence::InFlight | Evidence::Claimed(Claim::Failed | Claim::Unknown)
                         ) =>
                 {
-                    self.shop
-                        .store()
-                        .write(move |it| {
-                            Uncertain::new(payment.subject, claim, payment.since).put(it)
-                        })
-                        .await?;
+                    let reopen = move |transaction: &WriteTransaction| {
+                        // A preimage may have arrived during the poll. A mere claim must not overwrite that proof.
+                        if uncertain::get_in(transaction, payment.key())?.as_ref() != Some(&payment)
+                        {
+                            return Ok(());
+                        }
+                        Uncertain::new(payment.subject, claim, payment.since).put(transaction)
+                    };
+                    self.shop.store().write(reopen).await?;
                 }
                 _ => {}
             }
