@@ -43,7 +43,11 @@ impl SendJournal {
                 File::options().read(true).write(true).create(true).truncate(false).open(&path);
             let file = file.with_context(|| format!("cannot create {}", path.display()))?;
             match file.try_lock() {
-                Ok(()) => return Ok(Self { path, file }),
+                Ok(()) => {
+                    // A power failure that loses the file's name would let a repeated command pay twice.
+                    warpline_format::disk::sync_folder(&path.with_file_name("."))?;
+                    return Ok(Self { path, file });
+                }
                 Err(TryLockError::WouldBlock) => {}
                 Err(TryLockError::Error(error)) => return Err(error.into()),
             }

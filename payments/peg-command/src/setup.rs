@@ -160,11 +160,9 @@ pub(super) fn rewrite(path: &Path, description: &Description) -> anyhow::Result<
             fs::copy(&path, &old)?;
             warn(format_args!("the new description has no comments: {} keeps them", old.display()));
         }
-        let new = path.with_added_extension("new");
-        let mut file = fs::File::create(&new)?;
-        file.write_all(description.to_toml().as_bytes())?;
-        file.sync_all()?;
-        fs::rename(new, path)
+        warpline_format::disk::replace(&path, |file| {
+            file.write_all(description.to_toml().as_bytes())
+        })
     };
     write().with_context(|| format!("cannot write {}", path.display()))
 }

@@ -4,7 +4,7 @@
 //! whole channel. So the database holds a counter, its *age*, and a sidecar file mirrors it. If the
 //! sidecar is ahead, the database is stale.
 
-use std::{fs, path::Path};
+use std::{fs, io::Write as _, path::Path};
 
 use redb::{ReadableTable as _, TableDefinition, TableError, WriteTransaction};
 
@@ -53,8 +53,8 @@ pub(super) fn read_sidecar(path: &Path) -> Option<u64> {
 
 /// Writes the sidecar. The database must have committed `age` first.
 pub(super) fn write_sidecar(path: &Path, age: u64) {
-    let (file, new) = (path.with_extension(EXTENSION), path.with_extension("age.new"));
-    let written = fs::write(&new, age.to_string()).and_then(|()| fs::rename(&new, &file));
+    let file = path.with_extension(EXTENSION);
+    let written = warpline_format::disk::replace(&file, |new| write!(new, "{age}"));
     if let Err(error) = written {
         tracing::warn!(%error, path = %file.display(), "old copies of the database will not be noticed");
     }
