@@ -59,6 +59,31 @@ pub enum ReadError {
     },
 }
 
+/// The cause of a [`ReadError`], without the types of other crates (ADR 0087).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReadErrorKind {
+    /// The file is larger than [`MAX_FILE`].
+    TooLarge,
+    /// The file is damaged, or has another encoding or format.
+    Unreadable,
+    /// A statement has an unknown currency or an impossible amount, or does not add up.
+    Inconsistent,
+}
+
+impl ReadError {
+    /// The cause. Match on it, and not on the variants, whose fields fix the versions of other crates.
+    pub const fn kind(&self) -> ReadErrorKind {
+        match self {
+            Self::TooLarge(_) => ReadErrorKind::TooLarge,
+            Self::Encoding(_) | Self::Format(_) => ReadErrorKind::Unreadable,
+            Self::Currency { .. } | Self::Amount { .. } | Self::Balance { .. } => {
+                ReadErrorKind::Inconsistent
+            }
+        }
+    }
+}
+
 /// A file of a bank is unreadable.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

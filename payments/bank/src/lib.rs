@@ -44,7 +44,7 @@ pub use account::{AccountError, BankAccount};
 pub use address::{AddressError, PostalAddress};
 pub use check::{Finding, Findings, Note, Ordered, Outcome, Refusal};
 pub use compare::Comparison;
-pub use error::{Defect, FileError, MAX_FILE, ReadError};
+pub use error::{Defect, FileError, MAX_FILE, ReadError, ReadErrorKind};
 pub use files::{BankFiles, read_statements};
 pub use list::{ColumnError, ListError, PaymentList, RowError};
 pub use order::MissingAddress;
