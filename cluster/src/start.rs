@@ -113,7 +113,7 @@ async fn run(
         let mut connections = JoinSet::new();
         let handshakes = Arc::new(Semaphore::new(FileShares::current().private_port));
         loop {
-            // Strangers must not take the file descriptors of the database.
+            // Unknown peers must not take the file descriptors of the database.
             let handshake = Arc::clone(&handshakes).acquire_owned().await;
             let Ok((tcp, _)) = listener.accept().await else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;

@@ -204,10 +204,10 @@ mod tests {
     #[tokio::test]
     async fn certificates_from_another_authority_are_refused() {
         let (authority, other) = (make_authority().unwrap(), make_authority().unwrap());
-        let (machine, friend, stranger) = (keys(&authority), keys(&authority), keys(&other));
+        let (machine, friend, unknown_peer) = (keys(&authority), keys(&authority), keys(&other));
         assert_eq!(trust(&machine, &friend).await, (true, true));
-        assert_eq!(trust(&machine, &stranger).await, (false, false));
-        let spy = Keys { connector: classical(&authority, &other).connector, ..stranger };
+        assert_eq!(trust(&machine, &unknown_peer).await, (false, false));
+        let spy = Keys { connector: classical(&authority, &other).connector, ..unknown_peer };
         assert!(!trust(&machine, &spy).await.0, "the machine must check the certificate");
     }
 

@@ -254,14 +254,14 @@ impl Health {
     }
 
     /// Reports that the head is the block that the consensus client has just chosen.
-    pub(crate) fn hears_consensus(&self) {
+    pub(crate) fn record_forkchoice(&self) {
         let reason = "the consensus client has chosen no valid head for a minute";
         self.postpone(Concern::Consensus, Instant::now() + CONSENSUS_TIMEOUT, reason);
     }
 
-    /// As [`hears_consensus`](Self::hears_consensus), if the node lacks no block that the client has named.
+    /// As [`record_forkchoice`](Self::record_forkchoice), if the node lacks no block that the client has named.
     pub(crate) fn follows_consensus(&self) {
-        self.hears_consensus();
+        self.record_forkchoice();
         self.clear(Concern::Payloads);
         // The consensus client has sent the blocks that a failed import has left out.
         self.clear(Concern::Import);
@@ -315,7 +315,7 @@ impl Health {
     }
 
     /// The stage of a node with this head, which has confirmed the blocks up to `confirmed`. The second value says
-    /// whether a consensus client or an import [chooses the head](crate::knowledge::Knowledge::is_directed).
+    /// whether a consensus client or an import [chooses the head](crate::knowledge::Knowledge::has_external_head).
     pub(crate) fn stage(&self, head: u64, confirmed: u64) -> (Stage, bool) {
         use Concern::{Consensus, DiskSpace, Import, Payloads, SavedMempool};
         let is_cluster_ready = *self.0.condition.borrow() == Condition::Ready;
@@ -323,7 +323,7 @@ impl Health {
         let has = |concern| state.concerns.contains_key(&concern);
         // Until its first contact, a node that was stopped has probably missed blocks.
         let is_starting = !state.was_synced && state.has_just_lost_sync();
-        let (stage, is_directed) = if confirmed > head {
+        let (stage, has_external_head) = if confirmed > head {
             (Stage::Healing(confirmed), has(Consensus))
         } else if has(DiskSpace) && state.highest_block > head {
             (Stage::CatchingUp, has(Consensus))
@@ -344,7 +344,7 @@ impl Health {
         state.was_synced |= !is_out_of_sync;
         state.out_of_sync_since =
             is_out_of_sync.then(|| state.out_of_sync_since.unwrap_or_else(Instant::now));
-        (stage, is_directed)
+        (stage, has_external_head)
     }
 
     /// The progress of a node with this head; `None` if the node is not syncing.

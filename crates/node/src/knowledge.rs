@@ -31,7 +31,7 @@ pub(crate) struct Knowledge {
     pub(crate) has_gap: bool,
     /// Whether a consensus client or an imported file chooses the head. The node then still answers
     /// about blocks, because that client uses the answers to find out which blocks to send.
-    pub(crate) is_directed: bool,
+    pub(crate) has_external_head: bool,
 }
 
 impl Stage {
@@ -57,7 +57,7 @@ impl Knowledge {
     pub(crate) const fn is_outdated(&self) -> bool {
         match self.stage {
             Stage::Healing(_) => true,
-            Stage::CatchingUp => !self.is_directed,
+            Stage::CatchingUp => !self.has_external_head,
             Stage::Whole | Stage::Suspect => false,
         }
     }

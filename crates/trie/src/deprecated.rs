@@ -1,4 +1,4 @@
-//! Names of earlier releases. `docs/upgrading.md` lists those that cannot have an alias.
+//! Names of earlier releases. `docs/old-releases.md` lists those that cannot have an alias.
 
 use alloy_primitives::{B256, Bytes, U256};
 use alloy_trie::{Nibbles, nodes::LeafNodeRef};

@@ -21,7 +21,7 @@ use warpline_terminal::Printer;
 use super::{
     advice::{note, quoted, url_argument, warn},
     key::{Accounts, read_key},
-    progress::{await_pending, succeed, warn_if_syncing},
+    progress::{await_pending, await_success, warn_if_syncing},
 };
 
 /// How many of the chain's newest requests the commands search for the user's own.
@@ -108,7 +108,7 @@ pub(super) fn move_coins(args: &AccountArgs) -> anyhow::Result<()> {
         return balance(args);
     }
     ensure!(!value.is_zero(), "the former account {from} has no coins to move");
-    succeed(&node, node.send(former, to, value, Bytes::new())?)?;
+    await_success(&node, node.send(former, to, value, Bytes::new())?)?;
     let sat = satoshis(value).to_sat();
     Ok(Printer::new(true).line(format_args!("moved {sat} satoshis from {from} to {to}"))?)
 }

@@ -59,10 +59,10 @@ pub(crate) struct PageArgs {
     #[arg(long)]
     page: bool,
     /// The node that answers the page's visitors, so that they put no load on the signer's node [default: --rpc].
-    #[arg(long = "page.rpc", value_name = "URL", requires = "page", value_parser = web)]
+    #[arg(long = "page.rpc", value_name = "URL", requires = "page", value_parser = http_url)]
     page_rpc: Option<String>,
     /// The hub through which the page pays Lightning invoices.
-    #[arg(long = "page.hub", value_name = "URL", requires = "page", value_parser = web)]
+    #[arg(long = "page.hub", value_name = "URL", requires = "page", value_parser = http_url)]
     page_hub: Option<String>,
     /// The lending market from which the page borrows.
     #[arg(long = "page.market", value_name = "ACCOUNT", requires = "page", value_parser = contract_address)]
@@ -80,12 +80,12 @@ pub(crate) struct PageArgs {
     #[arg(long = "page.test-accounts", requires = "page")]
     page_test_accounts: bool,
     /// The server of `warpline peg demo` that gives test bitcoin and sample invoices. Only on regtest.
-    #[arg(long = "page.faucet", value_name = "URL", requires = "page", value_parser = web)]
+    #[arg(long = "page.faucet", value_name = "URL", requires = "page", value_parser = http_url)]
     page_faucet: Option<String>,
 }
 
 /// Validates an HTTP or HTTPS URL.
-pub(crate) fn web(url: &str) -> Result<String, &'static str> {
+pub(crate) fn http_url(url: &str) -> Result<String, &'static str> {
     origin(url).map(|_| url.to_owned())
 }
 

@@ -34,7 +34,7 @@ use super::{
     },
     advice::{note, warn},
     options::amount,
-    progress::{PATIENCE, POLL, await_pending, explain, succeed},
+    progress::{INCLUSION_TIMEOUT, POLL_INTERVAL, await_pending, await_success, explain},
 };
 
 /// How many blocks with transactions of the account are searched for a duplicate payment, and for a
@@ -264,13 +264,13 @@ impl Payment<'_> {
                     self.send(SWAP_ADDRESS, U256::ZERO, swap.refund.clone())?;
                 }
                 _ => ensure!(
-                    start.elapsed() < PATIENCE,
+                    start.elapsed() < INCLUSION_TIMEOUT,
                     "the hub has not finished the payment yet. Repeat the command to look again. In {} \
                      hours, the same command takes the coins back",
                     left_s.div_ceil(U256::from(3_600))
                 ),
             }
-            sleep(POLL);
+            sleep(POLL_INTERVAL);
         }
     }
 
@@ -312,7 +312,7 @@ impl Payment<'_> {
 
     fn send(&self, to: Address, value: U256, input: Bytes) -> anyhow::Result<B256> {
         let sent = self.node.send(&self.key, to, value, input).map_err(|it| explain(it, None))?;
-        succeed(&self.node, sent)?;
+        await_success(&self.node, sent)?;
         Ok(sent)
     }
 }

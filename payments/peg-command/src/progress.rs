@@ -16,11 +16,11 @@ use super::{
 };
 
 /// The timeout for a transaction's inclusion in a block.
-pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const INCLUSION_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long it then waits for the operators to make that block final.
 const FINALITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which a command polls the node.
-pub(super) const POLL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Warns if the node is syncing. An RPC gateway may refuse the method, which is no error.
 pub(super) fn warn_if_syncing(node: &ChainNode) {
@@ -46,11 +46,11 @@ pub(super) fn await_pending(node: &ChainNode, accounts: &Accounts) -> anyhow::Re
         note(format_args!("{account} has a pending transaction: the command waits for it first"));
         while node.transactions_of(account, "latest")? < sent {
             ensure!(
-                start.elapsed() < PATIENCE,
+                start.elapsed() < INCLUSION_TIMEOUT,
                 "no block has the pending transaction of {account} yet, so nothing more was sent: \
                  check your balance before you repeat the command"
             );
-            sleep(POLL);
+            sleep(POLL_INTERVAL);
         }
     }
     Ok(has_waited)
@@ -58,7 +58,7 @@ pub(super) fn await_pending(node: &ChainNode, accounts: &Accounts) -> anyhow::Re
 
 /// Waits for the receipt of a sent transaction, and prints its fee. Fails if the transaction has
 /// reverted.
-pub(super) fn succeed(node: &ChainNode, transaction: B256) -> anyhow::Result<()> {
+pub(super) fn await_success(node: &ChainNode, transaction: B256) -> anyhow::Result<()> {
     note(format_args!(
         "the transaction {transaction} is sent, and stays valid if you interrupt the command"
     ));
@@ -70,7 +70,7 @@ pub(super) fn succeed(node: &ChainNode, transaction: B256) -> anyhow::Result<()>
     let start = Instant::now();
     let receipt = loop {
         let included = node.receipt(transaction).with_context(not_included)?;
-        let timeout = if included.is_some() { FINALITY_TIMEOUT } else { POLL };
+        let timeout = if included.is_some() { FINALITY_TIMEOUT } else { POLL_INTERVAL };
         let finalized = node.wait(transaction, timeout).with_context(not_included)?;
         match (finalized, included) {
             (Some(receipt), _) => break receipt,
@@ -80,7 +80,7 @@ pub(super) fn succeed(node: &ChainNode, transaction: B256) -> anyhow::Result<()>
                 );
                 break receipt;
             }
-            (None, None) => ensure!(start.elapsed() < PATIENCE, not_included()),
+            (None, None) => ensure!(start.elapsed() < INCLUSION_TIMEOUT, not_included()),
         }
     };
     let msat = receipt.fee().saturating_to::<u128>().div_ceil((WEI_PER_SAT / 1_000).into());

@@ -19,7 +19,7 @@ use super::{
     key::Accounts,
     operators::{Status, check_started},
     options::{amount, payee},
-    progress::{await_pending, explain, succeed},
+    progress::{await_pending, await_success, explain},
 };
 
 /// Upper bounds for the gas limits of a request and of its cancellation.
@@ -76,7 +76,7 @@ pub(super) fn withdraw(args: &WithdrawArgs) -> anyhow::Result<()> {
     };
     check_limits(args, amount, &peg)?;
     let sent = send_request(args, amount, &to, &accounts, &node)?;
-    succeed(&node, sent)?;
+    await_success(&node, sent)?;
     let unknown =
         || format!("the transaction {sent} has made the request, but its number is unknown");
     let id = node.request_of(sent).with_context(unknown)?.with_context(unknown)?;
@@ -264,13 +264,13 @@ fn send_cancellation(node: &ChainNode, key: &Key, wallet: &Key, id: u64) -> anyh
         && sender != wallet.address
         && node.funds(wallet.address)? >= gas.saturating_add(gas)
     {
-        succeed(node, node.send(wallet, sender, gas, Bytes::new())?)?;
+        await_success(node, node.send(wallet, sender, gas, Bytes::new())?)?;
         lacks_gas = false;
     }
     let sat = satoshis(gas).to_sat().saturating_add(1);
     let shortage = lacks_gas
         .then(|| format!("{sender} has no coins left for gas: send {sat} satoshis to it first"));
-    succeed(node, node.cancel(key, id).map_err(|error| explain(error, shortage))?)
+    await_success(node, node.cancel(key, id).map_err(|error| explain(error, shortage))?)
 }
 
 #[derive(Args, Debug)]

@@ -14,12 +14,12 @@ impl ChainView {
     /// The sync status of a node with this view and this health.
     pub(super) fn knowledge(&self, health: &Health) -> Knowledge {
         let (head, stored) = (self.head().header.number, self.stored());
-        let (stage, is_directed) = health.stage(head, stored.lost_until().unwrap_or(0));
+        let (stage, has_external_head) = health.stage(head, stored.lost_until().unwrap_or(0));
         Knowledge {
             stage,
             blocks: self.complete_from()..=head,
             has_gap: stored.lacks(1),
-            is_directed,
+            has_external_head,
         }
     }
 }

@@ -14,7 +14,6 @@ pub(crate) mod calls;
 mod certificates;
 mod context;
 mod debug;
-mod doubt;
 mod engine;
 mod error;
 pub(crate) mod execution;
@@ -40,6 +39,7 @@ mod simulation;
 pub(crate) mod state;
 mod stored_filter;
 mod subscriptions;
+mod sync_gate;
 pub(crate) mod traces;
 pub(crate) mod transactions;
 mod witness;
@@ -228,14 +228,14 @@ impl Registry {
     }
 
     fn add_handler(&mut self, name: &'static str, start: Arc<Start>) -> &mut Self {
-        let subject = doubt::Subject::of(name);
+        let subject = sync_gate::Subject::of(name);
         self.add(|module| {
             let added = module.register_async_method(name, move |params, node, _| {
                 let start = Arc::clone(&start);
                 async move {
                     let answer = match subject {
                         Some(subject) => {
-                            doubt::answer(&node, (name, subject), params, &*start).await
+                            sync_gate::answer(&node, (name, subject), params, &*start).await
                         }
                         None => start(Arc::clone(&node), params).await,
                     };

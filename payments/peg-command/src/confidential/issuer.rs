@@ -16,7 +16,7 @@ use crate::{
     account::AccountArgs,
     advice::{note, warn},
     pay::destination::account,
-    progress::succeed,
+    progress::await_success,
 };
 
 sol! {
@@ -96,7 +96,7 @@ pub(super) fn deploy(args: &CreateArgs, version: u8) -> anyhow::Result<String> {
     let arguments = (token, auditor, if is_issuer { limits } else { [0; 2] }).abi_encode_params();
     let (tx_hash, pool) =
         node.create(&key, [&contract.bytecode[..], &arguments].concat().into()).map_err(explain)?;
-    succeed(&node, tx_hash)?;
+    await_success(&node, tx_hash)?;
     let allow = allowCall { account: pool };
     if is_issuer {
         transact(&node, &key, token, &allow).with_context(|| {

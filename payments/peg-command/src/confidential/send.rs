@@ -17,7 +17,7 @@ use warpline_primitives::Key;
 use crate::{
     account::AccountArgs,
     key::{Accounts, read_key},
-    progress::{self, PATIENCE, await_pending, succeed, warn_if_syncing},
+    progress::{self, INCLUSION_TIMEOUT, await_pending, await_success, warn_if_syncing},
 };
 
 sol! {
@@ -83,7 +83,7 @@ pub(super) fn transact(
     call: &impl SolCall,
 ) -> anyhow::Result<B256> {
     let tx_hash = node.send(key, to, U256::ZERO, call.abi_encode().into()).map_err(explain)?;
-    succeed(node, tx_hash).map(|()| tx_hash)
+    await_success(node, tx_hash).map(|()| tx_hash)
 }
 
 /// Signs a call of the pool, and waits until the sponsor at `url` has sent it with success.
@@ -116,7 +116,7 @@ pub(super) fn send_via_sponsor(
     let estimated = node.estimate(&json!({ "to": pool.address, "input": body["input"] }));
     require_unused_nonce()?;
     estimated.map_err(explain)?;
-    let client = Client::new(Settings { retries: 0, ..Settings::within(PATIENCE) });
+    let client = Client::new(Settings { retries: 0, ..Settings::within(INCLUSION_TIMEOUT) });
     let response = client
         .send(&Request::post(url, body.to_string()).path("/calls"))
         .context(OUTCOME_UNKNOWN)?;
@@ -130,7 +130,7 @@ pub(super) fn send_via_sponsor(
         ensure!(response.status < 500, "{OUTCOME_UNKNOWN} (status {})", response.status);
         bail!("--sponsor: {reason}")
     };
-    succeed(node, tx_hash)?;
+    await_success(node, tx_hash)?;
     // The sponsor could name any successful transaction.
     let transaction: Value = node.ask("eth_getTransactionByHash", json!([tx_hash]))?;
     ensure!(

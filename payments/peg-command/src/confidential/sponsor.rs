@@ -44,7 +44,7 @@ use crate::{
     advice::{note, warn},
     key::{Accounts, read_key},
     pay::destination::account,
-    progress::{PATIENCE, POLL},
+    progress::{INCLUSION_TIMEOUT, POLL_INTERVAL},
 };
 
 /// The highest gas limit of one call. Without a bound, a contract wallet could burn any amount in its check of the signature.
@@ -199,7 +199,7 @@ impl Sponsor {
             "the sponsor's account {sender} needs more coins for gas"
         );
         ensure!(
-            self.in_flight.lock().values().all(|it| it.elapsed() < PATIENCE),
+            self.in_flight.lock().values().all(|it| it.elapsed() < INCLUSION_TIMEOUT),
             "a transaction of the sponsor gets into no block"
         );
         self.reload()
@@ -288,7 +288,7 @@ impl Sponsor {
                     bail!("another transaction of the sponsor's key has taken the nonce: try again")
                 }
                 // The health check reports a failure that lasts.
-                _ => sleep(POLL),
+                _ => sleep(POLL_INTERVAL),
             }
             if let Ok(Bid::Higher(next)) =
                 node.outbid(&self.key, replacements.last().unwrap_or(first), U256::MAX)

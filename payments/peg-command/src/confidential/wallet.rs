@@ -33,7 +33,7 @@ pub struct WalletArgs {
     #[command(flatten)]
     account: AccountArgs,
     /// A server of `warpline confidential sponsor` that pays your gas.
-    #[arg(long, value_name = "URL", value_parser = crate::page::web)]
+    #[arg(long, value_name = "URL", value_parser = crate::page::http_url)]
     sponsor: Option<String>,
     /// An exported view key, if your account's signature does not give it.
     #[arg(long, value_name = "FILE")]

@@ -66,7 +66,7 @@ pub(super) fn transaction(
 }
 
 /// Whether a lookup by hash has failed because the hash may belong to pruned history.
-pub(super) fn is_unplaced(answer: &Answer) -> bool {
+pub(super) fn may_be_pruned(answer: &Answer) -> bool {
     let Err(Fault::Rpc(RpcError::Storage(error))) = answer else { return false };
     matches!(error.kind(), StorageErrorKind::Expired(it) if it.number.is_none())
 }
@@ -74,7 +74,11 @@ pub(super) fn is_unplaced(answer: &Answer) -> bool {
 /// Whether the upstream node confirms that this transaction or block is not in the pruned history.
 ///
 /// The client gets nothing else of that node's answer, because this node has not verified it.
-pub(super) async fn is_after_gap(node: &Arc<Node>, hash: B256, is_transaction: bool) -> bool {
+pub(super) async fn upstream_rules_out_pruned(
+    node: &Arc<Node>,
+    hash: B256,
+    is_transaction: bool,
+) -> bool {
     #[derive(Deserialize)]
     struct Location {
         #[serde(alias = "blockNumber")]

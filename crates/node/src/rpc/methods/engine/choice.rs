@@ -84,7 +84,7 @@ async fn update(
         }
         Chosen::Final => return Ok(valid),
         Chosen::Done if node.sequencer()?.missing_block().is_some() => {
-            node.context.reader.health().hears_consensus();
+            node.context.reader.health().record_forkchoice();
         }
         Chosen::Done => node.context.reader.health().follows_consensus(),
     }

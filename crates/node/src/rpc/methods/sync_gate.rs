@@ -89,7 +89,7 @@ impl Subject {
             // `latest` is allowed, because its number shows the client how far the node is.
             Self::Block => {
                 known.is_outdated()
-                    && !known.is_directed
+                    && !known.has_external_head
                     && ["safe", "finalized"].iter().any(|it| argument(0).contains(it))
             }
             Self::State(index) if known.stage == Stage::Suspect => {
@@ -109,7 +109,7 @@ impl Subject {
 
     /// Whether `answer` says "not found" about something that a missing block may have.
     fn may_be_false_negative(self, answer: &Answer, known: &Knowledge) -> bool {
-        let may_exist = self == Self::Transaction || !known.is_directed;
+        let may_exist = self == Self::Transaction || !known.has_external_head;
         may_exist
             && match answer {
                 Ok(result) => result.get() == "null",
@@ -177,9 +177,10 @@ pub(super) async fn answer(
         }
         if known.is_whole() || !subject.needs_missing_blocks(&params, &known) {
             let mut answer = start(Arc::clone(node), params.clone()).await;
-            if expired::is_unplaced(&answer)
+            if expired::may_be_pruned(&answer)
                 && let Ok(hash) = params.sequence().next()
-                && expired::is_after_gap(node, hash, subject == Subject::Transaction).await
+                && expired::upstream_rules_out_pruned(node, hash, subject == Subject::Transaction)
+                    .await
             {
                 answer = not_found(method, subject, hash);
             }
@@ -227,8 +228,8 @@ mod tests {
         ] {
             let (subject, answer) =
                 (Subject::of(method).unwrap(), Ok(RawValue::from_string(result.into()).unwrap()));
-            for (index, (stage, is_directed)) in stages.into_iter().enumerate() {
-                let known = Knowledge { stage, blocks: 0..=3, has_gap: false, is_directed };
+            for (index, (stage, has_external_head)) in stages.into_iter().enumerate() {
+                let known = Knowledge { stage, blocks: 0..=3, has_gap: false, has_external_head };
                 let found = subject.needs_missing_blocks(&Params::new(Some(params)), &known)
                     || subject.may_be_false_negative(&answer, &known);
                 assert_eq!(found, index < withheld, "{method} {params} {known:?}");
