@@ -93,11 +93,11 @@ def write_node(release: Path, wallet: Wallet, out: Path, scratch: Path) -> None:
         contracts = fill(node, wallet)
         node.stop()
         node.start(release)
+        checkpoint = data / "warpline.db/tree/current"
+        before = checkpoint.read_bytes()
         for signed in [store(wallet, contracts[0], 0, 2, value) for value in (5, 6, 7)]:
             head = int(node.include(signed)["blockNumber"], 16)
-    shutil.copy(data / "warpline.redb", scratch)
-    with Node(release, "node", "--datadir", scratch) as node:
-        assert node.head() < head, "the database has all blocks: run the script again"
+    assert checkpoint.read_bytes() == before, "the LSM tree has the last blocks: run the script again"
     copy = shutil.copytree(data, scratch / "copy")
     with Node(release, "node", "--datadir", copy) as node:
         assert node.head() == head

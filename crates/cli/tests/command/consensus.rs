@@ -96,14 +96,16 @@ impl Driven {
 
 #[test]
 fn the_valid_and_final_blocks_of_an_earlier_release_stay() {
-    let sample = warpline_testkit::sample("44ca2118/consensus");
-    let hashes = crate::upgrade_node::read_json(&sample.path().join("hashes.json"));
-    let node = Driven::open(sample.path(), "data", &[]);
-    for (tag, number) in [("finalized", 1), ("safe", 2), ("latest", 2)] {
-        assert_eq!(node.hash(tag), hashes[number], "{tag}");
+    for name in ["44ca2118/consensus", "4da4289e/consensus"] {
+        let sample = warpline_testkit::sample(name);
+        let hashes = crate::upgrade_node::read_json(&sample.path().join("hashes.json"));
+        let node = Driven::open(sample.path(), "data", &[]);
+        for (tag, number) in [("finalized", 1), ("safe", 2), ("latest", 2)] {
+            assert_eq!(node.hash(tag), hashes[number], "{tag}");
+        }
+        assert_eq!(node.choose(&json!({ "blockHash": hashes[3] }), None), "VALID");
+        assert_eq!(node.hash("latest"), hashes[3]);
     }
-    assert_eq!(node.choose(&json!({ "blockHash": hashes[3] }), None), "VALID");
-    assert_eq!(node.hash("latest"), hashes[3]);
 }
 
 #[test]

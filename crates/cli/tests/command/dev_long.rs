@@ -242,13 +242,15 @@ fn databases_of_earlier_releases_are_searched_completely() {
 
 #[test]
 fn the_index_of_an_earlier_release_is_not_built_again() {
-    let sample = warpline_testkit::sample("44ca2118/copies");
-    let node = Counting::start(&sample.path().join("data"), &[]);
-    for (account, old) in read_json(&sample.path().join("searches.json")).as_object().unwrap() {
-        let (new, [.., indexed]) =
-            node.call("ots_searchTransactionsAfter", json!([account, 0, 25]));
-        assert!(old["txs"][0].is_object() && extends(&new, old), "old: {old}\nnew: {new}");
-        assert_eq!(indexed, 0);
+    for name in ["44ca2118/copies", "4da4289e/copies"] {
+        let sample = warpline_testkit::sample(name);
+        let node = Counting::start(&sample.path().join("data"), &[]);
+        for (account, old) in read_json(&sample.path().join("searches.json")).as_object().unwrap() {
+            let (new, [.., indexed]) =
+                node.call("ots_searchTransactionsAfter", json!([account, 0, 25]));
+            assert!(old["txs"][0].is_object() && extends(&new, old), "old: {old}\nnew: {new}");
+            assert_eq!(indexed, 0);
+        }
     }
 }
 

@@ -213,8 +213,11 @@ fn the_chain_crosses_the_newest_fork() {
 /// The subcommands of `parent`, from the help that clap makes of its tree.
 fn subcommands(parent: &str) -> Vec<String> {
     let help = stdout(&run(Path::new("."), format!("{parent} --help").trim()).success());
-    let section = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let entries = section.take_while(|line| !line.is_empty()).filter(|it| !it.starts_with("   "));
+    // The first page has several groups of commands, between the usage and the options.
+    let sections = help.split("\n\n").take_while(|it| !it.starts_with("Options:"));
+    let sections = sections.filter(|it| parent.is_empty() || it.starts_with("Commands:"));
+    let entries =
+        sections.flat_map(str::lines).filter(|it| it.starts_with("  ") && !it.starts_with("   "));
     let names = entries.filter_map(|line| line.split_whitespace().next());
     names.filter(|name| *name != "help").map(|name| whole_name(parent, name)).collect()
 }

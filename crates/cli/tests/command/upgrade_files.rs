@@ -21,7 +21,7 @@ use serde_json::Value;
 use crate::warpline;
 
 /// The samples, oldest first.
-const SAMPLES: [&str; 3] = ["2a652f1/files", "420feae/files", "44ca2118/files"];
+const SAMPLES: [&str; 4] = ["2a652f1/files", "420feae/files", "44ca2118/files", "4da4289e/files"];
 
 /// Runs a command line in `folder`.
 fn run(folder: impl AsRef<Path>, line: &str) -> Assert {

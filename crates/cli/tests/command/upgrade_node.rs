@@ -12,8 +12,8 @@ use warpline_testkit::{harness::retry, sample};
 
 use crate::{dev::Dev, node::Node, stderr, stdout, warpline};
 
-pub(crate) const DATABASES: [&str; 3] =
-    ["2a652f1/database", "420feae/database", "44ca2118/database"];
+pub(crate) const DATABASES: [&str; 4] =
+    ["2a652f1/database", "420feae/database", "44ca2118/database", "4da4289e/database"];
 
 /// Commands that read the chain in a database.
 const COMMANDS: [&str; 7] = [
@@ -140,9 +140,14 @@ fn old_databases_keep_their_contents_and_take_more_blocks() {
 
 #[test]
 fn old_backups_and_snapshots_give_the_same_chain() {
-    let sample = sample("44ca2118/copies");
+    assert_copies("44ca2118/copies", [2, 4]);
+    assert_copies("4da4289e/copies", [5, 5]);
+}
+
+fn assert_copies(name: &str, schemas: [u32; 2]) {
+    let sample = sample(name);
     let folder = sample.path();
-    assert_eq!(["data", "started"].map(|name| schema(&folder.join(name))), [2, 4]);
+    assert_eq!(["data", "started"].map(|name| schema(&folder.join(name))), schemas);
     let hash = fs::read_to_string(folder.join("hash.txt")).unwrap();
     let snapshot = format!("--snapshot chain.snapshot --block-hash {hash}");
     run(folder, "db restore backup --datadir restored").success();
@@ -206,14 +211,17 @@ fn each_command_refuses_a_newer_database() {
 
 #[test]
 fn a_killed_node_continues_after_its_block_log() {
-    for name in ["420feae/node", "44ca2118/node"] {
+    for name in ["420feae/node", "44ca2118/node", "4da4289e/node"] {
         assert_export(sample(name).path());
         let sample = sample(name);
         let (folder, data) = (sample.path(), sample.path().join("data"));
         let answers = folder.join("answers.json");
-        fs::copy(data.join("warpline.redb"), folder.join("warpline.redb")).unwrap();
-        let without_log = result(&Node::start(folder, &[]), "eth_blockNumber", &json!([]));
-        assert_ne!(without_log, read_json(&answers)[0][2]);
+        // From schema 5 on, the log is part of the database, and the sample's script checks that it is ahead.
+        if !data.join("warpline.db").exists() {
+            fs::copy(data.join("warpline.redb"), folder.join("warpline.redb")).unwrap();
+            let without_log = result(&Node::start(folder, &[]), "eth_blockNumber", &json!([]));
+            assert_ne!(without_log, read_json(&answers)[0][2]);
+        }
 
         let node = Node::start(&data, &["--mine", "auto"]);
         assert_answers(&node, &answers);

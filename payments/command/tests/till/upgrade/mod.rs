@@ -42,6 +42,16 @@ async fn the_shop_that_44ca2118_has_migrated_keeps_the_contents_of_both_releases
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_shop_of_4da4289e_keeps_its_contents() {
+    continue_shop(sample("4da4289e/shop").path(), office::assert_kept).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_shop_that_4da4289e_has_migrated_keeps_the_contents_of_both_releases() {
+    continue_shop(sample("4da4289e/migrated-shop").path(), office::assert_kept).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_sample_can_be_written_and_continued() {
     let folder = tempfile::tempdir().unwrap();
     let (release, bitcoin) = (env::var_os("WARPLINE_RELEASE"), Regtest::simulate().await.unwrap());
