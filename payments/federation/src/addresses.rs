@@ -4,6 +4,10 @@
 //! Anybody can register an address, so the book has a capacity. An address that has received a
 //! deposit stays. Among the others, the least recently requested one is evicted. All operators use
 //! the same order, so their sync cannot pass an evicted address back and forth.
+//!
+//! The book is an append-only journal with an index as its cache. An address derives from its
+//! *terms*: the sidechain recipient and the refund key. A *sweep* is the bitcoin transaction that
+//! collects deposits into the *treasury*, the operators' UTXO, and pays withdrawals from it.
 
 mod entry;
 mod index;
@@ -158,6 +162,7 @@ impl AddressBook {
         self.with_index_or_default(|it| it.count_miss(outpoint, SPENT_BLOCKS));
     }
 
+    /// The bitcoin height at which the pending rescan for deposits continues, if there is one.
     pub(crate) fn search_from(&self) -> Option<u32> {
         self.with_index_or_default(|it| Ok(it.summary.search_from))
     }

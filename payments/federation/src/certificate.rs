@@ -39,7 +39,8 @@ impl Validators {
         self.operators.keys()
     }
 
-    /// The treasury's threshold, and at least a majority.
+    /// The votes that a decision needs: the threshold of the operators' bitcoin multisig, and at
+    /// least a majority.
     pub(crate) fn quorum(&self) -> usize {
         self.operators.threshold().max(self.keys().len() / 2 + 1)
     }
@@ -135,6 +136,7 @@ pub(crate) struct Uncertified(pub(crate) u64);
 /// Verified certificates: each one with a change, and the last one.
 #[derive(Clone, Debug)]
 pub(crate) struct Certificates {
+    /// The id of the peg. Each ballot signs it, which prevents a replay on another chain.
     peg: B256,
     first: Validators,
     /// The index of each certificate is its epoch.
@@ -176,13 +178,15 @@ impl Certificates {
             .unwrap_or(0)]
     }
 
-    /// The certificates above `height`. Peers with [conflicting decisions](rank) converge only on
-    /// the whole list, `after(0)`.
+    /// The certificates above `height`. Two peers that have decided one height differently must
+    /// exchange the whole list, `after(0)`: the [winning certificate](rank) may not be above the
+    /// other peer's height.
     pub(crate) fn after(&self, height: u64) -> &[Certificate] {
         &self.list[self.list.iter().take_while(|it| it.height <= height).count()..]
     }
 
-    /// The rank of the last certificate.
+    /// The sort key of the last certificate: its epoch, then whether it has a change, then its
+    /// height.
     pub(crate) fn rank(&self) -> Rank {
         self.list.last().map_or_else(Rank::default, |it| it.rank(self.list.len() - 1))
     }

@@ -1,4 +1,8 @@
 //! The requests that users send to operators, and their responses.
+//!
+//! A deposit is *swept* once the operators have spent it into their shared UTXO. A *handover* is
+//! the bitcoin transaction that moves this UTXO to a new operator set. The *description* is the
+//! peg's configuration, `peg.toml`.
 
 use alloy_primitives::B256;
 use bitcoin::{Txid, key::Keypair};
@@ -94,7 +98,8 @@ impl Peers {
         answers.into_iter().zip(self.urls()).map(verify).collect()
     }
 
-    /// Gives a vote to the operators that run with `key`. An error is a message for the user.
+    /// Sends an administrator's vote for a new operator set. Only a server that runs with `key`
+    /// takes it. An error is a message for the user.
     pub fn vote(&self, key: &Keypair, vote: &Vote) -> Vec<Result<(), String>> {
         self.request_all(Some(key), "/vote", Some(serde_json::json!(vote).to_string()))
     }

@@ -1,4 +1,8 @@
 //! The description of a peg that all operators and nodes share.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. *Credits* are the coins that the sidechain mints for
+//! deposits.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
 //! Proof of reserves: the coins of a chain, compared with the bitcoin in its treasury.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. *Credits* are the coins that the sidechain mints for
+//! deposits. They are *wrong* if they differ from the deposits on Bitcoin. An *acceptance* is the
+//! operators' sidechain transaction that irrevocably queues withdrawal requests for payment.
 
 use std::str::FromStr;
 
@@ -48,8 +53,9 @@ impl Cover {
         if held < owed { Err(ChainFault::Uncovered { owed, held }) } else { Ok(()) }
     }
 
-    /// Checks for invalid minting, whatever the treasury holds. Otherwise, a sequencer could mint
-    /// and withdraw coins up to the fee reserve.
+    /// Checks for invalid minting, whatever the treasury holds. The treasury has a surplus for
+    /// fees, the *reserve*. With only a solvency check, a sequencer could mint and withdraw that
+    /// surplus.
     pub(crate) fn check_coins(&self) -> Result<(), ChainFault> {
         let Self { minted, unbacked, accepted, .. } = *self;
         match self.wrong_block {

@@ -1,5 +1,9 @@
 //! The configuration of a peg (`peg.toml`): custody, sequencer keys, and the contract's version.
 //! *Maker* in a public name or in the file means sequencer.
+//!
+//! *Custody* is the keys that hold the bitcoin, and the *treasury* is their UTXO. Operators
+//! *countersign* blocks by finalizing them with Tendermint. *Credits* are the coins that the
+//! sidechain mints for deposits.
 
 mod binding;
 mod file;
@@ -364,7 +368,8 @@ impl Description {
         self.custody_id_with(self.treasury)
     }
 
-    /// The start of the [custody id](Self::custody_id), which each handover names.
+    /// The first 16 bytes of the [custody id](Self::custody_id). A transaction that moves the
+    /// treasury to new operators contains them, so it cannot serve as a proof for another peg.
     pub(crate) fn tag(&self) -> [u8; 16] {
         let id = self.custody_id();
         std::array::from_fn(|at| id[at])
@@ -372,7 +377,7 @@ impl Description {
 
     fn custody_id_with(&self, first: Option<FirstTreasury>) -> B256 {
         let group = |it: &Group| (U256::from(it.threshold()), sorted_key_words(it.keys()));
-        // A reorganisation can change the height of the first treasury.
+        // The id omits the first treasury's block height, because a reorg can change it.
         let first = first.map(|it| serialize(&(it.output, it.value))).unwrap_or_default();
         let network = B256::new(self.network.chain_hash().to_bytes());
         let (operators, emergency) = (group(&self.operators), group(&self.emergency));

@@ -1,4 +1,8 @@
 //! Why an operator does not sign.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. A *handover* moves the treasury to a new operator set.
+//! *Newcomers* are the keys that only the new set has.
 
 use std::io;
 
@@ -18,12 +22,14 @@ pub(crate) enum OperatorFailure {
     /// The treasury was spent outside the protocol.
     #[error("{0}")]
     Gone(String),
+    /// The sidechain references a bitcoin block that was reorged, or that the bitcoin node lacks.
     #[error(
         "the chain has credits from the bitcoin block {block}, which no longer exists or has not reached \
          this bitcoin node. If Bitcoin has replaced it, operators of version 3 settle that by themselves. On an older \
          peg, run `warpline peg replaced`, and start all nodes and operators with the changed description"
     )]
     Replaced { block: BlockHash },
+    /// The withdrawal request with this id cannot join the payment queue.
     #[error("request {0} is not open, or cannot be paid now")]
     Request(u64),
     #[error("the next position in the queue is {expected}, not {found}")]

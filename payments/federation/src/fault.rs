@@ -1,4 +1,10 @@
 //! The faults that the verification of a chain can find. Each message says how to recover.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block.
+//! *Credits* are the coins that the sidechain mints for deposits. An *acceptance* is the operators'
+//! sidechain transaction that irrevocably queues withdrawal requests for payment. The *description*
+//! is the peg's configuration, `peg.toml`.
 
 use std::{io, path::PathBuf};
 
@@ -126,7 +132,7 @@ pub enum ChainFault {
     /// A proposed acceptance is empty, or repeats a request.
     #[error("an acceptance must name at least one request, and none twice")]
     RequestList,
-    /// The operator's record cannot be written.
+    /// The file with the operator's checkpoints or votes cannot be written.
     #[error("the operator signs nothing until it can write {}: {error}", .path.display())]
     Record {
         /// The file.

@@ -1,4 +1,9 @@
 //! Reads the bitcoin blocks into the history of the treasury.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. The *history* is the local index of these transactions. A
+//! *handover* moves the treasury to a new operator set. The *description* is the peg's
+//! configuration, `peg.toml`.
 
 mod peg_rules;
 pub(crate) mod replaced;
@@ -126,8 +131,8 @@ impl Follower {
         let first = description.treasury.ok_or(FollowFailure::NoTreasury)?;
         let (file, lines) = open()?;
         let mut history = History::new(description, first, file);
-        // An older release may have misread a handover at this height. The blocks from there on are
-        // read again.
+        // A release without handovers records one as an invalid spend of the treasury. If a line
+        // may be such a record, the blocks from its height on are read again.
         let mut rescan_from = None;
         for line in lines {
             let height = line.height;
@@ -409,7 +414,8 @@ impl Follower {
         })
     }
 
-    /// Verifies and adds certificates, and gives the history their reorganisations.
+    /// Verifies and adds the sidechain's finality certificates. A certificate can record a deep
+    /// Bitcoin reorg, which is then applied to the history.
     pub(crate) fn certify(&self, new: &[Certificate]) -> Result<(), Uncertified> {
         let mut known = self.certificates.write();
         let (count, added) = (known.reorgs().count(), known.add(new));

@@ -8,6 +8,8 @@
 //!
 //! These outputs determine a transaction (EIP-1559) that calls `withdraw`. Numbers are big-endian, amounts are
 //! in satoshis, and the signature has the form of EIP-2098. The mark is the start of the peg's custody id.
+//!
+//! The *custody id* is a hash that identifies the peg by its network, initial keys and first UTXO.
 
 use std::sync::OnceLock;
 
@@ -27,7 +29,7 @@ use crate::chain::contract::withdrawCall;
 
 /// The longest script of an address.
 const MAX_SCRIPT_BYTES: usize = 34;
-/// Larger gas prices exceed all bitcoin.
+/// The largest base-2 exponent of the gas price in wei. A higher price would exceed all bitcoin.
 const MAX_PRICE_BITS: u8 = 96;
 
 /// A request for a withdrawal, before its signature.
@@ -38,7 +40,7 @@ pub struct ForcedRequest {
     pub script: ScriptBuf,
     /// What the chain takes from the sender. At most 42 bitcoin.
     pub amount: Amount,
-    /// The highest fee of the sweep. At most 0.16 bitcoin.
+    /// The most that the receiver pays of the bitcoin transaction's fee. At most 0.16 bitcoin.
     pub max_fee: Amount,
     /// The nonce of the sender's account.
     pub nonce: u64,

@@ -3,6 +3,9 @@
 //!
 //! Each sidechain header *names* the bitcoin block `up_to` which it has credited deposits. Each
 //! sweep *anchors* a sidechain block in an `OP_RETURN` output.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. A *handover* moves the treasury to a new operator set.
 
 pub(crate) mod check;
 pub(crate) mod credits;
@@ -46,9 +49,11 @@ pub(crate) struct History {
     genesis_coins: Amount,
     /// See [`Description::custody_id`].
     custody: B256,
+    /// The entries `[[replaced]]` of `peg.toml`: manually assigned heights for reorged bitcoin
+    /// blocks.
     replaced: Vec<Replacement>,
-    /// Below this sidechain block, only the newest anchor binds, because version 1 allows reorgs of
-    /// anchored blocks.
+    /// From this sidechain block on, the chain must contain every anchored block. Below it, only
+    /// the newest anchor counts, because version 1 of the peg allows reorgs of anchored blocks.
     final_from: u64,
     anchors: BTreeMap<u64, B256>,
     /// The hashes from the block of the first treasury on.
@@ -62,7 +67,8 @@ pub(crate) struct History {
     handovers: Vec<MinedHandover>,
     /// The handovers that reorganisations have removed.
     reorged_handovers: Vec<MinedHandover>,
-    /// The published requests, by their deadline.
+    /// The forced withdrawals that users have published on Bitcoin, by the bitcoin height of their
+    /// deadline.
     requests: BTreeMap<u32, Vec<PublishedRequest>>,
     /// Whether the last block was scanned for forced withdrawals. Older releases do not scan.
     is_scanned_for_requests: bool,
@@ -167,8 +173,9 @@ impl History {
         true
     }
 
-    /// Whether a program without handovers may have mistaken one for a theft in this line. After 90 days without
-    /// a sweep, the spender is an emergency key.
+    /// Whether this line may come from an older release that has recorded a handover as an invalid
+    /// spend. A spend after the emergency timelock (90 days without a sweep) is attributed to the
+    /// emergency keys instead.
     pub(crate) fn may_be_misread_handover(&self, line: &BlockChanges) -> bool {
         let reason = NotASweep::NoTreasury.to_string();
         line.version.is_none()
@@ -241,7 +248,8 @@ impl History {
             .for_each(|it| self.ledger.add_reorg(it));
     }
 
-    /// Takes a certified reorganisation. It contains all earlier ones from its height on.
+    /// Applies a deep Bitcoin reorg from a finality certificate. It replaces the known reorgs at or
+    /// above its height, because it lists their stale blocks too.
     pub(crate) fn add_reorg(&mut self, reorg: Reorg) {
         self.reorgs.retain(|it| it.height < reorg.height);
         self.reorgs.push(reorg);
@@ -473,7 +481,8 @@ impl History {
             return Some(Position { height, credits });
         }
         let (height, credits) = match self.height_on_bitcoin(up_to) {
-            // After a reorganisation, the block of the first treasury can contain a sweep.
+            // The zero hash means "no credits yet". Its height alone would not imply that: a reorg
+            // can put a sweep into the block of the first treasury.
             Some(height) => (height, up_to.is_zero().then_some(0)),
             None => {
                 let entry = self.replaced.iter().find(|it| it.block.to_byte_array() == up_to.0)?;
@@ -538,7 +547,8 @@ impl History {
         let from = self.position(before).ok_or(CreditError::Unknown { up_to: before })?;
         let to = self.position(up_to).filter(|to| Some(to.height) <= self.final_height());
         let to = to.ok_or(CreditError::Unknown { up_to })?;
-        // Several replaced blocks can stand for one new block.
+        // The height must increase, unless `up_to` was reorged: several reorged blocks can map to
+        // one height.
         let advances = to.height > from.height || self.height_on_bitcoin(up_to).is_none();
         let is_right =
             advances && self.credits_between(from, to).as_ref() == Some(&credits.withdrawals);

@@ -40,6 +40,12 @@
 //! | `voter`, `certificate` | finality |
 //! | `server`, `peers`, `client`, `peer_error` | the HTTP API |
 //! | `simulation`, `model` | tests: a seeded simulation with the node's guard, and model checking |
+//!
+//! # Terms
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. *Credits* are the coins that the sidechain mints for
+//! deposits. A *handover* moves the treasury to a new operator set.
 
 mod addresses;
 mod bitcoin_source;

@@ -1,5 +1,5 @@
-//! Exhaustive checks of the rules around Tendermint, with Stateright. Each model also has the rules of release 0.2.0, in which it
-//! must find their fault.
+//! Exhaustive checks of the rules around Tendermint, with the model checker Stateright. Each model
+//! can also run the flawed rules of release 0.2.0, to show that the checker finds their violation.
 
 mod certificates;
 mod deadlines;

@@ -1,5 +1,12 @@
 //! An operator: one signer of the treasury's multisig. It validates each proposal against its own
 //! bitcoin node and sidechain node.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block. An
+//! *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal requests
+//! for payment. The *reserve* is the treasury's surplus over what the sidechain owes. The *policy*
+//! is the fee and amount rules for signing. To *pin* a block is to record that the operator signs
+//! only on branches that contain it.
 
 pub(crate) mod accounts;
 mod candidates;
@@ -210,8 +217,9 @@ impl Operator {
     /// caller may then sign.
     pub(crate) fn approve_sweep(&self, sweep: &Sweep) -> Result<Unsigned, OperatorFailure> {
         let verified = self.verifier.verify(self.nodes(), Some(&sweep.anchor))?;
-        // The rules compare the treasury after the sweep with what the chain owes. A check of the treasury
-        // before it would keep out the deposit that fills the reserve.
+        // `Cover::check` is left out on purpose: the policy checks solvency after the sweep. A
+        // check before the sweep would reject the very deposit that makes an insolvent treasury
+        // whole.
         let unsigned =
             self.sweep_policy(&self.policy_inputs_at(&verified, &sweep.peg_ins)?)?.judge(sweep)?;
         self.verifier.commit(self.nodes(), &verified)?;
@@ -257,7 +265,8 @@ impl Operator {
         let earlier = self.bitcoin.history().paid_at(height.saturating_sub(OUTFLOW_BLOCKS));
         let paid_earlier = self.chain.paid_sum(&earlier, &cover.block)?;
         let coins: HashMap<_, _> = coins.collect();
-        // The rules add each deposit to the debt, so one that the chain has credited already must not count twice.
+        // The policy adds each swept deposit to what the chain owes. A deposit whose coins were
+        // minted before a Bitcoin reorg is in `cover.owed` already, so subtract it here.
         let precredited = self
             .bitcoin
             .history()
@@ -332,8 +341,9 @@ impl Operator {
             None => digest_v1(chain_id, *position, ids),
             Some(peg_id) => {
                 let digest_inputs = self.chain.view(&digestInputsCall { ids: ids.clone() }, &at)?;
-                // The digest needs one branch hash for each request. With fewer, the node could
-                // hide other requests in the running hash.
+                // The digest extends a hash chain, whose start the node supplies, by one link for
+                // each entry of `found`. With too few entries, the node could supply a start that
+                // already contains other requests, and so get a signature for those.
                 if digest_inputs.found.len() != ids.len()
                     || digest_inputs.total != verified.cover.accepted.to_sat()
                 {

@@ -1,4 +1,7 @@
 //! The positions in the queue of accepted peg-outs that sweeps have paid.
+//!
+//! A *sweep* is the operators' bitcoin transaction that pays a batch of peg-outs. It may skip those
+//! that offer too little fee.
 
 use warpline_peg::MAX_PEG_OUTS;
 
@@ -31,7 +34,8 @@ impl PaidPositions {
             };
         };
         let end = self.end.max(last.saturating_add(1));
-        // Operators leave no more peg-outs unpaid than this.
+        // Operators never queue more than `MAX_PEG_OUTS` unpaid peg-outs, so the `take` only bounds
+        // the work for an absurd position in `listed`.
         let deferred = self
             .unpaid()
             .take_while(|it| *it < end)

@@ -1,7 +1,8 @@
 //! Why another operator gives no signature: an error message, and a machine-readable code for the
 //! proposer.
 //!
-//! A code is only a hint, because a peer can lie. The proposer's own policy bounds each plan.
+//! A code is only a hint, because a peer can lie. The proposer may retry with another fee rate, but
+//! only within its own limits.
 
 use std::fmt;
 

@@ -3,6 +3,11 @@
 //! A request goes to all peers at once, each on a thread. The caller returns when it has enough
 //! responses. The abandoned threads end at their timeout, and a peer with several of them gets no
 //! new request.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. An *acceptance* is the operators' sidechain transaction that
+//! irrevocably queues withdrawal requests for payment. A *handover* moves the treasury to a new
+//! operator set. A *round* asks all peers to sign one such proposal.
 
 use std::{
     fmt,

@@ -1,4 +1,10 @@
 //! Proposes acceptances and sweeps, and collects the signatures of the operators.
+//!
+//! An *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal
+//! requests for payment. A *sweep* is the bitcoin transaction that collects deposits into the
+//! *treasury*, the operators' UTXO, and pays withdrawals from it. A *plan* is the content of a
+//! proposed sweep. After a change of the operator set (a *handover*), the *former* operators must
+//! still sign for deposits to their addresses.
 
 use std::{
     cmp::Reverse,
@@ -67,7 +73,7 @@ impl Operator {
         let acceptance = Acceptance { position, ids };
         let (digest, signature) = self.sign_acceptance(&acceptance)?;
         let own = SignedAcceptance { operator: self.public_key(), signature };
-        // The contract expects them in the order of the accounts.
+        // The contract expects the signatures sorted by the signers' addresses.
         let (mut signatures, group) = (BTreeMap::new(), self.accepting_group(&at)?);
         let add = |SignedAcceptance { operator, signature }| {
             let account = crate::account(&operator);
@@ -76,7 +82,8 @@ impl Operator {
             let parsed = Signature::from_raw(&signature).ok().filter(|_| has_valid_v);
             let signer = parsed.and_then(|it| recover_signer(&it, digest).ok());
             if signer != Some(account) {
-                // The digest depends on the requests that the signer's node has.
+                // The digest covers the requests as the signer's node has them, so a mismatch
+                // suggests that this node is on another branch.
                 let message = format!("the signature of {operator} is wrong");
                 return Err(PeerError { message, code: RefusalCode::OtherBranch });
             }
@@ -133,12 +140,14 @@ impl Operator {
                 {
                     waiting.retain(|it| peg.holder(it).operators().is_met_by(unsigned.signed()));
                 }
-                // The others may estimate other fees, or run a release that refuses direct payments.
+                // The peers may estimate other fees, or run a release that refuses to sweep direct
+                // payments to the treasury's address. The retry adapts to both.
                 OperatorFailure::Signatures { refusals, .. } => {
                     rate = compromise_fee_rate(sweep.fee_rate, refusals.codes());
                     waiting.retain(|it| it.terms != Terms::treasury());
                 }
-                // Former operators may have spent such a deposit in the mempool.
+                // The broadcast may have failed because former operators have double-spent a
+                // deposit to their address in the mempool. Retry without their deposits.
                 _ => waiting.retain(|it| peg.holder(it).generation() == peg.generation()),
             }
             match policy.plan(anchor, &waiting, rate) {
@@ -189,7 +198,8 @@ impl Operator {
         let mut seen = BTreeSet::new();
         waiting.retain(|it| it.check_size(&self.limits).is_ok() && seen.insert(it.outpoint));
         if waiting.len() > MAX_PEG_INS {
-            // The oldest ones may all be too small for the present fees.
+            // Keep the oldest peg-ins in one half, and the largest of the rest in the other: the
+            // oldest may all be too small for the present fees.
             waiting[MAX_PEG_INS / 2..].sort_by_key(|it| Reverse(it.value));
             waiting.truncate(MAX_PEG_INS);
         }

@@ -1,7 +1,13 @@
 //! The error enums of the public functions. They are exhaustive, so they cannot gain variants.
 //!
-//! Programs match all their variants, and expect newer causes inside `File`. The crate works with the successors
-//! `OperatorFailure` and `FollowFailure`, which name each cause. A public function converts them when it returns.
+//! Callers match all variants, so a cause without its own variant travels inside `File`, as the
+//! payload of an `io::Error`. Internally, the crate uses `OperatorFailure` and `FollowFailure`,
+//! which have a variant for each cause. A public function converts them when it returns.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. The *history* is the local index of sweeps. *Credits* are
+//! the coins that the sidechain mints for deposits. The *description* is the peg's configuration,
+//! `peg.toml`.
 
 use std::io;
 

@@ -1,4 +1,9 @@
 //! An operator's main loop. Operators propose in round-robin time slots, called *turns*.
+//!
+//! An *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal
+//! requests for payment. A *sweep* is the bitcoin transaction that collects deposits into the
+//! *treasury*, the operators' UTXO, and pays withdrawals from it. A *handover* moves the treasury
+//! to a new operator set.
 
 use std::{
     fmt::Display,
@@ -51,7 +56,8 @@ impl Operator {
     /// Proposes what is due whenever it is this operator's turn, until `is_stopped` returns true. The turns
     /// follow the clock, so an operator that has failed delays the others by its turn only.
     ///
-    /// In version 3 of a peg, a second thread countersigns blocks meanwhile.
+    /// In version 3 of a peg, a second thread meanwhile votes in the consensus that finalizes
+    /// blocks.
     pub fn work(&self, peers: &Peers, rounds: Rounds, is_stopped: impl Fn() -> bool) {
         *self.proposer.peers.lock() = Some(peers.clone());
         if !self.bitcoin.description().is_countersigned() {
@@ -155,7 +161,7 @@ impl Operator {
         let treasury =
             || self.bitcoin.try_update().ok().map(|()| self.bitcoin.history().treasury().outpoint);
         let spender = self.bitcoin.node().mempool_spender(treasury()?).ok()?;
-        // A new block may have taken the spender out of the mempool.
+        // Read the treasury again: a block may have confirmed its spender since the first read.
         Some((treasury()?, spender.map(|it| it.transaction.compute_txid())))
     }
 }

@@ -15,6 +15,12 @@
 //! | `POST /acceptances` | operators | a signature |
 //! | `POST /handovers` | operators | a signature |
 //! | `POST /vote` | the operator's own key | nothing |
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. An *acceptance* is the operators' sidechain transaction that
+//! irrevocably queues withdrawal requests for payment. A *handover* moves the treasury to a new
+//! operator set. `/vote` tells an operator which set its administrator wants. *Ballots* are
+//! Tendermint proposals and votes.
 
 mod metrics;
 
@@ -241,7 +247,7 @@ async fn ballots(signed: SignedRequest) -> Result<Json<Gossip>, ApiError> {
     handle_signed(signed, voters, move |operator, mut gossip: Gossip| {
         let mailbox = &operator.countersigner.mailbox;
         let response = mailbox.state_after(gossip.height, gossip.wants_all);
-        // The request's signature names the sender.
+        // Trust the key that has signed the request, not the sender that the body claims.
         gossip.from = from;
         mailbox.put(from.to_string(), gossip);
         Ok(response)

@@ -7,6 +7,11 @@
 //! One test runs versions 1 and 2 of a peg, and one version 3. `WARPLINE_PEG_SEEDS=0..10000` chooses the seeds. `WARPLINE_PEG_SEEDS=17` prints all events of one.
 //!
 //! The model has no Raft, no gas and no forged state. A new leader is a follower that restarts as the sequencer.
+//!
+//! The *guard* enforces the peg's rules in a sidechain node. A *sweep* is the bitcoin transaction
+//! that collects deposits into the *treasury*, the operators' UTXO, and pays withdrawals from it.
+//! *Credits* are the coins that the sidechain mints for deposits. A *procedure* is a manual repair,
+//! and the `work` counters show that a run has exercised a feature.
 
 mod bitcoin_network;
 mod censorship;
@@ -240,7 +245,7 @@ fn no_final_block_is_lost() {
     run_seeds(3, 0..60, &expected);
 }
 
-/// Few seeds have this event.
+/// Uses a fixed seed, because few seeds make a sweep skip a withdrawal.
 #[test]
 fn a_sweep_passes_over_a_withdrawal() {
     let (verdict, event_log) = simulate((3, 189), None, false);

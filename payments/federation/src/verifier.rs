@@ -10,6 +10,12 @@
 //! The first row alone keeps a withdrawal from being paid twice, and it needs no file. An *anchor*
 //! is the sidechain block to which a sweep commits, and an *acceptance* is the transaction that
 //! makes withdrawals irrevocable.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. *Credits* are the coins that the sidechain mints for
+//! deposits. The *record* is the verifier's file. A *checkpoint* is a verified block with running
+//! totals of credits, and a *walk* extends the checkpoints. A *write-off* is the operators'
+//! decision to back wrongly minted coins with their own bitcoin.
 
 mod checkpoint;
 pub(crate) mod identity;
@@ -241,7 +247,8 @@ impl Verifier {
             nodes.chain.await_block(at.block)?;
         }
         let mut state = self.state.lock();
-        // Bitcoin is read last, so that it has the block that the head names.
+        // Read the sidechain first and Bitcoin second, so that the view includes the bitcoin block
+        // that the sidechain's head references.
         let (mut head, mut view) = (nodes.chain.newest()?, BitcoinView::read(nodes.bitcoin)?);
         if head.block < view.min_anchor_block() {
             self.await_block(nodes, view.min_anchor_block())?;
@@ -344,8 +351,9 @@ impl Verifier {
         check_known(&nodes.bitcoin.history(), walked?.up_to)
     }
 
-    /// The first block whose credits all nodes and operators have checked. Operators of release 420feae
-    /// anchor any block, so the anchors of a chain without the upgrade prove nothing.
+    /// The block number from which an anchor proves that the operators have verified the credits
+    /// before it, so that a walk may skip ahead. `None` in an audit, and in version 1 of the peg:
+    /// operators of release 420feae anchor blocks without that check.
     fn proven_from(&self, nodes: Nodes<'_>) -> Option<u64> {
         let description = nodes.bitcoin.description();
         let first = description.upgrade_block().unwrap_or(0);
@@ -353,12 +361,14 @@ impl Verifier {
         (description.version() > 1 && !self.reads_all_blocks).then_some(first.max(written_off))
     }
 
-    /// Whether Bitcoin or the operators have decided to keep all wrong blocks up to a checkpoint.
+    /// Whether each block with wrong credits up to the checkpoint is anchored or written off, and
+    /// so stays in the chain.
     fn are_credits_accepted(&self, checkpoint: &Checkpoint, anchored: u64) -> bool {
         let decided = anchored.max(self.write_off.map_or(0, |it| it.block));
         checkpoint.wrong_block.is_none_or(|block| block <= decided)
     }
 
+    /// The proof of reserves at a checkpoint: what the sidechain owes, and what the treasury holds.
     fn cover(
         &self,
         nodes: Nodes<'_>,
@@ -369,7 +379,8 @@ impl Verifier {
         let (backed, unbacked) = checkpoint.credited(&nodes.bitcoin.history())?;
         let backed = sum([nodes.bitcoin.description().genesis_coins(), backed])?;
         let written_off = self.write_off.map_or(Amount::ZERO, |it| it.amount);
-        // Headers do not show extra coins in the genesis block, so the whole write-off is a debt.
+        // A write-off can also cover extra coins in the genesis state, which headers do not show.
+        // So its whole amount counts as unbacked, even if the walk has found less.
         let unbacked = unbacked.max(written_off);
         let minted = sum([backed, unbacked])?;
         let due = view.credited.checked_sub(backed).ok_or(ChainFault::Unconfirmed(block.block))?;
@@ -434,13 +445,15 @@ impl Verifier {
         let anchored = history.last_anchor().map_or(0, |it| it.block);
         let mut checkpoints = state.checkpoints.retained(&history, &wanted, 1);
         drop(history);
-        // A mistake in the description can make right credits look wrong. A restart must check them again.
+        // Do not store checkpoints with unaccepted wrong credits. The cause may be a mistake in
+        // `peg.toml`, so a restart must verify those blocks again.
         checkpoints.retain(|it| self.are_credits_accepted(it, anchored));
         state.store.save(Record { held, checkpoints })
     }
 }
 
-/// Checks that the chain does not keep a published request waiting beyond its deadline (ADR 0065).
+/// Checks that the chain has not missed the deadline of a forced withdrawal, which a user has
+/// published on Bitcoin (ADR 0065).
 fn check_overdue(
     nodes: Nodes<'_>,
     at: &Checkpoint,
@@ -459,7 +472,8 @@ fn check_overdue(
     else {
         return Ok(());
     };
-    // While finality pauses, the final block would blame an honest sequencer.
+    // While finality stalls, an honest sequencer may have included the request in a block that is
+    // not final. The sender's nonce at the newest block tells the two cases apart.
     let is_included = nodes.bitcoin.description().is_countersigned()
         && nodes
             .chain

@@ -1,4 +1,5 @@
-//! The format version of a peg's files: the description, the history and the addresses.
+//! The format versions of a peg's files: the *description* (`peg.toml`), the *history* (the index
+//! of its bitcoin transactions) and the journal of deposit addresses.
 //!
 //! The description names its version with the key `version`. In the other files, any line can have
 //! this member. Version 1 is never written: release 420feae refuses a description with the key, and
@@ -15,7 +16,8 @@ use serde::{Deserialize, de::DeserializeOwned};
 use warpline_format::Newer;
 use warpline_limits::{FileLimit, parse_toml};
 
-/// The newest format of the history. Version 2 has handovers, and version 3 sweeps that name their peg-outs.
+/// The newest format of the history. Version 2 adds changes of the operator set. Version 3 adds
+/// transactions that pay peg-outs out of order.
 pub(crate) const HISTORY_VERSION: u32 = 3;
 /// The newest format of the addresses.
 pub(crate) const ADDRESSES_VERSION: u32 = 1;

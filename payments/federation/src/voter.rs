@@ -23,7 +23,8 @@ use crate::certificate::{Ballot, Certificate, Certificates, Decision, Step, Unce
 
 /// An operator that is silent for this time counts as absent.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Bounds the work that one message causes. The largest group keeps fewer ballots.
+/// Bounds the work that one message causes. An honest voter keeps fewer ballots, even in the
+/// largest validator set.
 const MAX_BALLOTS: usize = 4_096;
 /// Bounds round numbers, so that arithmetic on them cannot overflow.
 const MAX_ROUND: u32 = 1 << 30;
@@ -60,7 +61,8 @@ pub(crate) struct Voter {
     consensus: Option<Tendermint>,
     /// The time of each peer's last message.
     last_heard: BTreeMap<XOnlyPublicKey, Duration>,
-    /// The time from which the operator signs. Its disk may be a backup, so it first learns its own ballots from its peers.
+    /// The time from which the operator signs. A disk restored from a backup may lack ballots that
+    /// it has sent. To avoid equivocating, it first waits for its peers to send those back.
     signs_from: Option<Duration>,
     /// Whether the operator has signed since its state was stored.
     pub(crate) is_unsaved: bool,
@@ -133,6 +135,7 @@ impl Voter {
                 self.participation.note_double_vote(key, certificate.height);
             }
         }
+        // The rank is the sort key of the last certificate. It grows with each new decision.
         let before = self.certificates.rank();
         let added = self.certificates.add(certificates);
         if let Some(last) =
@@ -233,8 +236,8 @@ impl Voter {
             }
             let count = ballots.signed.len();
             for ballot in mem::take(&mut consensus.unsigned) {
-                // After a restart, the driver repeats steps. A second ballot for a step would be an
-                // equivocation.
+                // After a restart, the Tendermint state machine repeats steps. A second ballot for
+                // a step would be an equivocation.
                 if ballots.last_of(*own) < Some((ballot.round, ballot.step)) {
                     ballots.signed.push((ballot, certificates.sign(&ballot, key)));
                     self.is_unsaved = true;

@@ -1,7 +1,11 @@
 //! Selects the open peg-out requests that the operators accept for payment.
 //!
-//! An accepted request cannot be cancelled. So the requests of one acceptance must pay for a whole sweep
-//! by themselves: other payments may have left in an earlier sweep.
+//! Users request peg-outs in a sidechain contract. An *acceptance* moves requests into the payment
+//! queue, after which their senders cannot cancel them. A *sweep* is the bitcoin transaction that
+//! collects deposits into the *treasury*, the operators' UTXO, and pays withdrawals from it.
+//!
+//! The requests of one acceptance must cover the whole fee of a sweep, because an earlier sweep may
+//! already have paid the rest of the queue.
 
 #![deny(clippy::arithmetic_side_effects)]
 
@@ -99,8 +103,9 @@ impl Policy<'_> {
                 chosen.push(request.clone());
             } else if selection.held.is_none() && request.amount <= max && covers_whole_fee(request)
             {
-                // Reserve part of the daily limit, so that small requests cannot starve this one. A
-                // day later, only the requests that have overtaken it count against the limit.
+                // Hold back part of the daily limit, so that small requests cannot starve this one.
+                // After a day, earlier payments have left the limit's window. This request then
+                // fits, if those accepted ahead of it since sum to at most `max - request.amount`.
                 selection.held = Some(id);
                 remaining_limit = remaining_limit
                     .min(saturating_sub(saturating_sub(max, request.amount), overtaken(id)));
@@ -117,14 +122,17 @@ impl Policy<'_> {
         MAX_PEG_OUTS.saturating_sub(self.facts.peg_outs.len()).min(MAX_ACCEPTED)
     }
 
+    /// Whether the requests pay the whole fee of a sweep at `rate`, without a subsidy from the
+    /// treasury.
     fn cover_fee_together(&self, requests: &[PegOut], rate: FeeRate) -> bool {
         let sweep = Sweep { peg_outs: requests.to_vec(), ..self.empty_sweep(rate) };
         requests.iter().all(|it| has_headroom(it, rate))
             && sweep.paid_by_reserve(self.peg) == Ok(Amount::ZERO)
     }
 
-    /// Whether a sweep can be sent with the accepted peg-outs and these. Behind a queue that cannot be
-    /// paid, a request stays open, so that its sender can cancel it. From version 3 on, only the daily limit counts.
+    /// Whether a sweep can pay both the queue and `requests`. If not, the requests stay open, so
+    /// that their senders can cancel them. From version 3 of the peg on, a sweep can skip peg-outs,
+    /// so only the daily limit counts.
     fn is_payable_after_queue(&self, requests: &[PegOut]) -> bool {
         if self.peg.has_version_3 {
             return sum(requests.iter().map(|it| it.amount)).is_ok_and(|it| it <= self.available());

@@ -1,4 +1,9 @@
 //! Derives the sidechain's credits (minted coins) from a confirmed sweep transaction.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. Its second output, the *anchor*, is an `OP_RETURN` that
+//! commits to a sidechain block. The *reserve* is the treasury's surplus over what the sidechain
+//! owes. A *handover* moves the treasury to a new operator set.
 
 use std::collections::HashSet;
 

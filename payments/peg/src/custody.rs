@@ -2,6 +2,10 @@
 //!
 //! All outputs are taproot outputs with two leaves. Their internal key is a point without a known
 //! private key (BIP 341), so a leaf is the only way to spend them.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. The *reserve* is the treasury's surplus over what the
+//! sidechain owes. A *handover* moves the treasury to a new operator set.
 
 use std::{
     collections::HashMap,
@@ -193,9 +197,10 @@ pub struct Peg {
     pub(crate) generation: u32,
     /// The generation of each known peg-in that former operators hold.
     pub(crate) peg_in_generations: HashMap<OutPoint, u32>,
-    /// Whether the peg uses version 3 of the sweep rules (ADR 0074).
+    /// Whether the peg uses version 3 of the sweep rules: sweeps are TRUC transactions, and may
+    /// skip peg-outs (ADR 0074).
     pub(crate) has_version_3: bool,
-    /// The unpaid peg-outs, with their positions.
+    /// The unpaid peg-outs, with their positions in the sidechain's payment queue.
     pub(crate) queue: Arc<[(u64, PegOut)]>,
 }
 

@@ -1,5 +1,8 @@
 //! Transactions that recover bitcoin without the sidechain: timelocked refunds of peg-ins, and
 //! payouts of the treasury.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block.
 
 use bitcoin::{
     Amount, FeeRate, OutPoint, ScriptBuf, Sequence, TxOut,
@@ -14,7 +17,8 @@ use crate::{
     sweep::{BuildError, PegIn, Treasury, change_value, sum},
 };
 
-/// A standard transaction holds this many payments, even with the longest addresses and the largest group.
+/// The payments in each transaction of a split payout. This many stay within the standard weight,
+/// even with the longest addresses and the largest multisig.
 const PAYMENTS_PER_PART: usize = 1_900;
 
 /// The keys that sign a [payout](Peg::payout).

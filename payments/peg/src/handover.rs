@@ -7,6 +7,10 @@
 //! ```
 //!
 //! The transaction names the whole new group, so each node learns it from Bitcoin alone.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. The *anchor* is its `OP_RETURN` output, which commits to a
+//! sidechain block. A *generation* numbers the operator sets, and the *tag* identifies the peg.
 
 #![deny(clippy::arithmetic_side_effects)]
 
@@ -246,8 +250,11 @@ impl Peg {
 }
 
 impl Policy<'_> {
-    /// Checks a handover, and returns the transaction to sign. The reserve pays for it, with at most half
-    /// of its value. The caller must know that the operator wants these successors.
+    /// Checks a handover, and returns the transaction to sign.
+    ///
+    /// The reserve (the treasury's surplus over what the sidechain owes) pays the cost, with at
+    /// most half of its value. The caller must check that this operator has voted for the new
+    /// operator set.
     ///
     /// # Errors
     /// Fails with the first broken rule.

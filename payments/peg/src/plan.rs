@@ -1,4 +1,10 @@
 //! Chooses the peg-ins and the fee rate of the next sweep.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. Its peg-ins and peg-outs are the *payers* of its fee. An
+//! *empty* sweep only commits to a sidechain block, the *anchor*, and restarts the timelock of the
+//! emergency keys. A sweep is *urgent* when that timelock nears its expiry. A *refill* is a peg-in
+//! that funds fees and mints no coins.
 
 #![deny(clippy::arithmetic_side_effects)]
 
@@ -88,7 +94,8 @@ impl Policy<'_> {
                 best = Ok(Some(sweep));
             }
         }
-        // A sweep that pays the usual rate needs no replacement.
+        // If the unconfirmed sweep already pays the estimated rate, a failure to replace it is no
+        // error.
         let can_wait =
             self.unconfirmed.is_some_and(|it| rate_of(it.fee, it.weight) >= self.fee_rate());
         best.or_else(|objection| if can_wait { Ok(None) } else { Err(objection) })
@@ -102,8 +109,9 @@ impl Policy<'_> {
         waiting: &[PegIn],
     ) -> Result<Option<Sweep>, Objection> {
         let mut waiting = waiting.to_vec();
-        // A higher rate can push peg-ins out, and a smaller replacement needs a still higher rate.
-        // `waiting` shrinks until the weight stays the same.
+        // A higher rate drops the peg-ins that cannot afford it. The smaller transaction then needs
+        // a still higher rate to exceed the absolute fee of the sweep that it replaces (BIP 125).
+        // Repeat until the rate suffices.
         let lowest = loop {
             let weight = self.select_peg_ins(&mut sweep, waiting)?;
             let needed = self.unconfirmed.map_or(FeeRate::ZERO, |it| it.replacement_rate(weight));

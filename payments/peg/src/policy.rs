@@ -13,6 +13,11 @@
 //! | the reserve, for the child of a replaced sweep, from version 3 on | the child's fee; at most a tenth |
 //!
 //! The bounds follow from block heights, so operators agree on them without stored state.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. An *empty* sweep only commits to a sidechain block, the
+//! *anchor*. An *acceptance* is the operators' sidechain transaction that irrevocably queues
+//! withdrawal requests for payment. "Version 3" is a version of the peg's rules (ADR 0074).
 
 #![deny(clippy::arithmetic_side_effects)]
 
@@ -151,7 +156,9 @@ impl<'a> Policy<'a> {
         add_fraction(self.facts.lowest_fee_rate, 4).max(self.min_fee_rate())
     }
 
-    /// The lowest rate that the operator signs. One proposer's low estimate must not leave the treasury in the mempool.
+    /// The lowest rate that the operator signs. From version 3 on, it follows the operator's own
+    /// estimate unless a sweep is urgent, so that a proposer with a low estimate cannot get a sweep
+    /// stuck in the mempool.
     pub(crate) fn min_fee_rate(&self) -> FeeRate {
         if self.peg.has_version_3 && !self.is_urgent() {
             self.lowest_plausible_fee_rate()
@@ -168,16 +175,18 @@ impl<'a> Policy<'a> {
 
     /// Checks all rules for a sweep, and returns the transaction to sign.
     ///
-    /// A sweep pays all accepted peg-outs. It may pay none while they cannot be paid, so that they stop
-    /// neither deposits, nor a refill of the reserve, nor the anchor. An urgent sweep may always pay none.
-    /// From version 3 of a peg on, a sweep may pass over each peg-out that cannot pay for a sweep alone.
+    /// A sweep pays all accepted peg-outs. It may pay none while the queue is unaffordable, so that
+    /// the queue does not block deposits, refills of the reserve or the anchor. After
+    /// `URGENT_BLOCKS`, it may always pay none. From version 3 on, it may skip each peg-out whose
+    /// `max_fee` does not cover a whole sweep.
     ///
     /// # Errors
     /// Fails with the first broken rule.
     pub fn judge(&self, sweep: &Sweep) -> Result<Unsigned, Objection> {
         let Self { peg, facts, limits, .. } = *self;
         check_treasury_and_anchor(sweep, facts)?;
-        // This bounds the size of the sweep, and so the time of the other checks.
+        // Amounts come first: their weight limit bounds the number of peg-ins, whose checks are
+        // slow.
         let priced = self.check_amounts(sweep)?;
         sweep.peg_ins.iter().try_for_each(|it| check_peg_in(it, peg, facts, limits))?;
         Ok(sweep.build_priced(peg, priced)?)
@@ -213,10 +222,12 @@ impl<'a> Policy<'a> {
         sweep.price(self.peg).is_ok_and(|priced| self.check_payment(sweep, &priced).is_ok())
     }
 
+    /// Checks the daily outflow limit, the treasury's solvency, and the reserve's share of the fee.
     fn check_payment(&self, sweep: &Sweep, priced: &PricedSweep) -> Result<(), Objection> {
-        // In version 3, the daily limit applies at acceptance, and shrinks with the treasury
-        // afterwards. Twice the limit keeps each accepted peg-out payable, and still bounds what a
-        // malicious node can take.
+        // In version 3, the daily outflow limit is enforced when a peg-out is accepted. The limit
+        // is a share of the treasury, so it can shrink before the payment. Twice the limit keeps
+        // accepted peg-outs payable, and still bounds the loss if the sidechain node invents
+        // peg-outs.
         let factor = if self.peg.has_version_3 { 2 } else { 1 };
         let limits = Limits {
             outflow_percent: self.limits.outflow_percent.saturating_mul(factor),
@@ -269,13 +280,17 @@ impl<'a> Policy<'a> {
         self.facts.highest_plausible_fee_rate().min(self.hard_fee_rate_cap())
     }
 
+    /// The configured maximum, or 1.5 times the operator's own rate if that is higher.
     fn hard_fee_rate_cap(&self) -> FeeRate {
         self.limits.max_fee_rate.max(add_fraction(self.fee_rate(), 2))
     }
 
+    /// The highest rate that the operator signs for this sweep. It exceeds the cap only to replace
+    /// a pinned sweep.
     fn max_fee_rate(&self, sweep: &Sweep, priced: &PricedSweep) -> FeeRate {
         let cap = self.fee_rate_cap();
-        // Without this condition, each replacement would justify a more expensive one.
+        // Only descendants' fees raise the cap. If the old sweep's own fee did, each replacement
+        // would justify a more expensive one.
         let Some(pinned) = self.unconfirmed.filter(|it| it.descendant_fee > it.fee) else {
             return cap;
         };

@@ -4,6 +4,10 @@
 //! anchor (the `OP_RETURN` output) then lists the paid queue positions: the first in 8 bytes, and a
 //! 128-bit bitmap that starts there, both big-endian. A sweep without a bitmap pays the oldest
 //! unpaid peg-outs.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. The *queue* holds the peg-outs that the operators have
+//! accepted for payment. The *reserve* is the treasury's surplus over what the sidechain owes.
 
 use bitcoin::{FeeRate, Transaction, Weight};
 
@@ -139,6 +143,7 @@ impl Policy<'_> {
         }
     }
 
+    /// A test of whether a peg-out's `max_fee` pays for a sweep with no other payment.
     fn covers_whole_fee(&self) -> impl Fn(&PegOut) -> bool {
         let (rate, empty) = (self.fee_rate(), self.empty_weight_with_bitmap());
         move |it| it.max_fee >= lone_fee(rate, empty, &it.script)

@@ -2,6 +2,11 @@
 //!
 //! Each operator collects the facts from its own nodes, and believes nothing that another operator says.
 //! So fewer operators than the threshold cannot take bitcoin, whatever they propose.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block. The
+//! *reserve* is the treasury's surplus over what the sidechain owes. A *refill* is a peg-in to the
+//! reserve. A peg-in's *terms* are its recipient and its refund key.
 
 #![deny(clippy::arithmetic_side_effects)]
 
@@ -114,8 +119,9 @@ impl Limits {
         fraction(treasury, self.outflow_percent, 100).max(self.max_peg_in)
     }
 
-    /// The highest fee of a peg-in. An exhausted reserve takes a refill at any fee that leaves more
-    /// than the reserve has.
+    /// The highest fee share of a peg-in. A refill may exceed the usual percentage, as long as its
+    /// value after the fee at least doubles the reserve. So an exhausted reserve can be refilled
+    /// while fees are high.
     pub(crate) fn max_fee(&self, peg_in: &PegIn, facts: &Facts) -> Amount {
         let usual = fraction(peg_in.value, self.fee_percent, 100);
         if !peg_in.is_refill() {
@@ -323,7 +329,7 @@ pub fn judge(
 ) -> Result<Unsigned, Refusal> {
     check_treasury_and_anchor(sweep, facts)?;
     check_peg_outs(&sweep.peg_outs, facts.due_peg_outs())?;
-    // This bounds the size of the sweep, and so the time of the other checks.
+    // Pricing comes first: its weight limit bounds the number of peg-ins, whose checks are slow.
     let priced = sweep.price(peg)?;
     check_fee_rate(
         sweep.fee_rate,

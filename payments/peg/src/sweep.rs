@@ -8,6 +8,10 @@
 //!
 //! Each sweep spends the treasury of the previous one. So bitcoin itself ensures that only one sweep has
 //! a given number, and that each peg-out is paid once.
+//!
+//! The *treasury* is the operators' UTXO that backs the sidechain. The *reserve* is the treasury's
+//! surplus over what the sidechain owes. The *anchor* is an `OP_RETURN` that commits to a sidechain
+//! block. A *handover* moves the treasury to a new operator set.
 
 use std::collections::HashSet;
 
@@ -272,7 +276,8 @@ impl Sweep {
         predict_weight(inputs, first_output_lens.into_iter().chain(payments))
     }
 
-    /// The weight and the fee of each peg-in, also if the inputs do not suffice.
+    /// The sweep's weight, and the fee share of one peg-in. Unlike `price`, it does not check the
+    /// funds.
     pub(crate) fn peg_in_fee(&self, peg: &Peg) -> (Weight, Amount) {
         let payments = self.payments();
         let weight = self.weight(peg, &payments);

@@ -7,6 +7,7 @@ use warpline_peg::Terms;
 /// A deposit address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
+    /// The sidechain recipient and the refund key, from which the address derives.
     #[serde(flatten)]
     pub(crate) terms: Terms,
     /// The height of the next bitcoin block when a user first asked for the address.
@@ -20,13 +21,15 @@ pub(crate) struct Entry {
     pub(crate) is_used: bool,
 }
 
-/// A line of the file. Release 420feae reads the first kind as a `Notice`, and skips the second.
+/// A line of the journal. The format stays readable for release 420feae, which takes the terms and
+/// `paid` from an `Address` line, and skips a `Search` line.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum Line {
     Address {
         #[serde(rename = "terms")]
         entry: Entry,
+        /// A known deposit to the address.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         paid: Option<OutPoint>,
     },

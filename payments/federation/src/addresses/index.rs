@@ -1,5 +1,9 @@
 //! A redb index of the deposit addresses. It is a cache of the journal, so that a start replays
 //! only the journal's tail.
+//!
+//! The journal is the append-only file of registered addresses. An address derives from its *terms*
+//! and an operator set (`Peg`). Each insert or update gets the next *change number*, by which peers
+//! page through the index.
 
 use std::{collections::BTreeMap, error::Error, path::Path};
 
@@ -23,7 +27,7 @@ const CACHE_BYTES: usize = 32 << 20;
 /// A commit fsyncs after this many changes. After a crash, the journal restores the unsynced ones.
 const MAX_UNSYNCED: u64 = 1_000;
 
-/// The recipient and the owner.
+/// An address's terms: the sidechain recipient and the x-only refund key.
 type Key = ([u8; 20], [u8; 32]);
 pub(super) type IndexResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -39,6 +43,7 @@ pub(super) struct Index {
 pub(super) struct Metadata {
     /// The offset up to which the journal is applied.
     pub(super) mark: JournalOffset,
+    /// The bitcoin height at which the pending rescan for deposits continues.
     pub(super) search_from: Option<u32>,
     last_change: u64,
     /// For each operator set: the name of its table of scripts, and the last change in it.
@@ -51,15 +56,16 @@ pub(super) struct Tables<'t> {
     capacity: u64,
     pub(super) summary: Metadata,
     writes: u64,
-    /// Change number to `(key, since, asked, is_used)` of an [`Entry`].
+    /// Change number to the address, the bitcoin heights of its first and last request, and whether
+    /// it has a deposit.
     entries: Table<'t, u64, (Key, u32, u32, bool)>,
     /// The number of each address's last change.
     changes: Table<'t, Key, u64>,
     /// The addresses without a deposit, by the height of their last request. The first is evicted
     /// next.
     unused: Table<'t, (u32, Key), ()>,
-    /// Reported outpoints, each with its *misses*: the consecutive checks that found it
-    /// unsweepable.
+    /// Reported deposits, each with its *misses*: the consecutive checks that found it spent, or
+    /// otherwise unfit for the operators to spend.
     payments: Table<'t, &'static [u8], (Key, u32)>,
 }
 
@@ -223,6 +229,8 @@ impl Tables<'_> {
         Ok((!old.is_used && merged != old).then_some(merged))
     }
 
+    /// Whether a report changes the table: the payment is new and has room, or it has misses to
+    /// reset.
     fn accepts_payment(&self, outpoint: &OutPoint) -> IndexResult<bool> {
         Ok(self
             .payments
@@ -230,6 +238,7 @@ impl Tables<'_> {
             .map_or(self.payments.len()? < self.capacity, |it| it.value().1 > 0))
     }
 
+    /// Whether the journal line would change the index.
     pub(super) fn is_new(&self, line: &Line) -> IndexResult<bool> {
         match line {
             Line::Search { search_from } => Ok(*search_from != self.summary.search_from),

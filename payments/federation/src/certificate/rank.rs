@@ -21,8 +21,10 @@ impl Rank {
 
     /// Whether a node takes this certificate after `last`.
     ///
-    /// Former operators can only repeat their change at a greater height, and only until their successors have decided. Without
-    /// that, successors who start at two heights might have a quorum at neither.
+    /// It must sort after `last`, and normally belongs to the epoch of the next decision. There is
+    /// one exception: while `last` is a change, the outgoing validators may certify the same change
+    /// at a greater height. Otherwise, the new validators could start at two different heights, and
+    /// have a quorum at neither.
     pub(crate) fn supersedes(self, last: Self, has_same_change: bool) -> bool {
         self > last
             && (self.epoch == last.next_epoch() || self.epoch == last.epoch && has_same_change)

@@ -2,6 +2,9 @@
 //!
 //! An operator's key also signs transactions. So an operator computes each digest itself, and never signs a hash
 //! that a node has given to it.
+//!
+//! An *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal
+//! requests for payment.
 
 use alloy_primitives::{B256, keccak256};
 use alloy_sol_types::SolValue as _;
@@ -23,8 +26,12 @@ pub(crate) fn digest_v1(chain_id: u64, position: u64, ids: &[u64]) -> B256 {
     keccak256((chain_id, PEG_ADDRESS, position, ids).abi_encode_params())
 }
 
-/// The digest of an acceptance in version 2 of the contract. For each request, `inputs.found` has a
-/// hash that binds it to its branch of the chain.
+/// The digest of an acceptance in version 2 of the contract.
+///
+/// `position` is the length of the queue. `inputs.running` is the hash chain of the requests
+/// accepted so far, and `inputs.total` their sum in satoshis. For each request, `inputs.found` has
+/// a hash of its block's parent hash, number and time, which prevents a replay on a branch that
+/// forks before that parent.
 pub(crate) fn digest_v2(
     chain_id: u64,
     peg_id: B256,

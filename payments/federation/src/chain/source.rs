@@ -1,4 +1,8 @@
 //! The sidechain node as a trait. Its responses are untrusted until the verifier has checked them.
+//!
+//! An `Anchor` is a sidechain block's number and hash. *Credits* are the coins that the sidechain
+//! mints for deposits. A peg-out request is *accepted* once the operators have put it into the peg
+//! contract's payment queue. A *position* is an index in that queue.
 
 use std::{fmt, ops::RangeInclusive};
 
@@ -72,7 +76,8 @@ pub(crate) trait ChainSource: fmt::Debug + Send + Sync {
     /// The block with the tag `finalized`.
     fn newest(&self) -> Result<Anchor, ChainNodeError>;
 
-    /// The newest stored block, at most with the number `last`. Only a chain of version 3 has this method and the next two.
+    /// The newest stored block, at most with the number `last`. This method and the next two need
+    /// version 3 of the peg, in which the operators finalize blocks with commit certificates.
     fn candidate(&self, _last: Option<u64>) -> Result<Candidate, ChainNodeError> {
         Err(ChainNodeError::Format("eth_getCandidate"))
     }
@@ -179,7 +184,7 @@ impl dyn ChainSource + '_ {
             .ok_or(ChainNodeError::Format("eth_call"))
     }
 
-    /// The peg-outs that sweeps have skipped.
+    /// The peg-outs that are still unpaid although Bitcoin has paid later ones.
     fn deferred(&self, paid: &PaidPositions, at: &Anchor) -> Result<Vec<PegOut>, ChainNodeError> {
         let mut found = Vec::new();
         for run in paid.deferred.chunk_by(|a, b| a + 1 == *b) {

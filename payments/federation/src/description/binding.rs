@@ -1,4 +1,4 @@
-//! Checks that a chain belongs to a description.
+//! Checks that a sidechain belongs to a *description*: the peg's configuration in `peg.toml`.
 
 use alloy_primitives::{B256, U256};
 use serde::{Deserialize, Serialize};
@@ -17,10 +17,13 @@ use crate::{
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Record {
+    /// The hash of the bitcoin network, the initial keys and the peg's first UTXO.
     custody: B256,
+    /// The hard fork from version 1 of the peg contract to version 2.
     upgrade: Option<Upgrade>,
     /// The sequencer keys.
     makers: Vec<SequencerEpoch>,
+    /// Whether the operators finalize blocks by consensus, as they do from version 3 on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_countersigned: bool,
 }
@@ -46,7 +49,8 @@ impl Description {
                 "another `confidentialTime` in its genesis file than `confidential_time` in the description",
             ));
         }
-        // After a handover, the contract has other operators. Its id still covers the first ones.
+        // After a change of the operator set, the contract's operators differ from the
+        // description's. The check of `pegId` below still covers the initial set.
         let is_handed_over =
             !slot(OperatorChange::generation_slot())?.is_zero() && !slot(id_slot())?.is_zero();
         if !is_handed_over {
@@ -88,7 +92,8 @@ impl Description {
         )
     }
 
-    /// Checks a stored chain and its record, and returns the next record.
+    /// Checks the description against a node's chain, and against the `Record` of its last start.
+    /// Returns the new record as JSON, for the node to store.
     pub(crate) fn bind(&self, chain: &dyn PeggedChain) -> Result<String, PegError> {
         self.check_chain(chain)?;
         if let Some(record) = chain.record() {
@@ -109,7 +114,8 @@ impl Description {
     }
 
     fn check_record(&self, record: &Record, head: u64) -> Result<(), DescriptionError> {
-        // No block depends on the former description.
+        // A chain with only its genesis block has used no earlier description, so any change is
+        // safe.
         if head == 0 {
             return Ok(());
         }

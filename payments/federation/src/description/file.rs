@@ -1,4 +1,5 @@
-//! Reads and writes `peg.toml`.
+//! Reads and writes `peg.toml`, the configuration (*description*) that all nodes and operators of a
+//! peg share.
 
 use std::{io, path::Path};
 
@@ -51,8 +52,10 @@ impl<'de> Deserialize<'de> for Description {
 struct RawDescription {
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u32>,
+    /// Tweaks the taproot key, so that pegs with the same keys share no address.
     #[serde(skip_serializing_if = "Option::is_none")]
     salt: Option<B256>,
+    /// The Unix time at which the precompile for confidential payments activates.
     #[serde(skip_serializing_if = "Option::is_none")]
     confidential_time: Option<u64>,
     network: Network,
@@ -61,14 +64,18 @@ struct RawDescription {
     #[serde(default = "default_confirmations")]
     confirmations: u32,
     operators: Group,
+    /// The multisig that can spend the peg's bitcoin after a timelock.
     emergency: Group,
+    /// The hard fork from version 1 of the peg contract to version 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     upgrade: Option<Upgrade>,
     /// The sequencer keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     makers: Vec<SequencerEpoch>,
+    /// Manual overrides for reorged bitcoin blocks that the sidechain references.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     replaced: Vec<Replacement>,
+    /// The peg's first UTXO.
     #[serde(skip_serializing_if = "Option::is_none")]
     treasury: Option<FirstTreasury>,
 }

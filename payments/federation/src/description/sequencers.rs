@@ -1,5 +1,8 @@
 //! Rotations of the sequencer keys (`[[makers]]` in `peg.toml`) that a chain has missed, or that
 //! are postponed.
+//!
+//! An entry names the keys that must sign from a block number on. It is *missed* if the previous
+//! keys have kept signing after that number. `Description` is the parsed file.
 
 use bitcoin::XOnlyPublicKey;
 use warpline_chain::{BlockSignature, split_signature};

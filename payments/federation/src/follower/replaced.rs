@@ -1,5 +1,9 @@
 //! Finds reorged bitcoin blocks that the sidechain references. Each sidechain header *names* the
 //! bitcoin block `up_to` which it has credited deposits.
+//!
+//! *Credits* are the coins that the sidechain mints for deposits. An entry `[[replaced]]` in
+//! `peg.toml` (the *description*) maps a reorged block to a height on Bitcoin's new branch, so that
+//! the sidechain can continue.
 
 use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::B256;
@@ -99,6 +103,7 @@ impl Follower {
         )
     }
 
+    /// Like `replacements`, but trusts the credits up to the sidechain block `base`.
     fn replacements_after(
         &self,
         base: u64,
@@ -134,7 +139,8 @@ impl Follower {
             if let Some(known) = history.height_on_bitcoin(up_to) {
                 height = height.max(known);
             } else if entries.iter().all(|it| it.block != block) {
-                // The lowest possible height leaves room for every block that the chain names later.
+                // Take the lowest height that has all credits so far. Referenced heights must not
+                // decrease, so a higher one could invalidate later sidechain blocks.
                 let mut heights = height..history.next_height();
                 height = heights.find(|it| history.credits_at(*it) >= count).unwrap_or(height);
                 let credits = (history.credits_at(height) != count).then_some(count);

@@ -1,8 +1,9 @@
 //! The credits of the sidechain: deposits that it mints as EIP-4895 withdrawals, in the order of
 //! their indexes.
 //!
-//! They are the deposits of Bitcoin's sweeps. After a deep reorganisation, final blocks have credits that Bitcoin no
-//! longer shows. These stay, as an advance on the next deposits to the same accounts (ADR 0074).
+//! A deposit is credited after a *sweep*, the bitcoin transaction in which the operators collect
+//! it. After a deep Bitcoin reorg, finalized sidechain blocks can have credits whose sweep is gone.
+//! Such a credit stays as an *advance*: it is deducted from the account's next deposits (ADR 0074).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,8 +36,9 @@ pub(super) struct CreditLedger {
     pub(super) stale: BTreeMap<B256, (u32, u64)>,
     /// What each account has got beyond its deposits, in gwei.
     advances: BTreeMap<Address, u64>,
-    /// The operator changes that stale blocks have applied. Each is a credit of zero, whose
-    /// `validator_index` identifies the handover.
+    /// The changes of the operator set (*handovers*) that the sidechain has applied from stale
+    /// blocks. A handover is encoded as one credit of zero for each new operator. The pairs are its
+    /// `validator_index`, which identifies the handover, and the operator's account.
     applied_operators: BTreeSet<(u64, Address)>,
 }
 

@@ -2,6 +2,9 @@
 //!
 //! The file has a line for each bitcoin block. A line replaces all earlier ones for its height and above, so a
 //! reorganisation needs no deletion, and a copy of the file is usable at any moment.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block.
 
 use std::{
     fs::{File, OpenOptions},
@@ -27,7 +30,8 @@ pub(crate) struct BlockChanges {
     /// The format version, in the lines that an older program would misread.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) version: Option<u32>,
-    /// The custody id of the peg, in the first block and in those with sweeps. Release 420feae omits it.
+    /// A hash that identifies the peg, in the first block and in those with sweeps. Release 420feae
+    /// omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) peg: Option<B256>,
     /// The sweeps in this block. After a reorganisation, a block can have several.
@@ -49,6 +53,7 @@ impl BlockChanges {
         Self { height, hash, version, peg, sweeps, peg_ins, requests }
     }
 
+    /// Sets the lowest format version whose readers understand this line.
     pub(super) fn set_version(&mut self) {
         let version = |it: &TreasurySpend| match it {
             TreasurySpend::Sweep { named, .. } if !named.is_empty() => Some(HISTORY_VERSION),
@@ -65,12 +70,15 @@ impl BlockChanges {
 pub(crate) enum TreasurySpend {
     /// By the operators, in agreement with the rules.
     Sweep {
+        /// The new treasury, the anchored block, and the coins to mint for the deposits.
         settlement: Settlement,
         /// All spent outputs but the treasury.
         spent: Vec<OutPoint>,
+        /// The signed transaction, if it moves the treasury to a new operator set.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         handover: Option<HandoverProof>,
-        /// The paid positions of the queue, unless they are the oldest unpaid ones.
+        /// The positions in the peg-out queue that the sweep pays. Empty if it pays the oldest
+        /// unpaid ones.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         named: Vec<u64>,
     },

@@ -1,5 +1,8 @@
 //! The operator sets that have held the treasury. Each *handover* transaction starts a new
 //! *generation*.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. A `Peg` has the keys and scripts of one generation.
 
 use std::sync::Arc;
 
@@ -62,7 +65,9 @@ impl History {
         self.handovers.get(generation as usize).map(|it| it.height.saturating_add(FORMER_BLOCKS))
     }
 
-    /// The generations whose addresses users may pay. A reorganisation can put such a payment before its handover.
+    /// The generations whose addresses users may pay. They include those of recently reorged
+    /// handovers: a user may already have such an address, and the payment can confirm before the
+    /// handover confirms again.
     pub(crate) fn watched_generations(&self) -> impl Iterator<Item = &Peg> {
         let is_recent =
             |it: &&MinedHandover| it.height.saturating_add(FORMER_BLOCKS) >= self.next_height();

@@ -1,5 +1,8 @@
 //! Forced withdrawals that users have published on Bitcoin, by the height at which the sidechain
 //! must include them.
+//!
+//! Deadlines are bitcoin heights. Each sidechain block references a bitcoin block: `before` is the
+//! parent's reference, and `up_to` the new block's.
 
 use std::ops::Bound::{Excluded, Included};
 
@@ -11,9 +14,11 @@ use crate::forced::{ForcedRequest, PublishedRequest};
 
 /// The bitcoin blocks by which a chain may lag before a deadline counts as missed.
 const LAG_BLOCKS: u32 = 3;
-/// The most requests that a block examines before their deadline.
+/// The most requests that one sidechain block considers ahead of their deadline. Successive blocks
+/// rotate through the pages.
 const PAGE_SIZE: usize = 256;
-/// The bitcoin blocks by which a chain may lag when its node is upgraded, and still agree with other nodes.
+/// The extra bitcoin blocks that are rescanned after a software upgrade. If the sidechain lags
+/// Bitcoin by at most this many, the node finds every request whose deadline is still ahead.
 const UPGRADE_LAG_BLOCKS: u32 = 36;
 
 impl History {

@@ -3,6 +3,9 @@
 //!
 //! One step stands for a whole height of Tendermint: a quorum precommits a decision, and one member learns the certificate. The
 //! others stay locked on it, unless they lose their disks. Each handover replaces the lowest key by the next one.
+//!
+//! A decision *has a change* if it applies a handover, and the *epoch* counts earlier changes. A
+//! `Rank` orders certificates by epoch, change and height.
 
 use stateright::{Model, Property};
 
@@ -25,6 +28,7 @@ enum Sequencer {
 #[derive(Clone, Copy, Debug)]
 struct Peg {
     quorum: u32,
+    /// The size of the validator set.
     count: usize,
     blocks: u8,
     /// The last blocks have one handover each.
@@ -33,6 +37,7 @@ struct Peg {
     restores: u8,
     /// This key runs in two processes.
     twin_key: Option<usize>,
+    /// Whether to model release 0.2.0, which orders certificates only by height.
     has_old_rules: bool,
 }
 
@@ -75,7 +80,8 @@ enum Action {
         from: usize,
         to: usize,
     },
-    /// An empty disk and gossip stand for any backup.
+    /// The process loses its disk. Followed by gossip, this models a restore from a backup of any
+    /// age.
     Restore(usize),
     Appoint {
         offline: usize,
@@ -238,7 +244,8 @@ impl Model for Peg {
             Action::Restore(at) => {
                 (state.processes[at], state.restores) = (Process::default(), state.restores - 1)
             }
-            // The new sequencer starts after the highest block of the others. Nobody knows of a key's second process.
+            // The new sequencer forks after the highest block of the online operators. A key's
+            // second process is not reconfigured, because the operators do not know of it.
             Action::Appoint { offline } => {
                 for (_, process) in state
                     .processes
@@ -292,7 +299,8 @@ fn peg(quorum: u32, count: usize, sequencer: Sequencer) -> Peg {
     }
 }
 
-/// A restore, and a doubled key that leaves or stays.
+/// Three variants: one restored disk, a duplicated key that the handover removes, and one that it
+/// keeps.
 fn with_one_fault(peg: Peg) -> [Peg; 3] {
     [Peg { restores: 1, ..peg }, Peg { twin_key: Some(0), ..peg }, Peg { twin_key: Some(1), ..peg }]
 }

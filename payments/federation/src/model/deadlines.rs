@@ -2,6 +2,10 @@
 //! incoming Lightning HTLC expires later, by real time.
 //!
 //! Finality can stall at any moment. Times are in ticks.
+//!
+//! The *hub* is the swap provider. The user's *claim* spends the sidechain HTLC and reveals the
+//! preimage, which the hub needs before the Lightning HTLC expires. A *decision* finalizes the
+//! newest block.
 
 use stateright::{Model, Property};
 
@@ -18,7 +22,8 @@ const NEEDS_PAUSE: &str = "a late claim needs a long pause of finality";
 struct Swap {
     /// Whether the sequencer gives its blocks any earlier time.
     backdates: bool,
-    /// The old rules have no bound on a block's age, and their hub reads only final blocks.
+    /// Whether to model release 0.2.0: validators finalize blocks of any age, and the hub reads
+    /// only final blocks.
     has_old_rules: bool,
 }
 
@@ -94,7 +99,9 @@ fn no_pause_costs_the_hub_a_payment() {
     assert_eq!(violations(Swap { backdates: false, has_old_rules: false }), [""; 0]);
 }
 
-/// A fresh block makes its old ancestors final too. So the operators must replace such a sequencer during the pause.
+/// The age limit applies only to the newest block, and finalizing it also finalizes a backdated
+/// ancestor with the claim. So the hub is safe only if the operators replace a backdating sequencer
+/// while finality stalls.
 #[test]
 fn a_sequencer_must_stop_finality_for_hours_to_backdate_a_claim() {
     assert_eq!(

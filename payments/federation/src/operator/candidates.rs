@@ -1,5 +1,9 @@
 //! Proposes and validates the values of the finality consensus, from an operator's bitcoin node and
 //! sidechain node.
+//!
+//! A value (`Decision`) finalizes a *candidate*: a block that the sidechain node has stored. It can
+//! also record a new validator set (a *handover*) or a deep Bitcoin reorg, each of which starts a
+//! new *epoch*. An `Anchor` is a sidechain block's number and hash.
 
 use std::cell::OnceCell;
 
@@ -64,7 +68,8 @@ impl Candidates<'_> {
         decision.finalized == it.candidate
             && (decision.has_change() || it.candidate.block > decided.map_or(0, |it| it.block))
             && self.check(it).is_ok()
-            // Without a decided block, nothing else shows that the node has this peg's chain.
+            // A node that has the last decided block is on this peg's chain. For any other node,
+            // check the chain id, the genesis block and the contract.
             && (decided == Some(it.finalized) || Identity::check(self.nodes, &it.candidate, None).is_ok())
     }
 
@@ -78,7 +83,8 @@ impl Candidates<'_> {
         let groups = peg
             .generations()
             .map(|it| Validators { handovers: it.generation(), operators: it.operators().clone() });
-        // The contract has only accounts, and Bitcoin has their keys. The newest group comes first.
+        // The contract stores only addresses, so the public keys come from the handovers on
+        // Bitcoin. `later` has the newest set first.
         let later =
             Vec::from_iter(groups.filter(|it| it.handovers >= present.handovers && it != present));
         for group in &later {
@@ -107,7 +113,7 @@ impl Candidates<'_> {
     }
 
     fn reorg(&self) -> &Option<Reorg> {
-        // The operator's status reports a node that fails.
+        // The error can be dropped here, because the operator's status reports a failing node.
         self.reorg.get_or_init(|| self.find_reorg().ok().flatten())
     }
 

@@ -1,4 +1,8 @@
 //! Runs an operator's finality [`Voter`], and connects it to the disk, the nodes and the peers.
+//!
+//! To *countersign* is to finalize sidechain blocks with Tendermint. A *ballot* is a signed
+//! proposal or vote, and a *certificate* is a quorum of precommits. The node's *candidate* is its
+//! newest stored block. A certificate's *rank* orders it among others.
 
 use std::{
     io,
@@ -52,7 +56,8 @@ pub(crate) struct Countersigner {
     sent_height: AtomicU64,
     /// When the voter and the node have last exchanged all certificates.
     synced_at: Mutex<Duration>,
-    /// A copy for the status, because the voter's lock is held during calls to the node.
+    /// A copy of each validator's liveness for `GET /status`, which must not wait for the voter's
+    /// lock during calls to the node.
     pub(super) members: Mutex<Vec<VoterStatus>>,
     pub(crate) mailbox: Arc<Mailbox>,
     /// Why no block becomes final.
@@ -74,7 +79,8 @@ impl Countersigner {
         }
     }
 
-    /// The node's own problem comes first, because it is usually the cause.
+    /// Why no block becomes final. A problem of the in-process node takes precedence, because it is
+    /// usually the cause.
     pub(super) fn stalled(&self) -> Option<String> {
         let problem = self.own_node.as_ref().and_then(|it| it.upgrade()?.problem());
         problem
@@ -231,7 +237,8 @@ impl Operator {
         } else if sent_height.swap(own.height(), Relaxed) < own.height()
             || found.height < own.height()
         {
-            // A node in the same process has the certificate already, and the request wakes it.
+            // An in-process node shares the certificates with the operator. It still needs this
+            // request to wake up and apply them.
             self.chain.send_certificates(own.after(found.height))?;
         }
         Ok(found)

@@ -3,6 +3,9 @@
 //! Operators pull [`Page`]s from each other. A peer cannot forge an address, because each operator
 //! derives it from its terms (recipient and refund key). A payment counts only if the operator's
 //! own bitcoin node shows it. This module opens no connection, and has no thread or clock.
+//!
+//! A *notice* is a user's registration of a deposit address. A *sweep* is the bitcoin transaction
+//! that collects deposits into the *treasury*, the operators' UTXO, and pays withdrawals from it.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -28,8 +31,8 @@ const RESCAN_BATCH_BLOCKS: u32 = 16;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cursor {
     addresses: Position,
-    /// The last payment that was read. After the end, the payments start again, because the reader's
-    /// bitcoin node may have lacked a block.
+    /// The last payment that was read. The cursor wraps around at the end, to retry payments that
+    /// the reader has skipped because its bitcoin node lacked their block.
     payment: Option<OutPoint>,
 }
 
@@ -165,8 +168,8 @@ impl Operator {
         Ok(self.addresses.add(&lines)?)
     }
 
-    /// Rescans a batch of blocks. The rescan ends at the node's tip, because the follower may be
-    /// reading that block without the new addresses.
+    /// Rescans a batch of blocks, and returns whether more remain. The rescan includes the node's
+    /// tip, because the indexing thread may be scanning that block without the new addresses.
     fn rescan_blocks(&self, from: u32) -> Result<bool, OperatorFailure> {
         let node = self.bitcoin.node();
         let state = node.state()?;
@@ -216,7 +219,7 @@ impl Operator {
 
     fn check_size(&self, peg_in: &PegIn) -> Result<(), Refusal> {
         let (min, max, found) = (self.limits.min_peg_in, self.limits.max_peg_in, peg_in.value);
-        // Nobody can reclaim a payment to the treasury's address.
+        // A direct payment to the treasury's address has no refund path, so it has no upper limit.
         let fits = found >= min && (found <= max || peg_in.terms == Terms::treasury());
         fits.then_some(()).ok_or(Refusal::Size { peg_in: peg_in.outpoint, min, max, found })
     }

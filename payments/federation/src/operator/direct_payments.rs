@@ -1,5 +1,9 @@
 //! Distinguishes a direct payment to the treasury's address from the treasury UTXO of another peg
 //! with the same keys. A sweep must not spend the latter.
+//!
+//! A *sweep* is the operators' bitcoin transaction that collects deposits. Its output 0 is the new
+//! *treasury*, which holds all of a peg's bitcoin. Its output 1 is an `OP_RETURN` (the `Anchor`),
+//! by which it is recognised.
 
 use bitcoin::OutPoint;
 use warpline_peg::{Anchor, Coin};

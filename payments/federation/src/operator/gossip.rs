@@ -39,7 +39,9 @@ pub(crate) struct PeerFault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum FaultKind {
+    /// The peer runs with this operator's key.
     OwnKey,
+    /// The peer's `peg.toml` is below version 3, which introduces finality votes.
     OtherRules,
     NoAnswer,
 }
@@ -61,6 +63,7 @@ impl PeerFault {
     }
 }
 
+/// Passes states between the voter's thread and the network threads.
 #[derive(Debug)]
 pub(crate) struct Mailbox {
     /// By the index of the peer.
@@ -101,7 +104,8 @@ impl Mailbox {
         *own = gossip;
     }
 
-    /// The own state, for a peer that has the decision at `height`.
+    /// This operator's state, for a peer that has decided up to `height`. It omits the commit
+    /// certificates up to that height, unless `wants_all` is set.
     pub(crate) fn state_after(&self, height: u64, wants_all: bool) -> Gossip {
         let mut own = self.own.lock().0.clone();
         own.certificates.retain(|it| wants_all || it.height > height);

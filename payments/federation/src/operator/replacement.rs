@@ -3,6 +3,10 @@
 //!
 //! The operator's administrator votes for a new set. The operator then proposes and signs this
 //! handover, and no other.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block.
+//! *Newcomers* are the keys that only the new set has, and *consents* are their signatures.
 
 use std::{
     io,
@@ -105,7 +109,8 @@ impl Operator {
         Ok(self)
     }
 
-    /// Replaces this operator's vote. Signatures that it has given stay valid until the next sweep.
+    /// Replaces this operator's vote. A handover that it has already signed stays valid until
+    /// another transaction spends the treasury.
     ///
     /// # Errors
     /// Fails with a [`HandoverError`], or if this operator could not sign the handover now.
@@ -197,8 +202,9 @@ impl Operator {
         Ok(unsigned.sign(&self.key))
     }
 
-    /// Validates a handover against the vote and the nodes, and durably pins its anchor block. Also
-    /// returns the current peg.
+    /// Validates a handover against the vote and the nodes. It records the anchored block on disk,
+    /// so that a restart cannot make the operator sign on a conflicting branch. Also returns the
+    /// current peg.
     fn approve_handover(
         &self,
         handover: &Handover,

@@ -3,6 +3,10 @@
 //!
 //! A request never changes; it only closes. So a turn reads the new requests and those that it wants to
 //! propose, however many others wait. Signers do not use this index.
+//!
+//! An *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal
+//! requests for payment. A *page* is a run of `PAGE_SIZE` request ids. An `Anchor` is a sidechain
+//! block's number and hash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,8 +27,8 @@ const MAX_NEW_PAGES: usize = 50;
 const MAX_PAGES: usize = 200;
 /// The most requests that the index covers, counted from the newest.
 const MAX_REQUESTS: u64 = 200_000_000;
-/// This many ignored acceptances count as censorship. A lost transaction or a faster operator
-/// explains fewer.
+/// After this many acceptances that no block includes, the sequencer counts as censoring. Fewer can
+/// result from a lost transaction, or from a race with another operator.
 const MAX_IGNORED: u32 = 3;
 
 /// What a proposer keeps between turns. Its loss costs only time.
@@ -36,7 +40,8 @@ pub(crate) struct ProposerState {
     pub(crate) peers: Mutex<Option<Peers>>,
     /// The number of consecutive turns in which a proposal has failed, and the last reason.
     pub(crate) failures: Mutex<(u64, Option<String>)>,
-    /// Caches which transactions to the treasury's address are sweeps, of any peg.
+    /// For transactions that pay the operators' own address: whether each is a *sweep*, which
+    /// creates the main UTXO of this or another peg, rather than a plain payment.
     pub(crate) is_sweep: Mutex<BTreeMap<Txid, bool>>,
 }
 
@@ -59,7 +64,9 @@ pub(crate) struct RequestIndex {
     fresh: BTreeSet<u64>,
     /// Each update reads one old page again, so that cancelled requests leave the index.
     cursor: u64,
-    /// The request that waits for the daily limit, and `accepted` when it began to wait.
+    /// The id of the request that waits for room in the daily withdrawal limit, and the value of
+    /// `accepted` when it began to wait. The growth of `accepted` since then is the amount that has
+    /// overtaken it.
     held: Option<(u64, Amount)>,
 }
 
@@ -164,6 +171,7 @@ pub(crate) struct SentAcceptance {
 }
 
 impl SentAcceptance {
+    /// Records a new acceptance, and carries the retry counters over from `last`.
     pub(crate) fn after(last: Option<Self>, position: u64, ids: Vec<u64>, block: u64) -> Self {
         let same = last.as_ref().filter(|it| it.ids.first() == ids.first());
         let ignored = same.map_or(0, |it| it.ignored.saturating_add((block > it.block).into()));

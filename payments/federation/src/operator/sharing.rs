@@ -17,8 +17,10 @@ const RESPONSE_DOMAIN: &str = "address-book-page";
 /// The interval between two pages. It limits the work that a faulty peer can cause.
 const PAGE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A page, signed together with the cursor that it answers. The reader encodes the page again to check the
-/// signature, so a page with other members needs another path.
+/// A page of deposit addresses, signed together with the cursor that it answers.
+///
+/// The reader serializes the page again to check the signature. A new field would break that check
+/// in older releases, so a new format needs a new HTTP path.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SignedPage {
     page: Page,

@@ -1,5 +1,11 @@
 //! The body of `GET /status`. It is also available while a node is down or the chain is invalid: a
 //! figure that the operator cannot read is `None`. Amounts are in satoshis.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block. An
+//! *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal requests
+//! for payment. A *handover* moves the treasury to a new operator set. The *description* is the
+//! peg's configuration, `peg.toml`.
 
 use alloy_primitives::{Address, B256};
 use bitcoin::{Amount, Network, XOnlyPublicKey};
@@ -53,6 +59,7 @@ pub(crate) struct Status {
     requests: Option<u64>,
     /// The oldest open requests.
     open_requests: Option<Vec<OpenRequest>>,
+    /// The current fees and withdrawal limits.
     pub(crate) quote: Option<Quote>,
     pub(crate) limits: Limits,
     pub(crate) peers: Vec<PeerResult>,
@@ -83,7 +90,7 @@ enum Role {
     Joining,
     /// Deposits to earlier addresses still need its signature.
     Former,
-    /// It can stop.
+    /// It has left the operator set, and no deposit needs its signature, so it can shut down.
     Retired,
 }
 
@@ -94,11 +101,13 @@ struct VoteStatus {
     waits: Option<String>,
 }
 
-/// The parts of a [`Cover`].
+/// The totals of the proof of reserves, a [`Cover`].
 #[derive(Debug, Serialize)]
 pub(crate) struct CoverTotals {
     minted: u64,
+    /// Minted coins without a deposit.
     unbacked: u64,
+    /// Swept deposits whose coins are not minted yet.
     pub(crate) due: u64,
     accepted: u64,
     paid: u64,

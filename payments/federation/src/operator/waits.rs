@@ -1,4 +1,9 @@
 //! Why a withdrawal or a deposit is pending, and the current fees and limits.
+//!
+//! A withdrawal *request* is open until it is cancelled, or the operators *accept* it into the
+//! payment queue. A *sweep* is the bitcoin transaction that collects deposits into the *treasury*,
+//! the operators' UTXO, and pays withdrawals from it. A *lone* payment bears the whole fee of a
+//! sweep. A *turn* is one operator's time slot as the proposer.
 
 use std::fmt;
 
@@ -148,7 +153,7 @@ impl Operator {
     }
 
     pub(crate) fn try_quote(&self) -> Result<Quote, OperatorFailure> {
-        // No address has a longer script.
+        // Quote for a P2TR script as the worst case: no supported address has a longer one.
         let taproot = self.bitcoin.peg().treasury_address().script_pubkey();
         self.with_selection(|policy, requests, _| Quote {
             fee_rate_sat_per_kwu: policy.fee_rate().to_sat_per_kwu(),

@@ -1,6 +1,8 @@
-//! A user who publishes requests on Bitcoin, junk beside them, and a sequencer that ignores them.
+//! Simulates forced withdrawals: a user publishes requests on Bitcoin among invalid ones, and a
+//! sequencer ignores them.
 //!
-//! The checks here belong to the oracle, and call no code of the peg.
+//! The checks here belong to the test oracle, and call no code of the peg. A *sweep* is a bitcoin
+//! transaction of the operators (*signers*). Each sweep *anchors* (commits to) a sidechain block.
 
 use std::sync::Arc;
 
@@ -19,8 +21,9 @@ use super::{
 };
 use crate::ForcedRequest;
 
-/// The bitcoin blocks from a request to its deadline, and from there until signers stop.
+/// The bitcoin blocks from a request to its deadline.
 const DEADLINE_BLOCKS: u32 = 6;
+/// The confirmed bitcoin blocks after a missed deadline until the signers stop signing.
 const LAG_BLOCKS: u32 = 3;
 
 /// How a sequencer treats the deadline of a request that it leaves out.
@@ -136,7 +139,9 @@ impl World {
         )
     }
 
-    /// Checks the sweeps since the last call. Their signers have seen at least the bitcoin blocks of that time.
+    /// Checks that no sweep signed since the last call anchors a block that ignores an overdue
+    /// request. It uses the bitcoin height of the last call, which the signers must have seen
+    /// unless a bitcoin node is stalled.
     pub(super) fn check_anchors(&mut self) -> Result<(), Violation> {
         let bitcoin = self.bitcoin.lock();
         let (count, height) = std::mem::replace(

@@ -1,4 +1,9 @@
 //! Fault injection: misconfigurations, crashes, partitions, Bitcoin reorgs and fee spikes.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. *Credits* are the coins that the sidechain mints for
+//! deposits. The *description* is the peg's configuration, `peg.toml`. The *peg's options* are the
+//! flags that give a node this file and a bitcoin node.
 
 use std::{array, sync::Arc};
 
@@ -24,12 +29,14 @@ pub(super) enum Fault {
     LostKey,
     /// The description says that a replaced bitcoin block had another height.
     WrongHeight,
-    /// The sequencer starts from its backup with `--peg.alone`.
+    /// The sequencer starts from its backup with `--peg.alone`, so it does not catch up from its
+    /// peers.
     RestoredAlone,
     LeaderChange,
     NewSequencerKey,
     HostileSequencer,
     Partition,
+    /// An operator receives an old signing request again.
     LateRequest,
     BitcoindDown,
     BitcoindStalled,
@@ -38,6 +45,7 @@ pub(super) enum Fault {
     /// Bitcoin replaces blocks with credits, and confirms the same sweeps again.
     DeepReorganisation,
     FeeChange,
+    /// The next signed sweep reaches no mempool, but a miner may include it later.
     WithheldSweep,
     /// The administrators vote for another operator set.
     Replacement,
@@ -46,6 +54,7 @@ pub(super) enum Fault {
     /// The same, and the sequencer ignores it.
     Censorship,
     WrongClock,
+    /// Receivers pin unconfirmed sweeps with large child transactions.
     Pinning,
     /// Bitcoin replaces blocks with credits, and confirms another version of their sweep, or none.
     OtherSweeps,
@@ -298,7 +307,8 @@ impl World {
         }
     }
 
-    /// Writes an entry `[[replaced]]` by hand, for one node or for all programs.
+    /// Maps a reorged bitcoin block to a random height in the description (`[[replaced]]`), for one
+    /// node or for all programs.
     fn guess_height(&mut self, at: usize) {
         let mut options = self.options.clone();
         let block = BlockHash::from_byte_array(self.nodes[at].disk.head.credits().up_to.0);

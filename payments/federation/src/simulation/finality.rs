@@ -1,4 +1,8 @@
-//! What version 3 of a peg adds to a run: votes, certificates, the tolerance for faults, and its few repairs.
+//! Simulates the Tendermint finality of a version 3 peg: votes, commit certificates, the limit on
+//! disk losses, and manual repairs (*procedures*).
+//!
+//! To *countersign* is to vote on blocks. A node's *guard* enforces the peg's rules, and tracks its
+//! final block.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,7 +25,8 @@ const TICK_MS: u64 = 400;
 pub(super) struct Finality {
     /// The newest block that any program has called final.
     pub(super) block: Option<Arc<Block>>,
-    /// The machine that has last lost a disk, and the highest number of any block on it.
+    /// The machine that has last lost a disk, and an upper bound for the block numbers that were on
+    /// that disk.
     loss: Option<(usize, u64)>,
     /// The finalized block at the last repair check, and the number of checks since it has changed.
     last_check: (B256, u32),
@@ -146,7 +151,8 @@ impl World {
         (*hash, *stalled_checks) =
             (block.hash, if *hash == block.hash { *stalled_checks + 1 } else { 0 });
         let head = &self.nodes[self.sequencer].disk.head;
-        // Bitcoin has replaced a block that only the sequencer has seen.
+        // The sequencer's head references a reorged bitcoin block, and the final block references
+        // another one.
         let is_on_stale_branch = self.names_replaced_block(self.sequencer)
             && head.credits().up_to != block.credits().up_to;
         match self.finality.last_check.1 {

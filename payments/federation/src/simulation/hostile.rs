@@ -1,4 +1,9 @@
 //! A hostile sequencer. It has the sequencers' keys, every old message, and the key of one operator.
+//!
+//! *Credits* are the coins that the sidechain mints for deposits. An *acceptance* is the operators'
+//! sidechain transaction that irrevocably queues withdrawal requests for payment. A *sweep* is the
+//! bitcoin transaction that collects deposits into the *treasury*, the operators' UTXO, and pays
+//! withdrawals from it. A node's *guard* enforces the peg's rules.
 
 use std::sync::Arc;
 
@@ -33,6 +38,7 @@ pub(super) enum Attack {
     NameUnknownBlock,
     /// Makes a block without the sequencer's key: with no signature, or with that of another block.
     Forge,
+    /// Reorgs the chain from a random ancestor.
     Rewrite,
     /// Rewrites the history from the newest withdrawal on, with a withdrawal to another address.
     SwapRequest,
@@ -124,7 +130,8 @@ impl World {
                 None
             }
             _ => {
-                // The victim's node may have refused the last blocks, and would not look at their child.
+                // Sometimes build on the victim's own head: its node may have rejected the last
+                // hostile blocks, and would then not validate their child.
                 self.head_of(victim, victim).filter(|_| self.rng.random())
             }
         }
@@ -156,7 +163,8 @@ impl World {
             block.header.difficulty = U256::from(is_forged);
         }
         let block = block.seal();
-        // A node with the first description knows no later sequencers.
+        // Count a forgery only if the initial `peg.toml` demands signatures. Otherwise, a node that
+        // restarts with that file rightly accepts unsigned blocks.
         if is_forged && !self.first_options.keys.is_empty() {
             self.oracle.forgeries.push(Arc::clone(&block));
         }
@@ -177,7 +185,8 @@ impl World {
         let Credits { withdrawals, up_to } = &mut credits;
         let earlier = parent.state.credits.len() + parent.state.operators.iter().flatten().count();
         let index = (earlier + withdrawals.len()) as u64;
-        // From less than a satoshi, which the reserve would hide, to more than all bitcoin.
+        // The amounts, in gwei, range from less than a satoshi, which a solvency check would miss,
+        // to more than all bitcoin.
         let amount = *[1, 200_000, 5_000_000, u64::MAX].choose(&mut self.rng).unwrap();
         let invented = Withdrawal { index, validator_index: 0, address: USERS[0], amount };
         match attack {

@@ -1,6 +1,10 @@
 //! Blocks of the chain with their states. The peg's contract runs in revm, and gas is free.
 //!
 //! A block is executed once, by its sequencer. All nodes share the result.
+//!
+//! *Credits* are the coins that the sidechain mints for deposits. They are encoded as EIP-4895
+//! withdrawals. An *acceptance* is the operators' sidechain transaction that irrevocably queues
+//! withdrawal requests for payment.
 
 use std::{collections::BTreeMap, convert::Infallible, fmt, iter, sync::Arc};
 
@@ -63,12 +67,13 @@ pub(super) struct State {
     pub(super) balances: BTreeMap<Address, U256>,
     pub(super) nonces: BTreeMap<Address, u64>,
     pub(super) storage: BTreeMap<U256, U256>,
-    /// The accounts that blocks have made operators.
+    /// Each operator set that a block has installed in the contract, oldest first.
     pub(super) operators: Vec<Vec<Address>>,
     pub(super) code: Bytecode,
     pub(super) requests: Vec<Request>,
     /// All credits since the genesis block.
     pub(super) credits: Vec<Withdrawal>,
+    /// The ids of the transactions on this branch.
     pub(super) included: Vec<usize>,
 }
 
@@ -277,6 +282,7 @@ impl Block {
         }
     }
 
+    /// Computes the withdrawals root and the block hash.
     pub(super) fn seal(mut self) -> Arc<Self> {
         self.header.withdrawals_root = Some(calculate_withdrawals_root(&self.withdrawals));
         self.hash = self.header.hash_slow();

@@ -1,4 +1,10 @@
 //! A node of the chain: the production [`Guard`] and [`Follower`] over a disk in memory.
+//!
+//! The guard enforces the peg's rules on blocks, and stores its state in a `Record`. The `Follower`
+//! indexes Bitcoin, and is the *source* of *credits*: the coins minted for deposits. A *sweep* is a
+//! bitcoin transaction of the operators. Each sweep *anchors* (commits to) a sidechain block. The
+//! *description* is the peg's configuration, `peg.toml`. The *peg's options* are the flags that
+//! give a node this file and a bitcoin node.
 
 use std::sync::Arc;
 
@@ -226,7 +232,8 @@ impl Node {
                 with_parent(parent, |parent| self.guard.check_deadlines(&chain, parent, up_to))?;
             }
             if block.upgrades != (self.guard.record().upgrade_block() == Some(block.number())) {
-                // Execution gives another state root.
+                // The node and the block disagree about the contract's upgrade. A real node would
+                // compute another state root, and reject the block.
                 break;
             }
             if parent.hash != self.disk.head.hash {
@@ -249,6 +256,8 @@ impl Node {
         self.guard.check_chain(&Branch(&self.disk.head))
     }
 
+    /// The fork-choice key of a branch: whether it has the last anchor, then its accepted
+    /// withdrawals, then its length.
     fn standing(&self, head: &Arc<Block>) -> Standing {
         let anchor = self.guard.last_anchor();
         Standing {
@@ -258,8 +267,9 @@ impl Node {
         }
     }
 
-    /// Asks the peers once, if the sequencer has to. A peer that does not answer has no head. A sequencer that
-    /// still waits returns the first refusal of their blocks.
+    /// Runs one step of a sequencer's sync with its peers, if one is pending. `heads` has `None`
+    /// for a peer that does not answer. If the sync must go on, it returns the first error from
+    /// importing the peers' blocks.
     pub(super) fn catch_up(&mut self, heads: &[Option<Arc<Block>>]) -> Result<(), Refusal> {
         if matches!(self.check_chain(), Err(Refusal::LacksAnchor(_))) {
             self.await_peers();

@@ -1,4 +1,9 @@
 //! The production [`Operator`] with a disk in memory, its node of the chain, and its peers.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. An *acceptance* is the operators' sidechain transaction that
+//! irrevocably queues withdrawal requests for payment. A *handover* moves the treasury to a new
+//! operator set. An `Anchor` is a sidechain block's number and hash.
 
 use std::{cell::RefCell, ops::RangeInclusive, sync::Arc};
 
@@ -43,8 +48,9 @@ pub(super) struct Rpc {
     pub(super) head: Mutex<Option<Arc<Block>>>,
     /// After so many answers, the node changes to this branch.
     pub(super) switch: Mutex<Option<(u32, Arc<Block>)>>,
-    /// The node's final block and its source, in version 3 of a peg.
+    /// The node's final block, in version 3 of a peg.
     pub(super) finalized: Mutex<Option<Arc<Block>>>,
+    /// The node's Bitcoin indexer, which also holds its finality certificates.
     pub(super) follower: Mutex<Option<Arc<Follower>>>,
     pub(super) sent: Mutex<Vec<Transaction>>,
 }
@@ -135,7 +141,8 @@ impl ChainSource for Rpc {
         let head = self.head()?;
         head.call(input.clone()).map_err(|it| refused("execution reverted", it))?;
         let ids = acceptCall::abi_decode(&input).unwrap().ids;
-        // In version 3, the signers have seen the final block. A later one may cancel a request, and then be lost.
+        // Record the requests as the signers have seen them: in version 3, at the final block. The
+        // head may differ, because a later block can cancel a request and then be reorged.
         let seen = self.finalized.lock().clone().unwrap_or(head);
         let requests = (0..).zip(&seen.state.requests).filter(|(id, _)| ids.contains(id));
         let approves = requests.map(|(_, it)| it.clone()).collect();
@@ -158,7 +165,9 @@ impl ChainSource for Rpc {
 pub(super) struct Folder {
     pub(super) history: Vec<BlockChanges>,
     addresses: JournalBytes,
+    /// The verifier's checkpoints, and the blocks that the chain must keep.
     pub(super) record: Record,
+    /// The administrator's choice of the next operator set.
     vote: Vote,
     ballots: Option<Gossip>,
 }

@@ -1,4 +1,9 @@
 //! Checks a run by bitcoin transactions, balances and logs alone. It calls no code of the peg.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block.
+//! *Credits* are the coins that the sidechain mints for deposits. A *handover* moves the treasury
+//! to a new operator set. An *election* records the votes for such a set.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -133,13 +138,16 @@ impl Oracle {
         inputs.filter_map(|(at, it)| Some((*self.deposits.get(at)?, it.value.to_sat()))).collect()
     }
 
-    /// Notes a new block of any sequencer. The first contract does not bind signatures to requests.
+    /// Records a new block, and checks that the contract has accepted only the withdrawal requests
+    /// that the operators have signed. Version 1 of the contract is exempt, because its signatures
+    /// cover the requests' ids and not their content.
     pub(super) fn add_block(&mut self, block: &Arc<Block>) -> Result<(), Violation> {
         self.blocks.insert(block.hash, Arc::clone(block));
         let is_approved = block.receipts.iter().all(|receipt| {
             receipt.accepted.iter().all(|it| receipt.transaction.approves.contains(it))
         });
-        // A request from before the upgrade has no hash of its history.
+        // A request from before the upgrade is exempt too: the contract has no hash that binds it
+        // to its branch.
         let is_old = || {
             let upgrade = block.branch().skip(1).find(|it| it.upgrades);
             let mut accepted = block.receipts.iter().flat_map(|it| &it.accepted);
@@ -179,7 +187,8 @@ impl Oracle {
         self.elections.iter().filter(move |it| it.script == script)
     }
 
-    /// No threshold is below two. Besides the treasury, a handover pays only dust.
+    /// Checks that at least two operators, the lowest threshold in any run, have voted for the new
+    /// set, and that the other outputs are dust.
     fn check_handover(&self, handover: &Payment) -> Result<(), Violation> {
         let voters: BTreeSet<_> = self.elections_of(handover).flat_map(|it| &it.voters).collect();
         require(voters.len() >= 2, Violation::UnwantedOperators)?;
@@ -208,7 +217,8 @@ impl Oracle {
             Some(&self.elections_of(it).next().filter(|_| it.is_handover())?.accounts)
         };
         let mut handovers = sweeps.iter().filter_map(accounts_of);
-        // The chain keeps an undone handover, which can lie between any two of Bitcoin's.
+        // The sidechain keeps a handover that a Bitcoin reorg has undone, so such a set may appear
+        // anywhere in the sequence.
         let undone: Vec<_> = self.stale.iter().filter_map(accounts_of).collect();
         let are_elected = head
             .state
@@ -219,7 +229,8 @@ impl Oracle {
         require(!self.forgeries.iter().any(|it| head.contains(it)), Violation::ForgeryTaken)
     }
 
-    /// After a deep reorganisation: whether each account has got at most its swept deposits, and at least `fifths` of them.
+    /// After a deep reorg: whether each account's credits are between `fifths / 5` of its swept
+    /// deposits and their whole value.
     fn has_each_once(&self, head: &Arc<Block>, sweeps: &[Arc<Payment>], fifths: u64) -> bool {
         let inputs: BTreeMap<_, _> =
             sweeps.iter().chain(&self.stale).flat_map(|it| it.spent.clone()).collect();
@@ -262,8 +273,9 @@ impl Oracle {
         require(sweeps.iter().all(|it| head.contains(self.anchor(it))), Violation::AnchorIgnored)
     }
 
-    /// Checks an honest node by the sweeps that it has `seen`. A node that is only behind the last anchor
-    /// still shows paid coins, but it must not make a block there.
+    /// Checks an honest node against the sweeps that it has `seen`. `has_made` says that it has
+    /// built `head`. A node below the last anchor may still show coins that Bitcoin has paid out,
+    /// so its solvency counts only if it builds a block there.
     pub(super) fn check_node(
         &self,
         observed: &mut NodeObservation,
@@ -280,14 +292,16 @@ impl Oracle {
             )?;
             self.check_blocks(head, seen)?;
             if has_made || finals.last().is_some_and(|it| it.number() <= head.number()) {
-                // A node cannot take credits back. The signers must wait for the cover.
+                // After a deep reorg, a node keeps the credits of removed sweeps. A shortfall of
+                // the treasury is then no fault of the node.
                 self.check_cover(head, seen).or_else(|it| {
                     require(it == Violation::Uncovered && !self.stale.is_empty(), it)
                 })?;
             }
             observed.head = Arc::clone(head);
         }
-        // Release 420feae has let chains leave anchors, so only the newest one binds before the upgrade.
+        // Version 1 of the peg allows reorgs of anchored blocks. So before the upgrade, only the
+        // newest anchor counts as final.
         let newest = finals.pop();
         finals.retain(|it| !self.starts_at_version_1 || it.branch().any(|it| it.upgrades));
         finals.extend(newest);

@@ -1,5 +1,10 @@
 //! The manual repairs after the faults end: the procedures of `docs/sidechain/repair-version-2.md`,
 //! each after its symptom. Only [`Procedure::ImportLastCopy`] is impossible in practice.
+//!
+//! An *anchor* is a sidechain block to which a bitcoin transaction of the operators commits. An
+//! *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal requests
+//! for payment. A *handover* changes the operator set. The *description* is the peg's
+//! configuration, `peg.toml`. A *folder* is a data directory.
 
 use std::sync::Arc;
 
@@ -23,11 +28,12 @@ const DEADLINE_STEPS: u32 = 80;
 
 #[derive(Clone, Copy, Debug)]
 enum Procedure {
-    /// `warpline peg replaced`, and a restart of all programs.
+    /// `warpline peg replaced` adds the reorged bitcoin blocks to the description, and all programs
+    /// restart.
     ListReplacedBlocks,
     /// A node has blocks that contradict the right description, and starts with an empty folder.
     EmptyAfterWrongDescription,
-    /// A node has a final block of a branch that lost against an anchor, and starts with an empty folder.
+    /// A node has finalized a block that conflicts with an anchor, and starts with an empty folder.
     EmptyAfterLostBranch,
     /// Two branches have acceptances after the last anchor. The nodes on one of them start with empty folders.
     EmptyAfterSplit,

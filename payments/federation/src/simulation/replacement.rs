@@ -1,4 +1,7 @@
 //! Simulates votes for new operator sets, and records them for the oracle.
+//!
+//! A *handover* is the bitcoin transaction that moves the *treasury*, the operators' UTXO, to the
+//! new set. The *oracle* checks a run's invariants.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +26,7 @@ pub(super) struct Election {
     pub(super) script: ScriptBuf,
     /// Their accounts, sorted.
     pub(super) accounts: Vec<Address>,
-    /// The operators that have taken the vote.
+    /// The indexes of the operators that have stored a vote for this set.
     pub(super) voters: BTreeSet<usize>,
 }
 
@@ -48,6 +51,7 @@ impl World {
         holder.filter(|_| !peg.generations().any(holds))
     }
 
+    /// Makes `group` the set for which the operators vote from here on.
     pub(super) fn choose(&mut self, group: Group) {
         let script = self
             .options
@@ -94,7 +98,7 @@ impl World {
     }
 }
 
-/// The thief's own signature as a newcomer.
+/// The thief's signature of the handover. Operators demand one from each key that joins.
 fn consent(theft: &Handover, peg: &Peg, tag: [u8; 16]) -> Vec<(XOnlyPublicKey, Signature)> {
     vec![(public_key(USER_KEY), theft.build(peg, tag).unwrap().sign(&KEYS[USER_KEY])[0])]
 }

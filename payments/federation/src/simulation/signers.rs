@@ -1,4 +1,11 @@
 //! One operator against a node that invents credits, goes back or lies. Each test scripts one kind of fault.
+//!
+//! *Credits* are the coins that the sidechain mints for deposits. A *sweep* is the bitcoin
+//! transaction that collects deposits into the *treasury*, the operators' UTXO, and pays
+//! withdrawals from it. Each sweep *anchors* (commits to) a sidechain block. An *acceptance* is the
+//! operators' sidechain transaction that irrevocably queues withdrawal requests for payment. A
+//! *write-off* is the operators' decision to back wrongly minted coins themselves. A *wiped* signer
+//! has lost its disk, and `cover` is its proof of reserves.
 
 mod fixture;
 
@@ -38,7 +45,8 @@ fn invent(amount_gwei: u64) -> impl FnOnce(&mut Credits) {
     move |credits| credits.withdrawals.push(credit)
 }
 
-/// What release 420feae does after a start without the peg's options, and another with them.
+/// Mints all deposits a second time, as a bug of release 420feae does: one block resets the
+/// referenced bitcoin block to zero, so the next one credits everything again.
 fn credit_again(fixture: &mut Fixture) {
     fixture.make(&[], |it| *it = Credits::default(), |_| {});
     fixture.grow(1);
@@ -117,7 +125,8 @@ fn a_chain_with_repeated_credits_continues_after_a_write_off_and_a_top_up() {
     fixture.settle();
     assert_eq!(fixture.operator.cover().unwrap().paid.to_sat(), 1_900_000);
 
-    // Neither the anchor nor the write-off excuses more than the operators have decided.
+    // The wrong credits are anchored by now, but a signer without the write-off still rejects them.
+    // A signer with it rejects any further one.
     assert_fault!(fixture.wiped().follow_chain(|| false), WrongCredits { .. });
     fixture.make(&[], invent(10), |_| {});
     assert_fault!(fixture.check(), WrongCredits { .. });
@@ -195,7 +204,8 @@ fn an_acceptance_is_final_and_later_blocks_are_not() {
     (0..PIN_BLOCKS).for_each(|_| fixture.bitcoin.lock().mine());
     fixture.restart();
     assert_fault!(fixture.check(), LeftFinalBlock(_));
-    // Both remedies that the error message names.
+    // Both remedies work: deleting the signer's record, or returning the node to the accepted
+    // block.
     fixture.wiped().follow_chain(|| false).unwrap();
     fixture.show(&accepted);
     fixture.settle();

@@ -20,16 +20,19 @@ use crate::{
     chain::contract::{cancelCall, withdrawCall},
 };
 
-/// The last one has the secret key 1.
+/// The users' accounts. The last one belongs to the secret key 1, so it can sign forced
+/// withdrawals.
 pub(super) const USERS: [Address; 3] = [
     Address::repeat_byte(0xa1),
     Address::repeat_byte(0xa2),
     address!("7E5F4552091A69125d5DfCb7b8C2659029395Bdf"),
 ];
-/// Enough for the usual fee rate, but not for the highest one.
+/// A withdrawal's fee limit. It covers the usual bitcoin fee rate, but not the highest simulated
+/// one.
 pub(super) const MAX_FEE_SAT: u64 = 3_000;
 pub(super) const MIN_WITHDRAWAL_SAT: u64 = 5_000;
 
+/// The recipient and the refund key, from which the user's deposit address derives.
 pub(super) fn terms(user: Address) -> Terms {
     Terms { recipient: user.into_array(), owner: public_key(USER_KEY) }
 }

@@ -1,6 +1,11 @@
 //! Four machines, and what their programs do in one step.
 //!
 //! Each machine has a bitcoin node and a node of the chain. Each also has an operator, of which the last may join later.
+//!
+//! The *oracle* checks the invariants. The *description* is the peg's configuration, `peg.toml`. A
+//! *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block. A
+//! *turn* is an operator's time slot as the proposer.
 
 use std::{
     array,
@@ -31,6 +36,7 @@ use super::{
 use crate::{ChainFault, Description, FirstTreasury, PegConfig, Rounds, error::OperatorFailure};
 
 pub(super) const MACHINES: usize = 4;
+/// The operators' initial funding of the treasury, which pays fees.
 const RESERVE: Amount = Amount::from_sat(100_000);
 
 /// The keys of the operators, and then those with the indexes below.
@@ -81,10 +87,11 @@ impl Options {
 pub(super) struct MachineState {
     /// Whether the other machines are out of reach.
     pub(super) is_partitioned: bool,
-    /// Whether the node runs with `--peg.alone`.
+    /// Whether the node runs with `--peg.alone`: as a sequencer, it does not catch up from its
+    /// peers.
     pub(super) is_alone: bool,
     pub(super) has_wrong_options: bool,
-    /// How far the clock is ahead, in seconds. A step takes one.
+    /// How far the clock is ahead, in seconds. A step takes one second.
     pub(super) clock_skew_s: i64,
     /// The step in which the machine's faults end.
     pub(super) repair_at: Option<u64>,
@@ -106,7 +113,8 @@ pub(super) struct World {
     pub(super) sequencer: usize,
     /// While the sequencer is hostile: the head that it shows to each machine.
     pub(super) hostile_heads: Option<[Arc<Block>; MACHINES]>,
-    /// How the hostile sequencer ignores the last user, if that is all it does.
+    /// How the hostile sequencer censors the last user's forced withdrawals. While this is set, it
+    /// makes no other attack.
     pub(super) censor: Option<Censor>,
     pub(super) is_censor_reported: bool,
     /// The first deposit address of each user.
@@ -378,7 +386,8 @@ impl World {
         {
             self.report_signer(idle, &error);
         }
-        // Operators that disagree about a handover can both be the proposer.
+        // Try all operators: two that disagree about the current operator set can both consider it
+        // their turn.
         (0..SIGNERS).for_each(|at| self.run_turn(at));
     }
 

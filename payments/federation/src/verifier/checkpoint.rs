@@ -1,5 +1,9 @@
 //! The running totals of a sidechain's credits (minted deposits), and their verification from block
 //! to block.
+//!
+//! Credits are encoded as EIP-4895 withdrawals. A credit is *backed* if the *history*, the local
+//! index of Bitcoin, has its deposit. An *anchor* is a sidechain block to which a bitcoin
+//! transaction of the operators commits.
 
 use alloy_consensus::proofs::calculate_withdrawals_root;
 use alloy_eips::eip4895::Withdrawal;
@@ -35,7 +39,7 @@ pub(crate) struct Checkpoint {
     unbacked: Amount,
     /// The last block with wrong credits.
     pub(crate) wrong_block: Option<u64>,
-    /// The last block in which the operators have accepted withdrawals.
+    /// The last block in which the operators have made peg-out requests irrevocable.
     pub(crate) acceptance: Option<Anchor>,
 }
 
@@ -118,7 +122,8 @@ impl Checkpoint {
         Ok(())
     }
 
-    /// The checkpoint of a later block, if all blocks between have the credits up to the bitcoin height `height`.
+    /// The checkpoint of a later block, without reading the blocks in between. The caller must know
+    /// that the chain up to `block` has exactly the credits up to the bitcoin height `height`.
     pub(crate) fn skip_to(
         &self,
         block: &ChainBlock,

@@ -1,4 +1,5 @@
-//! Checks that a node's chain belongs to the description of the peg.
+//! Checks that a node's chain belongs to the *description* of the peg, its configuration in
+//! `peg.toml`. An `Anchor` is a sidechain block's number and hash.
 
 use alloy_primitives::{B256, U256};
 use warpline_chain::{PegError, PeggedChain};
@@ -14,9 +15,10 @@ use crate::{
 pub(crate) struct Identity {
     pub(crate) genesis: Anchor,
     pub(crate) chain_id: u64,
-    /// `None` in version 1 of the contract.
+    /// The hash of the description that the peg contract stores; `None` in version 1 of the
+    /// contract.
     pub(crate) peg_id: Option<B256>,
-    /// Whether the chain has reached the upgrade block of the description.
+    /// Whether the chain has reached the hard fork that installs version 2 of the contract.
     is_upgraded: bool,
 }
 

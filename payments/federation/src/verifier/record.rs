@@ -1,8 +1,10 @@
 //! The verifier's persistent state (`signer.json`).
 //!
-//! A lost record costs no bitcoin: each sweep must continue the chain that the sweep before it
-//! anchors. The record saves a long verification, and protects accepted withdrawals from reorgs
-//! until Bitcoin anchors them.
+//! Each bitcoin transaction of the operators *anchors* (commits to) a sidechain block, which must
+//! descend from the previous anchor. That rule needs no file, so a lost record cannot cause a
+//! double payment. The record saves a long verification. Until the next anchor, it also keeps the
+//! operator from following a reorg of an *acceptance*: the transaction that makes withdrawals
+//! irrevocable.
 
 use std::{
     io::{self, Write as _},
@@ -22,7 +24,7 @@ const VERSION: u32 = 1;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) held: PinnedBlocks,
-    /// Newest first.
+    /// Verified blocks with their totals of minted coins, newest first.
     pub(crate) checkpoints: Vec<Checkpoint>,
 }
 

@@ -1,5 +1,9 @@
 //! Verifies a sidechain's headers in batches, and keeps checkpoints. An *anchor* is a block to
 //! which a bitcoin transaction of the operators commits.
+//!
+//! *Credits* are the coins that the sidechain mints for deposits. A *checkpoint* is a verified
+//! block with their running totals. The *history* is the local index of Bitcoin. An *acceptance* is
+//! the operators' sidechain transaction that irrevocably queues withdrawal requests for payment.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +30,8 @@ pub(crate) const BATCH_BLOCKS: u64 = 1_000;
 pub(crate) const MAX_WALK_BLOCKS: u64 = 12 * BATCH_BLOCKS;
 /// The number of newest blocks that all have a checkpoint. Proposals usually name one of them.
 const RECENT_BLOCKS: u64 = 256;
-/// The number of anchored blocks that keep their checkpoints, because Bitcoin can drop its last sweeps.
+/// The number of anchored blocks that keep their checkpoints, because a Bitcoin reorg can remove
+/// the newest anchors.
 const KEPT_ANCHORS: usize = 8;
 
 /// An operator's two nodes.
@@ -144,7 +149,9 @@ impl Checkpoints {
         Ok(genesis)
     }
 
-    /// Jumps to the last anchor if it is far ahead. The jump starts at a block that is certainly its ancestor.
+    /// Skips to the last anchor if it is far ahead, or if the node lacks the next blocks. The skip
+    /// starts at genesis or at an earlier anchor, because only those are known to be ancestors of
+    /// the last anchor.
     fn skip_to_anchor(
         &mut self,
         nodes: Nodes<'_>,
@@ -167,8 +174,9 @@ impl Checkpoints {
         };
         let block = nodes.chain.block(anchor.block)?.filter(|it| it.anchor() == anchor);
         let block = block.ok_or(ChainFault::MissingAnchor(anchor))?;
-        // The zero hash, or a manually configured height of a reorged block, could miscount the
-        // credits.
+        // The skip derives the credits from the height of the bitcoin block that `block`
+        // references. So do not skip if the reference is zero or reorged: its height could give a
+        // wrong total.
         let history = nodes.bitcoin.history();
         let height = history.height_on_bitcoin(block.up_to()).filter(|_| !block.up_to().is_zero());
         let Some(height) = height else { return Ok(None) };

@@ -38,8 +38,9 @@ impl Ballots {
         })
     }
 
-    /// The rounds to which a lagging operator skips: those with votes of a blocking minority.
-    /// Byzantine voters alone cannot start one.
+    /// The rounds to which a lagging operator skips: those with votes of a blocking minority, the
+    /// fewest validators without whom there is no quorum (Tendermint's f + 1). Byzantine voters
+    /// alone cannot start such a round.
     pub(super) fn started(&self, validators: &Validators) -> BTreeSet<u32> {
         self.supported_by(validators.blocking_minority(), |it| {
             (it.step != Step::Proposal).then_some(it.round)
@@ -77,8 +78,9 @@ impl Ballots {
         )
     }
 
-    /// Keeps what a lagging or restored peer needs: the rounds around `round`, each operator's last round and lock, and
-    /// the prevotes that justify a lock, a proposal or the round `valid`.
+    /// Keeps what a lagging or restored peer needs: the rounds around `round`, and each operator's
+    /// last round and lock. It also keeps each *polka* (a quorum of prevotes for one value) that
+    /// justifies a lock, a proposal or `valid`, which is Tendermint's `validRound`.
     pub(super) fn prune(&mut self, round: u32, valid: Option<u32>, validators: &Validators) {
         let last_and_lock: BTreeMap<_, _> = validators
             .keys()

@@ -1,4 +1,6 @@
-//! The types that Malachite's driver needs. A driver serves one height, and sees only verified ballots.
+//! The types for the driver (state machine) of Malachite, a Tendermint library. Each driver serves
+//! one height, so `HEIGHT` is a constant. The caller verifies signatures before the driver sees a
+//! message.
 
 use std::{convert::Infallible, fmt};
 
@@ -23,6 +25,8 @@ pub(super) const HEIGHT: Height = Wrapper(1);
 pub(super) struct Proposal {
     pub(super) round: Round,
     pub(super) value: Value,
+    /// The proof-of-lock round: an earlier round in which a quorum has prevoted for the value, or
+    /// nil.
     pub(super) polka: Round,
     pub(super) signer: Member,
 }

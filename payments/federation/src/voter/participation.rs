@@ -8,8 +8,8 @@ use serde::Serialize;
 
 /// A key is silent after this time without a message, or without a vote while others decide.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
-/// A high-latency operator may vote in time only on its own proposals. So it may miss this many
-/// proposer rotations.
+/// A validator counts as silent after this many full proposer rotations without its vote. The unit
+/// is a rotation, because a high-latency validator may vote in time only when it is the proposer.
 const MAX_MISSED_ROTATIONS: u64 = 5;
 
 #[derive(Debug, Default)]

@@ -1,4 +1,8 @@
-//! One height of Tendermint (Buchman, Kwon and Milosevic, 2018). Malachite's driver has the rules, and this file its timers.
+//! One height of Tendermint (Buchman, Kwon and Milosevic, 2018). The driver of the Malachite
+//! library has the rules, and this file adds the timers.
+//!
+//! A *ballot* is a proposal, prevote or precommit. A *polka* is a quorum of prevotes for one value
+//! in one round.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -138,7 +142,8 @@ impl Tendermint {
             }
             self.delivered.insert(*ballot);
         }
-        // The driver counts only the first prevote of a Byzantine voter, and a polka may have the second.
+        // Pass polkas explicitly. The driver counts only the first prevote of an equivocating
+        // voter, and would miss a polka that needs the second.
         polkas.into_iter().for_each(|(round, value)| self.add_polka(round, value));
         if self.unsigned.is_empty()
             && let Some(due) = self.timers.iter().position(|(end, _)| *end <= now)
@@ -177,7 +182,9 @@ impl Tendermint {
     fn enter_round(&mut self, round: Round) {
         self.timers.clear();
         self.driver.votes_mut().prune_votes(round);
-        // The driver sets no timer if it proposes a value again, but a restarted operator may not sign that proposal.
+        // The driver sets no timer when it re-proposes its valid value. A restarted operator that
+        // has already signed in this round withholds that proposal, and would wait for ever without
+        // a timer.
         self.schedule(Timeout::propose(round));
         self.apply(Input::NewRound(HEIGHT, round, self.proposer(round)));
     }

@@ -1,4 +1,9 @@
 //! A peg with one operator, whose node shows whatever a test wants.
+//!
+//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
+//! UTXO, and pays withdrawals from it. *Credits* are the coins that the sidechain mints for
+//! deposits. An *acceptance* is the operators' sidechain transaction that irrevocably queues
+//! withdrawal requests for payment. The *description* is the peg's configuration, `peg.toml`.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -49,7 +54,8 @@ pub(super) struct Node {
 }
 
 impl Drop for Node {
-    /// Dropped from its start, a long branch would overflow the stack.
+    /// Drops the newest block first. Each block owns its parent, so the default order would free
+    /// the whole branch recursively, and overflow the stack.
     fn drop(&mut self) {
         while self.blocks.pop().is_some() {}
     }
@@ -131,7 +137,8 @@ pub(super) struct Fixture {
 }
 
 impl Fixture {
-    /// The reserve has 1,000,000 satoshis, and the user has the credit for a deposit of 500,000.
+    /// A peg whose operators have funded the treasury with 1,000,000 satoshis, and whose user has
+    /// the credit for a deposit of 500,000.
     pub(super) fn new(describe: fn(PegConfig) -> Description) -> Self {
         let mut config = PegConfig {
             network: Network::Regtest,
