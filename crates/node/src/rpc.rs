@@ -47,10 +47,12 @@ impl RpcServer {
         hooks: ServerHooks,
     ) -> Result<Self, RpcServerError> {
         let reader = context.reader.clone();
+        // With the Engine API, the node reports itself as not ready until a consensus client has
+        // chosen a head.
         if config.authrpc.enabled {
             reader.health().raise(Concern::Consensus, "no consensus client has chosen a head yet");
         }
-        // Notes the head at which the first sync starts.
+        // Called for its side effect: it records the `startingBlock` of `eth_syncing`.
         reader.health().sync_progress(reader.view().head().header.number);
         let node = Arc::new(methods::Node::new(context, config.rpc.clone(), settings));
         let methods = methods::all(&node)?;

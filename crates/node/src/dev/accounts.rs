@@ -16,15 +16,17 @@ use crate::Sequencer;
 pub struct DevAccounts {
     keys: Vec<Key>,
     options: DevOptions,
+    /// The channel to the task that prints traces and `console.log` output.
     pub(super) terminal: Terminal,
-    /// Further accounts and slots of the first block that a dump contains.
+    /// Genesis accounts (`None`) and storage slots that state dumps must include, besides the
+    /// accounts of `keys`.
     pub(super) genesis_keys: Vec<(Address, Option<U256>)>,
     impersonated: Mutex<Impersonated>,
     pub(super) blobs: Blobs,
     /// Records each new block for `warpline profile`, if that is running.
     pub(super) recording: Mutex<Option<Recording>>,
-    /// A random part of `instanceId` for a chain in memory, because two nodes can have the same
-    /// genesis block.
+    /// A random part of the `instanceId` in `hardhat_metadata`. It tells apart two in-memory chains
+    /// with the same genesis block.
     pub(super) instance_salt: u64,
     /// Held between the choice of a nonce and the arrival in the mempool. Otherwise two
     /// transactions could get the same nonce.

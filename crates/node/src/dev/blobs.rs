@@ -1,8 +1,9 @@
 //! The blobs of a development node's transactions. Blocks contain only their hashes.
 //!
-//! The store knows nothing about blocks. Readers check that the chain has the transaction, so a
-//! revert need not change the store. A chain on disk also has each blob in
-//! `blobs/VERSIONED_HASH/TRANSACTION_HASH`, followed by its Keccak-256 hash.
+//! The store knows nothing about blocks. A lookup checks that the chain still has the blob's
+//! transaction, so a revert need not change the store. A chain on disk also has each blob in
+//! `blobs/VERSIONED_HASH/TRANSACTION_HASH`. The file ends with the blob's Keccak-256 hash as a
+//! checksum.
 
 use std::{
     collections::VecDeque,
@@ -69,7 +70,8 @@ impl Sidecar {
                 disk::replace(&path, |file| {
                     file.write_all(&[blob, keccak256(blob).as_slice()].concat())
                 })?;
-                // `blobs` and the data directory may have new entries too.
+                // `create_dir_all` may have added entries to `blobs` and to the data directory, so
+                // both need an fsync too.
                 folder.ancestors().skip(1).take(2).try_for_each(disk::sync_folder)
             };
             write().map_err(|source| StorageError::Io { path, source })?;

@@ -1,6 +1,6 @@
-//! Admission checks of a development node. On a rollup, they cover the costs that the mempool does
-//! not know: the L1 data fee, the operator fee, and the value of a deposit. Otherwise a block would
-//! drop the transaction long after its sender got a hash.
+//! Admission checks of a development node. On an OP Stack rollup, they cover the costs that the
+//! mempool does not know: the L1 data fee, the operator fee, and the value of a deposit
+//! transaction. Otherwise a block would drop the transaction long after its sender got a hash.
 
 use std::sync::Arc;
 

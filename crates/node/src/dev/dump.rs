@@ -49,7 +49,9 @@ use crate::DumpError;
 /// Accounts with their storage, and the blocks that have led to them. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct StateDump {
+    /// The file's JSON, which later dumps repeat.
     file: Arc<LoadedFile>,
+    /// The file's canonical blocks, decoded.
     history: Arc<History>,
     states: Arc<EarlierStates>,
 }
@@ -114,7 +116,7 @@ impl StateDump {
     pub fn chain_id(&self) -> Option<u64> {
         let blocks = self.history.blocks.iter();
         let transactions = blocks.flat_map(|loaded| &loaded.block.transactions);
-        // A deposit has the id 0.
+        // The node stores an OP Stack deposit transaction with the chain id 0.
         transactions.filter_map(|it| it.chain_id()).rfind(|id| *id != 0)
     }
 

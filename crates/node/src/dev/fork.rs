@@ -59,7 +59,7 @@ pub struct ForkOptions {
     pub url: String,
     /// The last block of the upstream chain. By default the newest.
     pub block: Option<u64>,
-    /// Accounts whose nonces the fork needs.
+    /// Accounts whose upstream nonces are fetched at the start, for `ForkPoint::nonces`.
     pub accounts: Vec<Address>,
     /// The folder in which later forks find the values.
     pub cache: Option<ForkCache>,
@@ -67,7 +67,7 @@ pub struct ForkOptions {
     pub verify: bool,
 }
 
-/// Leaves out the URL, which may contain a key.
+/// Leaves out the URL, which may contain an API key.
 impl fmt::Debug for ForkOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ForkOptions")
@@ -87,7 +87,8 @@ pub trait ForkHost: Send + Sync {
     /// Fails if the URL is malformed.
     fn connect(&self, url: &str) -> Result<Connection, Box<dyn Error + Send + Sync>>;
 
-    /// Makes a chain with the id and the rules of the fork, which continues no other chain.
+    /// Makes a chain with the id and the rules of the fork, but without upstream state. It replaces
+    /// the fork when a client leaves it.
     ///
     /// # Errors
     /// Fails if the chain cannot be created.
@@ -123,7 +124,8 @@ pub struct RemoteState {
     is_development: bool,
     verify: bool,
     values: Mutex<StateCache>,
-    /// The keys that an earlier fork has read. The first cache miss prefetches them.
+    /// The accounts and slots that the last fork of another block has read, from the disk cache.
+    /// The first cache miss prefetches them.
     last_keys: Keys,
     last_keys_prefetched: Once,
     /// How many traces the node has refused since it last sent one.
@@ -146,8 +148,8 @@ impl RemoteState {
         Self::open_chain(connection, options, None)
     }
 
-    /// As [`open`](Self::open). With a `chain_id`, the fork does not depend on the node's answer about it, and starts
-    /// without a request if the cache has the block, however new it is.
+    /// As [`open`](Self::open). With a `chain_id`, the upstream node need not report its id. A
+    /// cached block is then used without a request, even if it is too recent to count as final.
     ///
     /// # Errors
     /// Those of [`open`](Self::open).
@@ -177,8 +179,8 @@ impl RemoteState {
                 let saved = load(number).filter(|(saved, _)| saved.hash() == start.hash());
                 let values = match (saved, &cache) {
                     (Some((_, values)), _) => values,
-                    // A development node can change its state without a block, and have other blocks after
-                    // its next start.
+                    // Nothing of an upstream development node is cached on disk: it can change its
+                    // state without a block, and have other blocks after its next start.
                     (None, Some(cache)) if !is_development => {
                         last_keys = cache.last_keys(number);
                         cache.create(&start, verify)
@@ -240,7 +242,8 @@ impl RemoteState {
     /// Sends all later requests to another node of the same chain.
     pub(crate) fn move_to(&self, url: String, connection: Connection) {
         if url != self.url() {
-            // The file belongs to the first URL, so it takes no values of another node.
+            // The cache file is named after the first URL, so values from another node must not go
+            // into it.
             self.values.lock().save_in(None);
         }
         *self.node.write() = (url, connection);
@@ -379,7 +382,7 @@ impl UpstreamState for RemoteState {
         self.get_or_fetch(|values| values.slot(address, slot), missing, hint)
     }
 
-    /// The code arrives with its account.
+    /// Needs no request, because fetching an account also caches its code.
     fn code(&self, code_hash: B256) -> Result<Bytes, ForkError> {
         self.values.lock().code(&code_hash).ok_or(ForkError::Incomplete)
     }

@@ -57,7 +57,8 @@ pub(crate) fn print_blocks(
         loop {
             let (mut missed, mut entry) = (0, None);
             tokio::select! {
-                // A flush must not overtake the blocks before it.
+                // Blocks are polled first, so that an `Entry::Flush` is acknowledged only after all
+                // earlier blocks are printed.
                 biased;
                 event = events.recv() => match event {
                     Ok(event) => {
@@ -102,8 +103,8 @@ impl BlockPrinter {
         self.dev().map_or(&self.fallback_terminal, |dev| &dev.terminal)
     }
 
-    /// Looks for uses of `console.log`. Returns whether a block must be executed again. That needs the state before it,
-    /// which a return to a snapshot may soon remove.
+    /// Looks for uses of `console.log`. Returns whether printing must trace a block. That is
+    /// urgent, because an `evm_revert` may soon remove the state before the block.
     fn inspect(&self, blocks: &[Arc<EventBlock>]) -> bool {
         let transactions = blocks.iter().flat_map(|it| &it.block.transactions);
         transactions.for_each(|it| self.terminal().inspect(it.input()));
@@ -133,7 +134,7 @@ impl BlockPrinter {
     fn print_entry(&self, entry: Entry) {
         match entry {
             Entry::Text(text) => (self.print)(&text),
-            // The method may have stopped waiting.
+            // The RPC method that asked for the flush may have timed out.
             Entry::Flush(done) => _ = done.send(()),
         }
         match self.terminal().take_dropped() {

@@ -45,7 +45,8 @@ const DEFAULT_GAS_PRICE_WEI: u128 = 1_875_000_000;
 /// The settings of the common RPC methods for this node.
 pub(crate) fn settings(context: &RpcContext) -> Settings {
     let Some(options) = super::options_of(context) else {
-        // A program can also serve a fork without development accounts.
+        // A program that embeds the node can serve a fork without development accounts. It still
+        // needs the extension, which forwards requests upstream.
         let extension = context.reader.view().fork().map(|_| &Development as _);
         return Settings { extension, ..Settings::default() };
     };
@@ -58,6 +59,8 @@ pub(crate) fn settings(context: &RpcContext) -> Settings {
     }
 }
 
+/// Adds the development methods to the RPC server, forwards requests to a fork's upstream node, and
+/// rewords errors.
 #[derive(Debug)]
 struct Development;
 

@@ -16,7 +16,8 @@ pub struct DevOptions {
     pub has_min_tip: bool,
     /// Whether a node that makes blocks at an interval also makes one for each new transaction.
     pub mixes_mining: bool,
-    /// Maximum number of transactions in a block that new transactions cause. Other blocks take all, as in anvil.
+    /// Maximum number of transactions in an automined block. Other blocks have no such limit, as in
+    /// anvil.
     pub max_transactions: Option<usize>,
     /// Number of blocks between the head and the safe block, and between that and the final one. With `None`, the
     /// head is final.
@@ -27,13 +28,13 @@ pub struct DevOptions {
     pub state_interval: Duration,
     /// Whether the state file contains the states of earlier blocks.
     pub dumps_earlier_states: bool,
-    /// Whether the journal shows the calls of each transaction and of each `eth_call`.
+    /// Whether the terminal output shows the calls of each transaction and of each `eth_call`.
     pub prints_traces: bool,
-    /// Whether the journal shows the output of `console.log`.
+    /// Whether the terminal shows the output of `console.log`.
     pub prints_console: bool,
     /// Number of blocks before the head about whose states clients may ask; `None` for all.
     pub earlier_states: Option<u64>,
-    /// Further addresses of the server, and its headers for browsers.
+    /// Further addresses of the server, and its CORS headers.
     pub server: DevServer,
 }
 

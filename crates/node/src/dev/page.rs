@@ -1,8 +1,8 @@
 //! Serves the block explorer of a development node. The page reads the chain through JSON-RPC, as
 //! any client does.
 //!
-//! Everything that the chain contains reaches the page as text, never as HTML. If that ever fails, the policy
-//! below still blocks all scripts except the node's own.
+//! Everything that the chain contains reaches the page as text, never as HTML. If that ever fails,
+//! the Content Security Policy below still blocks all scripts except the node's own.
 
 use hyper::{
     Method, Request, StatusCode,

@@ -1,4 +1,7 @@
 //! Snapshots of a development node. Test suites usually return to one after each test.
+//!
+//! An edit is a change of an account without a transaction, such as `anvil_setBalance`. It applies
+//! on top of the head, and becomes part of the next block.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,9 +20,11 @@ const MAX_SNAPSHOTS: usize = 4096;
 /// The snapshots of a chain, by their numbers.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
+    /// The number of snapshots ever taken, which gives the next id.
     count: u64,
     by_id: BTreeMap<u64, NodeSnapshot>,
-    /// The blocks after which clients have edited accounts, by number. A rollback keeps the edits of its target.
+    /// The blocks after which clients have edited accounts, by number. A rollback keeps the edits
+    /// on top of the block that becomes the head.
     edited: BTreeMap<u64, Snapshot>,
 }
 
@@ -36,6 +41,7 @@ impl Snapshots {
 #[derive(Debug)]
 struct NodeSnapshot {
     chain: Snapshot,
+    /// Lets a revert undo the state dumps that were loaded after the snapshot.
     load_marker: LoadMarker,
     clock: ClockSnapshot,
     next_block: NextBlock,

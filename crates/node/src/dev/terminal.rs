@@ -25,8 +25,8 @@ const QUEUE_CAPACITY: usize = 256;
 /// How long [`Terminal::switch`] waits for the queued output.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The channel from the methods to the printer. All orderings are relaxed, because the values guard
-/// no other data.
+/// The channel from the methods to the printer. All atomic orderings are relaxed, because the
+/// values guard no other data.
 #[derive(Debug, Default)]
 pub(crate) struct Terminal {
     printer: OnceLock<mpsc::Sender<Entry>>,
@@ -46,7 +46,9 @@ pub(crate) enum Entry {
 /// What to print about an execution.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PrintOptions {
+    /// Whether to print the output of `console.log`.
     pub(crate) console: bool,
+    /// Whether to print the call trace.
     pub(crate) tree: bool,
 }
 

@@ -1,5 +1,7 @@
 //! Tracks the changes of the chain that snapshots and state dumps need. The sequencer owns the
 //! tracker, and calls it as its observer.
+//!
+//! An edit is a change of an account without a transaction, such as `anvil_setBalance`.
 
 use std::{any::Any, path::PathBuf, sync::Arc};
 
@@ -14,16 +16,19 @@ use super::{
 };
 use crate::{Builder, Chain, Clock, Edit, Snapshot, sequencer::Observer, vm};
 
-/// Every sequencer has one, because [`Builder::take_snapshot`] and [`Builder::load`] work without development accounts.
+/// The data behind snapshots and state dumps. Every sequencer has a tracker, because
+/// [`Builder::take_snapshot`] and [`Builder::load`] work without development accounts.
 #[derive(Debug)]
 pub(crate) struct Tracker {
     pub(super) dev: Option<Arc<DevAccounts>>,
     pub(super) snapshots: Snapshots,
-    /// The time at the start, if it was not that of the machine.
+    /// The chain's clock at startup, if it differed from the system time.
     pub(super) initial_time: Option<u64>,
     /// Accounts and slots that the chain has changed. `None` if an earlier process made some of its blocks.
     pub(super) touched: Option<TouchedKeys>,
+    /// The state dumps that were loaded, and the chains that they replaced.
     pub(super) loads: LoadHistory,
+    /// The file to which the sequencer dumps the state when it stops.
     pub(super) dump_to: Option<PathBuf>,
 }
 
@@ -74,6 +79,7 @@ impl Observer for Tracker {
     }
 }
 
+/// Adds the head block to the recording that `warpline profile` analyses.
 fn record_head(recording: &mut Recording, chain: &Chain) -> Result<(), StorageError> {
     let (view, head) = (chain.reader().view(), &chain.head().header);
     if let Some(block) = view.block(head.number)? {

@@ -117,7 +117,8 @@ type BlockingHandler = dyn Fn(&Call, Option<&str>) -> Answer + Send + Sync;
 type Start = dyn Fn(Arc<Node>, Params<'static>) -> Pin<Box<dyn Future<Output = Answer> + Send>>
     + Send
     + Sync;
-/// [`Arguments::normalized`] of a method.
+/// [`Arguments::normalized`] of a method: rewrites lenient parameters, such as decimal numbers,
+/// into the strict form.
 type Normalizer = fn(Option<&str>) -> Option<String>;
 
 /// Collects methods, and remembers the first failure to add one.
@@ -227,6 +228,8 @@ impl Registry {
         )
     }
 
+    /// Registers a method. If it reads chain data, `sync_gate` withholds the answers that could be
+    /// wrong while the node lacks blocks.
     fn add_handler(&mut self, name: &'static str, start: Arc<Start>) -> &mut Self {
         let subject = sync_gate::Subject::of(name);
         self.add(|module| {

@@ -1,4 +1,4 @@
-//! The accounts of a state file, and the changes of the state that lead to them.
+//! The accounts of a state dump in anvil's format, and their conversion to state diffs.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +20,7 @@ pub(super) struct DumpedAccount {
     /// chain again.
     #[serde(serialize_with = "as_words")]
     pub(super) storage: BTreeMap<U256, U256>,
+    /// JSON members that the node does not understand. Later dumps repeat them.
     #[serde(flatten)]
     pub(super) unknown: Map<String, Value>,
 }
@@ -35,7 +36,8 @@ fn as_words<S: Serializer>(slots: &BTreeMap<U256, U256>, serializer: S) -> Resul
 }
 
 impl DumpedAccount {
-    /// The account in the state. Empty accounts do not exist (EIP-161), but slots need an account.
+    /// The account in the state. Empty accounts do not exist (EIP-161), but one with nonzero
+    /// storage is kept, so that its slots survive.
     fn account(&self) -> Option<Account> {
         let account =
             Account { nonce: self.nonce, balance: self.balance, code_hash: keccak256(&self.code) };

@@ -1,7 +1,8 @@
-//! Finds the chain among the blocks of a state file.
+//! Finds the canonical chain among the blocks of an anvil state dump.
 //!
-//! anvil writes all blocks that it knows, in any order. Each of its starts adds a first block, and each load can add a
-//! whole branch. So a number can occur several times, and the head need not have the highest one.
+//! anvil writes all blocks that it knows, in any order. Each start of anvil adds a genesis block,
+//! and each loaded dump can add a whole branch. So a number can occur several times, and the head
+//! need not have the highest one.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,7 @@ pub(super) struct History {
     pub(super) blobs: Vec<TxSidecar>,
 }
 
-/// The hashes of the blocks to which the items of a file belong, in the order of the file.
+/// The block hash of each entry in the file's lists `blocks` and `transactions`, in order.
 #[derive(Debug, Default)]
 pub(super) struct ItemBlocks {
     pub(super) blocks: Vec<B256>,
@@ -195,12 +196,13 @@ fn transaction(text: &RawValue, info: &Info) -> Option<Recovered<Transaction>> {
         return Some(rollup::envelope_of(serde_json::from_value(value).ok()?, info.nonce));
     }
     let transaction: Transaction = serde_json::from_value(value).ok()?;
-    // Decoding again computes the hash, because the JSON may claim any.
+    // Decoding again computes the hash, because the JSON may state a wrong one.
     let transaction = Transaction::decode_2718_exact(&transaction.encoded_2718()).ok()?;
     Some(warpline_storage::with_sender(transaction, info.from))
 }
 
-/// Reads the receipt of `transaction`. That of a deposit gets the type of its envelope.
+/// Reads the receipt of `transaction`. The node wraps an OP Stack deposit in an EIP-1559
+/// transaction, so a deposit's receipt gets that type too.
 fn receipt(text: &RawValue, transaction: &Transaction) -> Option<Receipt> {
     let receipt: ReceiptWithBloom = serde_json::from_str(text.get()).ok()?;
     Some(Receipt::from_typed(transaction.tx_type(), receipt))

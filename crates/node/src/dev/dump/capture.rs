@@ -1,7 +1,8 @@
-//! Writes a dump.
+//! Writes a development chain as a state dump in anvil's JSON format.
 //!
-//! The sequencer only takes a view of the chain and a copy of the changed keys. Another thread reads the values,
-//! traces the transactions and writes the JSON, while clients go on.
+//! The sequencer only takes a view of the chain and a list of the changed accounts and slots.
+//! Another thread reads the values, traces the transactions and writes the JSON, while clients go
+//! on.
 
 use std::{
     collections::BTreeMap,
@@ -38,7 +39,9 @@ pub(in crate::dev) struct Capture {
     pub(super) view: Arc<ChainView>,
     pub(super) reader: ChainReader,
     pub(super) rules: ChainConfig,
+    /// The accounts and slots to dump.
     pub(super) touched: TouchedKeys,
+    /// The dumps that the node has loaded. The new dump repeats their blocks unchanged.
     pub(super) files: LoadedFiles,
     pub(super) blobs: Blobs,
     pub(super) beneficiary: Address,
@@ -48,13 +51,14 @@ pub(in crate::dev) struct Capture {
 /// Which states a dump contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::dev) enum DumpScope {
-    /// Only that after the head.
+    /// Only the state after the head block.
     Head,
     /// Also those of earlier blocks.
     EarlierStates,
 }
 
-/// The mined transactions of the node's own blocks, by block hash. The next dump need not trace them again.
+/// The JSON (receipt and trace) of the transactions in locally mined blocks, by block hash. The
+/// next dump need not trace them again.
 pub(super) type TraceCache = B256Map<Vec<RawJson>>;
 
 /// Writes the members of an object, and counts the bytes.
@@ -179,7 +183,8 @@ impl Capture {
         Ok(accounts)
     }
 
-    /// The numbers of the blocks in the dump. The block of a fork belongs to the upstream chain.
+    /// The numbers of the blocks in the dump. The block at which a fork starts is left out, because
+    /// it belongs to the upstream chain.
     fn numbers(&self) -> Range<u64> {
         let after_fork = self.view.fork().map_or(0, |fork| fork.state().number() + 1);
         self.view.first_block().max(after_fork)..self.view.head().header.number + 1
@@ -264,6 +269,7 @@ impl Capture {
         Ok(())
     }
 
+    /// Executes `block` again, and returns the JSON of each transaction with its receipt and trace.
     fn mined(&self, block: &RecoveredBlock, engine: &Engine) -> io::Result<Vec<RawJson>> {
         if block.transactions.is_empty() {
             return Ok(Vec::new());

@@ -42,7 +42,7 @@ pub(super) struct Contents {
 /// The block environment of the head.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct Environment {
-    /// On Arbitrum, this is the number of a block of Ethereum.
+    /// On Arbitrum, this is the L1 block number.
     pub(super) number: Option<U64>,
     #[serde(alias = "coinbase")]
     pub(super) beneficiary: Option<Address>,
@@ -76,7 +76,7 @@ impl Serialize for Contents {
     }
 }
 
-/// serde's `flatten` cannot keep the text of unknown members.
+/// Written by hand, because serde's `flatten` cannot keep the raw JSON of unknown members.
 impl<'de> Deserialize<'de> for Contents {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(ContentsVisitor)

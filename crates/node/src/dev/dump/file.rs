@@ -1,4 +1,4 @@
-//! Writes the state file of a running node, at an interval and at the end.
+//! Writes the state dump (`--dump-state`) of a development node, periodically and at shutdown.
 //!
 //! The replacement is atomic, also in a crash: the node writes a temporary file, fsyncs it, and
 //! renames it. Only a file that cannot be renamed over is written in place.
@@ -29,16 +29,19 @@ const MAX_LINKS: usize = 40;
 /// The state file of a node, if it has one.
 #[derive(Debug)]
 pub(crate) struct StateFile {
-    /// Locked from the capture to the rename, so that an older dump never replaces a newer one.
+    /// Locked from taking the view of the chain (the `Capture`) until the file is renamed, so that
+    /// an older dump never replaces a newer one.
     target: Option<Arc<Mutex<Target>>>,
     options: DevOptions,
 }
 
+/// The destination of the dumps, and what one write keeps for the next.
 #[derive(Debug)]
 struct Target {
     path: PathBuf,
     engine: Engine,
     has_earlier_states: bool,
+    /// The traces of the last dump, so that the next one need not execute those blocks again.
     traced: TraceCache,
     /// The fingerprint of the last dump that was written at an interval.
     written: Option<B256>,
@@ -180,7 +183,7 @@ fn replace(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> io::Resu
     let old = fs::metadata(path).ok();
     let new = match temporary(path) {
         Ok(new) => new,
-        // A container may get a single file in a folder that it cannot change.
+        // In a container, a writable file may be mounted into a folder that is not writable.
         Err(error) if old.is_some() && is_forbidden(&error) => {
             let new = tempfile::tempfile()?;
             return write(&new).and_then(|()| overwrite(path, &new));

@@ -1,6 +1,7 @@
 //! Converts the blocks and traces of older anvil dumps to the format of anvil 1.7.1.
 //!
-//! The node adds blocks in the new form. No version of anvil would read a file with both forms.
+//! The next dump has the loaded blocks and the node's own, which are in the new form. No version of
+//! anvil would read a file with both forms.
 
 use serde_json::{
     Value, json,
@@ -9,7 +10,8 @@ use serde_json::{
 
 use super::contents::{Contents, RawJson};
 
-/// Older versions wrap a transaction in an object whose only member has this name. The index is the type.
+/// Older versions wrap a transaction in an object whose only member has one of these names. The
+/// index of the name is the EIP-2718 transaction type.
 const WRAPPERS: [&str; 5] = ["Legacy", "EIP2930", "EIP1559", "EIP4844", "EIP7702"];
 
 /// Rewrites the items that have an older form. All others keep their text.
@@ -40,6 +42,7 @@ fn add(object: &mut Value, name: &str, value: Value) -> bool {
     object.map(|object| object.insert(name.to_owned(), value)).is_some()
 }
 
+/// Replaces the wrapper of each transaction by a `type` member. Returns whether there was any.
 fn block(block: &mut Value) -> bool {
     let mut is_changed = false;
     for item in list(block, "/transactions") {

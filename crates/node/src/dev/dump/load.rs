@@ -1,6 +1,8 @@
-//! Loads a dump into the chain, and returns to the chain before it.
+//! Loads a state dump in anvil's format into a development chain, and undoes such loads.
 //!
-//! A load continues on a copy of the chain. The chain before it stays while a snapshot or a reset can return to it.
+//! A load switches the node to a copy of the chain. The replaced chain is kept while `evm_revert`
+//! or `anvil_reset` can return to it. `touched` lists the accounts and slots that a chain has
+//! changed, because the database has only hashed keys.
 
 use std::{io, mem, path::PathBuf, sync::Arc};
 
@@ -45,11 +47,13 @@ struct ReplacedChain {
 #[derive(Debug)]
 pub(in crate::dev) struct LoadMarker {
     identity: Arc<()>,
+    /// The number of touched keys at the snapshot. A revert forgets the later ones.
     touched: usize,
 }
 
 impl Builder {
-    /// Returns the chain, and the accounts that it has changed. `None` if an earlier process has made blocks of it.
+    /// Returns the chain, and the accounts that it has changed. `None` if an earlier process has
+    /// made some of its blocks, because the changed accounts are then unknown.
     ///
     /// # Errors
     /// Fails if the chain cannot be read.
@@ -272,7 +276,8 @@ fn retained_head(view: &ChainView, dump: &StateDump) -> Result<Option<u64>, Stor
     let Some(loaded) = dump.history.blocks.last() else {
         return Ok((height == head).then_some(head));
     };
-    // Without the state before that block, the chain has no more history than the dump.
+    // The chain's own copy of the dump's head is used only if the node has a state before that
+    // block. Otherwise it offers no more history than the dump does.
     Ok(view.number(loaded.block.hash)?.filter(|number| *number > view.earliest_state()))
 }
 

@@ -15,7 +15,7 @@ use super::{
     contents::Contents,
 };
 
-/// A file, with its items by the hashes of their blocks.
+/// A loaded state dump, with its blocks, transactions and states indexed by block hash.
 #[derive(Debug, Default)]
 pub(super) struct LoadedFile {
     pub(super) contents: Contents,
@@ -24,7 +24,7 @@ pub(super) struct LoadedFile {
     items: B256Map<Items>,
 }
 
-/// The indices of the items that belong to one block.
+/// The positions of one block's entries in the lists of `Contents`.
 #[derive(Debug, Default)]
 struct Items {
     block: Option<usize>,

@@ -51,7 +51,8 @@ impl EarlierStates {
     pub(super) fn read(file: &LoadedFile, history: &History) -> Self {
         let mut states = Self::default();
         for (index, child) in history.blocks.iter().enumerate().rev() {
-            // The parent of the first block is not in the file. It can be the block of a fork.
+            // The parent of the first block is not in the file. Its state can be, for example if a
+            // fork started at that parent.
             let (hash, parent) = (child.block.header.parent_hash, history.blocks[..index].last());
             let text = file.state(&hash).filter(|_| parent.is_none_or(|it| it.block.hash == hash));
             let Some(state) = text.and_then(accounts) else { break };
@@ -112,7 +113,8 @@ impl<'a> SnapshotJson<'a> {
     }
 }
 
-/// Code as revm serializes it: with a bit for each `JUMPDEST`, and with zeros that complete any last instruction.
+/// Code as revm serializes it: with a bit for each `JUMPDEST`, and padded with zeros that complete
+/// a truncated last `PUSH` and add a `STOP`.
 fn analysed(code: &[u8]) -> Value {
     const JUMPDEST: u8 = 0x5b;
     const PUSH1: u8 = 0x60;

@@ -1,7 +1,7 @@
 //! The accounts and slots that a chain has changed.
 //!
-//! The database has only hashed keys, without their preimages. So the builder records the keys that
-//! a dump needs.
+//! The database has only hashed keys, without their preimages. So the block builder records the
+//! addresses and slots that a state dump must list.
 
 use alloy_primitives::{Address, Bytes, U256, map::IndexMap};
 use warpline_primitives::{StateDiff, StateSource as _};
@@ -21,11 +21,13 @@ impl TouchedKeys {
         Self(accounts.chain(dev.genesis_keys.iter().copied()).map(|key| (key, 0)).collect())
     }
 
-    /// The keys of a chain at the start of the node. `None` if an earlier process has made blocks of it.
+    /// The keys of a chain at the start of the node. `None` if an earlier process has made some of
+    /// its blocks, because their keys are unknown.
     pub(in crate::dev) fn at_start(dev: &DevAccounts, chain: &Chain) -> Option<Self> {
         let (mut touched, head) = (Self::of(dev), chain.head().header.number);
         if head > chain.reader().view().first_block() {
-            // A fork can begin with a part of a block of the upstream chain.
+            // A new fork can already have a local block, which replays a part of an upstream block.
+            // Its changes are still in memory.
             touched.add(head, &chain.changes_of_fork()?);
         }
         Some(touched)
@@ -41,7 +43,7 @@ impl TouchedKeys {
 
     /// Adds an account or one of its slots.
     pub(in crate::dev) fn insert(&mut self, number: u64, address: Address, slot: Option<U256>) {
-        // After a rollback, a key can change in an earlier block than before.
+        // After a rollback, a key can change in an earlier block than the recorded one.
         let first = self.0.entry((address, slot)).or_insert(number);
         *first = number.min(*first);
     }

@@ -1,7 +1,10 @@
-//! Files with the values that earlier forks have read, one for each block.
+//! The disk cache of a development node that forks another chain. It has one file for each upstream
+//! block, with the accounts, code and slots that were read at that block.
 //!
 //! The file extension is the format's version: `jsonl` is version 1. Another format needs another
 //! extension, because several releases may share the folder.
+//!
+//! Values that were verified with Merkle proofs (`is_proven`) have a separate file.
 
 use std::{
     fs::{self, File},
@@ -38,8 +41,8 @@ pub struct ForkCache {
 }
 
 impl ForkCache {
-    /// A cache in `folder` for the node at `url`. The folder need not exist. The files do not reveal the
-    /// URL, which may contain a key.
+    /// A cache in `folder` for the node at `url`. The folder need not exist. The files do not
+    /// reveal the URL, which may contain an API key.
     pub fn new(folder: PathBuf, url: &str) -> Self {
         Self { folder, name: hex::encode(&keccak256(url)[..8]) }
     }
@@ -75,7 +78,8 @@ impl ForkCache {
         let file = fs::create_dir_all(&self.folder)
             .and_then(|()| remove_old(&self.folder))
             .and_then(|()| {
-                // Another process may still append to the old file. It then does so without an effect.
+                // Another process may still append to the old file. Unlinking it keeps those writes
+                // out of the new file.
                 let _ = fs::remove_file(&path);
                 File::options().append(true).create(true).open(&path)
             });
@@ -148,9 +152,11 @@ fn remove_old(folder: &Path) -> io::Result<()> {
 pub(super) struct ForkBlock {
     pub(super) chain_id: u64,
     pub(super) header: Header,
-    /// The hash of the block, if it does not follow from `header`.
+    /// The hash of the block, if it differs from the hash of `header`, as on chains with another
+    /// header format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) other_hash: Option<B256>,
+    /// The `l1BlockNumber` of an Arbitrum block.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) l1_number: Option<u64>,
     pub(super) nonces: AddressMap<u64>,

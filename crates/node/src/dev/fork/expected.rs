@@ -1,5 +1,5 @@
-//! Prefetches the state that a call will read. The upstream node predicts it with the
-//! `prestateTracer`, or else with `eth_createAccessList`.
+//! Prefetches the state that a call on a forked chain will read. The upstream node predicts it with
+//! the `prestateTracer`, or else with `eth_createAccessList`.
 
 use std::sync::atomic::Ordering;
 
@@ -63,10 +63,12 @@ impl ExpectedReads {
                 changes.clear();
             }
             let mut calls = self.calls.clone();
-            // The answers of nodes leave out accounts that do not exist.
+            // A trace omits accounts that do not exist, so the accounts that are certainly needed
+            // are requested explicitly.
             let mut keys = self.keys.clone();
             keys.accounts.insert(state.header.beneficiary);
-            // A trace shows these accounts with their new values, and the old ones are needed as well.
+            // A trace shows overridden accounts with the overrides applied, but the cache needs
+            // their upstream values.
             keys.accounts.extend(self.overrides.keys());
             for call in &mut calls {
                 // The accounts of a development chain have no money on the upstream chain.

@@ -1,4 +1,5 @@
-//! Requests to the forked node for many values at once, and their proofs.
+//! Batched JSON-RPC requests to a fork's upstream node. With `verify`, the values come from Merkle
+//! proofs.
 
 use std::{collections::BTreeMap, sync::atomic::Ordering, thread};
 
@@ -271,7 +272,8 @@ impl RemoteState {
 
     /// Asks for the hash of an earlier block.
     pub(super) fn read_block_hash(&self, number: u64) -> Result<B256, ForkError> {
-        // The headers in between prove that the block belongs to the chain.
+        // With `verify`, all headers from `number` up to the fork's block are fetched. Their parent
+        // hashes prove that block `number` is an ancestor.
         let last = if self.verify { self.number() } else { number + 1 };
         let requests: Vec<_> = (number..last)
             .map(|number| RpcRequest {

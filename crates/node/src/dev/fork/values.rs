@@ -1,7 +1,8 @@
 //! Caches the state that a fork has fetched from its upstream node, in memory and on disk.
 //!
-//! The file of a block has a line for each value that an execution has read. It omits the other values that the
-//! node has sent. So the next fork of a newer block knows which keys to read.
+//! The file of a block has a line for each value that an execution has read. It omits values that
+//! were prefetched but never used. So a later fork of another block can take the file as the list
+//! of keys to prefetch.
 
 use std::{collections::BTreeMap, fs::File, io::Write as _, mem};
 
@@ -35,13 +36,16 @@ struct Cached<T> {
 /// A line of the file.
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) enum Record {
+    /// The upstream block at which the fork starts.
     Start(Box<ForkBlock>),
     /// As `Start`, for a block whose hash does not follow from its header. Older releases would
     /// compute a wrong hash, so they must not parse this line.
     HashedStart(Box<ForkBlock>),
+    /// The balance, nonce and code hash; `None` if the account does not exist.
     Account(Address, Option<(U256, u64, B256)>),
     Code(Bytes),
     Slot(Address, U256, U256),
+    /// The number and the hash of an earlier block.
     Hash(u64, B256),
 }
 
@@ -122,6 +126,8 @@ impl StateCache {
         Keys { accounts: accounts.copied().collect(), slots: slots.copied().collect() }
     }
 
+    /// Returns `None` on a cache miss, and `Some(None)` if the account does not exist. The first
+    /// read appends the account to the file.
     pub(super) fn account(&mut self, address: Address) -> Option<Option<Account>> {
         let known = self.accounts.get_mut(&address)?;
         let account = known.value;

@@ -1,4 +1,4 @@
-//! Controls when the node makes blocks, and their values.
+//! Controls when the node makes blocks, and header fields such as the coinbase and the base fee.
 
 mod detailed;
 
@@ -265,7 +265,7 @@ async fn set_prev_randao(node: Arc<Node>, (value,): (B256,)) -> Result<(), RpcEr
     set_next_param(&node, move |builder| builder.next_block.prev_randao = Some(value)).await
 }
 
-/// Switches the descriptions of blocks and calls on or off.
+/// Switches the terminal output about blocks and calls on or off.
 async fn set_logging(node: Arc<Node>, (is_on,): (bool,)) -> Result<(), RpcError> {
     node.dev()?.terminal.switch(is_on).await;
     Ok(())
@@ -288,8 +288,8 @@ fn drop_from(call: &Call, (sender,): (Address,)) -> Result<(), RpcError> {
 /// Removes a transaction from the mempool, and returns its hash if the mempool had it.
 async fn drop_transaction(node: Arc<Node>, (hash,): (B256,)) -> Result<Option<B256>, RpcError> {
     let sequencer = node.sequencer()?.clone();
-    // This runs as a sequencer task, so that the sequencer then warns about transactions behind the
-    // nonce gap.
+    // Dropping a transaction can leave a nonce gap. This runs as a sequencer task, so that the
+    // sequencer afterwards warns about the transactions that are stuck behind the gap.
     let dropped = node.with_builder(move |_| {
         let mut hashes: B256Set =
             sequencer.with_pool(|pool| pool.leaving_with(&hash)).into_iter().collect();

@@ -16,7 +16,8 @@ use warpline_calls::{
 use super::{BoundedJson, Call, CallContext, Fault, Json, Registry, Request, RpcError, calls};
 use crate::rpc::methods::{parity::replay_tracer, to_json};
 
-/// The seconds from the state of a bundle to its block, as in anvil.
+/// By default, a bundle's timestamp is this many seconds after that of the block on whose state it
+/// runs, as in anvil.
 const SLOT_SECONDS: u64 = 12;
 
 pub(super) fn register(methods: &mut Registry) {
@@ -204,6 +205,7 @@ fn call_bundle(call: &Call, (Json(bundle),): (Json<BundleParams>,)) -> Result<Va
     Ok(with_payments(answer, total_fees, total_rewards))
 }
 
+/// Adds what the coinbase earns: `reward` in total, of which `fees` are priority fees.
 fn with_payments(mut answer: Value, fees: U256, reward: U256) -> Value {
     for (name, wei) in [
         ("gasFees", fees),

@@ -1,4 +1,9 @@
-//! Describes which storage the functions of a contract access. The page of a development node shows it.
+//! Describes which storage the functions of a contract access. The development node's block
+//! explorer shows it.
+//!
+//! Two calls conflict if one reads state that the other writes, so that they cannot run in
+//! parallel. Static analysis of the bytecode predicts conflicts, and a replay of recent calls
+//! corrects the prediction. A user is a distinct sender.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
@@ -16,7 +21,8 @@ use crate::{ChainState, rpc::methods::Parent};
 const MAX_BLOCKS: usize = 256;
 /// The search ends when the blocks with calls have this much gas.
 const MAX_GAS: u64 = 100_000_000;
-/// With fewer users, calls may share a storage key by chance.
+/// The fewest users whose calls can show whether a function always conflicts. With fewer, calls may
+/// share a storage key by chance.
 const MIN_USERS: usize = 4;
 /// Longer code counts as a proxy only if it follows ERC-1967.
 const MAX_PROXY_BYTES: usize = 1_024;
@@ -49,7 +55,8 @@ struct FunctionExplanation {
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Observed {
     users: usize,
-    /// The most calls that wait in a chain behind one slot, nonce or balance.
+    /// The length of the longest queue: the most calls whose writes to one slot, nonce or balance a
+    /// later call must wait for.
     waiting: usize,
 }
 
@@ -93,7 +100,7 @@ fn observe(
     let mut recording = Recording::default();
     for block in blocks.into_iter().rev() {
         call.deadline.check()?;
-        // A loaded chain lacks its earlier states.
+        // Blocks from a state dump may lack their parent states, and are skipped.
         if let Ok(Parent { state, engine }) = Parent::of(call, &view, &block.header) {
             recording.add(engine, block, &state);
         }
@@ -115,7 +122,8 @@ fn observe(
 /// Measures the conflicts among the first call of each user. `None` with fewer than two users.
 fn measure_conflicts(address: Address, mut calls: Vec<&Executed>) -> Option<Observed> {
     let mut users = BTreeMap::new();
-    // Other instances count only if each has a single user.
+    // Calls to other contracts with the same code count only if each contract has a single user, as
+    // smart wallets do.
     if calls.iter().any(|it| *users.entry(it.to).or_insert(it.sender) != it.sender) {
         calls.retain(|it| it.to == address);
     }

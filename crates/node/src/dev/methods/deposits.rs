@@ -1,4 +1,5 @@
-//! Makes the deposits of a rollup from requests. A deposit needs no key, so any address can send one.
+//! Makes OP Stack deposit transactions from RPC requests. A deposit has no signature, so any
+//! address can send one.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! anvil's codes and texts for errors. Test suites compare them, so the node uses them in anvil's
-//! dialect.
+//! anvil's codes and texts for errors. Test suites compare them, so the node uses them when it
+//! imitates anvil.
 //!
 //! An error that anvil does not have keeps its own code and text.
 
@@ -22,7 +22,8 @@ const INVALID: i32 = ErrorCode::InvalidParams.code();
 const NO_FUNDS: &str = "Insufficient funds for gas * price + value";
 const OTHER_CHAIN: &str = "invalid chain id for signer";
 
-/// Returns the failure in the words of a development node, or as anvil reports it if the node follows anvil.
+/// Adds advice on state dumps to an error about pruned state. Other errors get anvil's code and
+/// text if the node imitates anvil.
 pub(super) fn reworded(node: &Node, fault: Fault) -> Fault {
     let keeps_all_states = node.dev().is_ok_and(|dev| dev.options().earlier_states.is_none());
     match &fault {

@@ -1,5 +1,8 @@
-//! Explains how a block runs on several cores, and what transactions do. The page of a development
-//! node shows the answers.
+//! Explains how a block runs on several cores, and what transactions do. The development node's
+//! block explorer shows the answers.
+//!
+//! A place is a storage slot, a balance or a nonce. A `HotSet` is a group of contended places that
+//! limit the speed-up together. An artefact is a Solidity compiler's output for a contract.
 
 use std::{
     collections::BTreeSet,
@@ -29,7 +32,8 @@ use crate::{
 
 /// Conflicts in an answer, at most.
 const MAX_CONFLICTS: usize = 5;
-/// Runs per strategy. The answer has the median time.
+/// How often the block runs sequentially, and how often in parallel. The answer has the median
+/// time.
 const ROUNDS: usize = 3;
 /// Gas limit for a call of `name()`.
 const GAS_FOR_NAME: u64 = 100_000;
@@ -137,6 +141,7 @@ fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
     });
 
     let beneficiary = block.header.beneficiary;
+    // As in the engine, payments to the same account do not conflict with each other.
     let dependencies = Dependencies::new(&traces, beneficiary, BalanceRule::CreditsCommute);
     let main = MainCauses::new(&traces, beneficiary);
     let keys = keys_of(call, &engine, &block, &state)?;
@@ -256,6 +261,7 @@ struct NameResolver<'c> {
     call: &'c Call,
     names: Names,
     state: ChainState,
+    /// What the execution has revealed about slots, such as the Keccak preimages of mapping keys.
     keys: SlotKeys,
     resolved: BTreeSet<Address>,
 }

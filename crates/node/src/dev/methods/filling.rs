@@ -56,8 +56,8 @@ pub(super) fn fill(
     Ok(request)
 }
 
-/// Returns the gas limit of the next block, or less if the sender cannot pay so much. In anvil's
-/// dialect, the mempool then refuses the transaction.
+/// Returns the gas limit of the next block, or less if the sender cannot pay so much. A node that
+/// imitates anvil never lowers the limit, so its mempool refuses the transaction of such a sender.
 fn affordable_gas(call: &Call, request: &TransactionRequest) -> Result<u64, RpcError> {
     let limit = call.node.sequencer()?.with_pool(|pool| pool.head_fees().gas_limit);
     if call.node.follows_anvil() {
@@ -127,7 +127,7 @@ pub(super) fn fill_nonce(
 
 /// Converts a complete request.
 pub(super) fn build(request: TransactionRequest) -> Result<TypedTransaction, RpcError> {
-    // The mempool takes the hashes without their blobs, but only from an impersonated sender.
+    // The mempool takes versioned hashes without their blobs, but only from an impersonated sender.
     if request.sidecar.is_none()
         && request.blob_versioned_hashes.is_some()
         && let Ok(transaction) = request.clone().build_4844_without_sidecar()

@@ -1,8 +1,8 @@
 //! Requests about blocks that a forked chain does not have. The upstream node answers them.
 //!
-//! The database has the state after the fork's block, but not the block: its stored header has the
-//! values with which calls run. So the upstream node also answers requests about the content of
-//! this block.
+//! The fork's block is the last upstream block. The node has the state after it, but not its
+//! content: the stored header only supplies the block environment of calls. So the upstream node
+//! also answers requests about the content of this block.
 
 mod ranges;
 mod upstream;
@@ -138,7 +138,8 @@ impl Request<'_> {
             Some(hash) => self.view.number(hash)?,
             None => self.number(block),
         };
-        // After a load, only the upstream node may have the state of the fork's block.
+        // The node answers about the state at the fork's block itself, unless loading a state dump
+        // has removed that state.
         let is_state = matches!(subject, Subject::State(_)) && self.view.earliest_state() <= fork;
         match (number, hash) {
             (Some(number), _) if number > fork || number == fork && is_state => {
@@ -149,7 +150,8 @@ impl Request<'_> {
                     *block = json!(U64::from(number));
                 }
                 if number == fork && self.method == "eth_getBlockByNumber" {
-                    // The upstream chain may have replaced this block.
+                    // A reorg may have replaced this block upstream, so the request names it by
+                    // hash.
                     self.method = "eth_getBlockByHash";
                     self.set(0, json!(self.state.hash()));
                 } else if self.arguments[index].is_null() {
@@ -228,6 +230,7 @@ impl Request<'_> {
             return Ok(answer);
         }
         let rules = self.call.context().rules();
+        // How far `block.number`, which is the L1 number on Arbitrum, is below the header's number.
         let lag = rules.rules_at_genesis().dev_rules().map_or(0, |rules| rules.number_lag);
         if lag == 0 {
             return Ok(answer);

@@ -28,8 +28,8 @@ struct Forking {
     block_number: Option<U256>,
 }
 
-/// Reverts to the first block, or forks another chain. In anvil's dialect, a call without an
-/// argument ends the fork.
+/// Reverts to the first block, or forks another chain. If the node imitates anvil, a call without
+/// an argument ends the fork.
 async fn reset(node: Arc<Node>, (target,): (Option<Json<ResetParams>>,)) -> Result<(), Fault> {
     let follows_anvil = node.dev()?.options().follows_anvil;
     let forking = target.and_then(|Json(ResetParams { forking, bare })| {
@@ -45,8 +45,8 @@ async fn reset(node: Arc<Node>, (target,): (Option<Json<ResetParams>>,)) -> Resu
         }
         (None, _) => return Ok(node.with_builder(|builder| builder.reset()).await??),
     };
-    // The chain id stays, because clients cache it. In anvil's dialect, only a node that was no
-    // fork adopts the upstream id.
+    // The chain id stays, because clients cache it. The exception is a node that imitates anvil and
+    // was not a fork before: it adopts the upstream id.
     let chain_id = node.context.rules().chain_id();
     if (state.is_some() || !follows_anvil) && chain.config().chain_id() != chain_id {
         chain.set_chain_id(chain_id);

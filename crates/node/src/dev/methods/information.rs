@@ -119,6 +119,8 @@ pub(super) async fn instance_id(node: &Node) -> Result<B256, RpcError> {
     let resets = node.with_builder(|builder| builder.resets()).await?;
     let view = node.context.reader.view();
     let genesis = blocks::header(&view, view.first_block())?.hash;
+    // Only in-memory chains have a `forker`. A chain on disk gets no random salt, so that a restart
+    // does not randomise its id.
     let salt = if node.context.forker.is_some() { node.dev()?.instance_salt } else { 0 };
     let number = U256::from(salt) + U256::from(resets);
     Ok(keccak256([genesis.0, number.to_be_bytes()].concat()))

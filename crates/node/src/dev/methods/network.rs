@@ -59,8 +59,8 @@ impl Arguments for IgnoredParams {
 /// are signed for the old one.
 async fn set_chain_id(node: Arc<Node>, (chain_id,): (Number,)) -> Result<(), Fault> {
     let chain_id = at_most(u64::MAX, chain_id)?;
-    // Only a chain in memory has a forker. A database has one id, with which the next start could
-    // not execute the later blocks.
+    // `forker` is `None` for a chain on disk. Its database stores a single chain id, so after a
+    // restart the node could not execute blocks that were made with another.
     if node.context.forker.is_none() && chain_id != node.context.rules().chain_id() {
         return Err(Unsupported::StoredChainId.into());
     }

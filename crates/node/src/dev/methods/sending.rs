@@ -1,4 +1,7 @@
 //! Signs and sends transactions for the client.
+//!
+//! `Request::split` returns a `source` only for an OP Stack deposit transaction, which needs no
+//! signature.
 
 use std::sync::Arc;
 
@@ -49,8 +52,8 @@ struct Signed {
     has_key: bool,
 }
 
-/// Sends a transaction from an account of the node, and returns its hash. If the node makes blocks
-/// at once, the transaction usually has its receipt by then.
+/// Sends a transaction from an account of the node, and returns its hash. With automine, the
+/// transaction usually has its receipt by then.
 async fn send(node: Arc<Node>, (request,): (Request,)) -> Result<B256, Fault> {
     let (mut request, source) = request.split(&node)?;
     if let Some(source) = source {
@@ -120,6 +123,7 @@ async fn send_from(
     let mut request = node.run((Weight::Heavy, is_small && has_gas), call.deadline, fill).await??;
 
     let nonce_guard = dev.nonce_lock.lock().await;
+    // With automine, the call waits until the transaction is included or dropped.
     let wants_outcome = sequencer.mines_at_once();
     let adding = (call.clone(), sequencer.clone());
     let add = move || {

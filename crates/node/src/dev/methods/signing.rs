@@ -34,7 +34,8 @@ fn personal_sign(call: &Call, (message, address): (Bytes, Address)) -> Result<By
 
 impl Argument for TypedData {
     fn parse(json: &str) -> Result<Self, ArgumentError> {
-        // Wallets also send the JSON inside a string, where its values are not yet counted.
+        // Wallets also send the JSON inside a string. The request's limit on JSON values counted
+        // that string as one value, so `BoundedJson` checks its content.
         let inner = serde_json::from_str::<String>(json);
         if inner.as_ref().is_ok_and(|inner| inner.trim_start().starts_with('"')) {
             return Err(ArgumentError::Json(serde::de::Error::custom("expected an object")));

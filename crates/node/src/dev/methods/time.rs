@@ -62,7 +62,8 @@ async fn set(node: Arc<Node>, (time,): (Number,)) -> Result<u64, Fault> {
     node.with_builder(move |builder| builder.set_time(time)).await?.map_err(Fault::invalid)
 }
 
-/// The chain has the rules of an earlier release, which keep the clock from going back.
+/// The chain was created by an earlier release, whose rules forbid a block with a timestamp before
+/// its parent's.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error(
     "the time {time} is before that of the latest block, {head}, and this chain allows no earlier block: \
@@ -76,8 +77,9 @@ struct CannotGoBack {
 impl Builder {
     /// Moves the time of the next block forward. Returns the difference to the machine's clock in seconds.
     pub(super) fn increase_time(&self, seconds: u64) -> i64 {
-        // Strictly increasing timestamps can run ahead of the clock, and would absorb a part of the
-        // increase.
+        // Where each block must be at least a second after its parent, fast mining puts the head
+        // ahead of the clock. The clock catches up first, or the next block would move by less than
+        // `seconds`.
         let last = self.earliest_time();
         if !self.shared.follows_anvil() && self.clock.now() < last {
             self.clock.set(last);

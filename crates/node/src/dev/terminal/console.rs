@@ -29,7 +29,7 @@ static FUNCTIONS: LazyLock<HashMap<Selector, Vec<DynSolType>>> = LazyLock::new(f
 /// A state that detects calls of `console.log`, because each one reads the console's account.
 pub(crate) struct ConsoleDetector<'s, S> {
     state: &'s S,
-    /// Relaxed, because the reader has waited for the execution.
+    /// Relaxed ordering suffices, because the flag is read only after the execution has ended.
     was_called: AtomicBool,
 }
 

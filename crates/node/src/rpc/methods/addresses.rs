@@ -42,8 +42,8 @@ const BLOCKS_PER_THREAD: usize = 256;
 
 /// An idle node extends its index if the chain has grown by this many blocks.
 const MAX_LAG_BLOCKS: u64 = 4096;
-/// A development node also does so while blocks arrive, if the index lacks more than this many. The cost of the
-/// first search then does not grow with the chain.
+/// A development node extends its index even while blocks arrive, if the index lacks more than this
+/// many blocks. The cost of the first search then does not grow with the chain.
 const MAX_BUSY_LAG_BLOCKS: u64 = 1 << 13;
 /// A node is idle after this time without a new block.
 const IDLE_TIME: Duration = Duration::from_millis(500);
@@ -88,6 +88,7 @@ pub(super) struct Search<'c> {
     remaining: RangeInclusive<u64>,
     /// Results that the caller has not taken yet, oldest first.
     found: VecDeque<Hit>,
+    /// The most blocks with transactions that the next indexing step takes.
     step: usize,
     max_threads: usize,
 }
@@ -172,7 +173,8 @@ impl<'c> Search<'c> {
         Ok(())
     }
 
-    /// Computes the entries of the next blocks of `gap`. Returns these blocks and their entries.
+    /// Computes the index entries of the next blocks of `gap`, a range that the index lacks.
+    /// Returns these blocks and their entries.
     fn collect(
         &self,
         gap: RangeInclusive<u64>,
@@ -230,8 +232,8 @@ fn on_threads(
     })
 }
 
-/// Opens the index if necessary, and uses it. After a failure the next search starts with a new index, because
-/// redb refuses all further writes.
+/// Opens the index if necessary, and uses it. After a failure the next search starts with a new
+/// index, because redb, the index's database, then refuses all further writes.
 fn with_index<T>(
     call: &Call,
     slot: &mut Option<AddressIndex>,

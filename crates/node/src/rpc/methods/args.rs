@@ -128,7 +128,8 @@ pub(crate) trait Argument: Sized {
         None
     }
 
-    /// Returns the strict form of a [spelling] that only development nodes accept.
+    /// Rewrites a lenient [spelling] that only development nodes accept, such as a decimal number
+    /// or hex without `0x`, into the strict form.
     fn normalized(_json: &str) -> Option<String> {
         None
     }

@@ -67,13 +67,14 @@ fn raw_range(
     })
 }
 
-/// Returns the number of the block with this id, or `None` if the chain has no such block. Fails with
-/// [`RpcError::NotFinal`] for `safe` and `finalized` as long as no block is.
+/// Returns the number of the block with this id, or `None` if the chain has no such block. Fails
+/// with [`RpcError::NotFinal`] for `safe` and `finalized` while no block has that status.
 ///
 /// `pending` is the head of [`Call::view_of`].
 pub(crate) fn find(view: &ChainView, id: BlockId) -> Result<Option<u64>, RpcError> {
     let head = view.head().header.number;
-    // The upstream node of a fork has the earlier blocks, unless a loaded chain begins after a gap.
+    // On a fork of another chain, blocks before the first local one exist upstream. That does not
+    // hold if a loaded state dump starts later than the fork's block.
     let follows_fork = view.fork().is_some_and(|fork| fork.state().number() == view.first_block());
     let first = if follows_fork { 0 } else { view.first_block() };
     Ok(match id {
@@ -196,7 +197,8 @@ struct HeaderAndWithdrawals {
     withdrawals: Option<Withdrawals>,
 }
 
-/// The parts of a block that a sidechain's operators verify: all but the transactions.
+/// The parts of a block that the signers of a sidechain's Bitcoin bridge verify: all but the
+/// transactions.
 fn header_and_withdrawals(
     call: &Call,
     (id,): (BlockId,),

@@ -40,8 +40,8 @@ async fn build(
         if builder.head().hash != parent {
             return Err(RpcError::unknown_hash(parent));
         }
-        // The block would have the sequencer's signature, so any caller could feed it to the
-        // followers.
+        // On a chain whose sequencer signs its blocks, this block would be signed too. Any caller
+        // could then pass it to follower nodes as a real block.
         if builder.chain().signs_next() {
             return Err(crate::BuildError::from(crate::peg::Refusal::Development).into());
         }

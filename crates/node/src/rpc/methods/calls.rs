@@ -19,8 +19,8 @@ use super::{
 };
 use crate::{chain::ExpectedReads, dialect::Dialect, pool::Pool};
 
-/// The gas cap of a call in anvil's dialect. anvil itself has none. This much gas pays for less
-/// than 1 GB of EVM memory.
+/// The gas cap of a call when the node imitates anvil. anvil itself has none. This much gas pays
+/// for less than 1 GB of EVM memory.
 const ANVIL_GAS_CAP: u64 = 1 << 40;
 /// The gas of a plain transfer.
 const TRANSFER_GAS: u64 = 21_000;
@@ -120,8 +120,8 @@ pub(crate) fn execute<T>(
     execute(&context, &request, options).map_err(|error| RpcError::of_call(error, deadline))
 }
 
-/// In anvil's dialect, refuses the fees of EIP-1559 before London, and an access list before
-/// Berlin. Geth ignores them.
+/// If the node imitates anvil, refuses the fees of EIP-1559 before London, and an access list
+/// before Berlin. Geth ignores them.
 pub(crate) fn check_fields(call: &Call, request: &TransactionRequest) -> Result<(), CallRefusal> {
     let has_newer_fields = request.has_eip1559_fields() || request.access_list.is_some();
     if !has_newer_fields || !call.node.follows_anvil() {
@@ -163,8 +163,8 @@ fn call(call: &Call, arguments: Arguments) -> Result<Bytes, Fault> {
 
 pub(crate) fn estimate_gas(call: &Call, mut arguments: Arguments) -> Result<U64, Fault> {
     let mut target = TargetBlock::Requested;
-    // On a development node, the call may depend on a moved clock, and on transactions in the
-    // mempool.
+    // A development node estimates in the next block, because the call may depend on
+    // `evm_increaseTime` or on transactions in the mempool.
     if !call.node.follows_geth() && arguments.1.is_none_or(|block| block.is_pending()) {
         (target, arguments.1) = match call.node.sequencer()?.with_pool(Pool::has_candidates) {
             true => (TargetBlock::Requested, Some(BlockId::pending())),

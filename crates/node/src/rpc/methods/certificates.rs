@@ -1,4 +1,8 @@
-//! The methods with which the operators of a peg make blocks final (ADR 0073).
+//! The methods with which the operators of a Bitcoin sidechain make blocks final (ADR 0073).
+//!
+//! The operators are the multisig signers of the peg, the bridge to Bitcoin. They vote on blocks in
+//! a BFT consensus, and a certificate is the precommits of a quorum for one block. A height counts
+//! these decisions, and is not a block number.
 
 use serde_json::{Value, json};
 
@@ -8,6 +12,7 @@ use crate::{
     follow::certificates::{CertificateList, GET_METHOD, SEND_METHOD},
 };
 
+/// The error of a node that is not configured to verify certificates.
 const NOT_COUNTERSIGNED: &str = "this node needs --peg.config with version 3 of peg.toml";
 
 pub(super) fn register(methods: &mut Registry) {
@@ -58,6 +63,8 @@ fn candidate(view: &ChainView, last: Option<Quantity>) -> Result<Value, Fault> {
     let certified = certified.ok_or_else(|| Fault::invalid(NOT_COUNTERSIGNED))?;
     let number = last.map_or(u64::MAX, |Quantity(it)| it).min(view.last_durable());
     let block = header(view, number.max(certified.block.number))?;
+    // On a sidechain, `parent_beacon_block_root` names the bitcoin block up to which peg-ins are
+    // minted.
     Ok(json!({
         "height": certified.height(),
         "finalized": { "block": certified.block.number, "hash": certified.block.hash },

@@ -44,7 +44,7 @@ pub struct RpcContext {
     pub min_tip: u128,
     /// Names of contracts, functions and events.
     pub abis: Arc<Abis>,
-    /// Lets clients of a development node continue other chains.
+    /// Lets clients of a development node fork other chains.
     pub forker: Option<Forker>,
     /// The answer of `web3_clientVersion`.
     pub client_version: String,
@@ -73,6 +73,7 @@ pub(crate) struct Node {
     pub(crate) limits: RpcLimits,
     pub(crate) pool: ThreadPool,
     pub(super) addresses: LazyAddressIndex,
+    /// Recently sent transactions, which cannot be in pruned history.
     pub(super) submissions: RecentSubmissions,
     /// Batches the transactions of callers that do not wait for the block.
     pub(super) batcher: Arc<Batcher<Submission>>,
@@ -80,7 +81,9 @@ pub(crate) struct Node {
     pub(super) awaited_batcher: Arc<Batcher<Submission>>,
     pub(super) filters: Filters,
     pub(super) filter_budget: FilterBudget,
+    /// Blocks that reorgs have removed. Filters report their logs as removed.
     pub(super) removed_blocks: RemovedBlocks,
+    /// The cache for the suggested priority fee.
     pub(super) tip: Mutex<TipCache>,
     pub(crate) trace_memory: TraceMemory,
     pub(super) consensus: EngineApiState,
@@ -177,8 +180,9 @@ impl Call {
         pending.unwrap_or_else(|| self.view())
     }
 
-    /// Returns the current view after the database has all its blocks. Only the database has tries.
-    /// Fails with [`RpcError::ForkHasNoTries`] if the chain continues another one.
+    /// Waits until the blocks in memory are written to the database, and returns the view. Only the
+    /// database has tries. Fails with [`RpcError::ForkHasNoTries`] if the chain is a fork of a
+    /// remote one.
     pub(super) fn written_view(&self) -> Result<Arc<ChainView>, RpcError> {
         if self.view().fork().is_some() {
             return Err(RpcError::ForkHasNoTries);

@@ -69,8 +69,8 @@ pub(super) fn register(methods: &mut Registry) {
 pub(super) struct EngineApiState {
     invalid: InvalidBlocks,
     orphans: OrphanBlocks,
-    /// Held while orphans are executed, because such a block is then neither in `orphans` nor known
-    /// to the chain.
+    /// Held while orphans (payloads that arrived before their parents) are executed, because such a
+    /// block is then neither in `orphans` nor known to the chain.
     orphan_lock: tokio::sync::Mutex<()>,
     jobs: PayloadJobs,
 }
@@ -153,8 +153,8 @@ impl EngineFork {
         }
     }
 
-    /// Whether the parameters of a method contain a slot number. The methods for Amsterdam have one, unless the chain has
-    /// only the access lists of that fork.
+    /// Whether the parameters of a method contain a slot number. The methods for Amsterdam have
+    /// one, unless the chain activates only that fork's block access lists (EIP-7928).
     fn has_slot_number(is_for_amsterdam: bool, rules: &ChainSpec, timestamp: u64) -> bool {
         is_for_amsterdam && !has_only_access_lists(rules, timestamp)
     }

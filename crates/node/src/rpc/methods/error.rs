@@ -99,7 +99,7 @@ pub enum RpcError {
     /// The upstream node of a fork does not answer.
     #[error(transparent)]
     Forked(#[from] ForkError),
-    /// A fork has only a part of the tries.
+    /// A development fork of a remote chain lacks the full state trie.
     #[error("a forked chain has no proofs and witnesses, because it does not have the whole state")]
     ForkHasNoTries,
     /// The transaction is not part of the chain.
@@ -172,7 +172,8 @@ pub enum RpcError {
         /// The time of the head.
         head: u64,
     },
-    /// The node does not know all addresses of its chain.
+    /// The state cannot be dumped. The database has only hashed keys, and the node does not know
+    /// the addresses that an earlier process has changed.
     #[error(
         "an earlier process made a part of this chain, so its accounts are not all known: copy the \
          directory of --datadir instead"

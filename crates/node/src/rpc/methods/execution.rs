@@ -115,7 +115,8 @@ pub(crate) struct StateInBlock {
 }
 
 impl StateInBlock {
-    /// Announces what will read this state: see [`ChainState::expecting`].
+    /// Adds a hint, with which a fork of a remote chain prefetches state: see
+    /// [`ChainState::expecting`].
     pub(crate) fn expecting(self, expected: impl FnOnce() -> ExpectedReads) -> Self {
         Self { state: self.state.expecting(expected), ..self }
     }

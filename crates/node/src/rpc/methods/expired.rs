@@ -1,4 +1,5 @@
-//! Unknown hashes on a node that lacks old blocks, after an expiry or a start from a snapshot.
+//! Unknown hashes on a node that lacks old blocks, after history expiry or a start from a state
+//! snapshot.
 //!
 //! Such a node cannot tell a pruned transaction from one that never existed. `null` would invite a
 //! payer to pay again. So the answer is an error, unless the transaction was submitted recently, or
@@ -18,7 +19,8 @@ use crate::{
     follow::{BlockMaker, range::rpc_call},
 };
 
-/// The node remembers between this many transactions and twice as many.
+/// The capacity of each of the two maps of `RecentSubmissions`. The node remembers between this
+/// many transactions and twice as many.
 const GENERATION_SIZE: usize = 100_000;
 
 /// The head's number at the submission of each recent transaction. When the newer of the two maps

@@ -1,4 +1,7 @@
 //! The settings and the hook with which the development node adapts the methods.
+//!
+//! A dialect is the program whose defaults and messages the node imitates: Geth on a production
+//! node, and anvil or Hardhat on a development node.
 
 use std::fmt::Debug;
 
@@ -13,7 +16,7 @@ pub(crate) type Answer = Result<Box<RawValue>, Fault>;
 /// The options of a development node. The default is a production node.
 #[derive(Debug, Default)]
 pub(crate) struct Settings {
-    /// A dialect other than Geth's needs a sequencer with the same dialect.
+    /// If this is not Geth, the node must have a sequencer that is set to the same dialect.
     pub(crate) dialect: Dialect,
     /// The suggested gas price before London, in wei. Geth's dialect takes it from the last blocks instead.
     pub(crate) gas_price: Mutex<u128>,
@@ -24,11 +27,12 @@ pub(crate) struct Settings {
     pub(crate) extension: Option<&'static dyn Extension>,
 }
 
-/// Further methods, and changes to the answers of all.
+/// A plug-in that adds methods, intercepts calls and rewords errors.
 pub(crate) trait Extension: Debug + Sync {
     /// Adds or replaces methods.
     fn register(&self, node: &Node, methods: &mut Registry);
-    /// Answers a call of a light or heavy method, usually by passing `params` to `run`.
+    /// Answers a call of a blocking (not asynchronous) method, usually by passing `params` to
+    /// `run`.
     fn run(
         &self,
         call: &Call,

@@ -92,7 +92,8 @@ fn gas_price(call: &Call, (): ()) -> Result<U256, RpcError> {
     Ok(U256::from(suggested_price(call, &call.view())?))
 }
 
-/// Whether the block after `head` has a base fee. The header of a loaded block can have one before London.
+/// Whether the block after `head` has a base fee. The chain's rules decide, because a header from a
+/// state dump can have a base fee even before London.
 pub(crate) fn has_base_fee(node: &Node, head: &Header) -> bool {
     node.context.rules().rules_for(head).next_base_fee(head).is_some()
 }
@@ -227,7 +228,8 @@ fn fee_history(
     let oldest = newest + 1 - count;
     let mut history = FeeHistory { oldest_block: oldest, ..FeeHistory::default() };
     history.reward = call.node.follows_anvil().then(Vec::new);
-    // Wallets take their tip from the rewards. After empty blocks, cast would offer 1 wei.
+    // Wallets take their tip from the rewards. So these are raised to the node's minimum tip.
+    // Otherwise Foundry's `cast` would offer 1 wei after empty blocks.
     let min = if percentiles.is_empty() { 0 } else { minimum_tip(call) };
     for number in oldest..=newest {
         call.deadline.check()?;
@@ -265,7 +267,8 @@ fn ratio(used: u64, limit: u64) -> f64 {
     if limit == 0 { 0.0 } else { used as f64 / limit as f64 }
 }
 
-/// Returns the tips at these percentiles of the gas in the block's receipts. Since Amsterdam, the header has another sum.
+/// Returns the tips at these percentiles of the gas in the block's receipts. Since Amsterdam, the
+/// header's `gas_used` can differ from the receipts' total.
 fn rewards(view: &ChainView, header: &Header, percentiles: &[f64]) -> Result<Vec<u128>, RpcError> {
     let block = blocks::block(view, header.number)?;
     let receipts = receipts_of(view, &block)?;

@@ -69,7 +69,8 @@ enum Kind {
 #[derive(Debug)]
 struct Filter {
     kind: Kind,
-    /// Locked during a poll, so that two polls never report the same changes.
+    /// The cursor: the last reported block. Locked during a poll, so that two polls never report
+    /// the same changes.
     position: Arc<Mutex<Position>>,
     last_poll: Instant,
 }
@@ -158,7 +159,8 @@ fn new_log_filter(call: &Call, (filter,): (LogFilter,)) -> Result<String, RpcErr
     let is_dev = !call.node.follows_geth();
     let (from, to) = filter.bounds().into_inner();
     let first = match filter.scope {
-        // As in anvil and Hardhat, the first poll also reports the blocks since the first one of the filter.
+        // As in anvil and Hardhat, the first poll also reports past logs, from the filter's
+        // `fromBlock` on.
         Scope::Range(Some(tag), _) if is_dev => match tag.as_number() {
             Some(number) => number,
             None => resolve(&call.view(), Some(tag.into()))?,
@@ -248,7 +250,8 @@ fn poll(call: &Call, (id,): (String,)) -> Result<Box<RawValue>, RpcError> {
         let report = report(call, &kind, &position, limits)?;
         match to_json(&report.changes, max_bytes) {
             Err(RpcError::ResponseTooBig { .. }) if limits.blocks > 1 || limits.logs > 1 => {
-                // The configured limit may be much higher than the number of logs.
+                // Halving starts from the actual number of results, because the configured limit
+                // may be much higher.
                 limits.logs = limits.logs.min(report.changes.len());
                 limits = limits.halved();
                 if limits.logs <= 1 {
@@ -279,7 +282,8 @@ impl PendingFeed {
             loop {
                 match self.receiver.try_recv() {
                     Ok(arrived) => self.received.extend_from_slice(&arrived),
-                    // The next call of the receiver returns the oldest ones that are left.
+                    // The channel has overflowed. The next `try_recv` returns the oldest
+                    // transactions that it still has.
                     Err(TryRecvError::Lagged(_)) => {}
                     Err(TryRecvError::Empty | TryRecvError::Closed) => break,
                 }

@@ -5,7 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::{Deadline, Node, RpcError, Weight};
 
-/// The methods that read a few values. They wait for the sequencer only at `pending`.
+/// The methods that read a few values. They wait for the sequencer only if the block tag is
+/// `pending`.
 const CHEAP_METHODS: [&str; 15] = [
     "eth_accounts",
     "eth_blockNumber",

@@ -174,7 +174,8 @@ impl LogFilter {
         Ok(found)
     }
 
-    /// The blocks to which the numbers of the filter limit it. Tags are no limit.
+    /// The range from `fromBlock` to `toBlock`. A tag such as `latest` leaves its end open. A
+    /// filter by block hash has an empty range.
     pub(super) fn bounds(&self) -> RangeInclusive<u64> {
         let Scope::Range(from, to) = self.scope else { return RangeInclusive::new(1, 0) };
         let number_of = |tag: Option<BlockNumberOrTag>| tag.and_then(|tag| tag.as_number());
@@ -225,8 +226,9 @@ impl LogFilter {
         Ok(from..=to)
     }
 
-    /// Whether the filter has conditions, and the index lists at most `max` blocks of `range` for
-    /// each. A search then reads no more entries and receipts than one in a range of `max` blocks.
+    /// Whether the filter has conditions (a list of addresses, or of topics at one position), and
+    /// the index lists at most `max` blocks of `range` for each. A search then reads no more
+    /// entries and receipts than one in a range of `max` blocks.
     fn is_selective(
         &self,
         call: &Call,
@@ -370,7 +372,8 @@ pub(super) fn all(call: &Call, filter: &LogFilter) -> Result<Vec<rpc::Log>, Faul
         Some((last, Limit::Work)) => {
             Err(search_limits::limit_exceeded("the work limit", from, last))
         }
-        // With half of the blocks, the next attempt also succeeds on a busier machine.
+        // The error suggests half of the searched range, so that a retry also succeeds on a busier
+        // machine.
         Some((last, Limit::Time)) => {
             Err(search_limits::limit_exceeded("the time limit", from, from.midpoint(last)))
         }

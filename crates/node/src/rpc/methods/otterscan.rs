@@ -112,8 +112,8 @@ pub(crate) fn block_transactions(
     let time = (!call.node.follows_geth()).then(|| block.header().header.timestamp);
     let (transactions, receipts) = with_receipts(call, &block, indices, time)?.into_iter().unzip();
     let mut full = blocks::rpc_block(&block.without_transactions()?, true);
-    // The stored length is wrong on a rollup, because the database wraps each deposit in an
-    // envelope.
+    // The stored length is wrong on a rollup, because the database wraps each OP Stack deposit in
+    // an EIP-1559 transaction.
     full.header.size = match call.context().rules().rules_at_genesis().op_stack() {
         Some(_) => blocks::rpc_block(&*blocks::block(&view, number)?, false).header.size,
         None => Some(U256::from(block.encoded_len()?)),

@@ -38,7 +38,7 @@ pub(super) fn transaction(call: &Call, hash: &B256) -> Option<RpcTransaction> {
     )
 }
 
-/// Returns an announced transaction, even if a block has taken it since.
+/// Returns a transaction from the mempool's feed of new arrivals, even if it was mined since.
 pub(super) fn announced(
     call: &Call,
     (hash, body): &NewTransaction,
@@ -60,7 +60,8 @@ fn with_gas_price(
     transaction: Recovered<warpline_primitives::Transaction>,
 ) -> Option<RpcTransaction> {
     let fees = call.context().sequencer.as_ref()?.with_pool(|pool| *pool.head_fees());
-    // Geth gives the highest price, and anvil that in the next block. No price exceeds the fee cap.
+    // As `gasPrice`, Geth reports the fee cap, and anvil the effective price in the next block. No
+    // price exceeds the fee cap.
     let cap = u64::try_from(transaction.max_fee_per_gas()).unwrap_or(u64::MAX);
     let base_fee = call.node.follows_anvil().then_some(fees.base_fee.min(cap));
     let info = TransactionInfo { hash: Some(*hash), base_fee, ..TransactionInfo::default() };
@@ -154,7 +155,8 @@ fn content_from(
     let found = sequencer.map(|sequencer| sequencer.with_pool(|pool| pool.content_of(&sender)));
     let Contents { mut pending, queued } = found.unwrap_or_default();
     if call.context().rules().rules_at_genesis().op_stack().is_some() {
-        // The mempool does not keep a deposit under its sender.
+        // The mempool does not index an OP Stack deposit by its sender, so all pending transactions
+        // are scanned.
         pending = contents(call).pending;
         pending.retain(|pooled| pooled.transaction().signer() == sender);
     }

@@ -1,7 +1,8 @@
 //! Threads that run methods, apart from the async threads that serve connections.
 //!
-//! A method may block on the disk or run for a long time. Each [`Weight`] has its own threads and
-//! its own queue, so a wallet never waits for an indexer. Calls above the limit of waiting calls fail at once.
+//! A method may block on the disk or run for a long time. Each class of work ([`Weight`]) has its
+//! own threads and its own queue, so a wallet never waits for an indexer. Calls above the limit of
+//! waiting calls fail at once.
 //!
 //! A call fails at its [`Deadline`], even if its method still runs. The method checks the deadline
 //! from time to time, and occupies its thread until it returns.
@@ -22,6 +23,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Deadline {
     at: Instant,
+    /// The length of the timeout, for the error message.
     time: Duration,
 }
 
@@ -77,7 +79,8 @@ const UPSTREAM_THREADS: usize = 64;
 impl Weight {
     const COUNT: usize = Self::Upstream as usize + 1;
 
-    /// The weight of one call of a method that has this weight otherwise.
+    /// The class of one call. `self` is the method's default, which applies unless the call has a
+    /// dedicated class.
     pub(super) fn of_call(self, method: &str, params: Option<&str>, is_follower: bool) -> Self {
         let has = |word| params.is_some_and(|params| params.contains(word));
         match method {

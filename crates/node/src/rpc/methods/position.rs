@@ -58,12 +58,14 @@ impl BlockRef {
 pub(super) struct Position {
     /// The last block that was reported.
     pub(super) last: BlockRef,
-    /// The value of [`RemovedBlocks::losses`] when `last` was part of the chain.
+    /// The value of [`RemovedBlocks::losses`] when `last` was part of the chain. If that counter
+    /// has grown, a removed block that this position needs may be gone.
     losses: u64,
-    /// How often the node had reverted, or switched to another chain, by then.
+    /// The chain's count of reverts (such as `evm_revert`) and of switches to another chain, when
+    /// the position was read from the chain.
     reverts: u64,
-    /// Whether events have advanced the position since `reverts` was read. They have already
-    /// reported some later reverts.
+    /// Whether events have advanced the position since `reverts` was read. If so, the client may
+    /// already know of reverts that `reverts` does not count.
     follows_events: bool,
 }
 
@@ -84,8 +86,8 @@ impl Position {
 
     /// Returns the position before block `number`, or the nearest one that the chain has.
     pub(super) fn before(call: &Call, number: u64) -> Result<Self, RpcError> {
-        // This is read before the view is taken, because a later loss may concern the head of that
-        // view.
+        // The counter is read before the view is taken. In the other order, the view's head could
+        // be removed and evicted in between, and the position would not notice.
         let losses = call.node.removed_blocks.losses();
         let (view, reverted) = call.context().reader.view_and_reverts(0);
         let number = number.saturating_sub(1).clamp(view.first_block(), view.head().header.number);
@@ -122,7 +124,7 @@ struct Removed {
 }
 
 impl RemovedBlocks {
-    /// How often a removed block was dropped or its event was missed.
+    /// How often a removed block was evicted from this cache, or its event was missed.
     fn losses(&self) -> u64 {
         self.0.lock().losses
     }
@@ -179,13 +181,14 @@ impl ReorgPath {
     fn find(call: &Call, position: &Position) -> Result<Option<Self>, RpcError> {
         let losses = call.node.removed_blocks.losses();
         let (view, reverted) = call.context().reader.view_and_reverts(position.reverts);
+        // The lowest block to which the chain has gone back since the position was read.
         let lowest = reverted.lowest.filter(|_| reverted.has_switched || !call.node.follows_geth());
         let last_unreverted = lowest.filter(|_| !position.follows_events).unwrap_or(u64::MAX);
         let (mut common, mut removed) = (position.last, Vec::new());
         while common.number > last_unreverted || view.hash(common.number)? != Some(common.hash) {
             let found = call.node.removed_blocks.find(common.hash, position.losses);
-            // There is no path after a reset, a load or a deep revert. The client gets the blocks
-            // that the node has built since.
+            // The removed blocks are not available after `anvil_reset`, `anvil_loadState` or a deep
+            // revert. The client gets the blocks that the node has built since.
             if let Some(number) = lowest.filter(|_| reverted.has_switched || found.is_err()) {
                 let number = number.clamp(view.first_block(), view.head().header.number);
                 common = BlockRef {

@@ -32,8 +32,8 @@ impl Argument for Slots {
     }
 }
 
-/// Returns the trie after a block. In anvil's dialect, it has the edits since the block, although
-/// proofs then lead to another root than the block's.
+/// Returns the trie after a block. If the node imitates anvil, the trie includes later changes by
+/// methods such as `anvil_setBalance`, although proofs then lead to another root than the block's.
 fn trie(call: &Call, block: Option<BlockId>) -> Result<StateTrie, RpcError> {
     let view = call.written_view()?;
     if call.node.follows_anvil() {

@@ -1,4 +1,5 @@
-//! The argument that describes a transaction or a call. On a development node, it can describe a deposit of a rollup.
+//! The argument that describes a transaction or a call. On a development node, it can describe an
+//! OP Stack deposit transaction.
 
 use alloy_primitives::{B256, U128, U256, aliases::U1};
 use alloy_rpc_types_eth::{TransactionRequest, state::StateOverride};
@@ -41,6 +42,7 @@ enum Flag {
 /// What a deposit has besides the fields of a call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DepositParams {
+    /// The `sourceHash`, which identifies the deposit's origin on L1.
     pub(crate) hash: B256,
     /// The wei that the sender gets before the call.
     pub(crate) mint: u128,
@@ -69,8 +71,8 @@ impl From<TransactionRequest> for Request {
 }
 
 impl Request {
-    /// The request, with its source if it is a deposit. A deposit has no nonce and pays no fees, so it loses these
-    /// fields, which wallets add to every request.
+    /// The request, with the deposit's parameters if it is a deposit. A deposit has no nonce and
+    /// pays no fees, so it loses these fields, which wallets add to every request.
     ///
     /// Fails on a development node if the type is unknown, or if the node cannot take the deposit.
     pub(crate) fn split(
@@ -132,7 +134,8 @@ impl Request {
         Ok(request)
     }
 
-    /// The request for a call within a block, where the node does not know the sender's balance.
+    /// The request for a call within a block, where the node does not know the sender's balance. A
+    /// mint cannot become a balance override there, so it is refused.
     pub(crate) fn without_mint(self, node: &Node) -> Result<TransactionRequest, RpcError> {
         match self.split(node)? {
             (mut request, None | Some(DepositParams { mint: 0, is_system: false, .. })) => {
@@ -145,7 +148,7 @@ impl Request {
         }
     }
 
-    /// The request with its `source`, as the client has sent it.
+    /// The inverse of `split`: joins a request and the parameters of its deposit.
     pub(crate) fn deposit(request: TransactionRequest, source: DepositParams) -> Self {
         let (source_hash, mint) = (Some(source.hash), Some(U128::from(source.mint)));
         let deposit_fields = DepositFields {
@@ -157,8 +160,8 @@ impl Request {
     }
 }
 
-/// The JSON of a transaction has `gasPrice` beside the fees of EIP-1559. A development node takes that as a call, so
-/// that it accepts the answer of `eth_fillTransaction`.
+/// The JSON of a transaction has `gasPrice` beside the fees of EIP-1559. A development node drops
+/// `gasPrice` from such a request, so that it accepts the answer of `eth_fillTransaction`.
 pub(super) fn drop_redundant_gas_price(node: &Node, request: &mut TransactionRequest) {
     if !node.follows_geth() && request.max_fee_per_gas.is_some() {
         request.gas_price = None;

@@ -15,13 +15,14 @@ pub(super) const fn is_timeout(error: &RpcError) -> bool {
     matches!(error, RpcError::TimedOut(_) | RpcError::SearchTimedOut)
 }
 
-/// The query exceeds a limit, but not in the blocks `from` to `last`. The end of the message is that of
-/// [`RpcError::TooManyLogs`], which clients parse.
+/// The error for a query that exceeds `limit`. It suggests a retry with the blocks `from` to
+/// `last`. The end of the message is that of [`RpcError::TooManyLogs`], which clients parse.
 pub(super) fn limit_exceeded(limit: &str, from: u64, last: u64) -> Fault {
     Fault::invalid(format!("query exceeds {limit}, retry with the range {from}-{last}"))
 }
 
-/// Runs a search by address. After a timeout, the error says that a retry continues the indexing.
+/// Runs a search in the address index, which is built on demand. After a timeout, the error says
+/// that a retry continues the indexing.
 pub(super) fn run_indexed<T>(
     call: &Call,
     search: impl FnOnce(&Call) -> Result<T, RpcError>,

@@ -1,4 +1,7 @@
 //! Sends transactions to the mempool: `eth_sendRawTransaction` and `eth_sendRawTransactionSync`.
+//!
+//! An outcome is the sequencer's notice that a transaction was included or dropped. A follower node
+//! has no mempool, and forwards transactions to the upstream sequencer (`BlockMaker`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,8 +23,8 @@ use crate::{
     rpc::transport::{SendBatch, SendParams},
 };
 
-/// How long `eth_sendRawTransaction` waits for the block, if the node makes blocks at once. After
-/// that, the transaction stays in the mempool.
+/// How long `eth_sendRawTransaction` waits for the block, if the node mines each transaction at
+/// once (automine). After that, the transaction stays in the mempool.
 const AUTOMINE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time limit of `eth_sendRawTransactionSync` (EIP-7966), if the client sets none.
 const DEFAULT_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
@@ -197,7 +200,7 @@ async fn send_and_wait(
 ) -> Result<impl Serialize, RpcError> {
     let time = milliseconds.map(|Quantity(time)| Duration::from_millis(time));
     let time = time.filter(|time| !time.is_zero() && *time <= node.limits.call_time());
-    // anvil waits longer, and also for a transaction whose predecessor has not arrived yet.
+    // anvil waits longer, and also for a transaction behind a nonce gap.
     let follows_anvil = node.follows_anvil();
     let time =
         time.unwrap_or(if follows_anvil { node.limits.call_time() } else { DEFAULT_SYNC_TIMEOUT });

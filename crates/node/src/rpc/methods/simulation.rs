@@ -75,7 +75,8 @@ fn simulate(
     (BoundedJson(simulation), block): (BoundedJson<SimulationJson>, Option<BlockId>),
 ) -> Result<Vec<RpcSimulatedBlock>, RpcError> {
     let (mut payload, withdrawals) = simulation.into_parts();
-    // Only the database has tries.
+    // State roots need the trie, which only the database has. So this waits until the blocks in
+    // memory are written.
     let view = call.context().reader.committed(Some(call.deadline.at()))?;
     if !call.node.follows_geth() {
         for request in payload.block_state_calls.iter_mut().flat_map(|block| &mut block.calls) {

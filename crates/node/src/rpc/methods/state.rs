@@ -61,7 +61,8 @@ pub(crate) fn nonce(
     {
         return Ok(U64::from(nonce));
     }
-    // Without transactions in the mempool, the next block changes no nonce.
+    // The mempool has nothing pending from this sender, so the head's nonce is used, which saves
+    // building the pending block.
     let block = block.filter(|_| !is_pending);
     Ok(U64::from(account(call, address, block)?.nonce))
 }

@@ -1,8 +1,8 @@
 //! Log filters that the node stores: those of subscriptions, and those that clients poll.
 //!
 //! Thousands of filters may exist, each with thousands of addresses and topics, so all together
-//! share a budget. A filter first checks the bloom of a block, which is equally fast for blocks
-//! with many logs.
+//! share a budget. A filter first checks the bloom of a block, which takes the same time however
+//! many logs the block has.
 
 use std::sync::Arc;
 

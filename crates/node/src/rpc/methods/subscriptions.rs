@@ -1,8 +1,9 @@
 //! Subscriptions: the node sends new heads, logs and receipts to WebSocket clients.
 //!
-//! If an event continues what the client has received, the node sends the contents of the event.
-//! Otherwise it reads the changes from the chain. The usual cause is a client that reads so slowly
-//! that events were missed: it receives everything, but late.
+//! The chain broadcasts an event with the removed and added blocks of each new head. If the event
+//! starts at the last block that the client has received (its position), the node sends the
+//! contents of the event. Otherwise it reads the changes from the chain. The usual cause is a
+//! client that reads so slowly that events were missed: it receives everything, but late.
 
 use std::{sync::Arc, time::Duration};
 
@@ -36,7 +37,7 @@ use crate::{
 
 /// Changes that are read at a time. They stay in memory until the client reads them.
 const REPORT_LIMITS: ReportLimits = ReportLimits { blocks: 256, logs: 1000 };
-/// A report of logs skips blocks without them, so it needs no limit of blocks.
+/// A search for logs skips blocks without matches, so it needs no limit of blocks.
 const LOG_LIMITS: ReportLimits = ReportLimits { blocks: u64::MAX, ..REPORT_LIMITS };
 /// Upper bound on the transactions of a subscription to receipts, as in Geth.
 const MAX_RECEIPT_HASHES: usize = 200;

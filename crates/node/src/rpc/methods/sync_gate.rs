@@ -1,7 +1,13 @@
 //! Withholds the answers that a node with missing blocks could get wrong.
 //!
-//! A receipt of `null` or a nonce of 0 invites a payer to pay again. So the [`Knowledge`] of the node decides which
-//! answers it returns. An answer about a block with a given number or hash is true at any time.
+//! A receipt of `null` or a nonce of 0 invites a payer to pay again. So the node's sync status
+//! ([`Knowledge`]) decides which answers it returns. An answer about a block with a given number or
+//! hash is true at any time.
+//!
+//! In that status, `is_whole` means synced, and `has_gap` that old blocks are pruned.
+//! `has_external_head` means that a consensus client or an imported file chooses the head. A
+//! `Suspect` node cannot tell whether it is behind, because it has lost or rejects its source of
+//! blocks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -78,7 +84,7 @@ impl Subject {
 
     /// Whether each answer to these `params` depends on blocks that the node may lack.
     fn needs_missing_blocks(self, params: &Params<'_>, known: &Knowledge) -> bool {
-        // The method itself refuses other parameters, and those that are too large.
+        // Malformed or oversized parameters need no check here, because the method refuses them.
         let argument = |index: usize| {
             let mut list = params.sequence();
             let argument = (0..=index).map(|_| list.optional_next::<&RawValue>()).last();
@@ -128,7 +134,8 @@ impl Subject {
         // After this message of Geth, web3.py goes on waiting for a receipt.
         let prefix =
             if self == Self::Transaction { "transaction indexing is in progress: " } else { "" };
-        // viem and our released clients retry after this code. They would take -32000 for a definite rejection.
+        // viem and Warpline's released clients retry after this code. They would take -32000 for a
+        // definite rejection.
         Fault::new(
             LIMIT_EXCEEDED,
             format_args!("{prefix}{known}. Ask again later, or ask another node"),
@@ -170,7 +177,8 @@ pub(super) async fn answer(
     let (reader, arrived) = (&node.context.reader, Instant::now());
     loop {
         let has_just_lost_sync = reader.health().has_just_lost_sync();
-        // The method takes its view later, so that view has at least these blocks.
+        // The status is read before the method runs, so the method sees at least the blocks in
+        // `known`.
         let known = reader.knowledge();
         if known.is_whole() && !known.has_gap {
             return start(Arc::clone(node), params).await;

@@ -114,7 +114,7 @@ pub(super) fn trace_transaction(
     trace_response(call, trace, &options, deadline)
 }
 
-/// Serializes a trace, which occupies trace memory until then.
+/// Serializes a trace, and then releases its share of the tracers' memory budget.
 fn trace_response(
     call: &Call,
     trace: Result<HeldTrace, TraceError<StorageError>>,
@@ -181,7 +181,7 @@ fn trace_block_by<Id: Into<BlockId>>(
     (id, options): (Id, Options),
 ) -> Result<Traces, RpcError> {
     match block_with_parent(call, id.into()) {
-        // Indexers start at block 0 of a development chain.
+        // Indexers trace from block 0 on, so a development node returns no error for genesis.
         Err(RpcError::NoParent) if !call.node.follows_geth() => Ok(Traces::new()),
         found => found.and_then(|(block, parent)| traces(call, &block, &parent, options)),
     }

@@ -45,7 +45,8 @@ impl Deref for RpcTransaction {
 
 impl Serialize for RpcTransaction {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        /// Libraries expect a nonce and a signature in every transaction. anvil gives zeros.
+        /// An OP Stack deposit transaction. Libraries expect a nonce and a signature in every
+        /// transaction, so these are zeros, as in anvil.
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
         struct Deposit {

@@ -46,6 +46,8 @@ fn execution_witness<Id: Into<BlockId>>(
             }
             _ => false,
         };
+        // On a development node, a different result is put down to a client that has changed
+        // accounts without a transaction, as with `anvil_setBalance`.
         let is_edited = is_different && !call.node.follows_geth();
         Fault::from(if is_edited { RpcError::Edited(block.number()) } else { error })
     })

@@ -21,6 +21,7 @@ pub(super) struct Access {
     hosts: Vec<String>,
     http_origins: Vec<String>,
     ws_origins: Vec<String>,
+    /// Whether the node serves its built-in block explorer, whose origin is then allowed.
     has_page: bool,
 }
 

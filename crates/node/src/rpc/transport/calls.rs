@@ -33,8 +33,8 @@ pub(in crate::rpc) enum SendParams {
     Decoded(Bytes),
 }
 
-/// The usual form of a call of [`SEND_METHOD`], for a fast path. It has too few values to exceed a JSON
-/// limit.
+/// The usual form of a call of [`SEND_METHOD`], for a fast path. Its shape is fixed, so it can skip
+/// the check of the number of JSON values.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PlainSend<'a> {
@@ -77,6 +77,7 @@ pub(super) struct Calls {
     pub(super) methods: Methods,
     pub(super) send_batch: SendBatch,
     pub(super) limits: RpcLimits,
+    /// The program whose error messages the node imitates.
     pub(super) dialect: Dialect,
 }
 

@@ -46,14 +46,16 @@ const MAX_UNREAD_MESSAGES: u32 = 64;
 /// The settings and routes that the development node adds to the servers.
 #[derive(Debug, Default)]
 pub(crate) struct ServerHooks {
-    /// Selects the flags that error messages name.
+    /// The program that the node imitates (Geth, anvil or Hardhat). It selects the command-line
+    /// flags that error messages name.
     pub(crate) dialect: Dialect,
+    /// Further listen addresses, the IPC path and the CORS mode.
     pub(crate) server: DevServer,
     pub(crate) page: Option<Page>,
     pub(crate) routes: Option<Routes>,
 }
 
-/// Answers a request for a file of the web page, if the configuration has the page.
+/// Answers a request for a file of the built-in block explorer, if that is enabled.
 type Page = fn(&HttpRequest<Incoming>) -> Option<HttpResponse>;
 /// Answers a request that is not JSON-RPC, with the help of the methods.
 type Routes = for<'r> fn(&'r HttpRequest<Vec<u8>>, &'r Methods) -> Option<ResponseFuture<'r>>;
@@ -66,6 +68,7 @@ pub(super) struct Endpoint {
     cors: Option<CorsLayer>,
     http: Option<Api>,
     ws: Option<Api>,
+    /// The size limits that a request must pass before jsonrpsee parses it.
     pub(super) precheck: Precheck,
     page: Option<Page>,
     routes: Option<Routes>,

@@ -40,6 +40,7 @@ struct State {
     open_calls: AtomicUsize,
     call_permits: Arc<Semaphore>,
     batch_permit: Arc<Semaphore>,
+    /// Held by the one subscription that is reading the blocks that it has missed.
     catch_up_permit: Arc<Semaphore>,
     unsent: Unsent,
     /// Notifies waiting calls when the client has read something.
@@ -164,9 +165,9 @@ impl FlowControl {
     /// Whether the stream must not read now. If so, the task of `context` is woken when it may.
     ///
     /// The condition may change between the first check and storing the waker, so the second check
-    /// is necessary. The other side changes a number first and then takes the waker. Either it
-    /// finds the waker, or it took the lock earlier, and then the second check sees the change. The
-    /// lock orders both sides, so the numbers themselves can be relaxed.
+    /// is necessary. The waking task changes `open_calls` or `is_blocked` first and then takes the
+    /// waker. Either it finds the waker, or it took the lock earlier, and then the second check
+    /// sees the change. The lock orders both sides, so the atomics themselves can be relaxed.
     pub(super) fn must_wait(&self, context: &Context<'_>) -> bool {
         if !self.0.is_full() {
             return false;

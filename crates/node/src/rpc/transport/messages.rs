@@ -37,6 +37,7 @@ pub(super) struct MessageAssembler {
     length: u64,
     /// The current message. It stops growing when `length` exceeds the limit.
     message: Vec<u8>,
+    /// The headers and payloads of checked frames that jsonrpsee has not read yet.
     ready: VecDeque<Cursor<Vec<u8>>>,
 }
 
@@ -169,9 +170,9 @@ impl MessageAssembler {
             126..0x1_0000 => (126, &length[6..]),
             _ => (127, &length[..]),
         };
-        // Bytes that a client sends together with its handshake reach jsonrpsee unchecked. They can
-        // start a long frame that encloses the following ones. A random mask makes that frame
-        // invalid JSON.
+        // Bytes that a client sends together with its handshake reach jsonrpsee unchecked. They
+        // could be the header of a long frame, whose payload would then be the frames written here,
+        // joined into one unchecked message. A random mask makes that payload invalid JSON.
         let mask: [u8; 4] = rand::random();
         header.extend([first, second | MASKED].iter().chain(length).chain(&mask));
         apply_mask(&mut payload, mask);

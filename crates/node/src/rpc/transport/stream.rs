@@ -28,7 +28,8 @@ pub(super) trait Socket:
 
 impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin + 'static> Socket for S {}
 
-/// The permits of a connection: one of its server, and one for its file descriptor.
+/// The permits of a connection: one for its server's connection limit, and one for its file
+/// descriptor.
 pub(super) type ConnectionPermits = [OwnedSemaphorePermit; 2];
 
 /// A connection. It holds its permits until it closes, also after an upgrade to WebSocket.
@@ -40,6 +41,7 @@ pub(super) struct Stream {
     /// Runs while a write waits for the client to read.
     write_timer: Option<Pin<Box<Sleep>>>,
     upgrade: Arc<OnceLock<Precheck>>,
+    /// After the upgrade to WebSocket, joins frames into messages and checks their limits.
     messages: Option<MessageAssembler>,
     _permits: ConnectionPermits,
 }

@@ -1,4 +1,5 @@
-//! Requests about a range of blocks, which may begin on the upstream chain and end on this one.
+//! Requests about a range of blocks, which may begin on a fork's upstream chain and end in its
+//! local blocks.
 
 use alloy_primitives::{B256, U64};
 use serde::Deserialize as _;
@@ -24,7 +25,8 @@ pub(super) fn run(mut request: Request<'_>, local: impl FnOnce(Option<&str>) -> 
     let is_trace = request.method == "trace_filter";
     let range = request.number(&filter["fromBlock"]).zip(request.number(&filter["toBlock"]));
     let range = range.filter(|(from, to)| from <= to && *from <= fork && filter.is_object());
-    // Few providers have `trace_filter`, so only a client that names an earlier block depends on it.
+    // Few providers have `trace_filter`, so the upstream node is asked only if the client
+    // explicitly sets a `fromBlock` at or before the fork.
     let Some((from, to)) = range.filter(|_| !is_trace || !filter["fromBlock"].is_null()) else {
         return local(None);
     };
@@ -63,7 +65,8 @@ fn take_page(filter: &mut Value) -> Result<(usize, usize), Fault> {
     Ok((skipped.saturating_to(), count.map_or(usize::MAX, |count| count.saturating_to())))
 }
 
-/// A history that ends on this chain begins with the fork's block.
+/// Forwards `eth_feeHistory` if its newest block is upstream. Otherwise the local history is
+/// returned, which goes back no further than the fork's block.
 fn fee_history(mut request: Request<'_>, local: impl FnOnce() -> Answer) -> Answer {
     let fork = request.state.number();
     let newest = request.number(&request.arguments[1]).filter(|newest| *newest <= fork);
@@ -76,7 +79,8 @@ fn fee_history(mut request: Request<'_>, local: impl FnOnce() -> Answer) -> Answ
         request.set(2, json!([]));
     }
     match request.forward() {
-        // Wallets ask before each transaction, also if the upstream chain has no base fee.
+        // An upstream chain without a base fee may refuse the method. Wallets call it before each
+        // transaction, so they get the local answer.
         Err(_) if newest == fork => local(),
         answer => answer,
     }

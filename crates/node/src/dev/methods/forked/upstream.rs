@@ -1,4 +1,5 @@
-//! Gets the answer to a request from the upstream node.
+//! Gets the answer to a request from the upstream node, whose chain this development node has
+//! forked.
 //!
 //! RPC providers lack many methods of development nodes. So this module emulates them with standard
 //! methods.
@@ -121,8 +122,8 @@ fn without_body(mut block: Value) -> Value {
     block
 }
 
-/// Encodes the transaction that `method` returns. Only the upstream node can encode the types of
-/// its own chain.
+/// Encodes the transaction that `method` returns. For a transaction type that Ethereum lacks, it
+/// asks the upstream node for the encoding.
 fn raw_transaction(
     state: &RemoteState,
     method: &'static str,

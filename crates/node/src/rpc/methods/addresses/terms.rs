@@ -1,7 +1,8 @@
 //! Computes the keys (terms) under which the address index lists the transactions of a block.
 //!
-//! The calls within a transaction are known only from its trace. A block needs none if the code of its recipients
-//! cannot make calls. If a block cannot be executed again, its transactions still have senders and recipients.
+//! The calls within a transaction are known only from its trace. A block needs no tracing if the
+//! code of its recipients cannot make calls. If a block cannot be executed again, its transactions
+//! are still indexed by sender and recipient, and marked `Untraced`.
 
 use std::sync::Arc;
 
@@ -91,7 +92,8 @@ impl Collector {
         let tracer = GethDebugTracingOptions::call_tracer(CallConfig::default());
         let (deadline, memory) = (Some(call.deadline.at()), Some(&call.node.trace_memory));
         let limits = InspectOptions { deadline, cancellation: None, memory };
-        // `trace_block_with` executes each transaction twice.
+        // `trace_block_with` executes each transaction twice, so a single one is cheaper to trace
+        // directly.
         let traced = if block.transactions.len() == 1 {
             crate::rollup::trace_transaction(&engine, block, &state, 0, &tracer, limits)
                 .map(|trace| vec![terms_of(&trace)])
@@ -141,8 +143,10 @@ fn can_call(code: &[u8]) -> bool {
             0xf0..=0xf2 | 0xf4 | 0xf5 | 0xfa | 0xff if is_reachable => return true,
             // STOP, JUMP, RETURN, REVERT, INVALID: Solidity puts data after these.
             0x00 | 0x56 | 0xf3 | 0xfd | 0xfe => is_reachable = false,
-            // JUMPDEST. The instructions of EIP-8024 have an operand, which may look like STOP.
+            // JUMPDEST
             0x5b => is_reachable = true,
+            // The instructions of EIP-8024 have an operand that this scan could mistake for STOP,
+            // so it assumes a call.
             0xe6..=0xe8 if is_reachable => return true,
             // PUSH1 to PUSH32
             0x60..=0x7f => at += usize::from(opcode - 0x5f),

@@ -28,6 +28,8 @@ use crate::{
 const MAX_JOBS: usize = 16;
 /// Time for the execution of a new block. Consensus clients wait a second for it.
 const BUILD_TIMEOUT: Duration = Duration::from_millis(500);
+/// The error for attributes that contradict Bitcoin. A sidechain's block mints peg-ins (credits) as
+/// withdrawals, and names their bitcoin block in `parentBeaconBlockRoot`.
 const WRONG_CREDITS: &str = "Bitcoin shows other credits: take withdrawals and \
     parentBeaconBlockRoot from the pending block";
 
@@ -92,6 +94,7 @@ struct PayloadJob {
 struct BuiltPayload {
     new: NewBlock,
     access_list: Option<Bytes>,
+    /// The mempool transactions that were offered to this build.
     candidates: Vec<Arc<PooledTransaction>>,
 }
 
@@ -128,7 +131,7 @@ impl PayloadJob {
 }
 
 /// Starts to build a child of `parent`, which is the head, and returns the id of the new block.
-/// `None` if the chain's peg allows no such block yet.
+/// `None` if the chain is a Bitcoin sidechain whose bridge rules do not allow such a block yet.
 pub(super) async fn start(
     node: &Node,
     parent: B256,

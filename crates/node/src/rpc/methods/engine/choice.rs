@@ -62,6 +62,9 @@ async fn update(
     }
     let (safe, finalized) = (state.safe_block_hash, state.finalized_block_hash);
     let chosen = node.sequencer()?.choose(ForkChoice { head, safe, finalized }).await;
+    // On a Bitcoin sidechain, the rules of the bridge (the peg) can refuse a head. Its branch must
+    // contain the final block and the anchor: the block that a bitcoin transaction or a quorum of
+    // the bridge's signers has committed to.
     if let Err(ChooseError::Import(error)) = &chosen
         && let Some(refusal) = error.peg_refusal()
     {

@@ -13,10 +13,11 @@ use serde::{Deserialize, Serialize};
 use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_trie::list_root;
 
-/// A block without the values that a consensus client knows anyway.
+/// An `ExecutionPayload` of any version of the Engine API.
 ///
-/// Each member of a later fork is optional here. alloy's later versions cannot have an access list without a slot
-/// number. They also refuse `null`, and drop some members of other versions silently.
+/// Each member of a later fork is optional here. alloy's payload types do not fit: they cannot have
+/// a block access list without a slot number. They also refuse `null`, and drop some members of
+/// other versions silently.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Payload {

@@ -1,4 +1,6 @@
 //! `engine_newPayload`: checks a block without changing the chain.
+//!
+//! An orphan is a payload that has arrived before its parent. It waits in a buffer.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -123,7 +125,8 @@ async fn execute_orphan_descendants(node: &Arc<Node>, ancestor: B256) -> Result<
         };
         match validate_payload(node, hash, child).await?.status {
             PayloadStatusEnum::Valid | PayloadStatusEnum::Invalid { .. } => parents.push(hash),
-            // The block may be back in the buffer, and the loop would not end.
+            // `validate_payload` may have buffered the block again, and the loop would then take it
+            // forever.
             _ => break,
         }
     }
@@ -254,6 +257,8 @@ async fn execute(
             | ImportError::NoRoom { .. }
             | ImportError::Storage(StorageError::Pruned { .. }),
         ) => Ok(PayloadStatus::from_status(PayloadStatusEnum::Accepted)),
+        // A sidechain's Bitcoin bridge cannot accept the block at present, which does not prove it
+        // invalid.
         Err(error) if error.peg_refusal().is_some() => Ok(SYNCING),
         Err(error) => Err(error.into()),
     }

@@ -1,7 +1,8 @@
 //! Caches the minimum tip of the sequencer to which a follower forwards transactions.
 //!
-//! A node reports its minimum as the reward of an empty block, and the genesis block is empty. A
-//! node without a minimum reports zero there, as other Ethereum clients do.
+//! In `eth_feeHistory`, a Warpline node reports its minimum tip as the reward of an empty block. So
+//! the follower asks for the genesis block, which is always empty. A node without a minimum reports
+//! zero there, as other Ethereum clients do.
 
 use std::{
     sync::mpsc::{self, Receiver, RecvTimeoutError},

@@ -68,7 +68,8 @@ pub(super) fn after(
     Ok(found)
 }
 
-/// The first block that can have transactions. A loaded chain may start with such a block.
+/// The first block that can have transactions. The first block of a chain from a state dump can,
+/// unlike a genesis block or the upstream block at which a fork starts.
 fn first_searchable(view: &ChainView) -> u64 {
     (view.first_block() + u64::from(view.fork().is_some())).max(1)
 }
@@ -84,6 +85,7 @@ fn page(
 ) -> Result<(Page, bool), RpcError> {
     let size = usize::try_from(size).unwrap_or(MAX_PAGE_SIZE).min(MAX_PAGE_SIZE);
     let follows_anvil = call.node.follows_anvil();
+    // The keys to look up in the address index. `Heir` is the beneficiary of a SELFDESTRUCT.
     let mut terms = vec![AddressTerm::From(address), AddressTerm::To(address)];
     terms.extend((!follows_anvil).then_some(AddressTerm::Heir(address)));
     let end = *if order == Order::OldestFirst { range.end() } else { range.start() };
@@ -120,8 +122,9 @@ fn page(
     Ok((Page { txs, receipts, first_page: false, last_page: false }, reached_end))
 }
 
-/// Whether a bisection of the states can miss a transaction, because states are pruned or clients
-/// have edited accounts.
+/// Whether a binary search over historical states can miss a transaction, so that the address index
+/// is needed. States may be pruned, and a development node's clients can set nonces and code
+/// directly.
 fn needs_index(call: &Call, view: &ChainView) -> bool {
     !call.node.follows_geth() || view.earliest_state() > view.first_block()
 }

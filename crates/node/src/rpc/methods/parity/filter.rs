@@ -1,4 +1,7 @@
 //! `trace_filter`: executes only those blocks that have matching frames.
+//!
+//! A frame is one entry of a Parity-style trace: a call, a creation, a self-destruct or a mining
+//! reward. The node's address index says which blocks involve an address.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -92,7 +95,8 @@ impl Filter {
         }
     }
 
-    /// The index keys to look up. Each transaction with a matching frame has one of them.
+    /// The index keys to look up. Each transaction with a matching frame has one of them. `Heir` is
+    /// the beneficiary of a SELFDESTRUCT.
     fn terms(&self) -> Vec<AddressTerm> {
         let [from, to] = self.lists();
         let callers = from.iter().copied().map(AddressTerm::From);
@@ -130,7 +134,7 @@ impl Filter {
             return Err(RpcError::ReversedRange { from, to });
         }
         view.stored().require_blocks(from..=to)?;
-        // A forked chain has no transactions of its first block.
+        // A fork's first block belongs to the upstream chain, so the node lacks its transactions.
         let first = view.first_block() + u64::from(view.fork().is_some());
         Ok(from.max(first)..=to.min(view.head().header.number))
     }
@@ -162,7 +166,8 @@ pub(super) fn filter(call: &Call, (filter,): (Filter,)) -> Result<Vec<Box<RawVal
             return Err(too_many(number));
         }
         let frames = match call.deadline.check().and_then(|()| frames_of(call, &view, number)) {
-            // With half of the blocks, the next attempt also succeeds on a busier machine.
+            // The error suggests half of the traced blocks, so that a retry also succeeds on a
+            // busier machine.
             Err(error) if search_limits::is_timeout(&error) && blocks.executed > 0 => {
                 return Err(search_limits::limit_exceeded(
                     "the time limit",

@@ -1,7 +1,8 @@
-//! The frames of transactions and blocks.
+//! The call frames of transactions and blocks, as the flat lists of the `trace_*` methods.
 //!
-//! A node gives those of Geth's `flatCallTracer`. A development node gives those of anvil, which include calls of
-//! precompiles. In both, the gas of the outer frame excludes the intrinsic gas, as in reth.
+//! A production node gives the frames of Geth's `flatCallTracer`. A development node gives those of
+//! anvil, which include calls of precompiles. In both, the gas of the outer frame excludes the
+//! intrinsic gas, as in reth.
 
 use std::sync::Arc;
 
