@@ -7,8 +7,8 @@
 //! blocks   0 … 8191   8192 … 16383   (not indexed)   90000 … 90511   90512 … 90575
 //! ```
 //!
-//! Each run has the hash of its last block, which depends on all earlier blocks. So the chain can change without
-//! telling the index, even under another program: a reader notices the other hash, and shortens the run.
+//! Each run has the hash of its last block, which depends on all earlier blocks. So nothing must notify the index of a
+//! reorg: a reader finds that the chain has a different hash at that height, and shortens the run.
 
 mod checked;
 
@@ -98,6 +98,7 @@ struct Run {
     first: u64,
     /// The last block. Postings after it are left over from a reorg, and are ignored.
     last: u64,
+    /// The number of postings that were added to the run.
     entries: u64,
     /// The hashes of the [`checkpoints`].
     hashes: Vec<B256>,
@@ -350,8 +351,8 @@ impl AddressIndex {
     }
 }
 
-/// Returns an adjacent run of the same chain that should become a part of `run`. It is not much larger, so each
-/// entry is written only a logarithmic number of times.
+/// Returns an adjacent, still canonical run to merge into `run`. The neighbour has at most about twice as many entries,
+/// so each entry is rewritten only a logarithmic number of times.
 fn mergeable_neighbour(
     transaction: &WriteTransaction,
     run: &Run,
@@ -371,6 +372,7 @@ fn mergeable_neighbour(
     Ok(None)
 }
 
+/// Encodes the posting list of a run that starts at block `first`.
 fn encode(mut places: Vec<TransactionPlace>, first: u64) -> Vec<u8> {
     places.sort_unstable_by_key(|place| (place.block, place.index));
     places.dedup();
@@ -383,6 +385,7 @@ fn encode(mut places: Vec<TransactionPlace>, first: u64) -> Vec<u8> {
     bytes
 }
 
+/// Decodes a posting list, without the postings after the last block of `run`.
 fn decode(
     mut bytes: &[u8],
     run: RangeInclusive<u64>,

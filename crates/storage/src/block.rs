@@ -1,4 +1,6 @@
 //! Reads single transactions and receipts of a block, without decoding the others.
+//!
+//! A stored block is split into chunks: consecutive transactions with their receipts, compressed together.
 
 use std::{cell::RefCell, marker::PhantomData};
 
@@ -180,7 +182,7 @@ impl BlockReader {
         self.map_receipts(codec::decode_receipt)
     }
 
-    /// The logs of each receipt. This computes no bloom, which takes most of the time of a receipt.
+    /// The logs of each receipt. This skips the blooms, whose computation dominates the decoding of a receipt.
     pub fn logs(&self) -> Result<Vec<Vec<Log>>, StorageError> {
         self.map_receipts(codec::decode_logs)
     }

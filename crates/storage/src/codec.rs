@@ -129,6 +129,7 @@ impl StoredAccount {
     }
 }
 
+/// Decodes the next field as a hash. An empty string stands for `default`.
 fn hash_or(fields: &mut &[u8], default: B256) -> Result<B256, DecodeError> {
     match alloy_rlp::Header::decode_bytes(fields, false)? {
         [] => Ok(default),

@@ -54,6 +54,7 @@ impl Database {
     /// The name of the folder with the tables, beside [`FILE_NAME`](Self::FILE_NAME).
     pub const FOLDER_NAME: &str = FOLDER_NAME;
 
+    /// Wraps a store without a path or a directory lock: one in memory, or one that is still being built.
     pub(crate) fn without_file(store: Arc<Store>) -> Self {
         let (path, cache_bytes) = (PathBuf::new(), DatabaseOptions::default().cache_bytes);
         Self { inner: Arc::new(Inner { store, path, cache_bytes, _lock: None }) }
@@ -228,8 +229,8 @@ impl Database {
         Ok(self.inner.store.snapshot()?.get(Table::Internal, legacy::MIGRATED)?.is_some())
     }
 
-    /// Sets the newest schema version, so that older releases refuse the directory. They would
-    /// report the newer format of the files beside the database as corruption.
+    /// Sets the newest schema version, so that older releases refuse the directory. Otherwise they would misread the
+    /// node's other files, which have a newer format, as corrupt.
     pub fn upgrade(&self) -> Result<(), StorageError> {
         let mut writer = self.writer()?;
         writer.upgrade()?;

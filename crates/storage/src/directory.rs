@@ -7,6 +7,9 @@
 //! ```
 //!
 //! After a crash before step 2, the next start begins again. After a later one, it does step 3.
+//!
+//! `warpline.redb` is the version file, and `warpline.db.new` the staging folder. Up to schema 4, the redb file held
+//! all tables, so opening such a file migrates it.
 
 use std::{
     fs::{self, File},

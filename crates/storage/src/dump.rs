@@ -1,6 +1,8 @@
 //! Lists, counts and measures the raw entries of all tables.
 //!
-//! The record of a block appears as five tables, and a record in a segment file as the value of its key.
+//! The output shows logical tables. A block is stored as one record, but appears in `headers`, `bodies`, `senders`,
+//! `receipts` and `access_lists`. Large values (records) are in append-only segment files, and the LSM tree holds
+//! pointers to them. The output has the record in place of its pointer.
 
 use std::collections::BTreeMap;
 

@@ -135,7 +135,8 @@ pub enum StorageError {
     },
 }
 
-/// The cause of a [`StorageError`]. That enum cannot grow, so only this one names each cause.
+/// The cause of a [`StorageError`]. A new variant there would break the public API, so some of its variants cover
+/// several causes. This enum tells them apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StorageErrorKind {
@@ -192,7 +193,8 @@ impl StorageError {
         }
     }
 
-    /// The enum is frozen, and released programs expect this cause in the variant `Forked`.
+    /// The error for a block from before the snapshot. It uses the variant `Forked`, because a new variant would break
+    /// the public API, and existing callers look for this cause there.
     pub(crate) fn before_snapshot(block: MissingBlock) -> Self {
         Self::Forked(Box::new(block))
     }

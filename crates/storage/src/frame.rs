@@ -1,4 +1,7 @@
 //! Compresses the [frames](warpline_format::frame) of segment files.
+//!
+//! A frame is a byte string with a length, a kind and a checksum. Segment files are the append-only files with blocks
+//! and state history.
 
 use std::{borrow::Cow, cell::RefCell};
 
@@ -6,6 +9,7 @@ pub(crate) use warpline_format::frame::{HEADER_BYTES, length};
 use warpline_format::frame::{PLAIN, append, split};
 use zstd::zstd_safe::{self, CCtx, DCtx};
 
+/// The kind byte of a frame whose data is compressed with zstd.
 const ZSTD: u8 = 2;
 /// The zstd level. Higher levels gain little, because hashes and signatures do not compress.
 const LEVEL: i32 = 1;

@@ -28,6 +28,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 type Bytes = &'static [u8];
 type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>;
+/// A key and its value.
 pub(crate) type Row = [Vec<u8>; 2];
 
 /// Untyped access to a redb table. redb opens a table only with the types with which it was
@@ -100,8 +101,8 @@ pub(crate) fn migrate(
     let tables = old.list_tables()?.map(|it| Ok(old.open_untyped_table(it)?.len()?));
     let entries = tables.sum::<Result<u64, StorageError>>()?;
     let (mut done, mut reported) = (0, Instant::now());
-    // Schema 1 has no table `tries`, because it stores a trie for each block. So each block becomes
-    // a group of its own below.
+    // The table `tries` lists the groups of consecutive blocks that share one stored trie. Schema 1 lacks it, because
+    // it stores a trie for each block. So each block becomes a group of its own below.
     for name in PUBLIC_TABLE_NAMES.into_iter().filter(|name| schema > 1 || *name != "tries") {
         let (access, table) = (LegacyTable::of(name), Table::named(name));
         (access.read)(old, name, &mut |key, value| {
@@ -132,6 +133,7 @@ pub(crate) fn migrate(
     batch.commit(true)
 }
 
+/// Packs the parts of one block, which the old schema has in five tables, into one record.
 fn copy_block(
     old: &ReadTransaction,
     key: &[u8],

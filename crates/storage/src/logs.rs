@@ -12,7 +12,7 @@ use crate::{
     tables::{LogTerm, Table, block_number_of, log_key},
 };
 
-/// The work of a lookup from the root of the index, as a multiple of a step to the next entry.
+/// The cost of a seek in the index. A step of a cursor to its next entry costs 1.
 const LOOKUP_WORK: u64 = 8;
 /// A cursor advances by at most this many entries before it falls back to a seek.
 const MAX_STEPS: usize = 3;

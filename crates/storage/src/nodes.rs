@@ -5,7 +5,8 @@
 //! large trie have few leaves, so this saves most of the writing. A database from schema 1 also has
 //! nodes with few leaves. Each stays valid, and is removed when it loses a leaf.
 //!
-//! The history of a node has one version per group of blocks that changed it:
+//! A group is a range of consecutive blocks for which only the trie after the last block is stored. The history of a
+//! node has one version (an undo record) per group that changed it:
 //!
 //! ```text
 //! (empty)               the node was not stored before the group
@@ -36,7 +37,9 @@ use crate::{
 /// leaf, and storing it a write.
 pub(crate) const MAX_UNSTORED_LEAVES: usize = 32;
 
+/// The first byte of a version that has the whole old node.
 const FULL: u8 = 0;
+/// The first byte of a version that has only the changed children of a branch.
 const DELTA: u8 = 1;
 
 /// A hashed key with the value of its leaf.
@@ -200,8 +203,8 @@ impl StateView {
         Ok(node_above(path.len(), self.leaves_below(trie, path)?))
     }
 
-    /// The accounts or slots below `path`, as leaves. There are few, because the node above them
-    /// would be stored otherwise.
+    /// The accounts or slots below `path`, as leaves. Call it only for a node that is not stored: more than
+    /// `MAX_UNSTORED_LEAVES` leaves mean that a stored node is missing.
     fn leaves_below(&self, trie: TrieKey, path: &Nibbles) -> Result<Vec<Leaf>, StorageError> {
         let mut leaves = Vec::new();
         self.for_each_leaf(trie, path, |key, value| {

@@ -1,4 +1,5 @@
-//! The record of a block. A reader takes only the [frames](crate::frame) that it needs.
+//! The stored encoding (record) of a block. It consists of checksummed [frames](crate::frame), and a reader fetches
+//! only those that it needs.
 //!
 //! ```text
 //! outline        the header, ommers and withdrawals, and the ends of the chunks
@@ -91,6 +92,7 @@ impl Packing {
         }
     }
 
+    /// Runs both closures, in parallel only for `Parallel`.
     pub(crate) fn join<A: Send, B: Send>(
         self,
         one: impl FnOnce() -> A + Send,
@@ -182,7 +184,7 @@ fn as_topics(senders: &[u8]) -> Vec<u8> {
     topics.collect::<Vec<_>>().into_flattened()
 }
 
-/// The RLP of the hash of the first field of a header.
+/// The RLP of `keccak256(parent_hash)`. `fields` starts with the RLP of the parent hash.
 fn hashed_parent(fields: &[u8]) -> Vec<u8> {
     encode(keccak256(fields.get(1..=B256::len_bytes()).unwrap_or_default()))
 }

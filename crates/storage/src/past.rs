@@ -1,4 +1,4 @@
-//! Tries that are not stored.
+//! Rebuilds the tries of historical states that the database does not store.
 //!
 //! The database stores one trie for a group of blocks:
 //!
@@ -7,8 +7,8 @@
 //! stored trie       40        73        90
 //! ```
 //!
-//! The trie after block 50 is that after block 73, in which all values that have changed since block 50
-//! have their old values again. Only the nodes on the paths to these values differ.
+//! To get the trie after block 50, take the stored trie after block 73, and undo the changes of blocks 51 to 73. Only
+//! the nodes on the paths to the changed values differ.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -32,6 +32,7 @@ use crate::{
 /// The tries of an old state, as an overlay on the next stored tries.
 #[derive(Debug)]
 pub(crate) struct HistoricalTries {
+    /// The first later state whose tries are stored.
     later: StateView,
     /// The accounts and slots that have changed since, by their hashes.
     changed: BTreeMap<B256, BTreeSet<B256>>,
@@ -63,8 +64,8 @@ impl HistoricalTries {
         Ok(Some(Self { later: state.at(last)?, changed, nodes: Mutex::default() }))
     }
 
-    /// Returns the branch or extension at `path`, unless it must be made from its leaves. `state` is
-    /// that of [`of`](Self::of).
+    /// Returns the branch or extension at `path`; `None` if the caller must rebuild it from its leaves. `state` must be
+    /// the state that was passed to [`of`](Self::of).
     pub(crate) fn node(
         &self,
         state: &StateView,

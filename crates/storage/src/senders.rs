@@ -30,8 +30,8 @@ pub fn with_sender(transaction: Transaction, sender: Address) -> Recovered<Trans
 /// Whether the signature is one of anvil's placeholders: `r` and `s` are both 0, or both 1 in older versions.
 pub fn is_impersonated(transaction: &Transaction, sender: Address) -> bool {
     let (r, s) = (transaction.signature().r(), transaction.signature().s());
-    // `r = s = 1` can be a valid signature. Older databases also use it for the address 1, with the
-    // ordinary hash.
+    // `r = s = 1` is no placeholder if it really recovers to the sender. Older databases also have this signature on
+    // transactions from the address `0x00…01`, which keep their ordinary hash.
     let is_ordinary = || {
         sender == Address::with_last_byte(1) || transaction.recover_signer().ok() == Some(sender)
     };

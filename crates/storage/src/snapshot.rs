@@ -6,8 +6,9 @@
 //! key      length (8 bytes) ++ bytes                      a value has the same form
 //! ```
 //!
-//! The stream passes between two running programs and is never stored, so it has no migrations. It has the
-//! [older tables](crate::legacy), because callers expect a single file. Opening that file migrates it.
+//! The stream passes between two running programs and is never stored, so it has no migrations. It uses the
+//! [legacy layout](crate::legacy), because the public API promises the receiver a single redb file. Opening that file
+//! migrates it to the current layout.
 
 use std::{
     fs::File,
@@ -23,7 +24,8 @@ use crate::{
     tables::{FILE_NAME, PUBLIC_TABLE_NAMES, Table},
 };
 
-/// The schema in the stream. Later schemas have the same tables, and `meta` has the schema of the database.
+/// The version at the start of the stream. It stays 3, because later schemas have the same logical tables. The schema
+/// of the received database is a separate entry in its table `meta`.
 const STREAM_SCHEMA: u32 = 3;
 
 /// Approximate size of one write transaction.
@@ -113,8 +115,8 @@ impl Database {
 
 fn send_table(view: &View, name: &'static str, out: &mut dyn Write) -> Result<(), SnapshotError> {
     let mut write = |bytes: &[u8]| out.write_all(bytes).map_err(SnapshotError::Stream);
-    // Write the oldest schema that can hold the data: 4 with missing blocks, 3 with a peg record,
-    // otherwise 2.
+    // Write the oldest schema that can hold the data: 4 if old blocks are missing, 3 with the state of a sidechain's
+    // two-way peg, otherwise 2.
     let schema: u32 = if view.lacks(1) {
         4
     } else if view.peg_record()?.is_some() {

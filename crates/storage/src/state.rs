@@ -1,4 +1,7 @@
 //! Reads the state after any block, from the current state and the history.
+//!
+//! The history maps a key and a block number to the value before that block. So the value after block `n` is in the
+//! key's first history entry after `n`, or else in the current state.
 
 use std::{
     cell::Cell,

@@ -4,6 +4,8 @@
 //! Batch ── commit ──▶ Disk     keys and small values in an LSM tree, records in segment files
 //!                  or Memory   everything in redb
 //! ```
+//!
+//! A record is a large immutable value, such as a block. Segment files are append-only, and the tree points into them.
 
 mod batch;
 mod compaction;
@@ -113,9 +115,11 @@ impl Snapshot {
         }
     }
 
-    /// The first value in a range of versions. Writers must add each version above all remaining versions.
+    /// The first value in a range of history entries, whose keys differ only in their block number. Writers must add
+    /// each entry with a higher block number than all existing entries of its key.
     ///
-    /// Level 0 has the newest writes. If a deeper level has an entry, level 0 can only replace or remove that entry.
+    /// This rule allows a shortcut. Level 0 of the LSM tree has the newest writes, so it has no live entry before one
+    /// that survives in a deeper level. A point lookup in level 0 then replaces a range scan.
     pub(crate) fn first_version(
         &self,
         table: Table,

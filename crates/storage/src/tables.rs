@@ -13,6 +13,9 @@
 //! To read a value after block `n`, look for the first history entry of its key after block `n`. If
 //! there is none, the current value is the right one. For trie nodes, block `n` must be the last one of
 //! a group: see [`crate::past`].
+//!
+//! A group is a range of consecutive blocks for which only the trie after the last block is stored. A record is a large
+//! value in an append-only segment file, to which the table points.
 
 use alloy_primitives::{Address, B256};
 use warpline_trie::{Nibbles, TrieKey};
@@ -94,7 +97,7 @@ pub(crate) enum Table {
     /// [`node_key`] and the last block of a group to a record of the node before the group, encoded as
     /// described in [`crate::nodes`].
     NodeHistory,
-    /// The name of a stream to its segment files.
+    /// The name of a folder of segment files (`blocks` or `history`) to the byte ranges and checksums of its files.
     Segments,
 }
 

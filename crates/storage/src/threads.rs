@@ -16,8 +16,8 @@ static POOL: LazyLock<Option<ThreadPool>> = LazyLock::new(|| {
 
 fn pool_for(rows: usize) -> Option<&'static ThreadPool> {
     let pool = (rows > ROWS_PER_JOB).then(|| POOL.as_ref()).flatten()?;
-    // Run inline on a thread of another rayon pool. While it waited, it would steal jobs, and one
-    // that waits for this write would deadlock.
+    // A caller on another rayon pool does the work itself. If it waited for this pool, rayon would let it steal jobs
+    // from its own pool meanwhile, and a stolen job that waits for this write would deadlock.
     Some(pool).filter(|pool| pool.current_thread_index() == rayon::current_thread_index())
 }
 

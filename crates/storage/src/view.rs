@@ -22,10 +22,12 @@ pub struct View {
     pub(crate) tables: Snapshot,
     head: StoredHeader,
     earliest_state: u64,
-    /// The first block, if the database has [`loaded`] blocks or does not begin with block 0.
+    /// The first block, if the chain does not begin with block 0, or has blocks [`loaded`] from a state dump.
     pub(crate) loaded_from: Option<u64>,
-    /// The last block of the [gap](crate::gap), if there is one.
+    /// The last block of the [gap](crate::gap): the blocks from 1 on that are missing after pruning, or after a start
+    /// from a state snapshot.
     pub(crate) last_missing: Option<u64>,
+    /// Whether pruning has removed blocks.
     has_expired: bool,
     lost_until: Option<u64>,
     /// The root of the state after the head.
@@ -56,7 +58,8 @@ impl View {
         })
     }
 
-    /// Fails if an unknown hash can belong to a block of the gap.
+    /// Fails if old blocks are missing. A lookup by hash that finds nothing then does not prove that the chain lacks
+    /// the hash.
     #[doc(hidden)]
     pub fn require_hashes(&self) -> Result<(), StorageError> {
         let expired =

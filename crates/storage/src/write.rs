@@ -1,4 +1,7 @@
 //! Writes blocks, with their states and indices.
+//!
+//! Consecutive blocks form a group, for which only the trie after the last block is stored. A Merkle proof for an
+//! earlier block of the group first undoes the later changes in that trie.
 
 mod blocks;
 mod forked;

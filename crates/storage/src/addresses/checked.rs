@@ -26,7 +26,8 @@ fn locate(offset: u64, length: usize) -> (u64, Range<usize>) {
     (offset / PAGE_BYTES as u64 * STORED_PAGE_BYTES as u64, start..start + length)
 }
 
-/// Copies a file of version 1, which is a plain file of redb, or of version 2.
+/// Converts an older file of the address index to the current page format. Version 1 is a plain redb file, and version
+/// 2 has a 4-byte checksum for each page.
 pub(super) fn copy(from: &Path, version: u32, to: &Path) -> io::Result<()> {
     let (from, mut stored) =
         (File::open(from)?, vec![0; if version == 1 { PAGE_BYTES } else { PAGE_BYTES + 4 }]);

@@ -1,4 +1,7 @@
 //! Checks the history, and the state roots of old blocks.
+//!
+//! The history has the previous value of each account, slot and trie node that a block changed. A group is a range of
+//! consecutive blocks for which only the trie after the last block is stored.
 
 use alloy_primitives::keccak256;
 use alloy_trie::{EMPTY_ROOT_HASH, Nibbles};
@@ -48,7 +51,7 @@ impl View {
                 node_versions += 1;
             }
             if let Some(first) = self.tables.number(Table::Tries, block.to_be_bytes())?
-                // The oldest group can start with expired blocks.
+                // The header before the oldest group may have been pruned, which leaves no root to compare.
                 && !self.lacks(first.saturating_sub(1))
             {
                 self.check_root(first.saturating_sub(1), root.as_deref())?;

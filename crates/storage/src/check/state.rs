@@ -1,4 +1,6 @@
 //! Checks the current state, and the nodes of its tries.
+//!
+//! The nodes of small subtries are not stored. A read rebuilds them from the accounts or slots below them.
 
 use std::sync::Arc;
 
@@ -24,7 +26,8 @@ impl View {
             let (key, stored) = entry?;
             let key = trailing_hash(&key);
             let stored = decode_account(key, &stored)?;
-            // The count below finds the slots of an account that should have none.
+            // An account with an empty storage root is not scanned. If it has stray slots, the count of all slots below
+            // fails.
             let expected = stored.storage_root;
             let found = if expected == EMPTY_ROOT_HASH {
                 expected
@@ -103,8 +106,8 @@ impl TrieWalker<'_> {
         self.node(trie, Nibbles::default(), root)
     }
 
-    /// Checks the node at `path`, and all stored nodes below it. The hash of a node that is not stored
-    /// already proves the accounts or slots from which it was made.
+    /// Checks the node at `path`, and all stored nodes below it. A node that is not stored is rebuilt from its leaves,
+    /// so a matching hash verifies all those leaves at once.
     fn node(&mut self, trie: TrieKey, path: Nibbles, expected: B256) -> Result<(), CheckError> {
         let stored = self.state.stored_node(trie, &path)?;
         let is_stored = stored.is_some();
@@ -129,7 +132,8 @@ impl TrieWalker<'_> {
     /// nodes can remain after their parent was removed.
     fn stores_nodes_below(&self, trie: TrieKey, path: &Nibbles) -> Result<bool, CheckError> {
         let key = node_key(trie, path);
-        // The last byte of the key is larger than every nibble.
+        // A node's key is its path plus a terminator that is larger than every nibble. So its descendants sort between
+        // the bare path and the key.
         let mut below = self.state.view().tables.range(Table::Nodes, &key[..key.len() - 1], &key);
         Ok(below.next().transpose()?.is_some())
     }

@@ -1,4 +1,7 @@
-//! The changes of one commit. They stay in memory or in a [`Spill`] until then, and reads through the batch see them.
+//! A write batch: the changes of one commit. Until the commit, they stay in memory or in a temporary tree on disk (a
+//! [`Spill`]). Reads through the batch see them.
+//!
+//! A record is a large immutable value, which the commit moves to an append-only segment file.
 
 use std::{iter, mem, sync::Arc};
 
@@ -69,6 +72,7 @@ fn entry_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
 
 pub(crate) struct Batch {
     store: Arc<Store>,
+    /// The committed contents, to which the changes apply.
     base: Snapshot,
     changes: Changes,
     /// The change in the number of entries of each table.
@@ -212,8 +216,8 @@ impl Batch {
         overlay(new.map(|(key, value)| Ok((key.clone(), value.clone()))), old)
     }
 
-    /// Lets `visit` change the batch for each entry from `first` to `last`, but not at later keys of that range. The
-    /// changes of slots, nodes and their history take bounded memory.
+    /// Calls `visit` for each entry from `first` to `last`. It may change the batch, except at keys of this range that
+    /// the scan has not reached. Changed slots, trie nodes and their history spill to disk, which bounds the memory.
     pub(crate) fn scan(
         &mut self,
         table: Table,

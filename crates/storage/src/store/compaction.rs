@@ -1,10 +1,11 @@
 //! Decides which levels of the LSM tree to merge, and runs these merges in the background.
 //!
-//! The limits follow from the size of the last level, as with RocksDB's dynamic levels. So most bytes are in that
-//! level, and removed entries give their space back also if the tree shrinks. Level 0 goes into a level of about
-//! its own size, so the small flushes of an idle chain never rewrite a large one.
+//! The size limit of each level follows from the size of the last level, as with RocksDB's dynamic levels. So most
+//! bytes are in the last level, and the space of deleted entries is reclaimed even if the tree shrinks. Level 0 is
+//! merged into a level of about its own size, so the small flushes of an idle chain never rewrite a large level.
 //!
-//! Each merge is one step of lsm-tree's strategy [`Leveled`], whose limits are set so that it takes the chosen level.
+//! Each merge is one step of lsm-tree's strategy [`Leveled`]. That strategy picks a level itself, so this module gives
+//! it artificial limits under which it picks the wanted one.
 
 use std::{
     io,
@@ -55,6 +56,7 @@ struct Shared {
     changed: Condvar,
 }
 
+/// The scheduling state that the compaction threads share.
 #[derive(Clone, Copy, Default)]
 struct Plan {
     /// The levels that a thread reads or writes.
@@ -64,6 +66,7 @@ struct Plan {
     draining: [bool; LEVELS],
 }
 
+/// A compaction of level `from` into level `to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Merge {
     from: usize,
@@ -149,7 +152,8 @@ impl LevelStats {
 }
 
 impl Plan {
-    /// The merge of the free level that is furthest above its limit. `free_bytes` is the space on the disk.
+    /// The next merge: that of the level furthest above its limit, among those that are not busy. `free_bytes` is the
+    /// free space on the disk.
     fn next(&self, level_stats: LevelStats, free_bytes: u64) -> Option<Merge> {
         let LevelStats { bytes, flushes, .. } = level_stats;
         let target_bytes = |level: usize, ratio| {
@@ -210,8 +214,9 @@ impl Merge {
         }
     }
 
-    /// [`Leveled`] merges the level that is furthest above its limit. The limit of level 0 is a number of files, that
-    /// of the first level is this number times the size of a file, and ratios give the others.
+    /// Settings that make [`Leveled`] run this merge. It merges the level that is furthest above its limit. The limit
+    /// of level 0 is a number of files, that of the base level is this number times the size of a file, and ratios give
+    /// the others.
     fn strategy(self, level_stats: LevelStats) -> Leveled {
         const UNLIMITED: u64 = 1 << 60;
         let (bytes, first) = (level_stats.bytes, level_stats.base_level());

@@ -1,4 +1,5 @@
-//! Tables in a folder.
+//! The on-disk backend. Large immutable values (records) are in two streams of append-only segment files, and an LSM
+//! tree has all other data.
 //!
 //! ```text
 //! tree/       the LSM tree: the state, the indices, and the places of the records
@@ -7,8 +8,8 @@
 //! ```
 //!
 //! A commit appends its records, and puts its entries into the memtable. A flush syncs the segment files, and then
-//! writes the memtable together with their lengths. A commit that causes a flush gives its entries directly to it.
-//! After a crash, the database is as after the last flush.
+//! writes the memtable together with the lengths of these files. The entries of a commit that triggers a flush bypass
+//! the memtable. After a crash, the database is as after the last flush.
 
 use std::{
     fs, mem,
@@ -51,7 +52,7 @@ const MAX_MEMTABLE_BYTES: usize = 128 << 20;
 const MAX_INLINE_BYTES: usize = 40;
 /// The records of a commit are written in pieces of about this size.
 const WRITE_BYTES: usize = 1 << 20;
-/// The space for the small files of a start and a stop.
+/// The disk space reserved for the small files that the node writes when it starts or stops.
 const MIN_RESERVE_BYTES: u64 = 1 << 20;
 
 /// The space on the disk of a database, in bytes.
@@ -228,7 +229,8 @@ impl Disk {
         Arc::clone(&self.log.lock().stream.segments)
     }
 
-    /// Moves rows of an unfinished commit to the disk. Their records stay unused if that commit never comes.
+    /// Moves rows of a large uncommitted batch to a temporary tree. Their records go to the segment files at once, and
+    /// remain as garbage if the batch is never committed.
     pub(super) fn spill(&self, changes: &mut Changes) -> Result<(), StorageError> {
         self.check()?;
         store_records(Table::NodeHistory, &mut changes.rows, &mut self.write_state.lock().history)?;
@@ -275,6 +277,7 @@ impl Disk {
         Ok(())
     }
 
+    /// Makes the last commit visible to new readers.
     fn publish(&self, write_state: &WriteState) {
         let tree = self.tree.snapshot();
         let new = Snapshot::new(tree, &self.log.lock(), &write_state.history);
@@ -294,7 +297,7 @@ impl Disk {
         self.flush_with(write_state, Rows::default(), None)
     }
 
-    /// Makes all commits durable. `rows` and `spill` are those of the last one, if the memtable lacks them.
+    /// Makes all commits durable. `rows` and `spill` are the changes of the last commit, if they bypass the memtable.
     fn flush_with(
         &self,
         write_state: &mut WriteState,
@@ -327,6 +330,7 @@ impl Disk {
         Ok(())
     }
 
+    /// The committed byte ranges of the segment files of each stream.
     fn extents(&self, write_state: &WriteState) -> [Vec<Extent>; 2] {
         [self.log.lock().committed(), write_state.history.extents.clone()]
     }

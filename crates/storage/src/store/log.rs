@@ -1,12 +1,14 @@
-//! The stream of blocks, whose end is the write-ahead log of the chain.
+//! The write-ahead log of the chain. Blocks are stored in a stream of append-only segment files, which an LSM tree
+//! indexes. The log is the tail of that stream, to which the flushed tree does not point yet.
 //!
 //! ```text
 //! blocks in the files of the tree │ blocks in its memtable │ blocks without a commit
 //!                                 └── after a crash, the node executes these again ──▶
 //! ```
 //!
-//! A power failure can tear records that were not synced, and a flipped bit looks the same. So the file `confirmed`
-//! (the sync marker) says how far the last fsync went. It needs no fsync itself, because it may lag.
+//! A power failure can tear records that were not synced, and corruption of a synced record looks the same. To tell
+//! them apart, the file `confirmed` (the sync marker) says how far the last fsync went. The marker needs no fsync
+//! itself, because a stale marker only understates what is durable.
 
 use std::{
     collections::VecDeque,
@@ -53,7 +55,7 @@ pub(super) struct Log {
 struct Pending {
     block: BlockId,
     location: RecordLocation,
-    /// The extent of the newest segment file before this block was appended.
+    /// The extent (valid byte range) of the newest segment file before this block was appended.
     before: Extent,
 }
 

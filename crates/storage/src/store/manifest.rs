@@ -1,7 +1,8 @@
 //! Checks the files of the LSM tree without opening it.
 //!
-//! lsm-tree verifies each block that it reads. But it trusts its manifest, by which it deletes files, and it
-//! allocates memory for the table of contents of a file before it verifies that. Its errors name no file either.
+//! The crate lsm-tree verifies each data block that it reads, but leaves three gaps. It deletes the files that its
+//! manifest does not list, without verifying the manifest. It allocates memory for a file's table of contents before it
+//! verifies that table. And its errors do not name the corrupt file.
 //!
 //! ```text
 //! current     number and checksum of the manifest

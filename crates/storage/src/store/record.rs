@@ -4,6 +4,9 @@
 //! ```text
 //! value in the table   flags (1 byte) ++ the record, or its position and length as RLP
 //! ```
+//!
+//! Segment files are append-only. Together they form a stream, and a position is a byte offset in that stream. A record
+//! in such a file consists of frames: checksummed and possibly compressed byte strings.
 
 use std::{borrow::Cow, ops::Range, sync::Arc};
 
@@ -15,7 +18,9 @@ use super::{
 };
 use crate::{StorageError, codec::DecodeError, frame, tables::Table};
 
+/// Flag: the value has the location of the record, and not its bytes.
 const POINTER: u8 = 1;
+/// Flag: the record is a block with transactions.
 const HAS_TRANSACTIONS: u8 = 2;
 
 const fn block_flags(has_transactions: bool) -> u8 {
@@ -112,7 +117,7 @@ impl Record {
             .ok_or_else(|| self.damaged())
     }
 
-    /// Reads a record of the history, which is one frame in a file.
+    /// Reads a whole change set or old trie node. In a segment file, such a record is a single frame.
     pub(crate) fn data(&self) -> Result<Vec<u8>, StorageError> {
         match self {
             Self::Inline(_, value) => Ok(value[1..].to_vec()),

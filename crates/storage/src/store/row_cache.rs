@@ -1,7 +1,8 @@
 //! A write-through cache of hot rows. A lookup in the LSM tree reads each level, and gets slower as
 //! the history grows.
 //!
-//! Each commit overwrites its keys here. So an entry is valid for all snapshots from its commit on.
+//! Each commit overwrites its keys here, so a cached row is always the newest value. Any snapshot taken at or after the
+//! commit that cached the row can use it. Older snapshots read the tree.
 
 use alloy_primitives::map::DefaultHashBuilder;
 use lsm_tree::Slice;

@@ -4,10 +4,10 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use lsm_tree::Slice;
 
-/// `None` removes an entry.
+/// The pending writes of a batch to one table. The value `None` deletes the key.
 ///
-/// Writers go through their keys in ascending order, and a `BTreeMap` searches each node from its start. With
-/// reversed keys, such a search takes one comparison in each node.
+/// Writers insert their keys in ascending order, and a `BTreeMap` searches each node linearly from its start. With
+/// reversed keys, each new key sorts first, so the search takes one comparison per node.
 #[derive(Default)]
 pub(super) struct TableRows(BTreeMap<Reverse<Slice>, Option<Slice>>);
 

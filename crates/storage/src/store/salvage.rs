@@ -1,5 +1,8 @@
 //! Recovers blocks and the last head from a corrupt database. The LSM tree and the segment files
 //! are read independently, so either can be corrupt.
+//!
+//! Segment files are append-only, and hold one record per block. The sync marker is a small file that says how far they
+//! were fsynced.
 
 use std::{
     fs,
@@ -65,6 +68,7 @@ pub(crate) fn blocks_backwards(
     })
 }
 
+/// The intact blocks in the first `end` bytes of a file. After damage, the scan resumes at the next valid block.
 fn blocks_in(segment: &Arc<Segment>, end: usize, parse: ParseBlock) -> Vec<(BlockId, Record)> {
     let record = |offset: usize, length| {
         Record::Stored(

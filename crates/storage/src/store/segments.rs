@@ -83,7 +83,7 @@ impl Segment {
     }
 
     pub(super) fn expire(&self) {
-        // The reference count orders this before the drop.
+        // `Relaxed` suffices: only `drop` reads the flag, and `Arc` synchronises before it drops its value.
         self.is_expired.store(true, Ordering::Relaxed);
     }
 
@@ -169,7 +169,7 @@ impl Stream {
         Arc::new(Segment { start, path, is_expired: false.into(), open_files, faults })
     }
 
-    /// The contents of the newest file.
+    /// The extent of the newest file.
     pub(super) fn newest(&self) -> Extent {
         self.extents.last().copied().unwrap_or_default()
     }

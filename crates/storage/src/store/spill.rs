@@ -23,8 +23,8 @@ pub(super) const TABLES: [Table; 4] =
 const FOLDER: &str = "scratch";
 const CACHE_BYTES: usize = 1 << 20;
 const OPEN_FILES: usize = 16;
-/// The first byte of each value. A deletion is stored as an empty value, because reads of the
-/// scratch tree would skip a tombstone.
+/// The first byte of each spilled value that is not a deletion. A deletion is stored as an empty value, because reads
+/// of the scratch tree would skip a tombstone.
 const PRESENT: u8 = 1;
 
 pub(super) struct Spill {
@@ -38,7 +38,7 @@ struct Scratch(PathBuf);
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // The next start tries again.
+        // If this fails, the next opening of the database removes the folder.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
@@ -62,7 +62,7 @@ impl Spill {
         Ok(Self { snapshot: tree.snapshot(), tree, _folder: folder })
     }
 
-    /// Takes the rows of [`TABLES`].
+    /// Moves the rows of [`TABLES`] from `rows` into the scratch tree.
     pub(super) fn take(&mut self, rows: &mut Rows) -> Result<(), StorageError> {
         let mut taken = Rows::default();
         for table in TABLES.map(|it| it as usize) {

@@ -1,7 +1,8 @@
 //! The LSM tree with all tables. The first byte of a key is its table, so one flush is atomic for all of them.
 //!
-//! A [`Snapshot`] holds the memtable and the files of its own time. A snapshot by sequence number would also keep
-//! each later memtable and file, and its reads would wait while a compaction syncs the manifest.
+//! A [`Snapshot`] pins the memtable and the SST files that exist when it is taken. lsm-tree's own snapshots, by
+//! sequence number, would also pin each later memtable and file, and their reads would wait while a compaction syncs
+//! the manifest.
 
 use std::{
     borrow::Borrow,
@@ -85,10 +86,11 @@ type GetFn = dyn Fn(&[u8]) -> lsm_tree::Result<Option<InternalValue>> + Send + S
 
 type OldestFn = dyn Fn(Slice, Slice) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
 
-/// The closures hold types that lsm-tree does not export.
+/// A consistent read view. Its reads are closures, because they capture types that lsm-tree does not export.
 pub(super) struct Snapshot {
     get: Box<GetFn>,
-    /// The first entry of a range below level 0, unless a later write has its key.
+    /// Finds the first entry of a range in levels 1 and deeper. Returns `None` if the memtable or level 0 overwrites or
+    /// deletes that entry.
     oldest: Box<OldestFn>,
     range: Box<dyn Fn(Key, Key) -> Entries + Send + Sync>,
     files: Arc<Files>,
@@ -159,7 +161,7 @@ impl Tree {
         Ok(Self { tree, sequence, folder: folder.into(), stop, rows, faults })
     }
 
-    /// No write or flush may run meanwhile.
+    /// Takes a snapshot. The caller must exclude concurrent writes and flushes.
     pub(super) fn snapshot(&self) -> Snapshot {
         let super_version = self.tree.get_version_history_lock().latest_version();
         let (version, sequence) = (self.tree.current_version(), self.sequence.get());
@@ -180,7 +182,8 @@ impl Tree {
         let flushes = version.l0().run_count();
         let oldest = move |first: Slice, mut last: Slice| {
             let mut found = None;
-            // A partial merge can take later keys further down than earlier ones, so each level counts.
+            // A compaction of only some files can move higher keys to a deeper level than lower keys. So the search
+            // cannot stop at the deepest level with a match.
             for run in runs[flushes..].iter().rev() {
                 let keys = first.clone()..=last.clone();
                 let Some((low, high)) = run.range_overlap_indexes(&keys) else { continue };
@@ -241,7 +244,7 @@ impl Tree {
         self.flush_with(rows, &|_| None)
     }
 
-    /// As [`flush`](Self::flush), with further rows.
+    /// As [`flush`](Self::flush). `streamed` adds the rows that a large batch has spilled to disk.
     pub(super) fn flush_with(
         &self,
         rows: Rows,
@@ -411,8 +414,8 @@ impl Tree {
     }
 }
 
-/// Merges sorted entries. The memtable has the newest entry of a key first, and no snapshot needs an older one from
-/// a new file.
+/// Merges sorted entries, and keeps only the newest one of each key: that from `new`, or else the first in the
+/// memtable. Older entries can go, because existing snapshots keep reading the old memtable.
 fn merge_newest(
     memtable: &[InternalValue],
     new: impl Iterator<Item = InternalValue>,
@@ -439,7 +442,8 @@ impl Snapshot {
         Ok(value?.map(Value::Shared))
     }
 
-    /// See [`first_version`](super::Snapshot::first_version). `None` leaves the answer to a search of all levels.
+    /// The fast path of [`first_version`](super::Snapshot::first_version): the first value of the range, if it is
+    /// deeper than level 0. After `None`, the caller must scan all levels.
     pub(super) fn oldest(
         &self,
         table: Table,

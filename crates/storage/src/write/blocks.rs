@@ -46,6 +46,7 @@ impl ExecutedBlock<'_> {
     }
 }
 
+/// The encoded block: its location if the write-ahead log has it already, or else its bytes.
 enum BlockRecord {
     Logged(RecordLocation),
     New(Vec<u8>),

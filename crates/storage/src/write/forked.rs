@@ -1,4 +1,4 @@
-//! The first block of a chain that continues another one.
+//! The first block of a development chain that forks another chain, as `anvil --fork-url` does.
 
 use alloy_primitives::B256;
 

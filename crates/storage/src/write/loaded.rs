@@ -41,7 +41,8 @@ impl Writer {
             self.remove_block(number)?;
         }
         self.remove_roots_from(0)?;
-        // The new blocks can have lower numbers than the pruned ones.
+        // Cancel the deletion of history files that `prune` has requested, because the new blocks can have lower
+        // numbers than the pruned ones.
         self.batch.retain_from(Table::Changes, 0);
         self.put_blocks(blocks)?;
         self.put_states(&[*last], false)?;

@@ -66,7 +66,8 @@ impl Writer {
         let mut changed = Vec::new();
         for (key, old) in old {
             let new = self.batch.get(Table::Nodes, &key)?;
-            // A wipe has stored the whole old node already.
+            // If the block destroyed this node's contract, the wipe of its storage has written the history entry
+            // already.
             let has_version = has_wiped
                 && self.batch.get(Table::NodeHistory, &history_key(&key, last))?.is_some();
             if !has_version && old.as_deref() != new.as_deref() {
@@ -84,8 +85,9 @@ impl Writer {
         Ok(changed)
     }
 
-    /// The writes for consecutive updates of a trie. The accounts and slots must be those of the new trie. Without
-    /// `leaves`, any keys may have come or gone.
+    /// The writes for consecutive updates of a trie. The batch must have the new accounts and slots already. `leaves`
+    /// lists the inserted and deleted keys, so that other subtries need no recount of their leaves. With `None`, any
+    /// subtrie may have changed its size.
     pub(super) fn trie_writes<'u>(
         &self,
         trie: TrieKey,
@@ -113,7 +115,8 @@ impl Writer {
         let mut writes = Vec::new();
         for (index, &(path, rlp)) in changes.iter().enumerate() {
             let key = node_key(trie, &path);
-            // The last byte is larger than every nibble, so the keys of the subtree end with `key`.
+            // A node's key is its path plus a terminator that is larger than every nibble. So the keys of its subtrie
+            // sort between the bare path and `key`.
             let was_stored =
                 stored.seek(&key[..key.len() - 1])?.is_some_and(|next| *next.0 <= *key);
             let mut new = rlp.filter(|_| {

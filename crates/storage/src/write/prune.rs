@@ -39,7 +39,8 @@ impl Writer {
     /// Removes the states before block `states`, and then the blocks before `blocks` with their receipts and index
     /// entries. Block 0 stays, and so do the blocks whose hashes a remaining state can read.
     ///
-    /// The work is bounded by the size of this transaction so far. Returns whether more remains to be removed.
+    /// One call does limited work, in proportion to the bytes that this transaction has written already, so pruning
+    /// keeps pace with the import. Returns whether more remains to be removed.
     #[doc(hidden)]
     pub fn expire(&mut self, states: u64, blocks: u64) -> Result<bool, StorageError> {
         /// The opcode `BLOCKHASH` reaches this far.

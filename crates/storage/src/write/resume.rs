@@ -1,7 +1,8 @@
-//! Replaces the genesis state of a new database by the state after a later block, without executing a block.
+//! Imports a state snapshot: replaces the genesis state of a new database by the state after a later block, from which
+//! the chain then resumes.
 //!
 //! The entries are untrusted. The database builds all tries from them, and compares the roots. A large state needs
-//! several transactions, so the database has an unknown schema until the last one: no program opens a part of it.
+//! several commits. Until the last one, the schema version is invalid, so no program opens a partial import.
 
 mod sorted_trie;
 
@@ -127,8 +128,9 @@ impl Resumption {
         Ok(())
     }
 
-    /// Writes the entries of a state, in the order of [`StateView::visit`](crate::StateView::visit), and compares
-    /// their root with that of the last block. `peg_record` is that of [`Writer::put_peg_record`].
+    /// Writes the entries of a state, in the order of [`StateView::visit`](crate::StateView::visit), and compares their
+    /// root with that of the last block. `peg_record` is the state of a sidechain's two-way peg, for
+    /// [`Writer::put_peg_record`].
     ///
     /// # Errors
     /// The first error in `entries`, or a [`ResumeError`].

@@ -13,7 +13,7 @@ use crate::{
     view::missing,
 };
 
-/// A group of blocks with a stored trie.
+/// Consecutive blocks for which only the trie after the last one is stored.
 struct Group {
     first: u64,
     last: u64,
@@ -66,8 +66,8 @@ impl Writer {
         }
     }
 
-    /// Appends the record of the new head again. If the LSM tree is lost, the recovery takes the
-    /// last record as the head, and would otherwise restore reverted blocks.
+    /// Appends the new head to the append-only block files again. If the LSM tree is lost, the recovery takes the last
+    /// block in these files as the head, and would otherwise restore reverted blocks.
     fn reappend_head(&mut self, number: u64) -> Result<(), StorageError> {
         let key = number.to_be_bytes();
         if self.batch.is_on_disk()

@@ -1,7 +1,8 @@
 //! Removes the whole storage of a destroyed contract, and later restores or expires it.
 //!
-//! Before Cancun, `SELFDESTRUCT` removes any number of slots for a fixed price. So nothing here holds all keys: the
-//! change set names only the account, and a scan of the account's history finds the entries of the block.
+//! Before Cancun, `SELFDESTRUCT` removes any number of slots for a fixed price, so their keys may not fit in memory.
+//! The block's change set (its list of changed keys) therefore names only the account. To revert or prune the block, a
+//! scan of the account's history finds the old values.
 
 use alloy_primitives::B256;
 use warpline_trie::TrieKey;
@@ -13,14 +14,16 @@ use crate::{
     tables::{Table, block_number_of, history_key, trie_prefix},
 };
 
-/// The tables with the storage of `account`, each with the first and the last key. Their histories have the same bounds.
+/// The first and the last key of the storage of `account`, in the tables of slots and of trie nodes. The same bounds
+/// apply to the history tables.
 pub(crate) fn storage_keys(account: B256) -> [(Table, Vec<u8>, Vec<u8>); 2] {
     [(Table::Slots, account.to_vec()), (Table::Nodes, trie_prefix(TrieKey::Storage(account)))]
         .map(|(table, prefix)| (table, prefix.clone(), [&prefix, MAX_KEY].concat()))
 }
 
 impl Writer {
-    /// Removes the slots and the trie nodes of `account`. With a `block`, the history keeps them as those before it.
+    /// Removes the slots and the trie nodes of `account`. With a `block`, the history tables get them as the values
+    /// before that block.
     pub(super) fn wipe(&mut self, account: B256, block: Option<u64>) -> Result<(), StorageError> {
         self.upgrade()?;
         for (table, first, last) in storage_keys(account) {
