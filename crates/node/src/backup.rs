@@ -9,9 +9,9 @@
 //!
 //! `warpline db snapshot` gets the state after one block in the same way.
 //!
-//! The node listens nowhere and writes no copy. A request needs write access to the data directory,
-//! and each side checks the user of the other. A killed node leaves no socket that would stop a program
-//! that copies its directory.
+//! The node listens nowhere and writes no copy. A request needs write access to the data directory, and each side
+//! checks the user id of the other. The command owns the socket, so a killed node leaves no stale socket file, on which
+//! tools that copy the directory could fail.
 
 #[cfg(unix)]
 mod unix;

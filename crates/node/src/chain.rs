@@ -14,6 +14,9 @@
 //!
 //! An invalid block changes nothing. Readers see the chain before or after a block, never in
 //! between. The database gets new blocks later, many at a time: see [`writer`].
+//!
+//! A chain with a peg is a Bitcoin sidechain. It never reverts an anchored block, which is one to which a transaction
+//! of the peg's multisig commits.
 
 mod arrival;
 mod build;
@@ -106,14 +109,17 @@ pub struct Chain {
     /// The trie after the head, with the nodes that it has read. `None` at the start and
     /// after a failure. The next block then reads it from the database.
     trie: Option<StateTrie>,
+    /// The tries of a development node's newest `evm_snapshot` calls.
     snapshot_tries: SnapshotTries,
     /// Number of trie nodes that have changed since `shrink_trie` last counted the cached ones.
     changed_nodes: usize,
     side_blocks: SideBlocks,
+    /// Executed blocks on top of the head that wait for a forkchoice update.
     descendants: Descendants,
-    /// `None` without a consensus client.
+    /// Persists the payloads of the Engine API. `None` without a consensus client.
     payload_store: Option<payload_store::PayloadStore>,
-    /// The account edits of a development node since the head. The next block contains them.
+    /// The edits since the head: state changes without a transaction, such as `anvil_setBalance`. The next block
+    /// contains them.
     edited: StateDiff,
     /// Verifies proof of work, if enabled.
     ethash: Option<Ethash>,
@@ -390,7 +396,8 @@ impl Chain {
     /// the next block is invalid, the trie is lost, and the block after it reads the nodes again.
     fn take_trie(&mut self) -> Result<StateTrie, StorageError> {
         if let Some(mut trie) = self.trie.take() {
-            // All nodes that have changed since the stored state are in memory.
+            // The trie holds all nodes that have changed since the stored state, so it can load the others from that
+            // state.
             trie.set_source(Arc::new(self.view.stored().state()));
             return Ok(trie);
         }
@@ -438,7 +445,8 @@ impl Chain {
         block: &RecentBlock,
         trie: StateTrie,
     ) -> Result<Arc<EventBlock>, StorageError> {
-        // This comes before any step that can fail, so that no sibling stays a descendant.
+        // Blocks that compete with the new head become side blocks. This comes before any step that can fail, because
+        // `descendants` must hold only blocks that build on the head.
         self.side_blocks.add(self.descendants.rebase(block.header.hash));
         self.changed_nodes += block.changed_nodes();
         let has_edits = !mem::take(&mut self.edited).is_empty();
@@ -485,8 +493,8 @@ impl Chain {
         self.check_revert_to(ancestor)?;
         branch.blocks.iter().try_for_each(|block| self.check_anchor(&block.incoming.block))?;
         let removed = self.blocks_after(ancestor)?;
-        // The removed blocks reach the disk before the revert, because Bitcoin may still anchor
-        // one.
+        // Save the removed blocks before the revert. A pending bitcoin transaction may still anchor one of them, and
+        // the node must then restore that block.
         self.save_reorged(&removed)?;
         let new_side_blocks = removed.iter().map(|removed| SideBlock::unexecuted(removed));
         let new_side_blocks = new_side_blocks.collect();

@@ -2,6 +2,9 @@
 //!
 //! The upstream node chooses the chain. After a reorganisation of the upstream node, this node
 //! finds the last common block and imports the new branch, unless that would remove a final block.
+//!
+//! A chain with a peg is a Bitcoin sidechain. Its operators sign for the peg's multisig, and can finalize blocks with
+//! quorum certificates. Credits are EIP-4895 withdrawals that mint coins, such as those of peg-ins.
 
 pub(crate) mod certificates;
 mod finality;
@@ -37,8 +40,8 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The poll interval on a sidechain with certificates, where finality waits for the operators'
-/// followers.
+/// The poll interval on a sidechain with certificates. It is shorter, because operators can vote on a block only after
+/// their own nodes have fetched it.
 const CERTIFIED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The time until `eth_getRawBlockRange` is tried again on a node that lacks it. The node may have
@@ -198,8 +201,8 @@ impl BlockFetcher {
             last.saturating_sub(head).min(range::MAX_BLOCKS),
         ) {
             Ok(range) => return Ok(Some(range)),
-            // A proxy can reject an unknown method with any HTTP status. A standard method tells
-            // that from an outage.
+            // A proxy can reject an unknown method with any HTTP status, which looks like an outage. If a standard
+            // method succeeds, the node is reachable.
             Err(FetchError::Transport(_)) => drop(self.remote.latest()?),
             Err(_) => {}
         }
@@ -283,7 +286,8 @@ impl BlockFetcher {
         let (count, credits) = (blocks.len(), self.credits.clone());
         if count > 0 {
             let import_all = move |chain: &mut Chain| {
-                // Another upstream node was faster, and its blocks may be final.
+                // The head has moved during the fetch, because another upstream node has supplied blocks. Those may be
+                // final, so this batch is dropped.
                 if chain.head().hash != head {
                     return Ok(());
                 }
@@ -344,7 +348,8 @@ async fn poll_until_stopped<F: Future<Output = Result<usize, FollowError>>>(
                 if count == 0 { interval } else { Duration::ZERO }
             }
             Err(FollowError::Stopped(_)) => return,
-            // The upstream node often sees a bitcoin block first. The health reports a longer wait.
+            // The upstream node often sees a bitcoin block before this node does, so retry without logging. The
+            // readiness check reports a longer wait.
             Err(error) if error.is_undecided() => POLL_INTERVAL,
             Err(error) => {
                 // Each kind is reported once, because a failure may last for hours.
@@ -416,7 +421,8 @@ fn new_heads(
         if view.hash(number)? == Some(head.hash) {
             break;
         }
-        // The chain would refuse the branch, however far back it starts.
+        // If the upstream chain lacks the local final block, the reorg would be rejected. So fail without searching for
+        // the common ancestor.
         if let Some(block) = final_block.filter(|_| heads.is_empty())
             && (number <= block.number || remote.head(block.number)?.hash != block.hash)
         {

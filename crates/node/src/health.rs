@@ -15,7 +15,7 @@ use crate::knowledge::Stage;
 const CONSENSUS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time in which a start or an election usually ends.
 const SYNC_GRACE: Duration = Duration::from_secs(5);
-/// For this long after the start, calls wait for a node that lacks at most [`MAX_FIRST_SYNC_LAG`].
+/// For this long after the start, RPC calls wait for the sync, if the node lacks at most [`MAX_FIRST_SYNC_LAG`] blocks.
 const FIRST_SYNC_WINDOW: Duration = Duration::from_secs(30);
 const MAX_FIRST_SYNC_LAG: u64 = 64;
 
@@ -80,7 +80,8 @@ pub enum Concern {
     Import,
     /// A follower is behind its upstream node, or cannot reach it. The node is syncing.
     Upstream,
-    /// The node lacks the last block that is anchored on Bitcoin, or waits for the blocks of its peers. It is syncing.
+    /// A sidechain node lacks the last block that a bitcoin transaction commits to (anchors), or waits for the blocks
+    /// of its peers. It is syncing.
     CatchUp,
     /// The node lacks blocks that its consensus client has named. It is syncing.
     Payloads,
@@ -273,7 +274,7 @@ impl Health {
         self.raise(Concern::Payloads, "the node lacks blocks that its consensus client has named");
     }
 
-    /// As [`lacks_payloads`](Self::lacks_payloads), if the node knows the block.
+    /// As [`lacks_payloads`](Self::lacks_payloads), with the hash of the missing block.
     pub(crate) fn lacks_block(&self, hash: alloy_primitives::B256) {
         let reason =
             format!("the node lacks blocks that its consensus client has named, up to {hash}");
@@ -314,8 +315,9 @@ impl Health {
         self.0.state.lock().has_just_lost_sync()
     }
 
-    /// The stage of a node with this head, which has confirmed the blocks up to `confirmed`. The second value says
-    /// whether a consensus client or an import [chooses the head](crate::knowledge::Knowledge::has_external_head).
+    /// The sync stage of a node with this head. If the node has lost durable blocks, `confirmed` is the last of them.
+    /// The second value says whether a consensus client or an import
+    /// [chooses the head](crate::knowledge::Knowledge::has_external_head).
     pub(crate) fn stage(&self, head: u64, confirmed: u64) -> (Stage, bool) {
         use Concern::{Consensus, DiskSpace, Import, Payloads, SavedMempool};
         let is_cluster_ready = *self.0.condition.borrow() == Condition::Ready;

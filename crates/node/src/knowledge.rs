@@ -14,7 +14,7 @@ pub(crate) enum Stage {
     Whole,
     /// Other nodes or a chain file have later blocks. A new or restored node assumes so.
     CatchingUp,
-    /// This node has confirmed blocks up to this number, and has lost them.
+    /// This node had made the blocks up to this number durable, and has lost some of them to corruption.
     Healing(u64),
     /// The node cannot tell, because it has lost contact with the source of its blocks, or rejects
     /// them.

@@ -12,6 +12,9 @@
 //! - The *description* is the file `peg.toml`.
 //!
 //! This module uses no file, socket or clock, so a simulation can run it over a chain in memory.
+//!
+//! The operators are the signers of the multisig that holds the pegged bitcoin. `peg.toml` is the configuration that
+//! they share with all nodes.
 
 mod forced;
 mod guard;

@@ -103,7 +103,7 @@ pub(crate) struct Shared {
     chain: ChainConfig,
     decoder: Decoder,
     pub(crate) pool: Mutex<Pool>,
-    /// Locked after `pool`.
+    /// The file that keeps the mempool through a restart. Locked after `pool`.
     journal: Mutex<Option<journal::Journal>>,
     /// Announces the hashes of new transactions that the next block can contain.
     arrivals: broadcast::Sender<Arc<[B256]>>,
@@ -115,10 +115,12 @@ pub(crate) struct Shared {
     waiting: Mutex<B256Map<Vec<oneshot::Sender<Outcome>>>>,
     /// Whether a message about new transactions is on its way to the thread.
     is_notified: AtomicBool,
+    /// Whether each new transaction triggers a block (automine).
     mines_at_once: AtomicBool,
     /// The block that the node needs to follow its consensus client.
     missing_block: Mutex<Option<B256>>,
     behavior: DevBehavior,
+    /// Further checks of new transactions. Only a development node has them.
     pub(crate) admission: Option<Arc<dyn Admission>>,
     next_params: Mutex<upcoming::NextBlockParams>,
     clock: Clock,
@@ -169,7 +171,8 @@ impl Sequencer {
         prepare: impl FnOnce(&mut Builder) -> io::Result<()>,
     ) -> io::Result<(Self, SequencerThread)> {
         match config.credits.clone().map(|source| chain.bind_peg(source)) {
-            // A chain without a peg can have credits of another kind.
+            // `NoPeg` is no error: a chain that is not a Bitcoin sidechain can still have a source of credits, which
+            // are withdrawals that mint coins.
             None | Some(Ok(()) | Err(Refusal::NoPeg)) => {}
             Some(Err(refusal)) => return Err(io::Error::other(refusal)),
         }
@@ -262,7 +265,8 @@ impl Sequencer {
     pub fn rules(&self) -> Rules {
         let head = self.shared.reader.view().head().header.clone();
         let vm = Ethereum::new(self.shared.reader.rules_or(&self.shared.chain).rules_for(&head));
-        // A transaction above the next limit can wait for a later block.
+        // Use the higher of the head's and the next block's gas limits. A transaction that exceeds only the latter can
+        // wait for a later block.
         let gas_limit = self.with_pool(|pool| pool.head_fees().gas_limit).max(head.gas_limit);
         Rules::new(&vm, &Header { number: head.number + 1, gas_limit, ..head })
     }

@@ -4,7 +4,8 @@ use jsonrpsee::server::StopHandle;
 
 /// Spawns `task`. The server counts as stopped only after the task has dropped all that it owns.
 ///
-/// A handle inside the task is not enough: it may be dropped before a socket or the database.
+/// jsonrpsee reports the stop when the last `StopHandle` is dropped. A handle that `task` owns is not enough, because
+/// the task may drop it before its socket or database.
 pub(crate) fn spawn(stopped: &StopHandle, task: impl Future<Output = ()> + Send + 'static) {
     let stopped = stopped.clone();
     tokio::spawn(async move {

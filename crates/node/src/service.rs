@@ -1,4 +1,7 @@
 //! Runs a node: the servers, and the import of chain files, until it is told to stop.
+//!
+//! A chain with a peg is a Bitcoin sidechain, whose credits are the withdrawals that mint the coins of peg-ins. A
+//! `Concern` is a reason why `/ready` fails.
 
 mod catch_up;
 mod peg;
@@ -347,6 +350,7 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
     Ok(())
 }
 
+/// Connects a sidechain to Bitcoin, and holds back new blocks until the imports and the sync from peers have ended.
 fn prepare_peg(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result<(), Refusal> {
     if let Some(source) = &config.credits
         && chain.has_peg_contract()?
@@ -386,7 +390,7 @@ async fn sync_blocks(
         let (paths, stopped) = (config.imports.clone(), stopped.clone());
         let has_peers = !peers.is_empty();
         let import = move |chain: &mut Chain| {
-            // The health reports a failed sync.
+            // A failed fsync already makes the readiness check fail, so the result is not needed.
             let _ =
                 chain.with_group_commit(|chain| import_files(chain, &paths, || !*stopped.borrow()));
             chain.set_awaits_peers(has_peers);

@@ -6,6 +6,9 @@
 //! anchor on Bitcoin, or the operator ─▶ block hash ─▶ parent hashes ─▶ 256 earlier blocks, with their receipts
 //!                                           └─▶ state root ─▶ accounts ─▶ slots and codes
 //! ```
+//!
+//! The trusted hash comes from the node's operator, or on a sidechain from an anchor: a commitment to the block in a
+//! bitcoin transaction of the peg's multisig.
 
 mod error;
 mod file;
@@ -33,8 +36,9 @@ fn block_numbers(block: BlockNumHash) -> impl Iterator<Item = u64> {
     (block.number.saturating_sub(EARLIER_BLOCKS).max(1)..=block.number).rev()
 }
 
-/// Returns the genesis block of a chain that can have snapshots. All its blocks have the same total difficulty.
-/// With proof of work, no header would prove that value, and the rules of the next block depend on it.
+/// Returns the genesis block, and fails if the chain begins with proof of work. The time of the merge then depends on
+/// the total difficulty, which no header proves. Without proof of work, all blocks have the total difficulty of the
+/// genesis block.
 fn genesis(view: &View, config: &ChainConfig) -> Result<StoredHeader, SnapshotFileError> {
     let genesis = view.header(0)?.ok_or(SnapshotFileError::NoGenesis)?;
     let is_merged = config.rules_after(0, genesis.total_difficulty).is_merged(1);

@@ -68,7 +68,8 @@ impl LagMonitor {
             return;
         }
         let request = RpcRequest { method: "eth_syncing", params: json!([]) };
-        // Some providers lack the method. A lost connection also fails the requests for blocks.
+        // An error counts as not syncing, because some providers lack the method. This hides no outage: a lost
+        // connection also fails the requests for blocks.
         let answer = self.connection.send(&[request]).ok().and_then(|mut it| it.pop()?.ok());
         let mut lag = self.lag.lock();
         lag.is_syncing = answer.is_some_and(|it| it.get().starts_with('{'));
@@ -126,6 +127,7 @@ impl Lag {
         }
     }
 
+    /// Makes the readiness check fail with `reason`, unless the follower catches up within `MAX_LAG`.
     fn report_lag(&self, reason: impl Display) {
         self.health.raise_after(Concern::Upstream, MAX_LAG, reason);
     }

@@ -1,4 +1,7 @@
 //! Both ends of the Unix socket that carries a snapshot.
+//!
+//! The command (`warpline db backup` or `warpline db snapshot`) listens on a socket in the data directory. The running
+//! node polls for such sockets, connects, and answers one request.
 
 use std::{
     fs::{self, File},
@@ -220,7 +223,8 @@ fn send(reader: &ChainReader, mut stream: &net::UnixStream) -> Result<(), Snapsh
     if !matches!(request, [GET_DATABASE | GET_STATE | GET_FILES]) {
         return write!(stream, "the node is older than the command").map_err(SnapshotError::Stream);
     }
-    // A new view also has the values that were written without a block.
+    // Wait until all blocks are on disk. Then take a fresh view of the database, because the chain's cached view can
+    // lack metadata that was committed after the last block.
     let written = reader.written(Some(Instant::now() + IO_TIMEOUT / 2));
     let view = written.and_then(|_| reader.database().view());
     let view = view.inspect_err(|error| _ = write!(stream, "{error}"))?;

@@ -2,6 +2,9 @@
 //!
 //! The engine executes a block while it chooses its transactions. So a new block becomes part of
 //! the chain without a second execution.
+//!
+//! To seal a block is to complete its header after the execution. On a Bitcoin sidechain (a chain with a peg), a block
+//! starts with the forced withdrawals: peg-out transactions that users have published on Bitcoin.
 
 use std::sync::Arc;
 
@@ -85,6 +88,7 @@ pub(super) struct Sealed {
     pub(super) executed: Executed,
     /// The trie after the block.
     pub(super) trie: StateTrie,
+    /// Whether the block is to become the head.
     is_published: bool,
     pub(super) requests: Requests,
     pub(super) skipped: Vec<Skipped>,
@@ -155,7 +159,7 @@ impl Chain {
     ) -> Result<Arc<ChainView>, BuildError> {
         let Sealed { block, executed, .. } =
             self.seal_unsigned((attributes, None), candidates, budget, Publish::Never)?;
-        // The database never gets this block, so its trie needs no commit number.
+        // A trie's commit number tracks which of its nodes the database has. This block is never stored, so 0 will do.
         let block = RecentBlock::new(block, executed, 0, &self.view);
         Ok(Arc::new(self.view.with_block(Arc::new(block))))
     }
@@ -320,8 +324,8 @@ fn draft(
         ..Header::default()
     };
     match rules.validate_header(&header, &parent.header) {
-        // The parent hash is checked last, so all other checks have passed. The hash of a fork's
-        // first block need not match its stored header.
+        // The parent hash is checked last, so all other checks have passed. A mismatch is harmless: a development
+        // fork's first block keeps its upstream hash, which need not be the hash of its stored header.
         Err(HeaderError::ParentHash { .. }) => {}
         checked => checked?,
     }

@@ -1,8 +1,10 @@
 //! Stores the quorum certificates of a sidechain's operators, and publishes the block that they
 //! finalize (ADR 0073).
 //!
-//! The peg's record has both too. But a write of the record waits for all earlier blocks, which would stall a busy
-//! chain at each decision. So the file `certificates` beside the database has the newest ones.
+//! The operators are the signers of the multisig of the two-way peg, and `peg.toml` is their shared configuration. The
+//! peg's state in the database also has the certificates and the final block. But writing that state waits until all
+//! earlier blocks are committed, which would stall a busy chain at each certificate. So the newest certificates go to
+//! the file `certificates` beside the database.
 
 use std::{io::Write as _, path::PathBuf, sync::Arc};
 
@@ -54,7 +56,8 @@ fn path(database: &Database) -> Option<PathBuf> {
     Some(database.path().parent()?.join("certificates"))
 }
 
-/// `None` if the file is missing or damaged. Other nodes have the certificates.
+/// Reads the stored certificates. `None` if the file is missing or damaged, which is not fatal, because peers send them
+/// again.
 pub(super) fn read(database: &Database) -> Result<Option<Countersigned>, StorageError> {
     let Some(path) = path(database) else { return Ok(None) };
     let found = log::read_record::<String>(&path)?.map(|json| serde_json::from_str(&json));

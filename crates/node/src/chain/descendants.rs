@@ -207,7 +207,7 @@ impl Chain {
         let view = Arc::clone(&self.view);
         let copy = Arc::new(block.clone());
         if let Err(error) = self.add_descendant(block, executed, trie, &view, true) {
-            // The node will execute the block again.
+            // The block is only cached. Without it, the node executes the payload again when the client sends it back.
             tracing::debug!(%error, "a proposal is not kept");
         }
         Ok((NewBlock { block: copy, receipts, requests, skipped }, access_list))
@@ -229,8 +229,8 @@ impl Chain {
             debug_assert_eq!(branch[0].parent(), self.head().hash, "descendants continue the head");
             let blocks: Vec<_> = branch.iter().map(|it| Arc::clone(&it.block)).collect();
             for block in blocks {
-                // A block that a full disk refuses stays a descendant. Otherwise the client's retry would
-                // append its child to the wrong head.
+                // Log the block before removing it from `descendants`. If a full disk fails the write, the client's
+                // retry must still find the block, or it would append the block's child to the wrong head.
                 self.log_and_show(&block)?;
                 if let Some(Descendant { trie, .. }) = self.descendants.0.remove(&block.header.hash)
                 {
@@ -288,7 +288,8 @@ impl Chain {
     ) -> Result<(Arc<ChainView>, StateTrie), StorageError> {
         let branch = self.descendants.branch(hash);
         let Some(last) = branch.last() else {
-            // A second child of the head is rare, and reads its nodes from the database.
+            // This takes the head's cached trie instead of cloning it. A second child of the head is rare, and reads
+            // its nodes from the database.
             let trie = self.take_trie()?;
             return Ok((Arc::clone(&self.view), trie));
         };

@@ -1,5 +1,8 @@
 //! Crash recovery. Each block enters the write-ahead log before readers see it. The next start
 //! replays the log, which also verifies its state roots.
+//!
+//! A block is confirmed once it is fsynced to the log, because clients may then have its receipts. A node that has lost
+//! confirmed blocks is healing until it has them again.
 
 use warpline_primitives::RecoveredBlock;
 use warpline_replay::Rejection;
@@ -106,7 +109,8 @@ impl Chain {
                 // Clients may have receipts of this block, so the node must not continue without
                 // it.
                 Err(error) if is_confirmed => return Err(error),
-                // The crash has interrupted a commit, for example of a block with edits.
+                // The block was not confirmed, so it can be dropped. For example, a crash has interrupted the commit of
+                // a block with state changes from `anvil_setBalance`, which a replay cannot reproduce.
                 Err(error) => {
                     tracing::warn!(%error, "an unconfirmed block of the log is left out");
                     break;

@@ -40,7 +40,9 @@ pub struct Snapshot {
     pub number: u64,
     /// The hash of the head.
     pub hash: B256,
+    /// The edits since the head as one diff, for the next block.
     edited: StateDiff,
+    /// The same edits as overlays on the state, for readers.
     edits: Layers,
 }
 
@@ -62,7 +64,7 @@ impl Chain {
     /// contains the change.
     ///
     /// # Errors
-    /// Fails if the account cannot be read, or if the chain has a peg.
+    /// Fails if the account cannot be read, or if the chain is a Bitcoin sidechain (has a peg).
     pub fn edit(&mut self, address: Address, edit: Edit) -> Result<(), StorageError> {
         if self.peg.is_some() {
             return Err(self.peg_error(Refusal::Development));

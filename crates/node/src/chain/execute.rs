@@ -23,6 +23,7 @@ const OMMER_GENERATIONS: usize = 7;
 /// The result of a valid block.
 #[derive(Clone, Debug)]
 pub(super) struct Executed {
+    /// The values of the block that the fork choice compares.
     pub(super) tip: Tip,
     pub(super) receipts: Vec<Receipt>,
     pub(super) state: StateDiff,
@@ -60,6 +61,7 @@ impl Executed {
 }
 
 impl Chain {
+    /// Recovers the senders of a received block, unless they are known.
     pub(crate) fn recovered(&self, arrival: Arrival) -> Result<IncomingBlock, Rejection> {
         Ok(arrival.recovered(self.config.rules_at_genesis())?)
     }
@@ -73,7 +75,8 @@ impl Chain {
         trie: StateTrie,
     ) -> Result<(RecoveredBlock, Executed, StateTrie), ImportError> {
         let rules = self.config.rules_at_genesis();
-        // A rollup converts the block before it executes it, and the conversion needs the senders.
+        // An OP Stack rollup first converts the block to its own transaction types, which needs the senders. So their
+        // recovery cannot overlap with the execution.
         if !arrival.needs_recovery || rules.op_stack().is_some() {
             let incoming = self.recovered(arrival)?;
             let (executed, trie) =

@@ -72,7 +72,8 @@ impl ExpectedReads {
             expected.calls.extend_from_slice(calls);
             merge(&mut expected.overrides, state_overrides.as_ref().unwrap_or(&Default::default()));
         }
-        // The result of a block compares each overridden slot with its old value.
+        // Computing the state diff of a simulated block reads the old value of each overridden slot, so these slots are
+        // prefetched too.
         let Self { overrides, keys, .. } = &mut expected;
         for (address, account) in overrides.iter() {
             let slots = account.state_diff.iter().flat_map(|slots| slots.keys());

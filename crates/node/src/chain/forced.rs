@@ -1,5 +1,8 @@
 //! Enforces forced withdrawals (ADR 0065) in the blocks that a chain imports and builds. These are
 //! transactions that users publish on Bitcoin, and that the sequencer must include by a deadline.
+//!
+//! A deadline is a bitcoin block. Each sidechain block refers to the bitcoin block `up_to`, up to which it has minted
+//! (credited) peg-ins. That reference must not reach the deadline of a withdrawal that could still execute.
 
 use alloy_consensus::{Header, Transaction as _, transaction::Recovered};
 use alloy_primitives::B256;
@@ -56,13 +59,15 @@ impl Chain {
         requests.retain(|it| it.gas_limit() <= attributes.gas_limit);
         let count = requests.len();
         if stays_at.is_some() && count > 0 {
-            // At a deadline, other transactions could fund further forced withdrawals without end.
+            // A withdrawal is at its deadline, so the block gets no other transactions. They could fund the sender of
+            // another due withdrawal in each block, and the chain would never pass the deadline.
             candidates.clear();
         }
         candidates.splice(..0, requests);
         Ok(count)
     }
 
+    /// Calls `read` with the head, its state, and the base fee of the next block.
     pub(super) fn with_head_as_parent<T>(&self, read: impl FnOnce(&Parent<'_>) -> T) -> T {
         let (head, state) = (self.head(), self.view.state());
         let base_fee = rollup::next_base_fee(&self.rules_after(head), &head.header);

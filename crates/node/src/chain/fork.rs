@@ -91,7 +91,7 @@ pub(crate) struct Fork {
     /// The trie of the local changes in the first block, whose header has the upstream state root.
     /// `None` if a loaded state has replaced these changes.
     trie: Option<StateTrie>,
-    /// All changes up to each block that the database has.
+    /// For each stored block, by hash: all local changes from the fork up to that block.
     changes: RwLock<B256Map<Layers>>,
 }
 
@@ -102,7 +102,8 @@ impl Fork {
         hash: B256,
         changes: &StateDiff,
     ) -> Result<Self, TrieError> {
-        // Layers up to block 0 count as stored and are dropped. So these changes get the next block's number.
+        // `Layers` (the in-memory state diffs) drops a diff of block 0 as already stored. A fork can start at block 0,
+        // so these changes get the next block's number.
         let layers = Layers::default().with_edit(state.number() + 1, changes, false);
         let mut trie = StateTrie::default();
         trie.apply(changes)?;

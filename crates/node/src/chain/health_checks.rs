@@ -1,4 +1,7 @@
 //! Health checks of the database: lost blocks, damaged files and free disk space.
+//!
+//! A failed check raises a `Concern`, which makes `/ready` fail. A node is healing while it lacks blocks that it had
+//! made durable. An unfit node answers no calls, because its state may be wrong.
 
 use std::io;
 
@@ -37,7 +40,7 @@ impl ChainReader {
             Stage::Healing(_) => health.raise(Concern::Healing, status),
             _ => health.clear(Concern::Healing),
         }
-        // `check_space` reports a failure to the health itself.
+        // `check_space` raises its own concern, so its result is not needed.
         let _ = self.check_space();
         match self.database().fault() {
             Some(fault) if fault.is_damage() => _ = health.set(Condition::Unfit(fault.to_string())),

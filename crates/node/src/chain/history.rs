@@ -1,4 +1,7 @@
 //! History expiry: which blocks and states a chain prunes.
+//!
+//! After a forward jump of the system clock, blocks have future timestamps, and the operator must rewind the chain to
+//! before the jump. So pruning keeps that state for a while.
 
 use std::{
     ops::RangeInclusive,
@@ -47,7 +50,7 @@ pub(super) struct Expiry {
     history: History,
     /// See [`ChainOptions::keep_states`](super::ChainOptions::keep_states).
     pub(super) keep_states: Option<u64>,
-    /// The last block that a peg has made final. `None` without a peg.
+    /// On a Bitcoin sidechain, the last block that its two-way peg has made final. `None` on other chains.
     peg_finalized: Option<u64>,
     /// The blocks before the head that stay in each mode.
     min_blocks: u64,
@@ -187,7 +190,8 @@ impl Chain {
     pub fn expire(&mut self, mut progress: impl FnMut(u64)) -> Result<(), StorageError> {
         self.commit()?;
         let (mut expiry, mut has_more) = (self.writer.change_expiry(|expiry| *expiry), true);
-        // If the disk is nearly full, a gap holds back pruning only if the head is in the future.
+        // If the disk is nearly full, freeing space comes first. The state before a suspected clock jump then stays
+        // only if the head's timestamp is really in the future.
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         expiry.keeps_state_before_jump = self.head().header.timestamp > now
             || self.reader().space().is_none_or(|it| it.free > 2 * it.reserve);

@@ -1,7 +1,7 @@
 //! Copies a development chain, and adds blocks and states from a state dump.
 //!
-//! The database sorts its state by hashes, so only a copy of its tables can carry the state over. The chain itself
-//! stays as it is.
+//! The database keys its state by hashed addresses and slots, without preimages. So the state cannot be exported as a
+//! diff, and the tables are copied instead. The original chain stays unchanged.
 
 use std::sync::Arc;
 
@@ -45,8 +45,8 @@ impl Chain {
         self.copy(splice, &[&block], &[state])
     }
 
-    /// Returns a copy that has only the consecutive `blocks`. `states` are the changes of the last ones, the first of
-    /// them relative to the state after the current head.
+    /// Returns a copy that has only the consecutive `blocks`. `states` has one diff for each of the last `states.len()`
+    /// blocks. The first diff applies to the state after the current head.
     pub(crate) fn copy_with(
         &mut self,
         blocks: &[LoadedBlock],
@@ -116,7 +116,7 @@ impl Chain {
             let copy = fork.for_copy(matches!(splice, Splice::After(_)));
             let mut layers = fork.changes_until(base_hash);
             for ExecutedBlock { block, state, trie, .. } in &executed[stateless..] {
-                // Layers of block 0 would be dropped as already stored.
+                // The in-memory overlays drop a diff of block 0 as already stored, so the number is at least 1.
                 layers = layers.with(block.number().max(1), (state, trie), 0);
                 copy.record_changes(block.hash, &layers);
             }
@@ -144,13 +144,15 @@ impl Chain {
     }
 }
 
+/// Reads a block of `view` with its receipts.
 fn loaded(view: &ChainView, number: u64) -> Result<Option<LoadedBlock>, StorageError> {
     let Some(block) = view.block(number)? else { return Ok(None) };
     let receipts = view.receipts(number)?.unwrap_or_default();
     Ok(Some(LoadedBlock { block: Arc::unwrap_or_clone(block), receipts: receipts.to_vec() }))
 }
 
-/// The total difficulty and the access list of a block, if `view` has it. A file has neither.
+/// The total difficulty and the access list of a block, which a state dump lacks. They come from `view` if it has the
+/// block. Otherwise the block gets the head's total difficulty and no list.
 fn difficulty_and_access_list(
     view: &ChainView,
     loaded: &LoadedBlock,

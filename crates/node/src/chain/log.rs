@@ -8,8 +8,9 @@
 //! content  in version 1, the list: block, senders of its transactions
 //! ```
 //!
-//! Later versions may change only the content. So every release can tell a newer record from a
-//! damaged one. The version comes last, where release 420feae ignores it.
+//! A frame adds a length and a checksum. Later versions may change only the content, so every release can tell a newer
+//! record from a damaged one. The version comes last, because the old release at commit 420feae knows no versions and
+//! ignores trailing bytes.
 
 use std::{
     fs, io,

@@ -1,4 +1,8 @@
 //! Metrics of the import: blocks, work and time.
+//!
+//! The `PEG_` metrics describe the two-way peg of a Bitcoin sidechain. An anchor is a commitment to a block in a
+//! bitcoin transaction, a credit mints the coins of a peg-in, and an acceptance is the multisig signers' on-chain
+//! decision to pay peg-outs.
 
 use std::time::Instant;
 
@@ -121,6 +125,7 @@ pub(crate) fn peg(guard: &Guard, has_anchor: bool) {
     counter!(PEG_REFUSED).increment(0);
 }
 
+/// Counts a block that the peg's rules reject as invalid. A block that cannot be checked yet does not count.
 pub(crate) fn refused(refusal: &Refusal) {
     counter!(PEG_REFUSED).increment(u64::from(refusal.is_invalid()));
 }

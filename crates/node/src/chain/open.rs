@@ -20,7 +20,7 @@ use super::{
     writer::Writer,
 };
 
-/// Stored in the database instead of a genesis file. The program contains that of mainnet.
+/// Stored in the database in place of mainnet's genesis file, which is built into the program.
 const MAINNET: &[u8] = b"\"mainnet\"";
 
 /// Why a chain could not be created or opened.
@@ -136,7 +136,8 @@ impl ChainSource {
 
     /// Replaces the rules in `database` by these. Only the rules for future blocks may differ.
     ///
-    /// If the Amsterdam of the database has only block access lists, `amsterdamTime` keeps that meaning.
+    /// In some older databases, `amsterdamTime` activates only block access lists (EIP-7928), and not the rest of the
+    /// Amsterdam hard fork. It keeps that meaning there.
     ///
     /// # Errors
     /// [`OpenError::OtherChain`] for a different genesis block, and [`OpenError::ForkChanged`] or
@@ -146,8 +147,8 @@ impl ChainSource {
         let old_config = view.chain_config()?;
         let old = stored_genesis(&old_config)?;
         let has_only_lists = has_only_access_lists(old.chain().rules_at_genesis(), u64::MAX);
-        // The genesis file that created the database is parsed as it was then, so an upgrade
-        // changes no rule.
+        // If the file is unchanged, or the database has that older Amsterdam, parse the file as the stored
+        // configuration is parsed. So a new release changes no rule of an existing chain.
         let (new, new_config) = match self.read(GenesisForm::Stored) {
             Ok(read) if has_only_lists || read.1 == old_config => read,
             _ => self.read(GenesisForm::File)?,

@@ -199,7 +199,8 @@ fn skip_unreadable<T>(read: Result<Option<T>, StorageError>) -> Result<Option<T>
     }
 }
 
-/// Fails only if the disk has failed. A block can lose its parent, for example by `warpline db rewind`.
+/// Logs and ignores a stored payload that cannot be imported again, for example because `warpline db rewind` has
+/// removed its parent. Only a failure of the database is an error.
 fn skip_refused<T>(result: Result<T, ImportError>, hash: B256) -> Result<(), StorageError> {
     match result {
         Err(ImportError::Storage(error)) if !matches!(error, StorageError::Pruned { .. }) => {

@@ -1,4 +1,9 @@
 //! Checks each change of a sidechain with the peg's [`Guard`], and persists the guard's [`Record`].
+//!
+//! The guard has the consensus rules of the two-way peg with Bitcoin, and the record is its state. Binding connects the
+//! guard to `peg.toml` and a bitcoin node. The operators are the signers of the peg's multisig. A credit mints the
+//! coins of a peg-in. An anchor is a commitment to a block in a sweep, a bitcoin transaction of that multisig. A
+//! certificate has the votes of a quorum of operators that finalize (countersign) a block.
 
 use std::{io, sync::Arc};
 
@@ -44,7 +49,8 @@ impl Chain {
 
     /// Connects a sidechain to its view of Bitcoin. Until then, it imports and builds no blocks.
     ///
-    /// The first call for a database reads all its blocks. Release 420feae refuses the database afterwards.
+    /// The first call for a database reads all its blocks. The old release at commit 420feae cannot open the database
+    /// afterwards.
     ///
     /// # Errors
     /// Fails if the chain has no peg or another one, or if the database fails.
@@ -163,8 +169,8 @@ impl Chain {
             (true, Some(_)) => {
                 guard.check_indexes(self, header.parent_hash, split_signature(withdrawals).0)
             }
-            // Release 420feae stores no record. `bind_peg` later scans its logged blocks with all
-            // others.
+            // The log is from an old release (commit 420feae) that stores no record, so there is nothing to check
+            // against. `bind_peg` later scans all blocks, including these.
             (true, None) => Ok(()),
         }
         .inspect_err(metrics::refused)
@@ -317,8 +323,8 @@ impl Chain {
         else {
             return Ok(());
         };
-        // An outdated `peg.toml` would finalize each block that accepts a peg-out. Only an anchor
-        // on Bitcoin is final under both rules.
+        // Under an outdated `peg.toml`, a block is final once the operators approve a peg-out in it, but the current
+        // rules require a certificate. Only an anchor on Bitcoin is final under both.
         let anchor =
             || guard.last_bitcoin_anchor().filter(|it| self.contains(*it).unwrap_or(false));
         let block = match if self.has_outdated_config() {
@@ -399,6 +405,7 @@ fn withdrawals_of(block: &RecoveredBlock) -> &[Withdrawal] {
     block.withdrawals.as_ref().map_or(&[], |withdrawals| withdrawals.as_slice())
 }
 
+/// The parent hash and the credits of a block, as the guard needs them.
 fn link(block: &RecoveredBlock) -> Link {
     Link::new(&block.header, withdrawals_of(block))
 }
@@ -417,8 +424,9 @@ impl Blocks for ChainView {
         Ok(self.block(number)?.as_deref().map(link))
     }
 
-    /// A pruned block counts as contained. If Bitcoin drops the sweep that anchors a snapshot, the
-    /// last anchor is an older block, and each anchor descends from the previous one.
+    /// A block before the stored history counts as contained. If a bitcoin reorg drops the anchor of the snapshot from
+    /// which this node has started, the last anchor is such a block. It is an ancestor of the snapshot, because each
+    /// anchored block descends from the previous one.
     fn contains(&self, block: BlockNumHash) -> Result<bool, StorageError> {
         Ok(self.stored().lacks(block.number) || self.hash(block.number)? == Some(block.hash))
     }

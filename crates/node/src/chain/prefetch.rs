@@ -15,7 +15,7 @@ use std::{
 use alloy_primitives::{Address, U256};
 use warpline_trie::StateTrie;
 
-/// A smaller block is executed before the prefetch thread has started.
+/// Smaller blocks get no prefetch, because their execution would end before the thread has started.
 const MIN_TRANSACTIONS: usize = 64;
 
 /// The capacity of the channel to the prefetch thread. Further messages are dropped.

@@ -1,8 +1,8 @@
 //! Saves the blocks that a reorganisation removes from a sidechain.
 //!
-//! A treasury transaction in Bitcoin's mempool can anchor a block that is not final yet. If the
-//! sequencer replaces this block meanwhile, all nodes later need it back. So each removed block is
-//! saved as `left/HASH.rlp` in the data directory.
+//! A transaction of the sidechain's bitcoin multisig commits to (anchors) a block, and makes it final once the
+//! transaction confirms. If the sequencer replaces that block while the transaction is in Bitcoin's mempool, all nodes
+//! later need the block back. So each removed block is saved as `left/HASH.rlp` in the data directory.
 
 use std::{
     fs::{self, File},
@@ -68,10 +68,11 @@ impl Chain {
         };
         let Some(ancestor) = ancestor.filter(|_| !branch.is_empty()) else { return Ok(()) };
         self.check_revert_to(ancestor.header.number)?;
-        // Side branches have a maximum depth, so the chain reverts and imports the blocks again.
+        // An ordinary reorg has a maximum depth, which this branch may exceed. So the chain reverts to the ancestor,
+        // and imports the blocks again.
         self.restore(&Snapshot::without_edits(&ancestor))?;
-        // The node has checked these blocks against Bitcoin before. With certificates it skips that
-        // check, because they may refer to a bitcoin block that has become stale.
+        // The node has checked these blocks against Bitcoin before. If quorum certificates finalize this chain, it
+        // skips that check, because a final block may refer to a bitcoin block that has become stale.
         self.set_restoring(self.reader().view().certified().is_some());
         let import = |block| self.import(IncomingBlock { block, encoded_len: None }).map(drop);
         let imported = branch.into_iter().rev().try_for_each(import);

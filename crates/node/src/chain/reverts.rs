@@ -23,7 +23,8 @@ pub(crate) struct RevertSummary {
     /// The number of the last revert.
     pub(crate) count: u64,
     pub(crate) has_switched: bool,
-    /// The lowest head on the current chain. All later blocks are new.
+    /// The lowest block to which these reverts have rewound the current chain. The client must treat all later blocks
+    /// as new.
     pub(crate) lowest: Option<u64>,
 }
 
@@ -41,6 +42,7 @@ impl RevertLog {
         self.heads.push_back((self.count, head));
     }
 
+    /// Summarises the reverts with numbers above `seen`.
     pub(super) fn after(&self, seen: u64) -> RevertSummary {
         let first = self.heads.get(self.heads.partition_point(|(count, _)| *count <= seen));
         RevertSummary {

@@ -15,7 +15,7 @@ impl RuleHistory {
         all.push((first, rules));
     }
 
-    /// The rules of block `number`; `None` if the reader has no chain.
+    /// The rules of block `number`; `None` if none were set, as for a database that is only read.
     pub(super) fn of_block(&self, number: u64) -> Option<ChainConfig> {
         let all = self.0.read();
         all.iter().rev().find(|(start, _)| *start <= number).map(|(_, rules)| rules.clone())

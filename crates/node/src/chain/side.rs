@@ -128,7 +128,7 @@ impl SideBlocks {
             self.blocks.remove(&block.incoming.block.hash);
         }
         self.add(replaced);
-        // It belonged to a block of `branch`.
+        // The cached trie was that of a block of `branch`, which is no side block any more.
         self.cached_trie = None;
     }
 
@@ -138,8 +138,8 @@ impl SideBlocks {
         }
     }
 
-    /// Removes blocks above the limits, and their descendants. The branch of `newest` is removed
-    /// last, and then from its end, because it is useless without its beginning.
+    /// Evicts blocks until the limits hold, together with their descendants. The branch that ends at `newest` is
+    /// evicted last, and from its tip backwards, because a block is useless without its ancestors.
     pub(super) fn enforce_limits(
         &mut self,
         view: &ChainView,

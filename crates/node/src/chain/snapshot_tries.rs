@@ -10,7 +10,8 @@ use warpline_trie::{Nibbles, NodeSource, NodeSourceError, StateTrie, TrieKey};
 /// Maximum number of tries. Each keeps the nodes in memory that later blocks have replaced.
 const MAX_TRIES: usize = 8;
 
-/// Tries by the hash of their block, oldest first. Give a trie a source before you use it.
+/// Tries by the hash of their block, oldest first. They are detached from the database, so call `set_source` on a trie
+/// before you read it.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotTries(Mutex<VecDeque<(B256, StateTrie)>>);
 
@@ -46,8 +47,8 @@ impl SnapshotTries {
         Some(tries[index].1.clone())
     }
 
-    /// Evicts all tries. This is necessary after a revert of the database, which may remove nodes
-    /// that they have not loaded.
+    /// Evicts all tries. A trie loads its nodes lazily, and a revert of the database may remove nodes that a cached
+    /// trie still has to load.
     pub(super) fn clear(&self) {
         self.0.lock().clear();
     }

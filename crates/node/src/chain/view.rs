@@ -6,6 +6,9 @@
 //!
 //! A block is part of the chain as soon as it is valid. The database gets it later, together with
 //! others.
+//!
+//! Layers are in-memory state diffs on top of the database, like Geth's diff layers. A development node also has edits,
+//! which are state changes without a transaction, and can be a fork that reads unchanged state from an upstream node.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Instant};
 
@@ -37,7 +40,7 @@ pub struct ChainView {
     /// `Some` if this is a development fork of an upstream chain.
     fork: Option<Arc<Fork>>,
     finality: Finality,
-    /// Overrides `finality` if the operators of a peg make blocks final.
+    /// Overrides `finality` on a sidechain whose blocks are finalized by quorum certificates.
     certified: Option<Certified>,
     /// During a group commit, the last fsynced block.
     synced: Option<u64>,
@@ -217,7 +220,8 @@ impl ChainView {
         }
     }
 
-    /// The changes up to a block that the database has. Only a fork needs them.
+    /// All local changes of a fork up to the stored block `hash`. Empty on other chains, which read stored state from
+    /// the database.
     fn written_layers(&self, hash: B256) -> Layers {
         self.fork.as_ref().map(|fork| fork.changes_until(hash)).unwrap_or_default()
     }

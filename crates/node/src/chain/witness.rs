@@ -36,7 +36,8 @@ pub(crate) enum WitnessError {
 }
 
 impl BlockOnParent {
-    /// Like [`capture`](Self::capture), but the block may have a wrong state root. Returns the right one, too.
+    /// Returns a capture, which is the block with all that `warpline replay` needs to execute it, and the computed
+    /// state root. Unlike [`capture`](Self::capture), this allows a wrong state root in the header.
     pub(crate) fn capture_disputed(
         &self,
         config: &ChainConfig,
@@ -89,8 +90,8 @@ pub(crate) fn witness<S: StateSource<Error = StorageError>>(
     let engine = Engine::new(vm.clone(), EngineConfig::with_threads(1));
     let engine = engine.map_err(|_| WitnessError::NoThread)?;
     let output = engine.execute_with(block, &source, options).map_err(execution_error)?;
-    // Other implementations read the beneficiary after each transaction. Our engine does not, if
-    // the beneficiary earns nothing.
+    // Other clients read the beneficiary after each transaction, so the witness must contain its account. Our engine
+    // skips that read if the beneficiary earns nothing.
     source.account(block.header.beneficiary)?;
     let mut reads = source.reads.into_inner();
     // All at once, because the trie then reads each node only once.

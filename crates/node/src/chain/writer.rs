@@ -127,8 +127,8 @@ impl Writer {
                 shared.sync_log()?;
             }
         }
-        // Any new block ends a failure to build. A former Raft leader makes no attempt that could
-        // clear it.
+        // Any new block clears the health alert about failed block production. Otherwise a former Raft leader, which
+        // builds no more blocks, would keep that alert for ever.
         shared.health.clear(Concern::Mining);
         let mut state = shared.state.lock();
         state.unwritten_bytes += block.bytes;
@@ -139,13 +139,14 @@ impl Writer {
         Ok(Arc::clone(&state.view))
     }
 
-    /// Copies the edits of `other` up to block `last`.
+    /// Copies the edits (a development node's state changes without a transaction) of `other` up to block `last`.
     pub(super) fn copy_edits(&self, other: &ChainView, last: u64) {
         let mut state = self.shared.state.lock();
         state.view = Arc::new(state.view.with_edits_of(other, last));
     }
 
-    /// Lets `reader`, and the writer's own reader, read this chain. The latter may have moved to another one.
+    /// Points `reader` and its clones at this chain. Also points the writer's own reader back at it, because that
+    /// reader may have been switched to another chain.
     pub(super) fn redirect_readers(&self, reader: &ChainReader) {
         let own = Arc::new(RwLock::new(Arc::clone(&self.shared)));
         reader.move_to(&ChainReader { shared: own, health: self.reader.health.clone() });

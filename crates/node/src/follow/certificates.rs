@@ -1,7 +1,9 @@
 //! Gossips the quorum certificates of a sidechain's operators with another node, in both
 //! directions.
 //!
-//! So a sequencer learns of decisions from its followers, and never has to reach an operator.
+//! The operators sign for the sidechain's bitcoin multisig, and finalize (countersign) blocks by BFT consensus. Through
+//! gossip, a sequencer gets their certificates from its followers, and never has to reach an operator. Verifying
+//! certificates needs version 3 of `peg.toml`, the sidechain's shared configuration.
 
 use alloy_primitives::{B256, U64};
 use serde::{Deserialize, Serialize};
@@ -16,7 +18,7 @@ use crate::ChainReader;
 pub(crate) const GET_METHOD: &str = "eth_getCertificates";
 pub(crate) const SEND_METHOD: &str = "eth_sendCertificates";
 
-/// Each exchange with a multiple of this number compares all certificates, and not only new ones.
+/// One in this many exchanges compares all certificates. The others send only those above the receiver's height.
 const FULL_SYNC_ROUNDS: u64 = 12;
 
 /// The answer of [`GET_METHOD`].
@@ -76,8 +78,8 @@ pub(crate) async fn until_countersigned(reader: &ChainReader, peer: Connection) 
     }
 }
 
-/// Whether `peer` has certificates. An outdated `peg.toml` cannot verify them, but the genesis hash
-/// rules out a node of another chain.
+/// Whether `peer` has certificates. A node with an outdated `peg.toml` cannot verify them, so it only checks that the
+/// peer has the same genesis block.
 fn is_countersigned(peer: &impl JsonRpc, genesis: B256) -> Result<bool, PegError> {
     if rpc_call::<Option<CertificateList>>(peer, GET_METHOD, json!([U64::MAX]))?.is_none() {
         return Ok(false);

@@ -1,7 +1,8 @@
 //! The finality of a follower. It never reverts a block that an upstream node has reported as
 //! finalized.
 //!
-//! A chain with a peg has its own rule, and a development node may remove any block.
+//! This module does not apply to a Bitcoin sidechain, whose two-way peg decides finality, or to a development node,
+//! which may revert any block.
 
 use alloy_eips::BlockNumHash;
 use warpline_storage::StorageError;
@@ -24,8 +25,8 @@ impl UpstreamStatus {
 }
 
 impl BlockFetcher {
-    /// Sets the finality before an import, because it is not persisted. If the upstream node has
-    /// instant finality, all local blocks are final.
+    /// Initialises the finality before an import, because a restart forgets it. If the upstream node has instant
+    /// finality, all local blocks are final.
     pub(super) fn init_finality(&self, status: UpstreamStatus) {
         let (mut last, view) = (self.last_final.lock(), self.reader.view());
         if view.finality() != Finality::Head {

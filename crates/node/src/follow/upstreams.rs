@@ -73,6 +73,7 @@ impl Upstreams {
         join_all(self.connections.iter().enumerate().map(follow)).await;
     }
 
+    /// Waits until upstream node `index` is the active one, and imports its next blocks. Returns their number.
     async fn round(
         &self,
         index: usize,
@@ -97,6 +98,8 @@ impl Upstreams {
         imported
     }
 
+    /// Polls a standby node once. If the local head then stalls, the standby takes over when it is ahead, or when it is
+    /// level and synced while the active node is unhealthy.
     async fn poll_standby(
         &self,
         index: usize,

@@ -1,8 +1,9 @@
 //! The rule for forced withdrawals: transactions that users publish on Bitcoin (ADR 0065).
 //!
-//! Each block refers to the bitcoin block up to which it has credited peg-ins. That reference must
-//! not reach the deadline of a request that is executable on the parent's state. So a sequencer
-//! includes the request first, or it can never credit a peg-in again.
+//! A request is one such peg-out transaction, and its deadline is a bitcoin block. Each sidechain block refers to
+//! (names) the bitcoin block up to which it has minted (credited) peg-ins. That reference must not reach the deadline
+//! of a request that is executable on the parent's state. So a sequencer includes the request first, or it can never
+//! credit a peg-in again.
 
 use alloy_consensus::{Header, Transaction as _, transaction::Recovered};
 use alloy_primitives::{Address, B256};
@@ -61,8 +62,9 @@ impl std::fmt::Debug for Parent<'_> {
 pub struct Duty {
     /// The first candidates of the block.
     pub requests: Vec<Recovered<Transaction>>,
-    /// If a request is at its deadline: the parent's bitcoin block, which the block must name again. It then has
-    /// no other transactions, because these could fund the sender of another request, again and again.
+    /// If an executable request is at its deadline: the parent's bitcoin block, which the new block must name again.
+    /// The block then has no other transactions. They could fund the sender of another due request in each block, and
+    /// the chain would never pass the deadline.
     pub stays_at: Option<B256>,
     /// Whether any request has reached its deadline, executable or not. After a block passes the
     /// deadline, nodes stop checking that request.
@@ -70,8 +72,10 @@ pub struct Duty {
 }
 
 impl Guard {
-    /// Checks that a child of `parent` may name the bitcoin block `up_to`. Blocks up to the last anchor pass:
-    /// the operators have accepted them, perhaps with a program that lacked this rule.
+    /// Checks that a child of `parent` may name the bitcoin block `up_to`.
+    ///
+    /// Blocks up to the last anchor, the last block that the peg's signers have committed to, are exempt. They are
+    /// final, and may come from a release without this rule.
     ///
     /// # Errors
     /// [`Refusal::Ignores`].

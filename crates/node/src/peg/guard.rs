@@ -1,5 +1,9 @@
-//! Decides whether a node may import, revert or build a block of a sidechain. The [parent
-//! module](super) defines credits, anchors and acceptances.
+//! Decides whether a node may import, revert or build a block of a Bitcoin sidechain.
+//!
+//! The operators are the signers of the peg's multisig, and the description is their shared file `peg.toml`. A credit
+//! is an EIP-4895 withdrawal that mints the coins of a peg-in. An anchor is a commitment to a block in a sweep, a
+//! bitcoin transaction of the multisig. An acceptance is the operators' on-chain decision to pay peg-outs. The source
+//! is the node's view of Bitcoin.
 //!
 //! 1. The credits of a block are those that Bitcoin shows, and their indexes continue those of its branch.
 //! 2. A block has the signature of a sequencer if, and only if, the description names sequencers for it.
@@ -7,8 +11,8 @@
 //! 4. The chain keeps each block that was anchored or contains an acceptance.
 //! 5. A new block descends from the last anchor.
 //!
-//! If the operators countersign blocks, their last certificate counts as an anchor, and an
-//! acceptance makes no block final. The module `forced` adds the deadlines of forced withdrawals.
+//! If the operators finalize (countersign) blocks with quorum certificates, their last certificate counts as an anchor,
+//! and an acceptance makes no block final. The module `forced` adds the deadlines of forced withdrawals.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -186,14 +190,15 @@ impl Guard {
         }
         self.check_anchor(chain, header, hash)?;
         let up_to = header.parent_beacon_block_root.unwrap_or_default();
-        // Release 420feae makes such blocks without the peg's options. They change no credits.
+        // An old release (commit 420feae) makes blocks without a bitcoin reference if it runs without the `--peg`
+        // options. They mint nothing, so they are valid.
         if up_to.is_zero() && withdrawals.is_empty() {
             return Ok(());
         }
         let credits = Credits { withdrawals: credits.to_vec(), up_to };
         match self.check_credits(chain, parent, header.parent_hash, &credits) {
-            // A certified block may refer to a bitcoin block that has become stale. A quorum must
-            // import it before it can certify that reorganisation.
+            // A certified block may refer to a bitcoin block that a reorg has made stale. It must still be importable:
+            // the operators need the block before they can certify that bitcoin reorg.
             Err(Refusal::Credits(CreditError::Unknown { .. }))
                 if self.last_certified().is_some_and(|it| it.number >= header.number)
                     && (credits.withdrawals.is_empty()
@@ -249,9 +254,9 @@ impl Guard {
         self.check_none_skipped(chain, &parent, parent_hash, credits)
     }
 
-    /// Checks that a block without credits skips no peg-in, as a wrong height in `[[replaced]]` of
-    /// `peg.toml` would cause. Such a block has no index that shows the gap. So the source checks
-    /// all credits of the branch as one block after genesis.
+    /// Checks that a block without credits skips no peg-in. A wrong height in `[[replaced]]` of `peg.toml`, the list of
+    /// stale bitcoin blocks, could cause that. Such a block has no credit index that shows the gap. So the source
+    /// checks all credits of the branch as if one block after genesis had them.
     fn check_none_skipped(
         &self,
         chain: &impl Blocks,
@@ -318,7 +323,7 @@ impl Guard {
     /// Checks that the chain may revert to block `ancestor`.
     ///
     /// # Errors
-    /// [`Refusal::Final`] if one of them is final. Also fails if the node cannot tell yet.
+    /// [`Refusal::Final`] if a block after `ancestor` is final. Also fails if the node cannot tell yet.
     pub fn check_leave(&self, chain: &impl Blocks, ancestor: u64) -> Result<(), Refusal> {
         if ancestor >= chain.head_number() {
             return Ok(());
@@ -467,6 +472,7 @@ impl Guard {
         self.apply_certificates(chain)
     }
 
+    /// Copies new certificates into the record, and finalizes the newest certified block that the chain contains.
     fn apply_certificates(&mut self, chain: &impl Blocks) -> Result<(), StorageError> {
         let Some(known) = &mut self.record.countersigned else { return Ok(()) };
         if let Some(rules) = self.source.as_ref().and_then(|it| it.peg_rules())

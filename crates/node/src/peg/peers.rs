@@ -1,4 +1,8 @@
 //! Decides from which peer a sequencer catches up, and when it has caught up.
+//!
+//! On a Bitcoin sidechain, the best chain has the last anchor: the newest block that the signers of the peg's multisig
+//! have committed to. Next counts the number of withdrawals (peg-outs) that they have accepted for payment. A claim is
+//! the rank that a peer reports for its chain, which only an import of its blocks proves.
 
 use alloy_primitives::U256;
 
@@ -29,9 +33,10 @@ pub enum Peer {
 }
 
 impl Peer {
-    /// Counts a peer as equal to `own` if its blocks were rejected for their credits. With
-    /// certificates, an honest peer can keep a branch that is not final and refers to stale bitcoin
-    /// blocks. The sequencer still needs the last final block.
+    /// Counts a peer as equal to `own` if its blocks were rejected for their credits (minted peg-ins).
+    ///
+    /// If quorum certificates finalize the chain, an honest peer can keep a branch that is not final and refers to
+    /// stale bitcoin blocks. Such a peer must not stall the sequencer, which needs the last anchor in any case.
     #[doc(hidden)]
     #[must_use]
     pub const fn after_refusal(self, refusal: Option<&Refusal>, own: Standing) -> Self {
@@ -62,8 +67,8 @@ pub fn catch_up(own: Standing, peers: &[Peer], is_grace_over: bool) -> CatchUp {
     });
     let needed = if is_grace_over { peers.len().div_ceil(2) } else { peers.len() };
     match claims.clone().max() {
-        // A branch without the anchor may be abandoned. If it has accepted a peg-out, the node
-        // could never revert it.
+        // Import only a branch with the anchor. Any other may be abandoned, and an accepted peg-out in it would be
+        // final, so the node could never leave that branch.
         Some((best, index)) if best > own && best.has_anchor => CatchUp::Import(index),
         _ if own.has_anchor && claims.count() >= needed => CatchUp::Done,
         _ => CatchUp::Wait,

@@ -1,5 +1,8 @@
-//! The persistent state of the peg's guard, and its interface to the chain. The [parent
-//! module](super) defines credits, anchors and acceptances.
+//! The persistent state of the guard, which enforces a Bitcoin sidechain's two-way peg, and its interface to the chain.
+//!
+//! The operators are the signers of the peg's multisig. A credit mints the coins of a peg-in, and credits have
+//! consecutive indexes. An anchor is a commitment to a block in a bitcoin transaction of the multisig. An acceptance is
+//! the operators' on-chain decision to pay peg-outs. They countersign a block with a quorum certificate.
 
 use alloy_consensus::Header;
 use alloy_eips::{BlockNumHash, eip4895::Withdrawal};
@@ -60,7 +63,8 @@ impl Link {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Record {
-    /// The result of [`PegRules::bind`](warpline_chain::PegRules::bind).
+    /// What [`PegRules::bind`](warpline_chain::PegRules::bind) has recorded of the configuration `peg.toml`. The next
+    /// start checks its file against this value.
     pub(super) description: Option<String>,
     /// The hard fork of the peg's contract. It is stored because crash recovery runs without
     /// `peg.toml`.
@@ -129,7 +133,8 @@ impl Record {
             .map(BlockNumHash::from)
     }
 
-    /// The final block, ignoring certificates. The node keeps history from this block on, because a snapshot needs the last anchor.
+    /// The final block, ignoring certificates. The node keeps history from this block on, because a state snapshot for
+    /// new nodes must be that of an anchored block.
     pub(crate) fn prune_limit(&self) -> Option<BlockNumHash> {
         self.final_block.map(BlockNumHash::from)
     }

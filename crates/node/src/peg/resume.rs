@@ -1,4 +1,9 @@
-//! Decides whether a chain with a peg may start from a snapshot, and derives the guard's record from Bitcoin.
+//! Decides whether a Bitcoin sidechain may start from a state snapshot, and derives the state of its peg (the `Record`)
+//! from Bitcoin.
+//!
+//! The snapshot's block must be anchored: a sweep, which is a bitcoin transaction of the operators' multisig, commits
+//! to its hash. A credit mints the coins of a peg-in. Each block names the bitcoin block up to which it has credited.
+//! The source is the node's view of Bitcoin.
 
 use alloy_consensus::Header;
 use alloy_eips::BlockNumHash;
@@ -57,7 +62,8 @@ fn advice(last: Option<u64>) -> String {
 }
 
 impl Guard {
-    /// Checks that Bitcoin anchors `block`. Anchors prove the blocks from `proven_from` on; `None` for no block.
+    /// Checks that Bitcoin anchors `block`. `proven_from` is the first block that the operators verify before they
+    /// anchor it; `None` if they verify none.
     pub(crate) fn check_snapshot(
         &self,
         block: BlockNumHash,

@@ -1,4 +1,7 @@
-//! The encodings that hashes, roots and the raw methods cover.
+//! The consensus encodings of blocks and receipts, for hashes, trie roots and the RPC methods that return raw RLP.
+//!
+//! This node keeps an OP Stack deposit transaction in an EIP-1559 envelope. These functions convert between that form
+//! and the deposit's real encoding.
 
 use alloy_consensus::{
     Block, BlockBody, ReceiptEnvelope, ReceiptWithBloom, Transaction as _, transaction::Recovered,

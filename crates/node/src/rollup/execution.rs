@@ -13,7 +13,8 @@ use warpline_primitives::{BlockOutput, Receipt, RecoveredBlock, StateSource};
 
 use super::{converted, deposit_of, envelope_of};
 
-/// The receipt of a deposit gets the type of the deposit's envelope.
+/// Converts the output of an OP Stack block to Ethereum's types. A deposit gets an EIP-1559 receipt, because this node
+/// keeps deposits in EIP-1559 envelopes.
 fn ethereum_output(output: OpOutput) -> BlockOutput {
     let convert = |receipt| match receipt {
         OpReceiptEnvelope::Legacy(it) => Receipt::Legacy(it),

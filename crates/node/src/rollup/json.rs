@@ -1,4 +1,4 @@
-//! Deposits and their receipts in JSON, with the members that anvil gives them.
+//! OP Stack deposit transactions and their receipts in JSON, with the members that anvil gives them.
 
 use std::ops::Deref;
 

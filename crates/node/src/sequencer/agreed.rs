@@ -1,5 +1,8 @@
 //! The sequencer's part in a Raft cluster: it proposes blocks, and applies those that the cluster
 //! has committed.
+//!
+//! A capture is a file with a block and its pre-state, for `warpline replay`. On a Bitcoin sidechain, the rules of the
+//! two-way peg can also refuse a block, for example for wrong credits (minted peg-ins).
 
 use std::{fs, io, path::PathBuf, sync::Arc, thread, time::Instant};
 
@@ -132,8 +135,8 @@ impl Builder {
         };
         match imported {
             Ok(_) => {}
-            // Other members may know more bitcoin blocks, or have a newer `peg.toml`. If this one
-            // skipped the block, its chain would diverge.
+            // Only wrong credits are invalid on every member. Other refusals depend on this member's bitcoin node or
+            // `peg.toml`, so the others may accept the block, and skipping it would split the cluster.
             Err(error) if has_wrong_credits == Some(false) => return Err(error),
             Err(ImportError::Rejected(rejection)) if has_wrong_credits.is_some() => {
                 return Ok(void(rejection));

@@ -1,4 +1,8 @@
 //! Makes blocks on the thread that owns the chain.
+//!
+//! On a Bitcoin sidechain (a chain with a peg), blocks also carry credits, which mint the coins of peg-ins, and forced
+//! withdrawals, which are peg-outs that users have published on Bitcoin. The operators, who sign for the peg's
+//! multisig, can finalize (countersign) blocks by vote.
 
 use std::{
     sync::{
@@ -55,7 +59,8 @@ pub struct Builder {
     pub(crate) gas_limit: Option<u64>,
     /// The source of peg-in credits in new blocks.
     pub(super) credits: Option<Arc<dyn CreditSource>>,
-    /// See [`SequencerConfig`](crate::SequencerConfig::awaits_agreement).
+    /// Whether a cluster must commit each block first: see
+    /// [`SequencerConfig`](crate::SequencerConfig::awaits_agreement).
     pub(super) awaits_agreement: bool,
     /// Receives the next block, if this node leads a cluster and waits for a proposal.
     pub(super) proposal: Option<oneshot::Sender<Arc<RecoveredBlock>>>,
@@ -265,8 +270,9 @@ impl Builder {
     pub fn candidates(&self) -> Vec<Arc<PooledTransaction>> {
         let (pool, head) = (self.shared.pool.lock(), &self.head().header);
         let gas = self.next_gas_limit().saturating_mul(2);
-        // Any number of candidates may be skipped for their gas limits, at no cost to their
-        // senders. So the list is cut only after a full block, which senders have paid for.
+        // A skipped candidate costs its sender nothing, so transactions with huge gas limits could fill a bounded list
+        // for free and crowd out others. A production node therefore bounds the list only after a nearly full block,
+        // which senders have paid for.
         let was_full = head.gas_used >= head.gas_limit - head.gas_limit / 8;
         pool.candidates_to_use(if was_full || !self.shared.follows_geth() { gas } else { u64::MAX })
     }
@@ -355,8 +361,8 @@ impl Builder {
 
     /// Returns the chain as it would be if the next block were made now.
     pub(super) fn pending(&mut self) -> Result<Arc<ChainView>, BuildError> {
-        // Many requests must not delay the next block. Only the clients of a development node expect
-        // to see every transaction at once.
+        // The pending block is cached, so that many requests cannot delay mining. A development node does not cache it,
+        // because its clients expect to see every transaction at once.
         if let Some((time, view)) = &self.preview
             && time.elapsed() < PREVIEW_TTL
         {

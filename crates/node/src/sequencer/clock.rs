@@ -23,8 +23,8 @@ struct ClockState {
     offset_s: i64,
     /// The time of the next block, if a client has set it.
     next: Option<u64>,
-    /// The time that a client has set since the last block. It takes the place of the head's timestamp, which
-    /// may be later.
+    /// A time that a client has set since the last block. It replaces the head's timestamp as the lower bound for the
+    /// next block, so time can move backwards.
     floor: Option<u64>,
     /// `None` on a development node, which follows each jump.
     jump_filter: Option<JumpFilter>,

@@ -61,8 +61,10 @@ fn tombstone(hashes: impl Iterator<Item = B256>) -> Vec<u8> {
     log::encode_record(&Bytes::from_iter(hashes.flatten()))
 }
 
-/// Keeps the next start of the node in `directory` from restoring these transactions. The journal does not record
-/// that a block has taken one, so a rewind must.
+/// Keeps the next start of the node in `directory` from restoring these transactions.
+///
+/// A mined transaction gets no tombstone, because its used nonce rejects it. A rewind of the chain frees that nonce, so
+/// it must call this function for the transactions of the removed blocks.
 #[doc(hidden)]
 pub fn forget_transactions(directory: &Path, hashes: impl Iterator<Item = B256>) -> io::Result<()> {
     match File::options().append(true).open(directory.join(FILE_NAME)) {
@@ -161,7 +163,8 @@ impl Sequencer {
         let kept =
             decoded.filter(|(index, it)| !it.as_ref().is_ok_and(|it| is_removed(*index, it)));
         let mut added = self.insert(kept.map(|(_, it)| it).collect(), false);
-        // The file stays if a sender's account cannot be read.
+        // If a sender's account cannot be read, fail before the journal is rewritten without that sender's
+        // transactions.
         if let Some(Err(AddError::Storage(error))) =
             added.extract_if(.., |it| matches!(it, Err(AddError::Storage(_)))).next()
         {

@@ -17,7 +17,8 @@ const MAX_BITCOIN_AGE_S: u64 = 24 * 3600;
 const JUMP_GRACE: Duration = Duration::from_secs(60);
 
 impl Builder {
-    /// Whether the node must not make blocks now, for example because of its peg. Its health names the reason.
+    /// Whether the node must not make blocks: it waits for its peers, the rules of a Bitcoin sidechain forbid a block,
+    /// or its clock is far ahead of Bitcoin. The readiness check names the reason.
     pub fn is_held_back(&self) -> bool {
         self.awaits_peers
             || self.chain.check_can_build().is_err()
@@ -91,7 +92,8 @@ impl Builder {
             Mining::Manual => None,
         };
         self.check_clock_health(time.is_some());
-        // Without equal timestamps, several blocks a second would be ahead of the clock.
+        // If timestamps must increase, wait until the clock has passed the head. Otherwise several blocks a second
+        // would push the timestamps into the future. If they may be equal, wait only if the head is too far ahead.
         let (head, now) = (self.head().header.timestamp, self.clock.now());
         let must_wait = match self.chain.config().rules_at_genesis().allows_equal_timestamps() {
             true => self.clock.ignores_jumps() && self.clock.excess_drift_s(head).is_some(),

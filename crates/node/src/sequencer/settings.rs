@@ -21,7 +21,9 @@ pub(crate) struct Settings {
     pub(crate) gas_limit: Option<u64>,
     pub(crate) pool: PoolLimits,
     pub(crate) clock: Clock,
+    /// Supplies the withdrawals that mint coins in new blocks, such as the peg-ins of a sidechain.
     pub(crate) credits: Option<Arc<dyn CreditSource>>,
+    /// Whether a cluster must commit each block before it joins the chain.
     pub(crate) awaits_agreement: bool,
     pub(crate) behavior: DevBehavior,
     pub(crate) admission: Option<Arc<dyn Admission>>,
@@ -31,6 +33,7 @@ pub(crate) struct Settings {
 /// The options of a development node. The default is a production node.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DevBehavior {
+    /// Whose conventions the node follows: those of Geth, Hardhat or anvil.
     pub(crate) dialect: Dialect,
     /// Whether new transactions lead to a block also between two intervals.
     pub(crate) mixes_mining: bool,
@@ -56,7 +59,7 @@ pub(crate) trait Admission: Any + Debug + Send + Sync {
 
 /// Follows the changes of the chain, on the sequencer's thread. Tasks find it in the [`Builder`].
 pub(crate) trait Observer: Any + Debug + Send + Sync {
-    /// The builder is about to edit an account.
+    /// The builder is about to change an account without a transaction, as for `anvil_setBalance`.
     fn before_edit(&mut self, chain: &Chain, address: Address, edit: &Edit);
     /// The builder is about to build a block. If it becomes the head, [`after_build`](Self::after_build) gets the snapshot back.
     fn before_build(&self, chain: &Chain) -> Option<Snapshot>;

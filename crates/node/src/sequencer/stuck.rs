@@ -48,6 +48,7 @@ impl StuckReporter {
     }
 }
 
+/// The warning for one stuck transaction.
 fn line(transaction: &PooledTransaction, why: WaitsFor, fees: &HeadFees) -> String {
     let (bid, HeadFees { base_fee, gas_limit, .. }) = (transaction.bid(), *fees);
     let reason = match why {
@@ -64,6 +65,7 @@ fn line(transaction: &PooledTransaction, why: WaitsFor, fees: &HeadFees) -> Stri
     format!("transaction {hash} from {sender} with nonce {nonce} waits: {reason}")
 }
 
+/// Logs at most `MAX_LINES` lines, and sums up the rest as "N more transactions" followed by `verb`.
 fn warn(verb: &str, mut lines: impl Iterator<Item = String>) {
     lines.by_ref().take(MAX_LINES).for_each(|line| tracing::warn!("{line}"));
     match lines.count() {

@@ -35,10 +35,12 @@ pub(super) struct NextBlockParams {
 }
 
 impl Shared {
+    /// Whether this is a development node with anvil's conventions.
     pub(crate) fn follows_anvil(&self) -> bool {
         self.behavior.dialect == Dialect::Anvil
     }
 
+    /// Whether this is a production node. Development nodes imitate Hardhat or anvil instead.
     pub(super) fn follows_geth(&self) -> bool {
         self.behavior.dialect == Dialect::Geth
     }
@@ -106,7 +108,7 @@ impl Builder {
     /// The base fee of the next block in wei, if it does not follow from EIP-1559.
     pub(crate) fn chosen_base_fee(&self) -> Option<u64> {
         let head = &self.head().header;
-        // A block from anvil's state file can have a base fee before London.
+        // Before London there is no base fee, even if a head loaded from anvil's state file has one.
         self.chain.config().rules_for(head).next_base_fee(head)?;
         let Header { base_fee_per_gas, parent_hash, .. } = *head;
         let of_head = base_fee_per_gas?;

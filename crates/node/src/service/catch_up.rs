@@ -1,5 +1,9 @@
 //! Syncs a sequencer from its peers: before its first block, and whenever it lacks the last
 //! anchored block. [`catch_up`] decides, and this module polls and imports.
+//!
+//! On a Bitcoin sidechain (a chain with a peg), the anchor is the newest block that the signers of the peg's multisig
+//! have committed to. The rank (`Standing`) orders chains: by whether they have the anchor, then by their approved
+//! peg-outs, then by length. A claim is the rank that a peer reports, which only its blocks can prove.
 
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
@@ -47,7 +51,7 @@ pub(super) struct PeerSync {
 type PeerProblems = Vec<(usize, String)>;
 
 impl PeerSync {
-    /// Runs until the node stops. The chain must await its peers at the start.
+    /// Runs until the node stops. The caller must have paused block production with `set_awaits_peers`.
     pub(super) async fn run(&self) -> Result<Infallible, Stopped> {
         wait_for_bitcoin(&self.sequencer).await?;
         tokio::select! {

@@ -1,5 +1,8 @@
-//! Watches the peg of a running node: makes anchors final, and tells the node's health and metrics
-//! what keeps the chain from advancing.
+//! Watches the two-way peg of a running Bitcoin sidechain node: makes anchors final, and reports what keeps the chain
+//! from advancing.
+//!
+//! An anchor is a block that the signers of the peg's multisig have committed to, in a bitcoin transaction or a quorum
+//! certificate. A `Concern` is a reason why `/ready` fails.
 
 use std::{
     collections::BTreeMap,
@@ -54,6 +57,7 @@ pub(super) async fn watch(
     }
 }
 
+/// Checks the peg at each poll or new certificate, and raises or clears the concerns.
 async fn report(
     sequencer: &Sequencer,
     reader: &ChainReader,
@@ -79,7 +83,7 @@ async fn report(
                 health.raise_after(concern, RECONNECT_GRACE, reason);
                 continue;
             }
-            // The health logs only the first reason of a concern.
+            // `Health` logs a concern only when it begins, so a change of its cause is logged here.
             let kind = discriminant(&reason);
             if logged_kinds.insert(concern, kind).is_none_or(|before| before != kind) {
                 tracing::warn!(%reason, "not ready");

@@ -1,5 +1,5 @@
-//! Starts the sequencer and the RPC servers with the hooks of `dev`, which they cannot import
-//! themselves.
+//! Starts the sequencer and the RPC servers, and injects the hooks of the development node. The module `dev` depends on
+//! both, so they cannot import it themselves.
 
 use std::{io, path::PathBuf, sync::Arc};
 
@@ -32,7 +32,7 @@ pub struct SequencerConfig {
     pub clock: Clock,
     /// The accounts of a development node; `None` for other nodes.
     pub dev: Option<Arc<DevAccounts>>,
-    /// The source of credits in new blocks.
+    /// The source of credits: the withdrawals that mint coins in new blocks, such as the peg-ins of a sidechain.
     pub credits: Option<Arc<dyn CreditSource>>,
     /// Whether other machines must agree on each new block. The node then hands it to the caller of
     /// [`Sequencer::next_block`], and does not add it to the chain.

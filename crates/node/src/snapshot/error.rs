@@ -65,7 +65,7 @@ pub enum SnapshotFileError {
         /// Those of the snapshot.
         found: (u64, B256),
     },
-    /// The chain has no peg, and the caller has given no hash.
+    /// Nothing proves the block: the caller has given no trusted hash, and the chain is no Bitcoin sidechain.
     #[error(
         "the snapshot claims to be that of block {0}: ask a node that you trust for the hash of this \
          block, and give it with --block-hash"

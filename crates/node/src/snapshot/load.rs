@@ -1,4 +1,7 @@
 //! Verifies a snapshot, and writes it to a new database.
+//!
+//! A chain with a peg is a Bitcoin sidechain. Its operators sign for the peg's multisig, and anchor a block by
+//! committing to its hash in a bitcoin transaction. The guard checks the peg's rules.
 
 use std::{io::Read, iter, sync::Arc};
 
@@ -25,7 +28,8 @@ use crate::{Chain, ChainOptions, peg::Unproven};
 pub struct Trust {
     /// The hash that the block must have.
     pub hash: Option<B256>,
-    /// The first block that the operators of the peg verify before they anchor it; `None` for version 1.
+    /// The first block that the operators verify before they anchor it. `None` for version 1 of the peg, whose
+    /// operators verify no block.
     pub anchors_from: Option<u64>,
 }
 
@@ -71,7 +75,8 @@ pub fn load(
     target.finish(iter::from_fn(|| file.entry().transpose()), record.as_deref())?;
 
     if let Some(guard) = guard {
-        // Binding compares `peg.toml` with the storage of the peg's contract in the new state.
+        // Open the new chain and connect it to Bitcoin once. This checks the configuration `peg.toml` against the
+        // storage of the peg's contract in the new state.
         let engine = EngineConfig::with_threads(1);
         let mut chain = Chain::in_database(database, engine, ChainOptions::default())?;
         let bound = guard.source().and_then(|source| chain.bind_peg(Arc::clone(source)));

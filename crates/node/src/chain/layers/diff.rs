@@ -1,4 +1,4 @@
-//! Converts layers back into a diff, so that a trie can take changes that the database lacks.
+//! Flattens layers, the in-memory state overlays of recent blocks, into one diff that can be applied to a trie.
 
 use alloy_primitives::map::AddressMap;
 use warpline_primitives::{AccountDiff, StateDiff};

@@ -13,8 +13,8 @@ use super::Branch;
 
 /// The trie after the latest side block, for the next block of its branch.
 ///
-/// The other side blocks have none, because each trie lists all storages that its branch has
-/// touched. Their tries are rebuilt from the stored changes when necessary.
+/// Only one trie is cached, to save memory: each holds the storage tries of all accounts that its branch has touched.
+/// The tries of other side blocks are rebuilt from their state diffs when necessary.
 #[derive(Debug)]
 pub(super) struct CachedTrie {
     block: B256,

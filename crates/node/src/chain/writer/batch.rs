@@ -34,7 +34,8 @@ const BATCH_BLOCKS: usize = 512;
 /// The writer starts early when unwritten blocks reach the size of the database's cache divided by
 /// this number.
 const BATCH_CACHE_DIVISOR: usize = 8;
-/// Upper bounds on the log that crash recovery replays. The size of the memtable is a third one.
+/// A commit is made durable after this many blocks, or `MAX_LOGGED_GAS`, which bounds the replay of the write-ahead log
+/// after a crash. A full memtable can force a flush earlier.
 const MAX_LOGGED_BLOCKS: u64 = 8192;
 const MAX_LOGGED_GAS: u64 = 4_000_000_000;
 /// The node is not ready while a write or a sync of the log takes longer.
@@ -73,6 +74,7 @@ pub(super) struct State {
     pub(super) unwritten_bytes: usize,
     batch_bytes: usize,
     pub(super) logging: Logging,
+    /// The rules for pruning old blocks and states.
     pub(super) expiry: Expiry,
     /// The blocks since the last durable commit, and their gas.
     logged_blocks: u64,
@@ -104,19 +106,19 @@ impl State {
         }
     }
 
-    /// Sets when the writer starts, after a new block. Returns whether it would otherwise wake up too
-    /// late.
+    /// Sets when the writer thread starts, after a new block. Returns whether the caller must wake the thread, because
+    /// no start was scheduled, or only a later one.
     pub(super) fn schedule(&mut self) -> bool {
         let now = Instant::now();
         if self.due.is_none() {
             self.deadline = now + MAX_DELAY;
         }
-        // With a log, the blocks are safe, so the writer waits for a larger batch. Each commit
-        // stores the old trie nodes.
+        // With a write-ahead log, the blocks survive a crash, so the writer waits for a larger batch. Fewer commits
+        // write less, because each one adds the replaced trie nodes to the history.
         let delay = if self.logging == Logging::Off { IDLE_DELAY } else { MAX_DELAY };
         let due = if self.has_batches(1) { now } else { self.deadline.min(now + delay) };
         match self.due {
-            // A caller waits for the writer.
+            // The batch is due already, for example because a caller waits for it. Do not postpone it.
             Some(before) if before <= now => false,
             before => {
                 self.due = Some(due);
@@ -247,8 +249,8 @@ impl Shared {
         let (view, expiry, durability) =
             (Arc::clone(&state.view), state.expiry, state.next_durability());
         let written = MutexGuard::unlocked(state, || {
-            // A node that has lost contact prunes nothing, because its peer may need the blocks to
-            // recover.
+            // A node that has lost contact with the source of its blocks prunes nothing. That source may have lost
+            // data, and need this node's blocks to recover.
             let expiry = if view.knowledge(&self.health).stage == Stage::Suspect {
                 Expiry::default()
             } else {

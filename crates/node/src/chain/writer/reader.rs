@@ -64,7 +64,7 @@ impl ChainReader {
         self.shared.read().reverts.lock().revert(number);
     }
 
-    /// The newest view, and the reverts that lead to it, without the first `seen` ones.
+    /// The newest view, and a summary of the chain's reverts (such as `evm_revert`) after the first `seen` ones.
     pub(crate) fn view_and_reverts(&self, seen: u64) -> (Arc<ChainView>, RevertSummary) {
         let shared = self.shared();
         let reverts = shared.reverts.lock();
@@ -97,6 +97,7 @@ impl ChainReader {
         }
     }
 
+    /// Publishes the block that the quorum certificates of a sidechain have finalized.
     pub(in crate::chain) fn set_certified(&self, certified: Certified) {
         let shared = self.shared();
         let view = &mut shared.state.lock().view;
@@ -137,7 +138,7 @@ impl ChainReader {
         self.database().flush().map(|()| view)
     }
 
-    /// The space on the disk. The reserve includes the blocks in memory.
+    /// The free disk space, and the reserve that the database needs for pending writes, including the blocks in memory.
     pub(in crate::chain) fn space(&self) -> Option<Space> {
         let shared = self.shared();
         let (Space { free, reserve }, unwritten) =
