@@ -1,7 +1,8 @@
 //! The books of a shop: which money has moved, for accountants and for a comparison with the wallets.
 //!
-//! They follow from the payments of the invoices, from the refunds and payments that the shop has
-//! sent, and from the [`journal`]. They only read the ledger, and import no layer above it.
+//! The entries are derived from the payments of invoices, from transfers (money that the shop has
+//! sent), and from the [`journal`] of other movements, such as gas. This module only reads the
+//! ledger, and imports no layer above it. "Coins" are the pegged bitcoin of a Warpline sidechain.
 
 mod sale;
 mod statement;
@@ -37,8 +38,9 @@ pub(crate) struct Valuation {
 }
 
 impl Valuation {
-    /// The rate of an entry that has none in the currency: that of the `last` customer's payment, if
-    /// it is at most a day old at the time `at`, or the chosen one.
+    /// The rate for an entry at the time `at` that has none in this currency. `last` has the time
+    /// and rate of the latest customer payment, and applies if it is at most a day old. Otherwise
+    /// `per_bitcoin` applies.
     fn fallback_rate(self, at: u64, last: Option<(u64, Rate)>) -> Option<Rate> {
         let Self { currency, per_bitcoin } = self;
         let recent = last.filter(|(then, _)| at - then <= DAY_S).map(|(_, rate)| rate);
@@ -49,7 +51,8 @@ impl Valuation {
 /// The books of the bitcoin in a ledger.
 pub(crate) struct Books<'a> {
     pub(crate) ledger: &'a Ledger,
-    /// The account that receives Lightning payments: the node, or the sidechain account with a hub.
+    /// The account that receives Lightning payments: the Lightning node, or the sidechain account
+    /// if a hub (a swap provider) converts them to coins.
     pub(crate) lightning_account: Account,
 }
 
@@ -112,7 +115,8 @@ impl Books<'_> {
         Ok(())
     }
 
-    /// The entries of a source, and the source itself if it is an invoice.
+    /// The entries derived from an invoice, a transfer or a journal line. For an invoice, it also
+    /// returns the record.
     fn entries(
         &self,
         read: &ReadTransaction,

@@ -1,5 +1,9 @@
 //! Sends refunds and payments. It may import every layer except the web layer.
 //!
+//! A transfer is any outgoing money. The policy, the merchant's AML screening service, must allow
+//! its destination first. An order is one payment attempt that the Lightning wallet gets for a
+//! transfer. Coins are the pegged bitcoin of a Warpline sidechain.
+//!
 //! Within this crate, only this type has a [`Wallet`]. The pages for payers have a [`Shop`], with
 //! which a customer can name the destination of a refund that the merchant has made. So a mistake
 //! in a page cannot spend money.
@@ -225,7 +229,8 @@ impl Cashier {
         planned
     }
 
-    /// Records that the merchant has paid a refund from the own wallet, or that an uncertain payment has arrived.
+    /// Records that the merchant has paid a refund from an external wallet, or that a payment with
+    /// an unproven ("uncertain") outcome has arrived.
     ///
     /// # Errors
     /// Fails unless the refund waits for a payment by the merchant, or is uncertain.
@@ -267,6 +272,7 @@ impl Cashier {
         let ((), ()) = tokio::join!(self.pay_active(), self.poll_decided());
     }
 
+    /// Runs one task at a time for each transfer that is under way.
     async fn pay_active(&self) {
         let mut busy = HashSet::new();
         let mut tasks = JoinSet::new();
@@ -298,8 +304,9 @@ impl Cashier {
         }
     }
 
-    /// Removes an order from `unsent_orders` unless its transfer has become `Sending`. A refused
-    /// order may belong to another transfer, and must not count as unsent there.
+    /// Removes an order from `unsent_orders` unless `transfer` is `Sending` with it. The ledger
+    /// refuses a payment hash that was used before. If that hash stayed in the set, the transfer
+    /// that owns it would be sent again.
     fn forget_refused(&self, new: sha256::Hash, transfer: Option<&Transfer>) {
         let is_sent = |transfer: &Transfer| match transfer.state {
             TransferState::Sending { order, .. } => order == new,
@@ -330,11 +337,13 @@ impl Cashier {
         bitcoin::Address::from_str(to).is_ok_and(|address| address.is_valid_for_network(network))
     }
 
-    /// Whether `to` is an account, and the shop has coins of a chain.
+    /// Whether `to` is a sidechain address, and the shop is configured for coins.
     fn is_account(&self, to: &str) -> bool {
         self.shop.config().coins.is_some() && to.parse::<Address>().is_ok()
     }
 
+    /// Advances a transfer by one state. `Named` means that it has a destination, but no verdict
+    /// yet.
     async fn handle(&self, transfer: Transfer) -> Result<(), StoreError> {
         if self.handle_coins(&transfer).await? {
             return Ok(());

@@ -17,7 +17,8 @@ const JUMP_DELAY_S: u64 = 60;
 #[derive(Clone)]
 pub struct Clock {
     source: Arc<dyn Fn() -> u64 + Send + Sync>,
-    /// Whether the clock goes back with its source, or waits for it.
+    /// Whether the clock follows `source` backwards. Otherwise it stands still until `source`
+    /// catches up.
     takes_corrections: bool,
     /// The last wall-clock time, and the sum of all backward corrections.
     latest: Arc<Mutex<(u64, u64)>>,
@@ -33,7 +34,8 @@ impl Clock {
     /// mistake does not end all invoices.
     pub fn system() -> Self {
         let wall = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |it| it.as_secs());
-        // The time at the last agreement with the machine, and when a difference was first seen.
+        // The monotonic instant and the system time of the last synchronisation, and the instant
+        // since which the two clocks have disagreed.
         let state = Mutex::new((Instant::now(), wall(), None::<Instant>));
         let clock = Self::new(move || {
             let (agreed, time, differs_since) = &mut *state.lock();

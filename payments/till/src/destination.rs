@@ -1,7 +1,7 @@
 //! Parses and normalises payment destinations.
 //!
 //! A BIP 21 URI can contain several receivers, and an address has several spellings. The parser
-//! picks one receiver and normalises it. So the policy screens the receiver that gets the money,
+//! picks one receiver and normalises it. So AML screening sees the receiver that gets the money,
 //! and a blocklist needs only one spelling.
 
 mod check;

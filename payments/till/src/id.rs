@@ -1,4 +1,4 @@
-//! Identifiers of invoices and transfers.
+//! Identifiers of invoices and transfers (outgoing money), and secrets for URLs.
 
 use std::{fmt, str::FromStr};
 
@@ -73,8 +73,9 @@ id! {
 }
 
 id! {
-    /// The secret in the URL of a remittance's page. The page can return money, so its URL does not
-    /// contain the identifier of the invoice.
+    /// The secret in the URL of the page for a remittance, a payment that the shop forwards.
+    ///
+    /// The page can claim a refund, so its URL does not contain the identifier of the invoice.
     QuoteId
 }
 

@@ -1,5 +1,9 @@
 //! The records of a shop, and the rules for changing them. It imports only the store and the helpers.
 //!
+//! A transfer is outgoing money. The cashier task sends it once the policy (the merchant's AML
+//! screening) allows it. A remittance is an invoice whose money the shop forwards to a third party.
+//! A watcher polls one payment method for incoming payments.
+//!
 //! [`record`], [`transfers`], [`uncertain`], [`remittances`], [`audit`], [`webhooks`] and [`index`]
 //! import each other, because one transaction contains a change and all that follows from it. Other
 //! layers use a [`Ledger`].
@@ -166,7 +170,7 @@ impl Ledger {
     pub(crate) fn invoices_changed(&self, changed: &[InvoiceId]) {
         changed.iter().for_each(|&id| self.waiting.notify(id.0));
         if !changed.is_empty() {
-            // A paid remittance has created a transfer for the cashier.
+            // The change may have paid a remittance, which creates a transfer for the cashier.
             self.transfers.notify_one();
             self.wake_dispatcher();
         }

@@ -17,7 +17,7 @@ pub(crate) enum Method {
     Coins,
     /// A stablecoin in a currency.
     Issued(Currency),
-    /// A stablecoin in a confidential pool.
+    /// A stablecoin in a confidential pool, a contract that encrypts balances and amounts.
     Confidential(Currency),
 }
 
@@ -111,7 +111,7 @@ pub(crate) struct InvoiceOptions {
     /// Whether the page of a paid invoice leads back to the web shop by itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) redirects: bool,
-    /// The root key of the macaroon that the gate sells with this invoice.
+    /// The root key of the L402 macaroon that the paywall sells with this invoice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) root_key: Option<[u8; 32]>,
 }
@@ -143,7 +143,7 @@ impl InvoiceOptions {
         let shortfall = self.tolerance_percent.and_then(|percent| {
             (Decimal::from(terms.amount.get()) * percent / Decimal::ONE_HUNDRED).floor().to_u64()
         });
-        // With 100%, an invoice would be settled before any payment.
+        // Cap the tolerance below 100%, which would settle an invoice before any payment.
         let most = terms.amount.minus(Msat::new(1));
         Terms {
             confirmations: self.confirmations.unwrap_or(terms.confirmations),

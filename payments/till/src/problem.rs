@@ -1,7 +1,8 @@
 //! Why a receiver cannot be paid.
 //!
-//! The API and the audit log have the English sentence. Pages translate the variant, which the ledger stores beside the
-//! transfer. So a variant keeps its name.
+//! The API and the audit log show the English message. The ledger also stores the variant with the
+//! failed payment, so that pages can translate it. The variant names are thus a storage format, and
+//! must not change.
 
 use serde::{Deserialize, Serialize};
 use warpline_bank::AccountError;
@@ -99,7 +100,7 @@ pub enum Problem {
     /// A sentence without a code: from another program, or from a record of an earlier release.
     #[error("{0}")]
     Uncoded(String),
-    /// Only quotes have this problem, and the shop does not store them.
+    /// An invalid bank account. It occurs only in price quotes, which are not stored.
     #[error(transparent)]
     #[serde(skip)]
     BankAccount(AccountError),
@@ -110,8 +111,10 @@ pub enum Problem {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Payee {
+    /// A Lightning wallet.
     Wallet,
     Address,
+    /// An address on the sidechain.
     Account,
 }
 

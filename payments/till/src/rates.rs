@@ -74,6 +74,7 @@ struct Public {
     rate_limits: Arc<Mutex<HashMap<usize, (u64, u64)>>>,
 }
 
+/// The states of all feeds for one currency. Subscribers wake on each response.
 type Market = watch::Sender<Vec<FeedState>>;
 
 /// What the shop knows about one source in one currency.
@@ -156,10 +157,12 @@ impl Public {
             return known;
         }
         let mut deadline = None;
-        // Each request ends within the client's time limit, and its source is not due again at this `now`.
+        // The loop ends: each request has a timeout, and a source that was asked at `now` is not
+        // due again.
         loop {
             answers.mark_unchanged();
-            // A response can belong to a request that started long before `now`.
+            // Refresh in each round: a response to a request from long before `now` is already
+            // stale.
             let states = self.refresh_due(&market, currency, now);
             let rate = self.rate(&states, currency, now);
             let is_awaited =
@@ -205,14 +208,14 @@ impl Public {
 
     /// Starts a request to each source that is due, and returns a snapshot of the states.
     ///
-    /// If the caller read the states later, it could find an outdated response and no new request
-    /// to that source.
+    /// The snapshot is taken under the same lock. A later read could find a stale response with no
+    /// new request in flight, and the caller would give up on that source.
     fn refresh_due(&self, market: &Market, currency: Currency, now: u64) -> Vec<FeedState> {
         let mut seen = Vec::new();
         market.send_if_modified(|states| {
             for (index, (state, &feed)) in states.iter_mut().zip(&self.feeds).enumerate() {
                 let shared = self.rate_limits.lock().get(&index).copied().unwrap_or_default();
-                // The clock can also be set back.
+                // `abs_diff` keeps a clock that was set far back from blocking requests.
                 if state.is_in_flight
                     || [(state.requested_at, state.delay_s), shared]
                         .iter()
@@ -222,7 +225,8 @@ impl Public {
                 }
                 let (client, market, rate_limits) =
                     (self.client.clone(), market.clone(), Arc::clone(&self.rate_limits));
-                // A task of `spawn_blocking` would keep a finished command alive while its source hangs.
+                // Use a plain thread. Tokio waits for `spawn_blocking` tasks at shutdown, so a
+                // hanging source would delay the exit.
                 let request = thread::Builder::new().spawn(move || {
                     let answer = feed.fetch_price(&client, currency, now);
                     if let Err(error) = &answer

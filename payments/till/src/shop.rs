@@ -1,6 +1,8 @@
-//! Makes invoices, and records what happens to them. [`Shop`] owns the ledger and the settings, and
-//! lends them to the books and the payment methods. It imports neither the cashier nor the web
-//! layer.
+//! Makes invoices, and records what happens to them.
+//!
+//! [`Shop`] owns the ledger and the settings, and lends them to the books and the payment methods.
+//! It imports neither the cashier (which sends money) nor the web layer. "Issued" money means
+//! stablecoins.
 
 mod alerts;
 pub(crate) mod attention;
@@ -54,11 +56,12 @@ pub use watchers::{follow_issued, watch, watch_coins};
 
 /// The interval between checks for expired invoices.
 const TICK: Duration = Duration::from_secs(1);
-/// The ticks between two calls of [`Store::outdate_copies`].
+/// The ticks between two calls of [`Store::outdate_copies`], which advances the rollback counter.
 const COPY_TICKS: u64 = 60;
 /// The ticks between two calls of [`prune_old_records`].
 const PRUNE_TICKS: u64 = 3_600;
-/// How long webhook deliveries, idempotency keys and decided uncertain payments are kept.
+/// How long webhook deliveries, idempotency keys and the owner's decisions about unproven
+/// ("uncertain") payments are kept.
 const RETENTION_S: u64 = 30 * 24 * 3_600;
 // Pruning an idempotency key within its lifetime would let a retry create a second invoice.
 const _: () = assert!(RETENTION_S >= idempotency::KEY_TTL_S);
@@ -336,7 +339,7 @@ impl Shop {
         record.summary(self.now())
     }
 
-    /// Records a decision about an invoice. `by` is the label of the key of the request. `None` if
+    /// Marks an invoice as settled or invalid. `by` is the label of the caller's API key. `None` if
     /// there is no such invoice.
     ///
     /// # Errors
@@ -400,7 +403,7 @@ impl Shop {
         Ok(secret)
     }
 
-    /// The seal of the audit log.
+    /// The seal of the audit log: its length, and the head of its hash chain.
     ///
     /// # Errors
     /// Fails if the database fails.

@@ -38,14 +38,16 @@ use crate::{
     waiting::blocking,
 };
 
-/// A mempool takes 64 transactions of one sender. The rest is for claims and payouts.
+/// A mempool takes 64 transactions of one sender. The other slots are for the shop's payouts, and
+/// for its claims, which redeem what payers owe in payment channels.
 const MAX_PENDING: usize = 56;
 /// How long a transaction can wait for its block.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Caps the gas of one call, because a contract wallet's signature check could burn any amount.
 const MAX_GAS: GasBudget = GasBudget::new(1_000_000, 2_000_000);
-/// The gas that stays reserved for claims from about 80 channels. A payer who drained it could
-/// withdraw a deposit that is owed to the shop.
+/// The account keeps funds for this gas, which covers claims from about 80 channels. Otherwise a
+/// payer could drain the account, and withdraw a channel's deposit while the shop cannot claim its
+/// part.
 const RESERVED_GAS: GasBudget = GasBudget::new(5_000_000, 7_000_000);
 
 /// The shop's account for fees. Cheap to clone.
@@ -60,7 +62,8 @@ struct Inner {
     key: Key,
     budget: Option<Msat>,
     queue: Arc<Semaphore>,
-    /// The calls that a request is working on, with their checked transfers.
+    /// The contract calls that HTTP requests have locked. A call that is a validated EIP-3009
+    /// transfer has it as its value, so that a payer's concurrent transfers can be summed.
     open: Mutex<BTreeMap<B256, Option<SignedTransfer>>>,
     /// The reason and the gas of the last call that the shop could not afford.
     shortage: Mutex<Option<(String, u64)>>,
@@ -105,7 +108,8 @@ impl Sponsor {
         }))
     }
 
-    /// Whether the owner has agreed to pay for single transfers.
+    /// Whether the owner has set a positive budget, and so agreed to pay gas for payers' EIP-3009
+    /// transfers.
     pub fn has_budget(&self) -> bool {
         self.0.budget.is_some_and(|it| it > Msat::ZERO)
     }
@@ -227,7 +231,8 @@ impl Sponsor {
             Fate::Included(receipt) => Some(receipt),
             Fate::Replaced => None,
             Fate::Pending => return Ok(false),
-            // Another node may have it, so it keeps its part of the budget until its nonce is used.
+            // Another node may still mine the transaction, so its fee stays reserved until its
+            // nonce is used.
             Fate::Refused(message) => {
                 tracing::warn!(message, "the chain's node refuses the transaction of a payer");
                 return Err(Declined::Pending);

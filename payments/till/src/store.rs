@@ -111,7 +111,7 @@ impl StoreError {
 }
 
 fn explain(path: &Path, error: &redb::Error) -> String {
-    // A backup is a remedy only for damage, because its Lightning channels are outdated.
+    // Suggest a backup only for corruption, because a backup cannot restore Lightning channels.
     match error {
         redb::Error::DatabaseAlreadyOpen => {
             format!("{} is already open in another process: stop that shop first", path.display())

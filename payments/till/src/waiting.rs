@@ -50,6 +50,7 @@ impl Poller {
     }
 }
 
+/// Change subscriptions and async locks, keyed by the identifier of an invoice or another record.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
     subscribers: Mutex<HashMap<u128, watch::Sender<()>>>,

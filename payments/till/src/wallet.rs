@@ -11,7 +11,8 @@ use crate::Problem;
 /// A boxed future.
 pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A Lightning wallet that sends money. Only the [`Cashier`](crate::Cashier) has one.
+/// A Lightning wallet that sends money. Only the [`Cashier`](crate::Cashier), the task that pays
+/// refunds and payouts, has one.
 pub trait Wallet: Send + Sync + 'static {
     /// What the wallet owns, and what it can send now.
     fn balance(&self) -> Balance;
@@ -44,7 +45,8 @@ pub trait Wallet: Send + Sync + 'static {
         Box::pin(async move { self.resolve(to, amount).await.map_err(Problem::Uncoded) })
     }
 
-    /// Does [`pay`](Self::pay). A wallet that [claims](NoProof::Claimed) anything must pay only new orders.
+    /// Like [`pay`](Self::pay), but can also return an [unproven result](NoProof::Claimed). A
+    /// wallet that does so must never start a payment if `is_new` is false.
     #[doc(hidden)]
     fn pay_coded<'a>(
         &'a self,
@@ -81,7 +83,7 @@ impl Claim {
 }
 
 impl NoProof {
-    /// The result of [`Wallet::pay`].
+    /// Converts this to the result of [`Wallet::pay`], where an unproven result counts as pending.
     pub fn attempt(self) -> Attempt {
         match self {
             Self::Failed(problem) => Attempt::Ended(Outcome::failed(&problem)),

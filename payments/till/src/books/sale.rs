@@ -12,7 +12,8 @@ use crate::{
     ledger::{Now, audit::escape_formula},
 };
 
-/// A settled invoice. The books show it once, so that a sum of the taxes is right.
+/// The price, tax and tip of a settled invoice. The books attach them to only one of its payments,
+/// so that a sum over the rows counts each tax once.
 pub(crate) struct Sale {
     /// The payment that has completed the price, or else the last one.
     pub(crate) payment: PaymentSource,
@@ -50,7 +51,8 @@ impl Sale {
     }
 }
 
-/// A number without an exponent. Another value stays text, so that the accountant sees it.
+/// Formats a JSON number as a plain decimal. Any other value stays text, so that the accountant
+/// sees it.
 fn csv_number(value: Option<&Value>) -> String {
     let text = match value {
         None | Some(Value::Null) => return String::new(),

@@ -71,8 +71,9 @@ impl Books<'_> {
 
 /// The balance before the time `since`.
 ///
-/// The index has the sum of the entries with a rate in the currency. Each other entry is rounded at a rate
-/// that depends on the request, so it is valued here.
+/// The index has precomputed the sum of the entries with their own rate in the currency. The other
+/// entries need a fallback rate, which depends on `valuation`, so they are valued and rounded one
+/// by one.
 fn opening(
     view: &View,
     since: u64,
@@ -91,6 +92,7 @@ fn opening(
     Ok(balance)
 }
 
+/// Appends the statement lines of `entry`. Consecutive lines of one kind and payment are merged.
 fn add_lines(lines: &mut Vec<Line>, entry: &Entry, at: Timestamp, rate: Rate) {
     let (bitcoin, value) = (entry.booking.amount, entry.value(rate));
     for kind in entry.kinds().into_iter().flatten() {

@@ -1,8 +1,9 @@
-//! Payments that wait for an approval, such as BTCPay Server's payouts with `"approved": false`, and
-//! the claims of its pull payments.
+//! Outgoing payments that wait for the merchant's approval: BTCPay Server's payouts with
+//! `"approved": false`, and claims, in which a customer names the destination of a refund.
 //!
 //! Such a payment is [`Held`](TransferState::Held). Its approval leads to
-//! [`Named`](TransferState::Named), so the policy still decides about it.
+//! [`Named`](TransferState::Named), so the policy (the merchant's AML screening) still checks it.
+//! Each new claim on the same refund increments its `revision`.
 
 use redb::WriteTransaction;
 use serde_json::json;
@@ -15,6 +16,7 @@ use crate::{
     store::StoreError,
 };
 
+/// The error for an approval with a stale `revision`.
 const OTHER_CLAIM: &str = "the customer has named another destination. Look at it, and approve it in the back office or with its `revision`";
 
 /// The first state of a payment to `to` that needs an approval.
@@ -39,8 +41,9 @@ impl Cashier {
         self.approve_for(id, revision, Cause::key(&by.label)).await
     }
 
-    /// A key with a daily limit may approve only its own payments, because only those count towards
-    /// its limit. Keys can share a label, so a claim must also have passed a limit check.
+    /// An API key with a daily limit may approve only its own payments, because only those count
+    /// towards its limit. Ownership is matched by label, which an unlimited key can share. So a
+    /// claimed refund must also have been checked against a limit when it was created.
     pub(super) fn check_approver(&self, id: TransferId, by: &KeyInfo) -> Result<(), CashierError> {
         let transfer = self.shop.transfer(id)?.ok_or(CashierError::NotFound("payout"))?;
         let pull = self.shop.pull(id)?;

@@ -1,4 +1,8 @@
-//! Sends the shop's coins of a Warpline chain: to accounts, and through the peg to bitcoin.
+//! Sends the shop's coins (pegged bitcoin on a Warpline sidechain) to other accounts, or pegs them
+//! out.
+//!
+//! Each invoice has its own deposit account. Vouchers, the signed updates of buyers' payment
+//! channels, are redeemed as ERC-20 tokens that wrap coins. The shop's first account collects both.
 //!
 //! ```text
 //! invoices' accounts ──┐                   ┌─▶ another account
@@ -35,7 +39,7 @@ pub struct CoinWallet {
     shop: Shop,
     node: ChainNode,
     accounts: Arc<Accounts>,
-    /// The first account.
+    /// The shop's account with BIP 32 index 0.
     account: Address,
     token: Address,
     bitcoin: Option<Sources>,

@@ -1,4 +1,5 @@
-//! The transfers that the cashier leaves to its [`CoinWallet`].
+//! Routes outgoing transfers of coins (pegged bitcoin on the sidechain) to the [`CoinWallet`]. The
+//! cashier is the task that sends all of the shop's money.
 
 use alloy_primitives::Address;
 use tokio::time::sleep;
@@ -69,7 +70,8 @@ impl Cashier {
         Ok(true)
     }
 
-    /// Cancels a transfer that has a signed transaction. Only the peg gives coins back.
+    /// Cancels a transfer that has a signed transaction. That works only for a peg-out, whose
+    /// request can be cancelled in the peg's contract.
     pub(super) async fn cancel_coins(
         &self,
         transfer: &Transfer,

@@ -1,5 +1,9 @@
 //! Tracks each outgoing Lightning payment until it resolves, and stores the wallet's evidence about
 //! an [uncertain](crate::ledger::uncertain) one.
+//!
+//! An order is one payment attempt of an outgoing transfer. A `Claim` is a result that the wallet
+//! reports without a proof, such as a success without a preimage. It leaves the payment uncertain
+//! until a proof arrives or the shop's owner records the outcome.
 
 use alloy_primitives::Address;
 use redb::WriteTransaction;
@@ -26,8 +30,9 @@ impl Cashier {
             return Ok(());
         };
         let (id, now, ledger) = (transfer.id, self.shop.now().time, self.shop.ledger());
-        // After `MAX_FLIGHT_S`, the shop cancels a Lightning remittance and refunds the customer. A
-        // payment to an account has no such timeout.
+        // A remittance forwards a customer's money. If its Lightning payment is still pending after
+        // `MAX_FLIGHT_S`, the shop cancels it and refunds the customer. A payment to a sidechain
+        // account has no such timeout.
         let is_lost = matches!(transfer.kind(), TransferKind::Remittance { .. })
             && request.parse::<Address>().is_err()
             && now >= since.saturating_add(MAX_FLIGHT_S);
@@ -88,7 +93,8 @@ impl Cashier {
         let ledger = self.shop.ledger();
         let Some(transfer) = ledger.transfer(id)? else { return Ok(None) };
         let Some(payment) = ledger.uncertain_transfer(&transfer)? else { return Ok(None) };
-        // A program may pay again after a cancellation, so these need a person who has looked in the wallet.
+        // An API client may pay again after a cancellation. So if the money may have arrived, only
+        // a person who has checked the wallet's history can cancel.
         let needs_person = match payment.evidence {
             Evidence::Claimed(Claim::Paid) => true,
             Evidence::Claimed(Claim::Unknown) => {
@@ -124,6 +130,8 @@ impl Cashier {
         }
     }
 
+    /// Compares the outcomes that the owner has recorded in the last `max_age_s` with the wallet's
+    /// view.
     async fn poll_decided_once(&self, max_age_s: u64) -> Result<(), StoreError> {
         for payment in self.shop.ledger().all_uncertain()? {
             let (

@@ -1,7 +1,8 @@
 //! Refunds that name no invoice: BTCPay Server's pull payments.
 //!
-//! No invoice limits their amount. So they need a key that can pay anyway, or an approval of each
-//! claim.
+//! A customer claims one by naming a destination on its page. No invoice limits the amount. So
+//! either the API key that creates it must have the right to send money, or the merchant must
+//! approve each claim.
 
 use redb::WriteTransaction;
 use serde_json::json;
@@ -25,8 +26,9 @@ const IS_BY_HAND: &str =
     "you have to pay it from your own wallet: mark its payout as paid, or cancel it";
 
 impl Cashier {
-    /// Offers `price` on a link. The satoshis are fixed now, because the customer's wallet needs them for its
-    /// Lightning invoice, and the daily limit of the key `by` counts them.
+    /// Creates a pull payment of `price`. The amount in satoshis is fixed at creation, because the
+    /// customer needs it for a Lightning invoice, and it counts towards the daily limit of the API
+    /// key `by`.
     pub(crate) async fn pull_payment(
         &self,
         price: Price,

@@ -1,4 +1,7 @@
-//! Offers customers their money back.
+//! Creates refunds of invoices. The customer later claims the money by naming a destination.
+//!
+//! A refund's `amount` is what the customer gets. Its `share` is the part of the received satoshis
+//! that it uses up. The two differ if the refund is converted at a newer exchange rate.
 
 use redb::WriteTransaction;
 use rust_decimal::{Decimal, prelude::ToPrimitive as _};
@@ -20,9 +23,9 @@ pub(crate) struct RefundOptions {
     pub(crate) kept_percent: Decimal,
     /// The payment methods that the receiver may choose. An empty list allows all.
     pub(crate) methods: Vec<Method>,
-    /// What the API client tells the policy.
+    /// Data from the API client for the policy, the merchant's AML screening.
     pub(crate) metadata: Map<String, Value>,
-    /// The terms on which the customer takes it.
+    /// The terms of the claim, such as its expiry. BTCPay Server calls this a pull payment.
     pub(crate) pull: PullTerms,
 }
 

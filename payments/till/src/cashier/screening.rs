@@ -1,8 +1,8 @@
-//! Decisions about money before it leaves.
+//! AML screening of outgoing transfers, and their manual release or cancellation.
 //!
-//! All transfers come here between their order and their payment. The shop's policy decides, and a
-//! person decides about those that the policy holds. Each decision is durable before it has an
-//! effect.
+//! The policy is the merchant's screening service. It allows, holds or refuses each transfer once
+//! the destination is known, and a person decides about the held ones. Each decision is durable
+//! before it has an effect.
 
 use bitcoin::Address;
 use redb::WriteTransaction;
@@ -37,8 +37,8 @@ impl Cashier {
         let decide = move |it: &WriteTransaction| {
             let decided = transfers::step_by(it, id, now, step, cause)?;
             if is_restored && decided.is_some() {
-                // The shop may have paid it after the backup, so the owner must be able to mark it
-                // as paid.
+                // The transfer is held because the database was restored from a backup. The shop
+                // may have paid it after that backup, so the owner must be able to mark it as paid.
                 TransferOptions { was_by_hand: true, ..TransferOptions::of(it, id)? }
                     .put(it, id)?;
             }
@@ -49,7 +49,8 @@ impl Cashier {
         Ok(decided)
     }
 
-    /// The JSON document that the policy receives about a transfer.
+    /// The JSON document that the policy receives about a transfer. Its `seal` is the head of the
+    /// audit log's hash chain.
     async fn policy_request(&self, transfer: &Transfer, to: &str) -> Result<Value, StoreError> {
         let rate = match self.shop.config().currency {
             Unit::Currency(currency) => {
@@ -100,12 +101,13 @@ impl Cashier {
             if self.shop.pull(id)?.needs_approval {
                 self.check_approver(id, by)?;
             }
-            // The caller names no revision, and may not have seen a later claim.
+            // Revision 0 approves only the customer's first destination. The caller may not have
+            // seen a later one.
             return self.approve_for(id, 0, cause).await;
         }
         let release = move |transaction: &WriteTransaction| {
-            // Check again in the transaction: releasing a claim that has just arrived would bypass
-            // the policy.
+            // Check again in the transaction. A customer may just have named a destination, which
+            // is held for approval and not yet screened. Releasing it would bypass the policy.
             if TransferOptions::of(transaction, id)?.awaits_approval {
                 return Ok(Ok(None));
             }
@@ -117,8 +119,9 @@ impl Cashier {
         self.step_result(id, self.shop.store().write(release).await??)
     }
 
-    /// Decides that the money of a transfer does not leave. `name` and `reason` can be empty. After an
-    /// order for a bank, the merchant must know that the bank will not pay: `is_refused`.
+    /// Cancels a transfer. `name` and `reason` can be empty. If the transfer is already in a
+    /// payment file for a bank, the merchant must confirm with `is_refused` that the bank will not
+    /// pay.
     ///
     /// # Errors
     /// Fails if the money has left, or can still leave.
@@ -175,6 +178,8 @@ impl Cashier {
         self.plan(amount, to, transfers::WITHDRAW_COINS).await
     }
 
+    /// Creates or reuses a withdrawal, and screens it. `label` tells Lightning withdrawals from
+    /// peg-outs.
     async fn plan(
         &self,
         amount: Msat,

@@ -10,12 +10,12 @@ pub(crate) struct Payable {
     /// The network of bitcoin addresses.
     pub(crate) network: Network,
     pub(crate) has_lightning: bool,
-    /// Whether the shop has coins of a chain.
+    /// Whether the shop can pay `0x` accounts on a sidechain.
     pub(crate) has_accounts: bool,
 }
 
 impl Payable {
-    /// Checks the receiver `to` that the shop has read in `text`.
+    /// Checks `to`, the normalised receiver that was parsed from the user's input `text`.
     pub(crate) fn check(self, text: &str, to: &str) -> Result<(), Problem> {
         if let Ok(address) = to.parse::<Address<NetworkUnchecked>>() {
             return match address.is_valid_for_network(self.network) {

@@ -63,7 +63,7 @@ fn parameters(query: &str) -> Result<Vec<(String, String)>, Problem> {
     let read = form_urlencoded::parse(query.as_bytes()).map(|(name, value)| {
         let name = name.to_ascii_lowercase();
         let Some(required) = name.strip_prefix("req-") else { return Ok((name, value.into())) };
-        // The shop opens no application with a proof of payment (`pop`).
+        // `req-pop` demands a callback with a proof of payment, which the shop does not support.
         let is_known = SINGLE.iter().chain(&SEGWIT).chain(&LIGHTNING).any(|it| *it == required);
         match is_known && required != "pop" {
             true => Ok((required.to_owned(), value.into())),

@@ -1,4 +1,5 @@
-//! The audit log: what the shop, its policy and its people have decided and done with money.
+//! The audit log: each movement of money, and each decision by a person or by the policy (the
+//! merchant's AML screening).
 //!
 //! Each entry is a line of JSON, written in the same transaction as its event. A [`Seal`] is the
 //! head of a hash chain over all earlier entries. The machine's owner can rewrite the log, but it
@@ -77,7 +78,7 @@ pub(crate) struct Cause {
     /// The label of the key in the request.
     pub(crate) key: Option<String>,
     pub(crate) reason: Option<String>,
-    /// The translatable form of a failing step's message.
+    /// If a transfer fails, the reason as a code that pages can translate.
     pub(crate) problem: Option<Problem>,
 }
 
@@ -115,6 +116,7 @@ pub(crate) fn append(
     Ok(())
 }
 
+/// Rebuilds a seal from the key and hash of a table row.
 fn stored(entries: u64, hash: [u8; 32]) -> Seal {
     Seal { entries, hash: sha256::Hash::from_byte_array(hash) }
 }
@@ -129,7 +131,7 @@ pub(crate) fn satoshis(amount: Msat) -> String {
     amount.to_string().trim_end_matches(" sat").to_owned()
 }
 
-/// Records a new transfer, or a step of it.
+/// Records a state transition of an outgoing transfer, or its creation if `step` is `None`.
 pub(crate) fn transfer(
     transaction: &WriteTransaction,
     now: u64,

@@ -1,7 +1,9 @@
-//! The balance of an order: what has arrived, less its refunds, less the accepted price.
+//! The balance of an invoice: what has arrived, less its refunds, less what the merchant keeps as
+//! the price.
 //!
-//! Each satoshi is a sale, a refund, or unassigned. Unassigned money waits for the merchant's
-//! decision.
+//! Each satoshi is a sale, a refund, or unassigned. Unassigned money, such as an overpayment, waits
+//! until the merchant refunds or accepts (keeps) it. The share of an outgoing transfer is the part
+//! of the received satoshis that it uses up.
 
 use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
@@ -10,8 +12,8 @@ use warpline_money::{Msat, Payment, PaymentState, Status};
 use super::{Now, TransferOptions, record, settings, transfers};
 use crate::{InvoiceId, Record, Transfer, TransferId, store::StoreError};
 
-/// The pull payments whose title names an order. Maps (invoice, transfer) to the refunded share in
-/// millisatoshis.
+/// Pull payments (refunds created without an invoice) whose title contains an invoice's order
+/// number. Maps (invoice, transfer) to the refunded share in millisatoshis.
 pub(super) const PULL_PAYMENTS_BY_INVOICE: TableDefinition<'_, (u128, u128), u64> =
     TableDefinition::new("refunds by name");
 
@@ -47,7 +49,8 @@ impl Record {
     }
 
     /// The money that waits for the merchant's decision. An overpayment within the invoice's
-    /// tolerance does not count. Remittances have none, because they refund automatically.
+    /// tolerance does not count. A remittance (money to forward) has none, because its excess is
+    /// refunded automatically.
     pub(crate) fn unassigned_amount(&self, now: Now) -> Option<Msat> {
         let (price, tolerance) = match self.summary(now).status {
             Status::New | Status::Processing => return None,

@@ -1,4 +1,9 @@
-//! The bookings that follow from a payment, a transfer or a line of the journal.
+//! Derives double-entry bookings from incoming payments, outgoing transfers, and journal lines
+//! (other movements, such as gas).
+//!
+//! A remittance is a customer's money that the shop forwards, over Lightning or through a partner
+//! that pays bank accounts. The account `Coins` holds sidechain bitcoin, and `Issued` holds
+//! stablecoins.
 //!
 //! `lightning_account` receives Lightning payments. The books omit entries with a zero amount.
 
@@ -50,7 +55,8 @@ impl Entry {
     /// part of what the customer has paid.
     pub(crate) const fn kinds(&self) -> [Option<Kind>; 2] {
         match [self.booking.from, self.booking.to] {
-            // A partner has paid a customer's receiver, or got the money back.
+            // Neither money from third parties nor a partner's bank payout or its return gets a
+            // line.
             [Account::Others, _] | [Account::Remittances, Account::Others] => [None, None],
             [from, to] => [credit(from), debit(to)],
         }
@@ -88,7 +94,8 @@ const fn debit(to: Account) -> Option<Kind> {
     }
 }
 
-/// The account of the customer's money. That of a remittance is no income of the shop.
+/// The account that an invoice's payments come from. Remittances have their own, because they are
+/// no income of the shop.
 const fn customer(record: &Record) -> Account {
     match record.remittance {
         Some(_) => Account::Remittances,
@@ -216,8 +223,9 @@ pub(crate) fn sent(
     entries
 }
 
-/// What the shop keeps from a customer's money that has left. It earns its part of a remittance when the
-/// money has arrived. After a refund, it keeps or pays the difference to what the customer had paid.
+/// The shop's gain or loss from a transfer of a remittance, as (label, accounts, `before`, amount).
+/// A payout earns the spread and the fee. A refund gains or loses the difference between its amount
+/// and its `share`, the part of the customer's payment that it settles.
 fn remittance_earnings(
     transfer: &Transfer,
     split: &Split,

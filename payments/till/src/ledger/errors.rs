@@ -1,4 +1,6 @@
 //! The errors of creating an invoice or a transfer. Several layers return them.
+//!
+//! "Issued money" means stablecoins. A confidential pool is a contract that hides their amounts.
 
 use std::fmt;
 
@@ -36,7 +38,7 @@ pub enum CreateError {
     Store(#[from] StoreError),
 }
 
-/// Why the cashier refuses.
+/// Why a refund or an outgoing payment cannot be created or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum CashierError {
     /// There is no such invoice, refund or payment.
@@ -86,7 +88,8 @@ pub enum CashierError {
     Store(#[from] StoreError),
 }
 
-/// Money to return by hand: the amounts, the accounts that have paid them, and their confidential pools.
+/// Stablecoin refunds that the merchant must send manually. Each has an amount, the payer's
+/// account, and the confidential pool if the payer used one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Returns(pub(crate) Vec<(IssuedAmount, Address, Option<Address>)>);
 

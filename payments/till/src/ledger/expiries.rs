@@ -1,7 +1,8 @@
 //! Delays the expiry of an invoice until each of its watchers has polled after the expiry time.
 //! Otherwise an outage would expire an invoice that was paid in time (ADR 0058).
 //!
-//! Bitcoin addresses have their own list in [`record`], because servers answer for one address at a time.
+//! A watcher is the task that detects the payments of one method. Bitcoin addresses have their own
+//! list in [`record`], because Esplora and Electrum servers are polled one address at a time.
 
 use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 
@@ -13,7 +14,9 @@ use crate::{InvoiceId, Record, store::StoreError};
 pub(super) const EXPIRIES: TableDefinition<'_, (&str, u64, u128), ()> =
     TableDefinition::new("unseen ends by watcher");
 
+/// The watcher of the sidechain's native coin.
 pub(crate) const COINS: &str = "coins";
+/// The watcher of a remote Lightning wallet.
 pub(crate) const WALLET: &str = "wallet";
 /// Stands for the owner after a restore, when only a person can tell whether a Lightning payment
 /// has arrived.
@@ -65,7 +68,8 @@ impl Ledger {
                 record::update(transaction, id, now, |it| {
                     it.unseen_by.retain(|it| *it != watcher)
                 })?;
-                // `update` skips a damaged invoice.
+                // `update` normally removes this row, but it skips an invoice that cannot be
+                // decoded.
                 transaction.open_table(EXPIRIES)?.remove((&*watcher, end, id.0))?;
             }
             Ok(ended.into_iter().map(|(_, id)| id).collect())

@@ -1,7 +1,8 @@
 //! Indexes, which keep searches and the books quick in a shop with many invoices.
 //!
-//! They follow from the invoices, the transfers and the journal, and each change of these updates them in
-//! its transaction. Except in the sums of `sales`, indexing a record again changes nothing. The names of their tables start with `index: `.
+//! They are derived from the invoices, the outgoing transfers and the journal of other bookings,
+//! and are updated in the same transaction as these. Indexing is idempotent, except for the sums in
+//! `sales`. The names of the tables start with `index: `.
 
 pub(crate) mod books;
 pub(crate) mod sales;
@@ -35,7 +36,8 @@ pub(super) fn invoice(
     if record.has_payments() { books::invoice(transaction, record) } else { Ok(()) }
 }
 
-/// Indexes the records of an earlier release. After an interruption, the next call starts again.
+/// Builds the indexes if the database lacks them. After an interruption, the next call starts
+/// again.
 pub(crate) async fn complete(store: &Store) -> Result<(), StoreError> {
     let is_complete = store.write(|transaction| {
         search::create_table(transaction)?;
@@ -53,7 +55,8 @@ pub(crate) async fn complete(store: &Store) -> Result<(), StoreError> {
         let mut records: Vec<_> = batch.into_iter().map(|(_, record)| record).collect();
         for record in &mut records {
             sales::replace(transaction, None, record)?;
-            // A damaged transfer is left out below, too.
+            // Keep the stored sum if a transfer cannot be decoded. The pass over the transfers
+            // skips it too.
             let refunded =
                 balance::refunded(transaction, record.id).unwrap_or(record.assigned.refunded);
             if record.assigned.refunded != refunded {

@@ -24,7 +24,8 @@ pub(super) fn check_invoice_update(old: &Record, new: &Record) {
     );
 }
 
-/// A transfer that started as `Allowed`, `Sending` or `ByHand` would bypass the policy.
+/// An outgoing transfer that started as `Allowed`, `Sending` or `ByHand` (left for the merchant to
+/// pay) would bypass the policy, the merchant's AML screening.
 pub(super) fn check_new_transfer(transfer: &Transfer) {
     use warpline_money::TransferState::{Allowed, ByHand, Sending};
     assert!(
@@ -39,7 +40,7 @@ pub(super) fn check_transfer_update(old: &Transfer, new: &Transfer) {
     use TransferState::{Allowed, Returned, Sending, Sent};
     let id = old.id;
     assert_eq!(old.invoice(), new.invoice(), "transfer {id} keeps its invoice");
-    // A withdrawal sweeps the balance at the time of sending, and a bank can pay in part.
+    // A withdrawal takes the whole balance at the time of sending, and a bank can pay in part.
     let can_vary = matches!(
         old.kind(),
         TransferKind::Withdrawal | TransferKind::Remittance { is_bank: true, .. }

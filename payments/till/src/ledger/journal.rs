@@ -1,5 +1,8 @@
 //! Bookings on a Warpline chain that follow from no invoice's payment: gas, claimed vouchers and withdrawals.
 //!
+//! A voucher is a buyer's signed update of a payment channel, which the shop claims (redeems) on
+//! the sidechain. A withdrawal is a peg-out to the merchant's bitcoin wallet.
+//!
 //! The key of a booking is its transaction or channel on the chain, so recording is idempotent.
 
 use alloy_primitives::{B256, U256};
@@ -28,7 +31,9 @@ pub(crate) enum Kind {
     Withdrawal = 1,
     WithdrawalReturned = 2,
     WithdrawalFee = 3,
+    /// Vouchers redeemed to an account whose key the shop has.
     VouchersForShop = 4,
+    /// Vouchers redeemed to the merchant's external account.
     VouchersForMerchant = 5,
     /// The shop's accounts have more than the books explain.
     Surplus = 6,
@@ -64,7 +69,8 @@ impl Line {
         Booking { at: self.at, from, to, amount: self.amount }
     }
 
-    /// Records the line, unless `cause` has one of this kind.
+    /// Records the line, unless one of this kind exists for `cause`, such as a transaction or block
+    /// hash.
     pub(crate) fn record(
         &self,
         transaction: &WriteTransaction,

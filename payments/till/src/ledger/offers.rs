@@ -1,4 +1,8 @@
 //! Where a payer pays: what an invoice stores for each payment method, beside a bitcoin address.
+//!
+//! An offer here is a stablecoin ("issued money") payment option, not a BOLT 12 offer. A
+//! sub-address is a per-invoice alias that the token credits to the merchant's account. A
+//! confidential pool is a contract that hides the amounts of token transfers.
 
 use alloy_primitives::{Address, B256, U256};
 use bitcoin::hashes::sha256;
@@ -19,7 +23,7 @@ pub struct LightningRequest {
     pub amount: Msat,
 }
 
-/// The account of an invoice.
+/// The deposit account of an invoice on the sidechain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     /// The address.

@@ -1,4 +1,7 @@
 //! Payments in the format of BTCPay Server. The API, the notifications and the books share it.
+//!
+//! `Coins` are sidechain bitcoin, and `Issued` money is a stablecoin. A `Gone` payment was replaced
+//! or double-spent.
 
 use alloy_primitives::{Address, B256};
 use serde_json::{Value, json};
@@ -66,7 +69,7 @@ pub(crate) fn payment(payment: &Payment, record: &Record, tip: u32) -> Value {
         }
         PaymentSource::Lightning(hash) => {
             let request = record.requests.iter().find(|request| request.payment_hash == hash);
-            // A payment to an offer has no Lightning invoice of the shop.
+            // A payment to a BOLT 12 offer has no BOLT 11 invoice, so its hash stands in.
             Some(request.map_or_else(|| hash.to_string(), |request| request.bolt11.clone()))
         }
         PaymentSource::Coins { account, .. } => Some(Address::from(account).to_string()),

@@ -89,13 +89,15 @@ pub struct Record {
     /// invoice cannot expire, because a timely payment may be undetected.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_end_unseen: bool,
-    /// The other watchers that [must poll](expiries) after the expiry time.
+    /// The watchers (polling tasks) of other payment methods that [must poll](expiries) after the
+    /// expiry time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) unseen_by: Vec<String>,
     /// Whether an update has run after the expiry. A clock that is set back cannot reopen the
     /// invoice then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_ended: bool,
+    /// How much of the received money is refunded, or kept by the merchant's decision.
     #[serde(default, skip_serializing_if = "Assigned::is_empty")]
     pub(crate) assigned: Assigned,
     /// The time and the height of the last notifications.
@@ -134,8 +136,8 @@ impl Record {
         self.reported
     }
 
-    /// The payments of all methods. Only a method's own watcher reads the underlying field. The
-    /// public type of `invoice` cannot change, so a new method adds a field and chains it here.
+    /// The payments of all methods. Read them here and not in `invoice.payments`: that public type
+    /// cannot be extended, so a new payment method must add a field to `Record` and chain it here.
     pub(crate) fn payments(&self) -> impl DoubleEndedIterator<Item = Payment> + Clone {
         self.invoice.payments.iter().map(Payment::of)
     }
@@ -177,8 +179,9 @@ impl Record {
         self.whole_invoice().summary(self.time_at(now.time), now.tip)
     }
 
-    /// Whether the price has a value in bitcoin. Otherwise, only a stablecoin can pay it, and the
-    /// amounts of the invoice have no other meaning than their part of the price.
+    /// Whether the price has a value in bitcoin. Otherwise only a stablecoin can pay it, and the
+    /// invoice's millisatoshi amounts are nominal: they only measure which fraction of the price is
+    /// paid.
     pub fn has_bitcoin_price(&self) -> bool {
         self.rate.is_some() || !matches!(self.price.unit(), Unit::Currency(_))
     }

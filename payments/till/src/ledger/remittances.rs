@@ -1,5 +1,8 @@
 //! Money that customers send to others through the shop.
 //!
+//! A transfer is outgoing money. Its share is the part of the customer's payment that it uses up,
+//! including the shop's fees.
+//!
 //! A remittance is an invoice with a receiver:
 //!
 //! ```text
@@ -70,7 +73,7 @@ impl Remittance {
 }
 
 /// Creates the next transfer of a remittance after its invoice has changed: the payout, or a
-/// refund. For any invoice, it first holds the uncovered transfers.
+/// refund. For any invoice, it first puts transfers on hold that exceed the final payments.
 pub(crate) fn advance(
     transaction: &WriteTransaction,
     record: &Record,
@@ -114,7 +117,8 @@ pub(crate) fn advance(
             bank::add(transaction, id, payout)?;
         }
     }
-    // A Lightning node can report a failure first, and then the success.
+    // A Lightning node can report a failure first, and then a success. The failure has created a
+    // refund, which must be retracted if the customer has not claimed it.
     let has_arrived = known.iter().any(|it| {
         matches!(
             (it.kind(), &it.state),
@@ -124,8 +128,8 @@ pub(crate) fn advance(
     let returned = transfers::committed_amount(transaction, record.id)?;
     if has_arrived && returned > received {
         for refund in known.iter().filter(|it| matches!(it.state, TransferState::Open { .. })) {
-            // Use `Withdraw`, not `Cancel`: a cancelled refund is never offered again, but the bank
-            // can still return the payout.
+            // Use `Withdraw`, not `Cancel`. A cancelled refund is never offered again, but the
+            // customer needs a new one if the bank returns the payout later.
             let problem = "The money has arrived after all.".to_owned();
             let withdraw = TransferStep::Withdraw { problem };
             transfers::step(transaction, refund.id, now.time, withdraw)?;

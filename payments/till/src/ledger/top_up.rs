@@ -1,9 +1,9 @@
 //! Invoices without an amount. BTCPay Server calls them top-ups.
 //!
 //! Such an invoice asks for the smallest amount, so any payment pays it. The first timely payment
-//! becomes its price, in the transaction that records the payment, and the price never changes again.
-//! A shop that has read it at `Processing` may credit it at `Settled`. So a payer who replaces the
-//! transaction with a smaller one has paid too little.
+//! becomes its price, in the transaction that records the payment. The price never changes again,
+//! because an API client may read it at `Processing` and credit it at `Settled`. So a payer who
+//! replaces the bitcoin transaction with a smaller one has underpaid.
 
 use rust_decimal::{Decimal, RoundingStrategy};
 use serde::{Deserialize, Deserializer, de::Error as _};
@@ -48,7 +48,8 @@ pub(super) fn set_price_from_payments(record: &mut Record) {
     let present = || record.payments().filter(|it| it.state != PaymentState::Gone);
     let timely: Msat =
         present().filter(|it| !old.is_late_at(it.received_at)).map(|it| it.amount).sum();
-    // Late money sets no price, but needs the confirmations of its size, too.
+    // Larger amounts need more confirmations. Late payments count for that, although they set no
+    // price.
     let confirmations = Terms::new(present().map(|it| it.amount).sum(), 0, 0).confirmations;
     let default_terms = Terms::new(timely.max(ANY_AMOUNT), old.created_at, 0);
     record.invoice.terms =

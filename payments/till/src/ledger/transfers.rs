@@ -1,5 +1,9 @@
 //! Refunds and payments of a shop, in the database.
 //!
+//! A transfer is any outgoing money, a step is one of its state transitions, and an order is one
+//! payment attempt. The policy is the merchant's AML screening. A remittance forwards a customer's
+//! payment to a third party. A customer claims a refund by naming its destination.
+//!
 //! Everything here is a record. The money itself is sent by the [`Cashier`](crate::Cashier).
 
 pub(crate) mod cover;
@@ -84,8 +88,8 @@ pub struct Background {
     pub metadata: Map<String, Value>,
     /// What the customer has written on the page of a refund, except the destination.
     pub receiver: Map<String, Value>,
-    /// Under this name, a person has released an earlier attempt. A Lightning invoice can expire while
-    /// the policy holds the transfer, and the policy then decides about the next invoice, too.
+    /// The person who has released an earlier attempt from a hold. A Lightning invoice can expire
+    /// during the hold, so the policy sees this name when it screens the replacement.
     pub released_by: Option<String>,
     /// How many destinations the customer has named.
     pub attempts: u32,
@@ -166,7 +170,8 @@ pub(crate) fn put(transaction: &WriteTransaction, transfer: &Transfer) -> Result
         }
     }
     let mut active = transaction.open_table(ACTIVE)?;
-    // Only `till withdraw` starts a withdrawal.
+    // The command `till withdraw` starts a withdrawal, so the cashier sees it only once it is
+    // `Sending`.
     let is_started = matches!(transfer.state, TransferState::Sending { .. });
     if transfer.state.is_under_way() && (transfer.kind() != TransferKind::Withdrawal || is_started)
     {
@@ -439,6 +444,7 @@ impl Ledger {
         select(&read.open_table(OF_INVOICES)?, &read.open_table(TRANSFERS)?, invoice)
     }
 
+    /// Records the wallet's result for `order`, even if its transfer has stopped waiting for it.
     pub(crate) async fn finish(
         &self,
         order: sha256::Hash,

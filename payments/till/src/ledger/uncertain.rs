@@ -1,5 +1,7 @@
 //! Payments whose outcome the shop cannot prove, in or out, for every payment method (ADR 0083).
 //!
+//! A concern is an alert for the shop's owner. The gate is the shop's HTTP 402 paywall proxy.
+//!
 //! ```text
 //! a method lacks a proof ──▶ stored, and a concern ──▶ the method finds a proof: removed
 //!                                                  └─▶ the owner records the outcome: kept, since a proof can still differ
@@ -39,6 +41,7 @@ pub(crate) struct Uncertain {
     pub(crate) outcome: Option<(bool, u64)>,
 }
 
+/// The payment that is in doubt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Subject {
@@ -64,11 +67,14 @@ pub(crate) enum Subject {
     },
 }
 
-/// A customer chooses the hash of a refund's invoice, so the two directions need separate keys.
+/// The table key of an incoming payment. It differs from that of an outgoing one, because a
+/// customer could reuse the payment hash in the Lightning invoice for a refund.
 pub(crate) fn incoming(payment_hash: sha256::Hash) -> B256 {
     keccak256(format!("in {payment_hash}"))
 }
 
+/// The table key of an outgoing payment. `order` identifies the attempt, for example by its payment
+/// hash.
 pub(crate) fn outgoing(order: sha256::Hash) -> B256 {
     keccak256(format!("out {order}"))
 }

@@ -85,11 +85,14 @@ pub(crate) struct WatchContext<'a> {
     pub(crate) ledger: &'a Ledger,
     pub(crate) watcher_status: &'a WatcherStatus,
     pub(crate) network: Network,
+    /// The merchant's watch-only wallet, from which invoices get their addresses.
     pub(crate) payout: Option<&'a Payout>,
 }
 
 impl WatchContext<'_> {
-    /// Watches until the task is cancelled. Lightning payments arrive in the account `lightning`.
+    /// Watches until the task is cancelled. `lightning` is the bookkeeping account for Lightning
+    /// payments. The watcher uses it to tell whether a Lightning node shares the servers' rate
+    /// limit.
     pub(crate) async fn run(self, sources: Sources, lightning: Option<Account>) {
         match sources.0 {
             Kind::Node(node) => node::watch(self, node).await,

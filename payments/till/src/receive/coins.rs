@@ -1,7 +1,8 @@
-//! Payments with the coin of a Warpline chain.
+//! Payments with coins, the native pegged bitcoin of a Warpline sidechain.
 //!
 //! Each invoice has its own account. After each final block, the shop compares the account's
-//! balance with the recorded one. So it also detects internal transfers, and needs no old blocks.
+//! balance with the recorded one. So it also detects internal transfers, and needs no old blocks. A
+//! sweep is the transaction that later moves the balance to the shop's first account (index 0).
 //!
 //! ```text
 //!  invoice's account ── after its payment ──▶ the shop's first account
@@ -142,8 +143,9 @@ impl<'a> Watcher<'a> {
             .all(|(it, funds)| it.moved.is_none() && it.recorded == funds))
     }
 
-    /// The coins in the accounts of all invoices after `block`, in wei. The shop watches a forgotten account with
-    /// coins again, but these coins do not count as a payment.
+    /// The coins in the accounts of all invoices at `block`, in wei. If an account that the shop
+    /// has stopped watching has coins, it is watched again so that they get swept. They do not
+    /// count as a payment.
     pub(crate) async fn rediscover(&self, block: Block) -> Result<U256, WatchError> {
         let _guard = self.ledger.waiting.lock_id(POLL_LOCK_ID).await;
         let account = |it: &Record| Some(((it.invoice.terms.last_second(), it.id.0), it.account?));
@@ -204,8 +206,8 @@ impl<'a> Watcher<'a> {
             Ok((node.funds_of(&addresses, block.hash)?, fee))
         })
         .await?;
-        // The previous poll covered only open invoices for certain, so a full scan cannot start at
-        // its block.
+        // `last` is a lower bound for the block of a new payment. A full scan cannot use it,
+        // because the previous poll may have skipped expired invoices.
         let last = self.last.filter(|_| !is_full_scan).map_or(0, |it| it.number.to());
         for ((key, mut watched), funds) in watched.into_iter().zip(funds) {
             // A lagging node still shows the balance before a sweep, which would count as a new
@@ -216,7 +218,8 @@ impl<'a> Watcher<'a> {
             watched = self.settle_sweep(key, watched, block, is_full_scan).await?;
             while funds > watched.recorded {
                 let (node, account) = (self.node.clone(), watched.account.address);
-                // The block with the sweep can also contain a payment.
+                // Start one block early, because the block with the sweep can also contain a
+                // payment.
                 let (above, since) = (watched.recorded, watched.since.saturating_sub(1).max(last));
                 let newest = block.number.to();
                 let first =
@@ -261,7 +264,8 @@ impl<'a> Watcher<'a> {
             },
             amount: journal::in_msat(wei),
             fee: Msat::ZERO,
-            // The chain's clock can be ahead. A payment in the future would be late, and in no statement.
+            // Cap the time, because the chain's clock can be ahead. A future time could count as
+            // late.
             received_at: self.ledger.now().time.min(block.timestamp.to()),
             state: PaymentState::Final,
         };

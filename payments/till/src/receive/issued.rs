@@ -1,7 +1,11 @@
 //! Payments with stablecoins ("issued money"): tokens of a contract like `IssuedMoney.sol`.
 //!
-//! The money goes to the merchant's own account. Each invoice has a sub-address of that account, which follows from
-//! the identifier of the invoice. So the shop needs no key and no transaction.
+//! The money goes to the merchant's own account, so the shop needs no key and sends no transaction.
+//! Each invoice has a sub-address: an alias that the token credits to that account. It contains the
+//! account's number and a tag, which is derived from the invoice's identifier.
+//!
+//! A confidential pool is a contract with encrypted token balances, which the shop reads with a
+//! view key. An offer is an invoice's option to pay with one token.
 //!
 //! The shop records everything that moves on the account, also what has nothing to do with invoices. So its books
 //! must have the same balance as the chain, and [`follow`] compares the two.
@@ -54,7 +58,7 @@ pub struct IssuedCost {
     pub name: String,
     pub receiver: Address,
     pub price: u128,
-    /// As [`Cost::least`](crate::Cost::least).
+    /// The smallest accepted amount: `price` less a tolerance for changes of the exchange rate.
     pub least: u128,
 }
 
@@ -126,8 +130,8 @@ pub(crate) struct Movement {
     /// Whether it has paid for requests to the paywall.
     #[serde(default)]
     is_sale: bool,
-    /// Whether the merchant has paid a batch or an invoice in a confidential pool. Such a transfer
-    /// is never a refund.
+    /// Whether this is an outgoing transfer with a tag, as for a batch or another shop's invoice in
+    /// a confidential pool. The books never match it to a refund.
     #[serde(default)]
     is_expense: bool,
     /// The hash of the block.
@@ -256,7 +260,7 @@ impl Issued<'_> {
     /// The stablecoin offers for a new invoice.
     pub(crate) async fn offers(&self, record: &Record) -> Result<Vec<IssuedOffer>, StoreError> {
         let mut offers = Vec::new();
-        // The shop sends bitcoin to the receiver of a remittance, so the customer pays with bitcoin.
+        // A remittance is forwarded in bitcoin, so its invoice takes no stablecoins.
         let issued = self.accepted.iter().filter(|_| record.remittance.is_none());
         // Offer only tokens whose last poll has succeeded. If the node had another chain, the
         // sub-address could belong to another merchant.

@@ -17,7 +17,8 @@ pub(super) struct SyncCheck(Option<u64>);
 pub(crate) struct Behind;
 
 impl SyncCheck {
-    /// Returns the Unix time up to which `watcher` sees all payments in its next poll.
+    /// Returns the current Unix time if the node is in sync: the next poll then sees all earlier
+    /// payments. `watcher` names the polling task, for which expiring invoices wait.
     pub(super) async fn check<E: From<StoreError> + From<ChainNodeError>>(
         &mut self,
         ledger: &Ledger,

@@ -11,15 +11,16 @@ use crate::LightningRequest;
 pub type Requested =
     Pin<Box<dyn Future<Output = Result<LightningRequest, LightningError>> + Send + 'static>>;
 
-/// A Lightning node, or a hub, that receives payments. It reports them with
-/// [`Shop::receive`](crate::Shop::receive).
+/// Receives Lightning payments, and reports them with [`Shop::receive`](crate::Shop::receive).
 ///
-/// This trait cannot send money. So the pages for payers, which have nothing else, cannot either.
+/// It is a Lightning node, a remote wallet, or a hub that swaps the payments for sidechain coins.
+///
+/// This trait cannot send money, so the payers' pages can safely use it.
 pub trait Lightning: Send + Sync + 'static {
     /// Creates a Lightning invoice.
     fn request(&self, wish: LightningWish) -> Requested;
 
-    /// Where the money is that the payers send.
+    /// The bookkeeping account in which received payments end up.
     fn account(&self) -> Account {
         Account::Lightning
     }

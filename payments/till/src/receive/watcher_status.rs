@@ -1,4 +1,6 @@
 //! The results of the watchers' polls, from which the shop's health follows.
+//!
+//! A watcher is the task that polls one payment method for incoming payments.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

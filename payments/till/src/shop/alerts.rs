@@ -1,4 +1,7 @@
 //! Tells the owner when a [concern](super::concerns) starts, and when it ends.
+//!
+//! A concern is a condition that needs attention, such as an outage or a held payout. Its subjects
+//! are the identifiers of the affected invoices or payouts.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,6 +31,7 @@ struct Alert {
     polls_absent: u8,
 }
 
+/// The unresolved concerns that the owner was told about, by their identifiers.
 type SentAlerts = BTreeMap<String, Alert>;
 
 impl Shop {

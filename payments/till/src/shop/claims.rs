@@ -1,4 +1,7 @@
 //! Records the results of outgoing payments, and customers' claims of refunds.
+//!
+//! A customer claims a refund by naming its destination. A transfer is any outgoing money, which
+//! the cashier task sends. A remittance is a customer's payment that the shop forwards.
 
 use bitcoin::{Address, address::NetworkUnchecked, hashes::sha256};
 use redb::WriteTransaction;
@@ -115,7 +118,8 @@ impl Shop {
         let (text, has_lightning, now) = (to.to_owned(), self.pays_by_lightning(), self.now().time);
         let payable = Payable {
             network: self.config().network,
-            // A cashier can have a wallet although the shop receives nothing by Lightning.
+            // A shop that receives nothing by Lightning can still have a sending wallet. The
+            // cashier sets `probe` if it has one.
             has_lightning: has_lightning
                 || !self.has_lightning() && self.inner.quotes.probe.get().is_some(),
             has_accounts: self.config().coins.is_some(),
@@ -159,7 +163,8 @@ impl Shop {
     }
 }
 
-/// Refuses a receiver that could not be paid after the approval, while the customer is still on the page.
+/// Refuses a destination whose payment would fail later, after the merchant's approval. The
+/// customer is still on the page, and can name another one.
 fn check(to: String, refund: &Transfer, pull: &PullTerms, now: u64) -> Result<String, Problem> {
     let min_expiry = now.saturating_add(u64::from(pull.min_valid_days) * DAY_S);
     if pull.min_valid_days > 0 && destination::expires_at(&to).is_some_and(|end| end < min_expiry) {

@@ -14,7 +14,7 @@ use crate::{
 const DAY_S: u64 = 24 * 3_600;
 /// A backup counts as old after this many days.
 const OLD_BACKUP_DAYS: u64 = 7;
-/// The list counts only this many of the newest invoices with unassigned money.
+/// The cap on the invoices or payments in one concern that waits for the owner's decision.
 const MAX_UNDECIDED: usize = 500;
 
 /// The kinds of concerns, as the API and the metrics name them.
@@ -157,6 +157,7 @@ impl Shop {
         }))
     }
 
+    /// The payments whose outcome the shop cannot prove.
     fn uncertain_concern(&self) -> Result<Option<Concern>, StoreError> {
         let all = self.ledger().undecided_payments()?;
         let newest = all.iter().rev().take(MAX_UNDECIDED).map(|it| it.subject.name().1);
@@ -169,7 +170,8 @@ impl Shop {
             .map(|it| it.with_link("/office/uncertain", "Decide")))
     }
 
-    /// Paid orders stay unpaid in a web shop that refuses its notifications.
+    /// The failing webhooks. The merchant's web shop does not learn of payments while its webhook
+    /// fails.
     fn webhook_concerns(&self) -> Result<Vec<Concern>, StoreError> {
         let failing = webhooks::failing(&self.store().read()?)?.into_iter().map(|it| {
             Concern {

@@ -33,21 +33,24 @@ pub struct ShopConfig {
     pub coins: Option<CoinPayout>,
     /// The stablecoins that the shop accepts.
     pub issued: Vec<IssuedMoney>,
-    /// The settings for remittances; `None` disables them.
+    /// The settings for remittances, in which the shop forwards customers' money; `None` disables
+    /// them.
     pub remittances: Option<RemittanceConfig>,
     /// How long an invoice is valid if its request does not say so, in seconds.
     pub valid_for_s: u64,
     /// Smaller amounts can only be paid by Lightning, if there is a node. Their fee on the bitcoin
     /// network would be a large part of the price.
     pub min_bitcoin: Msat,
-    /// What decides whether money can leave; `None` to let all payments leave.
+    /// The AML screening of outgoing money; `None` allows all payments.
     pub policy: Option<Policy>,
     /// Whether webhooks can go to private addresses, such as a shop system on the same machine.
     pub has_private_webhooks: bool,
 }
 
-/// All that a shop opens with. [`ShopConfig`] is frozen, so a new setting is a field here, and [`Shop::open`] supplies
-/// its default.
+/// The arguments for opening a shop.
+///
+/// A new field in [`ShopConfig`] would break the public API. So a new setting goes here, and
+/// [`Shop::open`] supplies its default.
 #[doc(hidden)]
 pub struct ShopSetup {
     pub config: ShopConfig,
@@ -55,7 +58,7 @@ pub struct ShopSetup {
     pub clock: Clock,
     pub rates: Rates,
     pub lightning: Option<Arc<dyn Lightning>>,
-    /// Pays the fees of signed transfers.
+    /// Pays the gas for token transfers that payers have signed (EIP-3009).
     pub sponsor: Option<crate::sponsor::Sponsor>,
     /// The entries of [`ShopConfig::issued`] that are confidential pools, with the keys that read them.
     pub view_keys: crate::receive::issued::ViewKeys,
@@ -106,7 +109,8 @@ impl Shop {
             }
             settings::set(transaction, AUDITED_SETTINGS, &settings)?;
             let is_other = |name| old.as_ref().is_some_and(|old| old[name] != settings[name]);
-            // A planned withdrawal would go to the old wallet, and the new policy has not decided about it.
+            // Cancel unsent withdrawals to the merchant: they name the old wallet, or were screened
+            // by the old policy.
             for label in [transfers::WITHDRAW, transfers::WITHDRAW_COINS] {
                 if (is_other("payout") || is_other("policy"))
                     && let Some(planned) = transfers::planned_withdrawal(transaction, label)?

@@ -1,4 +1,8 @@
 //! Makes an invoice, with each payment method that the shop can offer now.
+//!
+//! `payout` is the merchant's watch-only bitcoin wallet, `coins` are sidechain bitcoin, and
+//! `issued` money and its `offers` are stablecoins. An invoice made from a quote is a remittance,
+//! whose money the shop forwards to a third party.
 
 use std::time::Duration;
 
@@ -17,7 +21,7 @@ use crate::{
     store::StoreError,
 };
 
-/// Account 0 is the shop's own.
+/// The BIP 32 index of the first sidechain account for invoices. Account 0 is the shop's own.
 const FIRST_ACCOUNT: u32 = 1;
 /// How long a new invoice waits for the Lightning node. A later answer is added to it.
 const LIGHTNING_TIMEOUT: Duration = Duration::from_millis(15);
@@ -93,8 +97,8 @@ impl Shop {
         let takes = |it| !new.is_public && record.has_bitcoin_price() && record.options.allows(it);
         let payout = payout.filter(|_| takes(Method::Bitcoin));
         let coins = config.coins.clone().filter(|_| takes(Method::Coins));
-        // A stablecoin payment counts as a fraction of the price, so a top-up invoice cannot take
-        // one.
+        // A stablecoin payment counts as a fraction of the price, so an invoice without an amount
+        // cannot take one.
         if !record.awaits_amount() {
             record.offers = self.issued().offers(&record).await?;
         }
@@ -259,7 +263,7 @@ fn insert(
         coins::watch_account(transaction, &record)?;
     }
     record::insert(transaction, &record)?;
-    // A free invoice is settled from its start, so no change of it would tell the API client.
+    // A free invoice starts as settled, so no status change would trigger these webhooks.
     if terms.amount == Msat::ZERO {
         for status in [Status::Processing, Status::Settled] {
             webhooks::enqueue(transaction, &record, Some(&Change::Status(status)))?;

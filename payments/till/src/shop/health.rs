@@ -10,7 +10,8 @@ impl Shop {
         self.service_health()
     }
 
-    /// Asks again for the rates that have failed, so that their problem ends without a sale.
+    /// Retries failed exchange rates, so that the reported outage clears without waiting for the
+    /// next sale.
     pub(super) async fn retry_rates(&self) {
         loop {
             tokio::time::sleep(std::time::Duration::from_secs(5)).await;
@@ -21,7 +22,8 @@ impl Shop {
         }
     }
 
-    /// The [concerns](Self::concerns) about outside services. They need no database.
+    /// The outages and warnings of external services. Unlike other [alerts](Self::concerns), they
+    /// need no database.
     pub(super) fn service_health(&self) -> Health {
         let mut health = self.inner.watcher_status.health(self.ledger().steady());
         health.problems.extend(self.inner.markets.lock().values().flatten().map(|it| {

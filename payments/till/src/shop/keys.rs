@@ -1,4 +1,6 @@
 //! Keys of the private API, and what each of them allows.
+//!
+//! Each key is pinned to a generation, which is a version of the API.
 
 mod generation;
 
@@ -41,7 +43,7 @@ pub enum Permission {
     Manage,
     /// Sending money: refunds and payments.
     Pay,
-    /// Releasing payments that the policy holds.
+    /// Releasing outgoing payments that AML screening has put on hold.
     Release,
 }
 
@@ -155,8 +157,8 @@ impl Shop {
         Ok(newest.or(former).map_or(Some(Generation::NEWEST), |key| key.generation))
     }
 
-    /// Changes the generation of the key with this [identifier](key_id), and returns the key. `None` if
-    /// there is no such key, or if the commands use it.
+    /// Changes the generation of the key with this [identifier](key_id), and returns the key.
+    /// `None` if there is no such key, or if it is the key of the `till` commands.
     pub(crate) async fn set_generation(
         &self,
         id: String,

@@ -14,7 +14,7 @@ pub struct Links {
     pub lightning: Option<String>,
     /// A link for payments on a Warpline chain (EIP-681).
     pub coins: Option<String>,
-    /// Links for payments with [issued money](Record::offers), in the same order.
+    /// Links for payments with [stablecoins](Record::offers), in the order of the invoice's offers.
     pub issued: Vec<String>,
 }
 
@@ -62,8 +62,8 @@ impl Shop {
         format!("{}/refund/{key}", self.config().public_url)
     }
 
-    /// The payment URIs of an invoice. A paid or expired invoice has none. For a top-up, only the
-    /// Lightning invoice has an amount.
+    /// The payment URIs of an invoice. A paid or expired invoice has none. If the payer chooses the
+    /// amount, only the Lightning invoice contains one.
     pub fn links(&self, record: &Record) -> Links {
         let summary = self.summary(record);
         if summary.due == Msat::ZERO || self.now().time >= record.invoice.terms.expires_at {
@@ -95,7 +95,7 @@ impl Shop {
         }
     }
 
-    /// The page on which a customer sees the quote, pays, and learns what becomes of the money.
+    /// The URL of the page for a remittance, a payment that the shop forwards for a customer.
     pub fn remittance_link(&self, key: QuoteId) -> String {
         format!("{}/remit/{key}", self.config().public_url)
     }

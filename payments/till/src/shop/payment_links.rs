@@ -61,7 +61,9 @@ impl Shop {
         link.invoices.iter().filter_map(|id| self.get(*id).transpose()).collect()
     }
 
-    /// The invoice that is paid, holds money, or is open. The payer must not get another one then.
+    /// The invoice that a visitor gets instead of a new one. A paid invoice ranks first. Next is an
+    /// ended one with money that awaits the merchant's decision or completes the link's price, and
+    /// then an open one.
     pub(crate) fn invoice_of(&self, link: &PaymentLink) -> Result<Option<Record>, StoreError> {
         let all = self.invoices_of(link)?;
         let is_covered = balance(link.price, &all).is_none();
@@ -106,7 +108,8 @@ impl Shop {
     }
 }
 
-/// The part of `price` that the kept money of earlier invoices does not cover. Each counts at its own rate.
+/// What is left of `price` after the partial payments that the merchant has accepted on `earlier`
+/// invoices, each at its invoice's exchange rate. `None` if nothing is left.
 fn balance(price: Price, earlier: &[Record]) -> Option<Price> {
     let worth = |it: &Record| {
         let asked = it.invoice.terms.amount;

@@ -58,7 +58,8 @@ impl Shop {
         Ok(())
     }
 
-    /// Records a Lightning invoice as an uncertain payment, for the owner to check.
+    /// Records that the wallet cannot prove whether a Lightning invoice is paid, so that the owner
+    /// checks it.
     #[doc(hidden)]
     pub async fn doubt_payment(
         &self,
@@ -80,8 +81,8 @@ impl Shop {
             .payments
             .iter()
             .any(|it| it.source == PaymentSource::Lightning(payment_hash));
-        // A decision from before the expiry is outdated afterwards, because the payer could still
-        // pay.
+        // Ask the owner again after the expiry if the decision was made before it, because the
+        // payer may have paid in between.
         let is_outdated = |it: Uncertain| it.outcome.is_some_and(|(_, at)| at <= end && end < now);
         if is_booked || !self.ledger().uncertain(new.key())?.is_none_or(is_outdated) {
             return Ok(());

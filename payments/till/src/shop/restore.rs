@@ -1,5 +1,8 @@
 //! Makes the records of a backup safe to use.
 //!
+//! A transfer is outgoing money. The policy is the merchant's AML screening, which allows or holds
+//! each transfer.
+//!
 //! The shop kept running after the backup. So the restored shop skips the addresses that it may
 //! have handed out. It also holds all transfers of the backup's records for a person's decision,
 //! because they may have been paid already.
@@ -23,7 +26,7 @@ const RESTORED: &str = "newest restored record";
 const BY: &str = "till restore";
 const REASON: &str =
     "the shop was restored from a backup, and may have paid this since. Ask the receiver first";
-/// Half of the gap limit that the manual asks for.
+/// The minimum number of addresses to skip: half of the gap limit that the manual recommends.
 const MIN_SKIPPED: u32 = 500;
 const DAY_S: u64 = 24 * 3_600;
 /// The period before a backup over which the rate of address use is measured.
@@ -47,8 +50,8 @@ pub struct Restored {
     pub invoices: usize,
     /// The number of open transfers that need the decision of a person now.
     pub open_transfers: usize,
-    /// How many addresses and accounts the shop may have given out after the backup: 500, and twice
-    /// as many as it gave out in the same time before.
+    /// How many addresses and accounts the shop may have given out after the backup: 500, plus
+    /// twice the number expected from the earlier rate of use.
     pub unknown_addresses: u32,
 }
 
@@ -88,7 +91,8 @@ impl Store {
         record::each_since(&self.read()?, 0, |record| {
             let created_at = record.invoice.terms.created_at;
             (invoices, newest) = (invoices + 1, Some(created_at));
-            // Only the lost database knows about a later payment to the shop's own node.
+            // An open invoice may have been paid to the shop's own Lightning node after the backup.
+            // Only the lost database would show that, so the owner must decide about the invoice.
             if !record.requests.is_empty()
                 && record.summary(Now { time: backup_at, tip: 0 }).status == Status::New
                 && !record
@@ -122,7 +126,8 @@ impl Store {
             }
             let mut held = 0;
             for transfer in open {
-                // The bank has this order already, and its statement ends the payout.
+                // Skip a payout that is already in a payment file for the bank. The bank's
+                // statement resolves it.
                 if remittances::bank::rejection(transaction, transfer.id, false)?.is_none() {
                     hold(transaction, transfer, now)?;
                     held += 1;

@@ -19,7 +19,7 @@ pub(crate) enum Right {
     /// Marking invoices as settled or invalid.
     Mark,
     Webhooks,
-    /// Making pull payments whose claims wait for an approval. This sends no money.
+    /// Creating refunds (pull payments) that are paid only after the merchant's approval.
     Propose,
 }
 
@@ -28,8 +28,10 @@ const VIEW: Right = Right::Whole(Permission::View);
 const PAY: Right = Right::Whole(Permission::Pay);
 
 const PREFIX: &str = "btcpay.store.";
-/// The permissions of BTCPay Server after the prefix. There, `canmodifystoresettings` also sends money.
-/// PrestaShop's plugin asks for it, and a thief with a web shop's key must not empty the shop.
+/// Maps BTCPay Server's permissions, without the prefix, to rights.
+///
+/// Unlike in BTCPay Server, `canmodifystoresettings` cannot send money. PrestaShop's plugin asks
+/// for it, and a stolen plugin key must not empty the shop.
 const NAMES: [(&str, &[Right]); 12] = [
     ("cancreateinvoice", &[SELL]),
     ("canviewinvoices", &[Right::ViewInvoices]),
@@ -118,10 +120,11 @@ pub(crate) struct Key {
     /// `:STORE`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     btcpay: Vec<String>,
-    /// The permissions that the key has only through these names.
+    /// The entries of `info.permissions` that come only from the names in `btcpay`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     implied: Vec<Permission>,
-    /// `None` in the database if the key's origin is unknown. A new key with `None` gets the default.
+    /// The API version to which the key is pinned. A stored `None` means that the release that made
+    /// the key is unknown. A new key with `None` gets the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) generation: Option<Generation>,
     /// Whether the `till` commands use this key. It can create keys of the newest generation.
@@ -178,6 +181,7 @@ impl Key {
         self.info.permissions.contains(&right.permission()) || self.named().any(|it| it == right)
     }
 
+    /// The rights that the names in `btcpay` grant.
     fn named(&self) -> impl Iterator<Item = Right> {
         self.btcpay.iter().filter_map(|name| rights_of(name)).flatten().copied()
     }
@@ -193,7 +197,8 @@ impl Key {
         rights
     }
 
-    /// The names that clients of BTCPay Server look for. Plugins take the store from their ending.
+    /// The names that clients of BTCPay Server look for. Plugins read the store ID from the suffix
+    /// `:STORE`.
     pub(crate) fn btcpay_names(&self) -> Vec<String> {
         let own = self.info.permissions.iter().filter(|it| !self.implied.contains(it));
         let own = own.flat_map(|it| it.btcpay_names()).map(|name| format!("{name}:{SHOP_ID}"));

@@ -13,7 +13,8 @@ use crate::{
     store::StoreError,
 };
 
-/// Upper bound on the invoices of one order that a refund can belong to.
+/// How many invoices with the same order number `order_in` considers. Each checkout attempt can
+/// make one.
 const MAX_ATTEMPTS: usize = 100;
 
 /// What an invoice must match. An empty list accepts every invoice, and so does the default.
@@ -21,7 +22,8 @@ const MAX_ATTEMPTS: usize = 100;
 pub(crate) struct Filter {
     pub(crate) orders: Vec<String>,
     pub(crate) statuses: Vec<Status>,
-    /// The start of one of the invoice's terms. Case and outer spaces do not count.
+    /// A prefix of a searchable text of the invoice, such as its order number or address. Case and
+    /// outer spaces do not count.
     pub(crate) text: Option<String>,
     /// The first second in which the invoice may have been made, in Unix time.
     pub(crate) from: u64,
@@ -55,8 +57,8 @@ impl Shop {
         self.find(filter, (skip, take), false)
     }
 
-    /// Like [`search`](Self::search), among the invoices with [unassigned
-    /// money](Record::unassigned_amount).
+    /// Like [`search`](Self::search), among the invoices with [money](Record::unassigned_amount)
+    /// that the merchant has yet to keep or refund.
     pub(crate) fn undecided(
         &self,
         filter: &Filter,

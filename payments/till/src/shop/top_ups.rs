@@ -1,7 +1,7 @@
 //! Lightning payments to an invoice without an amount: its payer types one.
 //!
-//! The shop uses no amountless BOLT 11 invoices. A hub cannot create one, and a node needs the
-//! amount to check its inbound liquidity or to order a channel.
+//! The shop uses no amountless BOLT 11 invoices. A hub (a submarine swap provider) cannot create
+//! one, and a node needs the amount to check its inbound liquidity or to order a channel.
 
 use warpline_money::{Msat, Price, Status, Unit};
 

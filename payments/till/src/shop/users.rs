@@ -202,7 +202,7 @@ impl Users {
     /// # Errors
     /// Fails if the database fails.
     pub async fn list(&self) -> Result<Vec<(String, Role)>, StoreError> {
-        // A shop that has never run has no table for readers.
+        // Use a write transaction, which creates the table if the shop has never run.
         let roster = self.store.write(stored).await?;
         Ok(roster.users.into_iter().map(|user| (user.name, user.role)).collect())
     }

@@ -73,8 +73,8 @@ impl Shop {
         let state = TransferState::Sent { to: sent.to_string(), at, fee, preimage: None };
         let new = Transfer { amount, max_fee: fee, state, ..old };
         let replace = move |transaction: &WriteTransaction| {
-            // The retry has created a second plan for the policy. Cancel it, because the first
-            // transfer is reused.
+            // The retry has stored a second, unsent withdrawal for AML screening. Cancel it,
+            // because the record of the first one is reused.
             if let Some(plan) = transfers::planned_withdrawal(transaction, transfers::WITHDRAW)? {
                 transfers::step(transaction, plan.id, at, TransferStep::Cancel { at })?;
             }

@@ -225,8 +225,9 @@ impl Esplora {
     /// Whether `own_txid` can no longer spend `input`, because another transaction spends it or its
     /// parent is gone.
     ///
-    /// The status of a transaction does not tell: it is `confirmed: false` also for an unknown one. And
-    /// the server still serves a transaction of a block that a reorganisation has removed.
+    /// The status endpoint cannot answer this, because it returns `confirmed: false` for unknown
+    /// transactions too. Fetching `own_txid` cannot either, because the server still serves
+    /// transactions of reorged blocks.
     pub(super) fn is_spent_elsewhere(
         &self,
         input: OutPoint,

@@ -19,6 +19,7 @@ static BLOCKED_UNTIL: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::ne
 pub struct ServerPause<'a>(pub &'a str);
 
 impl ServerPause<'_> {
+    /// The time until the server may be asked again; `None` if there is no backoff.
     pub fn rest(&self) -> Option<Duration> {
         BLOCKED_UNTIL
             .lock()

@@ -8,8 +8,8 @@ use bitcoin::{
 
 use super::{Electrum, Esplora, OtherNetwork, SourceError, Unspent};
 
-/// The inputs of a missing transaction that the shop asks about. A wallet that replaces a transaction
-/// usually keeps all of them.
+/// How many inputs of a vanished transaction are checked for a double-spend. A few suffice, because
+/// a replacement usually keeps all inputs.
 const MAX_INPUTS: usize = 3;
 
 /// A server with an index of addresses.

@@ -1,4 +1,5 @@
-//! The stored transactions of payers, and the spent part of the budget. Both change in one database transaction.
+//! Stores the transactions that the shop relays for payers, and how much of its daily gas budget is
+//! spent. Both change in one database transaction.
 
 use alloy_primitives::{B256, U256};
 use redb::{ReadableTable as _, TableDefinition, TableError, WriteTransaction};
@@ -22,8 +23,8 @@ const DAY_S: u64 = 24 * 3_600;
 pub struct Purpose {
     /// The identifier of the invoice or transfer, or a label such as `vouchers`.
     pub document: String,
-    /// The bitcoin that it brings, and whether the shop has the receiver's key. The watcher of
-    /// stablecoins books the rest.
+    /// The bitcoin that the transaction earns, and whether the shop has the receiver's key.
+    /// Stablecoin income is not listed here, because it is booked from the token's logs.
     pub income: Option<(Msat, bool)>,
 }
 
@@ -106,7 +107,9 @@ fn rounded_up(wei: U256) -> u64 {
     wei.div_ceil(journal::in_wei(Msat::new(1))).saturating_to()
 }
 
-/// A new day starts with the first fee after the last day, or after the correction of a clock that was far ahead.
+/// Returns the start and the spent amount of the current budget day. A new day starts at `now` if
+/// the stored start is 24 hours or more away, in either direction, because the clock can be set
+/// back.
 fn today(stored: Option<(u64, u64)>, now: u64) -> (u64, u64) {
     stored.filter(|(day, _)| now.abs_diff(*day) < DAY_S).unwrap_or((now, 0))
 }

@@ -1,4 +1,5 @@
-//! Signed transfers (EIP-3009), for the checkout, the wallet page and the gate.
+//! Relays token transfers that payers have signed (EIP-3009), for the checkout, the wallet page and
+//! the paywall. The sponsor is the shop's account that pays their gas.
 
 use alloy_primitives::{Address, B256, Bytes, Signature, U256, keccak256};
 use alloy_sol_types::{SolCall as _, SolEvent as _, SolValue as _, sol};

@@ -22,7 +22,7 @@ pub(super) fn increment(
     transaction: &WriteTransaction,
     path: &Path,
 ) -> Result<Option<u64>, StoreError> {
-    // An old copy must be recognised before its migration.
+    // This check runs before the migrations, so the table can still have the type of version 1.
     change_type(transaction)?;
     let mut table = transaction.open_table(AGE)?;
     let age = table.get(0)?.map_or(0, |age| age.value());
@@ -33,8 +33,10 @@ pub(super) fn increment(
     Ok(Some(age + 1))
 }
 
-/// Gives the table of version 1 its present type. Release 420feae reads no version, but it opens this
-/// table first, and refuses another type.
+/// Changes the table's key type from `()` in format version 1 to `u8`.
+///
+/// This locks out the old release 420feae. It checks no format version, but it opens this table
+/// first, and fails on the type mismatch.
 pub(super) fn change_type(transaction: &WriteTransaction) -> Result<(), StoreError> {
     match transaction.open_table(AGE) {
         Err(TableError::TableTypeMismatch { .. }) => {}

@@ -1,5 +1,8 @@
 //! Copies a database while it is in use, without its Lightning channels.
 //!
+//! A hub, which swaps Lightning payments for sidechain coins, uses the same kind of database. Its
+//! copy is refused, because stale swap records could pay twice.
+//!
 //! A node that starts with an old state of a channel can lose the whole channel. So no copy
 //! contains any state of the Lightning node.
 
@@ -51,8 +54,9 @@ impl Store {
             Ok(File::open(path).and_then(|mut file| io::copy(&mut file, &mut copy)))
         })??;
         let copied = forget_channels(to);
-        // Stop the shop. Otherwise the page cache would hide the corruption until the next start,
-        // and all newer records would have no backup.
+        // A corrupt copy points to a corrupt original, so stop the shop. Otherwise the page cache
+        // would hide the corruption until the next start, and all newer records would have no
+        // backup.
         if let Err(CopyError::Copy(redb::Error::Corrupted(_))) = copied {
             self.damage_signal.send_replace(Some(Damage { path: self.path.to_path_buf() }));
             self.read()?;

@@ -1,7 +1,7 @@
 //! The format version of the database, and the steps that migrate older versions.
 //!
-//! One version covers all tables: those of the shop, of Lightning, of a hub and of vouchers. It
-//! also covers the file `till.age`.
+//! One version covers all tables: those of the shop, of Lightning, of a hub (submarine swaps) and
+//! of vouchers (payment channels). It also covers the rollback counter in `till.age`.
 
 mod holds;
 mod key_origins;
@@ -30,29 +30,31 @@ use super::{
 /// Append a step whenever an older program would misread or drop stored data. A new LDK that older
 /// ones cannot read needs a step too, which may be empty.
 ///
-/// Version 2 has the journal, and signed transactions for payments with coins. An older program
-/// would not find such a transaction, and its hub client would pay again.
+/// Version 2 has the journal of sidechain bookings, and signed transactions for sidechain payments.
+/// An older program would not find such a transaction, and would pay again through its hub client.
 ///
 /// Version 3 has payouts that wait for an approval, holds after a restore, and the options of invoices.
 /// An older program would ignore them, and pay.
 ///
-/// Version 4 has pull payments and invoices without an amount. An older program would pay a claim without
-/// its approval, and could not read a price of zero.
+/// Version 4 has pull payments and invoices without an amount. An older program would pay a pull
+/// payment without the merchant's approval, and could not read a price of zero.
 ///
 /// It also has indexes for searches and for the books. An older program would change invoices without
 /// them. The step only keeps that program out: the shop fills the indexes when it opens, in many
 /// transactions, because they follow from records that only the ledger can read.
 ///
-/// Version 5 has the generations of API keys. An older program would ignore them, and bill in another currency.
-/// It also marks the held transfers that the merchant may have paid by hand.
+/// Version 5 pins each API key to a generation (an API version). An older program would ignore
+/// that, and bill in another currency. The step also marks the held payouts that the merchant may
+/// have paid manually.
 ///
-/// Version 6 has the balances of orders, more watchers of an invoice's end, and keys of generation
-/// 3. An older program would drop them. The shop computes the balances with its indexes. It also
-/// has payment channels in stablecoins, which an older program would book as bitcoin.
+/// Version 6 stores each invoice's refunded and accepted amounts, the payment methods that must be
+/// polled before it expires, and keys of generation 3. An older program would drop them. The step
+/// deletes the indexes, because rebuilding them computes the refunded amounts. The version also has
+/// payment channels in stablecoins, which an older program would book as bitcoin.
 ///
-/// Version 7 has uncertain payments, the paywall's responses, and transactions that replace others.
-/// An older program would let an authorisation act again, and take a replaced payment for a failed
-/// one.
+/// Version 7 has payments with an unproven outcome, the paywall's responses, and fee-bumped
+/// transactions. An older program would run a paywall request twice for one payment authorisation,
+/// and take a fee-bumped payment for a failed one.
 pub(super) const STEPS: &[Step<StoreError>] = &[
     age::change_type,
     |_| Ok(()),

@@ -1,4 +1,8 @@
 //! Counts the shop's coins, collects them in its first account, and compares them with the books.
+//!
+//! Coins are the sidechain's native pegged bitcoin. Tokens wrap them like WETH, and come from
+//! payment channels. A sweep moves the coins of an invoice's deposit account to the first account
+//! (index 0).
 
 use std::time::Instant;
 
@@ -64,6 +68,7 @@ impl CoinWallet {
         Ok(in_msat(self.node.gas_price()?.saturating_mul(U256::from(gas))))
     }
 
+    /// The token balance of the first account at `block`. One token unit is a millisatoshi.
     fn tokens(&self, block: &Block) -> Result<Msat, CoinError> {
         match self.node.require(self.token) {
             Err(ChainNodeError::NoContract(_)) => return Ok(Msat::ZERO),
@@ -109,8 +114,8 @@ impl CoinWallet {
     }
 
     /// Books the difference between the shop's coins and its books, and returns it in
-    /// millisatoshis. It is positive if the chain has more. Rounding below a satoshi is not booked,
-    /// and nothing is while a payment is under way.
+    /// millisatoshis. It is positive if the chain has more. Nothing is booked if the difference is
+    /// below a satoshi, or while a payment is under way.
     ///
     /// # Errors
     /// The errors of [`total`](Self::total).

@@ -1,4 +1,8 @@
-//! Pays accounts, and follows the transaction of each transfer to its end.
+//! Sends coins (pegged bitcoin) to sidechain accounts, and tracks the transaction of each outgoing
+//! transfer until it succeeds or fails.
+//!
+//! The shop's first account (BIP 32 index 0) signs. "Allowed" means that the transfer has passed
+//! AML screening. A withdrawal is a peg-out.
 
 use std::time::{Duration, Instant};
 
@@ -20,8 +24,10 @@ const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The changes that one poll makes to a transfer. They are committed atomically.
 pub(super) struct Progress {
     pub(super) outgoing: Outgoing,
+    /// The receipts whose gas fees must be booked.
     pub(super) gas: Vec<Receipt>,
     pub(super) bookings: Vec<(journal::Kind, Msat)>,
+    /// The transition to a final state, if the transfer has ended.
     pub(super) end: Option<TransferStep>,
 }
 
@@ -52,7 +58,7 @@ impl CoinWallet {
                 "its checksum (EIP-55) is wrong, so it has a typing error",
             ));
         }
-        // Precompiles and the chain's own contracts have such addresses.
+        // Precompiles and system contracts have addresses that start with 16 zero bytes.
         if to.starts_with(&[0; 16]) || to == self.token {
             return Err(CoinError::Receiver("nobody has its key"));
         }
@@ -73,12 +79,14 @@ impl CoinWallet {
         ))
     }
 
-    /// At the present price, this gas covers a payment to `to`, and its margins for more gas and for a higher base fee.
+    /// The gas to reserve for a payment to `to`. Three times the estimate leaves room for the
+    /// margins on the gas limit and the base fee.
     fn payment_budget(&self, to: Address) -> Result<u64, CoinError> {
         Ok(3 * self.node.payment_gas(to)?)
     }
 
-    /// Starts an allowed payment. After an error, the transfer is `Sending` exactly if its coins can still leave.
+    /// Starts an allowed payment. After an error, the transfer is `Sending` if and only if a signed
+    /// transaction is stored, which may still be mined.
     pub(crate) async fn pay(&self, transfer: Transfer, to: Address) -> Result<(), CoinError> {
         let _spending = self.spending.lock().await;
         self.settle().await?;

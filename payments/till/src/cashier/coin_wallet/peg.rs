@@ -1,4 +1,7 @@
-//! Withdrawals through the peg of the chain.
+//! Withdrawals (peg-outs), which turn the shop's sidechain coins into bitcoin.
+//!
+//! The shop locks coins in a request in the peg's contract. It can cancel until the operators, the
+//! peg's signers, accept the request and so commit to paying it on bitcoin.
 //!
 //! ```text
 //! signed ── in a block ─▶ open request ── operators ─▶ accepted ── in a bitcoin block ─▶ Sent
@@ -167,7 +170,8 @@ impl CoinWallet {
             progress
                 .fail(transfer, "The shop has taken the request back, and has its coins again.");
         } else if state == State::Accepted {
-            // Record the acceptance even while the bitcoin source is unreachable.
+            // Only log the error, so that `is_accepted` is stored even while the bitcoin backend is
+            // unreachable.
             if let Err(error) = self.poll_bitcoin_payment(transfer, progress) {
                 tracing::warn!(%error, transfer = %transfer.id, "cannot see whether a withdrawal is paid");
             }
@@ -196,6 +200,8 @@ impl CoinWallet {
         Ok(())
     }
 
+    /// Finds a confirmed output that pays the withdrawal's address its amount, less at most
+    /// `max_fee`.
     fn find_payment(
         &self,
         transfer: &Transfer,

@@ -1,4 +1,7 @@
 //! Parts of the audit log for customers and authorities.
+//!
+//! A seal is the log's length and the head of its hash chain. Auditors save seals to detect
+//! rewrites.
 
 use std::collections::BTreeSet;
 
@@ -138,8 +141,8 @@ fn seal(seal: Seal) -> String {
     json!({ "seal": seal.to_string() }).to_string()
 }
 
-/// The wanted entries, and the hashes of all others since the first one. With them, the export can be
-/// compared with each later seal. Also returns the number of wanted entries.
+/// Exports the wanted entries as JSON lines, and returns their number. From the first wanted entry
+/// on, each other entry appears as its hash, so that an auditor can recompute every later seal.
 fn lines(
     read: &ReadTransaction,
     is_wanted: impl Fn(&Entry) -> bool,

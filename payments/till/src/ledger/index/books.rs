@@ -1,6 +1,9 @@
 //! Aggregates for the books: balances, sums and earlier rates. With them, a report need not read
 //! the records outside its period.
 //!
+//! An entry is one double-entry booking. An entry without an exchange rate can fall back on the
+//! rate of an earlier customer payment.
+//!
 //! The tables count each payment that is in a bitcoin block. Its confirmations change without a
 //! transaction for its invoice, so a [`View`] takes out the payments that are not final yet.
 
@@ -143,6 +146,7 @@ struct Row {
     /// The number of the entry in its source.
     number: u32,
     rate: Option<Rate>,
+    /// Whether later entries can use `rate` as their fallback.
     lends_rate: bool,
     change: Option<Change>,
     /// The balance changes in millisatoshis of [`LIGHTNING_ACCOUNT`], the Lightning node and the
@@ -205,8 +209,8 @@ pub(super) fn invoice(transaction: &WriteTransaction, record: &Record) -> Result
     replace(transaction, Source::of(record), &rows)
 }
 
-/// The rows also depend on the rate and the remittance of the transfer's invoice, and on the rate of its
-/// pull payment. These never change.
+/// Indexes an outgoing transfer. Its rows also use data of its invoice or pull payment, such as the
+/// rate. That data is immutable, so only a change of the transfer needs reindexing.
 pub(crate) fn transfer(
     transaction: &WriteTransaction,
     transfer: &Transfer,
@@ -311,7 +315,8 @@ impl View {
         Ok(Self { rates: read.open_table(RATES)?, read, tip, pending })
     }
 
-    /// The sources with entries in a period, in the order of the books. Each comes once for each second.
+    /// The sources with entries in a period, in the order of the books. A source appears once for
+    /// each distinct timestamp of its entries.
     pub(crate) fn sources(
         &self,
         period: RangeInclusive<u64>,

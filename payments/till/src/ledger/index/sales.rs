@@ -17,8 +17,9 @@ const QUARTER_S: u64 = 900;
 const SALES: TableDefinition<'_, (u64, &str), (i64, [u8; 16])> =
     TableDefinition::new("index: sales");
 
-/// The sales value of an invoice that is settled or lacks only confirmations: its price, or the
-/// part that the merchant has accepted. Bitcoin is in satoshis. A remittance is no sale.
+/// The sales value of an invoice that is settled or lacks only confirmations: its price, pro rata
+/// if it is underpaid. Bitcoin is in satoshis. A remittance, which the shop only forwards, is no
+/// sale.
 fn value(record: &Record) -> Option<(Unit, Decimal)> {
     if record.whole_invoice().summary(u64::MAX, u32::MAX).status != Status::Settled
         || record.remittance.is_some()
@@ -26,7 +27,7 @@ fn value(record: &Record) -> Option<(Unit, Decimal)> {
         return None;
     }
     let (terms, arrived) = (&record.invoice.terms, record.total_received());
-    // A late payment gives an invoice without an amount no price.
+    // If the payer chooses the amount and pays late, the price stays zero. Use what has arrived.
     let price = if record.awaits_amount() { record.value_of(arrived) } else { record.price };
     let part = match arrived.plus(terms.max_shortfall) >= terms.amount {
         true => Decimal::ONE,

@@ -1,8 +1,9 @@
 //! Finds the invoices that can match a search. The caller checks each of them.
 //!
-//! A key consists of a [`Kind`], a term, a zero byte, the invoice's time of creation, and its identifier.
-//! So the invoices with one term are in the order of the timeline. No key depends on the clock or on the
-//! newest bitcoin block, because both change without a transaction for each invoice, and can go back.
+//! A key consists of a [`Kind`], a search term, a zero byte, the invoice's time of creation, and
+//! its identifier. So the invoices with one term are sorted by creation, like the table `TIMELINE`.
+//! No key depends on the clock or on the bitcoin tip, because both change without a write to each
+//! invoice, and can go back.
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
@@ -38,7 +39,8 @@ enum Kind {
     Expiry = 4,
     /// The height of the bitcoin block from which all payments are final.
     Height = 5,
-    /// An empty term for the invoices that end with [unassigned money](Record::unassigned_amount).
+    /// An empty term for the invoices that end with [money](Record::unassigned_amount) that the
+    /// merchant has neither kept nor refunded.
     Open = 6,
 }
 
@@ -159,7 +161,7 @@ enum KeyRange {
 }
 
 impl KeyRange {
-    /// The invoices of these keys. Only the span of one term is in order, and within the `period`.
+    /// The invoices in this range. Only a `Term` range is sorted by time and limited to `period`.
     fn timeline_keys(
         &self,
         read: &ReadTransaction,
@@ -246,9 +248,10 @@ impl Candidates {
             }
             Some(spans) => spans.iter().map(|span| span.timeline_keys(read, &period)),
         };
-        // These keys are not in order, so their first match is known only after the last key. A text such as
-        // `b` has as many keys as the shop has invoices, but the newest invoices match it. So the index and
-        // the timeline advance side by side, and the first to finish ends the search.
+        // These keys are not sorted by time, so the newest match is known only after reading them
+        // all. That is slow for a common prefix such as `b`, where scanning the newest invoices
+        // fills a page at once. So the index scan and the timeline scan are interleaved, and the
+        // first to finish ends the search.
         let (mut found, mut visited) = (BTreeSet::new(), None);
         let keys = spans.collect::<Result<Vec<_>, _>>()?.into_iter().flatten();
         for (count, timeline_key) in (1_usize..).zip(keys) {

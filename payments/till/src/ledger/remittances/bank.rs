@@ -4,8 +4,9 @@
 //!  remittance ──▶ order for the partner's bank (pain.001) ──▶ its statement (camt.053) ──▶ paid or returned
 //! ```
 //!
-//! Each payout is in one order. The bank sends its identifier along, so the statement tells what has
-//! become of it.
+//! A remittance is a customer's payment that the shop forwards. An order is a file with a batch of
+//! payouts, and each payout is in one order. The bank repeats the payout's identifier in its
+//! statements, so the shop can match their entries to payouts.
 
 mod statement;
 
@@ -63,7 +64,7 @@ pub struct BankPayout {
 }
 
 impl BankPayout {
-    /// What the policy and the audit log learn about the receiver.
+    /// The receiver's details for AML screening and the audit log.
     pub(super) fn receiver(&self) -> Map<String, Value> {
         let receiver = [
             ("name", json!(self.name)),
@@ -116,7 +117,8 @@ impl PayoutRecord {
         whole - self.open.clamp(Decimal::ZERO, whole)
     }
 
-    /// Records that the receiver has exactly this money, and that the rest goes back to the customer.
+    /// Marks the transfer as sent with the amount paid so far. The rest is refunded to the
+    /// customer.
     fn pay(
         &self,
         transaction: &WriteTransaction,
@@ -208,7 +210,7 @@ pub(crate) enum BankError {
         /// The bank's reason.
         reason: String,
     },
-    /// The bank has the order that should be written again.
+    /// An order cannot be written again, because a statement shows that the bank has executed it.
     #[error(
         "a statement shows that the bank has this order: ask your partner about the open payouts"
     )]
@@ -359,7 +361,9 @@ impl Remittances<'_> {
                 },
                 None => None,
             };
-            // Banks refuse two orders with one identifier, and a status report names no currency.
+            // The timestamp identifies the order, and must be unique across all partners: banks
+            // refuse a repeated identifier, and a status report has no currency to tell two orders
+            // apart.
             let order = wanted.unwrap_or_else(|| newest.map_or(now, |it| now.max(it + 1)));
             chosen.retain(|(_, stored)| stored.order == wanted);
             if chosen

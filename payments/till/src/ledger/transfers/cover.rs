@@ -1,8 +1,9 @@
 //! Holds an invoice's outgoing transfers while its final payments do not cover them.
 //!
 //! A reorg can remove a final payment, and the payer can then double-spend it. [`hold_uncovered`]
-//! runs in each transaction that changes an invoice or one of its transfers. So the cashier never
-//! sees an uncovered transfer as `Allowed`.
+//! runs in each transaction that changes an invoice or one of its transfers. So the task that sends
+//! money never sees an uncovered transfer as `Allowed`. `ByHand` transfers, which the merchant pays
+//! manually, are held too.
 
 use redb::WriteTransaction;
 use warpline_money::{Msat, TransferState, TransferStep, Verdict};
@@ -36,9 +37,9 @@ pub(crate) fn hold_uncovered(
             TransferState::ByHand { to } => (to.clone(), REASON_BY_HAND.to_owned()),
             _ => continue,
         };
-        // The caller and the database can each know of a newer block.
+        // Either `now` or the database can have the newer tip.
         let tip = now.tip.max(settings::height_in(transaction)?);
-        // If the bank has an order already, its statement ends the payout.
+        // A hold cannot stop a payout that is already in a payment file for the bank.
         if covers(transaction, record, &transfer, tip)?
             || bank::rejection(transaction, transfer.id, false)?.is_some()
         {
@@ -95,7 +96,8 @@ fn covers(
 ) -> Result<bool, StoreError> {
     let (invoice, terms) = (record.whole_invoice(), record.invoice.terms);
     let received = if matches!(transfer.kind(), TransferKind::Remittance { .. }) {
-        // The onward payment needs only what settles the invoice.
+        // A remittance forwards the money once the invoice is settled. So it uses the invoice's own
+        // number of confirmations and its tolerance for underpayment.
         let payments = invoice.payments.iter();
         let certain = payments.filter(|it| terms.blocks_to_final(it.state, tip) == 0);
         certain.map(|it| it.amount).sum::<Msat>().plus(terms.max_shortfall)

@@ -81,10 +81,10 @@ pub enum Purpose {
 }
 
 impl TransferKind {
-    /// The name in the audit log and in requests to the policy.
+    /// The name in the audit log and in requests to the policy, the merchant's AML screening.
     pub(crate) const fn name(&self) -> &'static str {
         match self {
-            // The policies of merchants know both by this name.
+            // Merchants' screening rules expect `refund` for pull payments too.
             Self::Refund { .. } | Self::PullPayment { .. } => "refund",
             Self::Remittance { .. } => "remittance",
             Self::Payment => "payment",

@@ -1,4 +1,4 @@
-//! Indexes of transfers, so that listings need not scan the finished ones.
+//! Indexes of transfers (outgoing money), so that listings need not scan the finished ones.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +34,8 @@ pub(crate) fn index(transaction: &WriteTransaction, transfer: &Transfer) -> Resu
     books::transfer(transaction, transfer)
 }
 
-/// The withdrawal with this label that has not left yet.
+/// The newest unsent withdrawal to the merchant's wallet. `label` is its `ordered_by`, which tells
+/// Lightning withdrawals from peg-outs.
 pub(crate) fn planned_withdrawal(
     transaction: &WriteTransaction,
     label: &str,

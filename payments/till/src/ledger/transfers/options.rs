@@ -20,15 +20,16 @@ pub(super) const OPTIONS: TableDefinition<'_, u128, &[u8]> = TableDefinition::ne
 pub(crate) struct TransferOptions {
     /// The payment methods that the receiver may choose. An empty list allows all.
     pub(crate) methods: Vec<Method>,
-    /// Whether the transfer is held for an approval. The policy has not seen it then.
+    /// Whether the transfer waits for the merchant's approval, which comes before AML screening.
     pub(crate) awaits_approval: bool,
-    /// The terms of a refund.
+    /// The terms on which a customer claims a refund (a pull payment in BTCPay Server).
     pub(crate) pull: PullTerms,
-    /// The translatable form of the message in the transfer's state. Each step replaces it.
+    /// The failure message of the transfer's state, as a translatable code. Each state transition
+    /// replaces it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) problem: Option<Problem>,
-    /// Whether the transfer may have been paid before it was held: by the merchant, or after the
-    /// restored backup. Each step clears this.
+    /// Whether a held transfer may already be paid: manually by the merchant, or by the shop in the
+    /// time that a restore from backup has lost. Each state transition clears this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_by_hand: bool,
     /// A transaction that seems to be the merchant's payment by hand.

@@ -1,4 +1,4 @@
-//! The signed transactions of transfers, in the database.
+//! Stores the signed sidechain transactions of outgoing payments and withdrawals (peg-outs).
 
 use bitcoin::hashes::{Hash as _, sha256};
 use redb::{ReadableTable as _, TableDefinition, TableError, WriteTransaction};
@@ -23,7 +23,7 @@ const OUTGOING: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME
 pub struct PegRequest {
     /// Its number in the contract.
     pub number: u64,
-    /// Whether the operators have accepted it. Until then, the shop can take it back.
+    /// Whether the peg's operators have committed to paying it. Until then, the shop can cancel it.
     pub is_accepted: bool,
 }
 
@@ -66,6 +66,7 @@ impl Outgoing {
         Ok(found.filter(|it| it.name() == *request))
     }
 
+    /// The transaction hash as text: the `request` of the transfer's `Sending` state.
     fn name(&self) -> String {
         self.signed.hash.to_string()
     }
@@ -81,7 +82,8 @@ impl Outgoing {
         transfer: &Transfer,
         at: u64,
     ) -> Result<bool, StoreError> {
-        // Two equal payments get the same transaction if the first has not reached the node.
+        // Two equal payments get the same nonce, and so the same transaction, if the first has not
+        // reached the node. One transaction must not settle both.
         let is_used = transaction.open_table(OUTGOING)?.get(self.signed.hash.0)?.is_some();
         let stored = transfers::get_in(transaction, transfer.id)?;
         if is_used || stored.is_none_or(|it| it.state != transfer.state) {

@@ -1,7 +1,10 @@
 //! The terms on which a customer takes a refund. BTCPay Server calls them a pull payment.
 //!
+//! The customer claims the refund by naming a destination on the page behind its link. From `Named`
+//! on, it is screened and sent like any outgoing transfer.
+//!
 //! ```text
-//!  Open ── claimed ─▶ Held ── approved ─▶ Named ─▶ the way of each transfer
+//!  Open ── claimed ─▶ Held ── approved ─▶ Named ─▶ screened and sent
 //!   ▲ │                │                   │
 //!   │ └─ expired or archived ─▶ Failed     │
 //!   └──── rejected ────┴── cannot be paid ─┘
@@ -35,7 +38,8 @@ pub(crate) struct PullTerms {
     pub(crate) price: Option<Price>,
     /// The rate at which the price was converted when the refund was made.
     pub(crate) rate: Option<Rate>,
-    /// The invoice of the order that the name mentions, and the share of its money.
+    /// The invoice whose order number appears in `name`, and how much of its received money this
+    /// refunds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) order: Option<(crate::InvoiceId, warpline_money::Msat)>,
     /// Whether the merchant must approve each claim.

@@ -1,4 +1,8 @@
-//! What the shop knows about an uncertain payment, and what it advises.
+//! What the shop knows about a payment whose outcome it cannot prove, and what it advises the
+//! owner.
+//!
+//! The gate is the shop's HTTP 402 paywall in front of an upstream service. A relay is the Nostr
+//! relay of a remote wallet (NIP-47).
 
 use serde::{Deserialize, Serialize};
 use warpline_money::MAX_FLIGHT_S;

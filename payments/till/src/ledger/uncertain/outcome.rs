@@ -1,4 +1,7 @@
 //! Resolves an uncertain payment by the owner's decision, and handles a proof that arrives later.
+//!
+//! A payment is uncertain if the shop cannot prove its outcome. A `Sale` is a request through the
+//! paywall, a `Transfer` is outgoing money, and an order is one attempt to pay a transfer.
 
 use bitcoin::hashes::{Hash as _, sha256};
 use redb::WriteTransaction;
@@ -48,6 +51,7 @@ impl Ledger {
     }
 }
 
+/// Writes the owner's decision to the audit log, and applies it to the invoice, transfer or sale.
 fn apply(
     transaction: &WriteTransaction,
     payment: Uncertain,
@@ -71,7 +75,8 @@ fn apply(
     match (payment.subject.clone(), has_happened) {
         (Subject::Invoice { id, payment_hash, amount }, true) => {
             record::update(transaction, id, now, |it| {
-                // A Lightning invoice cannot be paid after its expiry.
+                // A Lightning invoice cannot be paid after its expiry, so date the payment no later
+                // than that.
                 let (source, received_at) =
                     (PaymentSource::Lightning(payment_hash), at.min(it.invoice.terms.expires_at));
                 it.invoice.record(Payment {
@@ -106,7 +111,8 @@ fn apply(
                 cause,
             )?;
         }
-        // Without the record, the buyer can pay again. With it, a paid request is repeated for free.
+        // The service has not acted. Removing the record lets an uncharged buyer retry and pay. A
+        // charged buyer's record stays, because it grants a free retry.
         (Subject::Sale { id, .. }, false)
             if payment.evidence != (Evidence::Interrupted { is_charged: true }) =>
         {
@@ -147,7 +153,8 @@ pub(crate) fn on_late_result(
 ) -> Result<(), StoreError> {
     let known = get_in(transaction, outgoing(order))?;
     let TransferStep::Succeed { at, fee, preimage, .. } = end.clone() else {
-        // The owner may have paid in another way, so the transfer must not open again.
+        // The attempt has failed. If the owner has marked it as paid, only report the
+        // contradiction. The owner may have paid in another way, so the transfer must not reopen.
         let is_marked = |it: &Uncertain| {
             matches!(
                 (it.outcome, it.evidence),

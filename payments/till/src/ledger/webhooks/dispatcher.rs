@@ -26,7 +26,7 @@ const MAX_PER_WEBHOOK: usize = 8;
 const RETRY_DELAYS_S: [u64; 4] = [10, 60, 600, 3_600];
 /// The longest delay in seconds that a server can ask for.
 const MAX_RETRY_AFTER_S: u64 = 3_600;
-// `due` treats a longer wait as a clock correction, and would retry without any backoff.
+// `due` takes a wait above `MAX_RETRY_AFTER_S` for a clock that was set back, and retries at once.
 const _: () = assert!(RETRY_DELAYS_S[RETRY_DELAYS_S.len() - 1] <= MAX_RETRY_AFTER_S);
 /// After this time, a notification is given up.
 const MAX_AGE_S: u64 = 3 * 24 * 3_600;
@@ -116,7 +116,8 @@ impl Dispatcher<'_> {
             if busy.contains(&queue) || seen.contains(&queue) {
                 continue;
             }
-            // A longer wait means that the clock was set back.
+            // Honour the backoff. A wait above `MAX_RETRY_AFTER_S` means that the clock was set
+            // back.
             if attempts > 0 && at > now && at - now <= MAX_RETRY_AFTER_S {
                 due.next = due.next.min(at);
                 if attempts < MAX_BLOCKING_ATTEMPTS {

@@ -1,4 +1,4 @@
-//! Recognises the refunds that the merchant pays from the own wallet.
+//! Recognises the refunds that the merchant pays manually from an external wallet.
 //!
 //! A third party can pay the same address, so the shop only suggests the transaction, and the
 //! merchant confirms it.
@@ -35,7 +35,8 @@ impl ManualRefund {
         Ok(all)
     }
 
-    /// A wallet may take its fee from the amount, so a tenth can differ.
+    /// Whether one of `outputs` seems to pay this refund. The amount may differ by 10%, because a
+    /// wallet can subtract its fee from it.
     pub(super) fn is_paid_by(&self, outputs: &[TxOut], block_time: Option<u64>) -> bool {
         let sat = self.transfer.amount.sat_ceil();
         block_time.is_none_or(|time| time.saturating_add(BLOCK_SKEW_S) >= self.transfer.created_at)

@@ -250,7 +250,8 @@ impl Watcher<'_> {
                 Arrival::by(time),
             ));
         }
-        // A payment that was waiting may have been replaced by one of these.
+        // An invoice's unconfirmed payment may have been replaced by a UTXO that the scan has
+        // found.
         let mut waiting = rules::deposits(&self.ledger.store.read()?)?;
         waiting.retain(|old| {
             let mut new = reports.iter().filter(|(new, _)| new.invoice == old.invoice).peekable();

@@ -22,7 +22,8 @@ use crate::{
 pub(super) const MAX_DEPTH: u32 = 144;
 /// Bitcoin Core drops a transaction from its mempool after this many seconds.
 const MEMPOOL_EXPIRY_S: u64 = 14 * 24 * 3_600;
-/// For this long after an unpolled expiry, a payment of unknown arrival time counts as timely.
+/// If the address was not polled since the invoice's expiry, a payment of unknown arrival time
+/// counts as timely for this long after the expiry.
 const UNKNOWN_TIME_GRACE_S: u64 = 24 * 3_600;
 
 const NAME: &str = "deposits";
@@ -227,8 +228,8 @@ fn inherited_time(
     let is_new = |it: &&Deposit| it.state != PaymentState::Gone && payment(before, it).is_none();
     let new = outputs.first().filter(is_new)?;
     let is_replaced = |it: &Deposit| {
-        // If the parent was replaced, the two payments share no input. The old one then vanishes in
-        // the same poll.
+        // If the payer has replaced the old payment's parent transaction, the two payments share no
+        // input. So a payment that vanishes in this poll counts as replaced too.
         let was_present = payment(before, it).is_some_and(|it| it.state != PaymentState::Gone);
         it.state == PaymentState::Gone
             && !it.has_replacement
@@ -237,8 +238,8 @@ fn inherited_time(
     let replaced = known.iter().filter(|it| is_replaced(it));
     let replaced: Vec<_> = replaced.filter_map(|it| payment(before, it)).collect();
     let time = replaced.iter().map(|it| it.received_at).max()?;
-    // A larger replacement inherits nothing unless the invoice was paid. Otherwise a few timely
-    // satoshis would lock in the rate for the whole price.
+    // A larger replacement inherits the time only if the invoice was fully paid. Otherwise a payer
+    // could lock in the exchange rate with a few timely satoshis, and pay the rest much later.
     let is_no_larger = outputs.iter().map(|it| it.amount).sum::<Msat>()
         <= replaced.iter().map(|it| it.amount).sum();
     let gone = replaced.iter().filter(|it| it.state == PaymentState::Gone);

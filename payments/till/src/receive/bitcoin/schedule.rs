@@ -30,7 +30,7 @@ pub(super) struct TokenBucket {
     /// The bucket gains `refill` tokens per `period_s`.
     refill: u64,
     period_s: u64,
-    /// When the bucket is full again, multiplied by `refill`.
+    /// The time at which the bucket is full again, multiplied by `refill` to avoid fractions.
     full_at: u64,
 }
 
@@ -87,7 +87,7 @@ pub(super) struct Watched {
     pub(super) viewed_at: u64,
     /// The last second of the invoice.
     pub(super) end: u64,
-    /// Whether the invoice cannot expire before the next poll.
+    /// Whether the address still needs a poll after `end`. The invoice cannot expire until then.
     pub(super) is_end_unseen: bool,
     /// Whether a payment waits for its block.
     pub(super) has_unconfirmed: bool,

@@ -132,6 +132,7 @@ struct Watcher<'a> {
     /// When a payment last got into a block, in monotonic seconds.
     paid_at: u64,
     idle_s: u64,
+    /// The rate limit for polls of ended invoices, which can only get late payments.
     ended: TokenBucket,
     /// `None` when the search is over.
     gap_scan: Option<GapScan>,
@@ -230,7 +231,7 @@ impl Watcher<'_> {
         let (before, Some(record)) = (self.server().requests(), self.refresh(id)?) else {
             return Ok(true);
         };
-        // A payment by Lightning or a decision has ended the invoice since the last poll.
+        // Since the last poll, the invoice was paid by another method or closed by the merchant.
         if reason != WatchReason::Ended && self.reason(&record) == WatchReason::Ended {
             return Ok(true);
         }
@@ -272,7 +273,8 @@ impl Watcher<'_> {
     async fn poll_manual_refunds(&self, height: u32) -> Result<(), StoreError> {
         for refund in ManualRefund::all(self.ledger)?.into_iter().take(MAX_REFUNDS) {
             let address = refund.address.clone();
-            // The address of an exchange can have too long a history.
+            // Ignore errors: the server may refuse an address with a long history, such as an
+            // exchange's.
             let history = self
                 .query(move |it| it.history(&address, height.saturating_sub(REFUND_BLOCKS)))
                 .await
@@ -374,7 +376,8 @@ impl Watcher<'_> {
     /// Adds the invoices that are new since the last call, and notes those whose page is open.
     fn load(&mut self, now: u64) -> Result<(), StoreError> {
         let read = self.ledger.store.read()?;
-        // An invoice joins this list when it gets its address.
+        // `unpolled` lists each invoice from when it gets an address until the first poll after its
+        // expiry.
         let mut ids: HashSet<_> = record::unpolled(&read)?.into_iter().collect();
         if self.loaded.is_none() {
             ids.extend(record::ids_since(

@@ -1,4 +1,4 @@
-//! The stablecoin books.
+//! The books for stablecoins ("issued money"). A movement is one token transfer.
 //!
 //! They follow from the movements on the merchant's account. So they contain everything that the account has
 //! received and sent, and their sum is the balance on the chain.
@@ -42,6 +42,8 @@ impl IssuedEntry {
 }
 
 impl Issued<'_> {
+    /// Converts (token, payer, amount) rows to the list of refunds that the merchant must send
+    /// manually.
     fn listed(&self, left: &[(IssuedMoney, Address, Decimal)]) -> Returns {
         let row = |&(money, payer, amount): &(IssuedMoney, _, _)| {
             (
@@ -129,7 +131,8 @@ impl Issued<'_> {
             // Earlier lines count only for the opening balance.
             let record = if at >= since { self.invoice_of(entry)? } else { None };
             lines.push(Line {
-                // The first balance is the opening one.
+                // Date the account's initial balance at the epoch, so that it joins the opening
+                // balance.
                 at: if entry.movement.is_opening_balance() {
                     Timestamp::UNIX_EPOCH
                 } else {
@@ -173,8 +176,9 @@ impl Issued<'_> {
         }
     }
 
-    /// What the merchant returns to the payers of an invoice; `None` if it has no payment with
-    /// stablecoins. The books recognise these refunds later.
+    /// The refunds that the merchant must send manually to the payers of an invoice; `None` if it
+    /// has no payment with stablecoins. They are stored, so that the books can match the outgoing
+    /// transfers later.
     ///
     /// # Errors
     /// Fails if the requested amount exceeds what the payers have paid, or if the database fails.

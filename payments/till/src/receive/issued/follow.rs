@@ -1,4 +1,7 @@
-//! Reads what has moved on the merchant's accounts.
+//! Indexes the stablecoin ("issued money") transfers of the merchant's accounts.
+//!
+//! A stored transfer is a movement. The tag of an incoming one identifies its invoice. Indexing
+//! starts once the account is on the issuer's allowlist:
 //!
 //! ```text
 //!  not on the list ──▶ read up to a block ──▶ read up to a later block ──▶ …
@@ -69,7 +72,8 @@ pub(crate) async fn follow(
     let mut poller = Poller::new("payments with issued money", POLL_INTERVAL);
     loop {
         let poll = follower.poll().await;
-        // Update the health first, so that a caller woken by the next line sees the result there.
+        // Update the shop's health before `last`, so that the tasks that `last` wakes see the new
+        // health.
         watcher_status.record_poll(&payments_with(&money), &poll);
         last.set(&money, poll.as_ref().map_err(FollowError::public).copied());
         let delay = poller.next_delay(&poll);
@@ -84,6 +88,7 @@ struct Follower<'a> {
     money: IssuedMoney,
     /// The account, advanced in memory over blocks without transfers. Such blocks need no commit.
     account: Option<Account>,
+    /// Decrypts the amounts if the token is held in a confidential pool.
     key: Option<Arc<ViewKey>>,
     lag: SyncCheck,
 }
@@ -186,7 +191,7 @@ fn all(key: Key) -> RangeInclusive<MovementKey> {
     (key, 0, 0)..=(key, u64::MAX, u64::MAX)
 }
 
-/// Writes movements with their blocks and events.
+/// Writes the account, and movements as (block number, log index, movement).
 fn write(
     transaction: &WriteTransaction,
     money: IssuedMoney,
@@ -211,7 +216,7 @@ fn record_all(
 ) -> Result<Vec<InvoiceId>, StoreError> {
     let (mut movements, mut changed) = (Vec::new(), Vec::new());
     for (transfer, mut movement) in found {
-        // The clock of the chain can be ahead, and nothing moves in the future.
+        // Cap the time, because the chain's clock can be ahead.
         movement.at = movement.at.min(now.time);
         if !transfer.is_received {
             let refund = money.refund(movement.other, -movement.amount);

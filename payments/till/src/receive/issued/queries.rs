@@ -1,4 +1,7 @@
-//! Asks the chain about a merchant's account: in a token, or with a view key in a confidential pool.
+//! RPC queries for the merchant's stablecoin balance and transfers.
+//!
+//! The money is in a public token, or in a confidential pool: a contract with encrypted amounts,
+//! which the merchant's view key decrypts.
 
 use alloy_primitives::{Address, B256, U256};
 use rust_decimal::Decimal;
@@ -70,7 +73,8 @@ pub(super) enum ChainUpdate {
     Blocks(Block, Vec<(TokenTransfer, Movement)>, Decimal),
 }
 
-/// Asks for the account, and for the balance that it has already.
+/// Fetches the account for the first poll, and its opening balance as (block number, log index,
+/// movement).
 pub(super) fn start(
     node: &ChainNode,
     money: IssuedMoney,
@@ -89,7 +93,9 @@ pub(super) fn start(
             error.into()
         }
     })?;
-    // A pool needs no sub-addresses, and checks the allowlist itself.
+    // The number 0 means that the token has not registered the account. Public payments need a
+    // number for their per-invoice addresses. A pool needs none if the token is open to all
+    // holders.
     if known.number == 0 && !(key.is_some() && node.view(public, &isOpenCall {}, block.hash)?) {
         return Err(FollowError::NotAllowed { token: public, receiver });
     }
@@ -176,6 +182,7 @@ pub(super) fn fetch_update(
     Ok(ChainUpdate::Blocks(block, found, balance))
 }
 
+/// The contract that holds the balance: the public token, or `pool`.
 struct Source<'a> {
     node: &'a ChainNode,
     money: IssuedMoney,

@@ -1,5 +1,7 @@
-//! The migration to version 5 for held transfers. In earlier versions, only the text of the hold's
-//! reason shows that the merchant may have paid by hand.
+//! The migration to version 5 for outgoing transfers that are on hold.
+//!
+//! It sets `was_by_hand` on those that the merchant was told to pay manually before the hold, and
+//! may have paid. In earlier versions, only the text of the hold's reason shows this.
 
 use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use serde_json::{Map, Value};
@@ -9,7 +11,8 @@ use crate::store::{StoreError, decode, get, put};
 const TRANSFERS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new("transfers");
 const NAME: &str = "transfer options";
 const OPTIONS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
-/// The prefix of that text. A restore appends its own reason.
+/// The start of that reason. Only a prefix is matched, because a restore from backup appends its
+/// own reason.
 const BY_HAND: &str = "the invoice's final payments no longer cover it. Do not pay it.";
 
 pub(super) fn mark(transaction: &WriteTransaction) -> Result<(), StoreError> {

@@ -1,4 +1,7 @@
-//! The step to version 5, which gives each API key the generation of its release (ADR 0068).
+//! The migration to version 5, which pins each API key to the generation (API version) of the
+//! release that made it (ADR 0068).
+//!
+//! Release 420feae has generation 1. A "later" program is one with generation 2.
 //!
 //! The step has its own names for tables and events, because it reads what earlier programs wrote.
 
@@ -9,16 +12,16 @@ use crate::store::{StoreError, decode, put};
 
 const KEYS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new("keys");
 const LOG: TableDefinition<'_, u64, ([u8; 32], &[u8])> = TableDefinition::new("audit log");
-/// Each program with generation 2 creates this table before it serves a request or makes a key. The
-/// format version would tell less: a backup raises it, and so does an interrupted migration.
+/// A later program creates this table before it serves a request or makes a key. The format version
+/// is no such evidence, because a backup or an interrupted migration raises it too.
 const LATER_TABLE: &str = "transfer options";
 /// Release 420feae writes none of these events.
 const LATER_EVENTS: [&str; 4] =
     ["key revoked", "backup restored", "user invited", "password set by invitation"];
-/// The label of the key in `api.json`.
+/// The label of the key that the `till` commands use. They read it from `api.json`.
 const COMMANDS: &str = "till commands";
 
-/// Leaves a key without a generation if either release may have made it.
+/// Sets each key's generation. A key that a program of either generation may have made gets none.
 pub(super) fn mark(transaction: &WriteTransaction) -> Result<(), StoreError> {
     let is_mixed = transaction.list_tables()?.any(|table| table.name() == LATER_TABLE);
     let early = if is_mixed { early_keys(transaction)? } else { Vec::new() };
@@ -44,7 +47,8 @@ fn early_keys(transaction: &WriteTransaction) -> Result<Vec<Value>, StoreError> 
         let Ok(entry) = decode::<Value>(entry?.1.value().1, "audit log") else { continue };
         let key = &entry["newKey"];
         let is_made = key.is_object() && key["label"] != COMMANDS;
-        // In 420feae, `till key` needs `till serve`, which makes the first key itself.
+        // In 420feae, `till key` needs `till serve`, which makes the first key itself. So a first
+        // key made by a command shows a later program.
         let is_before_serving = is_made && early.is_empty() && entry["key"] == COMMANDS;
         let is_later = LATER_EVENTS.iter().any(|event| entry["event"] == *event);
         if is_before_serving || is_later || key.get("btcpay").is_some() {

@@ -1,4 +1,8 @@
-//! What the files of partners' banks say about payouts.
+//! Reconciles bank payouts with ISO 20022 statements and status reports.
+//!
+//! A partner is the licensed business that makes the payouts from its bank account. An order is a
+//! `pain.001` batch of payouts. A sighting is a statement entry matched to a payout, and `open` is
+//! the amount that the receiver still has to get.
 
 use redb::WriteTransaction;
 use rust_decimal::Decimal;
@@ -29,7 +33,8 @@ impl Remittances<'_> {
         let partners = self.partners();
         let mut files = BankFiles::read(file)?;
         let first = files.accounts().next().map(str::to_owned);
-        // In the statement of a receiver, a payout looks as if it had come back.
+        // Keep only the partners' accounts. In a receiver's statement, a payout is a credit, and
+        // would be mistaken for a return.
         files.keep_accounts(|account| partners.iter().any(|it| it.account.has_number(account)));
         if let Some(other) = first.filter(|_| files.is_empty()) {
             return Err(BankError::OtherAccount(other));
@@ -92,7 +97,8 @@ fn read(
             let is_paid = |state| matches!(state, PayoutState::Paid | PayoutState::PartlyPaid);
             updates.extend(booked.filter(|it| other_account.is_none() || !is_paid(it.state)));
         }
-        // The money has left, so the payout counts as paid. Otherwise the merchant could refund it too.
+        // A payout to the wrong account is reported, but stays paid, because the money has left.
+        // Otherwise the merchant could refund it too.
         if other_account.is_some() {
             let (payout, state) = (stored.payout.clone(), PayoutState::PaidToOtherAccount);
             updates.push(PayoutUpdate {
@@ -110,6 +116,7 @@ fn read(
     Ok(Ok(updates))
 }
 
+/// Converts a stored payout to the form that `BankFiles::check` matches against.
 fn as_ordered(
     transaction: &WriteTransaction,
     id: TransferId,

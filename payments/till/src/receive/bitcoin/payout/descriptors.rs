@@ -52,8 +52,8 @@ fn unbalanced() -> PayoutError {
     )
 }
 
-/// The one descriptor of receive addresses among those of an export. `has_accounts` says that a key without a path
-/// stands for a whole account.
+/// Picks the receive descriptor among those of an export. With `has_accounts`, an xpub without a
+/// path is a BIP 44 account key, and gets `/0/*`.
 pub(super) fn receive(texts: &[String], has_accounts: bool) -> Result<Descriptor, PayoutError> {
     let several =
         || format_error("found several wallets. Copy only the descriptor of the receive addresses");
@@ -114,7 +114,7 @@ fn key_expression(
     let (key, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let path = match path {
         "" if has_accounts => RECEIVE.to_owned(),
-        // Keystone describes a whole account in this way, and shows the addresses of `/0/*`.
+        // Keystone exports an account with the change path, although it receives on `/0/*`.
         CHANGE if is_only_key && AddressType::of_key(key).is_some() => RECEIVE.to_owned(),
         // BIP 88 and BIP 388 abbreviate the two paths of an account.
         _ => path.replace("/**", RECEIVE),

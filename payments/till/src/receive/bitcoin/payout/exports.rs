@@ -107,7 +107,8 @@ fn json(text: &str) -> Result<Export, PayoutError> {
         |error: serde_json::Error| format_error(format!("line {} is not valid JSON", error.line()));
     let mut values = serde_json::Deserializer::from_str(text).into_iter::<Value>();
     let file = values.next().transpose().map_err(damaged)?.unwrap_or_default();
-    // Electrum appends its changes to the file.
+    // Electrum appends its changes after the JSON document, so handle it before rejecting trailing
+    // data.
     if let Some(wallet_type) = file["wallet_type"].as_str() {
         return Export::of(electrum(&file, wallet_type)?);
     }
