@@ -1,6 +1,8 @@
 //! The private API: the part of BTCPay Server's Greenfield API that shop systems use.
 //!
 //! Existing client libraries work if their address is changed. `docs/shop/api.md` lists the requests.
+//!
+//! The router's state is the `Cashier`: the `Shop` together with the wallets that send its money.
 
 mod audit;
 mod bank;
@@ -97,7 +99,7 @@ pub fn routes(cashier: Cashier) -> Router {
         .with_state(cashier)
 }
 
-/// The routes of single objects. BTCPay Server has them with and without the store.
+/// The routes of single objects. BTCPay Server has them with and without the prefix `/stores/ID`.
 fn by_id() -> Router<Cashier> {
     Router::new()
         .route("/invoices/{invoice}", get(invoices::get).put(invoices::update))
@@ -149,9 +151,12 @@ impl FromRef<Cashier> for Shop {
 
 /// The authenticated API key of a request. The handler must still check its permission.
 struct Caller {
+    /// The secret, as the client has sent it.
     key: String,
     info: KeyInfo,
+    /// The stored record of the key, with its permissions.
     rights: Key,
+    /// Translates requests and responses for the API version of this key.
     dialect: Dialect,
 }
 
@@ -178,8 +183,9 @@ impl FromRequestParts<Cashier> for Caller {
         });
         let key = key.ok_or(ApiError::NoKey)?;
         let rights = cashier.shop().find_key(&key)?.ok_or(ApiError::NoKey)?;
-        // Scripts reuse the key of the `till` commands and cannot choose its generation, so it is
-        // pinned.
+        // `is_own` marks the key that the shop makes for the `till` commands. Users' scripts borrow
+        // that key and cannot choose its API version (generation), so its requests stay at version
+        // 2.
         let generation =
             if rights.is_own { Generation::Second } else { rights.effective_generation() };
         let dialect = Dialect::new(generation, parts, cashier.shop());

@@ -13,6 +13,10 @@
 //!
 //! If the gate takes [`AttachedPayments`] too, the same response offers both. Such a payment is for
 //! a single request.
+//!
+//! The code calls the paywall the *gate*. An *attached* payment travels in the request's headers
+//! (x402): a signed token transfer, or a payment channel's voucher. MPP is the Machine Payments
+//! Protocol.
 
 pub(crate) mod attached;
 mod headers;
@@ -91,6 +95,7 @@ struct Gate {
     service: Service,
     invoices: RateLimiter,
     optional_invoices: RateLimiter,
+    /// Ensures that the task that finishes interrupted sales is spawned only once.
     finisher: Once,
 }
 
@@ -104,7 +109,7 @@ pub fn routes(
     routes_with(shop, GateSetup { price: price.into(), open_for_s, upstream, public_url }, attached)
 }
 
-/// Does [`routes`] with all settings.
+/// Like [`routes`], but the price can have fractions of a cent.
 #[doc(hidden)]
 pub fn routes_with(
     shop: Shop,
@@ -382,7 +387,8 @@ impl Gate {
         (status, challenges.unwrap_or_else(bare), format!("{reason}\n")).into_response()
     }
 
-    /// One Lightning invoice in both protocols. Many clients read only the first challenge.
+    /// The `WWW-Authenticate` challenges of L402 and MPP for one new Lightning invoice. Many
+    /// clients read only the first, so `wants_mpp` puts that of MPP first.
     async fn challenges(&self, path: &str, wants_mpp: bool) -> Result<HeaderMap, GateError> {
         if !self.shop.has_lightning() {
             return Err(GateError::NoOffer);

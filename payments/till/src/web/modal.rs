@@ -1,6 +1,7 @@
-//! The script with which a web shop shows an invoice above its own page.
+//! The script with which a web shop shows an invoice in an overlay on its own page.
 //!
-//! Both listeners serve it, because a plugin knows only one address of the shop.
+//! Both the API's port and that of the public pages serve it, because an e-commerce plugin knows
+//! only one address of this server.
 
 use axum::{http::header::CONTENT_TYPE, response::IntoResponse};
 

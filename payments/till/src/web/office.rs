@@ -51,6 +51,7 @@ const MAX_FORM: usize = 64 << 10;
 
 #[derive(Clone)]
 struct Office {
+    /// The shop, together with the wallets that send its money.
     cashier: Cashier,
     sessions: Arc<Sessions>,
     passwords: Arc<Passwords>,

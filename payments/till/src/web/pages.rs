@@ -41,7 +41,8 @@ use crate::{Shop, store::StoreError, web::limit::RateLimiter};
 /// The maximum number of open event streams (SSE). Further pages get no live updates.
 const MAX_WAITING: usize = 10_000;
 
-/// The longest form. Each field of a refund's form becomes a JSON value.
+/// The longest form. It bounds memory, because the refund page turns each submitted field into a
+/// JSON value.
 const MAX_FORM_BYTES: usize = 64 << 10;
 
 /// The rate limit for new invoices. The staff and anonymous clients each have their own.
@@ -54,6 +55,7 @@ const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; c
 #[derive(Clone)]
 pub(crate) struct Pages {
     pub(crate) shop: Shop,
+    /// One permit for each open event stream.
     waiting: Arc<Semaphore>,
     /// Limits the invoices of the staff.
     sales: Arc<RateLimiter>,
@@ -103,8 +105,9 @@ pub fn routes(shop: Shop) -> Router {
         public: Arc::new(RateLimiter::new(MAX_SALES_PER_S)),
     };
     routes
-        // Not nested under the base path: behind a proxy that strips it, `/path/path/sale` would
-        // bypass the staff's login.
+        // The reverse proxy guards `/BASE/sale` with the staff's login. So this route is not nested
+        // under the base path: a proxy that strips `/BASE` would pass `/BASE/BASE/sale` on to it
+        // without a login.
         .route("/sale", get(sale::form).post(sale::sell))
         .fallback(|| async { PageError::NotFound })
         .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
@@ -112,7 +115,8 @@ pub fn routes(shop: Shop) -> Router {
         .with_state(pages)
 }
 
-/// The key of the text on an error page, which needs the shop's address and the visitor's language.
+/// A response extension with the translation key of an error. The middleware `finish` renders the
+/// page, because that needs the shop's address and the visitor's language.
 #[derive(Clone, Copy)]
 struct Message(&'static str);
 

@@ -1,4 +1,7 @@
 //! The audit log for people who check the shop.
+//!
+//! The log is a hash chain. A *seal* is its number of entries together with the hash after the last
+//! one.
 
 use axum::{
     Extension, Json,
@@ -11,7 +14,8 @@ use serde_json::json;
 use super::{ApiResult, Caller, error::ApiError, params::Params, period};
 use crate::{Permission, Shop, ledger::audit};
 
-/// Checks the log, and compares it with the seal in `noted`.
+/// Verifies the hash chain. If the query has `noted`, a seal that the auditor has kept from an
+/// earlier check, the log must still start with the entries that this seal covers.
 pub(super) async fn check(
     caller: Caller,
     State(shop): State<Shop>,

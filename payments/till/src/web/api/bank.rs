@@ -1,4 +1,6 @@
 //! Files for the banks of partners, and from them. BTCPay Server has no such requests.
+//!
+//! A *partner* is a company that pays the shop's remittances out to the receivers' bank accounts.
 
 use axum::{
     Json,
@@ -16,7 +18,8 @@ use crate::{
     ledger::remittances::bank::{BankError, PayoutUpdate},
 };
 
-/// Orders the payouts that wait for a partner (`pain.001`).
+/// Writes a credit transfer order (ISO 20022 `pain.001`) for the payouts that wait for a partner.
+/// The parameter `again` names an earlier order to write once more.
 pub(super) async fn order(
     caller: Caller,
     State(shop): State<Shop>,

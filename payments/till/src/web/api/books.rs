@@ -1,4 +1,6 @@
 //! The books for accountants: a table, and files for accounting programs.
+//!
+//! *Issued money* is a stablecoin (ERC-20). Each one has a statement of its own.
 
 mod download;
 mod table;
@@ -18,7 +20,8 @@ use crate::{Permission, Shop, books::Valuation, ledger::statement::StatementErro
 /// The longest number of an account in ISO 20022.
 const MAX_ACCOUNT: usize = 34;
 
-/// Bitcoin valued in a currency.
+/// How the books value bitcoin in a fiat currency. `rate` is the price of one bitcoin for the
+/// entries that have no stored rate.
 fn valuation(unit: Unit, rate: Option<Decimal>) -> Result<Valuation, ApiError> {
     let Unit::Currency(currency) = unit else {
         return Err(ApiError::invalid("currency", "choose a currency such as `EUR`"));

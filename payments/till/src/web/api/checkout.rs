@@ -17,16 +17,21 @@ use crate::{
 const MAX_VALID_S: u64 = 30 * 24 * 3_600;
 /// The shortest time, as in BTCPay Server.
 const MIN_VALID_S: u64 = 30;
-/// How long after the expiry of an invoice its payments are recorded at least, unless it asks for
-/// more.
+/// The default of `monitoringMinutes`, in seconds: the shop records late payments for at least this
+/// long after an invoice has expired.
 pub(super) const MONITORING_S: u64 = 24 * 3_600;
-/// Every source of payments is watched for this long after the expiry of an invoice.
+/// The upper limit of `monitoringMinutes`, in seconds. The shop watches every payment method for
+/// this long after an invoice has expired.
 const MAX_MONITORING_S: u64 = 7 * 24 * 3_600;
-/// The tolerance of [`Terms::new`](warpline_money::Terms::new).
+/// The underpayment that an invoice accepts by default, as in
+/// [`Terms::new`](warpline_money::Terms::new).
 pub(super) const TOLERANCE_PERCENT: u32 = 1;
 
-/// The confirmations of each `speedPolicy`. BTCPay Server needs none for `HighSpeed` only if the
-/// payer cannot replace the transaction, and Bitcoin Core replaces any since version 28.
+/// The confirmations of each `speedPolicy`.
+///
+/// BTCPay Server's `HighSpeed` accepts an unconfirmed transaction only if the payer cannot replace
+/// it. Since version 28, Bitcoin Core lets any transaction be replaced (full RBF), so `HighSpeed`
+/// needs one confirmation here.
 const SPEEDS: [(&str, u32); 4] =
     [("MediumSpeed", 1), ("LowMediumSpeed", 2), ("LowSpeed", 6), ("HighSpeed", 1)];
 
@@ -36,7 +41,7 @@ const METHODS: &str = "checkout.paymentMethods";
 const FIRST_METHOD: &str = "checkout.defaultPaymentMethod";
 const EXPIRATION: &str = "checkout.expirationMinutes";
 const MONITORING: &str = "checkout.monitoringMinutes";
-/// The fields that concern money. They are an error outside `checkout`.
+/// The fields that affect a payment. A request that has one of them outside `checkout` is rejected.
 pub(super) const PATHS: [&str; 6] =
     [SPEED, TOLERANCE, METHODS, FIRST_METHOD, EXPIRATION, MONITORING];
 /// An unknown field whose name contains one of these stems is rejected, with a hint at the right
@@ -164,7 +169,8 @@ pub(super) fn methods(shop: &Shop, record: &Record) -> Vec<Method> {
 /// The terms that an invoice has.
 pub(super) fn describe(shop: &Shop, record: &Record) -> Value {
     let (terms, options) = (&record.invoice.terms, &record.options);
-    // The default of 3 confirmations for some amounts has no name.
+    // By default, some amounts need 3 confirmations. No `speedPolicy` means that, so the field is
+    // then `null`.
     let speed = SPEEDS.iter().find(|(_, confirmations)| *confirmations == terms.confirmations);
     let is_exact = terms.max_shortfall == Msat::ZERO && !record.awaits_amount();
     let default = if is_exact { 0 } else { TOLERANCE_PERCENT };

@@ -1,9 +1,9 @@
 //! Translates between a key's API version (generation) and the newest one, which the handlers
 //! implement (ADR 0068).
 //!
-//! A request passes the translations from its generation upwards, and a response passes them
-//! downwards. The `Idempotency-Key` covers the original body, so a retry is recognised after an
-//! upgrade.
+//! A request is translated step by step from its key's generation to the newest, and the response
+//! is translated back. The hash stored with an `Idempotency-Key` is that of the untranslated body,
+//! so a retry is still recognised after an upgrade of the shop.
 
 mod first;
 mod first_queries;
@@ -51,6 +51,7 @@ impl Dialect {
             Generation::First => first::body((&self.method, &self.segments()), text, &self.shop),
             Generation::Second | Generation::Third => Params::of_body(text),
         }?;
+        // Before generation 3, a payout counts as approved unless the request says otherwise.
         if self.generation < Generation::Third
             && (&*self.method, &*self.path) == ("POST", "payouts")
         {
@@ -82,8 +83,8 @@ impl Dialect {
         Json(response)
     }
 
-    /// Whether a webhook may subscribe to unknown events. This has no translation into a newer
-    /// generation.
+    /// Whether a webhook may subscribe to unknown events. Newer generations cannot express such a
+    /// request, so the handler has to ask.
     pub(super) fn takes_any_event(&self) -> bool {
         self.generation == Generation::First
     }

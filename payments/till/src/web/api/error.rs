@@ -29,8 +29,10 @@ pub(in crate::web) enum ApiError {
     NoIdempotencyKey,
     #[error(transparent)]
     Create(CreateError),
+    /// A refund or another outgoing payment is not possible.
     #[error(transparent)]
     Cashier(CashierError),
+    /// A quote for a remittance cannot be made or accepted.
     #[error(transparent)]
     Quote(QuoteError),
     #[error(transparent)]
@@ -112,7 +114,7 @@ impl From<CashierError> for ApiError {
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let message = match &self {
-            // The reason can name files of the machine.
+            // The client does not get the cause, because it can contain paths on the server.
             Self::Store(error) => {
                 tracing::error!(%error, "a request failed");
                 "the shop's database failed: see its log".to_owned()

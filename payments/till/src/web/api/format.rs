@@ -1,4 +1,7 @@
 //! Invoices and payments in the format of BTCPay Server.
+//!
+//! A `Record` is a stored invoice. *Coins* are the native currency of a sidechain, and *issued*
+//! money is a stablecoin.
 
 use rust_decimal::{Decimal, RoundingStrategy};
 use serde_json::{Value, json};
@@ -15,7 +18,8 @@ use crate::{
 
 pub(super) const SAT_PER_BITCOIN: u32 = 100_000_000;
 
-/// The code of a unit. BTCPay Server calls satoshis `SATS`.
+/// The code of a unit. With `says_sats`, satoshis have BTCPay Server's code `SATS` in place of
+/// `sat`.
 pub(super) fn unit(unit: Unit, says_sats: bool) -> &'static str {
     if unit == Unit::Satoshi && says_sats { "SATS" } else { unit.code() }
 }

@@ -41,7 +41,8 @@ pub(super) async fn create(
         let problem = format!("longer than {MAX_METADATA} bytes");
         return Err(ApiError::invalid("additionalSearchTerms", problem));
     }
-    // Ignoring a field is harmless if it only repeats the metadata.
+    // `orderId` and `orderUrl` belong in `metadata`. At the top level, they are tolerated if they
+    // have the same value there.
     request.skip_unchanged(
         &json!({ "orderId": metadata.get("orderId"), "orderUrl": metadata.get("orderUrl") }),
     );
@@ -141,6 +142,7 @@ fn find(shop: &Shop, id: InvoiceId) -> Result<Record, ApiError> {
     shop.get(id)?.ok_or(ApiError::NotFound("invoice"))
 }
 
+/// Sets an invoice to `Settled` or `Invalid` by hand.
 pub(super) async fn mark(
     caller: Caller,
     State(shop): State<Shop>,

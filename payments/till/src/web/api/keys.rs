@@ -1,4 +1,5 @@
-//! Making, listing, changing and revoking keys.
+//! Making, listing, changing and revoking API keys. A key's *generation* is the API version to
+//! which it is pinned.
 
 use axum::{
     Json,
@@ -44,7 +45,8 @@ pub(super) async fn create(
         let expected = "expected `sell`, `view`, `manage`, `pay` or `release`";
         return Err(ApiError::invalid("permissions", expected));
     }
-    // Several keys could send several times the limit.
+    // A caller with a daily limit may make no key that orders payments. Otherwise it could multiply
+    // its limit by making more keys.
     let can_order = key.rights().iter().any(|right| right.permission() == Permission::Pay);
     if caller.info.max_per_day.is_some() && can_order {
         return Err(ApiError::Forbidden(Permission::Pay.into()));
@@ -60,8 +62,8 @@ pub(super) async fn create(
     Ok(document)
 }
 
-/// Reads the field `generation`. A newer one than the caller's could allow more, such as spending
-/// coins.
+/// Reads the field `generation`, and refuses one that is newer than the caller's. The same
+/// permission can allow more there: from generation 2 on, `pay` also spends sidechain coins.
 fn generation(caller: &Caller, request: &mut Params) -> Result<Option<Generation>, ApiError> {
     let chosen = request.get("generation")?;
     if chosen.is_some_and(|it: Generation| it > caller.rights.effective_generation()) {
@@ -92,7 +94,8 @@ fn check_manages(caller: &Caller, shop: &Shop, id: &str) -> Result<(), ApiError>
     caller.require(Permission::Manage)?;
     let found = shop.keys_with_ids()?.into_iter().find(|(other, _)| other == id);
     let (_, other) = found.ok_or(ApiError::NotFound("key"))?;
-    // Otherwise a thief with the web shop's key could lock the merchant out.
+    // The caller needs every right of the other key. Otherwise a thief with the web shop's key
+    // could revoke the merchant's stronger keys.
     other.rights().into_iter().try_for_each(|right| caller.require(right))
 }
 
@@ -141,7 +144,8 @@ pub(super) async fn revoke(
     State(shop): State<Shop>,
     Path(key): Path<String>,
 ) -> Result<(), ApiError> {
-    // The holder of a secret can revoke it as the current key anyway.
+    // Revoking by secret needs no permission: its holder could also authenticate with it, and call
+    // `DELETE /api-keys/current`.
     let id = if shop.check_key(&key)?.is_some() {
         key_id(&key)
     } else {

@@ -1,4 +1,7 @@
-//! The pages to which plugins link. BTCPay Server has them beside its API, so they redirect from here.
+//! Redirects for the pages to which e-commerce plugins link.
+//!
+//! BTCPay Server serves its pages and its API at one address, so plugins build such links from the
+//! API's URL.
 
 use axum::{
     Router,
@@ -31,7 +34,8 @@ async fn for_merchant(path: Path<String>) -> Result<Redirect, ApiError> {
     Ok(Redirect::to(&format!("/office/invoices/{id}")))
 }
 
-/// The browser sends the cookie of the back office only below `/office`.
+/// Redirects to the page on which the owner grants an API key. That page must be below `/office`,
+/// because the browser sends the session cookie only there.
 async fn consent(RawQuery(query): RawQuery) -> Redirect {
     Redirect::to(&format!("/office/authorize?{}", query.unwrap_or_default()))
 }

@@ -1,7 +1,8 @@
 //! Reads the parameters of a request's body or query, so that none is silently ignored.
 //!
-//! BTCPay Server compares names without their case. A reader that did not would overlook
-//! `"Approved": false`, and pay. A field with the value `null` counts as missing.
+//! Names are case-insensitive, as in BTCPay Server. A case-sensitive parser would overlook
+//! `"Approved": false`, and could send a payout that should wait. A field with the value `null`
+//! counts as missing.
 
 use std::{fmt, str::FromStr};
 
@@ -45,7 +46,8 @@ impl Params {
         }
     }
 
-    /// The parameters of a query. `name[]` and `name[0]` repeat `name`, and empty ones are missing.
+    /// The parameters of a query. `name[]` and `name[0]` count as further values of `name`. A
+    /// parameter with an empty value counts as missing.
     pub(super) fn of_query(query: Option<String>) -> Self {
         let (query, mut params) = (query.unwrap_or_default(), Self::default());
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
@@ -78,6 +80,7 @@ impl Params {
         self
     }
 
+    /// Removes and returns all values of a field, and records its path as known.
     fn all(&mut self, path: &'static str) -> Vec<Value> {
         if !self.known.contains(&path) {
             self.known.push(path);
@@ -184,7 +187,8 @@ impl Params {
         }
     }
 
-    /// Accepts fields that cannot change an amount, a receiver or a status.
+    /// Discards these fields without an error. Use it only for fields that cannot change an amount,
+    /// a receiver or a status.
     pub(super) fn skip(&mut self, paths: &[&'static str]) {
         for path in paths {
             self.all(path);
@@ -276,6 +280,7 @@ fn read<T: FromStr<Err: ToString>>(path: &str, value: Value) -> Result<T, ApiErr
     text.parse().map_err(|error| ApiError::invalid(path, error))
 }
 
+/// The last segment of a dotted path.
 fn last(path: &str) -> &str {
     path.rsplit('.').next().unwrap_or(path)
 }

@@ -1,4 +1,8 @@
 //! Payments to others, and decisions about all money that leaves. BTCPay Server calls them payouts.
+//!
+//! The code calls each of them a `Transfer`, and the `Cashier` sends it. A *pull payment* is a
+//! refund whose receiver claims it by naming a destination. A *held* payout waits for a person: for
+//! an approval, or for a release after AML screening has stopped it.
 
 use axum::{
     Json,
@@ -29,7 +33,7 @@ use crate::{
     shop::rights::Right,
 };
 
-/// The method of a payout that a partner pays to a bank account.
+/// The `payoutMethodId` of a remittance that a partner company pays out to a bank account.
 const BANK: &str = "BANK";
 /// How many days back a list goes.
 const LIST_DAYS: u64 = 90;
@@ -169,11 +173,11 @@ pub(super) async fn get(caller: Caller, State(shop): State<Shop>, path: Path<Str
     response(&caller, &shop, &transfer.ok_or(ApiError::NotFound("payout"))?)
 }
 
-/// A decision of a person.
+/// Who releases or cancels a payout, and why.
 struct Decision {
     name: String,
     reason: String,
-    /// For a payout to a bank account that was ordered: the bank will not pay it.
+    /// Confirms that the bank will not execute the transfer order that it has got for this payout.
     bank_refused: bool,
 }
 

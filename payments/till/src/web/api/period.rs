@@ -3,7 +3,8 @@
 use super::{error::ApiError, params::Params};
 use crate::ledger::statement::Period;
 
-/// The end of the year 9999, in Unix seconds. In milliseconds, every time since 1979 is larger.
+/// The end of the year 9999, in Unix seconds. Any timestamp in milliseconds since 1979 is larger,
+/// so this limit detects the wrong unit.
 pub(super) const LAST_S: u64 = 253_402_300_799;
 
 pub(super) fn read(query: &mut Params) -> Result<Period, ApiError> {

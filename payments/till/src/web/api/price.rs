@@ -18,7 +18,8 @@ pub(super) struct PriceParams {
 
 impl PriceParams {
     pub(super) fn read(request: &mut Params) -> Result<Self, ApiError> {
-        // An empty field of a form must not make an invoice that one satoshi pays.
+        // An empty `amount` would count as missing. That would make a top-up invoice, whose payer
+        // chooses the amount and could pay one satoshi.
         if request.has("amount", &Value::from("")) {
             let problem =
                 "`amount` is empty: name the price, or send `null` to let the payer choose";
@@ -35,7 +36,8 @@ impl PriceParams {
                     "the payer chooses the amount of a `TopUp`: leave out `type` or `amount`";
                 return Err(ApiError::invalid("type", problem));
             }
-            // Clients have their own uses for this name.
+            // Some clients put unrelated values into `type`. With an amount, the invoice is clearly
+            // a standard one.
             Some(_) if amount.is_some() => amount,
             Some(_) => return Err(ApiError::invalid("type", "expected `Standard` or `TopUp`")),
         };
@@ -66,6 +68,7 @@ impl PriceParams {
         };
         options.says_sats =
             unit == Unit::Satoshi && currency.is_none_or(|code| !code.eq_ignore_ascii_case("sat"));
+        // Whether a method lets the payer choose the amount. Stablecoins (issued money) do not.
         let takes_any = |it: &Method| {
             options.allows(*it) && !matches!(it, Method::Issued(_) | Method::Confidential(_))
         };

@@ -1,7 +1,9 @@
 //! Pull payments: BTCPay Server's name for refunds, with or without an invoice.
 //!
-//! A pull payment has one claim, for its whole amount, and that payout has the same identifier.
-//! Accountants see identifiers. So each request needs a key, and only the link is a secret.
+//! The receiver *claims* a pull payment by naming a destination. There is one claim, for the whole
+//! amount, and its payout has the identifier of the pull payment. That identifier appears in the
+//! books, so it is no secret, and each request here needs an API key. The customer's link
+//! (`viewLink`) contains a separate secret.
 
 use axum::{
     Json,
@@ -40,7 +42,7 @@ pub(super) async fn create(
     let options = RefundOptions {
         pull: terms(&mut request, shop.now().time)?,
         methods: refunds::methods(&mut request, shop)?,
-        // For the policy. BTCPay Server lacks this field.
+        // The merchant's AML screening gets this metadata. BTCPay Server lacks this field.
         metadata: request.object("metadata")?.unwrap_or_default(),
         ..RefundOptions::default()
     };
@@ -99,7 +101,8 @@ pub(super) async fn list(
     Ok(Json(list.into()))
 }
 
-/// The only option of a list. The PHP client sends it in the body.
+/// Reads the boolean `name`, which is the only parameter of a list request. The PHP client sends it
+/// in the body.
 fn flag(name: &'static str, query: Option<String>, mut body: Params) -> Result<bool, ApiError> {
     let mut query = Params::of_query(query);
     let flag = query.flag(name)?.or(body.flag(name)?).unwrap_or(false);
@@ -183,7 +186,8 @@ pub(super) async fn claim(
     }
 }
 
-/// Reads the receiver. If a link has several, the method in the request chooses.
+/// Reads the receiver. If it is a payment URI with several payment methods, the request's method
+/// selects one.
 fn destination(request: &mut Params) -> Result<String, ApiError> {
     let mut text = request.required("destination")?;
     for name in ["payoutMethodId", "paymentMethod"] {
@@ -226,8 +230,11 @@ fn find_visible(caller: &Caller, shop: &Shop, path: Path<String>) -> Result<Tran
     if is_own && caller.require(Right::Propose).is_ok() { refund } else { sees_all.and(refund) }
 }
 
-/// Whether the caller may name the destination. Without `pay`, that must not send money, and must not take
-/// the refund that another key has made for a customer.
+/// Whether the caller may name the destination.
+///
+/// A key without the permission `pay` may do so only if the claim still needs an approval, and if
+/// this key has made the pull payment. Otherwise it could send money, or divert a customer's
+/// refund.
 fn can_claim(caller: &Caller, refund: &Transfer, pull: &PullTerms) -> bool {
     let is_own = refund.ordered_by == caller.info.label && caller.require(Right::Propose).is_ok();
     caller.require(Permission::Pay).is_ok() || (is_own && pull.needs_approval)

@@ -1,4 +1,7 @@
 //! Quotes for remittances. BTCPay Server has no such requests.
+//!
+//! In a remittance, a customer pays an invoice, and the shop forwards the money to a wallet or a
+//! bank account.
 
 use axum::{
     Json,
@@ -10,7 +13,7 @@ use warpline_money::{Price, Unit};
 use super::{ApiResult, Caller, error::ApiError, format, params::Params};
 use crate::{BankReceiver, MarketRate, Permission, Quote, Receiver, Shop};
 
-/// Reads a wallet, which is a text, or a bank account.
+/// Reads `destination`: a string names a wallet, and an object a bank account.
 fn receiver(request: &mut Params) -> Result<Receiver, ApiError> {
     let mut bank = match request.value("destination")? {
         Some(Value::String(to)) => return Ok(Receiver::Wallet(to)),
@@ -48,7 +51,8 @@ pub(super) async fn take(
     caller.require(Permission::Sell)?;
     let key = super::id(path, "quote")?;
     let mut invoice = format::invoice(&shop, &shop.take_quote(key).await?);
-    // The page of the invoice does not show what becomes of the money.
+    // Link to the remittance's page. Unlike the invoice's, it also shows whether the receiver has
+    // got the money.
     invoice["checkoutLink"] = json!(shop.remittance_link(key));
     Ok(Json(invoice))
 }

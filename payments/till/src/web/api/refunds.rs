@@ -32,7 +32,7 @@ pub(super) async fn create(
     let options = RefundOptions {
         kept_percent: request.percent("subtractPercentage")?.unwrap_or_default(),
         methods: methods(&mut request, &shop)?,
-        // For the policy. BTCPay Server lacks this field.
+        // The merchant's AML screening gets this metadata. BTCPay Server lacks this field.
         metadata: request.object("metadata")?.unwrap_or_default(),
         pull: PullTerms {
             needs_approval: caller.require(Permission::Pay).is_err(),
@@ -57,12 +57,13 @@ pub(super) async fn create(
         _ => None,
     };
     let mut response = pull_payments::describe(&caller, &shop, &refund)?;
-    // What the merchant returns by hand. BTCPay Server lacks this field.
+    // The stablecoins (issued money) that the merchant must refund from an external wallet. BTCPay
+    // Server lacks this field.
     response["issuedMoney"] = json!(issued);
     Ok(Json(response))
 }
 
-/// The terms with the name and the description of a request.
+/// Reads `name` and `description` into otherwise default terms of a pull payment.
 pub(super) fn texts(request: &mut Params) -> Result<PullTerms, ApiError> {
     let mut text = |name, max| {
         let text = request.get::<String>(name)?.unwrap_or_default();

@@ -33,8 +33,10 @@ impl FromStr for StatusParam {
     }
 }
 
-/// `None` if the query matches nothing. A client whose variable is unset sends an empty filter, and would
-/// take another customer's paid invoice for its own.
+/// Reads the search filter; `None` if it matches nothing.
+///
+/// A client with an unset variable sends a parameter without a value. If that matched all invoices,
+/// the client would mistake another customer's paid invoice for the one that it looks for.
 fn filter(query: &mut Params) -> Result<Option<Filter>, ApiError> {
     let period = period::read(query)?;
     let mut orders = query.list("orderId")?;

@@ -15,9 +15,10 @@ use crate::{Permission, SHOP_ID, Shop, options::Method};
 /// The maximum number of pairs in one request. Each new currency costs requests to public servers.
 const MAX_PAIRS: usize = 20;
 const PAIR: &str = "currencyPair";
-/// The switches of a store in BTCPay Server, set as the shop always behaves.
+/// The boolean settings of a store in BTCPay Server. Here they are fixed, and describe how the shop
+/// behaves.
 const SWITCHES: [(&str, bool); 16] = [
-    // The public page `/pay`.
+    // Anyone can make an invoice on the public page `/pay`.
     ("anyoneCanCreateInvoice", true),
     ("autoDetectLanguage", true),
     ("lightningAmountInSatoshi", true),

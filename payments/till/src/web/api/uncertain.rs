@@ -1,4 +1,7 @@
 //! Lists uncertain payments, and records their outcomes. BTCPay Server has no such requests.
+//!
+//! A payment is *uncertain* if the shop can prove neither its success nor its failure. The owner
+//! then decides.
 
 use axum::{
     Json,
@@ -30,7 +33,8 @@ pub(super) async fn decide(
     Path(id): Path<String>,
     mut request: Params,
 ) -> ApiResult {
-    // A booked payment can be refunded, so each outcome can move money.
+    // Even a decision about an incoming payment needs `pay`: once it is booked as received, it can
+    // be refunded.
     caller.require(Permission::Pay)?;
     let has_happened = request
         .flag("happened")?

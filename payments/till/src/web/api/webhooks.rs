@@ -31,7 +31,8 @@ const TOPICS: [Topic; 3] = [
     (&["everything"], "authorizedEvents.everything"),
     (&["secret"], "secret"),
 ];
-/// The other types of BTCPay Server. Plugins name them beside those that the shop sends.
+/// Event types of BTCPay Server that the shop never sends. They are accepted, because plugins
+/// subscribe to them together with types that it does send.
 const UNSENT: [&str; 8] = [
     "InvoiceRefund",
     "PayoutCreated",
@@ -43,7 +44,8 @@ const UNSENT: [&str; 8] = [
     "PaymentRequestCompleted",
 ];
 
-/// Reads a webhook, which keeps the secret of the `old` one.
+/// Reads a webhook. If the request has no secret, it keeps that of the `old` webhook, or gets a new
+/// one.
 fn read(
     caller: &Caller,
     mut request: Params,
@@ -66,7 +68,8 @@ fn read(
     request.deny_related(&[SPECIFIC], &TOPICS).map(|()| webhook)
 }
 
-/// The wanted types; `None` for all. A misspelt type would never be sent, and orders would wait.
+/// The subscribed event types; `None` for all. A misspelt type is rejected, because the web shop
+/// would wait forever for that event.
 fn types(caller: &Caller, mut events: Params) -> Result<Option<Vec<String>>, ApiError> {
     let (everything, names) = (events.flag("authorizedEvents.everything")?, events.list(SPECIFIC)?);
     events.deny_related(&[], &TOPICS)?;

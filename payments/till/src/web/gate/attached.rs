@@ -1,4 +1,7 @@
 //! Payments that travel in the headers of a request, such as vouchers.
+//!
+//! A *voucher* is a signature over the total that a payer owes from a payment channel. The *gate*
+//! is the paywall, and the *service* is the HTTP server behind it.
 
 use alloy_primitives::{Address, B256};
 use axum::http::HeaderMap;
@@ -22,7 +25,8 @@ pub trait AttachedPayments: Send + Sync + 'static {
         true
     }
 
-    /// Does [`ask`](Self::ask) for all tokens. `None` if it takes none of them.
+    /// Like [`ask`](Self::ask), but for bitcoin and stablecoins. `None` if nothing on the bill is
+    /// accepted.
     #[doc(hidden)]
     fn offer(&self, bill: &Bill) -> Option<HeaderMap> {
         bill.bitcoin.as_ref().map(|cost| self.ask(cost))
@@ -50,7 +54,8 @@ pub trait AttachedPayments: Send + Sync + 'static {
         }
     }
 
-    /// Does [`take`](Self::take) for all tokens. The final amount is settled later.
+    /// Like [`take`](Self::take), but for bitcoin and stablecoins. The final amount is settled
+    /// after the service has responded.
     #[doc(hidden)]
     fn hold<'a>(&'a self, headers: &'a mut HeaderMap, bill: &'a Bill) -> Later<'a, Option<Held>> {
         Box::pin(async move {
@@ -91,12 +96,13 @@ pub enum Authorisation {
 pub struct Bill {
     pub url: String,
     pub bitcoin: Option<Cost>,
+    /// The price in each stablecoin.
     pub issued: Vec<IssuedCost>,
     /// The token that the payer wants to see first.
     pub first: Option<Address>,
 }
 
-/// The successor of [`Taken`].
+/// Like [`Taken`], but the final amount of an accepted payment is still open.
 #[doc(hidden)]
 pub enum Held {
     Paid(Hold),
@@ -104,12 +110,14 @@ pub enum Held {
     Refused(Unpaid),
 }
 
+/// The receipt headers for the response, or why the payment has failed.
 type Settled = Result<HeaderMap, Unpaid>;
 
 /// A payment that waits for the response of the service.
 #[doc(hidden)]
 pub struct Hold {
     pub(super) token: Option<Address>,
+    /// The most that can be charged, in the token's smallest unit.
     pub(super) ceiling: u128,
     pub(super) settle: Box<dyn FnOnce(u128) -> Later<'static, Settled> + Send>,
 }

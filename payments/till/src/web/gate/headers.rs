@@ -20,9 +20,11 @@ const HOP_BY_HOP: [&str; 7] = [
     "upgrade",
 ];
 
-/// Proxies prefer these headers to `Cache-Control`, as they do those that end with that name (RFC 9213).
+/// In caching proxies, these headers override `Cache-Control`. So do those that end in
+/// `-Cache-Control` (RFC 9213).
 const PROXY_CACHE_HEADERS: [&str; 3] = ["x-accel-expires", "surrogate-control", "edge-control"];
-/// The x402 client for JavaScript sends the last one in requests.
+/// The request headers that CORS must allow for a payment. `access-control-expose-headers` is a
+/// response header, but the x402 client for JavaScript sends it in requests.
 const PAYMENT_REQUEST_HEADERS: &str =
     "payment-signature, authorization, accept-payment, access-control-expose-headers";
 const PAYMENT_RESPONSE_HEADERS: &str =
@@ -58,6 +60,7 @@ pub(super) fn is_navigation(headers: &HeaderMap) -> bool {
         && headers.get("sec-fetch-mode").is_none_or(|it| it == "navigate")
 }
 
+/// Rewrites a list header as `first`, followed by the existing items that pass `keep`.
 fn prepend(
     headers: &mut HeaderMap,
     name: HeaderName,
@@ -96,7 +99,7 @@ pub(super) fn adjust_upstream(headers: &mut HeaderMap) {
     }
 }
 
-/// Marks the gate's own response as `no-store`, and allows any origin.
+/// Marks a response that the paywall itself has made as `no-store`, and allows any origin.
 pub(super) fn adjust_own(headers: &mut HeaderMap, origin: Option<HeaderValue>) {
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     if let Some(origin) = origin {
@@ -109,7 +112,8 @@ pub(super) fn adjust_own(headers: &mut HeaderMap, origin: Option<HeaderValue>) {
     }
 }
 
-/// A preflight is free, so only the service's CORS headers pass.
+/// Keeps only the CORS headers of the upstream's response to a preflight. Nobody pays for a
+/// preflight, so it must reveal nothing else.
 pub(super) fn adjust_preflight(headers: &mut HeaderMap) {
     retain(headers, |name| name.starts_with("access-control-") || name == VARY);
     prepend(headers, ACCESS_CONTROL_ALLOW_HEADERS, PAYMENT_REQUEST_HEADERS, |_| true);

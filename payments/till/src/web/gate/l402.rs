@@ -1,8 +1,9 @@
 //! The challenge and the credential of L402 (github.com/lightninglabs/L402, version 0).
 //!
 //! The token is a macaroon. Its identifier has a version, the payment hash, and 32 random bytes.
-//! The invoice of that hash keeps the root key. The token must not reveal the identifier of the
-//! invoice, because that opens the path without any caveat.
+//! The root key is stored with the shop's invoice for that hash. The token must not reveal that
+//! invoice's identifier: the paywall (gate) accepts the identifier as a browser's cookie, which
+//! would bypass all caveats.
 
 use axum::http::{HeaderMap, header::AUTHORIZATION};
 use bitcoin::{
@@ -33,7 +34,7 @@ pub(super) fn challenge(root_key: &[u8; 32], request: &LightningRequest) -> Stri
     let identifier = [&VERSION[..], request.payment_hash.as_byte_array(), &token_id].concat();
     let caveats = vec![format!("services={SERVICE}:0").into_bytes()];
     let (token, invoice) = (Macaroon::new(root_key, identifier, caveats).encode(), &request.bolt11);
-    // Older clients, such as aperture's, find the first two parameters only in this place.
+    // Older clients, such as aperture's, need `macaroon` and `invoice` as the first two parameters.
     format!(r#"L402 macaroon="{token}", invoice="{invoice}", version="0", token="{token}""#)
 }
 
@@ -56,7 +57,8 @@ pub(super) fn check(shop: &Shop, token: &str, preimage: &str) -> Result<Proof, S
         return Ok(UNPAID);
     };
     let Some(root_key) = &record.options.root_key else {
-        // Earlier releases have sold the identifier of the invoice as the token.
+        // An invoice without a root key is from an earlier release, whose token was the invoice's
+        // identifier.
         return Ok(if token.parse() == Ok(record.id) {
             Proof::Paid(record.into())
         } else {

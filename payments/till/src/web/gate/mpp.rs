@@ -17,7 +17,8 @@ use crate::{InvoiceId, LightningRequest, Record, Shop, ledger::record, store::St
 /// The field of an invoice's metadata that marks its credential as used.
 const USED: &str = "gateUsed";
 
-/// The parameters of a challenge. They follow from the invoice, so the gate stores none.
+/// The parameters of a challenge. The paywall derives them from the invoice again, and does not
+/// store them.
 pub(super) struct Challenge([(&'static str, String); 6]);
 
 fn time(unix_s: u64) -> String {
@@ -87,6 +88,7 @@ pub(super) fn check(
         return Ok(None);
     };
     let (hash, now) = (sha256::Hash::hash(&preimage), shop.now().time);
+    // The credential must repeat each parameter of the challenge unchanged.
     let is_echo = |record: &Record| {
         let challenge = record
             .requests

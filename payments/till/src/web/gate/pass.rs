@@ -10,7 +10,8 @@ use crate::{InvoiceId, Record};
 pub(super) const PAID: &str = "till-invoice";
 /// The field of an invoice's metadata that contains the bought path.
 pub(super) const PATH: &str = "gatePath";
-/// The field with the paths to which the service has redirected from there, one after the other.
+/// The metadata field with the chain of paths to which the upstream service has redirected from the
+/// bought path.
 const REDIRECTS: &str = "gateRedirects";
 
 /// The paid invoice in the URL, with which the page of the invoice sends the browser back.
@@ -48,7 +49,8 @@ fn paths(record: &Record) -> Vec<&str> {
 /// Whether a paid invoice is for `path`, and is not too old. Times are in seconds.
 pub(super) fn grants_access(record: &Record, path: &str, open_for_s: u64, now: u64) -> bool {
     let paid_at = record.payments().map(|payment| payment.received_at).max();
-    // A Lightning invoice cannot be paid after its expiry.
+    // A payer can show the preimage before the shop has recorded the payment. The access then
+    // counts from the invoice's expiry, which is the latest possible time of payment.
     let end = paid_at.unwrap_or(record.invoice.terms.expires_at).saturating_add(open_for_s);
     paths(record).contains(&path) && now <= end
 }

@@ -1,4 +1,5 @@
-//! What a request costs in each token, and what its invoice costs.
+//! What a request to the paywall (`Gate`) costs in bitcoin and in each stablecoin (`issued`), and
+//! what its invoice costs.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use crate::{Bill, Cost, CreateError, Shop, sponsor::Sponsor, store::StoreError};
 
 /// How far the rate may move against the payer between the 402 response and the payment.
 const RATE_TOLERANCE_PERCENT: u64 = 2;
-/// The query parameter that lists one token's offers first. Clients use the first offer when they
-/// request a refund.
+/// The query parameter that moves one token's offers to the front of a 402 response. A client that
+/// requests a refund uses the first offer, so this lets it choose the token.
 const ASSET: &str = "till-asset";
 /// How long a request waits for a rate, if a stablecoin can pay without one.
 const RATE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,16 +36,20 @@ async fn in_bitcoin(shop: Shop, price: FinePrice) -> Option<Msat> {
 }
 
 impl Gate {
-    /// A missing rate removes only the prices that need it.
+    /// The prices for a payment in the request's headers. If an exchange rate is unavailable, only
+    /// the prices that depend on it are left out.
     pub(super) async fn bill(&self, uri: &Uri) -> Result<Bill, StoreError> {
         let (price, url) = (self.config.price, format!("{}{}", self.config.public_url, uri.path()));
         let takes_bitcoin = self.attached.as_ref().is_some_and(|it| it.takes_bitcoin());
+        // Whether the shop takes a stablecoin in the price's own currency, which needs no exchange
+        // rate.
         let is_own =
             self.shop.config().issued.iter().any(|it| price.unit == Unit::Currency(it.currency));
         let convert = in_bitcoin(self.shop.clone(), price);
         let bitcoin = match (is_own, takes_bitcoin) {
             (false, _) => convert.await,
-            // The spawned task outlives the timeout, so the health still records a late failure.
+            // The spawned task outlives the timeout, so a rate lookup that fails later still shows
+            // in the shop's health status.
             (true, true) => tokio::time::timeout(RATE_TIMEOUT, tokio::spawn(convert))
                 .await
                 .ok()

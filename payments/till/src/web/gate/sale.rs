@@ -5,6 +5,12 @@
 //! ```
 //!
 //! An *action* is a request whose method is not safe (RFC 9110, 9.2.1). The gate never repeats one that may have happened.
+//!
+//! The *gate* is the paywall, and the *service* is its upstream. An *authorisation* is what pays: a
+//! signed token transfer, a payment channel's voucher, or a Lightning invoice of the Machine
+//! Payments Protocol (MPP). A `Hold` is an accepted payment whose final amount is still open. An
+//! `Uncertain` record marks an action until it is paid and answered. If that never happens, the
+//! shop's owner decides whether the service has acted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -61,13 +67,16 @@ struct Sale {
     gate: Arc<Gate>,
     /// The identifier of the payment authorisation.
     id: B256,
+    /// The fingerprint of the request, which a retry must match.
     request: B256,
     payment: SalePayment,
     is_action: bool,
     buyer: oneshot::Sender<Response>,
     /// A response whose body has not ended.
     unfinished: Option<(StoredResponse, Spool)>,
-    /// The record of a charged voucher for which the owner says that the service has not acted.
+    /// Set if an earlier attempt has charged this voucher, and the owner has decided that the
+    /// service did not act. The retry is then free. The record is stored again if the service once
+    /// more does not act.
     prepaid: Option<Uncertain>,
 }
 
@@ -262,7 +271,8 @@ impl Sale {
             }
             Err(error) => (error.into_response(), false),
         };
-        // Settle even a free response, because its receipt reports a channel deposit.
+        // Settle even a free response. The payment may have come with a deposit into its channel,
+        // which the receipt reports.
         let settled = (hold.settle)(0).await;
         if let Some(action) = action {
             let prepaid = self.prepaid.take();
@@ -320,6 +330,7 @@ impl Sale {
         Ok(response)
     }
 
+    /// Answers with the payment's failure in place of the service's response.
     fn withhold(&self, unpaid: Unpaid) -> Response {
         refuse(if self.is_action && unpaid.can_repeat {
             Unpaid { text: ACTED.to_owned(), ..unpaid }

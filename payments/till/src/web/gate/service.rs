@@ -1,4 +1,5 @@
-//! The service behind the gate: forwards requests, and finds out what a response costs.
+//! The client for the upstream service behind the paywall (gate): forwards requests, and finds out
+//! what a response costs.
 
 use std::time::Duration;
 
@@ -62,6 +63,7 @@ impl ServiceError {
 pub(super) struct UpstreamInfo {
     /// The path and query behind the gate to which it redirects.
     pub(super) redirect: Option<String>,
+    /// The header `Settlement-Overrides`, with which the service lowers the price.
     overrides: Option<HeaderValue>,
 }
 
@@ -84,7 +86,7 @@ impl Service {
         Self { client, base, public_url }
     }
 
-    /// Forwards a request that a payment does not meter.
+    /// Forwards a request without computing a charge, because it is free or paid already.
     pub(super) async fn forward(&self, request: Request) -> Result<Response, ServiceError> {
         self.send(request, None).await
     }
@@ -92,7 +94,8 @@ impl Service {
     /// Forwards a request with a payment of at most `ceiling`, and returns the part that the
     /// response costs.
     ///
-    /// An error is free. So is a redirect behind the gate, because the client brings the same payment there.
+    /// An error response is free. So is a redirect to another path behind the gate, because the
+    /// client sends the same payment again when it follows the redirect.
     pub(super) async fn sell(
         &self,
         request: Request,
@@ -157,7 +160,8 @@ impl Service {
             request.uri().path_and_query().map_or("/", |it| it.as_str())
         );
         *request.uri_mut() = url.parse()?;
-        // nginx forwards with HTTP/1.0, in which a broken body of unknown length looks whole.
+        // Use HTTP/1.1 even if the request came as HTTP/1.0, as from nginx. HTTP/1.0 has no chunked
+        // encoding, so a truncated response of unknown length would look complete.
         *request.version_mut() = Version::HTTP_11;
         let sent = request.headers_mut();
         headers::remove_hop_by_hop(sent);

@@ -3,6 +3,9 @@
 //! An *action* is a request with an unsafe HTTP method. It counts as an
 //! [uncertain](crate::ledger::uncertain) payment from before it is forwarded until it is paid and
 //! its response is complete.
+//!
+//! A *sale* is one paid request to the paywall (`Gate`). Its key is the identifier of its payment,
+//! the *authorisation*. The response is stored, so that a retry gets it without a second payment.
 
 use std::{sync::Weak, time::Duration};
 
@@ -39,9 +42,11 @@ type Headers = Vec<(String, Bytes)>;
 pub(super) struct StoredResponse {
     /// The hash of the request, with its payment.
     pub(super) request: B256,
+    /// The database key of the body.
     pub(super) place: BodyKey,
     status: u16,
     headers: Headers,
+    /// Whether the body is stored, was only passed on, or is incomplete.
     pub(super) extent: BodyState,
     /// `None` until the payment is final.
     receipt: Option<Headers>,
@@ -100,7 +105,8 @@ impl StoredResponse {
         response
     }
 
-    /// Stores the record of the authorisation `id`, with all that follows from its payment.
+    /// Stores the response for the authorisation `id`. If it has a receipt, this also records the
+    /// sale as paid.
     pub(super) fn put(&self, transaction: &WriteTransaction, id: B256) -> Result<(), StoreError> {
         responses::put_head(transaction, id, self.place, self)?;
         if self.receipt.is_some() {
@@ -110,13 +116,16 @@ impl StoredResponse {
     }
 }
 
+/// Records that the payment `id` is final. An action stays uncertain unless it `has_answer`, a
+/// complete response.
 fn record_paid(
     transaction: &WriteTransaction,
     id: B256,
     has_answer: bool,
 ) -> Result<(), StoreError> {
-    // Remove the sponsor's entry only in this transaction. Until then, it alone proves that the
-    // used nonce has paid the shop.
+    // The gas sponsor, which submits buyers' signed transfers, keeps an entry for each. Remove it
+    // only in this database transaction. Until then, that entry is the only proof that the transfer
+    // with the used nonce has paid the shop.
     sponsor::forget(transaction, id)?;
     match uncertain::get_in(transaction, id)? {
         None => Ok(()),
@@ -131,6 +140,7 @@ fn record_paid(
     }
 }
 
+/// Drops the buyer's signed transfer from the record, so that it is not submitted again.
 fn without_transfer(mut action: Uncertain) -> Uncertain {
     if let Subject::Sale { transfer, .. } = &mut action.subject {
         *transfer = None;
@@ -184,7 +194,7 @@ impl Gate {
         Ok(())
     }
 
-    /// Sends the transfer of an action that is known to have happened.
+    /// Submits the buyer's signed token transfer for an action that is known to have happened.
     async fn collect(&self, id: B256) -> Result<(), StoreError> {
         let ledger = self.shop.ledger();
         let due = ledger.uncertain(id)?.filter(|it| {

@@ -1,5 +1,8 @@
 //! Copies the body of a sold response into the database, and from there to the buyer. Memory holds
 //! one row at a time.
+//!
+//! The paywall (gate) keeps the body so that a retry gets it without a second payment. A *row* is
+//! one chunk of it.
 
 use std::{io, time::Duration};
 
@@ -23,7 +26,8 @@ use crate::{
 
 /// The longest body that the gate keeps, in bytes.
 const MAX_BYTES: usize = 16 << 20;
-/// A row and its key fit 256 KiB, since redb rounds up to a power of two.
+/// The size of a chunk. With its key it stays within 256 KiB, because redb rounds allocations up to
+/// a power of two.
 const ROW_BYTES: usize = 255 << 10;
 /// A body of unknown length that takes longer than this is streamed to the buyer.
 const STREAM_AFTER: Duration = Duration::from_secs(2);
@@ -44,12 +48,15 @@ type Buyer = mpsc::Sender<io::Result<Bytes>>;
 
 pub(super) struct Spool {
     shop: Shop,
+    /// The database key of the body.
     pub(super) place: BodyKey,
     /// The upstream body; `None` at its end.
     source: Option<BodyDataStream>,
     rows: u32,
     /// The buffered bytes after the stored rows.
     pub(super) tail: Vec<u8>,
+    /// Whether the body is being stored. It is not if it is too long, or if the space for responses
+    /// is full.
     is_kept: bool,
     buyer: Option<Buyer>,
 }
@@ -117,7 +124,8 @@ impl Spool {
         Ok(())
     }
 
-    /// [`BodyState::Stored`] counts the tail as the last row, which the caller stores with the head.
+    /// How much of the body the gate has. [`BodyState::Stored`] counts `tail` as the last row,
+    /// which the caller must store together with the status and the headers.
     pub(super) const fn extent(&self) -> BodyState {
         if self.source.is_none() && self.is_kept {
             BodyState::Stored { rows: self.rows + 1 }

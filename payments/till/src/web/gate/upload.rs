@@ -1,4 +1,4 @@
-//! Reads the rest of an upload that the gate has answered early.
+//! Reads the rest of an upload that the paywall (gate) has answered early.
 //!
 //! A server that closes a connection with unread data resets it, and the client loses the response
 //! (RFC 9112, 9.6).
@@ -22,9 +22,11 @@ const SMALL_BYTES: u64 = 64 << 10;
 /// How long the gate discards data, as nginx's `lingering_time` does.
 const LINGER: Duration = Duration::from_secs(30);
 
+/// A request body that reads and discards its rest in the background when it is dropped.
 struct Lingering(BodyDataStream);
 
-/// A client that sends `Expect: 100-continue` waits for the response, and needs no help.
+/// Makes a large body drain itself when it is dropped. With `Expect: 100-continue` that is not
+/// needed, because the client waits for a response before it uploads.
 pub(super) fn linger(request: Request) -> Request {
     let is_small = request.body().size_hint().upper().is_some_and(|it| it <= SMALL_BYTES);
     if is_small || request.headers().contains_key(EXPECT) {

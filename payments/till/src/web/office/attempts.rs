@@ -9,8 +9,9 @@ use parking_lot::Mutex;
 pub(super) const MAX_WRONG: u32 = 5;
 const WINDOW_S: u64 = 15 * 60;
 
-/// The attempts of each client, and the monotonic second at which they expire. Each entry costs an
-/// Argon2 hash, which bounds the map's size.
+/// The number of attempts of each client, and the monotonic second at which that count expires. The
+/// server computes a slow Argon2 hash for each attempt, which limits how many entries can arise
+/// within one window.
 #[derive(Debug, Default)]
 pub(super) struct Attempts(Mutex<HashMap<sha256::Hash, (u32, u64)>>);
 
@@ -28,7 +29,7 @@ impl Attempts {
         Ok(*count)
     }
 
-    /// Uncounts a successful attempt. Failed attempts with the same key still count.
+    /// Takes a successful attempt off the count. The client's earlier failures still count.
     pub(super) fn undo_attempt(&self, client: &str) {
         if let Some((count, _)) = self.0.lock().get_mut(&key(client)) {
             *count = count.saturating_sub(1);

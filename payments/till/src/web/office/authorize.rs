@@ -27,8 +27,10 @@ use crate::{
 
 const MAX_NAME: usize = 100;
 const MAX_PERMISSIONS: usize = 50;
-/// Browsers check `form-action` also for the redirects that follow, and an application can redirect
-/// to another host.
+/// The Content-Security-Policy of the page that posts the key to the application.
+///
+/// It allows forms to any host: browsers check `form-action` also for the redirects that follow,
+/// and an application can redirect to another host.
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
                       base-uri 'none'; frame-ancestors 'none'; form-action http: https:";
 
@@ -136,7 +138,7 @@ impl ConsentParams {
     }
 }
 
-/// A key without a label.
+/// A key with the permissions in `names`, and no label yet.
 fn key<'a>(names: impl IntoIterator<Item = &'a String>) -> Result<Key, NameError> {
     let mut key = Key::from(KeyInfo::new("", &[]));
     names.into_iter().try_for_each(|name| key.allow(name)).map(|()| key)
@@ -231,8 +233,9 @@ pub(super) async fn grant(context: OfficeContext) -> PageResult {
     key.info.max_per_day = keys::daily_limit(&context, key.can(Permission::Pay.into()))?;
     context.confirm_password().await?;
     let names = key.btcpay_names();
-    // Do not inherit generation 1 from a key with the same label: plugins reject its version and
-    // permission names.
+    // Pin the newest API version (generation). Otherwise the key could inherit version 1 from an
+    // older key with the same label, and plugins reject the server version and the permission names
+    // that version 1 reports.
     key.generation = Some(Generation::NEWEST);
     let secret = context.shop().create_key_by(key, Some(context.label())).await?;
     let Some(receiver) = params.receiver else {

@@ -1,4 +1,7 @@
 //! The books and the audit log: files to download, and the newest entries of the log.
+//!
+//! The audit log is a hash chain. Its *seal* is the number of entries together with the hash after
+//! the last one.
 
 use axum::{
     http::header::{CONTENT_DISPOSITION, CONTENT_TYPE},
@@ -77,7 +80,8 @@ pub(super) async fn download(context: OfficeContext) -> PageResult {
         context.record("books downloaded", details).await?;
         response
     };
-    // `period` has checked the days, but they can have several spellings.
+    // The typed dates are valid, but can have several spellings. Parse them again to get
+    // `YYYY-MM-DD` for the file name.
     let days = ["from", "until"].map(|name| context.field(name).parse::<jiff::civil::Date>());
     let days: String = days.iter().flatten().map(|day| format!("{day}_")).collect();
     let name = format!("attachment; filename=\"{days}{file}\"")

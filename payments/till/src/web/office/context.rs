@@ -90,7 +90,8 @@ impl OfficeContext {
         label(&self.session.user.name)
     }
 
-    /// The user's rights for the cashier.
+    /// The user as an API key, which the `Cashier` needs to authorise outgoing payments. Staff get
+    /// no permissions.
     pub(super) fn key(&self) -> KeyInfo {
         KeyInfo::new(&self.label(), if self.is_owner() { &Permission::ALL } else { &[] })
     }
@@ -121,7 +122,8 @@ impl OfficeContext {
         refused.map_or(stored, |fields| fields.iter().any(|(it, _)| it == name))
     }
 
-    /// The hidden fields that each form needs.
+    /// The hidden fields that each form needs: the CSRF token, the page to return to after an
+    /// error, and a nonce for the idempotency key.
     pub(super) fn hidden_fields(&self) -> Markup {
         html! {
             input type="hidden" name="token" value=(self.session.token);

@@ -17,6 +17,7 @@ use crate::{
 };
 
 const DAYS: u16 = 30;
+/// How many of the newest invoices the page lists.
 const NEWEST: usize = 6;
 
 pub(super) async fn show(context: OfficeContext) -> PageResult {
@@ -61,6 +62,7 @@ pub(super) async fn show(context: OfficeContext) -> PageResult {
     page(&context, "Overview", &content)
 }
 
+/// Lists the alerts for the owner (concerns).
 fn attention(concerns: &[Concern]) -> Markup {
     html! {
         @if concerns.is_empty() { p.notice.good { "Nothing needs your attention." } }
@@ -85,7 +87,8 @@ fn attention(concerns: &[Concern]) -> Markup {
     }
 }
 
-/// The sum of some days. Sales in another unit than the shop's stand apart.
+/// A tile with the total sales of `days`. Sales in another currency than `unit` get lines of their
+/// own.
 fn figure(name: &str, days: &[Day], unit: Unit) -> Markup {
     let mut sum = Day::default();
     for (&code, &value) in days.iter().flat_map(|day| &day.values) {

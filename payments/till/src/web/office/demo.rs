@@ -5,6 +5,7 @@ use rust_decimal::Decimal;
 use super::{context::OfficeError, passwords::Passwords};
 use crate::{Role, Shop, id, shop::preferences::Item};
 
+/// The actor that the audit log names for these changes.
 const BY: &str = "till demo";
 /// Titles and prices in euros.
 const ITEMS: [(&str, &str); 8] = [

@@ -120,8 +120,10 @@ pub(super) fn cookies<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterato
     pairs.filter(move |(it, _)| *it == name).map(|(_, value)| value)
 }
 
-/// A header that sets a cookie for the back office alone. `SameSite=Strict` would hide the login from
-/// the consent page, to which another site leads.
+/// A header that sets a cookie for the back office alone.
+///
+/// It is `SameSite=Lax`, because plugins link from their own site to the page that grants an API
+/// key. With `Strict`, the browser would not send the session cookie there.
 pub(super) fn set_cookie(origin: &str, cookie: &str) -> (HeaderName, String) {
     let secure = if origin.starts_with("https:") { "; Secure" } else { "" };
     (header::SET_COOKIE, format!("{cookie}; Path=/office; HttpOnly; SameSite=Lax{secure}"))
@@ -133,7 +135,7 @@ pub(super) fn policy(url: &str) -> HeaderValue {
                        base-uri 'none'; frame-ancestors 'none'; form-action 'self'";
     let site = url.split_once("://").map(|(scheme, rest)| {
         let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
-        // A policy cannot name an IPv6 address.
+        // CSP has no syntax for an IPv6 address, so such a host gets the whole scheme allowed.
         match host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-:".contains(&byte)) {
             true => format!("{scheme}://{host}"),
             false => format!("{scheme}:"),

@@ -140,6 +140,8 @@ fn state_fingerprint(record: &Record, summary: &Summary) -> String {
     )
 }
 
+/// The form that marks an invoice as settled or invalid, or keeps its *open* money: what has
+/// arrived, but is neither a sale nor refunded, such as an overpayment.
 fn decision(
     context: &OfficeContext,
     record: &Record,
@@ -275,6 +277,7 @@ pub(super) async fn refund(context: OfficeContext, Path(id): Path<String>) -> Pa
     };
     let (key, once) = (context.key(), Some(context.idempotency_key()));
     let refund = context.cashier().refund(record.id, refund_amount, Map::new(), &key, once).await?;
+    // The stablecoins (issued money) that the merchant must refund from an external wallet.
     let by_hand = match refund_amount {
         RefundWish::AsPaid => {
             context.shop().issued().returns(record.id, refund_amount).await.ok().flatten()

@@ -1,4 +1,6 @@
 //! The keys of the API: making one, choosing its generation, and revoking one.
+//!
+//! A key's *generation* is the API version to which it is pinned.
 
 use axum::extract::Path;
 use maud::{Markup, html};

@@ -19,6 +19,7 @@ const POINT_OF_SALE: Entry = (
     "Point of sale",
     "M6 3h12v18H6zM9 7h6M9 12h.01M12 12h.01M15 12h.01M9 16h.01M12 16h.01M15 16h.01",
 );
+/// The owner's menu entries for everyday work. Those of `SET_UP` follow below a line.
 const DAILY: [Entry; 6] = [
     ("", "Overview", "M4 20V11M10 20V4M16 20v-6M21 20H3"),
     ("invoices", "Invoices", "M6 3h12v18l-3-2-3 2-3-2-3 2zM9 8h6M9 12h6"),

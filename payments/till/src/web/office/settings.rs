@@ -70,6 +70,7 @@ pub(super) async fn show(context: OfficeContext) -> PageResult {
     page(&context, "Settings", &content)
 }
 
+/// The read-only panel with the settings from `till.toml`.
 fn fixed(shop: &Shop) -> Markup {
     let config = shop.config();
     let methods: Vec<_> = shop.methods().iter().map(ToString::to_string).collect();

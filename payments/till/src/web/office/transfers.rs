@@ -1,4 +1,8 @@
 //! Refunds and other payouts, and the decisions about those that wait.
+//!
+//! A `Transfer` is any outgoing payment, and the cashier is the part of the shop that sends it. A
+//! `Held` transfer waits for an approval, or for a release after AML screening. A `ByHand` transfer
+//! is paid outside the shop: from the merchant's own wallet, or by a partner's bank.
 
 use axum::extract::Path;
 use bitcoin::hashes::{Hash as _, sha256};
@@ -154,6 +158,8 @@ pub(super) async fn show(context: OfficeContext, Path(id): Path<String>) -> Page
     page(&context, &title(shop, &transfer)?, &content)
 }
 
+/// Compares what an invoice has received with the sum of its refunds, and warns if the refunds are
+/// larger.
 fn balance(record: &Record) -> Markup {
     let (arrived, refunded) = (record.total_received(), record.assigned.refunded);
     html! {
@@ -234,7 +240,9 @@ fn decisions(context: &OfficeContext, transfer: &Transfer) -> Result<Markup, Off
 pub(super) async fn decide(context: OfficeContext, Path(id): Path<String>) -> PageResult {
     let (cashier, revision) =
         (context.cashier(), context.shop().pull(identifier(&id)?)?.revision());
-    // Read after the revision, so that the approval names one that the merchant has seen.
+    // The revision changes when the customer names another receiver, and an approval holds for one
+    // revision. Read the transfer after it: a change in between then fails the fingerprint check,
+    // and a later one fails the approval.
     let transfer = find(&context, &id)?;
     if context.field("seen") != state_fingerprint(&transfer) {
         return Err(OfficeError::invalid("the payout has changed meanwhile: look at it again"));

@@ -1,4 +1,5 @@
-//! Lists uncertain payments, and takes their outcomes.
+//! Lists the payments whose success or failure the shop cannot prove, and lets the owner say what
+//! has happened.
 
 use maud::{Markup, html};
 

@@ -1,4 +1,7 @@
 //! The page of an invoice.
+//!
+//! A `Record` is a stored invoice. Its `offers` are its prices in stablecoins (*issued* money).
+//! *Coins* are the native currency of a sidechain.
 
 use axum::{
     Extension, Json,
@@ -167,7 +170,8 @@ pub(super) fn pay(
     }
 }
 
-/// A part of an invoice in satoshis, or in the stablecoin that the payer uses.
+/// Formats a partial amount, such as what is paid or due: in satoshis, or in the stablecoin that
+/// the payer uses.
 fn part(language: &Language, record: &Record, part: Msat) -> String {
     let paid = record.payments().find_map(|payment| match payment.source {
         PaymentSource::Issued { amount, .. } => Some(amount.currency),

@@ -12,7 +12,7 @@ use axum::{
 use super::{Pages, field, language::Language};
 use crate::{Record, Shop};
 
-/// The parameters that say how to show a page. Its links to itself keep them.
+/// The query parameters that say how to show a page. Links from a page to itself preserve them.
 const KEPT: [&str; 4] = ["view", "currency", "method", "lang"];
 
 pub(super) struct PageContext {

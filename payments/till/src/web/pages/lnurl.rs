@@ -107,7 +107,8 @@ pub(crate) async fn pay(
     }
 }
 
-/// Tells a wallet about a refund. If it sends an invoice, the cashier pays it.
+/// Tells a wallet about a refund. If the wallet sends an invoice in `pr`, that becomes the refund's
+/// destination, and the shop pays it in the background.
 pub(crate) async fn withdraw(
     State(Pages { shop, .. }): State<Pages>,
     Path(refund): Path<String>,

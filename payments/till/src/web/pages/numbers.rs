@@ -60,12 +60,14 @@ impl Language {
             Unit::Bitcoin => padded(amount, BITCOIN_DECIMALS),
             Unit::Currency(_) => padded(amount, unit.decimals()),
         };
-        // `1,250` looks like thousands, so the forms would refuse it.
+        // With exactly three decimals, `1,250` could also mean 1250, and the forms would refuse it
+        // as ambiguous. A fourth decimal removes the doubt.
         let is_short = (Decimal::ONE..Decimal::ONE_THOUSAND).contains(&amount);
         if amount.scale() == 3 && is_short && (is_sat || self.has_decimal_comma()) {
             amount.rescale(4);
         }
-        // Wallets disagree about `21.000 sat`, so satoshis have spaces in all languages.
+        // Wallets disagree on whether `21.000 sat` is 21 or 21000 satoshis. So satoshis are grouped
+        // with spaces in all languages.
         let number = if is_sat { self.grouped(amount, SPACE) } else { self.number(amount) };
         let key = match unit {
             Unit::Currency(Currency::EUR) => "price.eur",
@@ -87,6 +89,7 @@ impl Language {
         self.amount(amount.in_bitcoin(), Unit::Bitcoin)
     }
 
+    /// An amount of a stablecoin.
     pub(super) fn issued(&self, IssuedAmount { amount, currency }: IssuedAmount) -> String {
         self.amount(amount, Unit::Currency(currency))
     }
@@ -111,8 +114,10 @@ impl Language {
     /// Reads a typed amount, which is in `unit` unless it names another. The error is a sentence for the page.
     pub(super) fn read_price(&self, typed: &str, unit: Unit) -> Result<Price, String> {
         let price = Price::read(typed, Some(unit)).map_err(|error| self.explain(&error))?;
-        // `Price::read` takes `1.250 BTC` and `1,250 sat` as wallets write them in English. With a decimal
-        // comma, the payer may mean an amount that differs by a factor of 1,000.
+        // `Price::read` takes `1.250 BTC` and `1,250 sat` as wallets write them in English. A payer
+        // whose language has a decimal comma may mean an amount that differs by a factor of 1,000.
+        // So parse again with points and commas swapped, and refuse the amount if that reading is
+        // ambiguous.
         let swap = |mark| match mark {
             '.' | '．' => ',',
             ',' | '，' => '.',

@@ -79,7 +79,9 @@ impl Language {
         html! { (text) }
     }
 
-    /// Records and wallets of earlier releases have only a sentence. It stays English unless the catalogue has it whole.
+    /// Renders a problem that has only an English sentence and no variant of its own, as in records
+    /// of earlier releases. It is translated only if the English translation catalogue has exactly
+    /// this sentence.
     fn uncoded(&self, english: &str) -> Markup {
         let mut rest = english.chars();
         let first: String = rest.next().into_iter().flat_map(char::to_uppercase).collect();
@@ -104,6 +106,7 @@ impl Language {
             .map(|(key, _)| self.text(key))
     }
 
+    /// Lists kinds of receivers in the plural, joined with "and".
     fn all_of(&self, payees: &[Payee]) -> String {
         let [first, rest @ ..] = payees else { return String::new() };
         let first = self.text(match first {
@@ -119,6 +122,7 @@ impl Language {
         self.fill(joint, &[("first", first), ("second", &self.all_of(rest))])
     }
 
+    /// Lists kinds of receivers in the singular, joined with "or".
     fn one_of(&self, payees: &[Payee]) -> String {
         let key = |payee: &Payee| match payee {
             Payee::Wallet => "part.a_wallet",

@@ -109,7 +109,7 @@ const fn progress(state: &TransferState) -> (StatusIcon, &'static str, &'static 
         | TransferState::Named { .. }
         | TransferState::Allowed { .. }
         | TransferState::Sending { .. } => (StatusIcon::Moving, "remit.moving", "refund.moving"),
-        // Hide the policy's reason, which could tip off a suspect.
+        // Do not show why AML screening holds the refund. That could tip off a suspect.
         TransferState::Held { .. } => (StatusIcon::Waiting, "refund.waiting", "refund.held"),
         TransferState::ByHand { .. } => (StatusIcon::Waiting, "refund.waiting", "refund.by_hand"),
         TransferState::Sent { .. } => (StatusIcon::Done, "refund.done", "refund.sent"),

@@ -2,6 +2,9 @@
 //!
 //! One page accompanies a remittance: it shows the quote, then how to pay, and at last whether the money has
 //! arrived or comes back.
+//!
+//! The customer pays an invoice, and the shop forwards the money in a `Transfer`. A bank account is
+//! paid by a *partner* company, and the transfer has the state `ByHand` meanwhile.
 
 use std::borrow::Cow;
 
@@ -250,6 +253,7 @@ fn short(text: &str) -> Cow<'_, str> {
     start.iter().chain(&['…']).chain(end).copied().collect()
 }
 
+/// The page of a quote that the customer can still accept.
 fn offer(context: &PageContext, quote: &Quote) -> Response {
     let (language, bank) = (context.language, quote.remittance.bank.as_ref());
     let content = html! {
@@ -306,7 +310,8 @@ fn progress(
     let has_money = summary.paid.plus(summary.paid_late) > Msat::ZERO;
     let is_waiting = is_open
         || transfers.iter().any(|it| it.state.is_under_way())
-        // The refund follows within a second, or when the payment is final.
+        // Money has arrived, but has no transfer yet. Keep the page live: the shop makes the refund
+        // within a second, or when the payment is final.
         || (has_money && transfers.is_empty());
     let (amount, to) = (language.price(remittance.arrives()), short(&remittance.to));
     let content = html! {
@@ -349,7 +354,7 @@ fn delivery_status(
         (TransferState::Failed { .. } | TransferState::Returned { .. }, _) => {
             (StatusIcon::Back, "remit.unsent", "remit.returns")
         }
-        // Hide the policy's reason, which could tip off a suspect.
+        // Do not show why AML screening has refused the transfer. That could tip off a suspect.
         (TransferState::Refused { .. } | TransferState::Cancelled, _) => {
             (StatusIcon::Back, "remit.unsent", "remit.refused")
         }

@@ -66,7 +66,8 @@ pub(super) fn amount_field(
 /// Reads an amount that an anonymous client has typed, in the currency `own` or in bitcoin. The
 /// error is a text for the page.
 ///
-/// Any other currency would query all rate sources, so a client could get the shop banned there.
+/// Other currencies are refused. Each would cause requests to all exchange rate servers, so a
+/// client could make those servers ban the shop.
 pub(super) fn public_price(language: &Language, typed: &str, own: Unit) -> Result<Price, String> {
     let price = language.read_price(typed, own)?;
     match price.unit() {

@@ -1,5 +1,5 @@
-//! Gasless payments: a payer who has stablecoins but no coins signs a transfer, and the shop
-//! submits it.
+//! Gasless payments: a payer who has stablecoins, but no native coins for gas, signs a transfer.
+//! The shop's *sponsor*, an account with a daily gas budget, submits it.
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use axum::{
@@ -69,7 +69,8 @@ pub(super) async fn preflight() -> Response {
     (StatusCode::NO_CONTENT, CORS_HEADERS).into_response()
 }
 
-/// `POST /i/ID/request`. The watcher of the token books the payment.
+/// `POST /i/ID/request`: submits a signed transfer. The task that follows the token's events books
+/// the payment later.
 pub(super) async fn take(
     context: PageContext,
     Path(invoice): Path<String>,

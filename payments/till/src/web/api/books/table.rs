@@ -1,4 +1,5 @@
-//! The books of all kinds of money as one CSV table.
+//! The books as one CSV table: the entries in bitcoin and in stablecoins (*issued money*), merged
+//! by time.
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
@@ -18,13 +19,15 @@ use crate::{
 
 const COLUMNS: [&str; 8] =
     ["time", "document", "order", "from", "to", "satoshis", "value", "currency"];
-/// These follow only on request, because a reader can rely on the number of columns.
+/// These columns are appended only on request, because an importer may rely on the number of
+/// columns.
 const TAX_COLUMNS: [&str; 4] = ["price", "tax", "tip", "price_currency"];
 
 struct Row {
     /// Unix seconds.
     at: u64,
     cells: [String; COLUMNS.len()],
+    /// The values of the tax columns. At most one row of each sale has them.
     sale: Option<Sale>,
 }
 
@@ -33,6 +36,7 @@ pub(super) struct Table<'a> {
     pub(super) shop: &'a Shop,
     pub(super) times: RangeInclusive<u64>,
     pub(super) valuation: Option<Valuation>,
+    /// Whether the table includes `TAX_COLUMNS`.
     pub(super) has_tax: bool,
 }
 
@@ -53,7 +57,8 @@ impl Table<'_> {
             while let Some(earlier) = issued.next_if(|it| it.at < entry.booking.at) {
                 add(earlier);
             }
-            // The fee of a payment has a row of its own.
+            // A payment can have several rows, such as one for its fee. Only the first, with
+            // nothing `before` it, shows the sale, so that the tax is counted once.
             let sale = self.sale(paid.filter(|_| entry.before == Msat::ZERO));
             let sale = sale.filter(|sale| payment_id(&sale.payment) == entry.payment);
             add(Row { at: entry.booking.at, cells: cells(&entry, rate), sale });
@@ -76,7 +81,8 @@ impl Table<'_> {
                 }
                 let record = issued.invoice_of(&entry)?;
                 let is_this = |sale: &Sale| match sale.payment {
-                    // One transaction can pay an invoice several times.
+                    // One transaction can pay an invoice several times. `sold` lets only the first
+                    // of these rows show the sale.
                     PaymentSource::Issued { transaction, .. } => {
                         transaction == movement.transaction.0 && sold.insert(entry.invoice)
                     }

@@ -1,4 +1,5 @@
-//! The bodies and answers of generation 1, the API of release 420feae.
+//! Translates request bodies from version (*generation*) 1 of the API to version 2, and responses
+//! back. Generation 1 is the API of the release at commit 420feae.
 //!
 //! This generation ignores unknown fields. The options of later generations still apply: ignoring
 //! `"approved": false` would send a payment that the caller wants held.
@@ -20,8 +21,9 @@ use crate::{
     },
 };
 
-/// Reads a body as generation 2 would write it. Later routes need no translation.
+/// Translates a body to generation 2. Routes that generation 1 lacked need no translation.
 pub(super) fn body(route: Route<'_>, text: &str, shop: &Shop) -> Result<Params, ApiError> {
+    // Drops all fields except those of generation 1 (`exact`) and the options added `later`.
     let only =
         |exact: &[&str], later: &[&str]| Params::of_body(text).map(|it| it.only(exact, later));
     match route {
@@ -81,7 +83,8 @@ fn invoice(mut request: Params, shop: &Shop) -> Result<Params, ApiError> {
     Ok(request)
 }
 
-/// Keeps each later option that the shop can obey, unless it lowers the price.
+/// Keeps the two checkout options of generation 1, and each later one that is valid. A
+/// `paymentTolerance` above the default is dropped, because it would let the payer pay less.
 fn checkout(mut wanted: Map<String, Value>, shop: &Shop) -> Map<String, Value> {
     let own = ["expirationMinutes", "redirectURL"].map(|name| wanted.remove_entry(name));
     let mut kept: Map<_, _> = own.into_iter().flatten().collect();
@@ -136,7 +139,9 @@ fn refund(text: &str) -> Result<Params, ApiError> {
     Ok(request)
 }
 
-/// The permission `pay` covers only the Lightning wallet. With a hub, that wallet holds coins.
+/// In generation 1, the permission `pay` covers only the Lightning wallet, and not sidechain coins.
+/// The exception is a shop that uses a swap service (hub) for Lightning: its Lightning balance
+/// consists of those coins.
 fn payout(mut request: Params, shop: &Shop) -> Result<Params, ApiError> {
     refuse_empty(&request, &["amount", "maxFee"])?;
     // Clients show the `message` of this error to a customer who has left a field empty.
@@ -167,7 +172,8 @@ fn quote(mut request: Params) -> Result<Params, ApiError> {
     Ok(request)
 }
 
-/// An empty list of events means none.
+/// In generation 1, an empty `specificEvents` subscribes to no event. Generation 2 would read it as
+/// all events.
 fn webhook(mut request: Params) -> Result<Params, ApiError> {
     let mut events =
         request.inner("authorizedEvents")?.only(&["everything", "specificEvents"], &[]);
@@ -177,11 +183,13 @@ fn webhook(mut request: Params) -> Result<Params, ApiError> {
     Ok(request)
 }
 
-/// A name of BTCPay Server gives a whole permission, and an unknown name gives nothing.
+/// Widens each of BTCPay Server's fine-grained permission names to the shop's coarse `Permission`
+/// that contains it, and drops unknown names.
 fn key(mut request: Params) -> Result<Params, ApiError> {
     refuse_empty(&request, &["maxPerDay"])?;
     let whole = |name: String| {
-        // This name promises that no money leaves without an approval.
+        // This name promises that no money leaves without an approval, so it must not be widened to
+        // `pay`.
         if Right::Propose.btcpay_name().as_ref() == Some(&name) {
             return Some(name);
         }
@@ -197,7 +205,8 @@ fn key(mut request: Params) -> Result<Params, ApiError> {
     Ok(request)
 }
 
-/// Generation 2 takes an empty text for the default.
+/// Rejects an empty string in these fields. Generation 2 would treat it as missing, and use the
+/// default.
 fn refuse_empty(request: &Params, names: &[&str]) -> Result<(), ApiError> {
     match names.iter().find(|name| request.has(name, &"".into())) {
         Some(name) => Err(ApiError::invalid(name, format!("`{name}` is empty: send a value"))),

@@ -1,14 +1,16 @@
-//! The queries of generation 1, the API of release 420feae. It ignores unknown parameters.
+//! Translates query strings from version (*generation*) 1 of the API to version 2.
+//!
+//! Generation 1 is the API of the release at commit 420feae. It ignores unknown parameters.
 
 use crate::web::api::{error::ApiError, params::normalize_name, period::LAST_S};
 
-/// A longer list of invoices is cut.
+/// The most invoices in one response. Generation 1 silently lowers a larger `take`.
 const MAX_LIST: u64 = 1_000;
 const STATUSES: [&str; 5] = ["new", "processing", "settled", "expired", "invalid"];
 
 type Pairs = Vec<(String, String)>;
 
-/// Writes the query for the segments of a `path` as generation 2 would.
+/// Translates `query` to generation 2. `path` has the segments of the request's path.
 pub(super) fn translate(path: &[&str], query: &str) -> Result<String, ApiError> {
     let given: Pairs = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
     let has = |name| only(&given, &[name]).iter().any(|(_, value)| !value.is_empty());
@@ -34,7 +36,8 @@ pub(super) fn translate(path: &[&str], query: &str) -> Result<String, ApiError> 
     Ok(form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish())
 }
 
-/// The first parameter with each of the `names`, unless its value stands for the default.
+/// The first parameter with each of the `names`. An unreadable flag or count and an `endDate` after
+/// the year 9999 are dropped, so that the default applies.
 fn only(given: &Pairs, names: &[&str]) -> Pairs {
     let counts = |(name, value): &&(String, String)| match name.as_str() {
         "includePaymentMethods" | "includeCancelled" | "includeTax" | "onlyAccountedPayments" => {
@@ -48,13 +51,15 @@ fn only(given: &Pairs, names: &[&str]) -> Pairs {
     first.filter(counts).cloned().collect()
 }
 
-/// An unknown status and an impossible period match no invoice. The last of repeated numbers counts.
+/// Translates a search for invoices. An unknown status and an impossible period match no invoice.
+/// If a numeric parameter is repeated, its last value counts.
 fn invoices(given: &Pairs) -> Result<Pairs, ApiError> {
     let number = |name: &str| {
         let last = given.iter().rfind(|(it, _)| it == name).map(|(_, text)| text.parse::<u64>());
         last.transpose().map_err(|error| ApiError::invalid(name, error))
     };
-    // Each spelling of a filter counts, because an overlooked one would return other orders.
+    // Accept any spelling of a filter, such as `order_id` or `orderId[]`. Dropping the filter as
+    // unknown would return the invoices of other orders.
     let filter = |wanted: &'static str| {
         let is_wanted = move |name: &str| {
             name.split('[').next().map(normalize_name) == Some(normalize_name(wanted))
