@@ -2,6 +2,8 @@
 //!
 //! A running server locks its database, so the command sends the request to it. Otherwise, the
 //! command opens the database itself.
+//!
+//! A *hub* is a server that swaps Lightning payments for sidechain coins on behalf of shops.
 
 use std::{
     net::Ipv4Addr,
@@ -39,9 +41,11 @@ const FAILED_CODE: &str = "errand-failed";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AdminRequest {
-    /// Copies the records into the file with this name in the shop's folder.
+    /// Copies the database, without the state of Lightning channels, into the file with this name
+    /// in the shop's folder.
     Copy(String),
-    /// Lets the next address have at least this index, and returns its index.
+    /// Raises the derivation index of the next bitcoin address to at least this value, and returns
+    /// the resulting index.
     NextAddress(u32),
     /// Returns a [`Reserve`].
     Reserve,
@@ -181,7 +185,8 @@ pub(crate) async fn run(
             Err(error) => match error.downcast_ref::<ApiError>().map(|it| it.code.as_str()) {
                 Some(FAILED_CODE) => return Err(error),
                 Some("not-found") => bail!("the running shop is an older release: stop it first"),
-                // `api.json` is left over from an earlier run.
+                // No server has taken the request: the credentials in `api.json` are left over from
+                // an earlier run.
                 _ => {}
             },
         }
@@ -189,7 +194,8 @@ pub(crate) async fn run(
     let store = open_store(directory)?;
     let node = start(&settings, store.clone()).await?;
     let _stop = node.clone().map(StopOnDrop);
-    // The command may open the file again at once. A Lightning node would keep it open.
+    // Close the database afterwards, because the command may open it again at once. That is not
+    // possible with a Lightning node, which keeps the database open.
     let to_close = node.is_none().then(|| store.clone());
     let node = Arc::new(move || node.clone());
     let answer =

@@ -1,4 +1,7 @@
 //! `till audit`: the audit log for authorities.
+//!
+//! The log is a hash chain. A *seal* is its number of entries together with the hash after the last
+//! one.
 
 use std::path::PathBuf;
 
@@ -16,7 +19,8 @@ use crate::{
     serve::with_records,
 };
 
-/// The version of exported logs. Later versions are a member of the first line.
+/// The newest format of exported logs that this program reads. A later format has the JSON member
+/// `version` in its first line.
 const EXPORT_VERSION: u32 = 1;
 
 /// What to do with the audit log.
@@ -113,7 +117,8 @@ fn export(args: &ExportArgs, access: &ApiCredentials) -> anyhow::Result<()> {
     }
     let path = format!("/stores/till/audit.{}?{}", args.format, query.finish());
     let file = send(access, "GET", &path, None, None)?;
-    // A table always has a line with the names of its columns, and the other format has two seals.
+    // Even without entries, CSV has its header line, and JSON Lines has an opening and a closing
+    // seal.
     let overhead_lines = if args.format == "csv" { 1 } else { 2 };
     if file.lines().count() <= overhead_lines {
         anstream::eprintln!("No entry fits, so the file is empty.");

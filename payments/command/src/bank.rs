@@ -1,6 +1,7 @@
 //! Payments to bank accounts: files for a bank, and its statements.
 //!
-//! The payments are the remittances of a running shop, or a list.
+//! The payments come from a CSV file (a *list*), or are the remittances of a running shop. A
+//! *partner* is the company that pays those remittances out from its bank account.
 
 mod list;
 mod payouts;
@@ -186,7 +187,8 @@ fn print_order(list: &BankTransfers, from: &BankAccount, on: Option<Date>) -> an
         warn(format_args!("{missing}. {remedy}"));
     }
     let today = Zoned::now().date();
-    // This is no error, because a script needs the old date to repeat an order under its name.
+    // A past date is only a warning. The message id depends on `--on`, so a script needs the old
+    // date to write an order again with the same id.
     if let Some(on) = on.filter(|on| *on < today) {
         warn(format_args!(
             "--on {on} is in the past: the bank can refuse the order, or pay it at once. Check the date"

@@ -46,9 +46,11 @@ impl TipPoller {
     }
 }
 
-/// Lets `node` read the network now. With a server, it would wait for half a minute or more.
+/// Syncs the wallets of `node` with the chain at once. With an Esplora or Electrum server, the next
+/// background sync can be half a minute or more away.
 ///
-/// LDK's client for Electrum servers can stall if its own sync runs at the same moment. So this tries twice.
+/// LDK's Electrum client can stall if the background sync runs at the same moment. So this tries
+/// twice.
 pub(crate) fn sync(node: &LightningNode) -> Result<(), NodeError> {
     node.ldk().sync_wallets().or_else(|_| node.ldk().sync_wallets())
 }

@@ -1,6 +1,11 @@
 //! `till claim`: claims vouchers from a shop's database, or from a copy of its file with claims.
 //!
 //! A running shop locks its database, so it claims on the command's behalf.
+//!
+//! A *voucher* is a payer's signature over the total owed from a payment channel (x402). *Claiming*
+//! submits it to the channel contract, which must happen before the payer withdraws the deposit.
+//! The paywall (gate) exports its claims to `claims.json`, so that another machine can act as a
+//! watchtower.
 
 use std::{
     path::{Path, PathBuf},
@@ -34,7 +39,7 @@ use crate::{
     vouchers::{self, connect, show_funds},
 };
 
-/// How often `--watch` checks for pending withdrawals.
+/// How often `--watch` checks whether a payer has started to withdraw a deposit.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const ROUTE: &str = "/commands/claim";
 
@@ -163,7 +168,8 @@ pub(crate) struct ClaimHandler {
     pub(crate) directory: PathBuf,
     pub(crate) store: Store,
     pub(crate) node: Option<ChainNode>,
-    /// The vouchers of the running paywall, which must be their only writer.
+    /// The voucher store of the running paywall. Claims must go through it, because the stored
+    /// vouchers may have only one writer.
     pub(crate) gate: Option<Vouchers>,
 }
 

@@ -1,4 +1,7 @@
 //! Commands that talk to a running shop.
+//!
+//! An API key's *generation* is the API version to which it is pinned. Early releases are named by
+//! their commit hash.
 
 use std::{
     io::{self, Write as _},
@@ -161,6 +164,7 @@ pub(crate) fn key(args: &KeyArgs, access: &ApiCredentials) -> anyhow::Result<()>
     }
 }
 
+/// Warns about a key that has no stored generation, so that the shop has to assume one.
 pub(crate) fn warn_of_unknown_origin(id: &str, label: &str, directory: &Path) {
     anstream::eprintln!(
         "warning: the shop cannot tell which release made the key {label:?}. It keeps API generation 2: an amount \
@@ -175,7 +179,8 @@ fn list_keys(directory: &Path, access: &ApiCredentials) -> anyhow::Result<()> {
         let allows = key["allows"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let allows = allows.collect::<Vec<_>>().join(",");
         let limit = key["maxPerDay"].as_u64().map(|sat| format!("  at most {sat} sat a day"));
-        // The name keeps its quotes and escapes, because a client of the API has chosen it.
+        // Print the name as JSON, with quotes and escapes. An API client has chosen it, so it can
+        // contain control characters.
         let (id, name) = (key["id"].as_str().unwrap_or_default(), &key["label"]);
         let older = Some(&key["generation"]).filter(|it| *it != newest);
         let older = older.map(|it| format!("  generation {it}")).unwrap_or_default();

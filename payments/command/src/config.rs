@@ -52,12 +52,14 @@ pub(crate) struct Settings {
     /// The currency of the point of sale.
     pub(crate) currency: String,
     pub(crate) network: Network,
+    /// The merchant's watch-only wallet, as an xpub or an output descriptor.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) payout: Option<String>,
     /// Where payers find the pages, for example `https://pay.example.org`.
     pub(crate) public_url: String,
     pub(crate) pages: SocketAddr,
     pub(crate) api: SocketAddr,
+    /// Whether webhooks may go to private network addresses.
     #[serde(default)]
     pub(crate) private_webhooks: bool,
     /// The file with the string of Nostr Wallet Connect.
@@ -189,7 +191,7 @@ pub(crate) struct ChainSettings {
     /// Whether the coins of the chain are bitcoin, and the shop takes them.
     #[serde(default = "default_true")]
     pub(crate) coins: bool,
-    /// The highest fee that the peg's operators can take from a withdrawal.
+    /// The highest fee that the sidechain's federation can take from a peg-out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_withdrawal_fee_sat: Option<u64>,
     /// The daily budget for sponsoring the gas of payers.
@@ -214,7 +216,8 @@ pub(crate) struct TokenSettings {
     pub(crate) currency: Currency,
     /// The merchant's own account.
     pub(crate) receiver: Address,
-    /// The file with the account's view key, if the contract is a confidential pool.
+    /// The file with the key that decrypts the account's amounts, if the contract is a confidential
+    /// pool, which hides them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) view_key: Option<String>,
 }
@@ -295,14 +298,15 @@ impl Settings {
         let settings: Self = warpline_limits::parse_toml(&text)
             .with_context(|| format!("cannot read {}", path.display()))?;
         if settings.is_legacy_shop() {
-            // That release trusted only Mozilla's root certificates, so the system's store may lack
-            // one that the shop needs.
+            // The release that set up this shop trusted only Mozilla's root certificates, so the
+            // system's store may lack one that the shop needs.
             warpline_http::also_trust_mozilla();
         }
         Ok(settings)
     }
 
-    /// Whether release 420feae has set up the shop. Each later `till init` writes the version.
+    /// Whether the early release at commit 420feae has set up the shop. Each later `till init`
+    /// writes `version`.
     pub(crate) const fn is_legacy_shop(&self) -> bool {
         self.version.is_none()
     }

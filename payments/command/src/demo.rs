@@ -98,7 +98,8 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
         directory.path().display(),
         args.pay_after,
     );
-    // Bitcoin Core needs this login if it takes the place of the simulation.
+    // The login matters only if the local network runs a real Bitcoin Core in place of the
+    // simulated one.
     let bitcoin = format!("http://{}", network.bitcoin.address());
     let bitcoin = BitcoinNode::new(&bitcoin, "user", "password");
     let private = api::routes(cashier.clone()).merge(office::routes(cashier.clone()));

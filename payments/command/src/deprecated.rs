@@ -1,4 +1,4 @@
-//! Names of earlier releases.
+//! Deprecated public types, kept so that programs written for earlier releases still compile.
 
 #![expect(deprecated, reason = "this module defines them")]
 

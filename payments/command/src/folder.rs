@@ -15,7 +15,9 @@ pub(crate) const SETTINGS_FILE: &str = "till.toml";
 pub(crate) const SEED_PHRASE_FILE: &str = "words";
 /// Marks that no Lightning node has used the seed phrase yet.
 pub(crate) const UNUSED_SEED_FILE: &str = "words.new";
+/// The signed claims on the paywall's payment channels, which another machine can submit.
 pub(crate) const CLAIMS_FILE: &str = "claims.json";
+/// The URL and the API key with which commands reach the running shop.
 pub(crate) const API_FILE: &str = "api.json";
 
 pub(crate) const SETTINGS_VERSION: u32 = 1;

@@ -127,7 +127,8 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
                 node,
                 coins: true,
                 max_withdrawal_fee_sat: None,
-                // Gas on a development chain has the prices of Ethereum, and its coins are worth nothing.
+                // The budget for paying the gas of payers. On regtest it is large, because a
+                // development chain has Ethereum's gas prices, and its coins are worth nothing.
                 daily_fee_budget_sat: Some(if args.network == Network::Regtest {
                     100_000_000
                 } else {
@@ -148,7 +149,8 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
         pages: (Ipv4Addr::LOCALHOST, PAGES_PORT).into(),
         api: (Ipv4Addr::LOCALHOST, API_PORT).into(),
         private_webhooks: false,
-        // Payments on a chain do not depend on the bitcoin network.
+        // Choose a default Esplora server only if the shop must follow the bitcoin network.
+        // Payments on a sidechain do not need that.
         esplora: match payout.is_some() || has_node || args.lightning_hub.is_some() {
             true => esplora(args)?.map(OneOrMany::One),
             false => args.esplora.clone().map(OneOrMany::One),

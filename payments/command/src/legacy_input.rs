@@ -1,7 +1,8 @@
-//! Input that release 420feae accepted, and that a shop of that release therefore still accepts.
+//! Lenient parsing for *legacy shops*: those that the early release at commit 420feae has set up.
+//! They still accept the input that this release accepted.
 //!
-//! Each function applies the current rule first. So it only turns a refusal into a warning, and no accepted input
-//! changes its meaning.
+//! The current, stricter rule is applied first. So these functions only turn a refusal into a
+//! warning, and no accepted input changes its meaning.
 
 use std::{
     fmt::Display,

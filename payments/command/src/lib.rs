@@ -271,7 +271,8 @@ fn init_process(default: &str) {
 fn exit_on_ldk_panic() {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
-        // Threads of LDK lose their runtime when the program ends.
+        // LDK's threads can panic when the Tokio runtime shuts down under them. Ignore those
+        // panics.
         if IS_SHUTTING_DOWN.load(Ordering::Relaxed) {
             return;
         }
@@ -301,7 +302,8 @@ fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result
             stopped = shutdown::wait() => stopped,
         }
     }));
-    // Connections of payers would keep the program alive.
+    // Shut down with a timeout, because the open connections of payers would keep the program
+    // alive.
     IS_SHUTTING_DOWN.store(true, Ordering::Relaxed);
     runtime.shutdown_timeout(std::time::Duration::from_secs(5));
     IS_SHUTTING_DOWN.store(false, Ordering::Relaxed);

@@ -1,7 +1,7 @@
 //! Detects that a Lightning node starts without its data, and scans the chain for its funds.
 //!
-//! A new shop has no data either, and a scan costs thousands of requests. So `till init` writes a
-//! marker file for a new seed phrase, which the node's first start removes.
+//! A new shop has no data either, but should not scan, because that costs thousands of requests. So
+//! `till init` writes a marker file for a new seed phrase, which the node's first start removes.
 
 use std::{
     fs,
@@ -42,6 +42,7 @@ pub(crate) fn mark_seed_unused(directory: &Path, words: &Mnemonic) -> anyhow::Re
     )
 }
 
+/// Opens the stored state of the scans for the seed phrase's funds.
 pub(crate) async fn recovery(
     settings: &Settings,
     directory: &Path,
@@ -79,7 +80,8 @@ recovery.set_unrecovered(true)?;
     .await?
 }
 
-/// Searches in the background whenever that is due, so that the balance contains the channels that peers close later.
+/// After a data loss, repeats the scan in the background at growing intervals. So the balance also
+/// gets the funds of lost channels that their peers close later.
 pub(crate) async fn spawn_scans(
     settings: &Settings,
     directory: &Path,
@@ -92,6 +94,7 @@ pub(crate) async fn spawn_scans(
 }
 
 async fn search(recovery: Recovery, sources: Sources, node: LightningNode) {
+    // With the height `u32::MAX`, `is_due` tells whether any further scan is scheduled.
     while recovery.is_due(u32::MAX).unwrap_or(false) {
         if !recovery.is_due(node.ldk().status().current_best_block.height).unwrap_or(false) {
             sleep(POLL_INTERVAL).await;

@@ -1,4 +1,8 @@
 //! The peg-out of `till withdraw`: exchanges the shop's sidechain coins for bitcoin.
+//!
+//! The *peg* is the bridge between the sidechain and bitcoin. The shop sends a *request* with its
+//! coins to the peg's contract. The federation *accepts* the request, and then pays it on Bitcoin.
+//! Until it is accepted, the shop can cancel it.
 
 use alloy_primitives::Bytes;
 use anyhow::{Context as _, bail, ensure};
@@ -22,10 +26,11 @@ const DEFAULT_MAX_FEE_SAT: u64 = 5_000;
 const MIN_PAYMENT_SAT: u64 = 546;
 /// The peg's daily limit always allows this amount. A larger request may never be accepted.
 const MAX_REQUEST_SAT: u64 = 100_000_000;
-/// The gas reserved for the request, for cancelling it at a higher gas price, and for the next swap
-/// with a hub.
+/// The gas reserved for the request, for cancelling it at a higher gas price, and for the next
+/// submarine swap.
 const GAS_RESERVE: GasBudget = GasBudget::new(1_000_000, 4_000_000);
-/// The same for a paywall, which must also be able to claim vouchers and to submit deposits.
+/// The gas reserve of a shop with a paywall. It must also redeem payment channel vouchers, and
+/// submit its payers' channel deposits.
 const PAYWALL_GAS_RESERVE: GasBudget = GasBudget::new(10_000_000, 20_000_000);
 
 pub(crate) async fn run(
@@ -36,7 +41,7 @@ pub(crate) async fn run(
     let node = opened.settings.chain()?;
     check_contract(node.clone()).await?;
     coins.check_network().await?;
-    // The last run may have been interrupted.
+    // Wait until any transactions of an interrupted earlier run are final.
     coins.settle().await?;
     let earlier = coins.withdrawals()?;
     if earlier.iter().any(|(_, request)| request.is_some_and(|it| !it.is_accepted)) {
@@ -86,7 +91,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Coins that go to an address without the peg's code are lost.
+/// Checks that the peg's address has a known contract. Coins sent there would otherwise be lost.
 async fn check_contract(node: ChainNode) -> anyhow::Result<()> {
     let url = warpline_http::shown(node.url());
     let code = move || node.ask::<Bytes>("eth_getCode", json!([CoinWallet::PEG, "latest"]));
@@ -108,7 +113,8 @@ async fn collect(
     coins: &CoinWallet,
     paywall_node: Option<ChainNode>,
 ) -> anyhow::Result<()> {
-    // These coins pay the gas of the claims.
+    // Sweep the accounts of invoices first, because their coins pay the gas for redeeming the
+    // vouchers.
     coins.collect().await?;
     if let Some(node) = paywall_node {
         let chain = vouchers::connect(node, &opened.directory).await?;

@@ -1,7 +1,8 @@
 //! `till recover`: recovers the funds of a shop from its seed phrase.
 //!
-//! The command asks the peers to close the lost channels, and searches for their outputs. It also
-//! searches the accounts on a chain. Then it continues as `till withdraw`.
+//! The command asks the Lightning peers to force-close the lost channels, and searches for their
+//! outputs. It also searches the seed's accounts on the sidechain. Then it continues as
+//! `till withdraw`.
 
 mod accounts;
 
@@ -124,7 +125,8 @@ async fn close_channels(args: &RecoverArgs, settings: &Settings) -> anyhow::Resu
     let peers: Vec<_> = provider.into_iter().chain(args.peer.iter().cloned()).collect();
     let (sources, store) = (settings.sources()?, open_store(&args.directory)?);
     let recovery = loss::recovery(settings, &args.directory, &store).await?;
-    // Record a start, so that the node's real start does not trigger a second scan.
+    // Mark the node as having started before. Otherwise its next start would look like another data
+    // loss, and trigger a second scan.
     recovery.begin().and_then(|()| recovery.note_start())?;
     let mut closer = recovery.closer()?;
     if let Some(address) = lightning.listen {
@@ -164,14 +166,18 @@ struct Search {
     waits: bool,
     gap_limit: u32,
     peers: Vec<Peer>,
+    /// Connects to peers in place of the lost node, and asks them to force-close.
     closer: Arc<Closer>,
     recovery: Recovery,
     sources: Sources,
 }
 
 impl Search {
-    /// Searches until each channel that a peer has named has an output. A channel without money has none.
-    /// Returns the outputs, and why some may be missing.
+    /// Scans until there is a closing output for each channel that a peer has reported. Returns the
+    /// outputs, and why some may be missing.
+    ///
+    /// A channel in which the shop had no balance leaves no output, so the wait ends after some
+    /// blocks.
     async fn run(self) -> anyhow::Result<(Vec<Found>, Vec<String>)> {
         let sources = self.sources.clone();
         let mut height = spawn_blocking(move || sources.height()).await??;
@@ -213,6 +219,7 @@ impl Search {
                     missing.extend((!is_complete).then(|| open.to_owned()));
                     return Ok((found, missing));
                 }
+                // If no scan is scheduled at any later height, start the schedule again.
                 if !self.recovery.is_due(u32::MAX)? {
                     self.recovery.begin()?;
                 }
@@ -225,7 +232,8 @@ impl Search {
         }
     }
 
-    /// Bitcoin Core refuses a scan during another one, for example that of an interrupted command.
+    /// Runs one scan, and retries with backoff. Bitcoin Core refuses a scan during another one, for
+    /// example that of an interrupted command.
     async fn search(&self) -> anyhow::Result<Vec<Found>> {
         let mut backoff = POLL_INTERVAL;
         loop {

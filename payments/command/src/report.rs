@@ -1,4 +1,8 @@
 //! `till report`: the events and balances of a stablecoin, for its regulator.
+//!
+//! `IssuedMoney` is the token's ERC-20 contract, which keeps a numbered list of its holders. A
+//! *sub-address* is an alias of a holder with a tag, such as one for each invoice. The contract
+//! forwards its payments to the holder.
 
 use std::{collections::BTreeSet, io};
 
@@ -53,6 +57,7 @@ pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<()> {
 }
 
 alloy_sol_types::sol! {
+    // The token's events that the `IssuedMoney` bindings lack.
     interface Extensions {
         event AuthorizationCanceled(address indexed authorizer, bytes32 indexed nonce);
         event RoleChanged(address indexed account, uint8 role, bool hasIt);
@@ -66,6 +71,7 @@ type Row = (&'static str, Address, Option<Address>, Option<U256>);
 
 fn row(log: &Log) -> anyhow::Result<Row> {
     use Extensions::ExtensionsEvents as Event;
+    /// The event names for revoking and granting each role, indexed by `RoleChanged.role`.
     const ROLES: [[&str; 2]; 4] = [
         ["remove lister", "add lister"],
         ["remove freezer", "add freezer"],
@@ -93,7 +99,8 @@ fn describe(event: Event) -> Row {
     match event {
         Event::Transfer(it) if it.from.is_zero() => ("issue", it.to, None, Some(it.value)),
         Event::Transfer(it) if it.to.is_zero() => ("redeem", it.from, None, Some(it.value)),
-        // The second event of a payment to a sub-address.
+        // A payment to a sub-address emits two transfers. This is the second, from there to the
+        // holder.
         Event::Transfer(it) if tag(it.from).is_some() => {
             ("forward", it.from, Some(it.to), Some(it.value))
         }
@@ -178,7 +185,8 @@ impl TokenReport {
             let call = IssuedMoney::accountOfCall { owner };
             let account = self.node.view(self.token, &call, self.last.hash)?;
             let balance = account.balance.to::<U256>();
-            // Sub-addresses and spenders are not on the list, and have nothing.
+            // Skip addresses that are no listed holders (number 0) and have no balance, such as
+            // sub-addresses and spenders.
             if account.number == 0 && balance.is_zero() {
                 continue;
             }

@@ -1,7 +1,8 @@
 //! Keeps a payment on disk until `till send` has reported its result.
 //!
-//! A Lightning invoice can be paid only once, but an account any number of times. So the same command after a kill
-//! must find the first payment. It repeats the first request with the same idempotency key.
+//! A Lightning invoice can be paid only once, but a sidechain account any number of times. If the
+//! command is killed and run again, it must not pay twice. So it finds the first request here, and
+//! repeats it with the same idempotency key.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -44,7 +45,8 @@ impl SendJournal {
             let file = file.with_context(|| format!("cannot create {}", path.display()))?;
             match file.try_lock() {
                 Ok(()) => {
-                    // A power failure that loses the file's name would let a repeated command pay twice.
+                    // Fsync the directory. If a power failure lost the new file, a repeated command
+                    // would pay twice.
                     warpline_format::disk::sync_folder(&path.with_file_name("."))?;
                     return Ok(Self { path, file });
                 }

@@ -1,4 +1,9 @@
 //! `till serve`: runs a shop.
+//!
+//! The *gate* is the paywall, and *vouchers* are the payment channel signatures that it takes.
+//! *Coins* are the native currency of a sidechain, and *issued* money is a stablecoin. A *hub*
+//! swaps Lightning payments for coins, in place of the shop's own Lightning node. The *cashier*
+//! sends all outgoing payments.
 
 pub(crate) mod node;
 
@@ -330,6 +335,7 @@ async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()>
     let opened = OpenedShop::open(&directory, true).await?;
     let OpenedShop { settings, shop, .. } = &opened;
     damage::clear_marker(&directory);
+    // Wait for the first poll of the chain sources, which detects a wrong bitcoin network.
     shop.first_look().await?;
     if let Some(hub) = &opened.hub {
         // The cached balance is zero until the first refresh, so each payout would be refused.
@@ -416,7 +422,8 @@ pub(crate) async fn with_shop(
     }
     let opened = OpenedShop::new(&directory).await?;
     if let Some(node) = &opened.lightning {
-        // Payments need the channels. The log explains why a provider does not answer.
+        // Wait for the channel peers to reconnect, because payments need them. If the LSP does not
+        // answer, the log says why.
         let _ = timeout(STARTUP_SYNC_TIMEOUT, node.reconnected()).await;
     }
     if let Some(hub) = &opened.hub {
@@ -448,7 +455,8 @@ pub(crate) async fn with_records(
     let settings = Settings::read(&directory)?;
     let config = config(&settings, &directory)?;
     let store = open_store(&directory)?;
-    // The books must know that a hub's Lightning payments are coins.
+    // The hub's client is needed even offline: it tells the books that this shop's Lightning
+    // payments arrive as sidechain coins.
     let hub = hub(&settings, &directory, settings.chain().ok(), &store)?;
     let hub = hub.map(|hub| Arc::new(hub) as Arc<dyn Lightning>);
     let (clock, rates) = (Clock::system(), settings.rates());

@@ -1,4 +1,7 @@
 //! Commands that send and receive money.
+//!
+//! A *transfer* is any outgoing payment. The *policy* is the merchant's AML screening, which can
+//! allow, hold or refuse it.
 
 use std::{
     io::{IsTerminal as _, Write as _},
@@ -172,7 +175,8 @@ pub(crate) fn allowed_receiver(planned: &Transfer, network: Network) -> anyhow::
     }
 }
 
-/// Explains the state of the withdrawal `id`.
+/// Explains the state of the peg-out `id`. The operators are the sidechain's federation, which
+/// first accepts a request and then pays it on Bitcoin.
 pub(crate) fn describe_request(request: PegRequest, id: &str) -> String {
     let number = request.number;
     match request.is_accepted {

@@ -58,7 +58,8 @@ pub(crate) async fn run(args: UserArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the address of a page of the back office. A shop with HTTPS has it behind its reverse proxy too.
+/// Prints the local URL of a page of the back office. A `public_url` with HTTPS implies a reverse
+/// proxy, so the URL on that host is printed too.
 pub(crate) fn print_links(settings: &Settings, path: &str) {
     anstream::println!("office http://{}{path}", settings.api);
     if let Some(rest) = settings.public_url.strip_prefix("https://") {

@@ -1,4 +1,8 @@
 //! Vouchers, with which programs pay on a Warpline chain.
+//!
+//! A *voucher* is a payer's signature over the total owed from a payment channel (x402). The
+//! paywall (*gate*) collects vouchers, and later *claims* their money on the chain. The *sponsor*
+//! submits payers' signed transfers, and pays the gas. *Issued money* is a stablecoin.
 
 use std::path::Path;
 
@@ -102,7 +106,7 @@ pub(crate) fn sponsor(
     ))
 }
 
-/// Starts the gas sponsor. A paywall has printed its account already.
+/// Starts the gas sponsor, and prints its account unless the paywall's start has done so.
 pub(crate) fn spawn_sponsor(shop: &Shop, has_gate: bool) {
     let Some(sponsor) = shop.sponsor().cloned() else { return };
     if !has_gate && sponsor.has_budget() && !shop.config().issued.is_empty() {
@@ -139,7 +143,7 @@ pub(crate) async fn connect(node: ChainNode, directory: &Path) -> anyhow::Result
 pub(crate) async fn show_funds(chain: Chain) -> anyhow::Result<()> {
     let address = chain.key().address;
     let funds = spawn_blocking(move || chain.funds()).await??;
-    // A whole coin is a bitcoin.
+    // The native coin has 18 decimals, like ether, and is worth one bitcoin.
     anstream::println!("fees   {address} pays them, and has {} BTC", format_ether(funds));
     if funds.is_zero() {
         anstream::println!(
@@ -149,7 +153,8 @@ pub(crate) async fn show_funds(chain: Chain) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the accounts that a chain needs for vouchers, or the code that deploys a stablecoin.
+/// Prints the genesis accounts with the contracts that vouchers need, or the code that deploys a
+/// stablecoin. `set` is the version of those contracts.
 pub(crate) fn contracts(is_issued_money: bool, set: Option<u8>) {
     if is_issued_money {
         anstream::println!("{}", ISSUED_MONEY.bytecode);

@@ -5,6 +5,10 @@
 //!  channels ── close ──▶ the node's wallet ── one transaction ─▶ the merchant's wallet
 //!  outputs of a lost node ── collect ──┘
 //! ```
+//!
+//! *Coins* are the native currency of a sidechain, and the *peg* is its bridge to bitcoin. The
+//! *policy* is the merchant's AML screening. `Recovery` scans for the outputs of a node whose
+//! database was lost, and its `is_due(u32::MAX)` tells whether any further scan is scheduled.
 
 mod channels;
 
@@ -240,7 +244,8 @@ impl Withdrawal<'_> {
         }
     }
 
-    /// Sends the coins of the wallet. The policy decides again if they are more than it has allowed.
+    /// Sweeps the node's on-chain wallet. The policy decides again if the balance exceeds the
+    /// amount that it has allowed in `plan`.
     async fn send(
         &self,
         sweeper: &mut Sweeper,
@@ -259,7 +264,8 @@ impl Withdrawal<'_> {
         sweeper.send(self.node.ldk(), amount, to)
     }
 
-    /// Returns the recovered money that is not in the node's wallet yet; `None` after a failure.
+    /// Moves the outputs of a lost node into the node's wallet. Returns the amount that has not
+    /// arrived yet; `None` after a failure.
     async fn collect(&self, blocks: &mut TipPoller) -> anyhow::Result<Option<Amount>> {
         let (recovery, sources, node) =
             (self.recovery.clone(), self.sources.clone(), self.node.clone());
@@ -281,7 +287,7 @@ fn waiting_sat(balances: &BalanceDetails, collecting: Amount) -> u64 {
         | PendingSweepBalance::BroadcastAwaitingConfirmation { amount_satoshis, .. } => {
             *amount_satoshis
         }
-        // The wallet has these coins.
+        // This sweep has confirmed, so the wallet's balance includes it.
         PendingSweepBalance::AwaitingThresholdConfirmations { .. } => 0,
     });
     let unconfirmed =

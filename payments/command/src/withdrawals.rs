@@ -36,7 +36,8 @@ impl Sweeper {
         Self { last: None, backoff: INITIAL_BACKOFF, sent: Vec::new() }
     }
 
-    /// Whether the wallet would know the last transaction by now.
+    /// Whether a sweep may be sent: there was none yet, or the wallet has had enough time to see
+    /// the last one.
     pub(crate) fn is_due(&self) -> bool {
         self.last.is_none_or(|last| last.elapsed() >= self.backoff)
     }
@@ -108,7 +109,8 @@ pub(crate) async fn book(
         if shop.has_withdrawal(*id)? {
             is_booked = true;
         } else if Some(payment.latest_update_timestamp) <= confirmed_at {
-            // A confirmed sweep has replaced this one. If not, the next sync adds it again.
+            // This sweep is no newer than a confirmed one, which has probably replaced it. If it is
+            // still valid, the next sync adds it again.
             node.ldk().remove_payment(&payment.id)?;
         } else {
             new = Some(sent);

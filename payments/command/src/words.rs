@@ -28,7 +28,8 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<Mnemonic> {
     parse(&text)
 }
 
-/// People number their words, and write them on several lines.
+/// Parses a seed phrase, and ignores everything but letters: people number their words, and write
+/// them on several lines.
 fn parse(text: &str) -> anyhow::Result<Mnemonic> {
     let words: Vec<_> =
         text.split(|it: char| !it.is_alphabetic()).filter(|it| !it.is_empty()).collect();

@@ -24,7 +24,8 @@ use crate::{
     folder::{SETTINGS_FILE, check_json},
 };
 
-/// Higher indexes are hardened (BIP 32). The rest is left for later invoices.
+/// The highest derivation index to skip to. BIP 32's unhardened indexes end at 2^31, so this leaves
+/// room for later invoices.
 const MAX_INDEX: u32 = 2_000_000_000;
 /// The margin in the advised gap limit, for consecutive unpaid invoices.
 const GAP_LIMIT_MARGIN: u32 = 500;
@@ -56,6 +57,8 @@ pub(crate) struct NextAddressArgs {
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct RestoreMarker {
     address: u32,
+    /// The index for the sidechain accounts of invoices. `address` is that for their bitcoin
+    /// addresses.
     account: u32,
 }
 
@@ -88,6 +91,7 @@ pub(crate) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
     forget_channels(&staging.path().join(store::FILE))?;
     let store = open_store(staging.path())?;
     let restored = store.mark_restored(manifest.time, Clock::system().now()).await?;
+    // Indexes never go down, so `skip_to(0, 0)` only reads them.
     let (old, marker_path) = (store.skip_to(0, 0).await?, restore_marker_path(file));
     let last =
         FileLimit::KEY.read(&marker_path).ok().and_then(|it| serde_json::from_slice(&it).ok());

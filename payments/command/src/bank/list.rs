@@ -77,7 +77,8 @@ fn print_movement(movement: &Movement, outcome: &str) {
 
 /// What the payer must know about a transfer; `None` if it has arrived.
 fn problem(payment: &Ordered, finding: &Finding) -> Option<String> {
-    // Cap the amount, because the files can contain a return without its debit.
+    // `change` is the net movement on the payer's account, so a debit is negative. Cap the result
+    // at the payment's amount, because the files can contain a return without its debit.
     let outstanding = payment.amount.min(payment.amount + finding.change);
     let money = format!("{} {}", outstanding.abs(), payment.currency.code());
     let because =

@@ -1,4 +1,7 @@
 //! Gives the files of a partner's bank to a running shop, and prints what has become of its remittances.
+//!
+//! A *partner* is the company that pays the shop's remittances out to bank accounts. The files are
+//! ISO 20022 statements and status reports.
 
 use std::{
     collections::BTreeSet,
@@ -54,7 +57,8 @@ fn post(access: &ApiCredentials, path: &Path) -> anyhow::Result<Vec<Value>> {
     Ok(serde_json::from_value(updates)?)
 }
 
-/// Whether the state of a payout follows from its bookings.
+/// Whether booked statement entries settle the state of a payout, so that its file needs no second
+/// upload.
 fn is_booked(payout: &Value) -> bool {
     !matches!(
         payout["state"].as_str(),

@@ -1,4 +1,7 @@
 //! The settings for Lightning.
+//!
+//! A *provider* is a Lightning service provider (LSP), which opens just-in-time channels to the
+//! shop (LSPS2).
 
 use std::{net::SocketAddr, path::Path};
 
@@ -32,7 +35,8 @@ pub(crate) struct LightningSettings {
     /// The on-chain anchor reserve for each channel.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) channel_reserve_sat: Option<u64>,
-    /// The URL of a swap hub, which replaces the shop's Lightning node.
+    /// The URL of a hub: a server that swaps Lightning payments for sidechain coins. The shop then
+    /// runs no Lightning node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hub: Option<String>,
 }
@@ -116,7 +120,8 @@ impl Settings {
                 login,
             }]);
         }
-        // This refuses a missing server, and an address of the wrong kind.
+        // Called only for its checks: there must be a server, and each URL's scheme must fit
+        // Esplora or Electrum.
         self.sources()?;
         let mut sources = Vec::new();
         for server in self.servers() {

@@ -78,7 +78,8 @@ impl MailSettings {
         let mut server = match url.scheme() {
             "smtps" => SmtpTransport::relay(host)?,
             "smtp" if is_local => {
-                // A local server's certificate has its public name, or is self-signed.
+                // Do not verify a server on loopback: its certificate is for its public name, or is
+                // self-signed.
                 let tls = TlsParameters::builder(host.to_owned())
                     .dangerous_accept_invalid_certs(true)
                     .dangerous_accept_invalid_hostnames(true);
@@ -141,7 +142,9 @@ impl Mailer {
                 continue;
             };
             tracing::warn!(%error, "cannot send a mail to {}", to.email);
-            // Only replies of the category x5z concern a mailbox (RFC 5321, 4.2.1). A failed login must not be repeated.
+            // Try the next recipient only after a reply code with the middle digit 5, which
+            // concerns a mailbox (RFC 5321, 4.2.1). Other failures, such as a refused login, must
+            // not be repeated.
             if failure.insert(error).status().is_none_or(|it| u16::from(it) / 10 % 10 != 5) {
                 break;
             }

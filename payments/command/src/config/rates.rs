@@ -5,7 +5,7 @@ use warpline_till::{RateFeed, RateSource, Rates};
 
 use super::Settings;
 
-/// The sources that must agree, unless one is trusted.
+/// How many sources must agree on a price, unless one is `trusted`.
 const MIN_SOURCES: usize = 3;
 
 /// A checked source for the price of bitcoin.
@@ -17,13 +17,14 @@ pub(crate) struct SourceSettings(RateFeed);
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Written {
-    /// A public source, in place of `url`, `path` and `time`.
+    /// The name of a built-in source, in place of `url`, `path` and `time`.
     name: Option<String>,
     url: Option<String>,
     /// The names that lead to the price in the JSON document, separated by dots.
     path: Option<String>,
     /// The same for the time of the price.
     time: Option<String>,
+    /// Whether this source's price suffices without others that agree.
     #[serde(default)]
     trusted: bool,
 }

@@ -1,5 +1,8 @@
 //! The part of `till recover` that scans the sidechain accounts of invoices that the database
 //! lacks.
+//!
+//! Each invoice gets its own account, derived from the seed phrase by index. Index 0 is the shop's
+//! main account.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -12,13 +15,16 @@ use crate::{config::seed, serve::OpenedShop};
 
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Sweeps these accounts to the shop's first account, and lets new invoices skip them.
+/// Sweeps the accounts of lost invoices to the main account, and lets new invoices skip their
+/// indexes.
 pub(super) async fn collect(opened: &OpenedShop, gap_limit: u32) -> anyhow::Result<()> {
     let chain_id = opened.settings.chain.as_ref().context("the shop has no chain")?.id;
     let (node, accounts) = (opened.settings.chain()?, Accounts::new(&seed(&opened.directory)?));
     let invoices = opened.shop.list(0, usize::MAX, |record| record.account.is_some())?;
-    // The shop moves the coins of its own invoices, and books them as payments.
+    // Leave out the invoices that the database has. The shop sweeps their accounts anyway, and
+    // books the coins as payments.
     let known = invoices.iter().filter_map(|it| Some(it.account?.address)).collect();
+    // Indexes never go down, so `skip_to(0, 0)` only reads them.
     let next = opened.store.skip_to(0, 0).await?.account;
     let search = Search { node, accounts, chain_id, known };
     let (moved, end) = spawn_blocking(move || search.run(next, gap_limit)).await??;

@@ -24,7 +24,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 /// How long a shop waits for the first attempt before it opens without Lightning.
 const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
-/// The attempts of a command that needs the node.
+/// How often a one-off command tries to start the node.
 const ATTEMPTS: usize = 3;
 
 /// Starts a node for a command, which should not wait for long.
@@ -53,7 +53,8 @@ pub(crate) async fn start(
             Err(error) if error.is_temporary() && should_retry(&error.to_string()) => {
                 tracing::warn!("{error}. Trying again in {} s", backoff.as_secs());
             }
-            // The messages contain their causes.
+            // Keep only the message. It contains its causes already, and the error chain would
+            // repeat them.
             result => return result.map_err(|error| anyhow::anyhow!("{error}")),
         }
         sleep(backoff).await;
@@ -119,7 +120,7 @@ impl NodeGuard {
             task_slot.state.send_replace(end);
         });
         let node_guard = Self { slot, attempts: Some(attempts) };
-        // A server that hangs must not keep the shop closed.
+        // A chain source that hangs must not keep the shop from opening.
         let _ = timeout(FIRST_ATTEMPT_TIMEOUT, state.changed()).await;
         if let State::Failed(cause) = &*state.borrow() {
             anyhow::bail!("{cause}");
