@@ -121,7 +121,8 @@ impl BankAccount {
     }
 }
 
-/// ISO 9362: the bank, its country, its place and its branch.
+/// Checks the form of a BIC (ISO 9362): 4 characters for the bank, 2 for the country, 2 for the location, and
+/// optionally 3 for the branch.
 fn is_bic(text: &str) -> bool {
     let is_upper = |range| {
         text.get(range).is_some_and(|it: &str| it.bytes().all(|it| it.is_ascii_uppercase()))

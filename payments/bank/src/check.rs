@@ -1,6 +1,9 @@
 //! Bank reconciliation: matches statements and status reports with the payments of `pain.001`
 //! orders.
 //!
+//! A *booking* is a debit or credit in a bank's file, and a *sighting* is its appearance in one file, which is kept to
+//! detect duplicates. An *allocation* splits a booking among the payments.
+//!
 //! A payment that is wrongly reported as unpaid gets paid twice. So each match gives a booking or a
 //! [`Note`], whether it is by the payment's id, by its order's id, or only by the amount.
 
@@ -71,8 +74,8 @@ pub(crate) fn check(
         bookings
             .extend(report.bookings.iter().enumerate().map(|(at, it)| ((number, at), report, it)));
     }
-    // Process debits before their returns, because some banks list the newest entry first. Process
-    // single payments before batch totals, which they can explain.
+    // Process debits before their returns, because some banks list the newest entry first. Process single payments
+    // before batch totals, so that a total can be recognised as the sum of payments that are counted already.
     bookings
         .sort_by_key(|(_, _, it)| (it.movement.amount >= Decimal::ZERO, checker.index.is_sum(it)));
     let (mut others, mut unidentified) = (BTreeMap::<_, BookingCounter>::new(), Vec::new());
@@ -100,7 +103,7 @@ pub(crate) fn check(
     checked
 }
 
-/// Whether this is a debit without an id of a payment or of a list's order.
+/// Whether this is a debit without an id of a payment or of an order that this crate has written for a payment list.
 fn is_unidentified_debit(booking: &Booking) -> bool {
     booking.movement.amount < Decimal::ZERO
         && booking.movement.payment.is_none()
@@ -181,8 +184,8 @@ impl<'a> Checker<'a> {
         }
         let is_sum = self.index.is_sum(booking);
         let mut others = receiver::other_accounts(booking, allocation, self.payments);
-        // Only debits count, because the creditor of a return is the payer. Some banks name the
-        // payer's account in a debit too.
+        // `others` has the payments that went to an unexpected account. Only debits count, because the creditor of a
+        // return is the payer. The payer's own account is ignored, because some banks name it in a debit too.
         others.retain(|_, account| {
             booking.movement.amount < Decimal::ZERO && !is_same_account(account, &report.account)
         });

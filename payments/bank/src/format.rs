@@ -1,4 +1,6 @@
 //! The elements of `camt.052`, `camt.053` and `camt.054` that matter here, in all versions.
+//!
+//! The fields have the names of ISO 20022's XML tags. An *order* is the payer's `pain.001` message.
 
 use jiff::civil::Date;
 use serde::Deserialize;
@@ -250,8 +252,8 @@ pub(crate) struct Details {
 }
 
 impl Details {
-    /// The amount in a currency. Older versions have it in another place. A bank can keep a charge from a returned
-    /// payment. Then this is the amount before the charge.
+    /// The payment's amount in `currency`, from `Amt` or, as in older versions, from `AmtDtls`. For a return, the
+    /// instructed amount comes first, because the bank may have deducted a charge.
     pub(crate) fn amount(&self, currency: &str) -> Option<&Amount> {
         let returned = self.instructed().filter(|_| self.is_return());
         let details = self.amt_dtls.iter().flat_map(|it| [&it.tx_amt, &it.cntr_val_amt]);
@@ -284,6 +286,7 @@ impl Details {
         self.refs.as_ref()?.acct_svcr_ref.as_deref()
     }
 
+    /// The payment's `EndToEndId`.
     pub(crate) fn payment(&self) -> Option<&str> {
         provided(self.refs.as_ref()?.end_to_end_id.as_deref())
     }

@@ -221,7 +221,8 @@ impl Reader<'_> {
     fn check_separators(&self, row: &Row) -> Result<(), RowError> {
         let (headings, cells) = (&self.table.headings.cells, &row.cells);
         let amount = self.columns.position(Column::Amount).unwrap_or_default();
-        // The number of cells proves nothing, because a row can leave out its last ones.
+        // Look for an amount that is split at its comma. Counting the cells would not find it, because a row can leave
+        // out its last ones.
         if let Some([whole, next, ..]) = cells.get(amount..)
             && let Some([false, false, ..]) = row.quoted.get(amount..)
             && self.table.separator == b','

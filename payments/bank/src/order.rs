@@ -1,8 +1,9 @@
 //! Orders for a bank (`pain.001.001.09`), and their identifiers.
 //!
-//! The identifier of a list is `list-PAYMENTS.DETAILS`, with two hashes. A bank refuses an identifier that
-//! it has seen, so the same list is not paid twice. The first hash needs only the list, so a check
-//! recognises the order in a statement. The second one changes if the payer corrects a refused order.
+//! The order for a list of payments has the identifier `list-PAYMENTS.DETAILS`. The first hash covers the ids, accounts
+//! and amounts. The second covers the payer, the date, names, addresses and texts. A bank refuses an identifier that it
+//! has seen, so the same list is not paid twice. The first hash needs only the list, so the reconciliation recognises
+//! the order in a statement. The second one changes if the payer corrects a refused order.
 //!
 //! An order with payments inside and outside SEPA has two blocks, whose identifiers end with `-1` and `-2`.
 
@@ -33,7 +34,7 @@ pub enum MissingAddress {
         "transfer `{0}` crosses a border outside the European Economic Area, so banks need the payer's postal address"
     )]
     Payer(String),
-    /// The transfer with this identifier also does not go by SEPA.
+    /// The transfer with this identifier crosses a border outside the European Economic Area, and does not go by SEPA.
     #[error("transfer `{0}` goes abroad without SEPA, so banks need the receiver's postal address")]
     Receiver(String),
 }

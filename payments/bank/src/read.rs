@@ -1,4 +1,7 @@
 //! The bookings in statements, reports and notifications of banks.
+//!
+//! An *entry* (`Ntry`) is split into *movements*: one for each itemised payment, and one for the remainder. An *order*
+//! is the payer's `pain.001` message.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -232,7 +235,8 @@ impl AmountReader<'_> {
                 currency: self.currency,
             })
         };
-        // A page can repeat the balances of the whole statement.
+        // One page of a longer statement can repeat the balances of the whole statement, to which its own entries do
+        // not add up.
         let has_page_balances = !is_page || opening.is_intermediate() || closing.is_intermediate();
         let booked = bookings.iter().filter(|it| !it.is_pending).map(|it| it.movement.amount);
         let (found, closing) = (read(opening)? + booked.sum::<Decimal>(), read(closing)?);
@@ -242,7 +246,8 @@ impl AmountReader<'_> {
         }
     }
 
-    /// The part of an entry that belongs to one of its payments; `None` if the file does not say it.
+    /// The part of an entry that belongs to one of its payments; `None` if the file does not say it. `is_single` says
+    /// that the entry has only this payment, and `is_mixed` that the payment's own debit or credit indicator applies.
     fn part(
         &self,
         entry: &Entry,
@@ -277,10 +282,12 @@ impl AmountReader<'_> {
         let mut seen = BTreeSet::new();
         let orders: Vec<_> = entry.orders().filter(|it| seen.insert(*it)).map(short).collect();
         let (mut bookings, mut without_amount, mut rest) = (Vec::new(), Vec::new(), total);
-        // The details of a reversal can all have the direction of the original payments.
+        // The details of a reversal can all have the direction of the original payments. So if all of them contradict
+        // the entry, the entry's direction applies.
         let is_mixed =
             entry.details().any(|it| it.cdt_dbt_ind.is_none_or(|it| it == entry.cdt_dbt_ind));
-        // Without identifiers, the payments of an order are found by their sum.
+        // Payments without an id stay in the remainder if the entry names an order. The reconciliation matches them by
+        // their sum.
         for details in entry.details().filter(|it| it.payment().is_some() || orders.is_empty()) {
             let instructed = details.instructed().or(details.foreign(self.currency.code()));
             let instructed = instructed.and_then(parse_money);

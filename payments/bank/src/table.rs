@@ -153,7 +153,8 @@ fn rows(text: &str, separator: u8) -> impl Iterator<Item = Result<Row, TableErro
         }
         for line in record.iter().flat_map(|cell| cell.split('\n').skip(1)) {
             inner_breaks += 1;
-            // A payment has at least four cells. It would get lost in the text of another one.
+            // A line with four cells inside a quoted cell is probably a payment row that an unclosed quotation mark has
+            // swallowed.
             if line.bytes().filter(|it| *it == separator).count() >= 3 {
                 return Err(TableError::Quote(number));
             }
@@ -206,7 +207,7 @@ fn decode<'f>(file: &'f [u8], guessed: &mut BTreeSet<usize>) -> Result<Cow<'f, s
     if file.contains(&0) || file.starts_with(b"%PDF") {
         return Err(TableError::Binary);
     }
-    // A list can have lines from several programs.
+    // Decode each line separately, because a list can have lines from programs with different encodings.
     let (mut text, mut number) = (String::new(), 0);
     for line in file.split_inclusive(|it| matches!(it, b'\n' | b'\r')) {
         number += usize::from(line != b"\n" || !text.ends_with('\r'));
@@ -215,7 +216,8 @@ fn decode<'f>(file: &'f [u8], guessed: &mut BTreeSet<usize>) -> Result<Cow<'f, s
             continue;
         }
         let (decoded, _) = WINDOWS_1252.decode_without_bom_handling(line);
-        // Western words have no four accents in a row, but Cyrillic or Greek ones look like that.
+        // Western words have no four accents in a row, so four non-ASCII bytes indicate another code page, such as a
+        // Cyrillic or Greek one.
         let is_other = line.windows(4).any(|bytes| bytes.iter().all(|it| !it.is_ascii()));
         if is_other || decoded.contains(|it| ('\u{80}'..='\u{9f}').contains(&it)) {
             return Err(TableError::Encoding(number));

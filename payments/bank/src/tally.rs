@@ -1,5 +1,7 @@
 //! Counts a booking once, although several files show it.
 //!
+//! A *booking* is a debit or credit on a bank account, and an *order* is a `pain.001` batch of payments.
+//!
 //! Files of one kind give a booking the same reference. So two references in statements are two bookings.
 //! Between kinds, references differ or are missing: a statement has the sum of an order, and a notification
 //! has each payment. So the number of bookings with one amount on one day is the largest number that
@@ -73,6 +75,7 @@ type SourceKey = (Source, bool);
 /// The bookings of one payment.
 #[derive(Debug, Default)]
 pub(crate) struct BookingCounter {
+    /// The kind of file, the reference, the day and the booked amount of each sighting.
     seen: BTreeSet<(SourceKey, String, String, Decimal)>,
     amounts: BTreeMap<Decimal, Counts>,
 }
@@ -80,7 +83,8 @@ pub(crate) struct BookingCounter {
 /// The bookings with one amount.
 #[derive(Debug, Default)]
 struct Counts {
-    /// The first day of each reference of the bank. A notification can name the evening before the booking.
+    /// The day with which each bank reference was first seen. Later sightings count for that day, because a
+    /// notification can be dated the evening before the booking.
     days: BTreeMap<String, String>,
     by_day: BTreeMap<String, BTreeMap<SourceKey, usize>>,
     by_source: BTreeMap<SourceKey, usize>,
@@ -89,7 +93,8 @@ struct Counts {
 }
 
 impl Counts {
-    /// A sighting without a day can be any of the bookings that other kinds of files show.
+    /// The number of distinct bookings. A sighting without a day can be any of the bookings that other kinds of files
+    /// show.
     fn total(&self) -> usize {
         self.by_source.values().copied().fold(self.dated, usize::max)
     }

@@ -83,7 +83,7 @@ pub enum TransferError {
 
 pub(crate) fn check(transfer: BankTransfer, currency: Currency) -> Result<Checked, TransferError> {
     let BankTransfer { id, name, account, amount, bic, text } = transfer;
-    // A slash has a meaning in references.
+    // Banks use the slash as a separator in references.
     let is_id = |it| is_allowed(it) && !matches!(it, ' ' | '/');
     if !(1..=MAX_ID_CHARS).contains(&id.len()) || !id.chars().all(is_id) {
         return Err(TransferError::Id(id));
@@ -95,7 +95,7 @@ pub(crate) fn check(transfer: BankTransfer, currency: Currency) -> Result<Checke
     let (unit, max) = (Unit::Currency(currency), Unit::Currency(currency).decimals());
     let amount = match validate_amount(amount, currency) {
         Ok(amount) if amount.is_zero() => Err(AmountError::NotPositive),
-        // In some countries, 1.000 means a thousand.
+        // Refuse surplus decimals even if they are zeros, because in some countries 1.000 means a thousand.
         Ok(_) if amount.scale() > max => Err(AmountError::Decimals { unit, max }),
         amount => amount,
     };

@@ -1,4 +1,7 @@
 //! A client of `ConfidentialMoney.sol`, a pool that holds a stablecoin in encrypted balances.
+//!
+//! A *view key* decrypts an account's amounts, and cannot spend. Each payment is also encrypted for the key of the
+//! pool's *auditor*. A *holding* is an account's public view key with its encrypted available and pending balances.
 
 use std::ops::RangeInclusive;
 
@@ -24,7 +27,9 @@ sol! {
         function holdingOf(address owner) external view returns (bytes32[11]);
         function register(bytes32[3] keyAndProof) external;
         function deposit(uint48 amount) external;
+        // `tag` can name an invoice. `copy` is the remaining balance, which the sender encrypts for its own use.
         function pay(address to, bytes32 tag, bytes32[2] copy, bytes proof) external;
+        // Adds the pending balance, where incoming payments arrive, to the available one.
         function collect() external;
         function withdraw(uint48 amount, bytes32[2] copy, bytes proof) external;
         function setLimits(uint48 cap, uint48 dailyLimit) external;
@@ -34,29 +39,37 @@ sol! {
         event Paid(address indexed from, address indexed to, bytes32 indexed tag, bytes32[8] amount);
         event LimitsChanged(uint48 cap, uint48 dailyLimit);
 
-        // Version 1 lacks the rest.
+        // Version 1 of the contract lacks the items below. In `statusOf`, `seed` is the value that the owner signs to
+        // derive the view key, and `nonce` is that of the next signed call. During a key rotation, the account takes no
+        // payment before the Unix time `closedUntil`.
         function version() external view returns (uint8);
         function statusOf(address owner) external view returns (bytes32 seed, uint64 nonce, uint64 closedUntil);
         function earlierKeysOf(address owner) external view returns (bytes32[]);
         function setAuditor(bytes32[3] keyAndProof) external;
         function beginKeyChange() external;
+        // `wrappedKey` is the old secret, encrypted for the new key.
         function replaceKey(bytes32[3] keyAndProof, bytes32 seed, bytes32 wrappedKey, bytes proof) external;
         function execute(address owner, bytes data, uint64 deadline, bytes signature) external;
         event AuditorChanged(bytes32 previous, bytes32 next);
         event KeyReplaced(address indexed owner, bytes32 key, bytes32[8] balance);
     }
 
+    // A function of the token: whether accounts outside its allowlist can receive it.
     function isOpen() external view returns (bool);
 
+    // The EIP-712 message whose signature is the secret of an account's first view key.
     struct Unlock {
         string warning;
     }
 
+    // The same for the view key after a rotation.
     struct UnlockWithSeed {
         string warning;
         bytes32 seed;
     }
 
+    // The EIP-712 message for `execute`. `action` and `to` repeat the function's name and the receiver, so that a
+    // wallet can show them.
     struct Call {
         address owner;
         string action;
@@ -67,7 +80,8 @@ sol! {
     }
 }
 
-/// Each view key is derived from a signature of this text. Another text would lock all balances.
+/// Each view key is derived from a signature of this text. A changed text would give other keys, which cannot decrypt
+/// the existing balances.
 pub const WARNING: &str =
     "This signature lets the page read your private balance and payments. It moves no money.";
 
@@ -75,7 +89,7 @@ pub fn bytes_of(words: &[B256]) -> Vec<u8> {
     words.iter().flat_map(|it| it.0).collect()
 }
 
-/// The argument of `register`.
+/// The argument of `register`: the public view key and its proof.
 pub fn registration(key: &ViewKey) -> [B256; 3] {
     let bytes = key.registration();
     [0, 32, 64].map(|at| B256::from_slice(&bytes[at..at + 32]))
@@ -129,7 +143,7 @@ impl Pool {
         node.require(address)?;
         let at = node.newest()?.hash;
         let token = node.view(address, &Contract::tokenCall {}, at)?;
-        // Many other contracts have `token` too.
+        // Many other contracts have `token` too, so a call of `auditor` confirms that this one is a pool.
         node.view(address, &Contract::auditorCall {}, at)?;
         let version = match node.view(address, &Contract::versionCall {}, at) {
             // Version 1 lacks the function. Any other error, such as for pruned state, says nothing about the pool.

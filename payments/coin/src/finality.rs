@@ -1,5 +1,8 @@
 //! The finalized and the latest block. A payment counts only once it is finalized, but the latest block can
 //! already reveal the preimage of an HTLC or pass its timeout.
+//!
+//! The sequencer makes blocks. A block is finalized by a certificate: the signatures of a quorum of the *operators*,
+//! who hold the sidechain's bitcoin.
 
 use std::time::UNIX_EPOCH;
 
@@ -33,7 +36,8 @@ impl ChainNode {
         let (finalized, latest) = (self.newest()?, self.latest()?);
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().max(latest.timestamp.to());
         let is_old = |it: Block| now.saturating_sub(it.timestamp.to()) > MAX_LAG_S;
-        // On an idle chain, the final block is old too. So the block after it decides.
+        // On an idle chain, the final block is old too. So finality has stalled only if a later block exists, and is
+        // old as well.
         let is_paused = is_old(finalized)
             && latest.number > finalized.number
             && self.settled_tag()? == "finalized"

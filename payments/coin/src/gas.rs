@@ -1,7 +1,7 @@
 //! Gas budgets, with which a sender reserves coins for a transaction that it cannot estimate yet.
 //!
 //! The gas limit of a transaction always comes from an estimate. A budget decides only about reserves and quoted fees.
-//! A budget that is too low lets the node refuse a transaction, and moves no money.
+//! If a budget is too low, the node may reject the transaction for insufficient funds, but no money is lost.
 
 use alloy_primitives::{Address, U64, U256};
 use serde::Deserialize;
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::{ChainNode, ChainNodeError};
 
-/// An amount of gas before Amsterdam, and since that fork.
+/// An amount of gas before Ethereum's hard fork Amsterdam, and since that fork.
 ///
 /// Amsterdam charges 183,600 gas for a new account, and about 110,000 for a new slot (EIP-8037). The change of a slot
 /// costs 12,100 instead of 5,000 (EIP-8038).
@@ -43,6 +43,7 @@ impl ChainNode {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Head {
+            /// Headers have this field only since Amsterdam.
             slot_number: Option<U64>,
         }
         let head: Head = self.ask("eth_getBlockByNumber", json!(["latest", false]))?;

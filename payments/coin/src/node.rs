@@ -1,4 +1,7 @@
 //! A connection to a node of the chain.
+//!
+//! A sidechain *of version 3* has finality certificates: a block is final once a quorum of the federation that holds
+//! the chain's bitcoin has signed it.
 
 use std::{
     fmt,
@@ -98,7 +101,7 @@ pub struct Block {
     pub timestamp: U64,
     /// The price of gas in wei, without a tip.
     pub base_fee_per_gas: U128,
-    /// The bitcoin block up to which the chain has credited peg-ins, in the field of EIP-4788. The bytes are in
+    /// The bitcoin block up to which the chain has minted coins for peg-ins, in the field of EIP-4788. The bytes are in
     /// the order in which Bitcoin hashes them.
     pub parent_beacon_block_root: B256,
 }
@@ -240,7 +243,8 @@ impl ChainNode {
             Ok(result) => {
                 serde_json::from_str(result.get()).map_err(|_| ChainNodeError::Format(method))
             }
-            // Callers take `Refused` as a definite rejection, and give up a payment.
+            // A temporary fault counts as a connection error, because callers take `Refused` as a definite rejection,
+            // and give up a payment.
             Err(fault) if fault.is_unavailable() => {
                 Err(self.connection_error(Box::new(compat::Error::Other(fault.into()))))
             }

@@ -1,4 +1,8 @@
 //! The ABI of `Peg.sol`.
+//!
+//! The contract queues peg-out requests. The *operators*, who hold the chain's bitcoin in a multisig, sign to *accept*
+//! requests, and then pay them on Bitcoin in that order. A `position` is an index into this queue of accepted requests.
+//! Amounts and fees are satoshis.
 
 use alloy_primitives::{Address, U256};
 use serde_json::Value;
@@ -20,8 +24,12 @@ alloy_sol_types::sol! {
     function withdraw(bytes script, uint64 maxFee) returns (uint256 id);
     function cancel(uint256 id);
     function accept(uint64[] ids, bytes[] signatures);
+    // `before` is the sum of the accepted amounts before `position`.
     function accepted(uint256 position, uint256 count) returns (uint64 before, Request[] found);
+    // The hash that the operators sign to accept `ids` at `position`.
     function digest(uint256 position, uint64[] ids) returns (bytes32 message);
+    // Lets a signer compute `digest` itself: the running hash and the sum of the accepted requests, and for each of
+    // `ids` a hash of the chain before that request.
     function digestInputs(uint64[] ids) returns (bytes32 running, uint64 total, bytes32[] found);
     function operators(uint256 index) returns (address account);
     function threshold() returns (uint256 needed);

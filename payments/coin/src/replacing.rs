@@ -85,7 +85,8 @@ impl ChainNode {
                     earlier.iter().chain([first]).find_map(|it| self.receipt(it.hash).transpose());
                 Ok(receipt.transpose()?.map_or(Fate::Replaced, Fate::Included))
             }
-            // The mempool may still have an earlier version. If it has the newest, it rejects it as already known.
+            // The mempool may still have an earlier version. So broadcast the newest one. A node that has it answers
+            // "already known", which is harmless.
             Fate::Pending => match self.submit(newest) {
                 Ok(_) | Err(ChainNodeError::Refused { .. }) => Ok(Fate::Pending),
                 Err(error) => Err(error),

@@ -1,4 +1,7 @@
 //! A sender's safeguards against the sequencer: a cap on the gas price, and the detection of finality certificates.
+//!
+//! Under version 3 of the peg's rules, a block is final once a quorum of the *operators*, who hold the chain's bitcoin,
+//! has signed it. Their signatures are the certificate.
 
 use std::{
     env,

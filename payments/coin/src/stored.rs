@@ -74,10 +74,12 @@ impl ChainNode {
         if balance.is_zero() {
             return Ok(None);
         }
-        // Since Amsterdam, a call without value needs less gas than a payment.
+        // Estimate with 1 wei, because since the hard fork Amsterdam, a call without value needs less gas than a
+        // payment.
         let payment = json!({ "from": key.address, "to": to, "value": U256::ONE });
         let gas: U64 = self.ask("eth_estimateGas", json!([payment, { "blockHash": at.hash }]))?;
-        // The base fee may double. The tip takes the rest of the price, so that no dust stays.
+        // The price has room for a doubled base fee. The maximum tip equals the maximum fee, so the sender pays exactly
+        // this price, and no refund leaves dust in the account.
         let price = self.gas_price()?.saturating_add(at.base_fee_per_gas.to());
         let price = U256::from(self.cap_gas_price(price.saturating_to())?);
         let value = balance.saturating_sub(price.saturating_mul(gas.to()));

@@ -20,8 +20,9 @@ macro_rules! embedded {
 /// Version 1 of `Peg.sol`. It never changes, because the genesis blocks of running chains contain it.
 pub static PEG: LazyLock<Artifact> = embedded!("PegV1");
 
-/// `Peg.sol`: the queue of peg-out requests. It keeps the functions and the storage layout of
-/// [`PEG`]. The operators' signatures also cover the content of the requests, the peg and the chain's history.
+/// `Peg.sol`: the queue of peg-out requests. It keeps the functions and the storage layout of [`PEG`]. The peg's
+/// operators, who hold its bitcoin in a multisig, sign to approve requests. In this version, their signatures also
+/// cover the content of the requests, the peg and the chain's history.
 pub static PEG_V2: LazyLock<Artifact> = embedded!("Peg");
 
 /// `Swap.sol`: HTLCs for submarine swaps.
@@ -45,7 +46,8 @@ static MULTICALL: LazyLock<Artifact> = embedded!("Multicall");
 
 /// Version 1 of `ConfidentialMoney.sol`: a stablecoin pool with encrypted balances. Its creation code needs arguments.
 pub static CONFIDENTIAL_MONEY: LazyLock<Artifact> = embedded!("ConfidentialMoneyV1");
-/// Version 2, with the same arguments. It takes signed calls, and its view keys and its auditor can change.
+/// Version 2, with the same arguments. It takes meta-transactions, and the decryption keys of its users and its auditor
+/// can be rotated.
 pub static CONFIDENTIAL_MONEY_V2: LazyLock<Artifact> = embedded!("ConfidentialMoney");
 
 /// `IssuedMoney.sol`: an ERC-20 stablecoin. Its creation code needs arguments.
@@ -110,8 +112,8 @@ const UNSUPPORTED_X402_CONTRACTS: [Address; 11] = [
     address!("0x7a03443724d14798c4AB4622F1DAAcA761Fea486"),
 ];
 
-/// The addresses and the code for a new genesis file. Beyond [`payment_accounts`], they take permits and contract
-/// wallets, have the interface of Multicall3, and revert where x402 expects other contracts.
+/// The addresses and the code for a new genesis file. Beyond [`payment_accounts`], they support token permits and
+/// signatures of contract wallets, have the interface of Multicall3, and revert where x402 expects other contracts.
 pub fn payment_accounts_v2() -> impl Iterator<Item = (Address, Bytes)> {
     const REVERT: Bytes = alloy_primitives::bytes!("600080fd");
     let contracts = [

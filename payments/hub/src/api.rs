@@ -1,4 +1,7 @@
 //! The JSON messages between shops and hubs.
+//!
+//! A *hub* swaps Lightning payments for the coins of a sidechain, and a *shop* is a merchant's payment server. A *lock*
+//! is an HTLC on the sidechain, and a *claim* redeems it with the preimage.
 
 use alloy_primitives::{Address, B256};
 use serde::{Deserialize, Serialize};
@@ -71,7 +74,7 @@ pub struct Promise {
     pub salt: B256,
     /// The amount in the [`Wish`].
     pub amount: Msat,
-    /// The share in the [`Wish`].
+    /// The net amount in the [`Wish`].
     pub share: Msat,
 }
 

@@ -1,4 +1,7 @@
 //! The open swaps of a hub, in memory and on the disk.
+//!
+//! A *hub* is a submarine swap service. `receives` turn a Lightning payment into sidechain coins, and `sends` do the
+//! reverse.
 
 use std::collections::{HashMap, HashSet};
 
@@ -84,7 +87,7 @@ impl SwapStore {
         })
     }
 
-    /// The locked coins that an account can claim.
+    /// The on-chain HTLCs that the hub has decided to fund for an account.
     pub(crate) fn promises(&self, account: Address) -> Vec<Promise> {
         let promise = |it: &IncomingSwap| match &it.state {
             ReceiveState::Locked(_, terms) if it.account == account => {

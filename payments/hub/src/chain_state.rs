@@ -1,6 +1,9 @@
 //! Chooses the block and the clock for each decision of the hub. Finality can stall while timelocks
 //! keep running.
 //!
+//! The *hub* is a submarine swap service, and a *lock* is an HTLC on the sidechain. An *incoming* swap turns a
+//! Lightning payment into coins, and an *outgoing* one does the reverse.
+//!
 //! The hub releases funds only on the basis of a finalized block. It takes a preimage from any
 //! block, and measures the remaining time by the latest clock.
 
@@ -27,6 +30,7 @@ pub(crate) struct ChainState {
 }
 
 impl ChainState {
+    /// The inputs of a decision about the lock `id`, as of the finalized block.
     pub(crate) fn finalized(&self, id: Option<B256>) -> Facts {
         let lock = id.and_then(|id| self.locks.get(&id).copied()).unwrap_or(Lock::Unknown);
         Facts { time: self.tips.finalized.timestamp.to(), lock, height: self.height }
@@ -50,8 +54,8 @@ impl ChainState {
     pub(crate) fn incoming_action(&self, receive: &IncomingSwap) -> Option<Duty> {
         match (receive.duty(&self.incoming_facts(receive))?, &receive.state) {
             (_, ReceiveState::Locked(_, terms)) if self.has_unfinalized_change(terms.id()) => None,
-            // Do not resend a dropped lock transaction if the Lightning HTLC is close to its
-            // expiry. The hub could lose both amounts.
+            // Do not resend a dropped lock transaction if the Lightning HTLC is close to its expiry. The receiver could
+            // claim the coins after the Lightning payer was refunded.
             (Duty::Lock(_), ReceiveState::Locked(held, _))
                 if self.tips.is_paused || held.until < self.height + MIN_HTLC_BLOCKS_LEFT / 2 =>
             {
@@ -61,7 +65,8 @@ impl ChainState {
         }
     }
 
-    /// The payer can take the coins back at the real deadline, however old the final block is.
+    /// Uses the current time, because the payer can take the coins back at the real deadline, however old the final
+    /// block is.
     fn outgoing_facts(&self, send: &OutgoingSwap) -> Facts {
         Facts { time: self.tips.now, ..self.finalized(Some(send.terms.id())) }
     }

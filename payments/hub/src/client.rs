@@ -1,5 +1,8 @@
 //! The shop's side of the swaps: Lightning payments that arrive as coins of the chain.
 //!
+//! The *shop* is a merchant's payment server, and the *hub* is the swap service. The hub announces each on-chain HTLC
+//! (a *lock*) in a `Promise`. A `share` is the shop's net amount, after the hub's fee.
+//!
 //! The shop reveals a preimage only for an HTLC that its own node of the chain has seen. It stores
 //! the claim first, so it completes the payment after a crash.
 
@@ -300,7 +303,8 @@ impl Lightning for HubClient {
     }
 
     fn offer(&self) -> Option<String> {
-        // The hub needs the hash of a preimage before each payment.
+        // A reusable BOLT 12 offer is impossible, because the hub needs a new payment hash from the shop before each
+        // payment.
         None
     }
 

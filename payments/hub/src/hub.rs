@@ -1,5 +1,8 @@
 //! The hub: a Lightning node with an account on the chain.
 //!
+//! It runs submarine swaps for merchants' servers (*shops*). A *receive* turns a Lightning payment into coins, and a
+//! *send* or *order* does the reverse. A *lock* is an HTLC on the chain.
+//!
 //! One thread owns all payments. It takes changes from the Lightning node and from shops, writes them to the
 //! disk together, and then acts on the chain and on Lightning.
 
@@ -289,7 +292,7 @@ impl Hub {
             return Err(HubError::Refused(text));
         }
         let fee = info.fee(amount);
-        // The rest pays for the gas of the hub's claim.
+        // Routing may use only the proportional fee, because the base fee pays for the gas of the hub's claim.
         let max_fee = fee.minus(info.base_fee);
         if terms.value() < amount.plus(fee) {
             return Err(HubError::Refused("the locked coins do not cover the hub's fee"));
@@ -366,7 +369,7 @@ fn record_held(swaps: &mut SwapStore, hash: sha256::Hash, held: Held) -> bool {
             swaps.receives.insert(hash, receive);
             true
         }
-        // The worker returns the first payment, and this one with it.
+        // An earlier HTLC with this hash is being failed back, so this one must fail too.
         ReceiveState::Returning(_) => false,
         _ => true,
     }

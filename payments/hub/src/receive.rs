@@ -1,5 +1,7 @@
 //! A reverse submarine swap, as the hub sees it: a Lightning payment becomes coins on the chain.
 //!
+//! The *hub* is the swap service, and the *shop* is its customer who gets the coins. A *lock* is the on-chain HTLC.
+//!
 //! [`Receive::next`] decides from stored state and facts alone. The hub writes its decision to the disk, and
 //! then does what [`Receive::duty`] says, as often as needed. So a crash at any moment changes nothing.
 
@@ -17,8 +19,9 @@ pub(crate) const FINAL_CLTV_DELTA: u16 = 144;
 /// The hub locks coins only if the Lightning HTLC has this many blocks left: 12 hours on average.
 pub(crate) const MIN_HTLC_BLOCKS_LEFT: u32 = 72;
 
-// The on-chain HTLC must time out before the Lightning HTLC, at 600 seconds a block. Otherwise, the
-// shop could claim the coins after the payer was refunded. A resent lock needs half of the blocks.
+// The on-chain HTLC must time out before the Lightning HTLC, at 600 seconds a block. Otherwise, the shop could claim
+// the coins after the payer was refunded. The hub resends a dropped lock transaction while half of
+// `MIN_HTLC_BLOCKS_LEFT` remain, so that half must suffice.
 const _: () = assert!(LOCK_S < MIN_HTLC_BLOCKS_LEFT as u64 / 2 * 600);
 
 /// A payment by Lightning to an account on the chain.
@@ -137,7 +140,7 @@ impl Receive {
                     payer: offer.hub,
                     claimant: self.account,
                     amount: in_wei(amount),
-                    // The shop sends its claims itself.
+                    // The tip rewards a third party for sending the claim, but the shop sends its claims itself.
                     tip: U256::ZERO,
                     deadline: U256::from(facts.time.saturating_add(LOCK_S)),
                 };

@@ -1,5 +1,7 @@
 //! A submarine swap, as the hub sees it: coins on the chain become a Lightning payment.
 //!
+//! The *hub* is the swap service, and *shops* are its customers. A *lock* is the payer's on-chain HTLC.
+//!
 //! As with [`Receive`](crate::Receive), the hub stores each decision before it acts.
 
 use alloy_primitives::B256;

@@ -1,4 +1,4 @@
-//! The hub's side of the API.
+//! The HTTP server of a hub, which swaps Lightning payments and sidechain coins for merchants' servers (*shops*).
 
 use alloy_primitives::Address;
 use axum::{
@@ -71,6 +71,7 @@ async fn receive(
     Ok(Json(Bolt11 { bolt11: hub.receive(params).await?.to_string() }))
 }
 
+/// A long poll for the on-chain HTLCs that the hub funds for an account.
 async fn promises(
     State(hub): State<Hub>,
     Path(account): Path<Address>,

@@ -143,7 +143,8 @@ fn send(node: &ChainNode, key: &Key, value: U256, call: Vec<u8>) -> Result<(), C
     node.send(key, SWAP_ADDRESS, value, call.into()).map(|_| ())
 }
 
-/// What a lock costs the hub. It uses about 46,000 gas before Amsterdam, and creates a slot.
+/// What a lock costs the swap service. It uses about 46,000 gas, and creates a storage slot, which costs more since the
+/// hard fork Amsterdam.
 pub(crate) fn lock_cost(node: &ChainNode) -> Result<Msat, ChainNodeError> {
     Ok(in_msat(node.cost(GasBudget::new(50_000, 150_000))?))
 }

@@ -1,7 +1,7 @@
 //! Keeps the node synced to the chain tip, and detects when it falls behind.
 //!
-//! LDK polls Bitcoin Core by itself. With servers, this module decides when LDK
-//! syncs, because public servers ban clients that ask often.
+//! LDK polls Bitcoin Core by itself. With Esplora or Electrum servers, this module decides when LDK syncs, because
+//! public servers ban clients that ask often.
 
 use std::{
     sync::{
@@ -167,8 +167,7 @@ impl ChainSync {
         let status = node.status();
         servers.height.store(status.current_best_block.height, Relaxed);
         let requests = match servers.requests.load(Relaxed) - before {
-            // Behind an HTTP proxy, LDK bypasses the relay that counts requests. This is an
-            // estimate.
+            // Behind an HTTP proxy, LDK bypasses this crate's loopback proxy that counts requests. This is an estimate.
             0 => 8 + 4 * node.list_channels().len() as u64,
             counted => counted,
         };
@@ -213,7 +212,8 @@ impl Schedule {
         if pending_counts != self.pending_counts.0 {
             self.pending_counts = (pending_counts, now);
         }
-        // A forced close waits for days. The regular syncs are enough for that.
+        // Follow each block only for an hour after a change. A force close is pending for days, and the regular syncs
+        // are enough for that.
         let is_urgent = pending_counts != [0; 4] && now < self.pending_counts.1 + HOUR_S;
         // The wallet learns of its own transaction only from the server.
         servers.broadcasts.load(Relaxed) != self.broadcasts
@@ -243,8 +243,8 @@ fn pending_counts(node: &Node) -> [usize; 4] {
     ]
 }
 
-/// The time until the next sync, after one with this many requests. It is at most an hour, even
-/// above the budget: the node has only 144 blocks to punish a revoked commitment transaction.
+/// The time until the next sync, after one with this many requests. It is at most an hour, even if that exceeds
+/// `REQUESTS_PER_HOUR`: the node has only 144 blocks to punish a revoked commitment transaction.
 fn poll_interval_s(requests: u64, failures: u32) -> u64 {
     let regular = (requests * HOUR_S / REQUESTS_PER_HOUR).clamp(MIN_SYNC_INTERVAL_S, HOUR_S);
     match failures {

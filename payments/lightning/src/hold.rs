@@ -24,8 +24,8 @@ pub struct HeldPayment {
 }
 
 impl LightningNode {
-    /// Creates a hold invoice with `blocks` as its `min_final_cltv_expiry_delta`. LDK holds the
-    /// payment for about 37 blocks less, which it needs to close a channel.
+    /// Creates a hold invoice with `blocks` as its `min_final_cltv_expiry_delta`. LDK fails the payment back about 37
+    /// blocks before its expiry, to leave time for a force close.
     ///
     /// # Errors
     /// Fails if LDK refuses the parameters.

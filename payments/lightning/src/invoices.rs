@@ -181,7 +181,7 @@ impl Invoices {
     pub(crate) fn take_expired(&self, node: &Node, now: u64) -> Vec<PaymentId> {
         let mut unpaid = self.unpaid.lock();
         let is_expired = |it: &&PaymentDetails| {
-            // Without a preimage, this is a hold invoice, which the hub removes itself.
+            // Without a preimage, this is a hold invoice, which its creator, the swap service, removes itself.
             let has_preimage = matches!(
                 it.kind,
                 PaymentKind::Bolt11 { preimage: Some(_), .. }

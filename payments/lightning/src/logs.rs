@@ -15,6 +15,7 @@ use crate::provider::FeeOfferExpiries;
 pub(crate) struct RedactingLogger {
     pub(crate) urls: Vec<Secrets>,
     pub(crate) token: Option<String>,
+    /// Reads the expiry of the LSP's fee offers from trace lines, because LDK Node does not return it.
     pub(crate) fee_offers: Arc<FeeOfferExpiries>,
     /// Whether a request for rapid gossip sync has ended. LDK Node reports a failure only in its log.
     pub(crate) has_attempted_rgs: Arc<AtomicBool>,
@@ -48,8 +49,8 @@ impl LogWriter for RedactingLogger {
         if let Some(token) = self.token.as_ref().filter(|it| !it.is_empty()) {
             text = text.replace(token, "…");
         }
-        // With the LSPS2 service enabled, LDK logs the first error for each channel that it has not
-        // sold. A cooperative close is no error either.
+        // With the LSPS2 service enabled, LDK logs "failed to handle" for each channel that is not one of its JIT
+        // channels. A cooperative close is no error either.
         let is_noise =
             text.starts_with("LSPS2 service failed to handle") || text.ends_with("Coop Closed");
         log::log!(target: target, if is_noise { Level::Debug } else { level }, "{text}");

@@ -123,7 +123,7 @@ impl HrnResolver for NameResolver {
             };
             let (user, domain) = (name.user(), name.domain());
             let url = format!("https://{domain}/.well-known/lnurlp/{user}");
-            // The caller explains why the instructions in DNS cannot be paid.
+            // If LNURL fails too, return the unusable DNS record, so that the caller can explain why it cannot be paid.
             self.resolve_lnurl(&url).await.or_else(|problem| in_dns.ok_or(problem))
         })
     }

@@ -1,5 +1,7 @@
 //! A small Lightning network on this machine, for demonstrations and tests.
 //!
+//! The *provider* is an LSP (LSPS2), and the *shop* is the merchant's node.
+//!
 //! ```text
 //!  customer ═══ channel ═══ provider ─ ─ opens a channel when the first payment comes ─ ─ shop
 //! ```
@@ -155,7 +157,7 @@ impl LocalNetwork {
                 self.bitcoin.mine(6);
             }
             let channels = provider.list_channels();
-            // An old channel with the node may become usable meanwhile.
+            // Match the id, because an old channel with the node may become usable meanwhile.
             channels.iter().any(|channel| channel.is_usable && channel.user_channel_id == id)
         };
         wait_until("opening a channel", is_ready).await

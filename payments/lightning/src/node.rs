@@ -1,4 +1,6 @@
 //! Starts a node, and reports its payments to the shop.
+//!
+//! The *shop* is the merchant's payment server. An *order* is one of its outgoing payments, and a *provider* is an LSP.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -129,7 +131,7 @@ impl LightningNode {
                     }
                     _ => shop.finish(order, outcome).await,
                 },
-                // A shop makes no invoices for such payments.
+                // A shop makes no hold invoices.
                 News::Held(_) => Ok(()),
             };
             self.handled(&recorded).await;

@@ -35,7 +35,7 @@ pub(crate) struct FeeOfferExpiries {
 }
 
 impl FeeOfferExpiries {
-    /// Whether the log can contain an order now.
+    /// Whether the log can contain an `lsps2.buy` request now.
     pub(crate) fn is_ordering(&self) -> bool {
         self.pending_orders.load(Relaxed) > 0
     }
@@ -167,7 +167,7 @@ fn max_fee(amount: Msat, ppm: Option<u32>) -> Msat {
         let proportional = u128::from(amount.get()) * u128::from(ppm) / 1_000_000;
         Msat::new(u64::try_from(proportional).unwrap_or(u64::MAX))
     };
-    // A channel costs a transaction, whatever its size. So small payments get a larger share.
+    // A channel costs a transaction, whatever its size. So the limit is a larger percentage of a small payment.
     ppm.map_or_else(
         || proportional(20_000).max(Msat::from_sat(5_000)).min(proportional(100_000)),
         proportional,

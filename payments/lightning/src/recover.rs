@@ -47,7 +47,8 @@ const RESERVE_ADDRESS_KEY: &str = "reserve";
 const STARTED_KEY: &str = "started";
 const UNFINISHED_KEY: &str = "unfinished";
 const UNRECOVERED_KEY: &str = "unrecovered";
-/// Each attempt to open a channel uses two addresses of the wallet, and only some closes use a change address.
+/// The ratio of the gap limits for receiving and change addresses. Each attempt to open a channel uses two addresses of
+/// the wallet, and only some closes use a change address.
 const ADDRESSES_PER_CHANGE: u32 = 5;
 /// The number of blocks after a loss in which searches are due: four weeks.
 const SEARCH_BLOCKS: u32 = 4_032;
@@ -156,7 +157,7 @@ impl Recovery {
         self.write(STARTED_KEY, &true)
     }
 
-    /// Whether a withdrawal has started, and its result was not reported to the merchant.
+    /// Whether a withdrawal of the node's funds has started, and its result was not reported to the merchant.
     ///
     /// # Errors
     /// Fails if the database fails.

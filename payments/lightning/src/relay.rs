@@ -1,8 +1,8 @@
 //! A reverse proxy on loopback between LDK and its chain source.
 //!
-//! LDK Node fixes its server and its password when it is built. Behind the relay, the cookie of Bitcoin
-//! Core can change, and another server can take over. A random password keeps other programs
-//! on the machine away from the bitcoin node.
+//! LDK Node fixes its server and its password when it is built. Behind this proxy, the *relay*, the cookie of Bitcoin
+//! Core can change, and another server can take over. A random password keeps other programs on the machine away from
+//! the bitcoin node.
 
 mod electrum;
 

@@ -194,7 +194,8 @@ impl Servers {
             Some(_) => post(&self.http, &request)?,
             None => self.http.send(&request).map_err(Box::new)?,
         };
-        // A refused transaction and an unknown one are answers. All else is a failure of the server.
+        // The statuses 400 (rejected transaction) and 404 (unknown transaction) are valid answers. All else is a
+        // failure of the server.
         if answer.is_success() || matches!(answer.status, 400 | 404) {
             return Ok(answer);
         }
@@ -220,7 +221,7 @@ impl Servers {
     ) -> Result<Vec<Value>, SourceError> {
         self.requests.fetch_add(calls.len() as u64, Relaxed);
         let send = || self.electrum[position].send(calls);
-        // Servers close a connection that is idle between two syncs.
+        // Retry once, because servers close a connection that is idle between two syncs.
         Ok(send().or_else(|_| send()).map_err(Box::new)?)
     }
 }

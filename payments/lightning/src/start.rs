@@ -1,4 +1,6 @@
 //! Builds LDK's node from the options, and starts it.
+//!
+//! The *relay* is a loopback proxy between LDK and its chain source, which adds failover. A *provider* is an LSP.
 
 use std::{
     collections::HashMap,
@@ -42,7 +44,7 @@ use crate::{
 
 /// How long a start waits for the node to reach the newest block.
 const FIRST_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
-/// With servers, [`ChainSync`] decides when LDK syncs.
+/// With Esplora or Electrum servers, [`ChainSync`] decides when LDK syncs.
 const ON_DEMAND: Option<EsploraSyncConfig> =
     Some(EsploraSyncConfig { background_sync_config: None });
 
@@ -97,8 +99,8 @@ impl OpenError {
         }
     }
 
-    /// Converts to the closest variant of the frozen [`StartError`], and logs the details that it
-    /// loses.
+    /// Converts to the closest variant of [`StartError`], a public enum that cannot get new variants, and logs the
+    /// details that it loses.
     pub(crate) fn into_start_error(self) -> StartError {
         let nearest = match self {
             Self::Start(error) => return error,
@@ -117,8 +119,8 @@ pub(crate) fn start(
     service: Option<&LSPS2ServiceConfig>,
 ) -> Result<(Arc<Node>, Arc<NodeServices>), OpenError> {
     if let Some(address) = options.listen {
-        // LDK binds only after it has begun to sync. That sync could go on writing to the store while
-        // the next attempt reads it.
+        // Test the port first, because LDK binds only after it has begun to sync. That sync could go on writing to the
+        // store while the next attempt reads it.
         TcpListener::bind(address).map_err(|error| OpenError::Listen(address, error))?;
     }
     let mut failure = None::<OpenError>;

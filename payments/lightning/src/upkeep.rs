@@ -41,12 +41,14 @@ pub(crate) struct NodeServices {
     pub(crate) chain: ChainSync,
     pub(crate) invoices: Invoices,
     pub(crate) has_rapid_gossip: bool,
+    /// Whether a request for rapid gossip sync (RGS) has succeeded or failed.
     pub(crate) has_attempted_rgs: Arc<AtomicBool>,
     pub(crate) per_channel_reserve_sats: u64,
     pub(crate) started_at: Instant,
     /// Since when the node reaches none of its peers.
     pub(crate) isolated_since: parking_lot::Mutex<Option<Instant>>,
     pub(crate) ldk_store: Arc<LdkStore>,
+    /// Keeps the loopback proxy between LDK and its chain source running.
     pub(crate) _relay: Option<Relay>,
 }
 

@@ -1,4 +1,7 @@
 //! Outgoing Lightning payments. Each [`Order`] is paid at most once.
+//!
+//! An *order* is the request to pay one BOLT 11 invoice or BOLT 12 offer. `is_new` says that LDK has certainly not seen
+//! it before.
 
 use std::{
     str::FromStr as _,
@@ -120,7 +123,7 @@ pub async fn resolve_coded(
     network: Network,
     own_node_id: Option<PublicKey>,
 ) -> Result<Order, Problem> {
-    // A shop without a node of its own pays through a hub, which cannot pay offers.
+    // A shop without a node of its own pays through a swap service (a hub), which cannot pay offers.
     let names = NameResolver::new(network, own_node_id.is_some());
     let instructions = PaymentInstructions::parse(to.trim(), network, &names, false).await;
     let fixed = match instructions.map_err(|error| parse_problem(&error))? {

@@ -56,7 +56,7 @@ impl Moment<'_> {
 
 /// Lists what has happened to an invoice since `before`, in order.
 ///
-/// An invoice that is settled at once was also [`Processing`](Status::Processing). So a shop that
+/// An invoice that is settled at once first gets an event for [`Processing`](Status::Processing). So a shop that
 /// delivers in that status misses no sale.
 pub fn changes(before: Moment<'_>, after: Moment<'_>) -> Vec<Change> {
     let mut changes = Vec::new();

@@ -7,8 +7,8 @@ use crate::{IssuedAmount, Msat};
 
 /// Payments count as timely until this many seconds after the expiry.
 const GRACE_S: u64 = 60;
-/// The tolerated underpayment is the amount divided by this. Exchanges deduct their fee from
-/// withdrawals.
+/// The tolerated underpayment is the amount divided by this. A payment from an exchange can fall short, because
+/// exchanges deduct their fee from it.
 const MAX_SHORTFALL_DIVISOR: u64 = 100;
 
 /// What the merchant and the payer have agreed on.

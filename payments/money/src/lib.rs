@@ -54,8 +54,8 @@ pub use transfer::{
     MAX_FLIGHT_S, Refund, RefundError, RefundWish, TransferState, TransferStep, Verdict,
 };
 
-/// The types that each payment method extends. Only Warpline's crates use them, so they can grow, and the compiler finds
-/// each `match` that lacks a new method.
+/// The types that grow with each new payment method. Only Warpline's crates use them, so they need not be stable, and
+/// the compiler finds each `match` that lacks a new method.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{

@@ -1,7 +1,7 @@
-//! The frozen forms of the types that each payment method extends.
+//! The stable public copies of the types that would grow with each new payment method.
 //!
-//! Programs match and build these types, so they get no variant and no field. They have no rules of their own: each
-//! function converts to the successors in `internal`.
+//! Downstream crates match and build these types, so they are *frozen*: a new variant or field would break semver. They
+//! have no logic of their own: each function converts to the extensible types in `internal`.
 
 use std::fmt;
 
@@ -193,9 +193,9 @@ impl Invoice {
             .filter(move |it| internal::Payment::of(it).is_final_bitcoin(self.terms, tip))
     }
 
-    /// Plans a refund of bitcoin. `returned` is the sum of the shares of earlier ones, `invoice_rate` the rate at
-    /// which the invoice was made, and `today` the present one. The result is in whole satoshis,
-    /// because wallets make no other Lightning invoices.
+    /// Plans a refund of bitcoin. `returned` is the sum of `Refund::share` of the earlier refunds, `invoice_rate` the
+    /// rate at which the invoice was made, and `today` the present one. The result is in whole satoshis, because
+    /// wallets make no other Lightning invoices.
     ///
     /// # Errors
     /// Fails if less has arrived, or if a rate is missing.
@@ -213,7 +213,7 @@ impl Invoice {
 
 /// Lists what has happened to an invoice since `before`, in order.
 ///
-/// An invoice that is settled at once was also [`Processing`](Status::Processing). So a shop that
+/// An invoice that is settled at once first gets an event for [`Processing`](Status::Processing). So a shop that
 /// delivers in that status misses no sale.
 pub fn changes(before: Moment<'_>, after: Moment<'_>) -> Vec<Change> {
     let [old, new] = [before.invoice, after.invoice].map(internal::Invoice::of);

@@ -1,4 +1,7 @@
 //! Money that the shop sends: refunds and payments.
+//!
+//! The *shop* is the merchant's payment server. Its *policy* is the merchant's program for AML screening. A *partner*
+//! is a third party that pays to bank accounts for the shop.
 
 use bitcoin::hashes::sha256;
 use serde::{Deserialize, Serialize};
@@ -95,7 +98,7 @@ pub enum TransferState {
     Failed {
         /// The reason.
         problem: String,
-        /// The order.
+        /// The id of the failed payment attempt, if there was one.
         #[serde(default)]
         failed: Option<sha256::Hash>,
     },
@@ -356,9 +359,9 @@ impl Invoice {
         self.payments.iter().filter(move |it| it.is_final_bitcoin(self.terms, tip))
     }
 
-    /// Plans a refund of bitcoin. `returned` is the sum of the shares of earlier ones, `invoice_rate` the rate at
-    /// which the invoice was made, and `today` the present one. The result is in whole satoshis,
-    /// because wallets make no other Lightning invoices.
+    /// Plans a refund of bitcoin. `returned` is the sum of `Refund::share` of the earlier refunds, `invoice_rate` the
+    /// rate at which the invoice was made, and `today` the present one. The result is in whole satoshis, because
+    /// wallets make no other Lightning invoices.
     ///
     /// # Errors
     /// Fails if less has arrived, or if a rate is missing.
@@ -376,8 +379,8 @@ impl Invoice {
         let (late, timely) = (sum(late), sum(timely));
         let received = timely.plus(late);
         let left = received.minus(returned);
-        // What the received satoshis are worth today. The rate of the invoice holds only for the
-        // money that it asked for.
+        // The satoshis that today have the fiat value of the received ones. Only the timely payments up to the
+        // invoice's amount are converted. The rest counts one to one.
         let worth = match (invoice_rate, today) {
             (Some(invoice_rate), Some(today)) if invoice_rate.currency == today.currency => {
                 let priced = timely.min(self.terms.amount);

@@ -1,7 +1,7 @@
 //! The coins of a key on the chain: `warpline peg balance` and `warpline peg move`.
 //!
-//! A key with an odd y coordinate has a second, *former* account: that of the negated secret (see
-//! `key`).
+//! A key with an odd y coordinate has a second, *former* account: that of the negated secret (see `key`). Wallets do
+//! not show it, so `move` sends its coins to the main account. An *operator* is a signer of the peg's multisig.
 
 pub(crate) mod history;
 
@@ -24,7 +24,7 @@ use super::{
     progress::{await_pending, await_success, warn_if_syncing},
 };
 
-/// How many of the chain's newest requests the commands search for the user's own.
+/// How many of the chain's newest peg-out requests the commands search for the user's own.
 pub(super) const RECENT_REQUESTS: u64 = 100;
 
 /// A user's key, and a node of the chain.

@@ -1,4 +1,8 @@
 //! `warpline peg address`. It prints an address only if an operator of the same peg watches it.
+//!
+//! The *operators* hold the peg's bitcoin in one multisig UTXO, the *treasury*. Its surplus, the *reserve*, pays fees.
+//! A *sweep* is their transaction that moves deposits into the treasury, and a *handover* moves it to a new operator
+//! set. The *description* is the peg's public configuration, `peg.toml`.
 
 use std::path::PathBuf;
 
@@ -160,7 +164,8 @@ fn register_address(
                     shown(url)
                 );
                 is_known = true;
-                // Another operator may lack the block with the sweep.
+                // `waits` explains the state of the payment. The answer "swept" wins, because another operator may lack
+                // the block with the sweep.
                 if waits.is_none() || answer.waits.as_ref().is_some_and(is_swept) {
                     waits = answer.waits;
                 }
@@ -182,14 +187,15 @@ fn register_address(
 
 /// Fails if the peg takes no deposits, and prints the deposit limits.
 fn check_state(args: &AddressArgs, statuses: &[Status]) -> anyhow::Result<()> {
-    // One operator with a broken node does not stop the others.
+    // Use the status of an operator that signs, if there is one. One operator with a broken node does not stop the peg.
     let status = statuses.iter().min_by_key(|it| match (&it.not_signing, it.custody) {
         (None, Some(_)) => 0,
         (Some(_), _) if it.is_stopped => 1,
         _ => 2,
     });
     let status = status.context("no operator knows the address: do not pay to it")?;
-    // A refill of the reserve can restore solvency, and `--paid` only reports an earlier payment.
+    // A stopped peg refuses only new deposits. A refill of the reserve can restore solvency, and `--paid` only reports
+    // an earlier payment.
     let is_new_deposit = args.paid.is_none() && !args.reserve;
     if let Some(reason) = &status.not_signing {
         ensure!(!(status.is_stopped && is_new_deposit), "the peg has stopped: {reason}");

@@ -1,5 +1,9 @@
 //! `warpline peg upgrade`, `makers` and `replaced`: changes to the `peg.toml` of a running chain.
 //! *Maker* in a flag means sequencer.
+//!
+//! That file is the peg's *description*, which all nodes share. Version 2 of its rules adds signed blocks. In version
+//! 3, the *operators*, who hold the peg's bitcoin, also sign blocks to make them final. `replaced` records the bitcoin
+//! blocks that the chain references, but that a reorg has removed.
 
 use std::path::{Path, PathBuf};
 
@@ -184,8 +188,8 @@ pub(super) fn replaced(args: &ReplacedArgs) -> anyhow::Result<()> {
             "the operators of this peg settle a reorganisation by themselves. Use a changed file only if they cannot: see docs/sidechain/repair.md",
         );
     }
-    // Read the head before Bitcoin. A later head could reference a bitcoin block that the follower
-    // has not read, and that block would look reorged.
+    // Read the sidechain's head before the `Follower` scans Bitcoin. A later head could reference a bitcoin block that
+    // the follower has not read, and that block would look reorged.
     let head = head(&node)?;
     let bitcoin =
         Follower::open_described(&old, args.bitcoin.node()?, &file.with_extension("history"))?;

@@ -1,5 +1,9 @@
 //! `warpline peg audit`: compares the treasury with the liabilities, and lists them at the last anchor or the last final block.
 //!
+//! The *treasury* is the multisig UTXO with the peg's bitcoin. Each *sweep*, a transaction that renews it, commits to a
+//! sidechain block: the *anchor*. A *credit* mints the coins for a deposit. The *description* is the peg's
+//! configuration, `peg.toml`.
+//!
 //! The command trusts the bitcoin node, but not the chain's node. It executes all blocks up to the
 //! audited one itself, which also finds the accounts that only contracts have paid. A state
 //! snapshot can replace this replay.
@@ -123,7 +127,7 @@ fn audit(args: &AuditArgs, description: &Description) -> anyhow::Result<Report> 
                 .with_context(|| path.display().to_string())
         }
         None => {
-            // The final block must descend from the anchor.
+            // Replay to the anchor first, which proves that the audited block descends from it.
             let mut targets = anchor_of(&record).into_iter().chain(audited);
             targets
                 .try_fold(replay, |replay, it| replay_to(replay, &node, it, &bar))
@@ -161,8 +165,8 @@ fn replay_from_genesis(
         return replay
             .with_context(|| format!("{} is not the genesis file of the chain", file_name()));
     }
-    // A genesis file from before `peg start` has a peg id without the first treasury. `check_node`
-    // has verified that id.
+    // A genesis file from before `peg start` has another peg id (the hash of the description), because the first
+    // treasury was unknown then. So use the chain's id, which `check_node` has verified.
     let [described_id, id] = [description.id(), id.unwrap_or_default()].map(|id| id.to_string());
     start(&description.genesis(node.chain_id()?).to_string().replace(&described_id, &id))?.context(
         "the chain starts with other accounts than `warpline peg genesis` gives it: pass its genesis \
@@ -174,7 +178,8 @@ fn anchor_of(record: &TreasuryRecord) -> Option<BlockNumHash> {
     record.anchor.map(|it| (it.block, B256::new(it.hash)).into())
 }
 
-/// The block whose balances the audit lists; `None` for the genesis block. `bitcoin` has verified the node's certificates.
+/// The block whose balances the audit lists; `None` for the genesis block. `bitcoin` has verified the node's finality
+/// certificates.
 fn audited_block(
     args: &AuditArgs,
     bitcoin: &Follower,

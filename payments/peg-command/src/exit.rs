@@ -1,4 +1,8 @@
 //! `warpline peg reclaim`, and the options that it shares with `warpline peg emergency`.
+//!
+//! `reclaim` takes a deposit back through its timelocked refund path, if the *operators* (the signers of the peg's
+//! multisig) have not swept it into their UTXO, the *treasury*. A *handover* changes the operator set, and so the
+//! deposit addresses. Each set is a *generation*. The *description* is the peg's configuration, `peg.toml`.
 
 use std::path::PathBuf;
 
@@ -77,7 +81,8 @@ pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
     let (output, confirmations) = found.with_context(|| {
         format!("{outpoint} is not an unspent output in a block. Has a sweep taken it in, or have you reclaimed it?")
     })?;
-    // A key with an odd y coordinate has two accounts, and the deposit may be for either.
+    // A key with an odd y coordinate has two accounts, those of its secret and of the negated secret. The deposit may
+    // be for either one.
     let own_accounts: Vec<_> = Accounts::of(&key).all().map(|it| it.address).collect();
     let accounts =
         if own_accounts.contains(&args.account) { own_accounts } else { vec![args.account] };

@@ -1,5 +1,9 @@
 //! `warpline peg force`: publishes a withdrawal request on Bitcoin, where the sequencer cannot
 //! censor it (ADR 0065).
+//!
+//! The request is a signed sidechain transaction in an `OP_RETURN` output. The user first funds an address of their own
+//! key, and that *payment* covers the bitcoin fee. The *description* is the peg's configuration, `peg.toml`, and the
+//! *operators* are the signers of its multisig.
 
 use std::path::PathBuf;
 

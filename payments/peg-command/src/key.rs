@@ -1,9 +1,9 @@
 //! Key files, and the accounts that a key controls.
 //!
-//! Bitcoin's x-only public keys drop the parity of y (BIP 340), but Ethereum's addresses depend on
-//! it. So a secret with an odd y controls two accounts: the one that wallets show, and the *former*
-//! account of the negated secret. Release 420feae printed the former account, and the contract
-//! knows operators by it. New keys have an even y, and one account.
+//! Bitcoin's x-only public keys drop the parity of y (BIP 340), but Ethereum's addresses depend on it. So a secret with
+//! an odd y controls two accounts: the one that wallets show, and the *former* account of the negated secret. An older
+//! release (commit 420feae) printed the former account, and the peg's contract identifies the multisig's signers by it.
+//! New keys have an even y, and one account.
 //!
 //! A file holds its key as plain text, or as an encrypted keystore.
 
@@ -224,7 +224,8 @@ fn parse(text: &str) -> anyhow::Result<KeyFile> {
     let lines = text.split(['\n', '\r']).filter_map(|line| line.split('#').next());
     let words: Vec<_> = lines.flat_map(words).collect();
     let is_bare = words.iter().all(|word| secret(word).is_some());
-    // Public keys, hashes and the members of a keystore have the same form, so a label must decide.
+    // Public keys, hashes and the members of a keystore look like private keys. So amid other text, a key counts only
+    // after a label such as "private key".
     let has_label = |at: usize| {
         let label = words[at.saturating_sub(3)..at].concat().to_ascii_lowercase();
         ["privatekey", "privatekeyis", "secretkey", "p2wpkh", "p2pkh"]

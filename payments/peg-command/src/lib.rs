@@ -1,5 +1,9 @@
 //! The commands `warpline peg` and `warpline confidential`, for a sidechain whose coin is bitcoin.
 //!
+//! The *operators* hold the bitcoin in one multisig UTXO, the *treasury*. A *sweep* is their transaction that renews
+//! it, takes in deposits and pays withdrawals. A *handover* moves it to a new operator set. The *description* is the
+//! shared configuration, `peg.toml`.
+//!
 //! | Modules | Content |
 //! |---|---|
 //! | `setup`, `amend`, `weakness` | create and change `peg.toml`, and warn of weak settings |

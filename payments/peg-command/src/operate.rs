@@ -1,4 +1,8 @@
 //! `warpline peg operate`: opens an operator's files, and runs its signer and its HTTP server.
+//!
+//! An *operator* is one signer of the *treasury*, the multisig UTXO with the peg's bitcoin. Operators take turns to
+//! propose *sweeps*, which take in deposits and pay withdrawals. A *handover* changes the operator set. The `Follower`
+//! scans Bitcoin for all of these, and caches them in the *history* file. The *description* is `peg.toml`.
 
 use std::{
     ffi::OsString,
@@ -102,7 +106,7 @@ impl OperateArgs {
             "--write-off",
             "--page",
         ];
-        // Only a sequencer's node has the option `--peer` too.
+        // `--peer` is also an option of a sequencer's node, so it is certainly misplaced only with `--follow`.
         for name in flags.into_iter().chain(has("--follow").then_some("--peer")) {
             ensure!(!has(name), "{name} is an option of the operator: give it before `--`");
         }
@@ -112,6 +116,7 @@ impl OperateArgs {
         Ok(flags.into_iter().chain(self.bitcoin.node_options()).chain(self.node.clone()).collect())
     }
 
+    /// The files with the history, the users' deposit addresses, the signer's state, and its vote for a handover.
     fn files(&self) -> [PathBuf; 4] {
         ["history.jsonl", "addresses.jsonl", "signer.json", "vote.json"]
             .map(|name| self.datadir.join(name))

@@ -1,4 +1,7 @@
 //! Compares the status of an operator with the user's description of the peg.
+//!
+//! An *operator* is one signer of the *treasury*, the multisig UTXO with the peg's bitcoin. The *description* is the
+//! peg's configuration, `peg.toml`.
 
 use alloy_primitives::B256;
 use anyhow::{Context as _, ensure};
@@ -9,7 +12,7 @@ use warpline_federation::{Description, Quote};
 use warpline_http::shown;
 use warpline_peg::{Group, Treasury};
 
-/// The fields of an operator's `GET /status` that the commands read. Release 420feae sends only the
+/// The fields of an operator's `GET /status` that the commands read. An older release (commit 420feae) sends only the
 /// first three.
 #[derive(Debug, Deserialize)]
 pub(super) struct Status {
@@ -19,17 +22,23 @@ pub(super) struct Status {
     gone: Option<String>,
     /// The hash of the network, the initial keys and the first treasury output.
     pub(super) custody: Option<B256>,
+    /// The hash of the operator's description.
     description: Option<B256>,
     confirmations: Option<u32>,
     chain_id: Option<u64>,
+    /// Why the operator signs nothing at present.
     pub(super) not_signing: Option<String>,
+    /// Why blocks do not become final, or deposits do not reach the treasury.
     pub(super) stalled: Option<String>,
+    /// Whether the cause of `not_signing` is the treasury or the chain, rather than a node that is offline or behind.
     #[serde(default)]
     pub(super) is_stopped: bool,
+    /// The current fees and limits.
     pub(super) quote: Option<Quote>,
     /// The operator's balance for gas, in satoshis.
     pub(super) coins: Option<u64>,
     pub(super) operators: Option<Group>,
+    /// How often the operator set has changed.
     pub(super) handovers: Option<u32>,
 }
 
@@ -46,7 +55,8 @@ impl Status {
             && (status.treasury.sweep > 0 || Some(status.treasury.outpoint) == first)
             && status.custody.is_none_or(|it| it == peg.custody_id())
             && status.confirmations.is_none_or(|it| it == peg.confirmations)
-            // A file from before `peg upgrade` gives the same addresses.
+            // A file of version 1 may have another hash: it is from before `peg upgrade`, and gives the same deposit
+            // addresses.
             && status.description.is_none_or(|it| peg.version() == 1 || it == peg.id())
             && status.chain_id.zip(peg.chain_id()).is_none_or(|(found, own)| found == own);
         ensure!(is_same, "{url} has another description of the peg. {COMPARE_ADVICE}");

@@ -1,4 +1,7 @@
 //! Options and values that several commands of the peg read.
+//!
+//! The *treasury* is the multisig UTXO with the peg's bitcoin, and a *sweep* is a transaction that renews it. A
+//! *handover* is a sweep to a new set of signers (*operators*), and so to a new address.
 
 use std::path::Path;
 
@@ -31,8 +34,8 @@ impl BitcoinArgs {
         Ok(history)
     }
 
-    /// Fails if `to` is the treasury address after any handover, because a payment there credits
-    /// nobody. `peg.toml` has only the initial operators, so the check scans Bitcoin.
+    /// Fails if `to` is the treasury address after any handover, because a direct payment there mints no coins, and is
+    /// lost to the user. `peg.toml` has only the initial operators, so the check scans Bitcoin.
     pub(crate) fn refuse_later_treasuries(
         &self,
         to: &Address,

@@ -1,5 +1,8 @@
 //! The wallet page that `warpline peg operate --page` serves (docs/sidechain/wallet-page.md, ADR 0066).
 //!
+//! An *operator* is a signer of the peg's multisig. A *hub* is a service that pays Lightning invoices for the chain's
+//! coins, by submarine swaps. The *relay* is the page's JSON-RPC proxy to a node.
+//!
 //! The page's scripts hold no key: a browser wallet signs. The operator answers their requests, and
 //! connects only to the servers that its own flags name. A semaphore bounds the work that visitors
 //! can cause, so that the operator keeps signing.
@@ -232,7 +235,7 @@ impl Page {
         Ok(Json(task.await.map_err(|_| busy())??))
     }
 
-    /// The ID of the peg's chain. A description of version 1 has none, so the node says it.
+    /// The ID of the peg's chain. A `peg.toml` of version 1 has none, so the node is asked.
     fn chain_id(&self) -> anyhow::Result<u64> {
         Ok(self.peg.chain_id().map_or_else(|| self.node.chain_id(), Ok)?)
     }

@@ -1,5 +1,8 @@
 //! `warpline peg pay`. It first searches the chain for a duplicate, because a payment cannot be
 //! undone.
+//!
+//! A Lightning invoice is paid by a submarine swap with a *hub*. The payer sends the hub an *order* with the invoice,
+//! and funds an HTLC on the chain (a *lock*).
 
 pub(crate) mod destination;
 pub(crate) mod swap;
@@ -80,7 +83,8 @@ struct Payment<'a> {
     args: &'a PayArgs,
     node: ChainNode,
     key: Key,
-    /// The account's nonce when the command started. Transactions from it on were pending.
+    /// The account's nonce when the command started. A transaction with this nonce or a higher one was not in a block
+    /// then.
     first_pending_nonce: u64,
 }
 
@@ -142,7 +146,8 @@ impl Payment<'_> {
         ensure!(to != self.key.address, "{to} is your own account");
         let report = |hash: B256| {
             let sat = in_satoshis(value);
-            // A node that fails now leaves the payment sent, and not known to be final.
+            // The payment is sent, so an error of the node counts as "not final" (`Some(None)`), and not as a failed
+            // payment.
             let receipt = self
                 .args
                 .final_within

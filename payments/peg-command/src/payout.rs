@@ -1,4 +1,8 @@
 //! Pays out the treasury without the chain: with Warpline's signatures, or as PSBTs for another signer.
+//!
+//! The *treasury* is the multisig UTXO with all bitcoin of the peg. Its signers, the *operators*, renew it with each
+//! *sweep*. Separate *emergency keys* can spend it after a relative timelock. A *direct* (stray) payment is another
+//! UTXO at the same address. The *description* is the peg's configuration, `peg.toml`.
 
 mod payments;
 

@@ -17,7 +17,7 @@ use super::{
 
 /// The timeout for a transaction's inclusion in a block.
 pub(super) const INCLUSION_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long it then waits for the operators to make that block final.
+/// How long a command then waits for the peg's signers (the operators) to make that block final.
 const FINALITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which a command polls the node.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -1,4 +1,7 @@
 //! `warpline peg replace`: tells the user's own operator to vote for a new operator set.
+//!
+//! An *operator* is the server of one signer of the *treasury*, the multisig UTXO with the peg's bitcoin. With enough
+//! votes, a *handover* transaction moves the treasury to the new set. The *description* is `peg.toml`.
 
 use std::{
     path::PathBuf,
@@ -20,8 +23,8 @@ use super::{
     weakness::operator_warnings,
 };
 
-/// The command warns below this gas balance. A transaction that accepts withdrawals costs about 7
-/// satoshis.
+/// The command warns below this gas balance. The sidechain transaction with which an operator approves withdrawals
+/// costs about 7 satoshis.
 const LOW_COINS_SAT: u64 = 1_000;
 
 #[derive(Args, Debug)]

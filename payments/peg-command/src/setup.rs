@@ -1,5 +1,8 @@
 //! `warpline peg init`, `create`, `start` and `genesis`: create `peg.toml`, the description that
 //! all operators and nodes share.
+//!
+//! The *operators* hold the peg's bitcoin in one multisig UTXO, the *treasury*, which each *sweep* transaction renews.
+//! Its first funding is the *reserve*, which pays fees. *Maker* in a flag means sequencer.
 
 use std::{
     fs,
@@ -145,7 +148,8 @@ pub(super) fn warn_of_unsigned_blocks() {
     );
 }
 
-/// The first treasury covers the operators' coins, and as much again for fees.
+/// The first treasury must back the coins that the genesis block gives the operators for gas, and hold as much again
+/// for fees.
 fn smallest_reserve(config: &PegConfig) -> Amount {
     config.genesis_coins() * 2
 }

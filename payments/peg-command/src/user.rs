@@ -1,4 +1,8 @@
 //! Requests for withdrawals: `warpline peg withdraw`, `cancel` and `status`.
+//!
+//! A request waits in the peg's contract until the *operators* *accept* it: they commit to pay it from the *treasury*,
+//! their multisig UTXO. Until then, the sender can cancel it. A key can have two accounts (see `key`). The
+//! *description* is the peg's configuration, `peg.toml`.
 
 use std::path::PathBuf;
 

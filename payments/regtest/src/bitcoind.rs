@@ -63,7 +63,8 @@ impl Bitcoind {
             .args(["-regtest", "-server", "-listen=0", "-connect=0", "-dnsseed=0"])
             .args(["-rpcuser=user", "-rpcbind=127.0.0.1", "-rpcallowip=127.0.0.1"])
             .args(["-printtoconsole=0", "-fallbackfee=0.0001", "-txindex=1"])
-            // On regtest, each new block would check the index of all blocks. Thousands of blocks need minutes.
+            // By default, a regtest node checks its whole block index after each block, so mining thousands of blocks
+            // would take minutes.
             .arg("-checkblockindex=0")
             .arg(format!("-rpcpassword={PASSWORD}"))
             .arg(format!("-rpcport={}", address.port()))
@@ -207,6 +208,7 @@ impl Bitcoind {
         self.call("setmocktime", json!([now + u64::from(clock_offset_s)]));
     }
 
+    /// Disconnects the newest blocks, for a reorg.
     pub(crate) fn remove(&self, blocks: u32) {
         self.reorgs.fetch_add(1, Ordering::Relaxed);
         let first = self.height() - blocks + 1;

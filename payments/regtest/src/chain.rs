@@ -1,4 +1,4 @@
-//! Blocks, unspent outputs and the mempool.
+//! The blocks, the UTXO set and the mempool of the simulated bitcoin node.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -377,6 +377,7 @@ impl Chain {
         Some(transaction)
     }
 
+    /// Disconnects the newest blocks, for a reorg. Their transactions return to the mempool.
     pub(crate) fn remove(&mut self, blocks: u32) {
         for _ in 0..blocks.min(self.height()) {
             let Some((block, work)) = self.blocks.pop() else { return };
@@ -443,7 +444,7 @@ fn coinbase(height: usize, time: u32, commitment: [u8; 32]) -> Transaction {
         lock_time: LockTime::ZERO,
         input: vec![TxIn {
             previous_output: OutPoint::null(),
-            // The time makes rewards at the same height on two branches different.
+            // The time gives different txids to the coinbase transactions of two branches at the same height.
             script_sig: Builder::new().push_int(height).push_int(time.into()).into_script(),
             sequence: Sequence::MAX,
             witness: Witness::from_slice(&[[0_u8; 32]]),

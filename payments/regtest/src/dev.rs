@@ -16,8 +16,8 @@ pub struct DevNode {
 }
 
 impl DevNode {
-    /// Starts the program `warpline` that is beside the test, or the program that `WARPLINE` names, with more
-    /// options of `warpline dev`.
+    /// Starts the program `warpline` from the test's Cargo target directory, or the program that `WARPLINE` names, with
+    /// more options of `warpline dev`.
     ///
     /// # Errors
     /// Fails if the program is missing, or if the node does not start.
@@ -100,7 +100,7 @@ fn program() -> io::Result<Option<PathBuf>> {
 
 impl Drop for DevNode {
     fn drop(&mut self) {
-        // It fails if the node has stopped already.
+        // `kill` fails if the node has stopped already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

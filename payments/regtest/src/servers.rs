@@ -1,4 +1,4 @@
-//! Servers of a simulated network with faults of their own.
+//! Mock servers for a simulated bitcoin chain, with injected latency and rate limiting.
 
 use std::{io, net::SocketAddr, sync::Arc};
 

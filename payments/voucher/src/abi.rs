@@ -1,4 +1,7 @@
 //! The functions of the contracts, and the messages that payers and sellers sign (EIP-712).
+//!
+//! The contracts are the one-way payment channels of x402. A *collector* is a contract that moves a payer's tokens into
+//! a channel, with the signed authorisation in `collectorData`.
 
 use std::borrow::Cow;
 

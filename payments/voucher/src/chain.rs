@@ -1,4 +1,7 @@
 //! A node of the chain, and the paywall's own account on it.
+//!
+//! The paywall is paid through one-way payment channels. A *claim* redeems payers' signed totals in the contract, and
+//! `settle` then transfers the tokens to the seller. A payer can withdraw the unclaimed rest after a delay.
 
 use std::time::{Duration, Instant};
 
@@ -189,7 +192,8 @@ impl Chain {
         Sponsor::new(store, clock, (self.node.clone(), self.id), self.key, budget)
     }
 
-    /// Checks that the issuer would let the payer pay the receiver. The channel itself ignores a freeze.
+    /// Checks that the token's issuer would let the payer pay the receiver, by simulating a transfer of 0. Off-chain
+    /// payments would otherwise bypass a frozen account.
     pub(crate) fn check_parties(&self, config: &ChannelConfig) -> Result<(), ChainNodeError> {
         let input =
             Bytes::from(transferCall { to: config.receiver, amount: U256::ZERO }.abi_encode());

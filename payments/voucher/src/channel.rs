@@ -1,5 +1,8 @@
 //! What the seller knows about a channel, and the rules for new vouchers.
 //!
+//! In this one-way payment channel, a *voucher* is the payer's signature over the cumulative amount that it owes. The
+//! seller *claims* it on the chain.
+//!
 //! These totals keep their order:
 //!
 //! ```text
@@ -23,7 +26,8 @@ pub(crate) struct Channel {
     pub(crate) config: ChannelConfig,
     /// What the payer owes for all requests.
     pub(crate) charged: u128,
-    /// The total of the newest voucher. It is above `charged` after a request that was not answered.
+    /// The total of the newest voucher. It is above `charged` after a charge was reversed, for example because the
+    /// service did not answer.
     pub(crate) signed: u128,
     /// The signature of the newest voucher. Empty before the first.
     pub(crate) signature: Bytes,

@@ -1,5 +1,7 @@
 //! Pre-signed claims, which any account can submit to the chain.
 //!
+//! A *claim* redeems the newest *voucher* of a payment channel: the payer's signature over the total that it owes.
+//!
 //! The seller exports them to a file periodically. A watchtower on another machine reads the file,
 //! and claims if a payer starts a withdrawal while the seller is offline. It needs coins for gas,
 //! but not the seller's key.

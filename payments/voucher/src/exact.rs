@@ -1,4 +1,7 @@
 //! The scheme `exact` of x402: one signed transfer for each request.
+//!
+//! The `Sponsor` submits the payer's transfer, and pays its gas. A `Hold` is an authorised payment, which the paywall
+//! captures or releases after the request.
 
 use alloy_primitives::U256;
 use axum::http::HeaderMap;
@@ -15,7 +18,7 @@ use crate::{
     offers::Prices,
 };
 
-/// `None` if the payment names no token.
+/// Extracts the signed transfer. `None` if the payment names no token.
 pub(crate) fn transfer(payment: Envelope<Exact>) -> Option<SignedTransfer> {
     let Exact {
         authorization: Transfer { from, to, value, valid_after, valid_before, nonce },

@@ -6,10 +6,10 @@
 //!                                                         └── claims many channels at once ──▶ chain
 //! ```
 //!
-//! A [voucher](abi::Voucher) is a signature over the total that the payer owes. The paywall checks it
-//! without asking the chain, and answers when it is on the disk. [`Vouchers`] does that for the gate of a
-//! shop. The messages and contracts are those of x402 (scheme `batch-settlement`), so its clients work
-//! unchanged. A shop with a budget for fees also takes the scheme `exact`, and stablecoins.
+//! A [voucher](abi::Voucher) is a signature over the total that the payer owes. The paywall checks it without asking
+//! the chain, and answers when it is on the disk. [`Vouchers`] does that for the *gate*, the paywall's reverse proxy in
+//! a merchant's server (a *shop*). The messages and contracts are those of x402 (scheme `batch-settlement`), so its
+//! clients work unchanged. A shop with a budget for its payers' gas also takes the scheme `exact`, and stablecoins.
 //!
 //! A payer who leaves must wait before the deposit comes back. In this time, [`Claims`] take what is owed.
 //! They are signed in advance, so another machine without the seller's key can send them.

@@ -1,5 +1,8 @@
 //! The messages of payers in x402, version 2.
 //!
+//! A payment is a *voucher* (a signature over the total owed in a payment channel), or in the scheme `exact` one signed
+//! token transfer (EIP-3009).
+//!
 //! Each message is JSON in base64, in a header of its own.
 
 use std::{fmt::Display, str::FromStr};
@@ -22,7 +25,7 @@ pub(crate) const PAYMENT: HeaderName = HeaderName::from_static("payment-signatur
 pub(crate) enum PaymentError {
     /// The message has another format.
     Payload,
-    /// The channel belongs to another seller, token or delay.
+    /// The channel belongs to another seller, token or withdrawal delay.
     Config,
     /// The signature is not that of the payer, for this channel on this chain.
     Signature,

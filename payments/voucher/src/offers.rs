@@ -1,4 +1,7 @@
 //! The seller's messages in x402, version 2: offers and receipts. Each is JSON in base64, in a header of its own.
+//!
+//! An offer asks for a *voucher* (a signature over the total owed in a payment channel), or in the scheme `exact` for
+//! one signed token transfer.
 
 use alloy_primitives::{Address, B256};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
@@ -15,7 +18,8 @@ const PAYMENT_RESPONSE: HeaderName = HeaderName::from_static("payment-response")
 const MAX_TIMEOUT_S: u64 = 600;
 /// The deposit that the seller recommends, in requests. The seller pays the fee of its transaction.
 const REQUESTS_PER_DEPOSIT: u128 = 100;
-/// Below this price, the lowest fee of a transfer would take a tenth of it.
+/// The lowest bitcoin price for which `exact` is offered. Below it, even the lowest gas fee would take a tenth of the
+/// price.
 const MIN_EXACT_MSAT: u128 = 50_000;
 
 /// The terms that are the same for all requests.
@@ -24,7 +28,9 @@ pub(crate) struct SellerTerms {
     pub(crate) chain_id: u64,
     /// The account that gets bitcoin, if the seller takes it.
     pub(crate) receiver: Option<Address>,
+    /// The seller's account that signs the redemption of vouchers.
     pub(crate) authorizer: Address,
+    /// How long a payer must wait to withdraw from a channel.
     pub(crate) delay_s: u64,
     pub(crate) has_exact: bool,
     pub(crate) has_channels: bool,
@@ -35,6 +41,7 @@ pub(crate) struct SellerTerms {
 pub(crate) struct Prices {
     pub(crate) offer: SellerTerms,
     url: String,
+    /// The price in each accepted token, the preferred one first.
     pub(crate) costs: Vec<IssuedCost>,
 }
 
@@ -62,7 +69,7 @@ impl Prices {
         self.costs.iter().find(|it| (it.token, it.receiver) == (token, receiver))
     }
 
-    /// The cost in a channel, if that has the offered terms.
+    /// The price in a channel's token. `None` if the channel does not have the seller's terms.
     pub(crate) fn of_channel(&self, config: &ChannelConfig) -> Option<&IssuedCost> {
         let is_own = (config.receiverAuthorizer, config.withdrawDelay.to())
             == (self.offer.authorizer, self.offer.delay_s);
@@ -104,7 +111,8 @@ impl Prices {
         // response.
         let offer_id = warpline_till::InvoiceId::random().to_string();
         let mut accepts = Vec::new();
-        // Clients look for the state of their channel only in the first offer of its scheme.
+        // With a channel, offer only its token. Clients look for the state of their channel only in the first offer of
+        // its scheme.
         for cost in self
             .costs
             .iter()
@@ -137,7 +145,8 @@ impl Prices {
                 self.offer.has_channels.then_some(vouchers),
                 self.has_exact(cost).then(|| terms("exact")),
             ];
-            // Clients take the first offer that they know, and an issuer may not allow channels.
+            // For a stablecoin, `exact` comes first. Clients take the first offer that they know, and an issuer may not
+            // allow channels.
             if cost.token != SAT_ADDRESS {
                 schemes.reverse();
             }

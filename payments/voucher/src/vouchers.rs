@@ -1,4 +1,7 @@
 //! Takes vouchers for the paywall of a shop, and claims them.
+//!
+//! A *voucher* is a payer's signature over the total that it owes in a payment channel. A *claim* redeems it on the
+//! chain. To *book* is to record in the merchant's accounting journal.
 
 mod claiming;
 mod taking;
@@ -23,7 +26,7 @@ const TABLE_NAME: &str = "channels";
 /// The channels by their identifier.
 const CHANNELS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(TABLE_NAME);
 
-/// The delays that the contract allows, in seconds.
+/// The withdrawal delays that the contract allows, in seconds.
 const DELAYS_S: std::ops::RangeInclusive<u64> = 900..=2_592_000;
 
 /// How a seller takes vouchers.
@@ -168,7 +171,7 @@ fn book_claims(
     channel: &Channel,
 ) -> Result<(), StoreError> {
     let is_for_shop = channel.config.receiver == channel.config.receiverAuthorizer;
-    // The shop's stablecoin indexer books tokens when they reach the merchant's account.
+    // Only bitcoin is booked here. The shop's stablecoin indexer books tokens when they reach the merchant's account.
     let Some(total) = channel.in_bitcoin(channel.on_chain.claimed) else { return Ok(()) };
     journal::record_vouchers(transaction, id, total, is_for_shop, channel.seen_at)
 }

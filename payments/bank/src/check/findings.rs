@@ -1,4 +1,7 @@
 //! The input and the result of a bank reconciliation.
+//!
+//! An *order* is a `pain.001` message with payments (*transfers*). A *movement* or *booking* is a debit or credit in
+//! the bank's files, and a *sighting* is its appearance in one file.
 
 use jiff::civil::Date;
 use rust_decimal::Decimal;
@@ -59,7 +62,8 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Adds the amount of a movement to what the receiver of a transfer still has to get.
+    /// Classifies a movement, and adds its amount (negative for a debit) to `open`, which the receiver still has to
+    /// get.
     pub(super) fn of(amount: Decimal, open: &mut Decimal) -> Self {
         *open += amount;
         match amount > Decimal::ZERO {

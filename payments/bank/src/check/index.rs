@@ -1,6 +1,8 @@
 //! Finds the payments to which a booking or a status belongs.
 //!
-//! An order is a `pain.001` message, and a block is one `PmtInf` in it.
+//! An order is a `pain.001` message, and a block is one `PmtInf` in it. A list is the user's table of payments, from
+//! which an order is written. A statement's entry is split into bookings: one for each itemised payment, and one for
+//! the remainder, whose `siblings` are the ids of those payments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -164,7 +166,7 @@ impl<'a> Index<'a> {
             (currency == self.payments[payment].currency && !amount.is_zero()).then_some(amount)
         });
         let amount = match (booked, instructed) {
-            // The rest of a debit is the charge of the bank.
+            // What a debit has beyond the instructed amount is a bank charge.
             (Some(booked), Some(it)) if booking.movement.amount < Decimal::ZERO => {
                 Some(booked.min(it))
             }
@@ -182,7 +184,8 @@ impl<'a> Index<'a> {
             return false;
         };
         let sum = (self.sum(payments), currency);
-        // The total of a batch can include payments that the bank has left out.
+        // The instructed total of a batch can include payments that the bank has left out, so the booked amount must
+        // cover the sum too.
         let covers = booked.1 != currency || booked.0 >= sum.0;
         booked == sum || (booking.instructed == Some(sum) && covers)
     }
@@ -253,7 +256,7 @@ impl<'a> Index<'a> {
             return Allocation::default();
         }
         let (mut members, order) = self.order_members(booking);
-        // Orders in two currencies can have one name.
+        // Orders in two currencies can have the same id.
         if members.iter().any(|it| self.payments[*it].currency == booked.1) {
             members.retain(|it| self.payments[*it].currency == booked.1);
         }
@@ -296,7 +299,8 @@ impl<'a> Index<'a> {
                 return self.allocate_in_full(chosen);
             }
         }
-        // The rest of an entry with single payments can be a charge, which is smaller than they are.
+        // The rest of an entry with single payments counts as a bank charge if it is smaller than each remaining
+        // payment of the order.
         let is_charge = !booking.siblings.is_empty()
             && members.iter().all(|it| booked.0 < self.payments[*it].amount);
         if order.is_none() || is_charge {

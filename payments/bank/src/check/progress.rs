@@ -1,4 +1,7 @@
 //! The state of one payment during a bank reconciliation.
+//!
+//! An *order* is the `pain.001` message with the payment, and a *status* comes from a `pain.002` report. A *sighting*
+//! is a debit or credit (a *booking*) as one file shows it.
 
 use rust_decimal::Decimal;
 
@@ -171,7 +174,8 @@ impl<'a> PaymentState<'a> {
         };
         let (refusal, booked_on) = (last(Verdict::Refused), self.counter.last_day());
         let is_current = |event: &&StatusEvent<'_>| {
-            // A bank accepts an order also if it refuses some payments in it.
+            // A later event overrules a refusal, unless it is a status of that same whole order: a bank accepts an
+            // order even if it refuses some payments in it.
             let overrules = |refusal: &StatusEvent<'_>| {
                 event.created_at > refusal.created_at
                     && event.order != refusal.status.map(|it| &it.order)

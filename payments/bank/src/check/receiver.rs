@@ -1,4 +1,5 @@
-//! Compares the receivers in a booking with those of its payments.
+//! Finds misdirected payments: compares the creditor accounts in an entry of a bank statement (a *booking*) with those
+//! that the payer has ordered. `Allocation::known` has the payments that were matched with the entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -183,7 +183,7 @@ impl<'t> Columns<'t> {
         for at in self.unknown.range(..cells.len()).filter(|at| !cells[**at].is_empty()) {
             let (heading, cell) = (&self.headings[*at], &cells[*at]);
             let is_first = self.unused.insert(*at);
-            // The heading of the currencies can be in any language.
+            // A currency column can have a heading in any language, so it is recognised by its content.
             let is_other_currency = Currency::from_code(cell).is_some_and(|it| it != currency);
             if is_other_currency
                 || (is_first && PAYMENT_KEYWORDS.iter().any(|it| normalize(heading).contains(it)))

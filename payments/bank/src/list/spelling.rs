@@ -42,7 +42,7 @@ pub(super) fn is_garbled(name: &str) -> bool {
             // Apostrophes, and the soft hyphen.
             '’' | '‘' | '´' | '\u{ad}' => false,
             '–' | '—' => follows_letter && after.is_lowercase(),
-            // Catalan has `l·l`.
+            // A middle dot beside a letter is normal only in the Catalan `l·l`.
             '·' => {
                 (follows_letter || precedes_letter)
                     && !matches!((before, after), ('l', 'l') | ('L', 'L'))

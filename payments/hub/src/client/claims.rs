@@ -1,4 +1,7 @@
 //! Claims the on-chain HTLCs that a hub funds for the shop.
+//!
+//! The *hub* is a swap service. It holds a customer's Lightning payment, and funds an HTLC (a *lock*) for the
+//! merchant's server, the *shop*. The shop's claim reveals the preimage with which the hub settles that payment.
 
 use std::{
     collections::HashMap,
@@ -31,9 +34,8 @@ const CLAIMS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new("claim
 /// The shop reveals a preimage only if the HTLC has this much time left. Otherwise, the payer is
 /// refunded.
 const MIN_TIME_LEFT_S: u64 = 600;
-/// The limit for all unconfirmed claims. Operators who collude with the hub could censor claims
-/// until the HTLCs time out, while the hub settles the Lightning payments with the revealed
-/// preimages.
+/// The limit for all unconfirmed claims. Operators of the chain who collude with the hub could censor claims until the
+/// HTLCs time out, while the hub settles the Lightning payments with the revealed preimages.
 pub(crate) const MAX_AT_RISK: Msat = Msat::from_sat(1_000_000);
 /// The poll interval while claims are open.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -167,8 +169,8 @@ impl Claims {
         let mut due = Vec::new();
         for (OpenClaim { claim, is_revealed, resend_at }, lock) in open.into_iter().zip(locks) {
             let hash = claim.terms.payment_hash();
-            // A late claim reveals the preimage for nothing, so a new claim uses the current time.
-            // After the reveal, only a finalized block ends the claim.
+            // A claim that misses the deadline reveals the preimage without getting the coins. So a new claim is
+            // checked against the current time. After the reveal, only a finalized block ends the claim.
             let now = if is_revealed { tips.finalized.timestamp.to() } else { tips.now };
             match claim.next(lock, now, is_revealed, at_risk) {
                 ClaimStep::Wait => {}

@@ -1,6 +1,9 @@
 //! Outgoing payments of the shop: to Lightning invoices through the hub, and directly to accounts
 //! on the chain.
 //!
+//! An *order* is one outgoing payment. The *hub* is a submarine swap service, which pays an invoice in return for an
+//! on-chain HTLC (a *lock*).
+//!
 //! The shop stores the transaction or the swap before it sends anything. So a restart cannot pay an
 //! order twice.
 
@@ -169,8 +172,9 @@ impl HubClient {
                 return failed(format!("The chain asks for a fee of {fee}."));
             }
             let persist = |transaction: &SignedTransaction| {
-                // If the transaction of an equal order was lost, this one gets the same nonce and hash, and
-                // one receipt would end both orders. The other order goes first, and this one starts again.
+                // If the mempool has dropped the transaction of an order with the same receiver and amount, this one
+                // gets the same nonce and hash, and one receipt would end both orders. So rebroadcast it for the other
+                // order. A retry of this order then gets the next nonce.
                 if orders.contains_transaction(transaction)? {
                     node.submit(transaction)?;
                     let message = "an equal payment goes first".to_owned();

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use warpline_money::Msat;
 
-/// The grace period after the expiry, for payments in flight. The shop's invoices have the same.
+/// The grace period after the expiry, for payments in flight. The invoices of the shop (the merchant's server, which
+/// polls the wallet) have the same grace period.
 pub(super) const GRACE_S: u64 = 60;
 /// For this many seconds after an invoice's expiry, the shop still books a payment that the wallet reports late.
 pub(super) const RETENTION_S: u64 = 7 * DAY_S;
@@ -92,7 +93,8 @@ impl PendingInvoice {
         }
     }
 
-    /// Whether `settled_at` can be the time of a payment. LNbits repeats the creation there, also for a cancelled invoice.
+    /// Whether `settled_at` can be the time of a payment. LNbits puts the creation time there, also for a cancelled
+    /// invoice.
     pub(super) fn has_plausible_settled_at(&self, found: &Value) -> bool {
         let [created_at, settled_at] = ["created_at", "settled_at"].map(|it| found[it].as_u64());
         created_at.zip(settled_at).is_some_and(|it| it.0 < it.1 && it.1 < self.expires_at)

@@ -1,5 +1,8 @@
 //! Outgoing payments through the NWC wallet. The shop sends `pay_invoice` once, and afterwards only
 //! polls the status.
+//!
+//! An `Order` is one outgoing payment. `NoProof` is a result without a preimage, and a `Claim` is what the wallet
+//! reports without proving it.
 
 use bitcoin::{
     hashes::{Hash as _, sha256},
@@ -145,7 +148,8 @@ fn classify_lookup(
         (ReportedState::Paid, _) => {
             verify_preimage(order, &found).ok_or(NoProof::Claimed(Claim::Paid))
         }
-        // The receiver uses the same service, which knows the preimage of an unpaid invoice too.
+        // This is the receiver's record at the same wallet service. It can show the preimage of an unpaid invoice, so
+        // it proves nothing.
         _ if found["type"] == "incoming" => Err(fallback),
         (ReportedState::MaybePaid, _) => verify_preimage(order, &found).ok_or(fallback),
         (_, Some("failed")) => Err(NoProof::Failed(Problem::NoRoute)),

@@ -4,7 +4,8 @@
 //! Wallets deviate from NIP-47, so neither method suffices alone:
 //!
 //! - `lookup_invoice` without a `state` proves nothing. LNbits gives each failed invoice a `settled_at`, and Minibits
-//!   each invoice. Their `list_transactions` has only paid invoices, which an unpaid probe invoice confirms.
+//!   gives one to every invoice. The `list_transactions` of these wallets (the *list*) has only paid invoices. The shop
+//!   checks that with a *probe*: an invoice that nobody pays.
 //! - A list can lack a payment that a lookup finds. So an invoice also gets a lookup before it expires.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,7 @@ use super::{
     relay::CallError,
 };
 
-/// Coinos allows 60 requests a minute, and new invoices need some of them.
+/// The wallet Coinos allows 60 requests a minute, and new invoices need some of them.
 const QUERY_INTERVAL_S: u64 = 2;
 /// The backoff after `RATE_LIMITED`, and after a failed list or probe.
 const BACKOFF_S: u64 = 30;
@@ -97,6 +98,7 @@ struct Scan {
     /// Payments without a `state`. They count only after the probe has shown that the list is
     /// reliable.
     unverified: Vec<(Hash, Change)>,
+    /// Whether the probe invoice existed when this scan began, so that its absence from the list is meaningful.
     includes_probe: bool,
 }
 
@@ -104,6 +106,7 @@ struct Scan {
 /// shop creates it at the first response without a `state`.
 #[derive(Default)]
 struct Probe {
+    /// `None` until a probe is needed.
     amount: Option<Msat>,
     due: u64,
     hash: Option<Hash>,
@@ -354,7 +357,8 @@ impl Reconciler {
                 return None;
             }
         }
-        // Minibits fails the probe, and its list drops older payments.
+        // Absence from the list counts only for a trusted wallet. Minibits fails the probe, and its list drops older
+        // payments.
         let is_trusted = self.probe.is_lookup_reliable.unwrap_or(!looks_paid);
         // Only the wallet's clock decides whether it still takes a payment.
         let is_after = |seconds| wallet_time > invoice.expires_at.saturating_add(seconds);

@@ -200,7 +200,8 @@ impl Relays {
             )?;
             Ok::<_, String>((session, event))
         };
-        // Relays close idle connections. The subscription shows that before the request leaves.
+        // Relays close idle connections. Subscribing first detects a closed one while the request is still unsent, and
+        // safe to retry.
         let idle = self.pools[relay].lock().idle.pop();
         let ready =
             idle.and_then(|it| prepare(it).ok()).map_or_else(|| prepare(self.open(relay)?), Ok);

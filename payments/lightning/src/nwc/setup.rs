@@ -1,4 +1,4 @@
-//! Tries a wallet with an unpaid invoice before a shop relies on it.
+//! Tries a Nostr Wallet Connect (NIP-47) wallet with an unpaid invoice before a shop relies on it.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use super::{
 };
 
 impl WalletAddress {
-    /// Returns a warning if the test could not run, or has found a limit. This blocks.
+    /// Returns a warning if the test could not run, or has found that payments may need manual confirmation. This
+    /// blocks.
     ///
     /// # Errors
     /// Says why a shop on `network` cannot use the wallet.

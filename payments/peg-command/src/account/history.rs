@@ -30,7 +30,7 @@ pub(crate) struct AccountState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Kind {
-    /// The credit of a peg-in.
+    /// The coins that a block mints for a peg-in, in the form of an EIP-4895 withdrawal.
     Deposit,
     /// A transaction of the account.
     Sent,
@@ -53,7 +53,7 @@ pub(crate) struct Entry {
     fee: U256,
     pub(crate) transaction: Option<Transaction>,
     pub(crate) has_failed: bool,
-    /// The first indexed argument of the first log. For a withdrawal, that is the request id.
+    /// The first indexed argument of the first log. For a peg-out, that is the request id.
     #[serde(skip)]
     pub(crate) topic: Option<B256>,
 }

@@ -13,7 +13,7 @@ use warpline_primitives::{RecoveredBlock, Transaction};
 
 /// The most blocks in one batch.
 const MAX_BLOCKS: u64 = 256;
-/// The next batch is smaller after a batch with more gas.
+/// If the blocks of a batch have used more gas than this, the next batch is half as long.
 const MAX_GAS: u64 = 200_000_000;
 
 #[derive(Deserialize)]

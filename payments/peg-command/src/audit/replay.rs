@@ -1,5 +1,8 @@
 //! Executes a chain from its genesis block, and counts the coins that it mints and burns.
 //!
+//! A *credit* is an EIP-4895 withdrawal that mints the coins for a bitcoin deposit. The *anchored* block is the target
+//! of the replay, whose hash the peg's signers have published on Bitcoin or finalized.
+//!
 //! The state stays in memory with plain addresses. Its root is computed only at both ends: the hash of the
 //! last block covers all blocks before it, and its state root covers all accounts.
 
@@ -139,7 +142,7 @@ impl Replay {
     }
 }
 
-/// [`MemoryState`] alone would keep the hashes of all blocks.
+/// Serves block hashes from the bounded `hashes`, because [`MemoryState`] would keep those of all blocks.
 impl StateSource for Replay {
     type Error = MissingState;
 

@@ -1,4 +1,7 @@
 //! The result of an audit. `docs/engine/json.md` describes the fields.
+//!
+//! The audit is a proof of reserves. The *treasury* is the multisig UTXO with the peg's bitcoin, and a *sweep* is a
+//! transaction that renews it, takes in deposits and pays withdrawals.
 
 use alloy_primitives::B256;
 use bitcoin::{Network, OutPoint};
@@ -26,8 +29,10 @@ pub(super) struct Report {
 pub(super) struct Treasury {
     pub(super) output: OutPoint,
     pub(super) value_sat: u64,
+    /// The number of the sweep that has created this output.
     pub(super) sweep: u32,
     pub(super) height: u32,
+    /// Whether the output was spent outside the protocol.
     pub(super) is_spent: bool,
 }
 
@@ -42,15 +47,18 @@ pub(super) struct Anchor {
 pub(super) struct Liabilities {
     pub(super) block: u64,
     pub(super) minted_sat: u64,
+    /// The part of `minted_sat` that no deposit backs.
     unbacked_sat: u64,
+    /// Swept deposits for which no coins are minted yet.
     pub(super) uncredited_sat: u64,
+    /// The withdrawals that the peg's signers have agreed to pay, including those in `paid_sat`.
     accepted_sat: u64,
     pub(super) paid_sat: u64,
     pub(super) total_sat: u64,
 }
 
 impl Liabilities {
-    /// `extra_sat` are the coins of the genesis block beyond those of the description.
+    /// `extra_sat` are the coins of the genesis block beyond those that `peg.toml` provides for.
     pub(super) fn new(cover: &Cover, extra_sat: u64) -> Self {
         Self {
             block: cover.block.block,

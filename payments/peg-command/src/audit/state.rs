@@ -1,7 +1,7 @@
 //! The balances and the peg contract's storage at the audited block, from a replay or from a
 //! snapshot.
 //!
-//! A snapshot has only the hashes of addresses and slots, so these are the keys.
+//! A snapshot has only the hashes of addresses and slots, so the maps here are keyed by those hashes.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -30,7 +30,7 @@ pub(super) struct AuditedState {
     pub(super) block: BlockNumHash,
     /// Each balance in wei, and whether a contract has it.
     pub(super) accounts: BTreeMap<B256, (U256, bool)>,
-    /// The known addresses.
+    /// The addresses that are known in plain form. With a snapshot, these are only those of the genesis block.
     pub(super) addresses: Vec<Address>,
     /// The storage of the peg's contract.
     pub(super) slots: BTreeMap<B256, U256>,
@@ -60,8 +60,8 @@ impl AuditedState {
         })
     }
 
-    /// Reads the snapshot of the block `anchor`, and verifies its accounts and the peg's storage
-    /// against that block's hash.
+    /// Reads the snapshot of the audited block `anchor`, and verifies its accounts and the peg's storage against that
+    /// block's hash.
     pub(super) fn read(
         path: &Path,
         anchor: BlockNumHash,
@@ -92,8 +92,7 @@ impl AuditedState {
             && state_root(accounts.clone()) == head.state_root
             && accounts.get(&peg).is_some_and(|it| it.storage_root == storage_root(slots.clone()));
         ensure!(is_intact, "the snapshot does not match its block: get it again");
-        // On a sidechain, this header field has the bitcoin block up to which deposits are
-        // credited.
+        // On a sidechain, this header field has the bitcoin block up to which coins are minted for deposits.
         let mut bitcoin_blocks = headers.iter().filter_map(|it| it.parent_beacon_block_root);
         let has_all_headers = headers.len() as u64 == number;
         let up_to =

@@ -1,4 +1,8 @@
 //! What the treasury owes each address at the anchored block.
+//!
+//! The *treasury* is the multisig UTXO with the peg's bitcoin. A *sweep* is a transaction that renews it, takes in
+//! deposits, pays the *accepted* (approved) withdrawals, and *anchors* a sidechain block by committing to its hash. A
+//! *credit* mints the coins for a swept deposit.
 
 use std::collections::BTreeMap;
 
@@ -49,6 +53,7 @@ pub(super) struct Deposit {
     pub(super) amount_sat: u64,
 }
 
+/// Minted coins without a matching deposit.
 #[derive(Debug, Serialize)]
 pub(super) struct Unbacked {
     pub(super) address: Address,
@@ -66,6 +71,7 @@ pub(super) struct Supply {
     pub(super) accounts_wei: U256,
     #[serde(serialize_with = "decimal")]
     pub(super) withdrawals_wei: U256,
+    /// The remainder, which `SELFDESTRUCT` has destroyed.
     #[serde(serialize_with = "decimal")]
     pub(super) destroyed_wei: U256,
 }

@@ -1,4 +1,7 @@
-//! Prints an audit as text.
+//! Prints the peg's proof of reserves as text.
+//!
+//! The *treasury* is the multisig UTXO with the peg's bitcoin. A *sweep* is a transaction that renews it, and commits
+//! to a sidechain block, the *anchor*. A *credit* mints the coins for a deposit.
 
 use std::io;
 

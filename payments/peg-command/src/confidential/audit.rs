@@ -1,4 +1,7 @@
 //! `warpline confidential audit`: the auditor's report.
+//!
+//! A *pool* is a contract that holds a stablecoin in encrypted balances. Each payment is also encrypted for the
+//! auditor's key, so the auditor can recompute all balances from the events.
 
 use std::{collections::BTreeMap, io, path::PathBuf};
 
@@ -53,11 +56,13 @@ pub struct AuditArgs {
     partial: bool,
 }
 
-/// A deposit, a payment or a withdrawal. Parties outside the pool are `None`, and so is an amount for a missing key.
+/// A deposit, a payment or a withdrawal. Parties outside the pool are `None`, and so is an amount whose decryption key
+/// is missing.
 struct Movement {
     event: &'static str,
     parties: [Option<Address>; 2],
     units: Option<u64>,
+    /// The payer's reference, such as an invoice id; zero without one.
     tag: B256,
 }
 

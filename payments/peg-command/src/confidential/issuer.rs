@@ -1,4 +1,7 @@
 //! The issuer's commands: `deploy`, `create` and `set-auditor`.
+//!
+//! The issuer of a stablecoin controls its *pool*, the contract that holds the tokens in encrypted balances. The pool's
+//! *auditor* has a key that decrypts all payments.
 
 use alloy_primitives::{Address, B256, Bytes, FixedBytes, aliases::U48};
 use alloy_sol_types::{SolCall as _, SolValue as _, sol};
@@ -57,7 +60,8 @@ pub struct AuditorArgs {
     rpc: String,
 }
 
-/// clap does not parse this value, because its error would repeat a secret key that was given by mistake.
+/// Parses the auditor's public key with its proof. clap does not parse this value, because its error would repeat a
+/// secret key that was given by mistake.
 fn parse_auditor(text: &str) -> anyhow::Result<[B256; 3]> {
     let bytes: FixedBytes<96> =
         text.trim().parse().ok().context(

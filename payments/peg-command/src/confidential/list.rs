@@ -1,5 +1,7 @@
 //! `warpline confidential pay-list`. Each payment carries a tag, a keyed hash of the run's name. The tags
 //! on the chain tell which rows are paid, so the command is idempotent and keeps no file.
+//!
+//! A *run* is one batch of payments with encrypted amounts, such as the salaries of a month.
 
 mod spellings;
 
@@ -18,7 +20,8 @@ use super::{
 };
 use crate::advice::warn;
 
-/// A longer name is not typed by hand, and has too many spellings.
+/// The longest run name that is compared with earlier names for typos. A longer name is not typed by hand, and has too
+/// many spellings.
 const MAX_TYPO_CHECK_BYTES: usize = 100;
 
 #[derive(Args, Debug)]
@@ -50,6 +53,7 @@ struct PaymentRun {
     similar: Vec<(Paid, String)>,
     /// The final block up to which both lists are complete.
     scanned_to_block: u64,
+    /// Whether the run continues past a receiver who cannot be paid yet.
     can_skip: bool,
 }
 
@@ -113,7 +117,8 @@ impl PaymentRun {
         let name = args.run.trim().to_lowercase();
         ensure!(!name.is_empty(), "--run needs a name");
         let wallet = Wallet::open(&args.wallet)?;
-        // The secret hides the name. It is that of the first view key, so a run keeps its tag after `replace-key`.
+        // Hashing with a secret keeps observers from guessing the name. The secret is that of the account's first
+        // decryption key, so a run keeps its tag after `replace-key`.
         let secret = wallet.pool.secret_of(&wallet.key, B256::ZERO)?;
         let tag_of = |name: &str| keccak256([secret.as_slice(), name.as_bytes()].concat());
         let names = if args.again || name.len() > MAX_TYPO_CHECK_BYTES {
@@ -180,7 +185,8 @@ impl PaymentRun {
 
     fn pay(&self, row: &Row) -> anyhow::Result<String> {
         let holding = self.wallet.prepare_spend(row.units)?;
-        // A second command that pays after this check changes the balance, so only one of the two proofs verifies.
+        // Check for a concurrent command. One that pays after this check does no harm: both zero-knowledge proofs refer
+        // to the same balance, so the contract accepts only the first.
         let concurrent_payments =
             self.wallet.payments(self.scanned_to_block, Some((row.to, self.tag)))?;
         ensure!(concurrent_payments.is_empty(), "another command is paying this run");

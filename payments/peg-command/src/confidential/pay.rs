@@ -1,4 +1,4 @@
-//! `warpline confidential pay`.
+//! `warpline confidential pay`: pays an encrypted amount of a stablecoin. A payment's public *tag* names the invoice.
 
 use std::time::Duration;
 
@@ -61,8 +61,8 @@ pub(super) fn pay(args: &PayArgs) -> anyhow::Result<String> {
     let scanned_to_block = wallet.pool.node.newest()?.number.to();
     reject_duplicate(0)?;
     let holding = wallet.prepare_spend(units)?;
-    // A sponsor may just have sent the call of an interrupted command. If it does so later, the balance
-    // changes, and the contract rejects the proof of the second payment.
+    // Check again, because a gas sponsor (a relayer) may just have sent the call of an interrupted command. If it does
+    // so later, the balance changes, and the contract rejects the proof of the second payment.
     reject_duplicate(scanned_to_block)?;
     wallet.pay(&holding, to, tag, units)
 }

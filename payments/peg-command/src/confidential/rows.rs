@@ -1,4 +1,7 @@
 //! Reads the CSV files of `pay-list` and `sponsor`.
+//!
+//! A row has an account, an amount and a name. An unquoted (*bare*) amount such as `12,50` would be split into two
+//! cells, so the reader refuses rows where that may have happened.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -58,7 +61,7 @@ fn can_be_one_amount(left: &str, right: &str, money: &Denomination) -> bool {
     let is_word =
         rest.starts_with(char::is_alphabetic) && money.parse(&format!("1 {rest}")).is_err();
     let is_amount = |end| money.parse(&format!("{left},{digits}{end}")).is_ok();
-    // `3100,500` groups its digits badly, and still means more than 3100.
+    // The amount parser rejects the grouping of `3100,500`, but the writer may still have meant one number.
     let is_group = digits.len() == 3 && left.bytes().all(|it| it.is_ascii_digit());
     !left.is_empty()
         && !digits.is_empty()
@@ -107,7 +110,7 @@ fn map_rows<T>(
         ensure!(!name.contains("0x"), "the name contains an account: check its quotation marks");
         read(row, known)
     };
-    // Titles above the headings are no rows.
+    // Skip title lines above the headings, unless they contain an account.
     lines
         .iter()
         .filter(|row| row.number > headings.number || row.cells.concat().contains("0x"))

@@ -1,4 +1,7 @@
 //! Gets a call into a block: by the account's own transaction, or through a sponsor.
+//!
+//! The calls are for a *pool*, a contract that holds a stablecoin in encrypted balances. A *sponsor* is a relayer: it
+//! passes a user's signed call to the pool's `execute`, and pays the gas.
 
 use std::time::{Duration, SystemTime};
 
@@ -94,7 +97,7 @@ pub(super) fn send_via_sponsor(
     call: &impl SolCall,
 ) -> anyhow::Result<B256> {
     let (node, latest) = (&pool.node, pool.node.latest()?);
-    // An idle chain's newest block is old, and a test chain's time can be ahead.
+    // Use the later of the two clocks. An idle chain's newest block is old, and a test chain's time can be ahead.
     let now =
         SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().max(latest.timestamp.to());
     let nonce = pool.status(key.address, latest.hash)?.nonce;

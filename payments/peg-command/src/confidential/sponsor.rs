@@ -1,5 +1,7 @@
 //! `warpline confidential sponsor`: a server that sends the signed calls of listed accounts, and pays their gas.
 //!
+//! The calls are meta-transactions for a *pool*, a contract that holds a stablecoin in encrypted balances.
+//!
 //! It stores nothing. The pool's nonces keep a repeated call from running twice.
 
 use std::{
@@ -261,7 +263,8 @@ impl Sponsor {
             check_and_record,
         ) {
             match error.downcast_ref() {
-                // The node may have the transaction although its answer is lost. Without fee bumps, it could block all later nonces.
+                // The node may have the transaction although its answer is lost. So track it as sent: without fee
+                // bumps, it could block all later nonces.
                 Some(ChainNodeError::Connection { .. }) if signed.is_some() => {}
                 Some(_) => {
                     return Err(error.context(

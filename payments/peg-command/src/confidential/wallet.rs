@@ -1,4 +1,8 @@
 //! An account in a pool. It registers its view key and collects its pending payments on demand.
+//!
+//! A *pool* is a contract that holds a stablecoin in encrypted balances. The *view key* decrypts an account's amounts,
+//! and is derived from a signature of the account. A *holding* is the account's encrypted state. Incoming payments are
+//! *pending* until `collect` adds them to the spendable balance.
 
 use std::path::PathBuf;
 
@@ -87,7 +91,8 @@ impl Wallet {
         let view = pool.with_earlier_keys(&ViewKey::new(&secret), key.address, at)?;
         match pool.holding(key.address, at)?.key() {
             Some(registered) => ensure!(registered == view.public(), WRONG_VIEW_KEY),
-            // The account's signature cannot derive a key from a file again, so losing the file would lose the money.
+            // Never register a key from a file. The account could not derive it again, so losing the file would lose
+            // the money.
             None => ensure!(
                 args.view_key.is_none(),
                 "{} has not registered: remove --view-key, or check --key",
@@ -222,7 +227,7 @@ impl Wallet {
             self.money.format(units),
             self.money.format(total)
         );
-        // A wallet that collected only when it needs the money would leak a bound on the amount.
+        // Always collect. A wallet that collected only when it needs the money would leak a bound on the amount.
         if self.holding()?.has_pending() {
             self.send(&Contract::collectCall {})?;
         }

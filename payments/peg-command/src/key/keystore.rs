@@ -117,7 +117,8 @@ impl Keystore {
     }
 }
 
-/// The text of a new keystore. It never negates the key, so wallets show the same account.
+/// The text of a new keystore. It stores the secret as it is, without BIP 340's negation for an odd y, so wallets show
+/// the same account.
 pub(super) fn encrypt(key: &Key, password: &str) -> anyhow::Result<String> {
     let (log_n, r, p) = NEW_COST;
     let (salt, iv) = (rand::random::<[u8; 32]>(), B128::new(rand::random()));
@@ -144,7 +145,7 @@ pub(super) fn encrypt(key: &Key, password: &str) -> anyhow::Result<String> {
 
 impl Kdf {
     fn new(name: &str, params: &KdfParams) -> anyhow::Result<Self> {
-        // A longer output of either function starts with the same bytes.
+        // A larger `dklen` can be ignored, because a longer output of scrypt or PBKDF2 starts with the same bytes.
         ensure!(params.dklen >= DERIVED_BYTES, "expected a dklen of at least {DERIVED_BYTES}");
         match (name, params) {
             ("scrypt", &KdfParams { n: Some(n), r: Some(r), p: Some(p), .. }) => {

@@ -29,7 +29,8 @@ pub(super) fn replace(path: &Path, old: &str, new: &str) -> anyhow::Result<()> {
     sync_folder(folder).context("the file is replaced, but a power failure may undo that")
 }
 
-/// A service must still read its key after root has encrypted it. Other users lose their access.
+/// Copies the old file's owner and mode. A service must still read its key after root has encrypted it. Other users
+/// lose their access.
 #[cfg(unix)]
 fn inherit_access(file: &File, before: &Metadata) -> anyhow::Result<()> {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};

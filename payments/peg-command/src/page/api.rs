@@ -1,7 +1,8 @@
 //! The JSON endpoints of the wallet page. They are no public API: the page and the routes change
 //! together.
 //!
-//! The operator does the work that needs cryptography or a parser, so the scripts need no library.
+//! The server, which a signer of the peg (an *operator*) runs, does the work that needs cryptography or a parser, so
+//! the scripts need no library.
 
 use std::{fmt::Write as _, sync::Arc};
 
@@ -127,7 +128,7 @@ fn history(
     Ok(response)
 }
 
-/// The request that a call of the peg's contract has made. `topic` has its number.
+/// The peg-out request that a call of the peg's contract has made. `topic` has its number.
 fn withdrawal(page: &Page, input: &[u8], topic: Option<B256>) -> Option<Value> {
     let call = withdrawCall::abi_decode(input).ok()?;
     let address =
@@ -220,6 +221,7 @@ struct QuoteParams {
     bolt11: String,
 }
 
+/// Prices the payment of a Lightning invoice through the hub, a submarine swap service.
 fn quote(page: &Page, QuoteParams { account, bolt11 }: QuoteParams) -> anyhow::Result<Value> {
     let Destination::Lightning(invoice) = read(page, &bolt11)? else {
         bail!("expected a Lightning invoice")
@@ -233,6 +235,7 @@ struct OrderParams {
     terms: Terms,
 }
 
+/// Asks the hub to pay the invoice once the HTLC with these terms is funded.
 fn order(page: &Page, OrderParams { bolt11, terms }: OrderParams) -> anyhow::Result<Value> {
     page.hub()?.order(&bolt11, &terms).map(|()| Value::Null)
 }

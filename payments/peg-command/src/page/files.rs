@@ -1,4 +1,4 @@
-//! The files of the page, which are part of the program, and the headers that protect its visitors.
+//! The files of the wallet page, which are part of the program, and the headers that protect its visitors.
 
 use axum::{Router, http::header, routing::get};
 
@@ -49,6 +49,7 @@ const FILES: [(&str, &str); 30] = files![
 ];
 
 /// `origins` are the servers without HTTPS that the scripts may ask, and `description` is the text of `peg.toml`.
+/// `has_prover` adds the WebAssembly module that makes the proofs of confidential payments.
 pub(super) fn routes(origins: &[Option<&str>], description: String, has_prover: bool) -> Router {
     let files = FILES.into_iter().chain([("/", include_str!("files/index.html"))]);
     let files = files

@@ -74,7 +74,8 @@ fn forward(page: &Page, calls: &[Value]) -> anyhow::Result<Vec<Value>> {
             page.rpc.send(&allowed).context("the chain's node gives no answer within the limits")?
         }
     };
-    // The client splits a batch whose answer is too long, so its own limit does not bound the sum.
+    // `page.rpc` splits a batch whose response is too long, so its limit for one response does not bound the total
+    // size.
     let bytes: u64 = responses.iter().flatten().map(|it| it.get().len() as u64).sum();
     ensure!(
         bytes <= MAX_RESPONSE_BYTES,

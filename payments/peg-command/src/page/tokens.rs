@@ -1,5 +1,5 @@
-//! An account's latest transfers of an ERC-20 token or in the confidential pool. Only the browser
-//! decrypts confidential amounts.
+//! An account's latest transfers of an ERC-20 token or in the confidential pool, a contract with encrypted balances.
+//! Only the browser decrypts confidential amounts.
 
 use std::{ops::RangeInclusive, sync::Arc};
 

@@ -52,7 +52,7 @@ pub(crate) struct Invoice {
 pub(crate) struct Payer {
     pub(crate) network: Network,
     pub(crate) chain_id: u64,
-    /// Whether a hub pays Lightning invoices.
+    /// Whether the payer has a hub: a submarine swap service that pays Lightning invoices for coins.
     pub(crate) has_hub: bool,
 }
 
@@ -174,7 +174,7 @@ impl Payer {
         let invoice: Bolt11Invoice = bolt11.parse().ok().context(
             "the Lightning invoice is incomplete or has a wrong checksum: copy it again",
         )?;
-        // Both test networks have the same prefix.
+        // Testnet3 and testnet4 have the same invoice prefix.
         let expected =
             if self.network == Network::Testnet4 { Network::Testnet } else { self.network };
         ensure!(
@@ -225,6 +225,7 @@ pub(crate) fn account(text: &str) -> anyhow::Result<Account> {
     Ok(account)
 }
 
+/// Refuses an alias that only a stablecoin's contract forwards to its owner. No key controls native coins there.
 pub(crate) fn refuse_sub_address(account: Account) -> anyhow::Result<()> {
     ensure!(
         warpline_coin::issued::tag(account).is_none(),

@@ -1,4 +1,4 @@
-//! Reads the CSV file with the addresses and amounts of a treasury payout.
+//! Reads the CSV file with the addresses and amounts of a payout, which returns all bitcoin of the peg to its users.
 
 use std::{collections::HashMap, path::Path};
 
@@ -29,7 +29,7 @@ pub(super) fn read(path: &Path, peg: &Peg) -> anyhow::Result<Vec<TxOut>> {
             "{}: expected {width} columns, with `address` and `satoshis`",
             location()
         );
-        // In a file without a header, the first row is a user's payment.
+        // The header is optional. A first row with a digit in its first two cells is a payment.
         if is_first && !row.iter().take(2).any(|it| it.contains(char::is_numeric)) {
             let header_columns = ["address", "satoshis"]
                 .map(|name| row.iter().position(|it| it.eq_ignore_ascii_case(name)));

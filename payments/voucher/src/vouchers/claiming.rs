@@ -1,4 +1,8 @@
 //! Claims vouchers on the chain, and keeps the file for watchtowers up to date.
+//!
+//! A *voucher* is a payer's signature over the total that it owes in a payment channel. The seller must redeem
+//! (*claim*) it before the payer's delayed withdrawal completes. The file has pre-signed claims, which a watchtower
+//! sends if the seller is offline.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +23,7 @@ const EXPORT_INTERVAL: Duration = Duration::from_secs(60);
 const POLLS_PER_DELAY: u64 = 24;
 /// Vouchers are claimed at this age, so that one transaction covers many.
 const CLAIM_AFTER_S: u64 = 24 * 3_600;
-/// The value in wei of the smallest unit of tokens.
+/// The value in wei of a millisatoshi, the smallest unit of the bitcoin token.
 const WEI_PER_MSAT: u128 = 10_000_000;
 
 /// The result of [`Vouchers::claim_all`].
@@ -104,7 +108,7 @@ impl Vouchers {
     }
 
     /// Claims what payers owe since a day, and all from payers who want to withdraw. Amounts of bitcoin that are
-    /// smaller than the fee stay.
+    /// smaller than the fee stay unclaimed.
     ///
     /// # Errors
     /// Fails if the chain refuses a claim, or the node does not answer.

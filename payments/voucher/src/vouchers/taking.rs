@@ -1,4 +1,8 @@
 //! Processes the payment of an HTTP request: a voucher, a deposit, or a request for a refund.
+//!
+//! A *voucher* is a payer's signature over the total that it owes in a payment channel (x402). A `Hold` is an
+//! authorised payment whose final amount the paywall sets after the request. The *sponsor* is the seller's account that
+//! pays the gas for payers.
 
 use alloy_primitives::{B256, Bytes, U256};
 use alloy_sol_types::{SolCall, SolValue as _};

@@ -44,7 +44,8 @@ impl Session {
         self.socket.send(Message::text(message.to_string())).map_err(error_text)
     }
 
-    /// The next message about a subscription, or the rejection of the event of that name; `None` at the deadline.
+    /// The next message for the subscription `name`, or the rejection of the event whose id is `name`; `None` at the
+    /// deadline.
     pub(super) fn receive(&mut self, name: &str) -> Result<Option<Value>, String> {
         loop {
             let message: Value = match self.socket.read() {

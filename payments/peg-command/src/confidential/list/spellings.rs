@@ -30,7 +30,8 @@ pub(super) fn of(name: &str) -> Vec<String> {
     reversed.reverse();
     swapped[words.len().saturating_sub(2)..].reverse();
     let mut variants = [words, reversed, swapped].map(|it| combine(&it)).concat();
-    // Also try the date alone: without their letters, `salary 2027-02` and `2027-o2` both mean `2027-02`.
+    // Also try the numbers and months alone, without other words. So `salary 2027-02` and the typo `2027-o2` both match
+    // `2027-02`.
     let is_date = |it: &&str| {
         it.starts_with(char::is_alphanumeric) && synonyms(it)[0].starts_with(char::is_numeric)
     };
