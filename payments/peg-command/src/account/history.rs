@@ -53,7 +53,7 @@ pub(crate) struct Entry {
     fee: U256,
     pub(crate) transaction: Option<Transaction>,
     pub(crate) has_failed: bool,
-    /// The first indexed argument of the first log. For a peg-out, that is the request id.
+    /// The first indexed argument of the called contract's first log. For a peg-out, that is the request id.
     #[serde(skip)]
     pub(crate) topic: Option<B256>,
 }
@@ -110,6 +110,7 @@ struct ReceiptWithLogs {
 
 #[derive(Deserialize)]
 struct Log {
+    address: Address,
     topics: Vec<B256>,
 }
 
@@ -199,7 +200,9 @@ impl Search<'_> {
                 false if value.is_zero() => continue,
                 false => new_entry(Kind::Received, value),
             };
-            entry.topic = logs.first().and_then(|it| it.topics.get(1).copied());
+            // Since Amsterdam, the first log is that of the coins' transfer (EIP-7708).
+            let own_log = logs.iter().find(|it| Some(it.address) == transaction.to);
+            entry.topic = own_log.and_then(|it| it.topics.get(1).copied());
             entries.push(Entry { transaction: Some(transaction), has_failed, ..entry });
         }
         for credit in withdrawals.iter().filter(|it| it.address == account && it.amount > 0) {
