@@ -5,7 +5,7 @@
 //! words       the secret of the Lightning node: 12 words
 //! till.redb   invoices, payments and channels
 //! api.json    how other commands reach the running shop
-//! claims.json signed claims of vouchers, for other machines
+//! claims.json the newest payment-channel vouchers, which a watchtower can redeem
 //! send-*.json a payment whose result `till send` has not reported yet
 //! ```
 

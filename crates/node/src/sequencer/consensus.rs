@@ -140,7 +140,7 @@ impl Builder {
         self.chain.verify(incoming)
     }
 
-    /// As [`Chain::verify_listed`](crate::Chain::verify_listed).
+    /// Executes a block with its access list (EIP-7928), if it has one, and leaves the head as it is.
     pub(crate) fn verify_listed(
         &mut self,
         arrival: Arrival,

@@ -49,7 +49,7 @@ pub(super) enum Fault {
     WithheldSweep,
     /// The administrators vote for another operator set.
     Replacement,
-    /// A user publishes a request on Bitcoin.
+    /// A user publishes a forced withdrawal on Bitcoin.
     Publication,
     /// The same, and the sequencer ignores it.
     Censorship,
@@ -183,7 +183,7 @@ impl World {
         highest.max(named) + self.rng.random_range(1..=3)
     }
 
-    /// `warpline peg upgrade`.
+    /// Schedules the hard fork to the next version of the peg, as `warpline peg upgrade` does.
     pub(super) fn upgrade(&mut self) {
         let block = self.future_block();
         self.event_log.note(format_args!("  the upgrade is set for block {block}"));

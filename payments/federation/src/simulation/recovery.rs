@@ -44,9 +44,9 @@ enum Procedure {
     /// Only a destroyed disk or the hostile sequencer had the anchored block. A real peg then needs its
     /// emergency keys. The run goes on as if that copy had turned up.
     ImportLastCopy,
-    /// A signer has seen an acceptance that the chain lacks, and starts without its record.
+    /// A signer has seen an acceptance that the chain lacks, and restarts without its file of seen acceptances.
     EmptySignerRecord,
-    /// An operator has lost an address before its peers learnt it: `warpline peg address --paid`.
+    /// An operator has lost a deposit address before its peers learnt it: `warpline peg address --paid`.
     ReportDeposit,
     /// A user has paid an address of a handover that Bitcoin has undone: `warpline peg replace`.
     RepeatHandover,
@@ -124,6 +124,7 @@ impl World {
         }
     }
 
+    /// Lists the reorged bitcoin blocks that the sidechain up to `head` refers to, as node `at` finds them.
     fn list_replaced_of(&mut self, at: usize, head: &Arc<Block>) {
         self.nodes[at].read_bitcoin();
         let Some(follower) = self.nodes[at].follower.clone() else { return };
