@@ -175,6 +175,14 @@ fn the_readme_shows_the_profile_of_the_example() {
 }
 
 #[test]
+#[ignore = "needs forge"]
+fn the_baseline_of_an_earlier_release_still_passes() {
+    let (project, name) = (Project::new(EXAMPLE), "warpline-profile.json");
+    fs::copy(root().join("samples/4da4289e").join(name), project.0[0].path().join(name)).unwrap();
+    assert!(stdout(&project.profile(&["--check"]).success()).contains("agrees with"));
+}
+
+#[test]
 fn a_missing_forge_gets_advice() {
     let done = warpline()
         .current_dir(root().join(EXAMPLE))
