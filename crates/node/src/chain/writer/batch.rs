@@ -302,5 +302,18 @@ fn write(
     writer.append(&view.recent().iter().map(|block| block.stored()).collect::<Vec<_>>())?;
     expiry.apply(&mut writer, view)?;
     writer.commit(durability)?;
+    view_after_commit(database)
+}
+
+/// Opens a view, and waits up to ten minutes for a file descriptor. A failure would leave the chain behind its
+/// database, and a retry of the commit would append the same blocks again.
+pub(super) fn view_after_commit(database: &Database) -> Result<Arc<View>, StorageError> {
+    const ATTEMPTS: u32 = 600;
+    for _ in 1..ATTEMPTS {
+        match database.view() {
+            Err(error) if is_out_of_files(&error) => thread::sleep(RETRY_BACKOFF),
+            view => return view,
+        }
+    }
     database.view()
 }

@@ -121,7 +121,7 @@ impl ChainReader {
     /// Fails if the database cannot be read.
     pub fn reload(&self) -> Result<(), StorageError> {
         let shared = self.shared();
-        let stored = shared.database.view()?;
+        let stored = super::batch::view_after_commit(&shared.database)?;
         let mut state = shared.state.lock();
         debug_assert!(state.view.recent().is_empty(), "unwritten blocks would be lost");
         state.view = Arc::new(state.view.rebased_on(stored));
