@@ -404,6 +404,7 @@ fn a_worker_replaces_the_key_and_spends(visit: &Visit, firm: &Firm, sponsor: &st
     visit.choose("Apply");
     visit.shows("Your sponsor pays them");
     ["Replace", "Confirm"].iter().for_each(|it| visit.choose(it));
+    visit.shows("Your view key is replaced");
     visit.shows("+900.50 EUR");
     visit.send(&visit.account(1).to_string(), "Amount to pay", "12.34");
     visit.has_in_private("888.16");

@@ -48,6 +48,8 @@ const CALLS = [
   { to: settings.market, name: "repay(uint128)", icon: "borrow", title: "Repaid" },
   { to: settings.pool, name: "register(bytes32[3])", icon: "private", title: "Private balance set up" },
   { to: settings.pool, name: "deposit(uint48)", icon: "private", title: "Made private" },
+  { to: settings.pool, name: "beginKeyChange()", icon: "private", title: "Change of the view key started" },
+  { to: settings.pool, name: "replaceKey(bytes32[3],bytes32,bytes32,bytes)", icon: "private", title: "View key replaced" },
   { to: settings.pool, name: "collect()", icon: "private", title: "Private payments collected" },
   { to: settings.pool, name: "pay(address,bytes32,bytes32[2],bytes)", icon: "private", title: "Private payment" },
   { to: settings.pool, name: "withdraw(uint48,bytes32[2],bytes)", icon: "private", title: "Made public" },

@@ -14,7 +14,7 @@ import { deriveSecret, downloadLink, importForm, randomHex, withNewKey } from ".
 /**
  * @typedef {import("./state.mjs").Session} Session
  * @typedef {import("./review.mjs").Step} Step
- * @typedef {{ session: Session, token: import("./tokens.mjs").Token, prover: import("./prover.mjs").Prover, secret: string, isVersion2: boolean }} PrivateWallet
+ * @typedef {{ session: Session, token: import("./tokens.mjs").Token, prover: import("./prover.mjs").Prover, secret: string, isVersion2: boolean, hasNewKey?: boolean }} PrivateWallet
  */
 
 const POOL = settings.pool ?? "";
@@ -117,7 +117,8 @@ export function privateBalance(root, session, query) {
     }
     shownState = String([holding, publicAmount]);
   });
-  setChildren(root, title, errorText, balance, forms, history, wallet.isVersion2 && sponsorForm());
+  const replaced = wallet.hasNewKey && notice("good", "Your view key is replaced.");
+  setChildren(root, title, replaced, errorText, balance, forms, wallet.isVersion2 && sponsorForm(), history);
 }
 
 /** @type {(root: HTMLElement, session: Session, imported?: string) => Promise<void>} */
@@ -179,7 +180,7 @@ function replaceKey(root, wallet) {
     const notes = [
       "Your balance stays hidden. The old key still reads the past, but no later payment. A shop of yours needs the new key.",
     ];
-    const after = async () => unlocked.set(session, { ...wallet, secret, prover: await openProver(secret) });
+    const after = async () => unlocked.set(session, { ...wallet, secret, hasNewKey: true, prover: await openProver(secret) });
     await reviewCalls(root, session, {
       ...PLAN_DEFAULTS,
       title: "Replace the view key",
