@@ -101,7 +101,7 @@ async fn run(
     }
     let listener = TcpListener::bind(config.listen).await;
     let listener =
-        listener.map_err(|error| format!("the cluster cannot listen at {}: {error}. Stop the program that has this port, or change --cluster.listen", config.listen))?;
+        listener.map_err(|error| format!("cannot listen at {}: {error}. Stop the program that has this port, or change --cluster.listen", config.listen))?;
     tracing::info!(address = %config.listen, "waiting for the machines of the cluster");
     let log = Log::open(&config.log, reader.database().cache_bytes() / CACHE_SHARE)?;
     let replica = NodeChain::new(sequencer, reader, health, config.clock_ahead_ms)?;
