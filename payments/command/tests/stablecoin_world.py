@@ -82,8 +82,23 @@ class World:
             kill(self.process)
         places = ["--upstream", f"http://127.0.0.1:{self.service.server_port}", "--listen", f"127.0.0.1:{self.gate}", "--chain", self.chain]
         self.process = self.machine.spawn("gate", [self.program, "till", "gate", self.folder, "--price", "0.50 EUR", *places])
+        self.read_offers()
+        self.exact_offer(self.token)
+
+    def read_offers(self):
         header = self.machine.until("the gate runs", lambda: self.get("/forecast").headers.get("payment-required"))
         self.offers = json.loads(base64.b64decode(header))["accepts"]
+
+    def exact_offer(self, token):
+        """A gate that has just started offers a token only once it has polled it, and bitcoin once it has a rate."""
+        def find():
+            found = [it for it in self.offers if (it["scheme"], it["asset"]) == ("exact", token.lower())]
+            if not found:
+                self.read_offers()
+            return found
+
+        [offer] = self.machine.until(f"an offer in {token}", find)
+        return offer
 
     def rpc(self, method, *params):
         return Rpc(f"http://127.0.0.1:{self.node}").call(method, *params)
@@ -109,7 +124,7 @@ class World:
         return account
 
     def payment(self, payer, token=None, **changes):
-        [offer] = [it for it in self.offers if (it["scheme"], it["asset"]) == ("exact", (token or self.token).lower())]
+        offer = self.exact_offer(token or self.token)
         terms = {"from": payer.address, "to": offer["payTo"], "value": offer["amount"], "validAfter": "0"}
         terms |= {"validBefore": str(int(time.time()) + 86_400), "nonce": "0x" + os.urandom(32).hex(), **changes}
         domain = {"name": offer["extra"]["name"], "version": "1", "chainId": 31337, "verifyingContract": offer["asset"]}
