@@ -189,6 +189,8 @@ async fn a_reader_buys_an_article_in_a_browser() {
     world.shop.receive(payment).await.unwrap();
     let shown = world.page(&format!("/i/{id}")).await.1;
     assert!(shown.contains(&format!("http://gate.example/paid{back}")), "{shown}");
+    let answer = request(format!("{gate}{back}&till-invoices=2"), html.clone()).await;
+    assert_eq!(header(&answer, "location"), "http://gate.example/paid/forecast?till-invoices=2");
     let answer = request(format!("{gate}{back}"), html.clone()).await;
     assert_eq!(header(&answer, "location"), "http://gate.example/paid/forecast");
     let cookie = header(&answer, "set-cookie");

@@ -56,6 +56,8 @@ async fn the_software_of_the_shop_learns_every_change_in_order() {
         }
     };
     let path = format!("{path}/{}/redeliver", deliveries[0]["id"].as_str().unwrap());
+    let of_other_webhook = path.replace(webhook["id"].as_str().unwrap(), "other");
+    assert_eq!(world.call("POST", &of_other_webhook, Value::Null).await.0, 404);
     assert_eq!(world.call("POST", &path, Value::Null).await.0, 200);
     world.until("a repetition", || accepted(&received).len() == expected.len() + 1).await;
     let repeated: Value = serde_json::from_str(&received.lock()[5].1).unwrap();

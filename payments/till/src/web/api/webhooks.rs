@@ -223,9 +223,10 @@ pub(super) async fn request(
 pub(super) async fn redeliver(
     caller: Caller,
     State(shop): State<Shop>,
-    Path((_, delivery)): Path<(String, String)>,
+    Path(ids): Path<(String, String)>,
 ) -> ApiResult {
     caller.require(Right::Webhooks)?;
+    let delivery = find_delivery(&shop, &ids)?.id;
     let time = shop.now().time;
     let id = shop.store().write(move |transaction| webhooks::repeat(transaction, &delivery, time));
     let id = id.await?.ok_or(ApiError::NotFound("delivery"))?;

@@ -22,7 +22,8 @@ pub(super) fn paid_in_query(uri: &Uri) -> Option<InvoiceId> {
 
 /// The query of a URL without the paid invoice, including the `?`.
 pub(super) fn other_query(uri: &Uri) -> String {
-    let is_other = |pair: &&str| !pair.starts_with(PAID);
+    let is_other =
+        |pair: &&str| form_urlencoded::parse(pair.as_bytes()).all(|(name, _)| name != PAID);
     let pairs: Vec<_> = uri.query().unwrap_or_default().split('&').filter(is_other).collect();
     let query = pairs.join("&");
     if query.is_empty() { query } else { format!("?{query}") }

@@ -38,7 +38,7 @@ fn is_from_own_site(headers: &HeaderMap) -> bool {
     }
 }
 
-/// Lets in users who have at least `role`, and gives the handler a [`OfficeContext`].
+/// Lets in users who have at least `role`, and gives the handler an [`OfficeContext`].
 pub(super) async fn require_role(
     State((office, role)): State<(Office, Role)>,
     request: Request,
