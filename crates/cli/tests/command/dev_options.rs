@@ -280,6 +280,8 @@ fn prune_history_hides_old_states_but_keeps_snapshots() {
     let dev = Dev::start(&["--prune-history"]);
     dev.call("evm_mine", json!([]));
     assert!(dev.error("eth_getBalance", json!([ALICE, "0x0"])).contains("pruned"));
+    assert!(dev.error("eth_getProof", json!([ALICE, [], "0x0"])).contains("pruned"));
+    assert!(dev.error("ots_hasCode", json!([ALICE, "0x0"])).contains("pruned"));
 }
 
 #[test]

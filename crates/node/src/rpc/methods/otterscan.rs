@@ -68,6 +68,7 @@ fn header(call: &Call, block: (Block,)) -> Result<Value, RpcError> {
 fn has_code(call: &Call, (address, block): (Address, Option<Block>)) -> Result<bool, RpcError> {
     let view = call.view();
     let number = blocks::resolve(&view, block.map(BlockId::from))?;
+    call.check_history(&view, number)?;
     let account = view.state_at(number)?.account(address)?;
     Ok(account.is_some_and(|account| account.has_code()))
 }

@@ -39,7 +39,9 @@ fn trie(call: &Call, block: Option<BlockId>) -> Result<StateTrie, RpcError> {
     if call.node.follows_anvil() {
         return Ok(state::state(call, block)?.edited_trie()?);
     }
-    Ok(view.stored().state_at(resolve(&view, block)?)?.until(call.deadline.at()).trie())
+    let number = resolve(&view, block)?;
+    call.check_history(&view, number)?;
+    Ok(view.stored().state_at(number)?.until(call.deadline.at()).trie())
 }
 
 fn proof(
