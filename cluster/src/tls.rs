@@ -180,7 +180,7 @@ mod tests {
     use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
     use tokio::net::{TcpListener, TcpStream};
 
-    use super::{Keys, configure, make_authority, make_keys};
+    use super::{Keys, KeysErrorKind, configure, make_authority, make_keys};
 
     fn keys(authority: &str) -> Keys {
         let folder = tempfile::tempdir().unwrap();
@@ -199,6 +199,16 @@ mod tests {
         };
         let connected = async { connects.connect(tcp).await.is_ok() };
         tokio::join!(accepted, connected)
+    }
+
+    #[test]
+    fn errors_tell_a_missing_file_from_a_wrong_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("keys.pem");
+        assert_eq!(Keys::read(&path).unwrap_err().kind(), KeysErrorKind::Io);
+        fs::write(&path, make_authority().unwrap()).unwrap();
+        assert_eq!(Keys::read(&path).unwrap_err().kind(), KeysErrorKind::Invalid);
+        assert_eq!(make_keys("no key").unwrap_err().kind(), KeysErrorKind::Make);
     }
 
     #[tokio::test]

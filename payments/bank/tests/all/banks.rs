@@ -2,7 +2,7 @@
 
 use jiff::civil::date;
 use rust_decimal::Decimal;
-use warpline_bank::{MAX_FILE, read_statements};
+use warpline_bank::{MAX_FILE, ReadErrorKind, read_statements};
 
 /// A statement in an old version: a batch of two payments with the bank's fee, a returned payment,
 /// and an entry that is not booked yet.
@@ -127,6 +127,14 @@ fn hostile_files_are_refused() {
     assert!(refusal("id,name\n1,2").contains("no bank statement"));
     let deep = "<Document>".repeat(1_000_000);
     assert!(refusal(deep).contains("no bank statement"));
+}
+
+#[test]
+fn errors_tell_an_unreadable_file_from_a_wrong_sum() {
+    let kind = |file: &[u8]| read_statements(file).unwrap_err().kind();
+    assert_eq!(kind(b"<html>"), ReadErrorKind::Unreadable);
+    assert_eq!(kind(OLD.replace("799.50", "799.51").as_bytes()), ReadErrorKind::Inconsistent);
+    assert_eq!(kind(&vec![0; MAX_FILE + 1]), ReadErrorKind::TooLarge);
 }
 
 #[test]
