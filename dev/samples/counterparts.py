@@ -12,14 +12,15 @@ import threading
 from pathlib import Path
 from typing import Any
 
-from nodes import PATIENCE_S, Refused, free_port, until
+from harness.net import free_port
+from harness.waiting import TIMEOUT_S, CallError, until
 
 # The address of the script OP_TRUE, which gets all rewards.
 ANYONE = "bcrt1qft5p2uhsdcdc3l2ua4ap5qqfg4pjaqlp250x7us7a8qqhrxrxfsqseac85"
 
 
 def request(port: int, method: str, path: str, body: str, headers: dict[str, str]) -> tuple[int, str]:
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, PATIENCE_S)) as client:
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, TIMEOUT_S)) as client:
         client.request(method, path, body.encode(), {"content-type": "application/json"} | headers)
         response = client.getresponse()
         return response.status, response.read().decode()
@@ -40,7 +41,7 @@ class Bitcoin:
         body = json.dumps({"id": 1, "method": method, "params": params})
         answer = json.loads(request(self.port, "POST", "/", body, login)[1])
         if answer.get("error"):
-            raise Refused(f"{method}: {answer['error']}")
+            raise CallError(f"{method}: {answer['error']}")
         return answer["result"]
 
     def load(self, file: Path) -> None:
@@ -50,7 +51,7 @@ class Bitcoin:
             return
         for block in file.read_text().split():
             if reason := self.call("submitblock", block):
-                raise Refused(f"{file}: {reason}")
+                raise CallError(f"{file}: {reason}")
 
     def save(self, file: Path) -> None:
         hashes = [self.call("getblockhash", it + 1) for it in range(self.call("getblockcount"))]

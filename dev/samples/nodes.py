@@ -1,64 +1,23 @@
 """Nodes and clusters of any release on this computer, and a small chain for them."""
 
 import contextlib
-import http.client
 import json
-import socket
 import subprocess
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
-PATIENCE_S = 180
+from harness.net import Rpc, free_port
+from harness.processes import kill, run, stop
+from harness.waiting import CallError, until
+
 CHAIN_ID = 7003
 FORKS = "homestead eip150 eip155 eip158 byzantium constantinople petersburg istanbul berlin london"
-
-
-class Refused(Exception):
-    """A node has refused a call, or a command has failed."""
-
-
-FAILURES = (OSError, http.client.HTTPException, Refused)
-
-
-def until(what: str, attempt: Callable[[], T]) -> T:
-    """Repeats `attempt` until it returns a true value."""
-    deadline, failure = time.monotonic() + PATIENCE_S, None
-    while time.monotonic() < deadline:
-        try:
-            if result := attempt():
-                return result
-        except FAILURES as error:
-            failure = error
-        time.sleep(0.05)
-    raise RuntimeError(f"waited {PATIENCE_S} s for {what}: {failure}")
-
-
-def run(*command: object) -> str:
-    """Runs a command, and returns its output."""
-    words = [str(word) for word in command]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
-    if done.returncode:
-        raise Refused(f"{' '.join(words)}: {done.stdout}{done.stderr}")
-    return done.stdout
 
 
 def pack(folder: Path, archive: Path) -> None:
     archive.parent.mkdir(parents=True, exist_ok=True)
     run("tar", "--numeric-owner", "-I", "zstd -19 --long=25", "-cf", archive, "-C", folder, ".")
-
-
-def free_port() -> int:
-    """Reserves a port as `warpline_testkit::free_port` does: the UDP port is the lock until the exit."""
-    for port in reversed(range(20_000, 27_000)):
-        with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as lock:
-            lock.bind(("127.0.0.1", port))
-            socket.create_server(("127.0.0.1", port)).close()
-            lock.detach()
-            return port
-    raise RuntimeError("no port is free")
 
 
 class Node(contextlib.AbstractContextManager["Node"]):
@@ -74,29 +33,20 @@ class Node(contextlib.AbstractContextManager["Node"]):
         self.process = subprocess.Popen([program, *self.arguments], stdout=subprocess.DEVNULL)
         until("the start", lambda: self.process.poll() is not None or self.call("eth_chainId"))
         if self.process.returncode is not None:
-            raise Refused(f"{program} does not start with {self.arguments}")
+            raise CallError(f"{program} does not start with {self.arguments}")
 
     def stop(self) -> None:
-        self.process.terminate()
-        if status := self.process.wait(PATIENCE_S):
-            raise Refused(f"the node ended with status {status}")
+        if status := stop(self.process):
+            raise CallError(f"the node ended with status {status}")
 
     def kill(self) -> None:
-        self.process.kill()
-        self.process.wait(PATIENCE_S)
+        kill(self.process)
 
     def __exit__(self, *_: object) -> None:
         self.kill()
 
     def call(self, method: str, *params: object) -> Any:
-        body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, 30)) as client:
-            client.request("POST", "/", body, {"content-type": "application/json"})
-            response = client.getresponse()
-            answer = json.load(response) if response.status == 200 else {"error": response.status}
-        if "error" in answer:
-            raise Refused(f"{method}: {answer['error']}")
-        return answer["result"]
+        return Rpc(f"http://127.0.0.1:{self.port}", timeout_s=30).call(method, *params)
 
     def head(self) -> int:
         return int(self.call("eth_blockNumber"), 16)

@@ -19,7 +19,10 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from nodes import CHAIN_ID, Node, Refused, Wallet, cluster, free_port, order, run, until
+from harness.net import free_port
+from harness.processes import run
+from harness.waiting import CallError, until
+from nodes import CHAIN_ID, Node, Wallet, cluster, order
 
 PAYEE = "0x" + "77" * 20
 
@@ -43,7 +46,7 @@ class Load:
     def offer(self, signed: str, sent: str) -> Any:
         node = random.choice(self.nodes)
         # A machine refuses a transaction that it knows already.
-        with contextlib.suppress(Refused):
+        with contextlib.suppress(CallError):
             node.call("eth_sendRawTransaction", signed)
         return node.call("eth_getTransactionReceipt", sent)
 

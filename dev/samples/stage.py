@@ -26,7 +26,9 @@ from typing import Any
 
 from answers import compact, mapped
 from counterparts import Bitcoin, Web, operator_header, request
-from nodes import PATIENCE_S, Refused, free_port, run, until
+from harness.net import free_port
+from harness.processes import run
+from harness.waiting import TIMEOUT_S, CallError, until
 
 SAMPLES = Path(__file__).resolve().parents[2] / "samples"
 # Shortly after the last blocks in the samples of 420feae.
@@ -176,23 +178,23 @@ class Stage(contextlib.ExitStack):
 
     def do_sh(self, line: str) -> None:
         """`sh LINE` prepares files."""
-        subprocess.run(line, shell=True, cwd=self.folder, check=True, timeout=PATIENCE_S)
+        subprocess.run(line, shell=True, cwd=self.folder, check=True, timeout=TIMEOUT_S)
 
     def do_run(self, line: str) -> Any:
         """`run ARGUMENTS` gives the program's exit status and output."""
         process = self.spawn(line, subprocess.PIPE)
-        output = process.communicate(timeout=PATIENCE_S)[0].decode()
+        output = process.communicate(timeout=TIMEOUT_S)[0].decode()
         return {"exit": process.returncode, "output": parsed(output)}
 
     def do_into(self, rest: str) -> None:
         """`into FILE ARGUMENTS` writes the output of a command, which must succeed."""
         name, line = rest.split(" ", 1)
         with (self.folder / name).open("w") as file:
-            if self.spawn(line, file.fileno()).wait(PATIENCE_S):
+            if self.spawn(line, file.fileno()).wait(TIMEOUT_S):
                 raise self.failure(line)
 
-    def failure(self, line: str) -> Refused:
-        return Refused(f"{line}: {(self.home / 'log').read_text()[-1000:]}")
+    def failure(self, line: str) -> CallError:
+        return CallError(f"{line}: {(self.home / 'log').read_text()[-1000:]}")
 
     def do_exit(self, line: str) -> Any:
         """`exit ARGUMENTS` gives only the exit status, where the output is for people."""
@@ -244,7 +246,7 @@ class Stage(contextlib.ExitStack):
         """`stop` sends SIGTERM to the newest server."""
         process = self.servers.pop()
         process.terminate()
-        return {"exit": process.wait(PATIENCE_S)}
+        return {"exit": process.wait(TIMEOUT_S)}
 
     def do_until(self, rest: str) -> Any:
         """`until REGEX STEP` repeats a step until its answer matches."""
@@ -252,7 +254,7 @@ class Stage(contextlib.ExitStack):
 
         def attempt() -> Any:
             if not re.search(pattern, text := compact(answer := self.perform(step))):
-                raise Refused(text)
+                raise CallError(text)
             return answer
 
         return until(rest, attempt)

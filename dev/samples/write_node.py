@@ -22,7 +22,9 @@ from pathlib import Path
 from typing import Any
 
 from counterparts import request
-from nodes import CHAIN_ID, Node, Wallet, cluster, free_port, order, pack, run
+from harness.net import free_port
+from harness.processes import run
+from nodes import CHAIN_ID, Node, Wallet, cluster, order, pack
 
 # With the words (first, count, value), the contract sets `count` slots and logs the value.
 # Without input, it destroys itself.
