@@ -72,7 +72,7 @@ pub struct FileShares {
     pub tree: usize,
     /// Each of the two streams of segment files.
     pub segments: usize,
-    /// Each of three ports: metrics, the Engine API, and strangers at the cluster's port.
+    /// Each of three ports: metrics, the Engine API, and unauthenticated peers at the cluster's port.
     pub private_port: usize,
     /// The clients of all other JSON-RPC servers together.
     pub clients: usize,

@@ -1,6 +1,6 @@
 //! Keeps requests away from private addresses.
 //!
-//! The addresses are checked after the name is resolved. Otherwise a stranger's name could point to
+//! The addresses are checked after the name is resolved. Otherwise an untrusted name could point to
 //! the shop's own network, or to the service that gives cloud machines their keys.
 
 use std::{

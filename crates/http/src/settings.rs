@@ -29,7 +29,7 @@ pub struct Settings {
 /// The servers that a client connects to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// The server of the URL, if its address is public. Use this for URLs from strangers.
+    /// The server of the URL, if its address is public. Use this for untrusted URLs.
     Public,
     /// The server of the URL.
     Named,

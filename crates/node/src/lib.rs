@@ -54,11 +54,13 @@
 //! Write a function of a `Call` and its arguments in `rpc/methods`, or in `dev/methods` for
 //! development nodes only. List it in the file's `register` function: as `light` for a few reads,
 //! `heavy` for many reads or an execution, or `asynchronous` if it waits. Its prefix must be an
-//! existing [`config::Namespace`], because that enum is frozen.
+//! existing [`config::Namespace`], because that enum is frozen. Our own methods start with
+//! `warpline_`. `rpc/methods.rs` and `dev/methods.rs` list the files, and the latter has the
+//! `ALIASES`, such as `hardhat_…`.
 //!
 //! If the method takes a block or a transaction, also list it in two places. With `subject` in
 //! `dev/methods/forked.rs`, a fork asks its upstream node about earlier blocks. With `Subject::of`
-//! in `rpc/methods`, a syncing node withholds answers that could be wrong.
+//! in `rpc/methods/sync_gate.rs`, a syncing node withholds answers that could be wrong.
 
 pub mod backup;
 mod chain;
