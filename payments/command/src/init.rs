@@ -222,9 +222,12 @@ fn report(
         (false, Some(_)) => Some("on the chain"),
         (false, None) => None,
     };
+    // Users copy these commands, and an installation of `warpline` has no program `till`.
+    let is_alone = std::env::current_exe().is_ok_and(|it| it.file_stem() == Some("till".as_ref()));
+    let till = if is_alone { "till" } else { "warpline till" };
     if args.words.is_some() {
         anstream::println!(
-            "Recover the funds of the seed phrase first: till recover {}\nIf the lost shop had the same wallet, raise the next \
+            "Recover the funds of the seed phrase first: {till} recover {}\nIf the lost shop had the same wallet, raise the next \
              address with `till next-address` before you sell.",
             directory.display()
         );
@@ -249,9 +252,12 @@ fn report(
         );
     }
     let start = if args.words.is_some() { "After the recovery, start" } else { "Start" };
-    anstream::println!("{start} the shop with: till serve {}", directory.display());
+    anstream::println!("{start} the shop with: {till} serve {}", directory.display());
     if args.lightning_listen.is_some() && settings.chain.is_some() {
-        anstream::println!("Or run it as a hub for other shops: till hub {}", directory.display());
+        anstream::println!(
+            "Or run it as a hub for other shops: {till} hub {}",
+            directory.display()
+        );
     }
 }
 

@@ -39,3 +39,13 @@ fn all_payment_crates_check_overflows_in_release_builds() {
         assert_eq!(checks, Some(&true.into()), "{name}");
     }
 }
+
+#[cfg(feature = "payments")]
+#[test]
+fn a_new_shop_names_a_command_that_this_program_has() {
+    let (folder, mut command) = (tempfile::tempdir().unwrap(), warpline());
+    command.args(["till", "init", "--network", "regtest", "--lightning-listen", "127.0.0.1:9735"]);
+    command.args(["--esplora", "http://127.0.0.1:1"]).current_dir(&folder);
+    let said = stdout(&command.assert().success());
+    assert!(said.contains("with: warpline till serve till\n"), "{said}");
+}
