@@ -112,7 +112,8 @@ def rewritten_history(world, rng):
         certificates = rpc(world.url(world.sequencer), "eth_getCertificates")
         return certificates and any(it["decision"]["finalized"]["block"] >= final for it in certificates["certificates"])
 
-    until("a longer branch, or a halt", lambda: world.block(world.sequencer, longest + 3) or knows_its_gap())
+    # A node that knows its gap answers an error for later blocks, so that question comes first.
+    until("a halt, or a longer branch", lambda: knows_its_gap() or world.block(world.sequencer, longest + 3))
     assert all(accepted(node) > number for node in NODES if node != world.sequencer), "a follower has left an acceptance"
     world.kill(world.sequencer)
     world.start(world.sequencer)
