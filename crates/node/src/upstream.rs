@@ -64,7 +64,7 @@ impl LagMonitor {
 
     /// Asks the upstream node whether it is syncing, unless its last answer is recent.
     pub(crate) fn poll_syncing_if_due(&self) {
-        if self.lag.lock().polled_at.is_some_and(|at| at.elapsed() < SYNCING_POLL_INTERVAL) {
+        if !self.lag.lock().is_poll_due() {
             return;
         }
         let request = RpcRequest { method: "eth_syncing", params: json!([]) };
@@ -99,7 +99,16 @@ impl LagMonitor {
 }
 
 impl Lag {
+    fn is_poll_due(&self) -> bool {
+        self.polled_at.is_none_or(|at| at.elapsed() >= SYNCING_POLL_INTERVAL)
+    }
+
     fn record_upstream_head(&mut self, head: u64) {
+        // A new head can end the upstream node's sync. With the outdated answer, this node would show that block,
+        // and still refuse its clients.
+        if self.is_syncing && self.newest.is_none_or(|it| it.head != head) {
+            self.polled_at = None;
+        }
         self.newest = Some(UpstreamHead { head, at: Instant::now() });
         // A reorganisation can shorten the upstream chain.
         self.target = self.target.filter(|target| target.head <= head).or(self.newest);
@@ -187,5 +196,20 @@ mod tests {
         assert!(!round(&mut lag, 7, 7).await);
         lag.is_syncing = false;
         assert!(round(&mut lag, 7, 7).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_syncing_upstream_node_is_asked_again_when_its_head_moves() {
+        for (is_syncing, head, is_due) in
+            [(true, 8, true), (true, 6, true), (true, 7, false), (false, 8, false)]
+        {
+            let mut lag = follower();
+            lag.record_upstream_head(7);
+            (lag.is_syncing, lag.polled_at) = (is_syncing, Some(Instant::now()));
+            lag.record_upstream_head(head);
+            assert_eq!(lag.is_poll_due(), is_due, "syncing: {is_syncing}, head: {head}");
+            advance(SYNCING_POLL_INTERVAL).await;
+            assert!(lag.is_poll_due());
+        }
     }
 }
