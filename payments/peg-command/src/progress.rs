@@ -21,10 +21,25 @@ pub(super) const INCLUSION_TIMEOUT: Duration = Duration::from_secs(120);
 const FINALITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which a command polls the node.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How many intervals a command waits for a syncing node. A follower can need two seconds to learn that its
+/// sequencer is ready again.
+const SYNC_POLLS: u32 = 12;
 
-/// Warns if the node is syncing. An RPC gateway may refuse the method, which is no error.
+/// Whether `is_syncing` holds now and after each of [`SYNC_POLLS`] intervals.
+fn stays_syncing(mut is_syncing: impl FnMut() -> bool, interval: Duration) -> bool {
+    for _ in 0..SYNC_POLLS {
+        if !is_syncing() {
+            return false;
+        }
+        sleep(interval);
+    }
+    is_syncing()
+}
+
+/// Waits briefly for a syncing node, and then warns. An RPC gateway may refuse the method, which is no error.
 pub(super) fn warn_if_syncing(node: &ChainNode) {
-    if node.ask::<Value>("eth_syncing", json!([])).is_ok_and(|it| it.is_object()) {
+    let is_syncing = || node.ask::<Value>("eth_syncing", json!([])).is_ok_and(|it| it.is_object());
+    if stays_syncing(is_syncing, POLL_INTERVAL) {
         warn(
             "the node is still catching up, so its balances and requests may be out of date: wait, or \
              name another node with --rpc",
@@ -102,5 +117,24 @@ pub(super) fn explain(error: ChainNodeError, shortage: Option<String>) -> anyhow
             )
         }
         _ => error.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_waits_only_for_a_short_sync() {
+        for (syncing_answers, expected) in
+            [(0, (false, 1)), (3, (false, 4)), (12, (false, 13)), (u32::MAX, (true, 13))]
+        {
+            let mut polls = 0;
+            let is_syncing = || {
+                polls += 1;
+                polls <= syncing_answers
+            };
+            assert_eq!((stays_syncing(is_syncing, Duration::ZERO), polls), expected);
+        }
     }
 }
