@@ -162,11 +162,11 @@ fn sign(
     key: &Keypair,
 ) -> anyhow::Result<SignedRequest> {
     let node = ChainNode::new(&args.rpc);
+    warn_if_syncing(&node);
     ensure!(
         peg.check_node(&node)?.is_some(),
         "this chain has version 1, and reads no requests from Bitcoin: use `warpline peg withdraw`"
     );
-    warn_if_syncing(&node);
     let handovers = json!([PEG_ADDRESS, B256::from(OperatorChange::generation_slot()), "latest"]);
     if !node.ask::<U256>("eth_getStorageAt", handovers)?.is_zero() {
         args.bitcoin.refuse_later_treasuries(to, peg, &args.file)?;

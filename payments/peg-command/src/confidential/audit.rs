@@ -175,12 +175,12 @@ impl Ledger {
 
 pub(super) fn audit(args: &AuditArgs) -> anyhow::Result<()> {
     let node = ChainNode::new(&args.rpc);
+    warn_if_syncing(&node);
     let (pool, money) = open_pool(&node, args.pool)?;
     let mut ledger = Ledger::open(args, &pool)?;
     let number = |units: Option<u64>| {
         units.map_or_else(|| "unknown".to_owned(), |it| money.format_number(it))
     };
-    warn_if_syncing(&node);
     let last = args
         .block
         .map_or_else(|| node.newest().map(Some), |it| node.block(it))?

@@ -48,8 +48,8 @@ pub(super) struct SignedCall {
 /// Reads the key, and waits for the transactions of an interrupted command.
 pub(super) fn connect(args: &AccountArgs) -> anyhow::Result<(Key, ChainNode)> {
     let (accounts, node) = (Accounts::of(&read_key(&args.key)?), ChainNode::new(&args.rpc));
-    await_pending(&node, &accounts)?;
     warn_if_syncing(&node);
+    await_pending(&node, &accounts)?;
     // The probe adds two encrypted zeros. Without the precompile, the call succeeds and returns nothing.
     let probe = json!({ "to": warpline_chain::ChainSpec::CONFIDENTIAL_PRECOMPILE, "input": format!("0x03{}", "00".repeat(256)) });
     ensure!(
