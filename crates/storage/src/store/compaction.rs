@@ -167,13 +167,21 @@ impl Plan {
         let opens_level = first > 1 && limit(first - 1).min(bytes[first] / 2) >= bytes[0];
         let l0_merge = Merge { from: 0, to: first - usize::from(opens_level) };
         let merges = (first..LAST_LEVEL).filter(|from| !self.draining[from + 1]);
-        let merges =
-            merges.map(|from| (bytes[from] * 100 / limit(from), Merge { from, to: from + 1 }));
+        let l0_percent = (flushes * 100 / L0_COMPACTION_TRIGGER) as u64;
+        let merges = merges.map(|from| {
+            let mut percent = bytes[from] * 100 / limit(from);
+            // Level 0 rewrites all of its target level, so a full one moves down first. Otherwise, steady
+            // writes would let that level grow, and each merge of level 0 with it.
+            if from == l0_merge.to && percent >= 100 {
+                percent = percent.max(l0_percent + 1);
+            }
+            (percent, Merge { from, to: from + 1 })
+        });
         // Postpone a merge that does not fit on the disk. Its failure would stop all writes,
         // including the pruning that frees space.
         let fits = |it: &Merge| (bytes[it.from] + bytes[it.to]).min(MAX_MERGE_BYTES) < free_bytes;
         merges
-            .chain([((flushes * 100 / L0_COMPACTION_TRIGGER) as u64, l0_merge)])
+            .chain([(l0_percent, l0_merge)])
             .filter(|(percent, it)| {
                 *percent >= 100 && !self.busy[it.levels(level_stats)].contains(&true)
             })
@@ -219,6 +227,7 @@ impl Merge {
     /// the others.
     fn strategy(self, level_stats: LevelStats) -> Leveled {
         const UNLIMITED: u64 = 1 << 60;
+        const TINY: u64 = 2;
         let (bytes, first) = (level_stats.bytes, level_stats.base_level());
         let default_file_bytes = (bytes[LAST_LEVEL] / FILES_PER_LEVEL).max(MIN_FILE_BYTES);
         let mut limits = [UNLIMITED; LEVELS];
@@ -231,10 +240,21 @@ impl Merge {
         } else if self.from == 0 {
             let files = u8::try_from(level_stats.flushed_files).unwrap_or(u8::MAX).max(1);
             (files, default_file_bytes.max(bytes[first] / u64::from(files) + 1))
-        } else if self.from == first {
+        } else if self.from == first && first > 1 && level_stats.flushes > 0 {
+            // `Leveled` would prefer level 0, which shares its settings with the base level. So we let all
+            // levels exceed their limits, as above, and `from` gets the tiny limit of the next one. The other
+            // limits are low, because `Leveled` does not count the files of a running merge.
+            limits[1] = TINY;
+            for level in (first + 2..LEVELS).filter(|level| bytes[*level] > 0) {
+                limits[level - first] = bytes[level] / 8;
+            }
             (1, default_file_bytes.min(bytes[first] - 1))
+        } else if self.from == first {
+            // The base level wins if its bytes would fill more files than level 0 has.
+            let file_bytes = (bytes[first] - 1) / (level_stats.flushed_files as u64 + 1);
+            (1, file_bytes.clamp(1, default_file_bytes))
         } else {
-            limits[self.from - first] = 2;
+            limits[self.from - first] = TINY;
             (u8::MAX, default_file_bytes)
         };
         limits[0] = u64::from(files) * file_bytes;
@@ -288,35 +308,53 @@ mod tests {
             self.tree.pin().unwrap().0.names().map(|name| (size(&name), name)).collect()
         }
 
+        /// Returns the bytes of the flushed keys and values.
+        fn flush(&mut self, entries: u32) -> u64 {
+            let (mut rows, mut flushed) = (Rows::default(), 0);
+            for index in self.count..self.count + entries {
+                let key = keccak256(if index % 4 == 0 { index / 3 } else { index }.to_be_bytes());
+                let words = (0..6).map(|word| keccak256((6 * index + word).to_le_bytes()));
+                let value = (index % 8 != 0).then(|| words.flatten().collect::<Vec<_>>());
+                flushed += 32 + value.as_ref().map_or(0, |it| it.len() as u64);
+                rows[Table::Codes as usize].insert(key.0.into(), value.clone().map(Into::into));
+                self.expected.insert(key.to_vec(), value);
+            }
+            self.count += entries;
+            // Each flush of a database has its first and its last table.
+            for table in [Table::Internal, Table::Segments] {
+                rows[table as usize].insert("key".into(), Some("value".into()));
+            }
+            self.tree.flush(rows).unwrap();
+            flushed
+        }
+
+        /// Runs the next merge. Returns `false` if none is due.
+        fn merge(&mut self) -> bool {
+            let Some(merge) = self.plan.next(self.tree.level_stats(), u64::MAX) else {
+                return false;
+            };
+            let before = self.files();
+            let is_blocked = merge.run(&self.tree, self.tree.level_stats()).unwrap();
+            self.plan.record_result(merge, is_blocked, self.tree.level_stats());
+            self.merges.push(self.files().difference(&before).map(|it| it.0).sum());
+            true
+        }
+
         /// Flushes and merges. Returns how many times the merges have written the flushed bytes.
         fn run(&mut self, flushes: u32, entries: u32) -> u64 {
             let mut flushed = 0;
             self.merges.clear();
             for _ in 0..flushes {
-                let mut rows = Rows::default();
-                for index in self.count..self.count + entries {
-                    let key =
-                        keccak256(if index % 4 == 0 { index / 3 } else { index }.to_be_bytes());
-                    let words = (0..6).map(|word| keccak256((6 * index + word).to_le_bytes()));
-                    let value = (index % 8 != 0).then(|| words.flatten().collect::<Vec<_>>());
-                    flushed += 32 + value.as_ref().map_or(0, |it| it.len() as u64);
-                    rows[Table::Codes as usize].insert(key.0.into(), value.clone().map(Into::into));
-                    self.expected.insert(key.to_vec(), value);
-                }
-                self.count += entries;
-                // Each flush of a database has its first and its last table.
-                for table in [Table::Internal, Table::Segments] {
-                    rows[table as usize].insert("key".into(), Some("value".into()));
-                }
-                self.tree.flush(rows).unwrap();
-                while let Some(merge) = self.plan.next(self.tree.level_stats(), u64::MAX) {
-                    let before = self.files();
-                    let is_blocked = merge.run(&self.tree, self.tree.level_stats()).unwrap();
-                    self.plan.record_result(merge, is_blocked, self.tree.level_stats());
-                    self.merges.push(self.files().difference(&before).map(|it| it.0).sum());
-                }
+                flushed += self.flush(entries);
+                while self.merge() {}
             }
             self.merges.iter().sum::<u64>() / flushed
+        }
+
+        fn assert_newest_values(self) {
+            let found = self.tree.snapshot().range(Table::Codes, &[], MAX_KEY).map(Result::unwrap);
+            let expected = self.expected.into_iter().filter_map(|(key, value)| Some((key, value?)));
+            assert!(found.map(|(key, value)| (key.to_vec(), value.to_vec())).eq(expected));
         }
     }
 
@@ -328,9 +366,64 @@ mod tests {
         // Rewriting the last level at every fourth flush would cost over a hundred times as much as the flushes.
         assert!(load.run(120, 10) < 20);
         assert!(load.run(12, 200) < 20);
-        let found = load.tree.snapshot().range(Table::Codes, &[], MAX_KEY).map(Result::unwrap);
-        let expected = load.expected.into_iter().filter_map(|(key, value)| Some((key, value?)));
-        assert!(found.map(|(key, value)| (key.to_vec(), value.to_vec())).eq(expected));
+        load.assert_newest_values();
+    }
+
+    #[test]
+    fn most_bytes_reach_the_last_level_although_flushes_arrive_during_each_merge() {
+        for flushes_per_merge in [2, L0_STALL_TRIGGER] {
+            let mut load = Workload::new();
+            for flush in 1..=160 {
+                load.flush(30);
+                if flush % flushes_per_merge == 0 {
+                    load.merge();
+                }
+                while load.tree.level_stats().flushes >= L0_STALL_TRIGGER {
+                    assert!(load.merge());
+                }
+            }
+            let bytes = load.tree.level_stats().bytes;
+            let upper: u64 = bytes[1..LAST_LEVEL].iter().sum();
+            assert!(upper < bytes[LAST_LEVEL] / 2, "{flushes_per_merge}: {bytes:?}");
+            load.assert_newest_values();
+        }
+    }
+
+    #[test]
+    fn each_base_level_moves_down_while_level_0_has_files() {
+        for base in 1..LAST_LEVEL {
+            let mut load = Workload::new();
+            for (to, entries) in (base..LEVELS).rev().zip([640, 320, 160, 80, 40, 20]) {
+                load.flush(entries);
+                Merge { from: 0, to }.run(&load.tree, load.tree.level_stats()).unwrap();
+            }
+            (0..3).for_each(|_| _ = load.flush(10));
+            let before = load.tree.level_stats();
+            assert_eq!(before.base_level(), base);
+            Merge { from: base, to: base + 1 }.run(&load.tree, before).unwrap();
+            let after = load.tree.level_stats();
+            let changed = (0..LEVELS).filter(|it| before.bytes[*it] != after.bytes[*it]);
+            // The next level keeps its size if the merge only overwrites entries.
+            assert!(changed.filter(|it| *it != base + 1).eq([base]), "{before:?} {after:?}");
+            assert!(after.bytes[base] < before.bytes[base]);
+            load.assert_newest_values();
+        }
+    }
+
+    #[test]
+    fn concurrent_merges_and_flushes_keep_the_newest_values() {
+        let mut load = Workload::new();
+        let compactor = Compactor::start(load.tree.clone()).unwrap();
+        // Small flushes open the upper levels, and large ones overfill them.
+        for entries in [80, 1, 40, 2, 80] {
+            for _ in 0..40 {
+                load.flush(entries);
+                compactor.apply_backpressure();
+            }
+        }
+        compactor.settle();
+        load.tree.faults.check().unwrap();
+        load.assert_newest_values();
     }
 
     #[test]
@@ -415,6 +508,9 @@ mod tests {
             (4, [64, 0, 200, 1200], None, Some((0, 4))),
             (4, [64, 0, 400, 1200], None, Some((5, 6))),
             (4, [64, 0, 400, 1200], Some(6), Some((0, 4))),
+            // A full base level goes before level 0, unless it must wait for another merge.
+            (8, [128, 0, 400, 1200], None, Some((5, 6))),
+            (8, [128, 0, 400, 1200], Some(6), Some((0, 5))),
             // Terabytes need a higher ratio.
             (0, [0, 0, 600_000, 4_000_000], None, Some((5, 6))),
             // After the tree has shrunk, new entries must not pass older ones.
