@@ -29,6 +29,8 @@ OPERATORS = ["operator-a", "operator-b", "operator-c", "operator-d"]
 # With the usual gas limit and one block a second, the gas limit or the mempool would decide the rate of both chains.
 BLOCK_MS = 250
 GAS_LIMIT = 10**9
+# The most transfers that wait for a block. They stay below the gas target, so the base fee does not rise.
+OUTSTANDING = 20_000
 
 
 class Processes:
@@ -147,7 +149,7 @@ class World:
         peg = f"--peg.config peg.toml --peg.maker-key sequencer.key --peg.alone --peg.bitcoin {bitcoin}"
         for name, more in ("peg", peg), ("plain", ""):
             line = f"node --chain {name}.json --datadir {name} --http --http.port {self.ports[name]} --mine {BLOCK_MS}ms"
-            processes.start(name, f"{line} {more}")
+            processes.start(name, f"{line} --txpool.max-count {2 * OUTSTANDING} {more}")
         processes.start("wallet", f"dev --port {self.ports['wallet']} --chain-id {CHAIN_ID} --base-fee 1")
         nodes = {"peg": self.peg, "plain": self.plain, "wallet": self.wallet}
         until(
