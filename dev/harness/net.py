@@ -25,7 +25,7 @@ Call = tuple[str, Sequence[Any]]
 
 
 class Port:
-    """Reserves a TCP port while this object lives. As in `warpline_testkit::free_port`, the same UDP port is the lock."""
+    """Reserves a TCP port while this object lives. As in `warpline_harness::free_port`, the same UDP port is the lock."""
 
     def __init__(self) -> None:
         for number in PORTS:

@@ -164,7 +164,7 @@ mod tests {
     /// Measured times decide whether a report has latencies, so no run of the command can guard them.
     #[test]
     fn a_latency_keeps_its_interface() {
-        let mut interface = warpline_testkit::Interface::default();
+        let mut interface = warpline_harness::Interface::default();
         interface.add_json("latency", &serde_json::json!(Latency::of(vec![Duration::ZERO])));
         interface.check("reports/load-timed");
     }

@@ -30,24 +30,15 @@
 //! [`Engine::execute_reference`]: warpline_engine::Engine::execute_reference
 
 mod asm;
-mod browser;
 mod builds;
 mod case;
 mod check;
-mod deadline;
 mod deprecated;
 mod engines;
-#[doc(hidden)]
-pub mod harness;
 mod hints;
 mod integration;
-mod interface;
 mod lists;
 mod outcome;
-mod port;
-mod sample;
-mod service;
-mod shared;
 mod source;
 mod steps;
 #[doc(hidden)]
@@ -56,11 +47,9 @@ mod tx;
 mod watchdog;
 
 pub use asm::{Asm, create2_address, deployer, op};
-pub use browser::Browser;
 pub use builds::{BuildCheck, assert_same as assert_same_build, built_block};
 pub use case::{BASE_FEE, BENEFICIARY, BLOCK_NUMBER, Case, GAS_PRICE, TIP, account, ether};
 pub use check::{Plan, check_block, reference_invalid_index};
-pub use deadline::set_deadline;
 pub use deprecated::*;
 pub use engines::Engines;
 pub use hints::{Malice, random_hints, true_hints};
@@ -68,15 +57,16 @@ pub use integration::{
     RevmState, assert_same_bundle, execute_with_alloy, execution_ctx, our_factory, revm_state,
     take_bundle,
 };
-pub use interface::Interface;
 pub use outcome::Outcome;
-pub use port::free_port;
-pub use sample::sample;
-pub use service::{Service, files_in, wait_for};
-#[expect(deprecated, reason = "programs written against a release use it")]
-pub use shared::{shared, shared_data};
 pub use source::{FailingSource, PanickingSource, ReadFailed, SlowSource};
 pub use steps::Observed;
 pub use tx::{Key, Tx};
 pub use warpline_chain::EthereumHardfork as Fork;
+#[doc(hidden)]
+pub use warpline_harness as harness;
+#[expect(deprecated, reason = "programs written against a release use it")]
+pub use warpline_harness::{
+    Browser, Interface, Service, files_in, free_port, sample, set_deadline, shared, shared_data,
+    wait_for,
+};
 pub use watchdog::{Ended, watched, within};

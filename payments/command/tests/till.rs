@@ -39,6 +39,7 @@ use std::{
 use bitcoin::{Address, Amount, Network, hashes::Hash as _, secp256k1::PublicKey};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
+use warpline_harness::{Process, free_port, wait_until};
 use warpline_lightning::{
     LocalNetwork,
     ldk_node::{
@@ -48,17 +49,13 @@ use warpline_lightning::{
     },
 };
 use warpline_regtest::Regtest;
-use warpline_testkit::{
-    free_port,
-    harness::{Process, wait_until},
-};
 use warpline_till::Payout;
 
 const TPUB: &str = "tpubDC5FSnBiZDMmhiuCmWAYsLwgLYrrT9rAqvTySfuCCrgsWz8wxMXUS9Tb9iVMvcRbvFcAHGkMD5Kx8koh4GquNGNTfohfk7pgjhaPCdXpoba";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn till(directory: &Path, args: &[&str]) -> Output {
-    warpline_testkit::set_deadline();
+    warpline_harness::set_deadline();
     let mut command = Command::new(env!("CARGO_BIN_EXE_till"));
     command.current_dir(directory).args(args).output().unwrap()
 }

@@ -175,7 +175,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_few_redirects_are_followed() {
-        warpline_testkit::set_deadline();
+        warpline_harness::set_deadline();
         let hop = async |Path(left): Path<usize>| Redirect::temporary(&format!("{}", left - 1));
         let routes = Router::new()
             .route("/hops/0", get(async || Json(json!({ "tag": "payRequest" }))))

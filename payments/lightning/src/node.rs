@@ -329,7 +329,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn unpaid_invoices_leave_the_list_when_nobody_can_pay_them() {
         const DAY_S: u32 = 24 * 3_600;
-        warpline_testkit::set_deadline();
+        warpline_harness::set_deadline();
         let (bitcoin, directory) =
             (Regtest::simulate().await.unwrap(), tempfile::tempdir().unwrap());
         let (host, port) = ("127.0.0.1".to_owned(), bitcoin.address().port());

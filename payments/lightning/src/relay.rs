@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn only_requests_with_the_password_are_passed_on() {
-        warpline_testkit::set_deadline();
+        warpline_harness::set_deadline();
         let relay = Relay::start(Arc::new(|_, _| Err(SourceError::Missing))).unwrap();
         let defaults = Settings::within(std::time::Duration::from_secs(120));
         let client = Client::new(Settings { retries: 0, ..defaults });

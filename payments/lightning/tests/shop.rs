@@ -16,12 +16,12 @@ use bitcoin::{Network, hex::DisplayHex as _};
 use rust_decimal::Decimal;
 use tempfile::TempDir;
 use tokio::{net::TcpListener, task::JoinHandle};
+use warpline_harness::{Browser, eventually};
 use warpline_lightning::{
     LightningNode, LocalNetwork,
     ldk_node::lightning_invoice::{Bolt11InvoiceDescription, Description},
 };
 use warpline_money::{Msat, RefundWish, Status, TransferState};
-use warpline_testkit::{Browser, harness::eventually};
 use warpline_till::{
     Attempt, Cashier, Clock, InvoiceId, KeyInfo, Lightning as _, NewInvoice, Outcome, Rates,
     Record, Shop, ShopConfig, TransferId, TransferKind, Wallet as _,
@@ -41,7 +41,7 @@ struct World {
 
 impl World {
     async fn new() -> Self {
-        warpline_testkit::set_deadline();
+        warpline_harness::set_deadline();
         let directory = tempfile::tempdir().unwrap();
         let network = Arc::new(LocalNetwork::start(directory.path()).await.unwrap());
         let store = open_store(directory.path()).unwrap();

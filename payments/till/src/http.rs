@@ -35,7 +35,7 @@ mod tests {
 
     #[test]
     fn https_starts_with_a_tls_handshake() {
-        warpline_testkit::set_deadline();
+        warpline_harness::set_deadline();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let request = Request::get(&format!("https://{}/", listener.local_addr().unwrap()));
         let request = thread::spawn(move || untrusted_url_client(true).send(&request).is_err());

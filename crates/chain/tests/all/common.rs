@@ -11,7 +11,7 @@ use warpline_trie::StateTrie;
 
 /// Reads the file `name` of the conformance tests.
 pub(crate) fn rpc_compat(name: &str) -> Vec<u8> {
-    fs::read(warpline_testkit::shared_data("rpc-compat").join(name)).unwrap()
+    fs::read(warpline_harness::shared_data("rpc-compat").join(name)).unwrap()
 }
 
 /// The genesis and all later blocks.

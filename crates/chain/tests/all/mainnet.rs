@@ -14,7 +14,7 @@ use warpline_primitives::{RecoveredBlock, Transaction};
 /// Reads the JSON files of a set of blocks, sorted by number.
 fn blocks(set: &str) -> Vec<(u64, Value)> {
     let directory =
-        fs::read_dir(warpline_testkit::shared_data("blocks/mainnet").join(set)).unwrap();
+        fs::read_dir(warpline_harness::shared_data("blocks/mainnet").join(set)).unwrap();
     let read = |path: PathBuf| {
         let mut json = String::new();
         GzDecoder::new(fs::File::open(&path).unwrap()).read_to_string(&mut json).unwrap();

@@ -8,10 +8,10 @@ use std::{
 use alloy_primitives::U256;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use tempfile::{TempDir, tempdir};
+use warpline_harness::files_in;
 use warpline_storage::{
     Database, DatabaseOptions, Durability, ExecutedBlock, StorageError, StorageErrorKind,
 };
-use warpline_testkit::files_in;
 
 use crate::common::{
     Change, Step, append_after, assert_state, commit_all, dump, genesis, step, try_dump,

@@ -5,8 +5,8 @@ use std::{fs, io, path::Path};
 use proptest::prelude::*;
 use rand::{SeedableRng as _, rngs::StdRng};
 use redb::{StorageBackend, TableDefinition};
+use warpline_harness::sample;
 use warpline_storage::{Database, DatabaseOptions, Durability};
-use warpline_testkit::sample;
 use warpline_trie::{NodeUpdates, StateTrie, TrieUpdates};
 
 use crate::{

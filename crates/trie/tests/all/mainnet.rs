@@ -13,7 +13,7 @@ use warpline_primitives::{AccountDiff, StateDiff};
 use warpline_trie::{StateTrie, TrieError};
 
 fn witness_files() -> Vec<PathBuf> {
-    let directory = fs::read_dir(warpline_testkit::shared_data("blocks/mainnet/witness")).unwrap();
+    let directory = fs::read_dir(warpline_harness::shared_data("blocks/mainnet/witness")).unwrap();
     let mut files: Vec<_> = directory.map(|entry| entry.unwrap().path()).collect();
     files.sort();
     files

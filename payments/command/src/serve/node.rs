@@ -255,7 +255,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn the_node_starts_when_its_source_comes_back() {
-        warpline_testkit::set_deadline();
+        warpline_harness::set_deadline();
         let (bitcoin, folder) = (Regtest::simulate().await.unwrap(), tempfile::tempdir().unwrap());
         let (port, cookie) = (bitcoin.address().port(), folder.path().join(".cookie"));
         let (host, login) = ("127.0.0.1".to_owned(), Login::Cookie(cookie.clone()));

@@ -8,9 +8,9 @@ use alloy_sol_types::SolCall;
 use serde_json::{Value, json};
 use warpline_coin::{ChainNode, issued::IssuedMoney};
 use warpline_contracts::issued_money;
+use warpline_harness::wait_until;
 use warpline_primitives::Key;
 use warpline_regtest::DevNode;
-use warpline_testkit::harness::wait_until;
 
 use crate::{Serving, TIMEOUT, call, free_port, kills, printed, till};
 

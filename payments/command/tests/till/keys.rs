@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use warpline_harness::sample;
 use warpline_regtest::Regtest;
-use warpline_testkit::sample;
 
 use crate::{Serving, init, printed, till};
 

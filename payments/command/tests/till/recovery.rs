@@ -9,12 +9,9 @@ use std::{
 
 use bitcoin::{Address, Amount, Network};
 use serde_json::{Value, json};
+use warpline_harness::{Process, Service, free_port, wait_until};
 use warpline_lightning::LocalNetwork;
 use warpline_regtest::Regtest;
-use warpline_testkit::{
-    Service, free_port,
-    harness::{Process, wait_until},
-};
 use warpline_till::Payout;
 
 use crate::{Serving, TPUB, call, init, init_lightning, lightning_request, printed, till};

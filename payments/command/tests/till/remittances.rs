@@ -16,6 +16,7 @@ use bitcoin::{
 use rust_decimal::Decimal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use warpline_harness::{serve, wait_until};
 use warpline_lightning::{
     LocalNetwork,
     ldk_node::{
@@ -26,7 +27,6 @@ use warpline_lightning::{
         payment::{PaymentDirection, PaymentStatus},
     },
 };
-use warpline_testkit::harness::{serve, wait_until};
 
 use crate::{Serving, call, free_port, init, kills, lightning_request, printed, reconnected, till};
 

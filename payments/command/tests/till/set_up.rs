@@ -7,7 +7,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use warpline_testkit::harness::Process;
+use warpline_harness::Process;
 
 use super::{TPUB, printed, till};
 

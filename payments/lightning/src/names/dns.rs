@@ -93,7 +93,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_record_without_a_proof_is_not_paid() {
-        warpline_testkit::set_deadline();
+        warpline_harness::set_deadline();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let resolver = listener.local_addr().unwrap();
         let query = thread::spawn(move || serve_unsigned_record(&listener));

@@ -18,13 +18,13 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bitcoin::{Network, consensus::encode::serialize_hex, constants::genesis_block};
 use serde_json::json;
 use tempfile::TempDir;
+use warpline_harness::eventually;
 use warpline_lightning::{
     ChainSource, LightningNode, LocalNetwork, Login, NodeOptions, OpenError, ProviderOptions,
     SourceError, StopOnDrop, ldk_node::lightning_invoice::Bolt11Invoice,
 };
 use warpline_money::Msat;
 use warpline_regtest::Regtest;
-use warpline_testkit::harness::eventually;
 use warpline_till::{Description, Lightning as _, LightningWish, open_store};
 
 use crate::listen;
@@ -36,7 +36,7 @@ fn core(port: u16, login: Login) -> ChainSource {
 }
 
 fn options(sources: Vec<ChainSource>) -> (TempDir, NodeOptions) {
-    warpline_testkit::set_deadline();
+    warpline_harness::set_deadline();
     let directory = tempfile::tempdir().unwrap();
     let options =
         NodeOptions::new(Network::Regtest, directory.path().into(), rand::random(), sources);
@@ -113,7 +113,7 @@ async fn a_channel_that_another_node_opens_takes_large_payments_until_it_is_full
     let directory = tempfile::tempdir().unwrap();
     let network = LocalNetwork::start(directory.path()).await.unwrap();
     let (_directory, mut options) = options_in(&network);
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, warpline_testkit::free_port()));
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, warpline_harness::free_port()));
     options.listen = Some(address);
     let node = open(options).await.unwrap();
     assert!(node.0.receivable().is_empty());
@@ -212,7 +212,7 @@ async fn the_node_moves_to_the_next_server_of_its_network() {
     let (_, other_url) = Esplora::start(Network::Signet).await;
     let (last, last_url) = Esplora::start(Network::Regtest).await;
     let closed =
-        ChainSource::Electrum(format!("tcp://127.0.0.1:{}", warpline_testkit::free_port()));
+        ChainSource::Electrum(format!("tcp://127.0.0.1:{}", warpline_harness::free_port()));
     let servers = ChainSource::Esplora(vec![first_url, other_url, last_url]);
     let (_directory, options) = options(vec![closed, servers]);
     let node = open(options).await.unwrap();
@@ -258,7 +258,7 @@ async fn the_node_warns_of_each_fault_of_its_gossip_server_and_its_provider() {
     };
     let ((_, server), provider) = (serve(Router::new().fallback(gossip)).await, network.provider());
     let (nowhere, former_key) = (
-        SocketAddr::from((Ipv4Addr::LOCALHOST, warpline_testkit::free_port())),
+        SocketAddr::from((Ipv4Addr::LOCALHOST, warpline_harness::free_port())),
         network.customer().ldk().node_id(),
     );
     for (gossip, key, address, words) in [

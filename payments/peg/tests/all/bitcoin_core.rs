@@ -16,7 +16,7 @@ use crate::members::{
 const BITCOIN: Amount = Amount::ONE_BTC;
 
 pub(crate) fn start() -> Regtest {
-    warpline_testkit::set_deadline();
+    warpline_harness::set_deadline();
     let program = env::var_os("BITCOIND_EXE").expect("set BITCOIND_EXE=$(dev/install-bitcoind)");
     Regtest::start_core(&PathBuf::from(program)).unwrap()
 }

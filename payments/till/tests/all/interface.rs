@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, fs, time::Duration};
 
 use serde_json::{Value, json};
+use warpline_harness::Interface;
 use warpline_money::TransferState;
-use warpline_testkit::Interface;
 use warpline_till::{Cashier, api, pages};
 
 use crate::{bank_payouts::statement, refunds, world::World};

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use warpline_bank::read_statements;
 use warpline_coin::{ChainNode, issued::IssuedMoney as Contract};
 use warpline_contracts::issued_money;
+use warpline_harness::eventually;
 use warpline_money::{Currency, Status};
 use warpline_primitives::Key;
 use warpline_regtest::DevNode;
-use warpline_testkit::harness::eventually;
 use warpline_till::{
     Clock, InvoiceId, IssuedMoney, NewInvoice, Rates, Shop, ShopConfig, follow_issued, open_store,
 };
@@ -389,7 +389,7 @@ async fn shop_with(money: IssuedMoney, directory: &Path) -> Shop {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shop_with_issued_money_alone_needs_no_price_of_bitcoin_but_its_chain() {
-    warpline_testkit::set_deadline();
+    warpline_harness::set_deadline();
     let chain = run(Chain::start).await;
     let directory = tempfile::tempdir().unwrap();
     let shop = shop_with(chain.money, directory.path()).await;
@@ -461,7 +461,7 @@ async fn a_long_first_look_at_the_chain_delays_only_the_first_invoices() {
 async fn the_payment_method_keeps_its_interface() {
     let (world, _chain) = start().await;
     let id = invoice(&world, "12.50", "EUR").await;
-    let mut interface = warpline_testkit::Interface::default();
+    let mut interface = warpline_harness::Interface::default();
     interface.add_json("payment method", &method(&world, id).await);
     interface.check("issued-money");
 }

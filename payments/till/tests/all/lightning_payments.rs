@@ -12,9 +12,9 @@ use bitcoin::{
 use rust_decimal::Decimal;
 use tempfile::TempDir;
 use tokio::sync::Semaphore;
+use warpline_harness::eventually;
 use warpline_money::Msat;
 use warpline_regtest::Regtest;
-use warpline_testkit::harness::eventually;
 use warpline_till::{
     BitcoinNode, BitcoinSource, Clock, InvoiceId, Lightning, LightningError, LightningPayment,
     LightningRequest, LightningWish, NewInvoice, Payout, Rates, Record, Requested, Shop,
@@ -107,7 +107,7 @@ impl Lightning for Distant {
 }
 
 async fn shop_with_a_distant_node() -> (Shop, Arc<Distant>, TempDir) {
-    warpline_testkit::set_deadline();
+    warpline_harness::set_deadline();
     let answers = Arc::new(Semaphore::new(0));
     let node = Arc::new(Distant { answers, orders: 0.into(), clock: START.into() });
     let (directory, timed) = (tempfile::tempdir().unwrap(), Arc::clone(&node));

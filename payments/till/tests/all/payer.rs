@@ -2,8 +2,8 @@
 
 use axum::{Router, response::Html};
 use serde_json::json;
+use warpline_harness::{Browser, wait_until};
 use warpline_money::Decision;
-use warpline_testkit::{Browser, harness::wait_until};
 
 use crate::{receipts::counter_sale, refunds::key, world::World};
 

@@ -2,7 +2,7 @@
 
 use axum::{Router, response::Html, routing::get};
 use serde_json::{Value, json};
-use warpline_testkit::Browser;
+use warpline_harness::Browser;
 use warpline_till::{KeyInfo, Permission, pages};
 
 use crate::world::World;

@@ -8,8 +8,8 @@ use std::sync::{
 use axum::{Router, extract::Path, http::StatusCode, routing::get};
 use rust_decimal::Decimal;
 use tokio::sync::Notify;
+use warpline_harness::{eventually, serve};
 use warpline_money::Currency;
-use warpline_testkit::harness::{eventually, serve};
 use warpline_till::{RateFeed, RateSource, Rates};
 
 /// A source whose price the test chooses. Without a price, it fails.
@@ -23,7 +23,7 @@ async fn source(price: &Arc<AtomicU64>) -> RateSource {
 }
 
 async fn serve(routes: Router) -> RateSource {
-    warpline_testkit::set_deadline();
+    warpline_harness::set_deadline();
     let url = serve!(routes) + "/{CODE}";
     RateSource { url: url.leak(), path: "{CODE}" }
 }

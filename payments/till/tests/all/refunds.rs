@@ -6,8 +6,8 @@ use alloy_primitives::Address;
 use bitcoin::hashes::{Hash as _, sha256};
 use serde_json::{Value, json};
 use warpline_coin::Accounts;
+use warpline_harness::eventually;
 use warpline_money::Msat;
-use warpline_testkit::harness::eventually;
 use warpline_till::{
     Clock, CoinPayout, InvoiceId, KeyInfo, Lightning, LightningPayment, LightningWish, Outcome,
     Permission, Rates, RefundKey, Requested, Shop, open_store, pages,

@@ -3,8 +3,8 @@
 use bitcoin::hashes::{Hash as _, sha256};
 use rust_decimal::Decimal;
 use serde_json::{Value, json};
+use warpline_harness::eventually;
 use warpline_money::{Decision, Msat};
-use warpline_testkit::harness::eventually;
 use warpline_till::{InvoiceId, LightningPayment, Outcome, QuoteId, Record};
 
 use crate::world::World;

@@ -6,8 +6,8 @@ use axum::{Router, routing::post};
 use bitcoin::{Network, hashes::Hash as _};
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
+use warpline_harness::{eventually, serve};
 use warpline_money::{Msat, TransferState};
-use warpline_testkit::harness::{eventually, serve};
 use warpline_till::{Cashier, KeyInfo, Payout, Permission, RefundKey, Shop};
 
 use crate::world::{TPUB, World};

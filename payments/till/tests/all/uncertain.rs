@@ -2,8 +2,8 @@
 
 use bitcoin::hashes::{Hash as _, sha256};
 use serde_json::{Value, json};
+use warpline_harness::eventually;
 use warpline_money::{Decision, Msat, TransferState};
-use warpline_testkit::harness::eventually;
 use warpline_till::{Outcome, RefundKey};
 
 use crate::world::World;

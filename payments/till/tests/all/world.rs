@@ -18,9 +18,9 @@ use tempfile::TempDir;
 use tokio::{net::TcpListener, task::JoinHandle};
 use warpline_bank::BankAccount;
 use warpline_coin::ChainNode;
+use warpline_harness::{eventually, wait_until};
 use warpline_money::{Currency, Margin, Status};
 use warpline_regtest::{Regtest, Servers};
-use warpline_testkit::harness::{eventually, wait_until};
 use warpline_till::{
     BitcoinNode, BitcoinSource, Cashier, Clock, InvoiceId, IssuedMoney, KeyInfo, Lightning,
     Partner, Payout, Permission, Policy, Rates, Record, RemittanceConfig, Shop, ShopConfig,
@@ -120,7 +120,7 @@ impl World {
         node: Option<Arc<FakeNode>>,
         configure: impl FnOnce(&mut ShopConfig, &Path),
     ) -> Self {
-        warpline_testkit::set_deadline();
+        warpline_harness::set_deadline();
         let clock = Arc::new(AtomicU64::new(START));
         let directory = tempfile::tempdir().unwrap();
         let mut config = ShopConfig {

@@ -11,8 +11,8 @@ use alloy_sol_types::{Eip712Domain, SolStruct as _};
 use axum::http::HeaderMap;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use tokio::task::JoinSet;
+use warpline_harness::{Process, eventually};
 use warpline_primitives::Key;
-use warpline_testkit::harness::{Process, eventually};
 use warpline_till::{AttachedPayments as _, Clock, store::Store};
 use warpline_voucher::abi::{ChannelConfig, Voucher, domain};
 

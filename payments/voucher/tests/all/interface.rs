@@ -1,6 +1,6 @@
 //! The members of the x402 headers that a seller sends.
 
-use warpline_testkit::Interface;
+use warpline_harness::Interface;
 use warpline_till::{AttachedPayments as _, Taken};
 
 use crate::{

@@ -28,7 +28,7 @@ pub(crate) struct Node {
 impl Node {
     /// Starts a node.
     pub(crate) fn start() -> Self {
-        warpline_testkit::set_deadline();
+        warpline_harness::set_deadline();
         let directory = tempfile::tempdir().unwrap();
         let state = directory.path().join("state.json");
         std::fs::write(&state, format!("{{ \"accounts\": {} }}", payment_accounts_json())).unwrap();

@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc};
 use axum::{Router, http::StatusCode};
 use bitcoin::Network;
 use rust_decimal::Decimal;
-use warpline_testkit::harness::serve;
+use warpline_harness::serve;
 use warpline_till::{
     Clock, Rates, Shop, ShopConfig,
     gate::{self, GateConfig},

@@ -12,7 +12,7 @@ use rust_decimal::Decimal;
 use serde_json::json;
 use warpline_coin::WEI_PER_SAT;
 use warpline_contracts::{CHANNELS_ADDRESS, PEG_V2};
-use warpline_testkit::{Service, free_port, harness::wait_until, wait_for};
+use warpline_harness::{Service, free_port, wait_for, wait_until};
 use warpline_till::{CoinWallet, Payout};
 
 use self::world::{Fault, World};

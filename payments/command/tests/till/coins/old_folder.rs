@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use warpline_coin::WEI_PER_SAT;
-use warpline_testkit::free_port;
+use warpline_harness::free_port;
 use warpline_till::CoinWallet;
 
 use super::{ANA, world::World};

@@ -20,12 +20,8 @@ use tempfile::TempDir;
 use tokio::task::block_in_place;
 use warpline_coin::{Accounts, ChainNode, WEI_PER_SAT};
 use warpline_contracts::PEG;
+use warpline_harness::{Service, free_port, serve, wait_for, wait_until};
 use warpline_regtest::{DevNode, Regtest};
-use warpline_testkit::{
-    Service, free_port,
-    harness::{serve, wait_until},
-    wait_for,
-};
 use warpline_till::CoinWallet;
 
 use crate::{TPUB, call, printed, till, upgrade::payer::Payer};

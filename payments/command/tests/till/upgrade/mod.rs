@@ -13,8 +13,8 @@ use std::{collections::BTreeMap, env, fs, path::Path, process::Command};
 
 use bitcoin::{Address, Amount};
 use serde_json::{Value, json};
+use warpline_harness::{files_in, sample, wait_for, wait_until};
 use warpline_regtest::Regtest;
-use warpline_testkit::{files_in, harness::wait_until, sample, wait_for};
 
 use self::{
     payer::{PRICE_MSAT, Payer},

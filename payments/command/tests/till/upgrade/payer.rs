@@ -9,9 +9,9 @@ use alloy_sol_types::{SolCall as _, SolStruct as _, SolValue as _, eip712_domain
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 use warpline_contracts::{CHANNELS_ADDRESS, COLLECTOR_ADDRESS, SAT_ADDRESS};
+use warpline_harness::Service;
 use warpline_primitives::Key;
 use warpline_regtest::DevNode;
-use warpline_testkit::Service;
 use warpline_voucher::abi::{
     ChannelConfig, Channels::depositCall, ReceiveWithAuthorization, Voucher, domain,
 };

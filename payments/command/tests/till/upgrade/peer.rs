@@ -3,6 +3,7 @@
 use std::fs;
 
 use bitcoin::{Amount, Network, secp256k1::PublicKey};
+use warpline_harness::{Service, wait_for, wait_until};
 use warpline_lightning::{
     Backend, LightningConfig, LightningNode, StopOnDrop,
     ldk_node::{
@@ -12,7 +13,6 @@ use warpline_lightning::{
     },
 };
 use warpline_regtest::Regtest;
-use warpline_testkit::{Service, harness::wait_until, wait_for};
 use warpline_till::open_store;
 
 use super::world::World;

@@ -8,8 +8,8 @@ use std::{
 };
 
 use serde_json::{Value, json};
+use warpline_harness::{Service, set_deadline, wait_until};
 use warpline_regtest::Regtest;
-use warpline_testkit::{Service, harness::wait_until, set_deadline};
 
 use super::payer::{Payer, SELLER};
 use crate::{call, free_port};

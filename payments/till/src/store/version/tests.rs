@@ -79,7 +79,7 @@ fn a_migration_continues_after_a_kill_or_a_full_disk() {
     if let Some(path) = env::var_os(FILE) {
         process::exit(open(path.as_ref(), TWO_STEPS).map_or(DISK_FAILED, |_| 0));
     }
-    warpline_testkit::set_deadline();
+    warpline_harness::set_deadline();
     let interrupt = |setup: &str| {
         let (_folder, path) = without_version();
         let mut child = Command::new("sh");

@@ -103,7 +103,7 @@ async fn pages((directory, key): &(TempDir, String), path: &str) -> (u64, String
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_times_the_invoices_cost_at_most_twice_the_reads() {
-    warpline_testkit::set_deadline();
+    warpline_harness::set_deadline();
     let (small, large) = (filled(6).await, filled(60).await);
     let since = START - 2 * 100 * DAY_S;
     let day = format!("startDate={since}&endDate={}", since + DAY_S - 1);

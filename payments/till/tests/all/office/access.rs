@@ -1,7 +1,7 @@
 //! Who gets in: routes, passwords, sessions and invitations.
 
 use serde_json::json;
-use warpline_testkit::Interface;
+use warpline_harness::Interface;
 use warpline_till::{Cashier, Role, UserError, api, office, pages};
 
 use super::PASSWORD;

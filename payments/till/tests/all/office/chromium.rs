@@ -6,8 +6,8 @@ use std::{cell::Cell, path::Path, time::Duration};
 
 use serde_json::json;
 use tokio::net::TcpListener;
+use warpline_harness::Browser;
 use warpline_money::Msat;
-use warpline_testkit::Browser;
 use warpline_till::{office, pages};
 
 use super::{HOSTILE, PASSWORD};
@@ -191,7 +191,7 @@ impl Merchant {
         self.menu("Refunds and payouts", "of the last 90 days");
         self.go("Offer <img", HOSTILE);
         self.go("Approve", "The payout is approved");
-        warpline_testkit::wait_for("the policy", || {
+        warpline_harness::wait_for("the policy", || {
             self.browser.open(self.browser.run("return location.href").as_str().unwrap());
             self.browser.wait_for("Details").contains("A large amount").then_some(())
         });
@@ -214,7 +214,7 @@ impl Merchant {
         let file = folder.join("2096-10-01_2096-10-02_books.csv");
         let read = || std::fs::read_to_string(&file).ok().filter(|table| !table.is_empty());
         assert!(
-            warpline_testkit::wait_for("the books", read).contains("customers,lightning,40000")
+            warpline_harness::wait_for("the books", read).contains("customers,lightning,40000")
         );
         self.menu("Audit log", "Books downloaded");
         self.press("Refund released");

@@ -2,7 +2,7 @@
 
 use axum::{Router, response::Redirect, routing::get, routing::post};
 use serde_json::{Value, json};
-use warpline_testkit::Browser;
+use warpline_harness::Browser;
 use warpline_till::Role;
 
 use super::{HOSTILE, PASSWORD};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use warpline_harness::wait_until;
 use warpline_money::{Msat, TransferState};
-use warpline_testkit::harness::wait_until;
 use warpline_till::{InvoiceId, Role, Transfer};
 
 use super::{HOSTILE, PASSWORD};

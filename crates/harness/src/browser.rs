@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Process, Request, Wait};
+use crate::{Process, Request, Wait};
 
 /// The limit for one WebDriver command. Only a page that hangs takes this long, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_mins(2);

@@ -62,11 +62,11 @@ pub fn retry<T>(attempt: impl FnMut() -> Result<T, String>) -> T {
 #[macro_export]
 macro_rules! __eventually {
     ($what:expr, $poll:expr $(, $field:ident = $value:expr)* $(,)?) => {{
-        let mut wait = $crate::harness::Wait::ASYNC;
+        let mut wait = $crate::Wait::ASYNC;
         $(wait.$field = $value;)*
         let start = ::tokio::time::Instant::now();
         loop {
-            if let Some(value) = $crate::harness::PollResult::ready($poll) {
+            if let Some(value) = $crate::PollResult::ready($poll) {
                 break value;
             }
             if start.elapsed().as_secs() >= wait.timeout_s {

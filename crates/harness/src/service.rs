@@ -10,7 +10,7 @@ use std::{
 
 use tempfile::NamedTempFile;
 
-use crate::harness::{Process, Wait};
+use crate::{Process, Wait};
 
 /// A server process. Dropping it kills the process, and prints its output if the test has failed.
 #[derive(Debug)]

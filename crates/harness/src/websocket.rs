@@ -7,7 +7,7 @@ use std::{
 
 use serde_json::Value;
 
-use super::http::{Http, Response, rpc_body};
+use crate::http::{Http, Response, rpc_body};
 
 const FIN: u8 = 0x80;
 const MASKED: u8 = 0x80;
