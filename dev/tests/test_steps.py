@@ -19,10 +19,11 @@ main "$@"
 """
 
 
-def run(*steps):
+def run(*steps, variables=""):
     with tempfile.TemporaryDirectory() as target:
         environment = {**os.environ, "CARGO_TARGET_DIR": target}
-        return subprocess.run(["bash", "-c", STEPS, "run", *steps], cwd=ROOT, env=environment, capture_output=True, text=True)
+        script = STEPS.replace("main ", f"{variables}\nmain ")
+        return subprocess.run(["bash", "-c", script, "run", *steps], cwd=ROOT, env=environment, capture_output=True, text=True)
 
 
 class Steps(unittest.TestCase):
@@ -35,6 +36,12 @@ class Steps(unittest.TestCase):
         done = run("good")
         self.assertEqual(done.returncode, 0)
         self.assertTrue(done.stdout.endswith("did not run: some data\n"))
+
+    def test_unselected_steps_neither_run_nor_fail(self):
+        done = run(variables="unselected=(early unlisted) selection_note='not selected: two'")
+        self.assertEqual((done.returncode, done.stderr), (1, "ci: these steps did not pass: piped\n"))
+        self.assertNotIn("early", done.stdout)
+        self.assertTrue(done.stdout.endswith("not selected: two\n"))
 
     def test_an_unknown_step_runs_nothing(self):
         done = run("good", "other")
