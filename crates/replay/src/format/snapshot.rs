@@ -9,10 +9,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use alloy_consensus::{Block, BlockBody, Extended, Header};
 use alloy_eips::{eip2718::Encodable2718, eip4895::Withdrawals};
-use alloy_primitives::{Address, B256, Bytes, keccak256};
-use op_alloy_consensus::DEPOSIT_TX_TYPE_ID;
-use serde::Deserialize;
-use serde_json::value::RawValue;
+use alloy_primitives::{Address, B256, Bytes, Sealed, keccak256};
+use op_alloy_consensus::{DEPOSIT_TX_TYPE_ID, OpTxEnvelope, POST_EXEC_TX_TYPE_ID, PostExecPayload};
+use serde::{Deserialize, Deserializer, de};
+use serde_json::{Value, value::RawValue};
 use warpline_chain::ChainSpec;
 
 use super::{check_hash, field};
@@ -43,6 +43,31 @@ impl<T> BlockJson<T> {
             uncles,
             withdrawals,
         }
+    }
+}
+
+/// A transaction of an OP Stack rollup.
+///
+/// The refunds of Lagoon have their RLP in `input` (`protocol/lagoon/post-exec.md` of the OP Stack
+/// specification). op-alloy writes that form, but reads only one with the members of the payload.
+struct OfRollup(OpTxEnvelope);
+
+impl<'de> Deserialize<'de> for OfRollup {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        struct Refunds {
+            hash: B256,
+            input: Bytes,
+        }
+        let json = Value::deserialize(deserializer)?;
+        let kind = Quantity::deserialize(&json["type"]).ok();
+        if kind != Some(Quantity(POST_EXEC_TX_TYPE_ID.into())) || json.get("version").is_some() {
+            return OpTxEnvelope::deserialize(json).map(Self).map_err(de::Error::custom);
+        }
+        let Refunds { hash, input } = Refunds::deserialize(json).map_err(de::Error::custom)?;
+        let payload = PostExecPayload::from_rlp_bytes(&input)
+            .map_err(|error| de::Error::custom(format!("`input` has no refunds: {error}")))?;
+        Ok(Self(OpTxEnvelope::PostExec(Sealed::new_unchecked(payload.into(), hash))))
     }
 }
 
@@ -79,7 +104,7 @@ impl RpcBlock {
     ) -> Result<Self, Problem> {
         let header: Header = json.decode(field, place)?;
         let block = if begins_with_deposit(field) {
-            json.decode::<BlockJson<_>>(field, place)?.map(Extended::Other)
+            json.decode::<BlockJson<_>>(field, place)?.map(|OfRollup(it)| Extended::Other(it))
         } else {
             json.decode::<BlockJson<_>>(field, place)?.map(Extended::BuiltIn)
         };

@@ -11,6 +11,7 @@ pub mod example;
 mod fixtures;
 mod folder;
 mod fuzz;
+mod lagoon;
 mod mainnet;
 mod malformed;
 mod parts;
