@@ -97,6 +97,28 @@ fn a_fork_has_the_opcodes_of_its_chain_at_that_time() {
 }
 
 #[test]
+fn a_fork_continues_a_block_with_the_refunds_of_lagoon() {
+    let remote = Dev::start(&[]);
+    let paid = remote.send(json!({"from": ALICE, "to": BOB}))["transactionHash"].take();
+    let wire = through(&remote, |call, answer| {
+        if call["method"] == "eth_getTransactionByHash" {
+            answer["result"] = json!({"blockNumber": "0x1"});
+        } else if call["params"][1] == true {
+            let refunds = json!({"type": "0x7d", "hash": B256::ZERO, "input": "0xc60101c3c20107"});
+            answer["result"]["transactions"].as_array_mut().unwrap().push(refunds);
+        }
+    });
+    let block = anvil_fork(&wire.url, &[]).call("eth_getBlockByNumber", json!(["0x1", true]));
+    assert_eq!(block["transactions"][1]["type"], "0x7d");
+    let fork = anvil_fork(&wire.url, &["--fork-transaction-hash", paid.as_str().unwrap()]);
+    assert_eq!(head(&fork)["transactions"], json!([paid]));
+    let refunds = B256::ZERO.to_string();
+    let arguments = ["dev", "-p", "0", "-f", &wire.url, "--fork-transaction-hash", &refunds];
+    let said = stderr(&warpline().args(arguments).assert().failure());
+    assert!(said.contains("--fork-block-number 1"), "{said}");
+}
+
+#[test]
 fn on_arbitrum_the_block_number_is_that_of_ethereum() {
     let remote = Dev::start(&["--chain-id", "42161"]);
     remote.call("anvil_mine", json!([9]));

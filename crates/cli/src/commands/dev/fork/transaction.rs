@@ -24,6 +24,9 @@ pub(super) struct PartialBlock {
     mix_hash: Option<B256>,
     parent_beacon_block_root: Option<B256>,
     transactions: Vec<Value>,
+    /// Whether the whole block ends with the gas refunds of Lagoon.
+    #[serde(skip)]
+    has_refunds: bool,
 }
 
 impl PartialBlock {
@@ -38,6 +41,13 @@ impl PartialBlock {
         let index = block.transactions.iter().position(|it| it["hash"] == json!(hash));
         let index =
             index.with_context(|| format!("block {number} lacks the transaction {hash}"))?;
+        let last_type = block.transactions.last().and_then(|it| it["type"].as_str());
+        block.has_refunds = last_type.is_some_and(|it| it.eq_ignore_ascii_case("0x7d"));
+        ensure!(
+            !block.has_refunds || index + 1 < block.transactions.len(),
+            "{hash} only lists the gas refunds at the end of its block: use --fork-block-number {}",
+            block.number
+        );
         block.transactions.truncate(index + 1);
         Ok(block)
     }
@@ -55,6 +65,9 @@ impl PartialBlock {
         genesis: &Genesis,
     ) -> anyhow::Result<Vec<String>> {
         let (mut candidates, mut notes) = (Vec::new(), Vec::new());
+        if self.has_refunds {
+            notes.push("The fork lacks the gas refunds of its last block.".to_owned());
+        }
         for (index, json) in self.transactions.iter().enumerate() {
             match decode(json, genesis) {
                 Ok(transaction) => candidates.push(transaction),
