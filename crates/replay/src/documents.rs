@@ -6,16 +6,17 @@
 //!
 //! Names matter only in directories and archives: files whose name does not look like JSON, a
 //! capture or an archive are skipped there, for example a README. The several files of a block of pevm
-//! are also found by their names, and become one document.
+//! are also found by their names, and become one document. So do the saved answers of a node about one block,
+//! which are found by their content.
 
 mod archive;
 mod bincode;
+mod names;
+mod parts;
 mod pevm;
 
 use std::{
-    cmp::Ordering,
     collections::HashSet,
-    ffi::OsStr,
     fs::File,
     io::{self, BufReader, Cursor, Read},
     path::{Path, PathBuf},
@@ -26,14 +27,26 @@ use flate2::read::MultiGzDecoder;
 use walkdir::WalkDir;
 use warpline_limits::{FileLimit, without_bom};
 
-use self::{archive::TAR_BLOCK, pevm::Pevm};
-use crate::{Capture, InputError, InputProblem, Origin, capture::CAPTURE_HEAD};
+pub use self::parts::{TRACED_CASE, part_in};
+use self::{
+    archive::TAR_BLOCK,
+    names::{is_candidate, is_for_rlp, natural_order},
+    parts::Parts,
+    pevm::Pevm,
+};
+use crate::{
+    Capture, InputError, InputProblem, Origin,
+    capture::CAPTURE_HEAD,
+    format::part::{Outline, starts_with_block},
+};
 
 /// Largest number of compression layers around one file or archive member.
 const MAX_LAYERS: usize = 4;
 /// Largest length of a document.
 const MAX_DOCUMENT_BYTES: u64 = FileLimit::DOCUMENT.bytes();
 const TOO_LARGE: InputProblem = InputProblem::TooLarge { limit: MAX_DOCUMENT_BYTES };
+/// Largest length of a block in binary RLP. A longer file is a chain file.
+const MAX_RLP_BYTES: u64 = 32 << 20;
 /// The published test fixtures use a window of 2^27 bytes, more than zstd accepts by default.
 const ZSTD_WINDOW_LOG: u32 = 27;
 /// The first entry of an era1 file.
@@ -54,7 +67,8 @@ pub struct Document {
 }
 
 /// The documents of a list of paths, in the order of the list. Files in directories are in natural
-/// order: `9.json` comes before `10.json`.
+/// order: `9.json` comes before `10.json`. A block with its witness or traces in other files is one document.
+/// Such documents come last.
 ///
 /// [`Inputs`](crate::Inputs) also decodes the documents. Use this iterator to decode them on several
 /// threads.
@@ -65,6 +79,7 @@ pub struct Documents {
     archive: Option<Archive>,
     captures: Option<CaptureFile>,
     pevm: Pevm,
+    parts: Parts,
 }
 
 impl Documents {
@@ -72,7 +87,15 @@ impl Documents {
     pub fn open(paths: impl IntoIterator<Item = impl Into<PathBuf>>) -> Self {
         let paths: Vec<_> = paths.into_iter().map(Into::into).collect();
         let (roots, excluded) = (paths.into_iter(), HashSet::new());
-        Self { roots, excluded, walk: None, archive: None, captures: None, pevm: Pevm::default() }
+        Self {
+            roots,
+            excluded,
+            walk: None,
+            archive: None,
+            captures: None,
+            pevm: Pevm::default(),
+            parts: Parts::default(),
+        }
     }
 
     /// Skips these files in directories. Their paths start with the path of the directory as it was given
@@ -88,10 +111,7 @@ impl Documents {
             return None;
         }
         let origin = Origin::file(path);
-        let content = File::open(path)
-            .map_err(InputProblem::Unreadable)
-            .and_then(|file| Content::of(Box::new(BufReader::new(file))));
-        match content {
+        match Content::open(path) {
             Ok(Content::Tar(reader)) => {
                 self.archive = Some(Archive { origin, reader, has_pevm: false });
                 None
@@ -115,6 +135,12 @@ impl Documents {
         origin: Origin,
         named: bool,
     ) -> Option<Result<Document, InputError>> {
+        let name = origin.member.as_deref().map_or(origin.path.as_path(), Path::new);
+        if !named && is_for_rlp(name) {
+            let Ok(Content::Plain(reader)) = content else { return None };
+            let document = read_document(reader, origin, named).ok()?;
+            return Outline::of(&document.bytes).ok()?.map(|_| Ok(document));
+        }
         Some(match content {
             Ok(Content::Captures(reader)) => {
                 self.captures = Some(CaptureFile::new(reader, origin, named));
@@ -162,12 +188,8 @@ impl Documents {
         self.walk = None;
         None
     }
-}
 
-impl Iterator for Documents {
-    type Item = Result<Document, InputError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
+    fn next_unjoined(&mut self) -> Option<Result<Document, InputError>> {
         loop {
             if let Some(file) = &mut self.captures {
                 match file.next() {
@@ -214,6 +236,19 @@ impl Iterator for Documents {
     }
 }
 
+impl Iterator for Documents {
+    type Item = Result<Document, InputError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        while let Some(found) = self.next_unjoined() {
+            if let Some(whole) = found.and_then(|it| self.parts.keep(it)).transpose() {
+                return Some(whole);
+            }
+        }
+        self.parts.next_joined()
+    }
+}
+
 /// The type of a file after decompression.
 enum Content {
     Plain(Stream),
@@ -223,10 +258,24 @@ enum Content {
 }
 
 impl Content {
+    fn open(path: &Path) -> Result<Self, InputProblem> {
+        Self::of(Box::new(BufReader::new(File::open(path).map_err(InputProblem::Unreadable)?)))
+    }
+
+    /// A single block in RLP, which may have a witness. A chain file is not read to its end.
+    fn of_one_block(reader: Peeked) -> Result<Self, InputProblem> {
+        let bytes = read_up_to(&mut reader.into_stream(), MAX_RLP_BYTES + 1).unwrap_or_default();
+        let mut rest = &*bytes;
+        match alloy_rlp::Header::decode_bytes(&mut rest, true).is_ok() && rest.is_empty() {
+            true => Ok(Self::Plain(Box::new(Cursor::new(bytes)))),
+            false => Err(InputProblem::ChainFile),
+        }
+    }
+
     fn of(reader: Stream) -> Result<Self, InputProblem> {
         let reader = Peeked::uncompressed(reader, TAR_BLOCK)?;
         if starts_with_block(&reader.head) {
-            return Err(InputProblem::ChainFile);
+            return Self::of_one_block(reader);
         }
         let make = if reader.head.get(257..262) == Some(b"ustar") {
             Self::Tar
@@ -409,6 +458,16 @@ fn read_up_to(reader: &mut Stream, length: u64) -> Result<Vec<u8>, InputProblem>
     FileLimit::DOCUMENT.read_from(reader.take(length)).map_err(InputProblem::Unreadable)
 }
 
+/// The content of a file that is neither an archive nor a capture.
+fn read_plain(path: &Path) -> Result<Vec<u8>, InputError> {
+    let origin = Origin::file(path);
+    match Content::open(path) {
+        Ok(Content::Plain(reader)) => Ok(read_document(reader, origin, false)?.bytes),
+        Ok(_) => Err(InputError::new(origin, InputProblem::UnknownFormat)),
+        Err(problem) => Err(InputError::new(origin, problem)),
+    }
+}
+
 fn read_document(reader: Stream, origin: Origin, named: bool) -> Result<Document, InputError> {
     match FileLimit::DOCUMENT.read_from(reader) {
         Ok(bytes) => Ok(Document { origin, bytes: without_bom(bytes), named }),
@@ -416,60 +475,5 @@ fn read_document(reader: Stream, origin: Origin, named: bool) -> Result<Document
             Err(InputError::new(origin, TOO_LARGE))
         }
         Err(error) => Err(InputError::new(origin, InputProblem::Unreadable(error))),
-    }
-}
-
-/// Whether a file in a directory or archive may contain inputs, according to its name.
-fn is_candidate(path: &Path) -> bool {
-    const ENDINGS: [&str; 8] =
-        [".json", ".json.gz", ".json.zst", ".capture", ".tar", ".tar.gz", ".tgz", ".tar.zst"];
-    let name = path.file_name().map(|name| name.to_string_lossy().to_ascii_lowercase());
-    // macOS keeps the attributes of NAME in `._NAME`, in archives and on foreign disks.
-    let name = name.filter(|name| !name.starts_with("._"));
-    name.is_some_and(|name| ENDINGS.iter().any(|ending| name.ends_with(ending)))
-}
-
-/// Whether a file that starts with `head` starts with an encoded block. A block is a list, its first
-/// element is the header, and the first element of the header is the parent hash.
-fn starts_with_block(head: &[u8]) -> bool {
-    fn payload(list: &[u8]) -> Option<&[u8]> {
-        let length_bytes = list.first()?.checked_sub(0xf7).filter(|length| *length > 0)?;
-        list.get(1 + usize::from(length_bytes)..)
-    }
-    const HASH: u8 = 0x80 + 32;
-    payload(head).and_then(payload).is_some_and(|header| header.first() == Some(&HASH))
-}
-
-/// Compares file names as text, but numbers in them by value.
-fn natural_order(one: &OsStr, other: &OsStr) -> Ordering {
-    let (one, other) = (one.as_encoded_bytes(), other.as_encoded_bytes());
-    sort_keys(one).cmp(sort_keys(other)).then_with(|| one.cmp(other))
-}
-
-/// Returns a key for each number in a name, and for each other byte. The key of a number contains its
-/// length without leading zeros, because a longer number is larger.
-fn sort_keys(name: &[u8]) -> impl Iterator<Item = (u8, usize, &[u8])> {
-    let parts = name.chunk_by(|one, next| one.is_ascii_digit() && next.is_ascii_digit());
-    parts.map(|part| match part {
-        [byte, ..] if !byte.is_ascii_digit() => (*byte, 0, &part[..0]),
-        number => {
-            let zeros = number.iter().take_while(|digit| **digit == b'0').count();
-            (b'0', number.len() - zeros, &number[zeros..])
-        }
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn numbers_in_file_names_are_compared_by_value() {
-        let sorted =
-            ["-", "007.json", "9.json", "10.json", "a", "a9-b", "a10", "a10-b2", "a10-b10"];
-        let mut names = sorted;
-        names.reverse();
-        names.sort_by(|one, other| natural_order(one.as_ref(), other.as_ref()));
-        assert_eq!(names, sorted);
     }
 }

@@ -2,6 +2,7 @@
 
 mod chain_test;
 mod ethrex;
+pub(crate) mod part;
 mod rules;
 pub(crate) mod snapshot;
 pub(crate) mod witness;
@@ -14,6 +15,7 @@ use serde_json::value::RawValue;
 pub use chain_test::{ChainTest, Expectation, PostState, TestBlock};
 pub(crate) use rules::Rules;
 
+use self::part::{Outline, Part};
 use crate::{
     InputError, InputProblem, Origin,
     capture::Capture,
@@ -21,14 +23,16 @@ use crate::{
     json::{Fields, Format, Json, detect_format, result_of},
 };
 
-const ONLY_HASHES: &str = "the block has only the hashes of its transactions: ask for full transactions, with `true` as \
+pub(crate) const ONLY_HASHES: &str = "the block has only the hashes of its transactions: ask for full transactions, with `true` as \
     the second parameter of `eth_getBlockByNumber`, or with `cast block --full --json`";
-const NO_STATE: &str = "a block alone has no state for its execution: join it with the answer of \
-    `debug_executionWitness` as {\"block\": …, \"witness\": …}, or use `warpline replay --rpc`";
+const NO_STATE: &str = "a block alone has no state for its execution: save its answer of \
+    `debug_executionWitness` or its traces of the `prestateTracer` beside it, or use `warpline replay --rpc`";
 
 /// The contents of a JSON document.
 pub(crate) enum Decoded {
     Block(Box<Capture>),
+    /// A block whose state must still be computed from its traces.
+    Traced(Box<Capture>),
     /// One result per case, so that a malformed case does not affect the others.
     ChainTests(Vec<Result<ChainTest, InputError>>),
     /// A document of no known format, with the reason for a caller that has named it.
@@ -44,14 +48,20 @@ pub(crate) fn decode(
     let locate = |problem: Problem| problem.in_origin(origin.clone());
     let json = Json::new(document);
     let Some(mut fields) = json.fields().map_err(locate)? else {
-        return Ok(Decoded::Unknown(InputProblem::UnknownFormat));
+        return Ok(Decoded::Unknown(why_unknown(document)));
     };
     let translation = ethrex::Translation::of(json, &fields, rules).map_err(locate)?;
     if let Some(translation) = &translation {
         translation.add_to(&mut fields);
     }
     let locate = |problem| locate(only_hashes(&fields).unwrap_or(problem));
+    let has = |part: Part| fields.contains_key(part.member());
     match detect_format(&fields) {
+        None if has(Part::Block) && (has(Part::Reads) || has(Part::Diffs)) => rules
+            .apply(json, &fields, |chain| witness::without_state(json, &fields, chain))
+            .map(|capture| Decoded::Traced(Box::new(capture)))
+            .map_err(locate),
+        None if has(Part::Block) && has(Part::Receipts) => Ok(Decoded::Unknown(unusable(NO_STATE))),
         None => Ok(Decoded::Unknown(why_unknown(document))),
         Some(Format::Snapshot) => rules
             .apply(json, &fields, |chain| snapshot::decode(json, &fields, chain))
@@ -100,14 +110,18 @@ fn only_hashes(fields: &Fields<'_>) -> Option<Problem> {
     block.has_only_hashes().then(|| Problem::at("block.transactions[0]", unusable(ONLY_HASHES)))
 }
 
-/// Says what an object of no known format lacks, if it is a block.
-fn why_unknown(document: &[u8]) -> InputProblem {
-    match serde_json::from_slice(document).ok().and_then(BlockOutline::of) {
-        None => InputProblem::UnknownFormat,
-        Some(block) if block.has_only_hashes() => {
-            unusable(format!("{ONLY_HASHES}. Also, {NO_STATE}"))
-        }
-        Some(_) => unusable(NO_STATE),
+/// Says what a document of no known format lacks, if it is an answer of a node.
+pub(crate) fn why_unknown(document: &[u8]) -> InputProblem {
+    let value = serde_json::from_slice(document).ok();
+    if let Some(Err(refusal)) = value.map(result_of) {
+        return refusal;
+    }
+    if value.and_then(BlockOutline::of).is_some_and(|block| block.has_only_hashes()) {
+        return unusable(format!("{ONLY_HASHES}. Also, {NO_STATE}"));
+    }
+    match Outline::of(document) {
+        Ok(Some(outline)) if outline.part != Part::Empty => unusable(outline.part.lack()),
+        _ => InputProblem::UnknownFormat,
     }
 }
 

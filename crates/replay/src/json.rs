@@ -111,18 +111,23 @@ pub(crate) fn result_of(value: &RawValue) -> Result<&RawValue, InputProblem> {
     #[serde(deny_unknown_fields)]
     struct Answer<'a> {
         #[serde(rename = "jsonrpc")]
-        _version: de::IgnoredAny,
+        version: Option<de::IgnoredAny>,
         #[serde(rename = "id")]
         _id: Option<de::IgnoredAny>,
         #[serde(borrow)]
         result: Option<&'a RawValue>,
         error: Option<serde_json::Value>,
     }
+    // serde would also take a list of four for this struct.
+    if !value.get().starts_with('{') {
+        return Ok(value);
+    }
     // The first unknown field ends the attempt, so a large object is not read twice.
-    let Ok(Answer { result, error, .. }) = serde_json::from_str(value.get()) else {
+    let Ok(Answer { version, result, error, .. }) = serde_json::from_str(value.get()) else {
         return Ok(value);
     };
-    result.ok_or_else(|| {
+    // Some tools save only the member `result`.
+    result.or(version.is_none().then_some(value)).ok_or_else(|| {
         let said = error.map_or_else(|| "null".to_owned(), |error| format!("the error {error}"));
         InputProblem::Unreadable(std::io::Error::other(format!(
             "the node has answered with {said}"

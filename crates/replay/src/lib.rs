@@ -70,7 +70,11 @@ pub use chain_file::{
 };
 pub use deprecated::*;
 pub use documents::{Document, Documents};
+#[doc(hidden)]
+pub use documents::{TRACED_CASE, part_in};
 pub use error::{InputError, InputProblem, JsonFault};
+#[doc(hidden)]
+pub use format::part::Part;
 pub use format::{ChainTest, Expectation, PostState, TestBlock};
 pub use input::{BlockInput, Ommers, PreconditionError};
 pub use origin::{JsonPath, Origin};
@@ -81,7 +85,7 @@ pub use remote::{
     StateFrom, TransportError, ask, chain_id_of, decode, system_contracts,
 };
 #[doc(hidden)]
-pub use remote::{Overloaded, StateClient, TraceRequest};
+pub use remote::{Overloaded, SavedBlock, StateClient, TraceRequest};
 pub use roots::{TransactionRoots, pre_byzantium_receipts};
 pub use runner::{
     BlockOutcome, BlockReport, CaseFailure, CaseReport, ExecutionError, Rejection, Verdict,

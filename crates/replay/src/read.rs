@@ -5,9 +5,9 @@ use std::{path::PathBuf, sync::Arc, vec};
 use warpline_chain::{ChainConfig, ChainSpec};
 
 use crate::{
-    BlockInput, Capture, ChainTest, InputError, Origin,
+    BlockInput, Capture, ChainTest, InputError, Origin, SavedBlock,
     documents::{Document, Documents},
-    format::{self, Decoded, Rules},
+    format::{self, Decoded, Rules, unusable},
 };
 
 /// An item of [`Inputs`].
@@ -167,6 +167,13 @@ impl Document {
         match format::decode(&bytes, &origin, rules) {
             Err(error) => vec![Err(error)],
             Ok(Decoded::Block(capture)) => vec![Ok(Captured::Block(origin, capture))],
+            Ok(Decoded::Traced(mut capture)) => {
+                vec![match SavedBlock::of(&bytes).map(|it| it.add_state(&mut capture)) {
+                    Some(Ok(())) => Ok(Captured::Block(origin, capture)),
+                    Some(Err(problem)) => Err(problem.in_origin(origin)),
+                    None => Err(InputError::new(origin, unusable("the traces have no result"))),
+                }]
+            }
             Ok(Decoded::ChainTests(cases)) => {
                 let cases = cases.into_iter();
                 cases.map(|case| case.map(|case| Captured::ChainTest(Box::new(case)))).collect()

@@ -18,6 +18,7 @@ mod block;
 mod error;
 mod heavy;
 mod parent;
+mod saved;
 mod state;
 mod trace;
 
@@ -38,6 +39,7 @@ use warpline_chain::{ChainConfig, ChainSpec};
 
 pub use error::{BodyPart, FetchError};
 pub use heavy::Overloaded;
+pub use saved::SavedBlock;
 pub use state::{StateClient, TraceRequest};
 pub use trace::system_contracts;
 

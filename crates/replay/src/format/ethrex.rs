@@ -16,7 +16,7 @@ use warpline_primitives::Transaction;
 
 use super::{Rules, field, unusable};
 use crate::{
-    InputProblem,
+    InputProblem, JsonPath,
     capture::encode_block,
     error::Problem,
     json::{Fields, Json},
@@ -117,7 +117,16 @@ fn only_block<'a>(json: Json<'a>, blocks: &'a RawValue) -> Result<Block<Transact
         };
         return Err(Problem::at("blocks", unusable(reason)));
     };
-    let BlockJson { header, body } = json.decode(block, &"blocks[0]".into())?;
+    header_and_body(json, block, &"blocks[0]".into())
+}
+
+/// Decodes a block of the form `{header, body}`. reth's types, and so zeth's cache, have it too.
+pub(super) fn header_and_body<'a>(
+    json: Json<'a>,
+    block: &'a RawValue,
+    place: &JsonPath,
+) -> Result<Block<Transaction>, Problem> {
+    let BlockJson { header, body } = json.decode(block, place)?;
     let transactions = body.transactions.into_iter().map(|it| it.0).collect();
     // ethrex may write an empty list for a block before Shanghai.
     let has_withdrawals = header.withdrawals_root.is_some();
@@ -134,7 +143,7 @@ struct BlockJson {
 #[derive(Deserialize)]
 struct BodyJson {
     transactions: Vec<Unhashed>,
-    #[serde(default)]
+    #[serde(default, alias = "ommers")]
     uncles: Vec<Header>,
     withdrawals: Option<Withdrawals>,
 }

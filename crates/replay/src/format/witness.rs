@@ -1,5 +1,5 @@
 //! Blocks with an execution witness: `{block, witness: {state, codes, headers}}`. The witness has
-//! the form that `debug_executionWitness` returns. The block is RLP, or the answer of `eth_getBlockByNumber`.
+//! the form that `debug_executionWitness` returns. The block is RLP, `{header, body}`, or the answer of `eth_getBlockByNumber`.
 //!
 //! A witness needs no trust, because hashes link all of its parts to the block. The block contains
 //! the hash of the parent header, which contains the state root. Every header contains the hash of
@@ -19,7 +19,7 @@ use serde::{
 };
 use warpline_chain::ChainSpec;
 
-use super::{field, snapshot::RpcBlock};
+use super::{ethrex::header_and_body, field, snapshot::RpcBlock};
 use crate::{
     InputProblem, JsonPath,
     any_block::decode_any,
@@ -50,19 +50,48 @@ pub(super) fn decode<'a>(
     fields: &Fields<'a>,
     chain: &Arc<ChainSpec>,
 ) -> Result<Capture, Problem> {
-    let (block, place) = (field(fields, "block")?, JsonPath::from("block"));
-    let (rlp, ommer_hashes) = if block.get().starts_with('{') {
-        let RpcBlock { block, ommer_hashes } = RpcBlock::decode(json, block, &place)?;
-        (encode_block(&block), ommer_hashes)
-    } else {
-        (json.decode(block, &place)?, Vec::new())
-    };
+    let Capture { block: rlp, ommer_hashes, .. } = without_state(json, fields, chain)?;
     let (block, _) = decode_any(&rlp).map_err(|error| Problem::at("block", error))?;
     let witness: WitnessJson = json.decode(field(fields, "witness")?, &"witness".into())?;
     Ok(Capture { ommer_hashes, ..witness.capture(rlp, block.header.parent_hash, chain)? })
 }
 
+/// The member `block`, as RLP or JSON, on an empty state.
+pub(super) fn without_state<'a>(
+    json: Json<'a>,
+    fields: &Fields<'a>,
+    chain: &Arc<ChainSpec>,
+) -> Result<Capture, Problem> {
+    let block = field(fields, "block")?;
+    let place = JsonPath::from("block");
+    let members: Fields<'_> = serde_json::from_str(block.get()).unwrap_or_default();
+    let (rlp, ommer_hashes) = if members.contains_key("body") {
+        (encode_block(&header_and_body(json, block, &place)?), Vec::new())
+    } else if block.get().starts_with('{') {
+        let RpcBlock { block, ommer_hashes } = RpcBlock::decode(json, block, &place)?;
+        (encode_block(&block), ommer_hashes)
+    } else {
+        (json.decode(block, &place)?, Vec::new())
+    };
+    Ok(Capture {
+        chain: chain.clone(),
+        block: rlp,
+        ommer_hashes,
+        parent_header: None,
+        state: CapturedState::Snapshot(BTreeMap::new()),
+        codes: Vec::new(),
+        block_hashes: BTreeMap::new(),
+        access_list: None,
+    })
+}
+
 impl WitnessJson {
+    /// The hash of the newest readable header, which must be the block's parent.
+    pub(super) fn newest_hash(self) -> Option<B256> {
+        let headers = self.headers.into_iter().filter_map(|it| it.decode().ok());
+        headers.max_by_key(|(header, _)| header.number).map(|(_, hash)| hash)
+    }
+
     /// Makes a capture of the block `rlp`, whose parent has the hash `parent_hash`.
     pub(crate) fn capture(
         self,

@@ -28,13 +28,20 @@ use crate::{Capture, CapturedAccount, CapturedState, json::Quantity};
 type TxTrace = BTreeMap<Address, TracedAccount>;
 
 /// Missing fields are zero.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 pub(super) struct TracedAccount {
     balance: Option<U256>,
     nonce: Option<Quantity>,
     code: Option<Bytes>,
     #[serde(default)]
     storage: BTreeMap<U256, U256>,
+}
+
+/// The accounts that a transaction changed. `pre` leaves out new accounts, and slots that were zero.
+#[derive(Default, Deserialize)]
+pub(super) struct TxDiff {
+    pre: TxTrace,
+    post: TxTrace,
 }
 
 /// The slots of a request queue (EIP-7002, EIP-7251, EIP-8282): excess, count, head and tail. The entries
@@ -62,10 +69,7 @@ impl<R: JsonRpc> RemoteNode<R> {
         if rules.is_dao_block(number) {
             return Err(FetchError::DaoBlock { number });
         }
-        let mut state = Merged::default();
-        for (index, trace) in traces.into_iter().enumerate() {
-            trace.into_iter().for_each(|(address, account)| state.add(index, address, account));
-        }
+        let mut state = Merged::of(traces, Vec::new());
         let parent = ParentReader { node: self, number: number - 1 };
         state.correct_late_accounts(&parent)?;
         let system = system_contracts(&head.header, &rules);
@@ -102,6 +106,25 @@ impl<R: JsonRpc> RemoteNode<R> {
             access_list: None,
         })
     }
+}
+
+/// Gives `capture` the state that the traces show without a node. `diffs` may be empty.
+///
+/// An untraced request contract gets an empty queue, and the header's requests hash tests that. Other untraced
+/// accounts stay empty, which changes no receipt.
+pub(super) fn add_state(
+    capture: &mut Capture,
+    header: &Header,
+    reads: Vec<TxTrace>,
+    diffs: Vec<TxDiff>,
+) {
+    let mut state = Merged::of(reads, diffs);
+    for contract in request_queues(header, &capture.chain) {
+        let code = Some(contract.code.clone());
+        state.add(0, contract.address, TracedAccount { code, ..TracedAccount::default() });
+    }
+    capture.codes = state.codes.values().cloned().collect();
+    capture.state = CapturedState::Snapshot(state.into_accounts());
 }
 
 /// The contracts of the system calls of a block, with the slots that these calls overwrite (EIP-4788,
@@ -156,6 +179,23 @@ struct MergedAccount {
 }
 
 impl Merged {
+    fn of(reads: Vec<TxTrace>, diffs: Vec<TxDiff>) -> Self {
+        let mut state = Self::default();
+        let mut diffs = diffs.into_iter();
+        for (index, read) in reads.into_iter().enumerate() {
+            let TxDiff { pre, post } = diffs.next().unwrap_or_default();
+            // What first appears as a result was empty before.
+            let new = post.into_iter().map(|(address, after)| {
+                let storage = after.storage.into_keys().map(|slot| (slot, U256::ZERO)).collect();
+                (address, TracedAccount { storage, ..TracedAccount::default() })
+            });
+            for (address, account) in read.into_iter().chain(pre).chain(new) {
+                state.add(index, address, account);
+            }
+        }
+        state
+    }
+
     /// Adds the account and slots that no earlier trace contains.
     fn add(&mut self, tx: usize, address: Address, traced: TracedAccount) {
         let merged = match self.accounts.entry(address) {

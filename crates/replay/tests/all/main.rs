@@ -17,5 +17,6 @@ mod malformed;
 mod parts;
 mod pevm;
 mod remote;
+mod saved;
 mod senders;
 mod verify;
