@@ -6,11 +6,15 @@ use warpline_chain::ChainConfig;
 use warpline_engine::Ethereum;
 use warpline_op::{OpInput, OpStack};
 use warpline_replay::{
-    BlockInput, Capture, Captured, Captures, ChainTest, InputError, Origin, ProofLevel,
+    BlockInput, Capture, Captured, Captures, ChainTest, InputError, Origin, ProofLevel, part_in,
 };
 pub use warpline_verify::{
     Blame, BlockOf, Failure, Family, InputOf, OutputOf, Unproven, proven, proven_by,
 };
+
+/// The advice after a block has failed on the state of saved traces.
+pub const TRACES_MAY_LACK: &str = "Saved traces may lack state that a block needs, such as older block hashes. Save them \
+    with code, both with and without `diffMode`. Otherwise use a witness, --rpc, or `warpline report --estimate`.";
 
 /// A block of any family, with its virtual machine.
 pub enum AnyBlock {
@@ -66,6 +70,14 @@ pub fn inputs(
             Captured::Skipped(origin) => Input::Skipped(origin),
         })
     })
+}
+
+/// The note about an [`Input::Skipped`].
+pub fn skipped(origin: &Origin) -> String {
+    match part_in(&origin.path) {
+        Some(part) => format!("{origin}: skipped, because {}", part.lack()),
+        None => format!("{origin}: not in a known format, skipped"),
+    }
 }
 
 /// The part of the header that proves a result of this level.

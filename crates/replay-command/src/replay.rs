@@ -152,6 +152,10 @@ pub fn run(args: &ReplayArgs, companion: StartCompanion<'_>) -> anyhow::Result<u
     if let Some(advice) = args.remote.node.chain.advice().filter(|_| is_unverified) {
         session.print(advice)?;
     }
+    let traced = format!("#{}", warpline_replay::TRACED_CASE);
+    if session.rows.iter().any(|row| row.error.is_some() && row.source.ends_with(&traced)) {
+        session.print(family::TRACES_MAY_LACK)?;
+    }
     let companion = session.companion.take();
     let code = session.finish(target)?;
     let complete = companion.map_or(Ok(true), Companion::finish)?;
@@ -237,7 +241,7 @@ impl<'a> Session<'a> {
             Ok(Input::Block(input)) => self.block(&input),
             Ok(Input::ChainTest(test)) => self.chain_test(&test),
             Ok(Input::Skipped(origin)) => {
-                let note = format!("{origin}: not in a known format, skipped");
+                let note = family::skipped(&origin);
                 Ok(self.print(Styled(FAINT, note))?)
             }
             Err(error) => {

@@ -3,13 +3,19 @@
 use std::{fs::File, io::Read as _, path::Path};
 
 use warpline_chain::ChainSpec;
-use warpline_replay::{Capture, Captured, Captures, InputProblem};
+use warpline_replay::{Capture, Captured, Captures, InputProblem, Part, part_in};
 use warpline_terminal::Target;
 
 /// Fails if the output file `path` contains blocks.
 ///
 /// A comparison with the inputs is not enough: in `--json blocks/*`, the shell makes the first block the output.
 pub fn ensure_no_blocks(path: &Path) -> anyhow::Result<()> {
+    // `trace` may replace the traces that it has written.
+    anyhow::ensure!(
+        !matches!(part_in(path), Some(Part::Block | Part::Witness)),
+        "{} contains blocks or their state and is an input, so it cannot be the output: choose another name",
+        path.display()
+    );
     // With fixed rules, the blocks of unknown chains are read too.
     let has_blocks = path.is_file()
         && match Captures::with_chain([path], ChainSpec::mainnet().into()).next() {

@@ -50,7 +50,7 @@ pub(crate) fn run(args: &ConvertArgs) -> anyhow::Result<u8> {
             Ok(Captured::Block(origin, capture)) => session.block(&origin, &capture)?,
             Ok(Captured::ChainTest(test)) => session.chain_test(test.origin)?,
             Ok(Captured::Skipped(origin)) => {
-                let note = format!("{origin}: not in a known format, skipped");
+                let note = warpline_replay_command::family::skipped(&origin);
                 session.printer.line(Styled(FAINT, note))?;
             }
             Err(error) => session.unusable(&error)?,

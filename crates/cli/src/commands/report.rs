@@ -16,7 +16,7 @@ use indicatif::ProgressBar;
 use warpline_calls::InspectOptions;
 use warpline_engine::{Engine, EngineConfig, Ethereum};
 use warpline_profile::{Causes, Observed, abi::Abis, gas_times, observe};
-use warpline_replay::Sample;
+use warpline_replay::{Sample, TRACED_CASE};
 use warpline_replay_command::replay;
 use warpline_savings::{
     BalanceRule, BlockAnalysis, BlockRecord, Bottlenecks, CONFLICT_CORES, Dependencies, Market,
@@ -29,6 +29,7 @@ use warpline_terminal::{
 use warpline_workloads::{Size, Workload, generate};
 
 use self::{
+    estimate::Source,
     files::{Document, Files},
     prices::{PriceArgs, Prices},
     record::Subject,
@@ -39,7 +40,11 @@ use crate::shared::{
     family::{self, AnyBlock, Family, Input, InputOf, of_any_family},
     measure::{core_share, is_busy},
     options::{MAX_THREADS, workload_parser},
-    remote::{self, Fetching, Request, args::RemoteArgs, traces::Tracing},
+    remote::{
+        self, Fetching, Request,
+        args::RemoteArgs,
+        traces::{Tracing, saved},
+    },
     whole::Validator,
 };
 
@@ -49,6 +54,7 @@ use crate::shared::{
   warpline report blocks/ -o may.html             blocks from files, to may.html
   warpline report --rpc URL --blocks 80000000..80000100
                                                   blocks from a node of any EVM chain
+  warpline report --estimate saved/               saved blocks, receipts and traces of any EVM chain
   warpline report --threads 2,4,8,16 blocks/      measure with several numbers of threads
   warpline report answers/                        the answers of `warpline survey --ask parallel`
   warpline report --workload swaps-hot --workload swaps-independent
@@ -68,8 +74,8 @@ pub(crate) struct ReportArgs {
     /// Take only N of the node's blocks, chosen at random.
     #[arg(long, value_name = "N", requires = "rpc", value_parser = clap::value_parser!(u32).range(1..))]
     sample: Option<u32>,
-    /// Estimate from the node's traces, and verify nothing [default: if Warpline lacks the chain's rules].
-    #[arg(long, requires = "rpc")]
+    /// Estimate from the node's traces or from saved ones, and verify nothing [default: if Warpline lacks the chain's rules].
+    #[arg(long)]
     estimate: bool,
     /// File for the page. Figures are written to files beside it.
     #[arg(short, long, value_name = "FILE", default_value = "report.html")]
@@ -102,6 +108,15 @@ pub(crate) struct ReportArgs {
 }
 
 impl ReportArgs {
+    fn estimate(&self, source: Source<'_>, cores: usize, prices: &Prices) -> anyhow::Result<u8> {
+        Tracing::check_options(&self.remote.node)?;
+        anyhow::ensure!(
+            !self.needs_execution(),
+            "an estimate from traces runs no whole block: leave out --threads, --repeat, --workload, --txs, --abi and the price of a core"
+        );
+        estimate::run(source, &self.without, cores, prices, Files::create(&self.out, None)?)
+    }
+
     fn needs_execution(&self) -> bool {
         !(self.abi.is_empty() && self.threads.is_empty() && self.workloads.is_empty())
             || (self.txs, self.repeat) != (None, REPEAT)
@@ -120,21 +135,13 @@ pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
         let request = Request { sample, ..Request::all(range) };
         let mut tracing = Tracing::new(url, request, node)?;
         if args.estimate || estimate::is_needed(&tracing, &node.chain)? {
-            Tracing::check_options(node)?;
-            anyhow::ensure!(
-                !args.needs_execution(),
-                "an estimate from traces runs no whole block: leave out --threads, --repeat, --workload, --txs, --abi and the price of a core"
-            );
             tracing.is_for_timing = true;
-            return estimate::run(
-                &tracing,
-                &args.without,
-                cores,
-                &prices,
-                Files::create(&args.out, None)?,
-            );
+            return args.estimate(Source::Node(&tracing), cores, &prices);
         }
         fetching = Some(remote::fetch(url, request, node)?);
+    } else if args.estimate || (!node.chain.is_named() && saved::needs_estimate(&args.inputs)) {
+        anyhow::ensure!(!args.inputs.is_empty(), "--estimate needs --rpc, or files with traces");
+        return args.estimate(Source::Files(&args.inputs), cores, &prices);
     }
     let chain = if rpc.is_some() { None } else { node.chain.of_files(&args.inputs)? };
     if let [folder] = &*args.inputs
@@ -334,7 +341,7 @@ impl Session {
                 Ok(self.print(Styled(FAINT, note))?)
             }
             Ok(Input::Skipped(origin)) => {
-                let note = format!("{origin}: not in a known format, skipped");
+                let note = family::skipped(&origin);
                 Ok(self.print(Styled(FAINT, note))?)
             }
             Err(error) => {
@@ -376,6 +383,9 @@ impl Session {
             self.engines.iter().map(|engine| engine.with_vm(vm.clone())).collect();
         let output = match family::proven(&engines[0], input) {
             Ok((output, _)) => output,
+            Err(error) if input.origin.case.as_deref() == Some(TRACED_CASE) => {
+                return self.fail(&input.origin, &format!("{error}. {}", family::TRACES_MAY_LACK));
+            }
             Err(error) => return self.fail(&input.origin, &error),
         };
         let subject = Subject {

@@ -1,6 +1,7 @@
 //! Reports from the traces of a node whose rules Warpline lacks.
 
 mod real;
+mod saved;
 
 use std::{fs, process::Command};
 

@@ -2,6 +2,8 @@
 //!
 //! It reads only the members that all chains have in their headers and transactions. So it can check no hash.
 
+pub mod saved;
+
 use std::{collections::BTreeMap, thread};
 
 use alloy_eips::{eip2930::AccessList, eip7702::SignedAuthorization};

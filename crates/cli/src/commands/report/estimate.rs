@@ -1,6 +1,9 @@
 //! The report for a chain whose rules Warpline lacks, from the traces of its node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
 use alloy_consensus::Header;
 use alloy_primitives::{Address, U256};
@@ -21,7 +24,7 @@ use crate::shared::{
     measure::{core_share, is_busy},
     remote::{
         rules,
-        traces::{Sent, TracedBlock, Tracing},
+        traces::{Sent, TracedBlock, Tracing, saved},
     },
 };
 
@@ -42,6 +45,43 @@ pub(super) fn is_needed(node: &Tracing, chain: &ChainArgs) -> anyhow::Result<boo
     let header =
         Header { timestamp: node.head(node.range[1])?.timestamp.to(), ..Header::default() };
     Ok(rules.rules_at_genesis().too_old_for(&header).is_some())
+}
+
+/// Where the traces come from.
+#[derive(Clone, Copy)]
+pub(super) enum Source<'a> {
+    Node(&'a Tracing),
+    Files(&'a [PathBuf]),
+}
+
+impl Source<'_> {
+    /// Passes each block and its chain id to `take`. Returns the number of missing blocks.
+    fn each(
+        self,
+        without: &[u64],
+        mut take: impl FnMut(TracedBlock, Option<u64>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<usize> {
+        let node = match self {
+            Self::Node(node) => node,
+            Self::Files(paths) => return saved::each(paths, without, take),
+        };
+        ensure!(
+            node.numbers().nth(MAX_BLOCKS).is_none(),
+            "a report takes at most {MAX_BLOCKS} blocks: use --sample, or `warpline survey`"
+        );
+        let numbers = node.numbers().filter(|it| !without.contains(it));
+        node.each(numbers, |block| take(block, Some(node.chain_id)))
+    }
+
+    const fn why_empty(self, missing: usize) -> &'static str {
+        match self {
+            Self::Files(_) => "the files have no transaction with its receipt and its traces",
+            Self::Node(_) if missing > 0 => "the node has traced no transaction",
+            Self::Node(_) => {
+                "no transactions to report on: name more blocks, as in --blocks A..=latest, or raise --sample"
+            }
+        }
+    }
 }
 
 /// The sums over the traced blocks.
@@ -100,16 +140,12 @@ impl Estimate {
 
 /// Writes the page and the JSON file, and returns the exit status.
 pub(super) fn run(
-    node: &Tracing,
+    source: Source<'_>,
     without: &[u64],
     cores: usize,
     prices: &Prices,
     files: Files,
 ) -> anyhow::Result<u8> {
-    ensure!(
-        node.numbers().nth(MAX_BLOCKS).is_none(),
-        "a report takes at most {MAX_BLOCKS} blocks: use --sample, or `warpline survey`"
-    );
     let progress = spinner("{spinner} {pos} blocks in {elapsed}, {per_sec}")?;
     let (names, rows, speedups, timed, weighted, busy_blocks, base_fee) = Default::default();
     let (answering, in_gas) =
@@ -125,26 +161,24 @@ pub(super) fn run(
         busy_blocks,
         base_fee,
     };
-    let missing = node.each(node.numbers().filter(|it| !without.contains(it)), |block| {
-        all.add(&block, node.chain_id);
+    let mut chain_id = None;
+    let missing = source.each(without, |block, id| {
+        ensure!(all.rows.len() < MAX_BLOCKS, "a report takes at most {MAX_BLOCKS} blocks");
+        chain_id = id;
+        all.add(&block, id.unwrap_or(1));
         progress.inc(1);
         Ok(())
     })?;
     progress.finish_and_clear();
-    let reason = if missing > 0 {
-        "the node has traced no transaction"
-    } else {
-        "no transactions to report on: name more blocks, as in --blocks A..=latest, or raise --sample"
-    };
-    ensure!(all.timed + all.weighted > 0, reason);
+    ensure!(all.timed + all.weighted > 0, source.why_empty(missing));
     let (answer, busy) = (
         all.answering.finish(prices.assumptions(all.base_fee)),
         2 * all.busy_blocks > all.rows.len(),
     );
     let mut notes = vec![format!(
-        "In {} of chain {}, Ethereum's EVM has timed {} of {}.",
+        "In {} of {}, Ethereum's EVM has timed {} of {}.",
         counted(all.rows.len(), "block"),
-        node.chain_id,
+        chain_id.map_or_else(|| "an unknown chain".to_owned(), |id| format!("chain {id}")),
         all.timed,
         counted(all.timed + all.weighted, "transaction")
     )];
@@ -156,7 +190,7 @@ pub(super) fn run(
             .then(|| format!("Left out: {} without usable traces.", counted(missing, "block"))),
     );
     let figures = json!({
-        "schema": "warpline.estimate.v1", "note": TIMED_NOTE, "chain_id": node.chain_id, "missing": missing,
+        "schema": "warpline.estimate.v1", "note": TIMED_NOTE, "chain_id": chain_id, "missing": missing,
         "answer": answer, "busy": busy, "timed": all.timed, "weighted": all.weighted,
         "speedups": BTreeMap::from_iter(all.in_gas.0.on_cores()), "bottlenecks": all.in_gas.1.finish(), "blocks": all.rows,
     });

@@ -53,6 +53,9 @@ impl Files {
         };
         let open = |path: PathBuf| {
             results::ensure_no_blocks(&path)?;
+            if warpline_replay::part_in(&path).is_some() {
+                bail!("{} has a saved answer of a node: choose another name", path.display());
+            }
             Planned::new(&path).map(|file| (path, file))
         };
         let json = beside(".json");
