@@ -2,6 +2,7 @@
 
 import contextlib
 import io
+import itertools
 import json
 import pathlib
 import random
@@ -23,15 +24,18 @@ def losses(parallel, sequential=1, other_rows=9):
     return script.judge({"a": (new, OLD)} | {str(it): (OLD, OLD) for it in range(other_rows)})[1]
 
 
-def compare(*arguments):
-    """Each program's name is its time. Returns the exit status, and the programs in the order of their runs."""
-    def answer(program, *_, **__):
-        return json.dumps({"rows": [{"sequential_ms": 9, "revm_ms": 10, "parallel_ms": int(program), "txs": 1, "core_share": 1}]})
+def compare(*arguments, noise=(1,)):
+    """Each program's name is its time. Returns the exit status."""
+    factors = itertools.cycle(noise)
 
-    run = mock.Mock(side_effect=answer)
-    with mock.patch.dict(script.main.__globals__, run=run), mock.patch("sys.argv", ["", *arguments, "--workloads", "mixed"]):
+    def answer(program, *_, **__):
+        time_ms = int(program) * next(factors)
+        return json.dumps({"rows": [{"sequential_ms": 9, "revm_ms": 10, "parallel_ms": time_ms, "txs": 1, "core_share": 1}]})
+
+    stand_ins = {"run": answer, "random": random.Random(1)}
+    with mock.patch.dict(script.main.__globals__, stand_ins), mock.patch("sys.argv", ["", *arguments, "--workloads", "mixed"]):
         with contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
-            return script.main(), "".join(it.args[0] for it in run.call_args_list if "bench" in it.args)
+            return script.main()
 
 
 class Verdict(unittest.TestCase):
@@ -58,6 +62,9 @@ class Verdict(unittest.TestCase):
         results = {str(row): [[script.Run(noise(5, 0.3), noise(5, 0.3)) for _ in OLD] for _ in range(2)] for row in range(100)}
         self.assertEqual(script.judge(results)[1], [])
 
-    def test_the_order_alternates_and_few_runs_give_no_verdict(self):
-        self.assertEqual(compare("6", "5", "--runs", "3"), (2, "655665"))
-        self.assertEqual([compare("6", "5", "--runs", "9")[0], compare("5", "6")[0]], [1, 0])
+    def test_periodic_noise_hits_both_builds(self):
+        for pattern in [2, 1], [1, 2], [2, 1, 1, 2], [1, 2, 2, 1]:
+            self.assertEqual(compare("5", "5", noise=pattern), 0)
+
+    def test_the_exit_status_tells_a_loss_from_too_few_runs(self):
+        self.assertEqual([compare("5", "6"), compare("6", "5", "--runs", "9"), compare("6", "5", "--runs", "8")], [0, 1, 2])
