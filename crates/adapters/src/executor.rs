@@ -21,8 +21,9 @@ use crate::{ParentSource, shared::Shared};
 /// Executes a block as alloy-evm's `EthBlockExecutor` does.
 /// [`execute_block`](BlockExecutor::execute_block) executes all transactions on the engine.
 ///
-/// The other methods run on `EthBlockExecutor` itself, one transaction after the other. Only the
-/// change of the DAO fork differs: it comes before the transactions, as the rule says.
+/// The other methods run on `EthBlockExecutor` itself, one transaction after the other. They follow the
+/// specification where it does not: the change of the DAO fork precedes the transactions, withdrawals precede
+/// requests, and a system call has 30 million gas.
 ///
 /// `execute_block` returns the same result as the other methods called in order, and makes the same
 /// changes to the database, with these differences:
@@ -96,7 +97,7 @@ where
     }
 
     fn finish(self) -> Result<(Self::Evm, BlockExecutionResult<R::Receipt>), BlockExecutionError> {
-        self.shared.inner.finish()
+        self.shared.finish()
     }
 
     fn evm_mut(&mut self) -> &mut Self::Evm {

@@ -158,7 +158,7 @@ where
     }
 
     fn finish(self) -> Result<(Self::Evm, BlockExecutionResult<R::Receipt>), BlockExecutionError> {
-        self.shared.inner.finish()
+        self.shared.finish()
     }
 
     fn evm_mut(&mut self) -> &mut Self::Evm {

@@ -10,6 +10,7 @@ use alloy_evm::{
     Evm, EvmEnv, FromRecoveredTx, FromTxWithEncoded, RecoveredTx,
     block::{
         BlockExecutionError, BlockExecutionResult, BlockExecutor, BlockValidationError, StateDB,
+        state_changes::post_block_withdrawals_balance_increments,
     },
     eth::{
         EthBlockExecutor,
@@ -21,6 +22,7 @@ use alloy_primitives::{B256, Log};
 use revm::{
     Database as _, DatabaseCommit as _,
     context::{BlockEnv, TxEnv, result::HaltReason},
+    database_interface::DatabaseCommitExt as _,
     primitives::hardfork::SpecId,
     state::EvmState,
 };
@@ -117,7 +119,24 @@ where
         for tx in transactions {
             self.inner.execute_transaction(tx)?;
         }
-        self.inner.apply_post_execution_changes()
+        Ok(self.finish()?.1)
+    }
+
+    /// Runs the step after the transactions. alloy-evm alone would credit the withdrawals after the requests.
+    pub(super) fn finish(
+        mut self,
+    ) -> Result<(E, BlockExecutionResult<R::Receipt>), BlockExecutionError> {
+        if let Some(withdrawals) = self.inner.ctx.withdrawals.take() {
+            let timestamp = self.inner.evm.block().timestamp.saturating_to();
+            let amounts =
+                post_block_withdrawals_balance_increments(self.spec, timestamp, &withdrawals);
+            self.inner
+                .evm
+                .db_mut()
+                .increment_balances(amounts)
+                .map_err(BlockExecutionError::other)?;
+        }
+        self.inner.finish()
     }
 
     /// The block with all fields that execution reads. Roots and hashes are not among them.

@@ -22,7 +22,7 @@ mod mainnet;
 mod op_stack;
 mod warning;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, convert::Infallible};
 
 use alloy_consensus::{
     Header,
@@ -176,6 +176,16 @@ impl Genesis {
         });
         let unknown_fields = unknown_fields.collect();
         Ok(Self { chain: chain.into(), header, alloc, unknown_fields, warnings })
+    }
+
+    /// Whether the genesis state has [system contracts of its own](crate::has_own_system_contracts), and their calls
+    /// follow the specification. A database must then store that.
+    #[doc(hidden)]
+    pub fn denies_legacy_calls(&self) -> bool {
+        let code =
+            |address| Ok::<_, Infallible>(self.alloc.get(&address).map(|it| it.code.clone()));
+        let Ok(has_own) = crate::has_own_system_contracts(code);
+        has_own && !self.chain.rules_at_genesis().has_legacy_system_calls()
     }
 
     /// Ethereum mainnet.

@@ -95,5 +95,7 @@ pub use op_stack::{OpFork, OpSchedule};
 pub use operators::OperatorChange;
 pub use peg::{ContractUpgrade, PEG_ADDRESS, PegError, PegRules, PeggedChain};
 pub use spec::ChainSpec;
+#[doc(hidden)]
+pub use system_contracts::has_own_system_contracts;
 pub use system_contracts::{REQUEST_CONTRACTS, RequestContract};
 pub use transaction::TransactionError;

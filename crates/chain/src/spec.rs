@@ -34,6 +34,8 @@ pub struct ChainSpec {
     refused_dao: Option<u64>,
     confidential_time: Option<u64>,
     allows_equal_timestamps: bool,
+    /// `None` if the genesis file does not say.
+    legacy_system_calls: Option<bool>,
     is_for_development: bool,
     dev_rules: Option<DevRules>,
     op_stack: Option<OpSchedule>,
@@ -92,6 +94,7 @@ impl ChainSpec {
             refused_dao: None,
             confidential_time: None,
             allows_equal_timestamps: false,
+            legacy_system_calls: None,
             is_for_development: false,
             dev_rules: None,
             op_stack: None,
@@ -149,6 +152,27 @@ impl ChainSpec {
         self.allows_equal_timestamps
     }
 
+    /// Chooses between [legacy system calls](Self::has_legacy_system_calls) and those of the specification.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_legacy_system_calls(mut self, is_legacy: bool) -> Self {
+        self.legacy_system_calls = Some(is_legacy);
+        self
+    }
+
+    /// Whether the chain has the *legacy system calls* of releases up to 0.3.0. They have 31,566,720 gas, and precede
+    /// the withdrawals. Only a chain's own system contracts can notice that.
+    #[doc(hidden)]
+    pub const fn has_legacy_system_calls(&self) -> bool {
+        matches!(self.legacy_system_calls, Some(true))
+    }
+
+    /// The choice of [`with_legacy_system_calls`](Self::with_legacy_system_calls), if one was made.
+    #[doc(hidden)]
+    pub const fn chosen_system_calls(&self) -> Option<bool> {
+        self.legacy_system_calls
+    }
+
     /// Whether these rules give the blocks up to `head` the results of the `old` ones, if both have the same forks.
     #[doc(hidden)]
     pub fn keeps_rules_of(&self, old: &Self, head: &Header) -> bool {
@@ -162,6 +186,8 @@ impl ChainSpec {
                 needs_slot_numbers: _,
                 unknown_fork: _,
                 allows_equal_timestamps: _,
+                // Its meaning depends on the state, so the caller compares it.
+                legacy_system_calls: _,
                 blobs: _,
                 chain_id,
                 deposit_contract,

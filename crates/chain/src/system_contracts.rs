@@ -88,3 +88,25 @@ impl RequestContract {
             .filter(move |contract| contract.fork < EthereumHardfork::Amsterdam || has_slot)
     }
 }
+
+/// Whether a system contract runs other code than on public chains. `code_at` reads the code of an account.
+///
+/// # Errors
+/// If `code_at` fails.
+#[doc(hidden)]
+pub fn has_own_system_contracts<E>(
+    code_at: impl Fn(Address) -> Result<Option<Bytes>, E>,
+) -> Result<bool, E> {
+    // A zero is `STOP`, which also follows the end of any code.
+    fn trimmed(code: &[u8]) -> &[u8] {
+        &code[..code.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)]
+    }
+    let later = REQUEST_CONTRACTS.iter().filter(|it| it.fork > EthereumHardfork::Prague);
+    for (address, usual) in later.map(|it| (it.address, it.code)).chain(system_code::OF_PRAGUE) {
+        let code = code_at(address)?.unwrap_or_default();
+        if ![&[], trimmed(usual)].contains(&trimmed(&code)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

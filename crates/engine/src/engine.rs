@@ -499,7 +499,7 @@ fn resume<'r>(observer: &'r mut Option<Resumable<'_>>) -> Option<&'r mut dyn Com
 
 impl Engine<Ethereum> {
     /// Executes `block` in a plain loop over revm and alloy-evm, as the reference for tests and
-    /// measurements. It shares only the cache of analysed code with the rest of the engine.
+    /// measurements. It shares only the analysed code and the steps around the transactions with the rest of the engine.
     ///
     /// # Errors
     /// As [`execute`](Self::execute). An invalid transaction is an [`InvalidBlock::System`] error.

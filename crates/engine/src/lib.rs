@@ -153,6 +153,8 @@ pub use pool::PoolError;
 pub use serial::serial_time;
 pub use states::States;
 pub use trace::{AccountTrace, Progress, SlotTrace, TracedBlock, TransactionTrace};
+#[doc(hidden)]
+pub use vm::system_call;
 pub use vm::{
     BalanceUses, BlockDb, BlockRules, BlockVm, ChargedVm, Charges, DeferringEvm,
     DeferringEvmFactory, DynSource, EnvOf, ErrorOf, Ethereum, EvmOf, ExecutorSpec, HaltOf, Noted,

@@ -19,6 +19,7 @@ mod plain;
 pub(crate) mod reference;
 mod source;
 mod supervision;
+mod system_call;
 mod tight;
 
 use alloy_consensus::transaction::Recovered;
@@ -44,6 +45,7 @@ pub use reference::Receipts;
 pub use source::{DynSource, RevmSource, SourceError, erased};
 pub use supervision::Supervisor;
 pub(crate) use supervision::{Checkpoint, SLICE};
+pub use system_call::system_call;
 
 use crate::{EngineBug, InvalidBlock, Loops};
 

@@ -6,11 +6,11 @@
 use std::fmt;
 
 use alloy_evm::{
-    Database, EthEvm, Evm, EvmEnv, EvmFactory, eth::EthEvmContext, precompiles::PrecompilesMap,
+    Database, Evm, EvmEnv, EvmFactory, eth::EthEvmContext, precompiles::PrecompilesMap,
 };
 use alloy_primitives::{Address, Bytes};
 use revm::{
-    Inspector,
+    ExecuteEvm as _, InspectEvm as _, Inspector,
     context::{
         BlockEnv, CfgEnv, DBErrorMarker, TxEnv,
         result::{EVMError, HaltReason, ResultAndState},
@@ -18,7 +18,7 @@ use revm::{
     inspector::NoOpInspector,
     primitives::hardfork::SpecId,
 };
-use warpline_engine::DeferringEvmFactory;
+use warpline_engine::{DeferringEvmFactory, PlainEvm, system_call};
 
 /// Makes [`RethEvm`]s. Their precompiles are at first those of a [`DeferringEvmFactory`].
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,7 +28,7 @@ pub struct RethEvmFactory(DeferringEvmFactory);
 /// Ethereum's virtual machine with a [`PrecompilesMap`].
 #[deprecated(note = "no current reth can host the engine: use `ParallelBlockExecutorFactory`")]
 pub struct RethEvm<DB: Database, I = NoOpInspector> {
-    inner: EthEvm<DB, I, PrecompilesMap>,
+    inner: PlainEvm<DB, I, PrecompilesMap>,
     /// The origin of the precompiles; `None` once the host has borrowed them mutably.
     factory: Option<DeferringEvmFactory>,
     is_inspecting: bool,
@@ -65,7 +65,7 @@ impl EvmFactory for RethEvmFactory {
         let precompiles =
             PrecompilesMap::from(self.0.precompiles_in(env.cfg_env.spec, &env.block_env));
         let revm = self.0.create_evm_with_inspector(db, env, inspector).into_inner();
-        let inner = EthEvm::new(revm.with_precompiles(precompiles), true);
+        let inner = revm.with_precompiles(precompiles);
         RethEvm { inner, factory: Some(self.0), is_inspecting: true }
     }
 }
@@ -97,19 +97,19 @@ impl<DB: Database, I: Inspector<EthEvmContext<DB>>> Evm for RethEvm<DB, I> {
     type Inspector = I;
 
     fn block(&self) -> &BlockEnv {
-        self.inner.block()
+        &self.inner.ctx.block
     }
 
     fn cfg_env(&self) -> &CfgEnv {
-        self.inner.cfg_env()
+        &self.inner.ctx.cfg
     }
 
     fn chain_id(&self) -> u64 {
-        self.inner.chain_id()
+        self.inner.ctx.cfg.chain_id
     }
 
     fn transact_raw(&mut self, tx: TxEnv) -> Result<ResultAndState, Self::Error> {
-        self.inner.transact_raw(tx)
+        if self.is_inspecting { self.inner.inspect_tx(tx) } else { self.inner.transact(tx) }
     }
 
     fn transact_system_call(
@@ -118,33 +118,35 @@ impl<DB: Database, I: Inspector<EthEvmContext<DB>>> Evm for RethEvm<DB, I> {
         contract: Address,
         data: Bytes,
     ) -> Result<ResultAndState, Self::Error> {
-        self.inner.transact_system_call(caller, contract, data)
+        system_call(&mut self.inner, caller, contract, data, false)
     }
 
     fn finish(self) -> (DB, EvmEnv) {
-        self.inner.finish()
+        let ctx = self.inner.ctx;
+        (ctx.journaled_state.database, EvmEnv { block_env: ctx.block, cfg_env: ctx.cfg })
     }
 
     fn set_inspector_enabled(&mut self, enabled: bool) {
         self.is_inspecting = enabled;
-        self.inner.set_inspector_enabled(enabled);
     }
 
     // The defaults of the next two methods call `components_mut`, which would end parallel execution.
     fn db_mut(&mut self) -> &mut DB {
-        self.inner.db_mut()
+        &mut self.inner.ctx.journaled_state.database
     }
 
     fn inspector_mut(&mut self) -> &mut I {
-        self.inner.inspector_mut()
+        &mut self.inner.inspector
     }
 
     fn components(&self) -> (&DB, &I, &PrecompilesMap) {
-        self.inner.components()
+        let PlainEvm { ctx, inspector, precompiles, .. } = &self.inner;
+        (&ctx.journaled_state.database, inspector, precompiles)
     }
 
     fn components_mut(&mut self) -> (&mut DB, &mut I, &mut PrecompilesMap) {
         self.factory = None;
-        self.inner.components_mut()
+        let PlainEvm { ctx, inspector, precompiles, .. } = &mut self.inner;
+        (&mut ctx.journaled_state.database, inspector, precompiles)
     }
 }

@@ -129,6 +129,9 @@ pub(super) fn chain(
     if config.boolean("equalTimestamps")? == Some(true) {
         spec = spec.with_equal_timestamps();
     }
+    if let Some(is_legacy) = config.boolean(super::form::LEGACY_SYSTEM_CALLS)? {
+        spec = spec.with_legacy_system_calls(is_legacy);
+    }
     if config.boolean("development")? == Some(true) {
         spec = spec.for_development();
     }

@@ -2,6 +2,9 @@
 //!
 //! Databases of earlier releases have `amsterdamTime` for block access lists alone, and that meaning stays. So the whole
 //! fork has another name there. Those releases refuse the name, and do not apply wrong rules.
+//!
+//! A database without `legacySystemCalls` has those calls, as all databases of those releases do. So only `false` is stored,
+//! and only if the chain's system contracts can notice it. The members of a cluster must store the same bytes.
 
 use serde_json::{Map, Value};
 
@@ -13,6 +16,8 @@ pub(super) const AMSTERDAM: &str = "amsterdamTime";
 pub(super) const ACCESS_LISTS: &str = "blockAccessListsTime";
 /// In databases, all of Amsterdam.
 pub(super) const WHOLE_AMSTERDAM: &str = "wholeAmsterdamTime";
+/// See [`ChainSpec::has_legacy_system_calls`](crate::ChainSpec::has_legacy_system_calls).
+pub(super) const LEGACY_SYSTEM_CALLS: &str = "legacySystemCalls";
 
 /// Where a genesis file comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +36,19 @@ impl GenesisForm {
     /// # Errors
     /// If `json` is not a JSON object, or its total difficulty is not a number.
     pub fn to_stored(self, json: &[u8]) -> Result<Vec<u8>, GenesisError> {
+        self.to_stored_with(json, false)
+    }
+
+    /// As [`to_stored`](Self::to_stored). `denies_legacy_calls` adds `legacySystemCalls: false`.
+    ///
+    /// # Errors
+    /// As [`to_stored`](Self::to_stored).
+    #[doc(hidden)]
+    pub fn to_stored_with(
+        self,
+        json: &[u8],
+        denies_legacy_calls: bool,
+    ) -> Result<Vec<u8>, GenesisError> {
         let document = Object::document(json)?;
         let mut file = Map::new();
         for (name, text) in document.entries() {
@@ -51,7 +69,12 @@ impl GenesisForm {
                 {
                     value = exact.number(&name)?.unwrap_or_default().to_string().into();
                 }
-                config.insert(self.stored_name(name), value);
+                if !name.eq_ignore_ascii_case(LEGACY_SYSTEM_CALLS) {
+                    config.insert(self.stored_name(name), value);
+                }
+            }
+            if denies_legacy_calls {
+                config.insert(LEGACY_SYSTEM_CALLS.into(), false.into());
             }
         }
         serde_json::to_vec(&file).map_err(GenesisError::Json)

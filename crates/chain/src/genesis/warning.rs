@@ -29,7 +29,7 @@ const OF_FILE: [&str; 17] = [
 ];
 
 /// The fields of `config` besides forks that this program reads, or that do not affect blocks.
-const OF_CONFIG: [&str; 13] = [
+const OF_CONFIG: [&str; 14] = [
     "chainId",
     "blobSchedule",
     "daoForkSupport",
@@ -38,6 +38,7 @@ const OF_CONFIG: [&str; 13] = [
     DevRules::FIELD,
     "equalTimestamps",
     "ethash",
+    super::form::LEGACY_SYSTEM_CALLS,
     "terminalTotalDifficulty",
     "checkpoint",
     "discovery",

@@ -80,8 +80,17 @@ impl Definition<'_> {
     pub(crate) fn genesis_block(&self) -> Result<GenesisBlock, OpenError> {
         let ChainSource::Json(json) = &self.source else { return self.source.genesis_block() };
         let genesis = self.genesis()?;
+        let denies_legacy_calls = genesis.denies_legacy_calls();
+        if denies_legacy_calls && genesis.chain().rules_at_genesis().chosen_system_calls().is_none()
+        {
+            warn(
+                self.name,
+                &"the chain has its own system contracts: set `legacySystemCalls` in `config` to true if \
+                  Warpline 0.3.0 or older has begun it, and otherwise to false",
+            );
+        }
         Ok(GenesisBlock {
-            config: GenesisForm::File.to_stored(json)?.into(),
+            config: GenesisForm::File.to_stored_with(json, denies_legacy_calls)?.into(),
             header: genesis.header(B256::ZERO),
             state: genesis.changes(),
             is_forked: false,

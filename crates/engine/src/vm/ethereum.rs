@@ -65,6 +65,7 @@ impl Ethereum {
     pub fn new(spec: impl Into<Arc<ChainSpec>>) -> Self {
         let (spec, mut factory) = (spec.into(), DeferringEvmFactory::default());
         factory.confidential_time = spec.confidential_time();
+        factory.has_legacy_system_calls = spec.has_legacy_system_calls();
         Self { spec, factory, authority_of: None }
     }
 
@@ -77,6 +78,7 @@ impl Ethereum {
     #[must_use]
     pub const fn with_factory(mut self, mut factory: DeferringEvmFactory) -> Self {
         factory.confidential_time = self.factory.confidential_time;
+        factory.has_legacy_system_calls = self.factory.has_legacy_system_calls;
         self.factory = factory;
         self
     }
@@ -269,8 +271,8 @@ pub fn pre_block<DB: BlockDb, T>(
     SystemCaller::new(spec).apply_pre_execution_changes(&block.header, evm)
 }
 
-/// Runs the step after the last transaction of an Ethereum block: requests (EIP-7685), rewards and
-/// withdrawals. `logs` are those of all transactions.
+/// Runs the step after the last transaction of an Ethereum block: rewards, withdrawals, and then
+/// requests (EIP-7685). `logs` are those of all transactions.
 ///
 /// # Errors
 /// When a system contract is missing or fails, or the database fails.
@@ -283,15 +285,31 @@ pub fn post_block<'l, DB: BlockDb, T>(
     finish_block(spec, evm, block, logs, true)
 }
 
-fn finish_block<'l, DB: BlockDb, T>(
+pub(super) fn finish_block<'l, DB: BlockDb, T>(
     spec: &impl EthExecutorSpec,
     evm: &mut DeferringEvm<DB>,
     block: &RecoveredBlock<T>,
     logs: impl Iterator<Item = &'l Log>,
     needs_contracts: bool,
 ) -> Result<Requests, BlockExecutionError> {
+    if evm.has_legacy_system_calls() {
+        let requests = collect_requests(spec, evm, &block.header, logs, needs_contracts)?;
+        credit(spec, evm, block)?;
+        return Ok(requests);
+    }
+    credit(spec, evm, block)?;
+    collect_requests(spec, evm, &block.header, logs, needs_contracts)
+}
+
+fn collect_requests<'l, DB: BlockDb>(
+    spec: &impl EthExecutorSpec,
+    evm: &mut DeferringEvm<DB>,
+    header: &Header,
+    logs: impl Iterator<Item = &'l Log>,
+    needs_contracts: bool,
+) -> Result<Requests, BlockExecutionError> {
     let mut requests = Requests::default();
-    if spec.is_prague_active_at_timestamp(block.header.timestamp) {
+    if spec.is_prague_active_at_timestamp(header.timestamp) {
         let contract =
             spec.deposit_contract_address().unwrap_or(eip6110::MAINNET_DEPOSIT_CONTRACT_ADDRESS);
         let mut deposits = Vec::new();
@@ -299,7 +317,7 @@ fn finish_block<'l, DB: BlockDb, T>(
         if !deposits.is_empty() {
             requests.push_request_with_type(eip6110::DEPOSIT_REQUEST_TYPE, deposits);
         }
-        for contract in RequestContract::required_by(spec, &block.header).map(|it| it.address) {
+        for contract in RequestContract::required_by(spec, header).map(|it| it.address) {
             let info = evm.db_mut().basic(contract).map_err(BlockExecutionError::other)?;
             if needs_contracts && info.is_none_or(|info| info.is_empty_code_hash()) {
                 return Err(BlockValidationError::other(SystemContractMissing(contract)).into());
@@ -307,14 +325,22 @@ fn finish_block<'l, DB: BlockDb, T>(
         }
         SystemCaller::new(spec).append_post_execution_changes(evm, &mut requests)?;
     }
+    Ok(requests)
+}
+
+/// Pays the rewards and withdrawals of `block`.
+fn credit<DB: BlockDb, T>(
+    spec: &impl EthExecutorSpec,
+    evm: &mut DeferringEvm<DB>,
+    block: &RecoveredBlock<T>,
+) -> Result<(), BlockExecutionError> {
     let increments = post_block_balance_increments(
         spec,
         evm.block(),
         &block.ommers,
         block.withdrawals.as_ref().map(|withdrawals| withdrawals.as_slice()),
     );
-    evm.db_mut().increment_balances(increments).map_err(BlockExecutionError::other)?;
-    Ok(requests)
+    evm.db_mut().increment_balances(increments).map_err(BlockExecutionError::other)
 }
 
 /// Whether block `number` begins with the change of the DAO fork (EIP-779).

@@ -10,7 +10,7 @@ use std::{cell::Cell, marker::PhantomData};
 use alloy_evm::{Database, Evm, EvmEnv, EvmFactory, eth::EthEvmContext};
 use alloy_primitives::{Address, Bytes, U256};
 use revm::{
-    Context, ExecuteEvm, InspectEvm, Inspector, MainBuilder, MainContext, SystemCallEvm,
+    Context, ExecuteEvm, InspectEvm, Inspector, MainBuilder, MainContext,
     context::{BlockEnv, ContextTr, DBErrorMarker, TxEnv},
     context_interface::{
         Block, Cfg, Transaction,
@@ -31,7 +31,7 @@ use super::{
     BalanceUses, Charges, Noted, Supervisor, Transacted, balance, eip1283, hashes,
     plain::{PlainEvm, Steps, inspect_plainly, transact_plainly},
     supervision::Tank,
-    tight,
+    system_call, tight,
 };
 
 pub(super) type Inner<DB, I> = PlainEvm<DB, I, EthPrecompiles>;
@@ -43,6 +43,7 @@ pub struct DeferringEvm<DB: Database, I = NoOpInspector> {
     /// Whether the instructions mark the balances that they depend on.
     notes: bool,
     supervisor: Option<Supervisor<DB>>,
+    has_legacy_system_calls: bool,
 }
 
 impl<DB: Database, I> std::fmt::Debug for DeferringEvm<DB, I> {
@@ -52,6 +53,14 @@ impl<DB: Database, I> std::fmt::Debug for DeferringEvm<DB, I> {
 }
 
 impl<DB: Database, I> DeferringEvm<DB, I> {
+    pub(super) const fn of(inner: Inner<DB, I>, has_legacy_system_calls: bool) -> Self {
+        Self { inner, inspect: false, notes: false, supervisor: None, has_legacy_system_calls }
+    }
+
+    pub(super) const fn has_legacy_system_calls(&self) -> bool {
+        self.has_legacy_system_calls
+    }
+
     /// Whether [`Evm::transact_raw`] calls the inspector.
     pub const fn is_inspecting(&self) -> bool {
         self.inspect
@@ -322,7 +331,7 @@ impl<DB: Database, I: Inspector<EthEvmContext<DB>>> Evm for DeferringEvm<DB, I> 
         contract: Address,
         data: Bytes,
     ) -> Result<ResultAndState<HaltReason>, Self::Error> {
-        self.inner.system_call_with_caller(caller, contract, data)
+        system_call(&mut self.inner, caller, contract, data, self.has_legacy_system_calls)
     }
 
     fn finish(self) -> (DB, EvmEnv) {
@@ -354,6 +363,7 @@ pub type PrecompilesOf = fn(SpecId) -> &'static Precompiles;
 pub struct DeferringEvmFactory {
     precompiles: Option<PrecompilesOf>,
     pub(super) confidential_time: Option<u64>,
+    pub(super) has_legacy_system_calls: bool,
 }
 
 const _: () = assert!(
@@ -369,7 +379,11 @@ impl DeferringEvmFactory {
     /// contracts or its own EVM. Speculation starts a precompile with a custom id whatever it costs, so each of its calls
     /// should be short.
     pub const fn with_precompiles(precompiles: PrecompilesOf) -> Self {
-        Self { precompiles: Some(precompiles), confidential_time: None }
+        Self {
+            precompiles: Some(precompiles),
+            confidential_time: None,
+            has_legacy_system_calls: false,
+        }
     }
 
     /// The precompiles under the rules of `spec`.
@@ -417,7 +431,7 @@ impl DeferringEvmFactory {
         if nets_stores {
             eip1283::install(&mut inner.instruction);
         }
-        DeferringEvm { inner, inspect, notes: false, supervisor: None }
+        DeferringEvm { inspect, ..DeferringEvm::of(inner, self.has_legacy_system_calls) }
     }
 }
 

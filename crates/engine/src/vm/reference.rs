@@ -1,5 +1,7 @@
 //! A plain loop over alloy-evm's block executor and revm, independent of the engine. The tests
 //! compare all results with it, and the benchmarks all times.
+//!
+//! The steps before and after the transactions are the engine's, because those of alloy-evm differ from the specification.
 
 mod any_chain;
 
@@ -17,12 +19,12 @@ use alloy_evm::{
         dao_fork::{DAO_HARDFORK_ACCOUNTS, DAO_HARDFORK_BENEFICIARY},
         receipt_builder::{ReceiptBuilder, ReceiptBuilderCtx},
     },
-    precompiles::{DynPrecompile, Precompile as _},
+    precompiles::{DynPrecompile, Precompile as _, PrecompilesMap},
 };
 use alloy_primitives::{Address, B256, Bloom, Log, U256, map::AddressMap};
 use parking_lot::Mutex;
 use revm::{
-    Database, DatabaseRef,
+    DatabaseRef,
     bytecode::Bytecode,
     context::DBErrorMarker,
     database::{BundleState, State, WrapDatabaseRef, states::bundle_state::BundleRetention},
@@ -31,7 +33,7 @@ use revm::{
     primitives::KECCAK_EMPTY,
     state::AccountInfo,
 };
-use warpline_chain::{ChainSpec, EthereumHardforks, RequestContract};
+use warpline_chain::ChainSpec;
 use warpline_primitives::{
     Account, AccountDiff, BlockOutput, Receipt, RecoveredBlock, SenderSource, Slots, StateDiff,
     StateSource, Transaction, WorkCounts,
@@ -40,8 +42,8 @@ use warpline_primitives::{
 pub(crate) use any_chain::execute_plainly;
 
 use super::{
-    BlockVm as _, CodeCache, Ethereum, SystemContractMissing, account_of,
-    ethereum::{ExecutorSpec, WithoutDao, env_of_header},
+    BlockVm as _, CodeCache, DeferringEvm, Ethereum, account_of,
+    ethereum::{ExecutorSpec, WithoutDao, env_of_header, finish_block, pre_block},
     hashes, info_of,
 };
 use crate::{ExecutionError, InvalidBlock, SourceError, loops};
@@ -49,7 +51,7 @@ use crate::{ExecutionError, InvalidBlock, SourceError, loops};
 /// The purpose of an execution.
 #[derive(Clone, Copy)]
 pub(crate) enum Purpose<'s> {
-    /// Results are compared with it, so it shares no code with the engine's EVM.
+    /// Results are compared with it, so its transactions share no code with the engine's EVM.
     Reference,
     /// It stands for a client that works as reth does: it has caches of Keccak hashes and of precompiles, and takes each
     /// sender as soon as that is recovered.
@@ -107,20 +109,22 @@ fn run<S: StateSource>(
     let builder = State::builder().with_database(WrapDatabaseRef(source)).with_bundle_update();
     let has_list = spec.block_access_lists_at(header.timestamp);
     let db = if has_list { builder.with_bal_builder().build() } else { builder.build() };
-    let own = spec.confidential_time().map(|_| {
-        Ethereum::new(Arc::clone(spec)).factory().precompiles_in(env.cfg_env.spec, &env.block_env)
-    });
-    let mut evm = EthEvmFactory::default().create_evm(db, env);
-    if let Some(own) = own {
-        *evm.precompiles_mut() = own.into();
-    }
-    let (evm, receipts) = match purpose {
-        Purpose::Reference => (evm, ReceiptsWith::PLAIN_BLOOMS),
+    let precompiles =
+        Ethereum::new(Arc::clone(spec)).factory().precompiles_in(env.cfg_env.spec, &env.block_env);
+    let for_steps = |evm: EthEvm<_, _, _>| {
+        let revm = evm.into_inner().with_precompiles(precompiles.clone().into());
+        DeferringEvm::of(revm, spec.has_legacy_system_calls())
+    };
+    let forks = WithoutDao(ExecutorSpec(Arc::clone(spec)));
+    let mut evm = for_steps(EthEvmFactory::default().create_evm(db, env));
+    pre_block(&forks, &mut evm, block)?;
+    let mut revm = evm.into_inner().with_precompiles(PrecompilesMap::from(precompiles.clone()));
+    let receipts = match purpose {
+        Purpose::Reference => ReceiptsWith::PLAIN_BLOOMS,
         Purpose::Baseline(_) => {
-            let mut inner = evm.into_inner();
-            hashes::install(&mut inner.instruction);
-            inner.precompiles.map_cacheable_precompiles(|_, precompile| cached(precompile));
-            (EthEvm::new(inner, false), ReceiptsWith(hashes::bloom_of))
+            hashes::install(&mut revm.instruction);
+            revm.precompiles.map_cacheable_precompiles(|_, precompile| cached(precompile));
+            ReceiptsWith(hashes::bloom_of)
         }
     };
     let ctx = EthBlockExecutionCtx {
@@ -132,9 +136,7 @@ fn run<S: StateSource>(
         tx_count_hint: Some(block.transactions.len()),
         slot_number: header.slot_number,
     };
-    let mut executor =
-        EthBlockExecutor::new(evm, ctx, WithoutDao(ExecutorSpec(Arc::clone(spec))), receipts);
-    executor.apply_pre_execution_changes()?;
+    let mut executor = EthBlockExecutor::new(EthEvm::new(revm, false), ctx, &forks, receipts);
     for (index, tx) in block.transactions.iter().enumerate() {
         let sender = match purpose {
             Purpose::Reference => tx.signer(),
@@ -143,17 +145,17 @@ fn run<S: StateSource>(
         executor.evm_mut().db_mut().bump_bal_index();
         executor.execute_transaction(Recovered::new_unchecked(tx.inner(), sender))?;
     }
-    if spec.is_prague_active_at_timestamp(header.timestamp) && spec.dev_rules().is_none() {
-        // alloy-evm does not check that these contracts exist. The development chains of anvil and reth lack them.
-        for contract in RequestContract::required_by(&**spec, header).map(|it| it.address) {
-            let info = executor.evm_mut().db_mut().basic(contract);
-            if info.map_err(BlockExecutionError::other)?.is_none_or(|it| it.is_empty_code_hash()) {
-                return Err(BlockExecutionError::other(SystemContractMissing(contract)));
-            }
-        }
-    }
     executor.evm_mut().db_mut().bump_bal_index();
-    let (evm, result) = executor.finish()?;
+    let gas_used = if executor.evm.cfg_env().enable_amsterdam_eip8037 {
+        executor.max_block_gas_used()
+    } else {
+        executor.cumulative_tx_gas_used
+    };
+    let EthBlockExecutor { evm, receipts, blob_gas_used, .. } = executor;
+    let mut evm = for_steps(evm);
+    let logs = receipts.iter().flat_map(Receipt::logs);
+    let requests = finish_block(&forks, &mut evm, block, logs, spec.dev_rules().is_none())?;
+    let result = BlockExecutionResult { receipts, requests, gas_used, blob_gas_used };
     let mut db = evm.into_db();
     db.merge_transitions(BundleRetention::PlainState);
     let access_list = db.take_built_alloy_bal();

@@ -5,10 +5,10 @@ use std::{path::Path, sync::Arc};
 use alloy_primitives::B256;
 use warpline_chain::{
     ChainConfig, ChainSpec, Ethash, EthereumHardfork, ForkCondition, Genesis, GenesisError,
-    GenesisForm,
+    GenesisForm, has_own_system_contracts,
 };
 use warpline_engine::{Engine, EngineConfig, Ethereum, PoolError, Strategy};
-use warpline_primitives::StateDiff;
+use warpline_primitives::{Account, StateDiff, StateSource as _};
 use warpline_storage::{Database, DatabaseOptions, Durability, GenesisBlock, StorageError};
 use warpline_trie::StateTrie;
 
@@ -51,8 +51,8 @@ pub enum OpenError {
     },
     /// A value changed that must stay the same after the first block.
     #[error(
-        "`equalTimestamps`, `development`, `developmentRules`, a past `confidentialTime`, or the chain id, \
-         deposit contract or blob schedule has changed, but the database has blocks up to {head}: {}",
+        "`equalTimestamps`, `development`, `developmentRules`, `legacySystemCalls`, a past `confidentialTime`, \
+         or the chain id, deposit contract or blob schedule has changed, but the database has blocks up to {head}: {}",
         ADVICE
     )]
     ChainChanged {
@@ -113,7 +113,8 @@ impl ChainSource {
     /// # Errors
     /// Fails if the genesis file is invalid.
     pub fn genesis_block(&self) -> Result<GenesisBlock, OpenError> {
-        let (genesis, config) = self.read(GenesisForm::File)?;
+        let genesis = self.genesis()?;
+        let config = self.stored(GenesisForm::File, genesis.denies_legacy_calls())?;
         let (header, state) = (genesis.header(Default::default()), genesis.changes());
         Ok(GenesisBlock { config, header, state, is_forked: false })
     }
@@ -126,12 +127,30 @@ impl ChainSource {
         hash_of(&self.genesis()?)
     }
 
-    /// Parses the definition, and returns it with the form that a database stores.
-    fn read(&self, form: GenesisForm) -> Result<(Genesis, Box<[u8]>), GenesisError> {
+    /// The definition as a database stores it.
+    fn stored(
+        &self,
+        form: GenesisForm,
+        denies_legacy_calls: bool,
+    ) -> Result<Box<[u8]>, GenesisError> {
         match self {
-            Self::Mainnet => Ok((Genesis::mainnet(), MAINNET.into())),
-            Self::Json(json) => Ok((Genesis::read(json, form)?, form.to_stored(json)?.into())),
+            Self::Mainnet => Ok(MAINNET.into()),
+            Self::Json(json) => Ok(form.to_stored_with(json, denies_legacy_calls)?.into()),
         }
+    }
+
+    /// Parses the definition, and returns it with the form in which it replaces `old`. The system calls stay those of
+    /// `old`, unless the definition chooses others.
+    fn read(&self, form: GenesisForm, old: &Genesis) -> Result<(Genesis, Box<[u8]>), GenesisError> {
+        let genesis = match self {
+            Self::Mainnet => Genesis::mainnet(),
+            Self::Json(json) => Genesis::read(json, form)?,
+        };
+        let denies_legacy_calls = match chosen_system_calls(&genesis) {
+            Some(_) => genesis.denies_legacy_calls(),
+            None => chosen_system_calls(old) == Some(false),
+        };
+        Ok((genesis, self.stored(form, denies_legacy_calls)?))
     }
 
     /// Replaces the rules in `database` by these. Only the rules for future blocks may differ.
@@ -149,9 +168,9 @@ impl ChainSource {
         let has_only_lists = has_only_access_lists(old.chain().rules_at_genesis(), u64::MAX);
         // If the file is unchanged, or the database has that older Amsterdam, parse the file as the stored
         // configuration is parsed. So a new release changes no rule of an existing chain.
-        let (new, new_config) = match self.read(GenesisForm::Stored) {
+        let (new, new_config) = match self.read(GenesisForm::Stored, &old) {
             Ok(read) if has_only_lists || read.1 == old_config => read,
-            _ => self.read(GenesisForm::File)?,
+            _ => self.read(GenesisForm::File, &old)?,
         };
         let (expected, found) = (hash_of(&new)?, view.hash(0)?.unwrap_or_default());
         if expected != found {
@@ -160,6 +179,8 @@ impl ChainSource {
         if old_config == new_config {
             return Ok(Adopted::Same);
         }
+        let keeps_calls =
+            chosen_system_calls(&old) == chosen_system_calls(&stored_genesis(&new_config)?);
         let (old, new) = (old.chain().rules_at_genesis(), new.chain().rules_at_genesis());
         let head = &view.head().header;
         for fork in EthereumHardfork::VARIANTS {
@@ -178,7 +199,7 @@ impl ChainSource {
             let fork = EthereumHardfork::Amsterdam;
             return Err(OpenError::ForkChanged { fork, head: head.number });
         }
-        if head.number > 0 && !new.keeps_rules_of(old, head) {
+        if head.number > 0 && !(keeps_calls && new.keeps_rules_of(old, head)) {
             return Err(OpenError::ChainChanged { head: head.number });
         }
         let mut writer = database.writer()?;
@@ -200,6 +221,30 @@ pub(crate) fn stored_genesis(config: &[u8]) -> Result<Genesis, GenesisError> {
     } else {
         Genesis::read(config, GenesisForm::Stored)
     }
+}
+
+fn chosen_system_calls(genesis: &Genesis) -> Option<bool> {
+    genesis.chain().rules_at_genesis().chosen_system_calls()
+}
+
+/// The rules of the chain in `database`.
+fn stored_rules(database: &Database) -> Result<ChainConfig, OpenError> {
+    let view = database.view()?;
+    let genesis = stored_genesis(&view.chain_config()?)?;
+    let rules = genesis.chain().rules_at_genesis();
+    let state = view.state();
+    let code_at = |address| {
+        let contract = state.account(address)?.filter(Account::has_code);
+        contract.map(|it| state.code(it.code_hash)).transpose()
+    };
+    if rules.chosen_system_calls().is_some() || !has_own_system_contracts(code_at)? {
+        return Ok(genesis.chain().clone());
+    }
+    tracing::warn!(
+        "this chain keeps the system calls of release 0.3.0: the genesis file of each new node needs \
+         `\"legacySystemCalls\": true` in `config`"
+    );
+    Ok(ChainSpec::clone(rules).with_legacy_system_calls(true).into())
 }
 
 fn hash_of(genesis: &Genesis) -> Result<B256, OpenError> {
@@ -232,8 +277,7 @@ impl Chain {
         engine: EngineConfig,
         options: ChainOptions,
     ) -> Result<Self, OpenError> {
-        let genesis = stored_genesis(&database.view()?.chain_config()?)?;
-        let chain = genesis.chain().clone();
+        let chain = stored_rules(&database)?;
         let engine = Engine::new(Ethereum::new(Arc::clone(chain.rules_at_genesis())), engine)?;
         let mut chain = Self::with_engine(database, chain, engine, options)?;
         chain.replay_log().map_err(Box::new)?;

@@ -82,6 +82,7 @@ struct Blobs {
 /// Entries among the forks for the relaxed rules of private chains. The second has the [`DevRules`] as parameters.
 const EQUAL_TIMESTAMPS: &str = "EqualTimestamps";
 const DEVELOPMENT: &str = "Development";
+const LEGACY_SYSTEM_CALLS: &str = "LegacySystemCalls";
 
 /// Its parameter is the time at which the precompile starts.
 const CONFIDENTIAL: &str = "Confidential";
@@ -206,8 +207,9 @@ impl Rules {
             let counts = BlobCounts { target: *target, max: *max, base_fee_update_fraction };
             schedule.insert(fork, counts);
         }
-        let is_relaxation =
-            |it: &&Fork| [EQUAL_TIMESTAMPS, DEVELOPMENT, CONFIDENTIAL].contains(&&*it.name);
+        let is_relaxation = |it: &&Fork| {
+            [EQUAL_TIMESTAMPS, DEVELOPMENT, CONFIDENTIAL, LEGACY_SYSTEM_CALLS].contains(&&*it.name)
+        };
         let (relaxations, forks): (Vec<_>, Vec<_>) = self.forks.iter().partition(is_relaxation);
         let forks = forks.into_iter().map(Fork::condition).collect::<Result<Vec<_>, _>>()?;
         let chain =
@@ -236,12 +238,14 @@ fn relaxations(chain: &ChainSpec) -> impl Iterator<Item = Fork> {
     equal
         .into_iter()
         .chain(confidential)
+        .chain(chain.has_legacy_system_calls().then(|| entry(LEGACY_SYSTEM_CALLS, Vec::new())))
         .chain(chain.is_for_development().then(|| entry(DEVELOPMENT, parameters)))
 }
 
 fn relaxed(chain: ChainSpec, entry: &Fork) -> Result<ChainSpec, ChainProblem> {
     match (&*entry.name, &entry.parameters[..]) {
         (EQUAL_TIMESTAMPS, []) => Ok(chain.with_equal_timestamps()),
+        (LEGACY_SYSTEM_CALLS, []) => Ok(chain.with_legacy_system_calls(true)),
         (CONFIDENTIAL, &[time]) => chain.with_confidential_time(time).ok_or_else(|| {
             ChainProblem::UnknownFork("Confidential, of the feature `confidential`".into())
         }),
@@ -356,6 +360,7 @@ mod tests {
         let (mut own, osaka) =
             (DevRules::default(), ChainSpec::at_fork(EthereumHardfork::Osaka, 9));
         (own.code_size_limit, own.number_lag) = (Some(0), 3);
+        chains.push(osaka.clone().with_legacy_system_calls(true));
         chains.extend([osaka.clone().with_equal_timestamps(), osaka.with_dev_rules(own)]);
         for chain in chains {
             let rules = Rules::of(&chain);
@@ -373,6 +378,7 @@ mod tests {
             }
             assert_eq!(again.op_stack(), chain.op_stack());
             assert_eq!(again.dev_rules(), chain.dev_rules());
+            assert_eq!(again.has_legacy_system_calls(), chain.has_legacy_system_calls());
             assert_eq!(again.allows_equal_timestamps(), chain.allows_equal_timestamps());
             assert_eq!(again.deposit_contract(), chain.deposit_contract());
             assert_eq!(Rules::of(&again), rules);

@@ -7,6 +7,7 @@ use alloy_eips::{
 };
 use alloy_primitives::{Address, B256, U256, address, b256, keccak256};
 use warpline_chain::{ChainSpec, EthereumHardfork, EthereumHardforks, ForkCondition};
+use warpline_engine::{Engine, EngineConfig, Ethereum, Strategy};
 use warpline_testkit::{Asm, BENEFICIARY, BLOCK_NUMBER, Case, Fork, Tx, account, ether, op};
 
 use super::{ALICE, BOB, CAROL, CONTRACT, DAVE, NOBODY, OTHER, case, increment};
@@ -277,4 +278,53 @@ fn all_of_amsterdam_is_the_same_every_way() {
         .tx(Tx::pay(BOB, BENEFICIARY, 7))
         .assert_all_equal();
     assert_eq!(outcome.slot(CONTRACT, 0), U256::from(4));
+}
+
+/// The slots 0 to 2 that `code` leaves as a system contract, after a withdrawal of 3 gwei to it. alloy-evm has
+/// other rules here, so only the engine's executors run.
+fn seen_by_a_system_call(chain: ChainSpec, code: &Asm) -> [u64; 3] {
+    let contract = CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS;
+    let case = Case::on(chain.clone()).contract(contract, code.clone()).withdrawal(contract, 3);
+    let case = case.fund_all([ALICE, BOB]).txs([Tx::pay(ALICE, BOB, 1), Tx::pay(BOB, ALICE, 1)]);
+    let engine = Engine::new(Ethereum::new(chain), EngineConfig::with_threads(2)).unwrap();
+    let expected = engine.execute_reference(&case.block(), case.state()).unwrap();
+    for strategy in [Strategy::Sequential, Strategy::Parallel(2)] {
+        expected
+            .compare(&engine.execute_with(&case.block(), case.state(), strategy).unwrap())
+            .unwrap();
+    }
+    let slots = &expected.state.account(&contract).unwrap().storage;
+    [0, 1, 2].map(|slot| slots.get(&U256::from(slot)).map_or(0, U256::to))
+}
+
+fn amsterdam() -> ChainSpec {
+    ChainSpec::at_fork(Fork::Amsterdam, 1).with_all_of_amsterdam()
+}
+
+#[test]
+fn a_system_call_has_30_million_gas_and_follows_the_withdrawals() {
+    let code = Asm::new().op(op::GAS).store_top(0).op(op::SELFBALANCE).store_top(1);
+    let code = code.op(op::GAS).store_top(2);
+    for chain in
+        [ChainSpec::at_fork(Fork::Prague, 1), ChainSpec::at_fork(Fork::Osaka, 1), amsterdam()]
+    {
+        let [gas, balance, left] = seen_by_a_system_call(chain.clone(), &code);
+        assert_eq!([gas + 2, balance], [30_000_000, 3_000_000_000]);
+        assert!(gas - left < 50_000, "the reservoir pays the state gas of two slots");
+        let [gas, balance, _] = seen_by_a_system_call(chain.with_legacy_system_calls(true), &code);
+        assert_eq!([gas + 2, balance], [31_566_720, 0]);
+    }
+}
+
+#[test]
+fn only_the_fork_decides_which_accounts_are_warm_in_a_system_call() {
+    let asked = [Address::with_last_byte(4), BENEFICIARY, alloy_eips::eip4788::SYSTEM_ADDRESS];
+    let code = (0..).zip(asked).fold(Asm::new(), |code, (slot, address)| {
+        code.op(op::GAS)
+            .balance(address)
+            .ops(&[op::POP, op::GAS, op::SWAP1, op::SUB])
+            .store_top(slot)
+    });
+    assert_eq!(seen_by_a_system_call(ChainSpec::at_fork(Fork::Osaka, 1), &code), [2_607; 3]);
+    assert_eq!(seen_by_a_system_call(amsterdam(), &code), [107; 3]);
 }

@@ -22,7 +22,14 @@ pub(super) fn register(methods: &mut Registry) {
 
 /// The stored genesis file without its accounts, from which `warpline fetch` learns the rules. `null` for mainnet.
 fn rules(call: &Call, (): ()) -> Result<serde_json::Value, RpcError> {
-    Ok(serde_json::from_slice(&call.view().stored().chain_config()?).unwrap_or_default())
+    let stored = call.view().stored().chain_config()?;
+    let mut file: serde_json::Value = serde_json::from_slice(&stored).unwrap_or_default();
+    if call.context().chain.rules_at_genesis().has_legacy_system_calls()
+        && let Some(config) = file.get_mut("config")
+    {
+        config["legacySystemCalls"] = true.into();
+    }
+    Ok(file)
 }
 
 fn raw_block(call: &Call, (id,): (BlockId,)) -> Result<Bytes, RpcError> {

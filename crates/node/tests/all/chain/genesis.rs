@@ -1,6 +1,8 @@
 //! Replacing the rules in a database.
 
-use warpline_node::{Adopted, OpenError};
+use alloy_eips::eip4788::BEACON_ROOTS_ADDRESS;
+use warpline_chain::GenesisForm;
+use warpline_node::{Adopted, ChainSource, OpenError};
 
 use super::{builder::Builder, side_branches::OPTIONS};
 
@@ -54,4 +56,34 @@ fn a_database_with_only_the_access_lists_of_amsterdam_keeps_these_rules() {
     let database = warpline_storage::Database::in_memory(&whole.genesis_block().unwrap()).unwrap();
     assert_eq!(whole.adopt(&database).unwrap(), Adopted::Same);
     assert!(builder.reopen(database, OPTIONS).config().rules_at_genesis().slot_numbers_at(0));
+}
+
+#[test]
+fn a_chain_with_its_own_system_contracts_keeps_the_system_calls_of_its_start() {
+    let json = |field: &str, code: &str| {
+        let alloc = format!(r#""{BEACON_ROOTS_ADDRESS}": {{"balance": "0x0", "code": "{code}"}}"#);
+        let forks = r#""terminalTotalDifficulty": 0, "shanghaiTime": 0, "cancunTime": 0"#;
+        format!(r#"{{"config": {{{ID}, {field} {forks}}}, "alloc": {{{alloc}}}}}"#).into_bytes()
+    };
+    let stores_gas = "0x5a5f55";
+    let new = |field, code| ChainSource::Json(json(field, code)).genesis_block().unwrap();
+    let of_release = GenesisForm::File.to_stored(&json("", stores_gas)).unwrap();
+    let legacy = r#""legacySystemCalls": true,"#;
+    let usual = warpline_chain::system_code::BEACON_ROOTS.to_string();
+    for (field, code, is_stored_alike, is_legacy) in [
+        (legacy, stores_gas, true, true),
+        ("", stores_gas, false, false),
+        (r#""legacySystemCalls": false,"#, stores_gas, false, false),
+        ("", &usual, true, false),
+        ("", "0x00", true, false),
+    ] {
+        let first = new(field, code);
+        assert_eq!(*first.config == *of_release, is_stored_alike, "{field} {code}");
+        let database = warpline_storage::Database::in_memory(&first).unwrap();
+        let adopt = |field| ChainSource::Json(json(field, code)).adopt(&database).unwrap();
+        assert_eq!([adopt(""), adopt(field)], [Adopted::Same; 2]);
+        assert_eq!(adopt(r#""pragueTime": 4000000000,"#), Adopted::Updated);
+        let chain = Builder::new(true).reopen(database, OPTIONS);
+        assert_eq!(chain.config().rules_at_genesis().has_legacy_system_calls(), is_legacy);
+    }
 }
