@@ -199,7 +199,8 @@ impl<V: Family> Examination<'_, V> {
                 Ok(self.schedule(proof, traces))
             }
             Question::Gas { schedule } => {
-                let state = KnownState::new(parent);
+                let parent = engine.with_own_code(block, parent);
+                let state = KnownState::new(&parent);
                 let execute = || Ok(engine.execute_with(block, &state, Strategy::Sequential)?);
                 let proof = self.verify(times, execute)?;
                 let rows = repeat(engine, block, &state, schedule).map_err(Unproven::from)?;

@@ -87,6 +87,10 @@ impl<S: StateSource> StateSource for KnownState<'_, S> {
         self.source.code(code_hash).map_err(KnownStateError::Source)
     }
 
+    fn lacks_code(&self, code_hash: B256) -> bool {
+        self.source.lacks_code(code_hash)
+    }
+
     fn block_hash(&self, number: u64) -> Result<B256, Self::Error> {
         self.source.block_hash(number).map_err(KnownStateError::Source)
     }

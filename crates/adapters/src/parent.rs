@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use alloy_primitives::{Address, B256, Bytes, U256, map::B256Map};
+use alloy_primitives::{Address, B256, Bytes, U256};
 use revm::{
     DatabaseRef,
     bytecode::Bytecode,
@@ -13,7 +13,7 @@ use revm::{
     primitives::KECCAK_EMPTY,
     state::AccountInfo,
 };
-use warpline_engine::{DynSource, SourceError, analysed};
+use warpline_engine::{DynSource, SourceError, account_and_code, analysed, erased};
 use warpline_primitives::{Account, StateSource};
 
 /// Lets revm read any [`StateSource`], for example below a revm `State`. The opposite of
@@ -34,13 +34,13 @@ impl<S: StateSource> DatabaseRef for SourceDb<S> {
     type Error = SourceError;
 
     fn basic_ref(&self, address: Address) -> Result<Option<AccountInfo>, SourceError> {
-        let account = self.0.account(address).map_err(SourceError::new)?;
+        let (account, code) = self.0.account_with_code(address).map_err(SourceError::new)?;
         Ok(account.map(|Account { balance, nonce, code_hash }| AccountInfo {
             balance,
             nonce,
             code_hash,
             account_id: None,
-            code: None,
+            code: code.map(analysed),
         }))
     }
 
@@ -93,7 +93,7 @@ where
     D: DatabaseRef<Error: Error + Send + Sync + 'static> + Sync,
 {
     fn with_source<T>(&self, db: &State<D>, work: impl FnOnce(&DynSource<'_>) -> T) -> Option<T> {
-        Some(work(&StateView::new(db)))
+        Some(work(&erased(StateView::new(db))))
     }
 }
 
@@ -106,7 +106,7 @@ where
         db: &&mut State<D>,
         work: impl FnOnce(&DynSource<'_>) -> T,
     ) -> Option<T> {
-        Some(work(&StateView::new(db)))
+        Some(work(&erased(StateView::new(db))))
     }
 }
 
@@ -119,18 +119,13 @@ struct StateView<'s, D> {
     bundle: &'s BundleState,
     /// Whether reads look into the bundle.
     bundle_is_state: bool,
-    /// Delegations from blocks whose bundle is not merged yet. Only their accounts hold them.
-    delegations: B256Map<&'s Bytecode>,
     block_hashes: &'s BlockHashCache,
     database: &'s D,
 }
 
 impl<'s, D> StateView<'s, D> {
     fn new(state: &'s State<D>) -> Self {
-        let infos = state.cache.accounts.values().filter_map(|it| it.account.as_ref());
-        let codes = infos.filter_map(|it| Some((it.info.code_hash, it.info.code.as_ref()?)));
         Self {
-            delegations: codes.filter(|(_, code)| code.is_eip7702()).collect(),
             cache: &state.cache,
             bundle: &state.bundle_state,
             bundle_is_state: state.use_preloaded_bundle,
@@ -147,15 +142,22 @@ where
     type Error = SourceError;
 
     fn account(&self, address: Address) -> Result<Option<Account>, SourceError> {
+        Ok(self.account_with_code(address)?.0)
+    }
+
+    fn account_with_code(
+        &self,
+        address: Address,
+    ) -> Result<(Option<Account>, Option<Bytes>), SourceError> {
         if let Some(cached) = self.cache.accounts.get(&address) {
-            return Ok(cached.account.as_ref().map(|account| account_of(&account.info)));
+            return Ok(account_and_code(cached.account.as_ref().map(|account| &account.info)));
         }
         if self.bundle_is_state
             && let Some(account) = self.bundle.account(&address)
         {
-            return Ok(account.info.as_ref().map(account_of));
+            return Ok(account_and_code(account.info.as_ref()));
         }
-        Ok(self.database.basic_ref(address).map_err(SourceError::new)?.as_ref().map(account_of))
+        Ok(account_and_code(self.database.basic_ref(address).map_err(SourceError::new)?.as_ref()))
     }
 
     fn storage(&self, address: Address, slot: U256) -> Result<U256, SourceError> {
@@ -179,7 +181,7 @@ where
     fn code(&self, code_hash: B256) -> Result<Bytes, SourceError> {
         let contracts = [&self.cache.contracts, &self.bundle.contracts];
         let known = contracts.into_iter().find_map(|contracts| contracts.get(&code_hash));
-        match known.or_else(|| self.delegations.get(&code_hash).copied()) {
+        match known {
             Some(code) => Ok(code.original_bytes()),
             None => Ok(self
                 .database
@@ -195,8 +197,4 @@ where
             None => self.database.block_hash_ref(number).map_err(SourceError::new),
         }
     }
-}
-
-const fn account_of(info: &AccountInfo) -> Account {
-    Account { balance: info.balance, nonce: info.nonce, code_hash: info.code_hash }
 }

@@ -11,6 +11,7 @@ pub(crate) mod ledger;
 pub(crate) mod load;
 pub(crate) mod meter;
 pub(crate) mod overlay;
+pub(crate) mod own_code;
 pub(crate) mod position;
 pub(crate) mod sinks;
 pub(crate) mod step;

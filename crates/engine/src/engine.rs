@@ -1,5 +1,8 @@
 //! The engine: a virtual machine, a pool of workers, and the caches between blocks.
 
+mod own_code;
+mod reference;
+
 use std::sync::Arc;
 
 use alloy_eip7928::AccountChanges;
@@ -10,9 +13,9 @@ use revm::bytecode::Bytecode;
 use warpline_primitives::{BlockOutput, CommitObserver, RecoveredBlock, SenderSource, StateSource};
 
 use crate::{
-    AccessListMode, BlockRules, BlockVm, Budget, BuiltBlock, DynSource, EngineConfig, Ethereum,
-    ExecuteOptions, ExecutionError, InvalidBlock, Overlay, PoolError, SourceError, Strategy,
-    Technique, Techniques, TracedBlock,
+    AccessListMode, BlockRules, BlockVm, Budget, BuiltBlock, EngineConfig, Ethereum,
+    ExecuteOptions, ExecutionError, InvalidBlock, Overlay, PoolError, Strategy, Technique,
+    Techniques, TracedBlock,
     block::{
         access_list::{Claims, ListSink},
         admission::Admission,
@@ -27,7 +30,7 @@ use crate::{
     loops::{Planned, Source, on_source},
     parallel::{execute::Resources, memory::Memory, plan::Plan},
     pool::Pool,
-    vm::{CodeCache, EnvOf, reference},
+    vm::{CodeCache, EnvOf},
 };
 
 /// Executes blocks. Cheap to clone; clones share workers and caches.
@@ -202,40 +205,6 @@ impl<V: BlockVm> Engine<V> {
         })
     }
 
-    /// Executes `block` in a plain loop over revm's `State`, with [`Evm::transact_raw`](alloy_evm::Evm::transact_raw).
-    /// This is the reference for a chain without a block executor of alloy-evm. It builds no access list, and needs
-    /// the rules of Spurious Dragon or later.
-    ///
-    /// # Errors
-    /// As [`execute`](Self::execute).
-    pub fn execute_plainly<S: StateSource>(
-        &self,
-        block: &RecoveredBlock<V::Transaction>,
-        source: &S,
-    ) -> Result<BlockOutput<V::Receipt>, ExecutionError<S::Error>> {
-        on_source(source, |source| {
-            let env = &self.vm.env(block);
-            reference::execute_plainly(self.job(block, source, env, EarlyEnd::default()))
-        })
-    }
-
-    /// As [`execute_plainly`](Self::execute_plainly), while the other workers recover `senders`.
-    #[doc(hidden)]
-    pub fn execute_plainly_recovering(
-        &self,
-        block: &RecoveredBlock<V::Transaction>,
-        senders: &dyn SenderSource,
-        source: &DynSource<'_>,
-    ) -> Result<BlockOutput<V::Receipt>, ExecutionError<SourceError>>
-    where
-        <V::Factory as EvmFactory>::Tx: FromRecoveredTx<V::Transaction>,
-    {
-        let env = &self.vm.env(block);
-        let mut job = self.job(block, &source, env, EarlyEnd::default());
-        job.senders = Some(Senders { source: senders, tx_env: FromRecoveredTx::from_recovered_tx });
-        self.beside_recovery(senders, || reference::execute_plainly(job))
-    }
-
     /// Executes `block` with its own senders, or with pending ones.
     fn execute_from<S: StateSource>(
         &self,
@@ -254,7 +223,7 @@ impl<V: BlockVm> Engine<V> {
             on_writes,
         } = options;
         let early_end = EarlyEnd { cancellation, deadline: None };
-        on_source(source, |source| {
+        on_source(&self.completed(block, senders, source), |source| {
             let env = &self.vm.env(block);
             let job = self.job(block, source, env, early_end);
             let job = Job { activity, hints, on_writes, senders, ..job };
@@ -281,7 +250,7 @@ impl<V: BlockVm> Engine<V> {
         block: &RecoveredBlock<V::Transaction>,
         source: &S,
     ) -> Result<TracedBlock<V::Receipt>, ExecutionError<S::Error>> {
-        on_source(source, |source| {
+        on_source(&self.with_own_code(block, source), |source| {
             let env = &self.vm.env(block);
             let job = self.job(block, source, env, EarlyEnd::default());
             let sinks = Sinks::new(None, AccessListMode::ByFork.builds(&job.rules));
@@ -326,7 +295,7 @@ impl<V: BlockVm> Engine<V> {
             on_writes,
         } = options.into();
         let early_end = EarlyEnd { cancellation, deadline: budget.deadline };
-        on_source(source, |source| {
+        on_source(&self.with_own_code(draft, source), |source| {
             let env = &self.vm.env(draft);
             let job = self.job(draft, source, env, early_end);
             let mut job = Job { activity, hints, on_writes, ..job };
@@ -495,36 +464,4 @@ pub(crate) fn plan_parallel<'b, V: BlockVm>(
 /// The observer for the next attempt to execute a block.
 fn resume<'r>(observer: &'r mut Option<Resumable<'_>>) -> Option<&'r mut dyn CommitObserver> {
     observer.as_mut().map(|observer| observer.restarted() as &mut dyn CommitObserver)
-}
-
-impl Engine<Ethereum> {
-    /// Executes `block` in a plain loop over revm and alloy-evm, as the reference for tests and
-    /// measurements. It shares only the analysed code and the steps around the transactions with the rest of the engine.
-    ///
-    /// # Errors
-    /// As [`execute`](Self::execute). An invalid transaction is an [`InvalidBlock::System`] error.
-    pub fn execute_reference<S: StateSource>(
-        &self,
-        block: &RecoveredBlock,
-        source: &S,
-    ) -> Result<BlockOutput, ExecutionError<S::Error>> {
-        let (spec, codes) = (self.vm.spec(), &self.shared.codes);
-        on_source(source, |source| {
-            reference::execute(spec, block, source, codes, reference::Purpose::Reference)
-        })
-    }
-
-    /// Executes `block` as the baseline of `warpline replay --whole`: in revm with caches, while the
-    /// other workers recover `senders`.
-    #[doc(hidden)]
-    pub fn execute_baseline(
-        &self,
-        block: &RecoveredBlock,
-        senders: &dyn SenderSource,
-        source: &DynSource<'_>,
-    ) -> Result<BlockOutput, ExecutionError<SourceError>> {
-        let (spec, codes) = (self.vm.spec(), &self.shared.codes);
-        let purpose = reference::Purpose::Baseline(senders);
-        self.beside_recovery(senders, || reference::execute(spec, block, &source, codes, purpose))
-    }
 }

@@ -153,11 +153,11 @@ pub use pool::PoolError;
 pub use serial::serial_time;
 pub use states::States;
 pub use trace::{AccountTrace, Progress, SlotTrace, TracedBlock, TransactionTrace};
-#[doc(hidden)]
-pub use vm::system_call;
 pub use vm::{
     BalanceUses, BlockDb, BlockRules, BlockVm, ChargedVm, Charges, DeferringEvm,
     DeferringEvmFactory, DynSource, EnvOf, ErrorOf, Ethereum, EvmOf, ExecutorSpec, HaltOf, Noted,
     PlainEvm, PrecompilesOf, Receipts, RevmSource, SourceError, Supervisor, SystemContractMissing,
     Transacted, analysed, bloom_of, erased, ethereum, inspect_plainly, refusal, transact_plainly,
 };
+#[doc(hidden)]
+pub use vm::{account_and_code, system_call};

@@ -6,6 +6,8 @@
 
 use std::ops::Range;
 
+use alloy_primitives::{Bytes, map::B256Map};
+use parking_lot::Mutex;
 use warpline_primitives::StateSource;
 
 use crate::{
@@ -14,6 +16,7 @@ use crate::{
         access_list::Claims,
         admission::Admission,
         job::{BlockResult, Job, OutputResult},
+        own_code,
         sinks::Sinks,
     },
     listed::{
@@ -79,6 +82,7 @@ pub struct Loops<V: BlockVm> {
         DynJob<'b, V>,
         &mut [TransactionTrace],
     ) -> Result<(), ExecutionError<SourceError>>,
+    pub(crate) find_created: for<'b> fn(DynJob<'b, V>, &Mutex<B256Map<Bytes>>),
 }
 
 impl<V: BlockVm> Loops<V> {
@@ -98,6 +102,7 @@ impl<V: BlockVm> Loops<V> {
             part: |job, pool, claims, range| parts::verify(job, pool, claims, range),
             join: |job, pool, claims, parts| parts::join(job, pool, claims, parts),
             note_gas: |job, traces| trace::note_gas(job, traces),
+            find_created: |job, created| own_code::find_created(job, created),
         }
     }
 }

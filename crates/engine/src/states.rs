@@ -68,6 +68,10 @@ impl StateSource for Before<'_> {
         self.state.code(hash)
     }
 
+    fn lacks_code(&self, code_hash: B256) -> bool {
+        self.state.lacks_code(code_hash)
+    }
+
     fn block_hash(&self, number: u64) -> Result<B256, SourceError> {
         self.state.block_hash(number)
     }
@@ -90,7 +94,7 @@ impl<V: BlockVm> Engine<V> {
             &States<'_>,
         ) -> Result<T, ExecutionError<SourceError>>,
     ) -> Result<T, ExecutionError<S::Error>> {
-        on_source(source, |source| {
+        on_source(&self.with_own_code(block, source), |source| {
             let env = &self.vm().env(block);
             let job = self.job(block, source, env, early_end);
             let plan = plan_parallel(&job, self.threads(), self.pool());

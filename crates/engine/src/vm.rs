@@ -42,7 +42,7 @@ pub use evm::{DeferringEvm, DeferringEvmFactory, PrecompilesOf};
 pub use hashes::bloom_of;
 pub use plain::{PlainEvm, inspect_plainly, transact_plainly};
 pub use reference::Receipts;
-pub use source::{DynSource, RevmSource, SourceError, erased};
+pub use source::{DynSource, RevmSource, SourceError, account_and_code, erased};
 pub use supervision::Supervisor;
 pub(crate) use supervision::{Checkpoint, SLICE};
 pub use system_call::system_call;

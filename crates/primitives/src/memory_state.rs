@@ -107,6 +107,10 @@ impl StateSource for MemoryState {
         self.codes.get(&code_hash).cloned().ok_or(MissingState::Code(code_hash))
     }
 
+    fn lacks_code(&self, code_hash: B256) -> bool {
+        !self.codes.contains_key(&code_hash)
+    }
+
     fn block_hash(&self, number: u64) -> Result<B256, Self::Error> {
         self.block_hashes.get(&number).copied().ok_or(MissingState::BlockHash(number))
     }

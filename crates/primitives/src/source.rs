@@ -24,6 +24,18 @@ pub trait StateSource: Send + Sync {
     /// When the state cannot be read.
     fn account(&self, address: Address) -> Result<Option<Account>, Self::Error>;
 
+    /// As [`account`](Self::account), with the account's code if the source keeps it there. [`code`](Self::code) need
+    /// not find such code. The default returns none.
+    ///
+    /// # Errors
+    /// When the state cannot be read.
+    fn account_with_code(
+        &self,
+        address: Address,
+    ) -> Result<(Option<Account>, Option<Bytes>), Self::Error> {
+        Ok((self.account(address)?, None))
+    }
+
     /// The value of `slot` in the storage of `address`; zero if it was never written.
     ///
     /// # Errors
@@ -51,6 +63,14 @@ pub trait StateSource: Send + Sync {
     /// When the state cannot be read, or does not contain the code.
     fn code(&self, code_hash: B256) -> Result<Bytes, Self::Error>;
 
+    /// Whether this source is a part of a state, such as a witness, and lacks the code. The answer must be quick.
+    ///
+    /// The engine then ignores its cache, and looks among the code that the block itself writes. The default is `false`,
+    /// which is right for a whole state.
+    fn lacks_code(&self, _code_hash: B256) -> bool {
+        false
+    }
+
     /// The hash of the ancestor block `number`, for the `BLOCKHASH` opcode.
     ///
     /// # Errors
@@ -67,6 +87,13 @@ macro_rules! delegate {
                 (**self).account(address)
             }
 
+            fn account_with_code(
+                &self,
+                address: Address,
+            ) -> Result<(Option<Account>, Option<Bytes>), Self::Error> {
+                (**self).account_with_code(address)
+            }
+
             fn storage(&self, address: Address, slot: U256) -> Result<U256, Self::Error> {
                 (**self).storage(address, slot)
             }
@@ -77,6 +104,10 @@ macro_rules! delegate {
 
             fn code(&self, code_hash: B256) -> Result<Bytes, Self::Error> {
                 (**self).code(code_hash)
+            }
+
+            fn lacks_code(&self, code_hash: B256) -> bool {
+                (**self).lacks_code(code_hash)
             }
 
             fn block_hash(&self, number: u64) -> Result<B256, Self::Error> {

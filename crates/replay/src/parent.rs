@@ -127,6 +127,10 @@ impl StateSource for ParentState {
         Ok(self.flat_state().code(code_hash)?)
     }
 
+    fn lacks_code(&self, code_hash: B256) -> bool {
+        self.flat_state().lacks_code(code_hash)
+    }
+
     fn block_hash(&self, number: u64) -> Result<B256, Self::Error> {
         Ok(self.flat_state().block_hash(number)?)
     }

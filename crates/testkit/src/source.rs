@@ -35,6 +35,10 @@ macro_rules! forward {
             self.$source.code(code_hash)$(.map_err($convert))?
         }
 
+        fn lacks_code(&self, code_hash: B256) -> bool {
+            self.$source.lacks_code(code_hash)
+        }
+
         fn block_hash(&self, number: u64) -> Result<B256, Self::Error> {
             self.before()?;
             self.$source.block_hash(number)$(.map_err($convert))?

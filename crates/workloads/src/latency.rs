@@ -146,6 +146,10 @@ impl<S: StateSource> StateSource for LatentSource<S> {
         self.source.code(code_hash)
     }
 
+    fn lacks_code(&self, code_hash: B256) -> bool {
+        self.source.lacks_code(code_hash)
+    }
+
     fn block_hash(&self, number: u64) -> Result<B256, S::Error> {
         self.before(Key::BlockHash(number));
         self.source.block_hash(number)

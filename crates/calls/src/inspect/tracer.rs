@@ -131,7 +131,7 @@ pub fn trace_transaction_of<V: ChargedVm, S: StateSource>(
     if index >= transactions {
         return Err(TraceError::NoSuchTransaction { index, transactions });
     }
-    let traced = on_source(source, |source| {
+    let traced = on_source(&engine.with_own_code(block, source), |source| {
         let vm = engine.vm();
         let env = vm.env(block);
         let db = CallDb::new(engine, source, &vm.rules(&env), options.early_end());
@@ -198,7 +198,8 @@ pub fn trace_call_within_of<V: BlockVm, S: StateSource>(
     if index > transactions {
         return Err(TraceError::NoSuchTransaction { index, transactions });
     }
-    let traced = on_source(source, |source| {
+    let of_block = engine.with_vm(vm.clone());
+    let traced = on_source(&of_block.with_own_code(block, source), |source| {
         let db = call_db(engine, &block.header, source, options);
         let db = execute_prefix(vm, block, index, db)?;
         trace_call_on(engine, db, &block.header, request, tracing, options)

@@ -15,7 +15,15 @@ pub(crate) struct Loaded {
 
 /// Reads an account from the parent state.
 pub(crate) fn load<S: StateSource>(source: &S, address: Address) -> Result<Loaded, S::Error> {
-    let account = source.account(address)?;
+    complete(source, address, source.account(address)?)
+}
+
+/// As [`load`], for the `account` that `source` has returned.
+pub(crate) fn complete<S: StateSource>(
+    source: &S,
+    address: Address,
+    account: Option<Account>,
+) -> Result<Loaded, S::Error> {
     let has_storage = match &account {
         Some(account) if must_ask(account) => source.has_storage(address)?,
         _ => false,

@@ -22,7 +22,7 @@ use crate::{
     block::{
         access_list::FeePayment,
         fees::Fees,
-        load::{Loaded, load},
+        load::{Loaded, complete},
         meter::{FirstRead, FirstReads, Meter, Position},
     },
     vm::{
@@ -48,6 +48,7 @@ pub struct Overlay<'s, S: StateSource> {
     source: &'s S,
     codes: &'s CodeCache,
     accounts: AddressMap<Cached>,
+    /// The code that the source may not find by its hash.
     new_codes: B256Map<Bytecode>,
     beneficiary: Address,
     fees: Fees,
@@ -149,7 +150,12 @@ impl<'s, S: StateSource> Overlay<'s, S> {
         match self.accounts.entry(address) {
             Entry::Occupied(cached) => Ok(cached.into_mut()),
             Entry::Vacant(place) => {
-                let Loaded { account: before, has_storage } = load(self.source, address)?;
+                let (account, code) = self.source.account_with_code(address)?;
+                if let Some((account, code)) = account.zip(code) {
+                    self.new_codes.entry(account.code_hash).or_insert_with(|| analysed(code));
+                }
+                let Loaded { account: before, has_storage } =
+                    complete(self.source, address, account)?;
                 Ok(place.insert(Cached { has_storage, ..Cached::new(before) }))
             }
         }

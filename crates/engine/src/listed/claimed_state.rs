@@ -134,7 +134,7 @@ impl<'r, S: StateSource> ClaimedState<'r, S> {
         let Some(account) = self.parent(place)?.account else { return Ok(()) };
         let claimed = self.claims.at(place);
         match slot {
-            None if account.has_code() => {
+            None if account.has_code() && !self.source.lacks_code(account.code_hash) => {
                 job.codes.get(account.code_hash, self.source)?;
             }
             None => {}
@@ -190,10 +190,14 @@ impl<S: StateSource> StateSource for BeforeStep<'_, S> {
     }
 
     fn code(&self, hash: B256) -> Result<Bytes, S::Error> {
-        match self.state.claims.code(&hash) {
+        match self.state.claims.code(&hash, self.step) {
             Some(code) => Ok(code.original_bytes()),
             None => self.state.source.code(hash),
         }
+    }
+
+    fn lacks_code(&self, hash: B256) -> bool {
+        self.state.source.lacks_code(hash) && self.state.claims.code(&hash, self.step).is_none()
     }
 
     fn block_hash(&self, number: u64) -> Result<B256, S::Error> {
@@ -291,7 +295,7 @@ impl<V: BlockVm, S: StateSource> Database for ClaimedDb<'_, '_, V, S> {
         if hash == KECCAK_EMPTY {
             return Ok(self.own_codes.empty());
         }
-        self.read(|db, _| match db.state.claims.code(&hash) {
+        self.read(|db, step| match db.state.claims.code(&hash, step) {
             Some(code) => Ok(code.clone()),
             None => db.own_codes.get(hash, db.job.codes, db.state.source),
         })

@@ -51,7 +51,7 @@ impl<S: StateSource> ClaimedState<'_, S> {
         }
         let mut diff = StateDiff::from_shards(shards);
         for hash in new_codes {
-            if let Some(code) = self.claims.code(&hash) {
+            if let Some(code) = self.claims.code(&hash, u64::MAX) {
                 diff.insert_code(hash, code.original_bytes());
             }
         }

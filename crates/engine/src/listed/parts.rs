@@ -140,7 +140,7 @@ impl<V: BlockVm> Engine<V> {
         source: &S,
     ) -> Result<Part<V::Receipt>, PartError<S::Error>> {
         assert!(range.start <= range.end && range.end <= block.transactions.len());
-        let part = on_source(source, |source| {
+        let part = on_source(&self.with_own_code(block, source), |source| {
             let env = &self.vm().env(block);
             let job = self.job(block, source, env, EarlyEnd::default());
             let claims = claims_of(block, list)?;
@@ -167,7 +167,7 @@ impl<V: BlockVm> Engine<V> {
         source: &S,
     ) -> Result<BlockOutput<V::Receipt>, PartError<S::Error>> {
         check_order(&parts, block, compute_block_access_list_hash(list))?;
-        let output = on_source(source, |source| {
+        let output = on_source(&self.with_own_code(block, source), |source| {
             let env = &self.vm().env(block);
             let job = self.job(block, source, env, EarlyEnd::default());
             let claims = claims_of(block, list)?;

@@ -497,8 +497,14 @@ impl<S: StateSource> Database for WorkerDb<'_, S> {
     }
 
     fn code_by_hash(&mut self, hash: B256) -> Result<Bytecode, Interrupted> {
-        if let Some(code) = self.memory.code(&hash) {
+        // The worker's copies come first, because they need no lock.
+        let known = self.own_codes.copy(hash, &self.parent);
+        if let Some(code) = known.or_else(|| self.memory.code(&hash, self.version)) {
             return Ok(code);
+        }
+        // An earlier transaction may still write the code that a witness omits.
+        if !matches!(self.mode, Mode::Final(_)) && self.parent.lacks_code(hash) {
+            return self.interrupt(Interruption::AwaitsCommit);
         }
         match self.own_codes.get(hash, self.codes, &self.parent) {
             Ok(code) => Ok(code),

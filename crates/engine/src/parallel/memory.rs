@@ -38,7 +38,7 @@ use crate::{
     pool::Pool,
     sync::{
         Mutex, MutexGuard,
-        atomic::{AtomicBool, AtomicU32, Ordering},
+        atomic::{AtomicU32, Ordering},
     },
 };
 use cell::Cell;
@@ -156,10 +156,7 @@ pub(crate) struct Memory {
     /// Counts the changes of hot accounts that most readers do not tolerate.
     hot_changes: AtomicU32,
     /// Code created in this block, by hash.
-    codes: Mutex<B256Map<Bytecode>>,
-    /// Whether `codes` has entries. Most code is older than the block, and looking for it must not
-    /// take a lock.
-    has_codes: AtomicBool,
+    codes: Mutex<B256Map<(Version, Bytecode)>>,
     hasher: RandomState,
     /// Whether replaced final versions are kept.
     keeps_versions: bool,
@@ -175,7 +172,6 @@ impl Default for Memory {
             written_contracts: Marks::default(),
             hot_changes: AtomicU32::new(0),
             codes: Mutex::default(),
-            has_codes: AtomicBool::new(false),
             hasher: RandomState::default(),
             keeps_versions: false,
             hooks: Hooks::none(),
@@ -201,7 +197,6 @@ impl Memory {
         self.slots.clear(pool);
         (self.wiped, self.written_contracts) = Default::default();
         self.codes.get_mut().clear();
-        *self.has_codes.get_mut() = false;
     }
 
     /// The account at `address` as `reader` sees it. `load` reads the parent state.
@@ -415,12 +410,10 @@ impl Memory {
         self.hot_changes.load(Ordering::Acquire)
     }
 
-    /// Code that was created in this block.
-    pub(crate) fn code(&self, hash: &B256) -> Option<Bytecode> {
-        if !self.has_codes.load(Ordering::Acquire) {
-            return None;
-        }
-        self.codes.lock().get(hash).cloned()
+    /// Code that a version below `below` has written.
+    pub(crate) fn code(&self, hash: &B256, below: Version) -> Option<Bytecode> {
+        let codes = self.codes.lock();
+        codes.get(hash).filter(|(first, _)| *first < below).map(|(_, code)| code.clone())
     }
 
     /// The hash of an account. All accounts of a shard belong to the same part of the result. An

@@ -67,6 +67,10 @@ impl<S: StateSource> StateSource for Parent<'_, S> {
         self.read(|source| source.code(code_hash))
     }
 
+    fn lacks_code(&self, code_hash: B256) -> bool {
+        self.source.lacks_code(code_hash)
+    }
+
     fn block_hash(&self, number: u64) -> Result<B256, S::Error> {
         self.read(|source| source.block_hash(number))
     }

@@ -39,7 +39,7 @@ pub(crate) fn publish(
         let at = account.info.account_id.map(|id| AccountRef(handle_of(id)));
         let Some(at) = at.or_else(|| memory.find_account(*address)) else { continue };
         if let Some(code) = new_code(account) {
-            memory.insert_code(account.info.code_hash, code.clone());
+            memory.insert_code(account.info.code_hash, code.clone(), writer.version);
         }
         let is_deferred = account.info.account_id.is_some_and(|id| has(id, Mark::BalanceDeferred));
         if change.changed && !is_deferred {
@@ -78,7 +78,7 @@ pub(crate) fn publish_overlay<S: StateSource>(
     let (reader, writer) = (Reader::of_final(version), Writer::of_final(version));
     let nobody = &mut Vec::new();
     for (hash, code) in overlay.new_codes() {
-        memory.insert_code(hash, code.clone());
+        memory.insert_code(hash, code.clone(), version);
     }
     for (address, cached) in overlay.cached_accounts() {
         let mut slots = cached.changed_slots().peekable();

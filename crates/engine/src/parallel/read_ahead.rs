@@ -77,7 +77,8 @@ fn read_code<V: BlockVm, S: StateSource>(
     seat: &Seat<'_>,
     account: Option<Account>,
 ) -> Result<(), S::Error> {
-    let Some(account) = account.filter(Account::has_code) else { return Ok(()) };
+    let is_there = |it: &Account| it.has_code() && !job.source.lacks_code(it.code_hash);
+    let Some(account) = account.filter(is_there) else { return Ok(()) };
     let code = job.codes.get(account.code_hash, &Parent::new(job.source, Some(*seat)));
     seat.release_permit();
     code.map(|_| ())

@@ -40,10 +40,14 @@ impl<S: StateSource> StateSource for StateBefore<'_, S> {
     }
 
     fn code(&self, hash: B256) -> Result<Bytes, S::Error> {
-        match self.memory.code(&hash) {
+        match self.memory.code(&hash, self.version) {
             Some(code) => Ok(code.original_bytes()),
             None => self.source.code(hash),
         }
+    }
+
+    fn lacks_code(&self, hash: B256) -> bool {
+        self.source.lacks_code(hash) && self.memory.code(&hash, self.version).is_none()
     }
 
     fn block_hash(&self, number: u64) -> Result<B256, S::Error> {
@@ -90,6 +94,10 @@ impl<S: StateSource> StateSource for Filtered<'_, S> {
 
     fn code(&self, hash: B256) -> Result<Bytes, S::Error> {
         self.state.code(hash)
+    }
+
+    fn lacks_code(&self, hash: B256) -> bool {
+        self.state.lacks_code(hash)
     }
 
     fn block_hash(&self, number: u64) -> Result<B256, S::Error> {

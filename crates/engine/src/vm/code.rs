@@ -116,13 +116,24 @@ impl CodeCache {
         }
     }
 
-    /// The analysed code of `hash`. Reads it from `source` if it is not cached.
+    /// The analysed code of `hash`. Reads it from `source` if it is not cached, or if `source` lacks it: an incomplete
+    /// witness must not pass because of an earlier block.
+    ///
+    /// # Panics
+    /// If `source` answers with empty code, as some of revm's databases do for an unknown hash. Its type of error has
+    /// no value for that.
     pub(crate) fn get<S: StateSource>(&self, hash: B256, source: &S) -> Result<Bytecode, S::Error> {
         let shard = &self.shards[usize::from(hash[0]) % SHARDS];
-        if let Some(code) = shard.read().codes.get(&hash) {
+        if !source.lacks_code(hash)
+            && let Some(code) = shard.read().codes.get(&hash)
+        {
             return Ok(code.clone());
         }
         let code = analysed_evenly(source.code(hash)?);
+        assert!(
+            !code.is_empty() || hash == KECCAK_EMPTY || hash.is_zero(),
+            "the state source has returned empty code for the hash {hash}: it must return that code, or an error"
+        );
         let mut shard = shard.write();
         if shard.bytes > self.shard_bytes {
             *shard = Shard::default();
@@ -157,6 +168,14 @@ impl OwnCodes {
         self.empty.clone()
     }
 
+    /// The copy of the code that `source` has for `hash`, if there is one.
+    pub(crate) fn copy(&self, hash: B256, source: &impl StateSource) -> Option<Bytecode> {
+        if hash == KECCAK_EMPTY {
+            return Some(self.empty());
+        }
+        self.codes.get(&hash).filter(|_| !source.lacks_code(hash)).cloned()
+    }
+
     /// The analysed code of `hash`. Copies it from `shared` or `source` if there is no copy yet.
     pub(crate) fn get<S: StateSource>(
         &mut self,
@@ -164,11 +183,8 @@ impl OwnCodes {
         shared: &CodeCache,
         source: &S,
     ) -> Result<Bytecode, S::Error> {
-        if hash == KECCAK_EMPTY {
-            return Ok(self.empty());
-        }
-        if let Some(code) = self.codes.get(&hash) {
-            return Ok(code.clone());
+        if let Some(code) = self.copy(hash, source) {
+            return Ok(code);
         }
         let code = counted_apart(&shared.get(hash, source)?);
         if self.bytes > self.most_bytes {

@@ -2,13 +2,17 @@
 
 use std::error::Error;
 
-use alloy_primitives::{Address, B256, Bytes, U256};
-use revm::{DatabaseRef, context::DBErrorMarker};
+use alloy_primitives::{Address, B256, Bytes, U256, keccak256, map::B256Map};
+use parking_lot::RwLock;
+use revm::{DatabaseRef, context::DBErrorMarker, state::AccountInfo};
 use warpline_primitives::{Account, StateSource};
 
 use super::account_of;
 
 /// Lets the engine read its parent state from any revm [`DatabaseRef`].
+///
+/// As in revm, the code that `basic_ref` returns with an account is that account's code. If `code_by_hash_ref` answers
+/// another hash with empty code, the execution fails with [`EngineBug::Panic`](crate::EngineBug::Panic).
 #[derive(Clone, Copy, Debug)]
 pub struct RevmSource<D>(pub D);
 
@@ -19,7 +23,14 @@ where
     type Error = D::Error;
 
     fn account(&self, address: Address) -> Result<Option<Account>, D::Error> {
-        Ok(self.0.basic_ref(address)?.as_ref().map(account_of))
+        Ok(self.account_with_code(address)?.0)
+    }
+
+    fn account_with_code(
+        &self,
+        address: Address,
+    ) -> Result<(Option<Account>, Option<Bytes>), D::Error> {
+        Ok(account_and_code(self.0.basic_ref(address)?.as_ref()))
     }
 
     fn storage(&self, address: Address, slot: U256) -> Result<U256, D::Error> {
@@ -33,6 +44,21 @@ where
     fn block_hash(&self, number: u64) -> Result<B256, D::Error> {
         self.0.block_hash_ref(number)
     }
+}
+
+/// revm's account as [`StateSource::account_with_code`] returns it.
+#[doc(hidden)]
+pub fn account_and_code(info: Option<&AccountInfo>) -> (Option<Account>, Option<Bytes>) {
+    let Some(info) = info else { return (None, None) };
+    let mut account = account_of(info);
+    let code = info.code.as_ref().filter(|it| !it.is_empty()).map(|it| it.original_bytes());
+    // revm runs such code even if the account has no hash for it.
+    if let Some(code) = &code
+        && (!account.has_code() || account.code_hash.is_zero())
+    {
+        account.code_hash = keccak256(code);
+    }
+    (Some(account), code)
 }
 
 /// The error of a failed read, whatever the source.
@@ -65,33 +91,49 @@ impl DBErrorMarker for SourceError {}
 /// Any source. [`erased`] makes one.
 pub type DynSource<'a> = dyn StateSource<Error = SourceError> + 'a;
 
-/// `source` with its errors boxed, so that a reference to it is a `&`[`DynSource`].
+/// `source` with its errors boxed, so that a reference to it is a `&`[`DynSource`]. It also finds the code that `source`
+/// keeps [with an account](StateSource::account_with_code) by its hash, once it has read the account.
 pub fn erased<S: StateSource>(source: S) -> impl StateSource<Error = SourceError> {
-    Erased(source)
+    Erased { source, inline: RwLock::default() }
 }
 
-struct Erased<S>(S);
+struct Erased<S> {
+    source: S,
+    /// The code that has come with accounts.
+    inline: RwLock<B256Map<Bytes>>,
+}
 
 impl<S: StateSource> StateSource for Erased<S> {
     type Error = SourceError;
 
     fn account(&self, address: Address) -> Result<Option<Account>, SourceError> {
-        self.0.account(address).map_err(SourceError::new)
+        let (account, code) = self.source.account_with_code(address).map_err(SourceError::new)?;
+        if let Some((account, code)) = account.zip(code) {
+            self.inline.write().insert(account.code_hash, code);
+        }
+        Ok(account)
     }
 
     fn storage(&self, address: Address, slot: U256) -> Result<U256, SourceError> {
-        self.0.storage(address, slot).map_err(SourceError::new)
+        self.source.storage(address, slot).map_err(SourceError::new)
     }
 
     fn has_storage(&self, address: Address) -> Result<bool, SourceError> {
-        self.0.has_storage(address).map_err(SourceError::new)
+        self.source.has_storage(address).map_err(SourceError::new)
     }
 
     fn code(&self, code_hash: B256) -> Result<Bytes, SourceError> {
-        self.0.code(code_hash).map_err(SourceError::new)
+        if let Some(code) = self.inline.read().get(&code_hash) {
+            return Ok(code.clone());
+        }
+        self.source.code(code_hash).map_err(SourceError::new)
+    }
+
+    fn lacks_code(&self, code_hash: B256) -> bool {
+        self.source.lacks_code(code_hash) && !self.inline.read().contains_key(&code_hash)
     }
 
     fn block_hash(&self, number: u64) -> Result<B256, SourceError> {
-        self.0.block_hash(number).map_err(SourceError::new)
+        self.source.block_hash(number).map_err(SourceError::new)
     }
 }

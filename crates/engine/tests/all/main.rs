@@ -9,6 +9,7 @@
 
 mod balances;
 mod building;
+mod code;
 pub mod examples;
 mod failures;
 mod hints;

@@ -123,6 +123,10 @@ impl StateSource for RecordedState<'_> {
         self.parent.code(code_hash)
     }
 
+    fn lacks_code(&self, code_hash: B256) -> bool {
+        self.parent.lacks_code(code_hash)
+    }
+
     fn block_hash(&self, number: u64) -> Result<B256, Self::Error> {
         self.note(|reads| _ = reads.block_hashes.insert(number));
         self.parent.block_hash(number)

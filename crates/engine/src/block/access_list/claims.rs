@@ -31,7 +31,8 @@ pub(crate) struct Claims<'l> {
     places: AddressMap<u32>,
     /// For each slot, whether any step accessed it.
     accessed_slots: Vec<AtomicBool>,
-    codes: B256Map<Bytecode>,
+    /// New code, with the first step that writes it.
+    codes: B256Map<(u64, Bytecode)>,
     /// The number of changes by each step.
     changes_at: Vec<u32>,
 }
@@ -109,7 +110,8 @@ impl<'l> Claims<'l> {
         for change in &changes.code_changes {
             let code = analysed(change.new_code().clone());
             let hash = code.hash_slow();
-            self.codes.insert(hash, code);
+            let (first, _) = self.codes.entry(hash).or_insert((u64::MAX, code));
+            *first = change.block_access_index.get().min(*first);
             code_hashes.push(hash);
         }
         let (code_hashes, accessed) = (code_hashes.into(), AtomicBool::new(false));
@@ -144,9 +146,9 @@ impl<'l> Claims<'l> {
         found.or_else(|| Some(self.at(self.place(address)?)))
     }
 
-    /// The code with this hash, if the list has it.
-    pub(crate) fn code(&self, hash: &B256) -> Option<&Bytecode> {
-        self.codes.get(hash)
+    /// The code with this hash, if a step before `step` writes it.
+    pub(crate) fn code(&self, hash: &B256, step: u64) -> Option<&Bytecode> {
+        self.codes.get(hash).filter(|(first, _)| *first < step).map(|(_, code)| code)
     }
 
     /// All accounts in the list.

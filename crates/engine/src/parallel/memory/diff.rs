@@ -68,7 +68,7 @@ impl Memory {
             part.accounts
         }));
         for hash in new_codes {
-            if let Some(code) = self.code(&hash) {
+            if let Some(code) = self.code(&hash, Version(u32::MAX)) {
                 diff.insert_code(hash, code.original_bytes());
             }
         }

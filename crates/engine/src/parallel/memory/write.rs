@@ -110,12 +110,10 @@ impl Memory {
         shard.entries[index].cell.remove(version, suspects);
     }
 
-    /// Adds new code. Code needs no version, because accounts refer to it by its hash. Code from an
-    /// outdated execution stays unused.
-    pub(crate) fn insert_code(&self, hash: B256, code: Bytecode) {
-        self.codes.lock().insert(hash, code);
-        // Release pairs with the acquire in `code`. A transaction that read an account with this code
-        // did so after the account was written, which happens after this line.
-        self.has_codes.store(true, Ordering::Release);
+    /// Adds code that `version` has written. Accounts refer to code by its hash, so that of an outdated execution can stay.
+    pub(crate) fn insert_code(&self, hash: B256, code: Bytecode, version: Version) {
+        let mut codes = self.codes.lock();
+        let (first, _) = codes.entry(hash).or_insert((version, code));
+        *first = version.min(*first);
     }
 }
