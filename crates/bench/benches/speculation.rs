@@ -1,4 +1,4 @@
-//! Compares two threads with one, on blocks that punish speculation and on the calls of one sender.
+//! Compares two threads with one, on blocks that punish speculation or misstate their gas, and on the calls of one sender.
 //!
 //! ```sh
 //! cargo bench -p warpline-bench --bench speculation
@@ -12,8 +12,14 @@
 use std::time::Instant;
 
 use alloy_primitives::Address;
-use warpline_engine::{Budget, Engine, EngineConfig, Ethereum, Strategy};
-use warpline_testkit::{Asm, Case, Fork, Tx, account, op, traps::Trap};
+use warpline_engine::{
+    AccessListMode, Budget, Engine, EngineConfig, Ethereum, ExecuteOptions, Strategy,
+};
+use warpline_testkit::{
+    Asm, Case, Fork, Tx, account, op,
+    payloads::{Claim, Payload},
+    traps::{Trap, Waste},
+};
 
 /// The allocator of the `warpline` command, so that the times are comparable.
 #[global_allocator]
@@ -45,6 +51,8 @@ fn main() -> Result<(), Failure> {
     }
     println!("worst {:46.2}x {:5.2}x", worst[0], worst[1]);
 
+    payloads()?;
+
     println!("\nIndependent calls: the speed-up on two threads");
     println!("calls  gas each  many senders  one sender  share");
     for (calls, work) in [(64, 400_000), (1_000, 20_000), (4_000, 2_000)] {
@@ -52,6 +60,38 @@ fn main() -> Result<(), Failure> {
         let [many, one] =
             measure(cases.each_ref().map(|it| (it, false)), 101)?.map(|it| 1.0 / it.ratio);
         println!("{calls:5} {work:9} {many:12.2}x {one:10.2}x {:6.2}", one / many);
+    }
+    Ok(())
+}
+
+/// Measures payloads with and without their access lists. The engine chooses the number of workers.
+fn payloads() -> Result<(), Failure> {
+    println!("\nHostile payloads: the time on two threads, as a multiple of the sequential time");
+    println!("claim       work        sequential  with list  without  handovers");
+    for claim in Claim::ACCEPTED.into_iter().chain(Claim::REJECTED) {
+        for work in [Waste::Loop, Waste::Recoveries, Waste::Pairings, Waste::Hashes, Waste::Blake] {
+            let Payload { chain, state, block, list } = Payload::new(claim, work, 12, 4_000_000);
+            let engine = Engine::new(Ethereum::new(chain), EngineConfig::with_threads(2))?;
+            let round = |mode| {
+                let [(one, expected), (two, found)] =
+                    [Strategy::Sequential, Strategy::Auto].map(|strategy| {
+                        let options = ExecuteOptions::from(strategy).access_list(mode);
+                        let start = Instant::now();
+                        let result = engine.execute_with(&block, &state, options);
+                        (start.elapsed(), result.map(|it| it.gas_used).map_err(|it| it.to_string()))
+                    });
+                assert_eq!(expected, found);
+                (two.div_duration_f64(one), one.as_secs_f64() * 1e3)
+            };
+            let [(with, ms), (without, _)] =
+                [AccessListMode::Verify(&list), AccessListMode::Ignore].map(|mode| {
+                    let mut rounds = [mode; 5].map(round);
+                    rounds.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
+                    rounds[2]
+                });
+            let name = format!("{:11} {work:?}", format!("{claim:?}"));
+            println!("{name:22} {ms:8.1} ms {with:9.2}x {without:7.2}x {:10}", engine.handovers());
+        }
     }
     Ok(())
 }

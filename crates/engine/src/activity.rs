@@ -6,8 +6,7 @@ use parking_lot::Mutex;
 
 /// Collects the [`Activity`]s of an execution. Times are relative to the creation of the log.
 ///
-/// Only the parallel path writes to the log. Sequential executions, executions from an access list
-/// and executions that only read ahead do not.
+/// Sequential executions, and executions that only read ahead, do not write to the log.
 #[derive(Debug)]
 pub struct ActivityLog {
     start: Instant,
@@ -51,6 +50,21 @@ impl ActivityLog {
     /// Adds the activities of one worker.
     pub(crate) fn add(&self, activities: Vec<Activity>) {
         self.activities.lock().extend(activities);
+    }
+
+    /// Adds an execution that ends now.
+    pub(crate) fn add_one(
+        &self,
+        worker: usize,
+        transaction: usize,
+        start: Duration,
+        gas_used: Option<u64>,
+        computed_gas: Option<u64>,
+    ) {
+        let end = self.now();
+        let activity =
+            Activity { worker, transaction, start, end, gas_used, computed_gas, counts: false };
+        self.activities.lock().push(activity);
     }
 
     /// The activities in order of their start. For each transaction, the last complete execution

@@ -2,6 +2,7 @@
 
 pub(crate) mod access_list;
 pub(crate) mod admission;
+pub(crate) mod allowance;
 pub(crate) mod cancel;
 pub(crate) mod costs;
 pub(crate) mod fees;

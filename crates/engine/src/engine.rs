@@ -3,7 +3,10 @@
 mod own_code;
 mod reference;
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use alloy_eip7928::AccountChanges;
 use alloy_evm::{EvmFactory, FromRecoveredTx};
@@ -52,6 +55,7 @@ struct Shared {
     codes: CodeCache,
     /// Empty memories, kept for their allocations.
     memories: Mutex<Vec<Memory>>,
+    handovers: AtomicU64,
 }
 
 impl<V: BlockVm> Engine<V> {
@@ -65,6 +69,7 @@ impl<V: BlockVm> Engine<V> {
             codes: CodeCache::new(config.code_cache_bytes, pool.useful()),
             pool,
             memories: Mutex::default(),
+            handovers: AtomicU64::new(0),
         };
         let techniques = Techniques::default();
         Ok(Self { vm, shared: Arc::new(shared), techniques, hooks: Hooks::none() })
@@ -119,6 +124,12 @@ impl<V: BlockVm> Engine<V> {
         rules: &BlockRules,
     ) -> Overlay<'s, S> {
         Overlay::new(source, &self.shared.codes, rules, false)
+    }
+
+    /// How often the workers have [handed a block over](Technique::Handover) since their start.
+    #[doc(hidden)]
+    pub fn handovers(&self) -> u64 {
+        self.shared.handovers.load(Relaxed)
     }
 
     /// The virtual machine.
@@ -400,12 +411,12 @@ impl<V: BlockVm> Engine<V> {
         prepare: impl FnOnce(&mut Memory),
         work: impl FnOnce(Resources<'_>) -> T,
     ) -> T {
-        let Shared { pool, memories, .. } = &*self.shared;
+        let Shared { pool, memories, handovers, .. } = &*self.shared;
         let mut memory = memories.lock().pop().unwrap_or_default();
         let hooks = self.hooks.of_run();
         memory.hook(hooks.clone());
         prepare(&mut memory);
-        let result = work(Resources { pool, memory: &memory, hooks });
+        let result = work(Resources { pool, memory: &memory, hooks, handovers });
         memory.reset(pool);
         memories.lock().push(memory);
         result

@@ -7,10 +7,7 @@
 //!
 //! The results are taken in block order. The first step that does not match the list ends the
 //! block. All steps before it match, so it ran on the true state and its verdict is final: an
-//! invalid transaction or a wrong list. Later results are dropped. This limits the cost of a wrong
-//! list. The calling thread starts transactions in block order, and all workers stop at their next
-//! read or checkpoint after a failure. So the time until the failure is at most that of sequential
-//! execution, plus one call of a precompile.
+//! invalid transaction or a wrong list. Later results are dropped. [`pace`] bounds their cost.
 //!
 //! In old forks, a list cannot express two effects: empty accounts, and the cleared storage of a
 //! destroyed account that is created again. If a step has such an effect, [`execute`] returns
@@ -18,6 +15,7 @@
 
 mod claimed_state;
 mod diff;
+mod pace;
 pub(crate) mod parts;
 
 use std::{
@@ -26,6 +24,7 @@ use std::{
     sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
 };
 
+use alloy_consensus::Transaction as _;
 use alloy_evm::{Evm, EvmFactory, block::BlockExecutionError};
 use alloy_primitives::{Address, U256, map::AddressSet};
 use parking_lot::Mutex;
@@ -33,7 +32,7 @@ use revm::{context::result::ResultGas, state::EvmState};
 use warpline_primitives::{Account, BlockOutput, CommitStep, StateDiff, StateSource, WorkCounts};
 
 use crate::{
-    EngineBug, ExecutionError, InvalidBlock,
+    ActivityLog, EngineBug, ExecutionError, InvalidBlock,
     block::{
         access_list::{Claims, FeePayment},
         costs::Batches,
@@ -49,9 +48,12 @@ use crate::{
     vm::{BlockVm, EvmOf, Transacted, classify, diff_of, refusal},
 };
 use claimed_state::{BeforeStep, ClaimedDb, ClaimedState, Interruption};
+use pace::Pace;
 
 /// A transaction starts early if it takes at least `1 / PARTS` of a worker's share.
 const PARTS: u64 = 8;
+/// The gas of `ecrecover`, which takes as long as the recovery of an authorization's signer.
+const RECOVERY_GAS: u64 = 3_000;
 
 /// Why the result of a step is dropped.
 #[derive(Debug)]
@@ -95,23 +97,23 @@ struct Run<'r, V: BlockVm, S: StateSource> {
     observed: bool,
     batches: Batches<'r, V::Transaction>,
     /// Transactions that may take long and should not come last, in block order.
-    long: Vec<Long>,
+    long: Vec<usize>,
     /// The next of `long` to start early.
     next_long: AtomicUsize,
     /// The next transaction to start in block order.
     next: AtomicUsize,
-    /// The lowest transaction that failed so far.
-    failed: AtomicUsize,
-    /// The results of `range`.
-    results: Vec<Mutex<Option<TxResult<V, S>>>>,
+    pace: Pace,
+    /// The transactions of `range`.
+    entries: Vec<Entry<TxResult<V, S>>>,
     /// Accounts of the parent state that were deleted.
     deleted: Mutex<AddressSet>,
 }
 
-/// A transaction that can start early.
-struct Long {
-    index: usize,
+/// The progress of one transaction.
+struct Entry<T> {
+    /// The worker that sets this flag executes the transaction. Relaxed, because it guards no data.
     started: AtomicBool,
+    result: Mutex<Option<T>>,
 }
 
 /// The results taken so far, in block order.
@@ -173,17 +175,6 @@ impl<'o, R, E> Taken<'o, R, E> {
     }
 }
 
-impl Long {
-    const fn new(index: TxIndex) -> Self {
-        Self { index: index.get(), started: AtomicBool::new(false) }
-    }
-
-    /// Starts the transaction. Returns `false` if another worker already did.
-    fn start(&self) -> bool {
-        !self.started.swap(true, Relaxed)
-    }
-}
-
 impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
     /// Prepares the execution of the transactions in `range`, on a number of workers of a pool.
     fn new(
@@ -195,7 +186,8 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
     ) -> Self {
         let width = width.clamp(1, pool.threads()).min(range.len().max(1));
         let batches = Batches::of(job.block, BoundedHints::NONE, width);
-        let long = batches.long(width, PARTS).into_iter().map(Long::new);
+        let long = batches.long(width, PARTS).into_iter().map(TxIndex::get);
+        let entry = |_| Entry { started: AtomicBool::new(false), result: Mutex::default() };
         Self {
             job,
             pool,
@@ -203,12 +195,12 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
             state: ClaimedState::new(claims, job.source, &job.rules),
             beneficiary: claims.place(&job.rules.beneficiary),
             observed,
-            long: long.filter(|long| range.contains(&long.index)).collect(),
+            long: long.filter(|long| range.contains(long)).collect(),
             batches,
             next_long: AtomicUsize::new(0),
             next: AtomicUsize::new(range.start),
-            failed: AtomicUsize::new(usize::MAX),
-            results: range.clone().map(|_| Mutex::default()).collect(),
+            pace: Pace::new(range.start, job.rules.gas_limit, width),
+            entries: range.clone().map(entry).collect(),
             range,
             deleted: Mutex::default(),
         }
@@ -224,10 +216,11 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
     fn execute_all<'o>(&self, sinks: Sinks<'o>) -> Result<TakenOf<'o, V, S>, Stop<S::Error>> {
         let transactions = self.range.len();
         let taken = Mutex::new(Taken::new(sinks, transactions));
+        self.take(&mut taken.lock());
         self.pool.run(self.width, || {
             let work = AssertUnwindSafe(|| self.work(self.pool.index(), &taken));
             if let Err(panic) = catch_unwind(work) {
-                self.failed.store(0, Relaxed);
+                self.pace.fail(0);
                 let bug = EngineBug::Panic(panic_message(&*panic));
                 taken.lock().stop = Some(bug.into());
             }
@@ -273,39 +266,50 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
 
     /// Executes transactions until none are left, and takes results in between.
     fn work(&self, worker: usize, taken: &Mutex<TakenOf<'_, V, S>>) {
-        let db = ClaimedDb::new(&self.state, self.job, &self.failed, worker);
+        // If another worker holds the lock, the results are taken later.
+        let take = || _ = taken.try_lock().map(|mut taken| self.take(&mut taken));
+        let pacer = self.pace.pacer(&take, self.job.early_end);
+        let db = ClaimedDb::new(&self.state, self.job, pacer, worker);
         let mut evm = self.job.vm.factory().create_evm(db, self.job.env.clone());
         self.job.vm.supervise(&mut evm, ClaimedDb::supervisor());
-        let mut execute = |index| {
-            let result = self.execute(&mut evm, index);
-            if result.is_err() {
-                self.failed.fetch_min(index, Relaxed);
+        let mut execute = |batch: Range<usize>| {
+            for index in batch.take_while(|index| !self.pace.has_failed(*index)) {
+                self.start(&mut evm, worker, index);
             }
-            *self.results[index - self.range.start].lock() = Some(result);
+            evm.db_mut().pacer.report();
         };
         // The calling thread follows the block order, so that it finds a failure no later than
         // sequential execution does.
-        while worker > 0 && self.failed.load(Relaxed) == usize::MAX {
-            let Some(long) = self.long.get(self.next_long.fetch_add(1, Relaxed)) else { break };
-            if long.start() {
-                execute(long.index);
-            }
+        while worker > 0
+            && let Some(&long) = self.long.get(self.next_long.fetch_add(1, Relaxed))
+        {
+            execute(long..long + 1);
         }
         while let Some(batch) = self.next_batch() {
-            for index in batch {
-                if index > self.failed.load(Relaxed) {
-                    return;
-                }
-                let long = self.long.binary_search_by_key(&index, |long| long.index);
-                if long.is_ok_and(|at| !self.long[at].start()) {
-                    continue;
-                }
-                execute(index);
-            }
-            // If another worker holds the lock, these results are taken later.
-            if let Some(mut taken) = taken.try_lock() {
-                self.take(&mut taken);
-            }
+            execute(batch);
+        }
+        // The block's author decides the estimates, so the batch of another worker can have most of the work.
+        execute(self.pace.turn()..self.range.end);
+    }
+
+    /// Executes the transaction at `index` and keeps its result, unless another worker has started it.
+    fn start(&self, evm: &mut EvmOf<V, ClaimedDb<'_, '_, V, S>>, worker: usize, index: usize) {
+        let entry = &self.entries[index - self.range.start];
+        if entry.started.load(Relaxed) || entry.started.swap(true, Relaxed) {
+            return;
+        }
+        let start = self.job.activity.map(ActivityLog::now);
+        let result = self.execute(evm, index);
+        let gas = result.as_ref().ok().map(|done| done.gas);
+        let pacer = &mut evm.db_mut().pacer;
+        pacer.end(gas.map_or(0, |gas| self.job.rules.gas_of(&gas)));
+        if gas.is_none() {
+            self.pace.fail(index);
+        }
+        *entry.result.lock() = Some(result);
+        if let Some((log, start)) = self.job.activity.zip(start) {
+            let gas_used = gas.map(|gas| gas.tx_gas_used());
+            log.add_one(worker, index, start, gas_used, Some(pacer.computed_gas));
         }
     }
 
@@ -313,7 +317,7 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
     fn next_batch(&self) -> Option<Range<usize>> {
         let limit = self.range.end;
         let mut start = self.next.load(Relaxed);
-        while start < limit {
+        while start < limit && !self.pace.has_failed(start) {
             let end = self.batches.end(start, limit);
             match self.next.compare_exchange(start, end, Relaxed, Relaxed) {
                 Ok(_) => return Some(start..end),
@@ -325,14 +329,23 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
 
     /// Takes finished results in block order, up to the first failure.
     fn take(&self, taken: &mut TakenOf<'_, V, S>) {
-        while taken.stop.is_none() {
-            let at = taken.receipts.len();
-            let Some(result) = self.results.get(at).and_then(|result| result.lock().take()) else {
-                return;
+        while taken.stop.is_none()
+            && let Some(entry) = self.entries.get(taken.receipts.len())
+        {
+            let index = self.range.start + taken.receipts.len();
+            let tx = self.job.block.transactions[index].inner();
+            // A transaction that does not fit ends the block before its own end.
+            let outcome = match taken.gas.check(index, tx, &self.job.rules) {
+                Ok(()) => {
+                    let Some(result) = entry.result.lock().take() else {
+                        return self.pace.give_turn(index);
+                    };
+                    self.take_one(index, result, taken)
+                }
+                Err(error) => Err(error.into()),
             };
-            let index = self.range.start + at;
-            if let Err(stop) = self.take_one(index, result, taken) {
-                self.failed.fetch_min(index, Relaxed);
+            if let Err(stop) = outcome {
+                self.pace.fail(index);
                 taken.stop = Some(stop);
             }
         }
@@ -345,7 +358,6 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
         taken: &mut TakenOf<'_, V, S>,
     ) -> Result<(), Stop<S::Error>> {
         let tx = self.job.block.transactions[index].inner();
-        taken.gas.check(index, tx, &self.job.rules)?;
         let Done { mut receipt, gas, changes } = result?;
         V::set_cumulative_gas(&mut receipt, taken.gas.add(&gas, tx));
         taken.each_gas.push(gas);
@@ -359,19 +371,20 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
     /// Executes a transaction on the claimed state and compares its changes with the list.
     fn execute(&self, evm: &mut EvmOf<V, ClaimedDb<'_, '_, V, S>>, index: usize) -> TxResult<V, S> {
         let vm = self.job.vm;
-        evm.db_mut().begin(index);
-        let Transacted { result, state, deferred_fee } = match vm
-            .transact(evm, self.job.tx_env(index))
-        {
-            Ok(transacted) => transacted,
-            Err(error) => {
-                return Err(match evm.db_mut().take_interruption() {
-                    Some(Interruption::Source(error)) => ExecutionError::StateRead(error).into(),
-                    Some(Interruption::Halted) => Stop::Halted,
-                    None => refusal(index, error)?.into(),
-                });
-            }
-        };
+        let authorizations = self.job.block.transactions[index].authorization_count().unwrap_or(0);
+        if !evm.db_mut().pacer.begin(index, authorizations * RECOVERY_GAS) {
+            return Err(Stop::Halted);
+        }
+        let transacted = vm.transact(evm, self.job.tx_env(index));
+        let Transacted { result, state, deferred_fee } =
+            match (evm.db_mut().take_interruption(), transacted) {
+                (Some(Interruption::Source(error)), _) => {
+                    return Err(ExecutionError::StateRead(error).into());
+                }
+                (Some(Interruption::Halted), _) => return Err(Stop::Halted),
+                (None, Err(error)) => return Err(refusal(index, error)?.into()),
+                (None, Ok(transacted)) => transacted,
+            };
         let step = index as u64 + 1;
         let fee = deferred_fee.map(|fee| self.payment(step, fee)).transpose()?;
         let claims = self.state.claims;

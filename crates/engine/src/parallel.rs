@@ -6,10 +6,9 @@
 //! the final ones, and executes the transaction again if they differ.
 //!
 //! The rest serves speed only, and can be wrong without changing the result: the [`plan`] made before
-//! the execution, conflicts that the scheduler learns from, the [`allowance`] for discarded gas, and the [`handover`]
+//! the execution, conflicts that the scheduler learns from, the allowance for discarded gas, and the [`handover`]
 //! to one worker.
 
-mod allowance;
 pub(crate) mod database;
 pub(crate) mod execute;
 mod handover;

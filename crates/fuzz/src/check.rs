@@ -4,6 +4,8 @@
 //! returns the difference as a value, even if the engine panics or hangs. The seed determines the
 //! schedules, so each call can test different ones.
 
+mod misstated;
+
 use std::{error::Error, fmt, sync::Arc, time::Duration};
 
 use warpline_engine::{
@@ -159,7 +161,7 @@ pub(crate) struct Check<'c, V: BlockVm> {
     pub(crate) seed: u64,
 }
 
-impl<V: BlockVm> Check<'_, V> {
+impl<V: BlockVm<Transaction: Clone>> Check<'_, V> {
     /// `engines` have one, two and eight threads. `agree` compares the sequential result with plain revm, and returns
     /// whether that supports the fork.
     fn run(
@@ -204,6 +206,7 @@ impl<V: BlockVm> Check<'_, V> {
             tally.add(same(&sequential, found, &context)?.as_ref());
             self.perturbed(unmodified, width, (&sequential, &steps), &mut tally)?;
         }
+        self.misstated(engines, &mut tally)?;
         self.unreadable(generated, engines, &mut tally)?;
         Ok(tally)
     }

@@ -13,7 +13,7 @@ use crate::{
     dice::block_seed,
 };
 
-impl<V: BlockVm> Check<'_, V> {
+impl<V: BlockVm<Transaction: Clone>> Check<'_, V> {
     /// The engine, with broken validation if [`Effort::sabotage`](crate::Effort::sabotage) is set.
     pub(crate) fn tampered_with(&self, engine: &Engine<V>) -> Engine<V> {
         engine.perturbed(self.tampering(Perturbation::default()))

@@ -58,6 +58,8 @@ pub struct Medians {
     pub parallel: Option<Duration>,
     /// Processor time of the parallel execution.
     pub cpu: Option<Duration>,
+    /// The handovers to one worker in all timed parallel executions together.
+    pub handovers: u64,
     /// See [`core_share`].
     pub core_share: f64,
     /// Largest number of concurrent reads in any parallel execution, if reads are slow.
@@ -226,11 +228,13 @@ impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
             }
             if in_parallel {
                 self.once(Strategy::Auto)?;
+                let earlier = self.engine.handovers();
                 let cpu = ProcessTime::now();
                 let Timed { output, took, read_depth } = self.once(Strategy::Auto)?;
                 drop(output);
                 samples.cpu.push(cpu.elapsed());
                 samples.parallel.push(took);
+                samples.handovers += self.engine.handovers() - earlier;
                 samples.read_depth = samples.read_depth.max(read_depth);
             }
         }
@@ -258,6 +262,7 @@ struct Samples {
     revm: Vec<Duration>,
     parallel: Vec<Duration>,
     cpu: Vec<Duration>,
+    handovers: u64,
     core_share: Vec<f64>,
     read_depth: Option<usize>,
 }
@@ -273,6 +278,7 @@ impl Samples {
             cpu: median(self.cpu),
             core_share: self.core_share.get(self.core_share.len() / 2).copied().unwrap_or(1.0),
             read_depth: self.read_depth,
+            handovers: self.handovers,
         }
     }
 }

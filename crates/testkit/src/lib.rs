@@ -39,6 +39,8 @@ mod hints;
 mod integration;
 mod lists;
 mod outcome;
+#[doc(hidden)]
+pub mod payloads;
 mod source;
 mod steps;
 #[doc(hidden)]
@@ -57,6 +59,8 @@ pub use integration::{
     RevmState, assert_same_bundle, execute_with_alloy, execution_ctx, our_factory, revm_state,
     take_bundle,
 };
+#[doc(hidden)]
+pub use lists::wrong_lists;
 pub use outcome::Outcome;
 pub use source::{FailingSource, PanickingSource, ReadFailed, SlowSource};
 pub use steps::Observed;

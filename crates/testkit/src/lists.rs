@@ -141,7 +141,7 @@ impl ListCheck<'_> {
 
 /// Lists with one difference each. A few differences are enough, because the blocks of all tests
 /// use this function.
-fn wrong_lists(list: &[AccountChanges]) -> Vec<(String, Vec<AccountChanges>)> {
+pub fn wrong_lists(list: &[AccountChanges]) -> Vec<(String, Vec<AccountChanges>)> {
     let mut wrong: Vec<(String, Vec<AccountChanges>)> = Vec::new();
     let mut change_list = |kind: &str, change: &dyn Fn(&mut Vec<AccountChanges>)| {
         let mut list = list.to_vec();

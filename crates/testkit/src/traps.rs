@@ -96,7 +96,7 @@ impl Trap {
             Bait::Slot | Bait::Pairs => Asm::new().arg(1).op(op::SLOAD),
             Bait::Balance => Asm::new().ops(&[op::CALLVALUE, op::SELFBALANCE, op::SUB]),
         };
-        let checked = found.arg(2).op(op::SUB).if_top(|asm| self.waste(asm));
+        let checked = found.arg(2).op(op::SUB).if_top(|asm| self.waste.code(asm, self.gas_limit));
         // A round of the loop costs 40 gas.
         let worked = checked.push(self.work / 40).spin_top();
         match self.bait {
@@ -106,8 +106,11 @@ impl Trap {
             Bait::Balance => worked,
         }
     }
+}
 
-    fn waste(self, asm: Asm) -> Asm {
+impl Waste {
+    /// Appends this waste to `asm`, for a call with `gas_limit`.
+    pub(crate) fn code(self, asm: Asm, gas_limit: u64) -> Asm {
         let call = |asm: Asm, precompile: u8, size: u64| {
             let arguments = asm.push(0).push(0).push(size).push(0).push(precompile);
             arguments.ops(&[op::GAS, op::STATICCALL, op::POP])
@@ -116,7 +119,7 @@ impl Trap {
             let head = asm.clone().build().len();
             asm.op(op::JUMPDEST).then(&body).push(head).op(op::JUMP)
         };
-        match self.waste {
+        match self {
             Waste::Nothing => asm,
             Waste::Loop => forever(asm, Asm::new()),
             Waste::Calls => {
@@ -132,7 +135,7 @@ impl Trap {
                 let g1 = [1, 2].map(|it| U256::from(it).to_be_bytes::<32>()).concat();
                 let input = [&g1[..], &BN254_G2].concat().repeat(6);
                 let (asm, check) = (asm.memory(&input), call(Asm::new(), 8, input.len() as u64));
-                if self.waste == Waste::Pairings {
+                if self == Waste::Pairings {
                     forever(asm, check)
                 } else {
                     asm.then(&check).op(op::STOP)
@@ -142,7 +145,7 @@ impl Trap {
                 forever(asm, Asm::new().push(1 << 20).push(0).ops(&[op::KECCAK256, op::POP]))
             }
             Waste::Blake => {
-                let rounds = u32::try_from(self.gas_limit / 10 * 9).unwrap_or(u32::MAX);
+                let rounds = u32::try_from(gas_limit / 10 * 9).unwrap_or(u32::MAX);
                 call(asm.memory(&rounds.to_be_bytes()), 9, 213)
             }
         }

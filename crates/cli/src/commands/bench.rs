@@ -41,6 +41,7 @@ Columns:
               further from 1, the less reliable the speed-up
   one worker  time of the parallel code on one worker thread
   re-exec     transactions that were executed again because of a conflict
+  handovers   how often one worker continued alone, in all timed executions together
 
 Exit status: 0 all results identical, 1 different results or a failed block, 2 unusable arguments.")]
 pub(crate) struct BenchArgs {
@@ -111,7 +112,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<u8> {
         return Ok(code);
     }
     let titles = format!(
-        "{:<22} {:>6} {:>11} {:>11} {:>9} {:>7} {:>11} {:>7} {:>8} {:>9}",
+        "{:<22} {:>6} {:>11} {:>11} {:>9} {:>7} {:>11} {:>7} {:>8} {:>9} {:>9}",
         "workload",
         "txs",
         "sequential",
@@ -121,7 +122,8 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<u8> {
         "one worker",
         "Ggas/s",
         "re-exec",
-        "peak MiB"
+        "peak MiB",
+        "handovers"
     );
     printer.line(Styled(STRONG, titles))?;
     let mut rows = Vec::with_capacity(chosen.len());
@@ -225,6 +227,7 @@ fn measure(
         executions: work.executions,
         reexecutions: work.reexecutions,
         validations: work.validations,
+        handovers: medians.handovers,
         serial: if args.serial {
             serial::measure(&engine, block, state, args.repeat)?
         } else {
@@ -254,7 +257,7 @@ const fn counts(output: &BlockOutput) -> (u64, WorkCounts) {
 fn print(printer: &Printer, row: &BenchRow) -> std::io::Result<()> {
     let peak = row.peak_mib.map_or_else(|| "-".to_owned(), |peak| format!("{peak:.0}"));
     printer.line(format_args!(
-        "{:<22} {:>6} {:>11} {:>11} {:>9} {:>7} {:>11} {:>7.2} {:>8} {:>9}",
+        "{:<22} {:>6} {:>11} {:>11} {:>9} {:>7} {:>11} {:>7.2} {:>8} {:>9} {:>9}",
         row.workload,
         row.txs,
         time(one_core_ms(row.sequential_ms, row.revm_ms)),
@@ -265,6 +268,7 @@ fn print(printer: &Printer, row: &BenchRow) -> std::io::Result<()> {
         row.ggas_per_s,
         row.reexecutions,
         peak,
+        row.handovers,
     ))
 }
 
@@ -303,6 +307,8 @@ struct BenchRow {
     executions: u64,
     reexecutions: u64,
     validations: u64,
+    /// The sum over the timed parallel executions.
+    handovers: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     serial: Vec<serial::Share>,
 }

@@ -1,8 +1,11 @@
 //! Estimates how long transactions take, and divides a block into batches.
+//!
+//! The block's author chooses the gas limits and the header's gas. So a block runs on one worker only if its gas limits
+//! prove it short, and idle workers take over the rest of a batch.
 
 use std::ops::Range;
 
-use alloy_consensus::{Transaction, transaction::Recovered};
+use alloy_consensus::Transaction;
 use warpline_primitives::RecoveredBlock;
 
 use crate::block::{hints::BoundedHints, position::TxIndex};
@@ -24,6 +27,10 @@ const CALL_PS_PER_GAS: u64 = 130;
 /// years to 350.
 const PS_PER_GAS: u64 = 500;
 const PS_PER_GAS_BEFORE_LONDON: u64 = 100;
+/// Since London, calls count as using at least one in this many parts of the gas that they reserve.
+const LEAST_USE: u64 = 8;
+/// A higher gas limit counts as this one, so that no sum overflows.
+const MOST_GAS: u64 = 1 << 32;
 /// The time to wake the workers and to collect their results.
 const PARALLEL_NS: u64 = 90_000;
 /// What the parallel path costs on top of sequential execution: a percentage of the time, and a time per
@@ -53,6 +60,8 @@ pub(crate) struct Costs<'b> {
     reserved: u64,
     /// The part of it that is used according to the header, or half of it if the header says nothing.
     used: u64,
+    /// The transaction with the highest gas limit.
+    longest: usize,
     ps_per_gas: u64,
     payment_ns: u64,
     hints: BoundedHints<'b>,
@@ -63,12 +72,14 @@ pub(crate) struct Costs<'b> {
 impl<'b> Costs<'b> {
     pub(crate) fn of<T: Transaction>(block: &RecoveredBlock<T>, hints: BoundedHints<'b>) -> Self {
         let transactions = block.transactions.len();
-        let beyond = |tx: &Recovered<T>| u128::from(tx.gas_limit().saturating_sub(PAYMENT_GAS));
-        let reserved: u128 = samples(transactions)
-            .flat_map(|sample| &block.transactions[sample])
-            .map(beyond)
-            .sum::<u128>();
-        let reserved = u64::try_from(scaled(reserved, transactions)).unwrap_or(u64::MAX);
+        let mut reserved = 0;
+        let mut longest = (0, 0);
+        for (index, tx) in block.transactions.iter().enumerate() {
+            let gas = reserved_by(tx.inner());
+            reserved += gas;
+            longest = longest.max((gas, index));
+        }
+        let (_, longest) = longest;
         let payment_ns = PAYMENT_NS + if transactions > COLD_FROM { COLD_NS } else { 0 };
         let transactions = transactions as u64;
         let used = match block.header.gas_used {
@@ -76,10 +87,19 @@ impl<'b> Costs<'b> {
             used => used.saturating_sub(transactions * PAYMENT_GAS).min(reserved),
         };
         let since_london = block.header.base_fee_per_gas.is_some();
+        let used = if since_london { used.max(reserved / LEAST_USE) } else { used };
         let ps_per_gas = if since_london { PS_PER_GAS } else { PS_PER_GAS_BEFORE_LONDON };
         let hinted_ns = None;
-        let mut costs =
-            Self { transactions, reserved, used, ps_per_gas, payment_ns, hints, hinted_ns };
+        let mut costs = Self {
+            transactions,
+            reserved,
+            used,
+            longest,
+            ps_per_gas,
+            payment_ns,
+            hints,
+            hinted_ns,
+        };
         if hints.are_given() {
             let all = block.transactions.iter().enumerate();
             let each = all.map(|(at, tx)| costs.of_transaction(at, tx.inner()));
@@ -104,7 +124,7 @@ impl<'b> Costs<'b> {
         if let Some(ns) = self.hints.time_ns(index) {
             return ns;
         }
-        let beyond = tx.gas_limit().saturating_sub(PAYMENT_GAS);
+        let beyond = reserved_by(tx);
         if beyond == 0 {
             return self.payment_ns;
         }
@@ -114,6 +134,11 @@ impl<'b> Costs<'b> {
         let call = of_gas(CALL_PS_PER_GAS).min(CALL_NS);
         of_gas(self.ps_per_gas).saturating_add(self.payment_ns + call)
     }
+}
+
+/// The gas that `tx` reserves beyond that of a payment.
+fn reserved_by(tx: &impl Transaction) -> u64 {
+    tx.gas_limit().min(MOST_GAS).saturating_sub(PAYMENT_GAS)
 }
 
 /// The parts of a block that stand for the whole.
@@ -151,12 +176,13 @@ impl<'b, T: Transaction> Batches<'b, T> {
         let of = |at: usize| costs.of_transaction(at, transactions[at].inner());
         let sampled = samples(transactions.len()).flatten().map(|at| u128::from(of(at))).sum();
         let total_ns = u64::try_from(scaled(sampled, transactions.len())).unwrap_or(u64::MAX);
+        // The samples can miss all long transactions.
+        let total_ns = total_ns.max(costs.total());
         let longest_ns = if hints.are_given() {
             (0..transactions.len()).map(of).max()
         } else {
             // The estimate grows with the gas limit.
-            let limits = transactions.iter().enumerate();
-            limits.max_by_key(|(_, tx)| tx.gas_limit()).map(|(at, _)| of(at))
+            (!transactions.is_empty()).then(|| of(costs.longest))
         };
         let longest_ns = longest_ns.unwrap_or_default();
         let share = total_ns / (width.max(1) as u64 * BATCHES);
@@ -188,7 +214,9 @@ impl<'b, T: Transaction> Batches<'b, T> {
         let work = self.longest_ns.max(share(self.total_ns));
         let transactions = self.block.transactions.len() as u64;
         let besides = share(transactions * PARALLEL_TRANSACTION_NS) + PARALLEL_NS;
-        work + work * PARALLEL_PERCENT / 100 + besides < self.total_ns
+        let saved = self.total_ns.saturating_sub(work);
+        // One transaction with an unused gas limit must not outweigh all others.
+        work.min(saved) / 100 * PARALLEL_PERCENT + besides < saved
     }
 
     /// The transactions that should start early, in block order. If `width` workers took all

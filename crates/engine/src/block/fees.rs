@@ -67,6 +67,11 @@ pub(crate) struct BlockGas {
 }
 
 impl BlockRules {
+    /// The part of a transaction's `gas` that counts against the block's limit for computation.
+    pub(crate) fn gas_of(&self, gas: &ResultGas) -> u64 {
+        if self.two_dimensional_gas { gas.block_regular_gas_used() } else { gas.tx_gas_used() }
+    }
+
     /// Checks the cap on both kinds of gas together (EIP-8037), which revm lacks. A development chain has no cap.
     #[doc(hidden)]
     #[inline]

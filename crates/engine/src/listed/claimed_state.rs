@@ -1,9 +1,6 @@
 //! The state before a step, according to an access list.
 
-use std::sync::{
-    OnceLock,
-    atomic::{AtomicUsize, Ordering::Relaxed},
-};
+use std::sync::OnceLock;
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use revm::{
@@ -15,6 +12,7 @@ use revm::{
 };
 use warpline_primitives::{Account, StateSource};
 
+use super::pace::Pacer;
 use crate::{
     BlockRules, BlockVm,
     block::{
@@ -209,12 +207,10 @@ impl<S: StateSource> StateSource for BeforeStep<'_, S> {
 pub(super) struct ClaimedDb<'r, 'b, V: BlockVm, S: StateSource> {
     state: &'r ClaimedState<'r, S>,
     job: Job<'b, V, S>,
-    /// The lowest transaction that failed so far.
-    failed: &'r AtomicUsize,
+    pub(super) pacer: Pacer<'r>,
     /// The index of the worker, for its copies of code.
     worker: usize,
     own_codes: OwnCodes,
-    transaction: usize,
     interruption: Option<Interruption<S::Error>>,
 }
 
@@ -237,22 +233,25 @@ impl<'r, 'b, V: BlockVm, S: StateSource> ClaimedDb<'r, 'b, V, S> {
     pub(super) fn new(
         state: &'r ClaimedState<'r, S>,
         job: Job<'b, V, S>,
-        failed: &'r AtomicUsize,
+        pacer: Pacer<'r>,
         worker: usize,
     ) -> Self {
         let own_codes = job.codes.take_own(worker);
-        Self { state, job, failed, worker, own_codes, transaction: 0, interruption: None }
+        Self { state, job, pacer, worker, own_codes, interruption: None }
     }
 
-    /// Ends a transaction at its next checkpoint if a read would end it.
+    /// Lets the pacer decide at each checkpoint.
     pub(super) fn supervisor() -> Supervisor<Self> {
-        Supervisor { slice: SLICE, check: |db, _| db.read(|_, _| Ok(())), count: |_, _| {} }
+        Supervisor {
+            slice: SLICE,
+            check: |db, at| if db.pacer.admits(at.gas) { Ok(()) } else { db.halt() },
+            count: |db, gas| db.pacer.count(gas),
+        }
     }
 
-    /// Prepares for the transaction at an index.
-    pub(super) fn begin(&mut self, transaction: usize) {
-        self.transaction = transaction;
-        self.interruption = None;
+    fn halt<T>(&mut self) -> Result<T, Interrupted> {
+        self.interruption = Some(Interruption::Halted);
+        Err(Interrupted)
     }
 
     /// Takes the reason why the last transaction was interrupted, if it was.
@@ -264,12 +263,10 @@ impl<'r, 'b, V: BlockVm, S: StateSource> ClaimedDb<'r, 'b, V, S> {
         &mut self,
         read: impl FnOnce(&mut Self, u64) -> Result<T, S::Error>,
     ) -> Result<T, Interrupted> {
-        // Relaxed: a worker that sees a failure late only works a little longer.
-        if self.failed.load(Relaxed) < self.transaction || self.job.early_end.reason().is_some() {
-            self.interruption = Some(Interruption::Halted);
-            return Err(Interrupted);
+        if self.pacer.is_halted() {
+            return self.halt();
         }
-        let step = self.transaction as u64 + 1;
+        let step = self.pacer.transaction as u64 + 1;
         read(self, step).map_err(|error| {
             self.interruption = Some(Interruption::Source(error));
             Interrupted
@@ -331,6 +328,8 @@ impl<V: BlockVm, S: StateSource> Drop for ClaimedDb<'_, '_, V, S> {
 
 impl<V: BlockVm, S: StateSource> std::fmt::Debug for ClaimedDb<'_, '_, V, S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ClaimedDb").field("transaction", &self.transaction).finish_non_exhaustive()
+        f.debug_struct("ClaimedDb")
+            .field("transaction", &self.pacer.transaction)
+            .finish_non_exhaustive()
     }
 }

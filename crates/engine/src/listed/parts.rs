@@ -265,6 +265,7 @@ pub(crate) fn join<V: BlockVm, S: StateSource>(
             run.deleted.lock().extend(part.deleted);
             for transaction in part.transactions {
                 let index = taken.receipts.len();
+                taken.gas.check(index, job.block.transactions[index].inner(), &job.rules)?;
                 run.take_one(index, Ok(transaction.into_done()), &mut taken)?;
             }
         }

@@ -19,6 +19,7 @@ use warpline_primitives::{Account, StateSource};
 use crate::{
     BalanceUse, BlockVm,
     block::{
+        allowance::Share,
         cancel::EarlyEnd,
         job::Job,
         load::load,
@@ -27,7 +28,6 @@ use crate::{
     change::Change,
     hooks::Site,
     parallel::{
-        allowance::Share,
         key::Key,
         memory::{
             AccountRead, AccountRef, Memory, ReadSet, Reader, SeenAccount, Shift, SlotRead,

@@ -2,6 +2,7 @@
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Instant,
 };
 
@@ -11,6 +12,7 @@ use crate::{
     EngineBug, ExecutionError, Technique,
     block::{
         admission::Admission,
+        allowance::Allowance,
         fees::Fees,
         job::{BlockResult, Job},
         ledger::Ledger,
@@ -20,7 +22,6 @@ use crate::{
     },
     hooks::Hooks,
     parallel::{
-        allowance::Allowance,
         handover::{After, MIN_IN_ORDER},
         memory::Memory,
         plan::Plan,
@@ -44,6 +45,7 @@ pub(crate) struct Resources<'b> {
     pub(crate) pool: &'b Pool,
     pub(crate) memory: &'b Memory,
     pub(crate) hooks: Hooks,
+    pub(crate) handovers: &'b AtomicU64,
 }
 
 /// Executes `block` as planned, with `width` workers and an empty memory.
@@ -58,7 +60,7 @@ pub(crate) struct Resources<'b> {
 pub(crate) fn execute<'b, V: BlockVm, S: StateSource>(
     job: Job<'b, V, S>,
     (plan, width): (Plan<'b, V::Transaction>, usize),
-    Resources { pool, memory, hooks }: Resources<'b>,
+    Resources { pool, memory, hooks, handovers }: Resources<'b>,
     sinks: Sinks<'_>,
     admission: Admission,
 ) -> BlockResult<V, S> {
@@ -79,7 +81,8 @@ pub(crate) fn execute<'b, V: BlockVm, S: StateSource>(
         memory,
         plan,
         started_early: AtomicUsize::new(0),
-        allowance: Allowance::new(job.expected_gas(&admission), workers, &hooks),
+        allowance: Allowance::new(job.expected_gas(&admission), workers, &hooks)
+            .up_to(job.rules.gas_limit, workers),
         scheduler: Scheduler::new(transactions, hooks, permits),
         records: (0..transactions).map(|_| Mutex::default()).collect(),
         observed: sinks.observer.is_some(),
@@ -111,6 +114,9 @@ pub(crate) fn execute<'b, V: BlockVm, S: StateSource>(
             times.note(start.elapsed());
         }
         let next = run.scheduler.next_commit();
+        if commits.hands_over && next.get() < transactions {
+            handovers.fetch_add(1, Relaxed);
+        }
         match run.in_order(next, least, &mut commits, (pool, &mut work))? {
             After::Parallel(next) => run.scheduler = run.scheduler.resume_at(next),
             After::End { state, requests } => {

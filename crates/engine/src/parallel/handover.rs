@@ -6,7 +6,7 @@
 //! It avoids the overhead of the multi-version memory.
 //!
 //! From time to time it samples a few consecutive transactions, and estimates from their journals
-//! whether they could run in parallel. If so, the workers return.
+//! whether they could run in parallel. If so, the workers return. It also samples each two long transactions.
 //!
 //! Every block ends here, because the payment of fees and the step after the transactions need the same
 //! overlay.
@@ -26,7 +26,7 @@ use super::{
     state_before::{Filtered, StateBefore},
 };
 use crate::{
-    Activity, ActivityLog, ExecutionError,
+    ActivityLog, ExecutionError,
     block::{
         job::Job,
         ledger::TxOutcome,
@@ -46,6 +46,8 @@ pub(super) const MIN_IN_ORDER: usize = 64;
 const STRIDE: usize = 128;
 /// The number of transactions in a sample.
 const SAMPLE: usize = 16;
+/// A transaction is long if it has used this much gas for each of the least number.
+const LONG_GAS: u64 = 8_192;
 /// Tests force the workers to return only while the least number is at most this. The time of each
 /// return grows with the length of the block.
 const MAX_FORCED: usize = MIN_IN_ORDER * 16;
@@ -61,7 +63,7 @@ pub(super) enum After {
 
 impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
     /// Executes the transactions from `first` on in order, and the step after them. Returns early
-    /// if the transactions could run in parallel, but not before `least` of them, and not before the
+    /// if the transactions could run in parallel, but not before `least` of them or two long ones, and not before the
     /// time that the workers have lost is made up for.
     pub(super) fn in_order(
         &self,
@@ -84,6 +86,7 @@ impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
             .for_transactions(block.transactions.len() - first.get());
         let mut evm = vm.factory().create_evm(overlay.owing(commits.fees), env.clone());
         let mut sample = Sample::default();
+        let mut long = Sample::default();
         let rest_ends = commits.speed_check.as_ref().map(SpeedCheck::end_of_rest);
         let mut next = first.get();
         while next < block.transactions.len() && ledger.end.is_none() {
@@ -97,18 +100,10 @@ impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
                 let executions = self.scheduler.speculations(TxIndex::new(next)) + 1;
                 work.most_executions = work.most_executions.max(executions.into());
                 if let Some((log, start)) = self.job.activity.zip(start) {
-                    let (transaction, end, gas_used) = (next, log.now(), Some(gas_used));
-                    let worker = pool.index();
-                    let (computed_gas, counts) = (None, false);
-                    log.add(vec![Activity {
-                        worker,
-                        transaction,
-                        start,
-                        end,
-                        gas_used,
-                        computed_gas,
-                        counts,
-                    }]);
+                    log.add_one(pool.index(), next, start, Some(gas_used), None);
+                }
+                if gas_used / LONG_GAS >= least as u64 {
+                    long.add(&journal, gas_used, self.job.sender(next));
                 }
                 if place.is_some_and(|place| place < SAMPLE) {
                     sample.add(&journal, gas_used, self.job.sender(next));
@@ -116,8 +111,9 @@ impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
                 vm.recycle(&mut evm, journal);
             }
             next += 1;
-            let is_parallel = place == Some(SAMPLE - 1)
+            let is_parallel = (place == Some(SAMPLE - 1)
                 && std::mem::take(&mut sample).is_parallel()
+                || long.count == 2 && std::mem::take(&mut long).is_parallel())
                 && rest_ends.is_none_or(|end| Instant::now() >= end);
             let next = TxIndex::new(next);
             let is_forced =
@@ -151,6 +147,7 @@ struct Sample {
     /// For each changed location, the gas after which it has its new value if every transaction starts
     /// as early as possible.
     changed: HashMap<Place, u64>,
+    count: usize,
     /// The gas of all transactions.
     gas: u64,
     /// The gas of the longest chain of dependent transactions.
@@ -189,6 +186,7 @@ impl Sample {
                 self.changed.insert(Place::Account(*address), end);
             }
         }
+        self.count += 1;
         self.gas += gas;
         self.longest = self.longest.max(end);
     }

@@ -165,6 +165,21 @@ mod tests {
     }
 
     #[test]
+    fn no_stated_gas_keeps_long_calls_on_one_worker() {
+        let long = [8_000_000; 4];
+        let between_samples = [&[GAS; 70][..], &long, &[GAS; 1_000]].concat();
+        let beside_unused_gas = [&[u64::MAX][..], &long].concat();
+        for gas_limits in [&long[..], &between_samples, &beside_unused_gas] {
+            for gas_used in [0, 1, 32_000_000, u64::MAX] {
+                let mut block = block(gas_limits);
+                block.header.gas_used = gas_used;
+                assert!(!Batches::is_too_short(&block, BoundedHints::NONE));
+                assert!(plan(&block, 2).is_worthwhile(2), "{} with {gas_used}", gas_limits.len());
+            }
+        }
+    }
+
+    #[test]
     fn a_short_block_wakes_few_workers() {
         let useful =
             |count| Batches::of(&block(&vec![GAS; count]), BoundedHints::NONE, 64).useful_workers();

@@ -8,6 +8,7 @@ use crate::{
     ExecutionError,
     block::{
         admission::Admission,
+        allowance::Allowance,
         fees::Fees,
         job::Job,
         ledger::Ledger,
@@ -15,7 +16,6 @@ use crate::{
         position::{TxIndex, Version},
     },
     parallel::{
-        allowance::Allowance,
         memory::{AccountRef, Memory, Reader},
         plan::Plan,
         record::Record,
@@ -80,11 +80,10 @@ impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
         self.job.is_recovering() || self.plan.long().iter().take(started).any(|long| *long > tx)
     }
 
-    /// Tells the owner of `tx` to give up if `tx` does not fit into a new block. `admission` has all earlier ones.
+    /// Tells the owner of `tx` to give up if `tx` does not fit into the block. `admission` has all earlier ones.
     pub(crate) fn check_fit(&self, tx: TxIndex, admission: &Admission) {
         let (job, index) = (&self.job, tx.get());
-        if admission.building.is_some()
-            && let Some(next) = job.block.transactions.get(index)
+        if let Some(next) = job.block.transactions.get(index)
             && !admission.fits(index, next.inner(), job.encoded_len(index, admission))
         {
             self.scheduler.mark_unfit(tx);

@@ -13,7 +13,7 @@
 //! 4. execute the next transaction of its batch
 //! 5. take a new batch, in block order
 //! 6. commit transactions that other workers have taken
-//! 7. read ahead, if reads are slow
+//! 7. read ahead, if reads are slow; otherwise [take over](Scheduler::take_over) from the batch of another worker
 //!
 //! A worker commits what it has executed because the data is in its caches. If reads are slow, this
 //! matters little, and other workers may be waiting for reads. Then a batch is one transaction, and
@@ -31,6 +31,7 @@ mod parking;
 mod pause;
 mod permits;
 mod status;
+mod takeover;
 mod waiting;
 
 use std::{cmp::Reverse, collections::BinaryHeap, ops::Range};
@@ -107,6 +108,8 @@ pub(crate) struct Scheduler {
     pub(crate) conflicts: Conflicts,
     /// The first transaction that no worker has taken.
     cursor: Alone<AtomicU32>,
+    /// The first transaction that no idle worker has tried to take over.
+    swept: Alone<AtomicU32>,
     /// The number of committed transactions.
     committed: Alone<AtomicU32>,
     /// Transactions to look at before new ones: freed ones and suspects.
@@ -134,6 +137,7 @@ impl Scheduler {
             entries: (0..transactions).map(|_| Entry::default()).collect(),
             conflicts: Conflicts::default(),
             cursor: Alone(AtomicU32::new(0)),
+            swept: Alone(AtomicU32::new(0)),
             committed: Alone(AtomicU32::new(0)),
             ready: Mutex::default(),
             ready_len: AtomicUsize::new(0),
@@ -475,6 +479,7 @@ impl Scheduler {
         self.is_over()
             || self.ready_len.load(SeqCst) > 0
             || self.has_fresh()
+            || !self.unswept().is_empty()
             || self.can_commit()
             || !self.ahead.is_empty()
     }

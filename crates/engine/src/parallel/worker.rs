@@ -132,7 +132,12 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
                 None if self.commit(false) => {}
                 None => match scheduler.next_ahead() {
                     Some(ahead) => self.work_ahead(ahead),
-                    None => scheduler.idle(self.seat),
+                    None => {
+                        mine = scheduler.take_over(&self.run.plan);
+                        if mine.is_none() {
+                            scheduler.idle(self.seat);
+                        }
+                    }
                 },
             }
         }

@@ -3,6 +3,7 @@
 mod bounds;
 mod depth;
 mod panics;
+mod payloads;
 mod waste;
 
 use std::{thread, time::Duration};

@@ -4,8 +4,8 @@
 //!
 //! 1. A suspected execution compares its slots.
 //! 2. An execution has its *turn* when all earlier transactions are committed. It then compares all that it has read,
-//!    because suspicion is only a hint, and covers no balances. It ends if it no longer fits into a new block.
-//! 3. Before its turn, it starts a long precompile or hash only if the [allowance](crate::parallel::allowance) admits it.
+//!    because suspicion is only a hint, and covers no balances. It ends if it no longer fits into the block.
+//! 3. Before its turn, it starts a long precompile or hash only if the [allowance](crate::block::allowance) admits it.
 //! 4. While it is long, other workers commit in its place. If they are all busy too, it gives up and commits.
 //! 5. It lets earlier transactions have its permit.
 
@@ -95,6 +95,10 @@ impl<S: StateSource> WorkerDb<'_, S> {
 
     fn check(&mut self, at: &Checkpoint<'_>) -> Result<(), Interrupted> {
         if let Mode::Final(_) = self.mode {
+            // After refunds, or without its state gas, at least half of this gas counts for the block.
+            if self.share.allowance.grows_at(self.progress.gas / 2) {
+                self.scheduler.offer_again();
+            }
             return self.check_halted();
         }
         let allowance = self.share.allowance;

@@ -52,10 +52,36 @@ fn executes_until(
                     }
                 }
                 Some(_) => {}
+                None if scheduler.take_over(&plan).is_some() => {}
                 None => scheduler.idle(None),
             }
         }
     })
+}
+
+#[test]
+fn the_rest_of_a_batch_finds_an_idle_worker() {
+    in_all_schedules(|| {
+        let scheduler = scheduler(2);
+        let _role = scheduler.try_enter_commit().expect("the role is free");
+        // Each worker stays in its first execution.
+        let workers = [(); 2].map(|()| {
+            let scheduler = Arc::clone(&scheduler);
+            thread::spawn(move || {
+                let plan = TestPlan(2, &[]);
+                let mut claimed = ClaimedBatches::default();
+                loop {
+                    match scheduler.next(&mut claimed, &plan).or_else(|| scheduler.take_over(&plan))
+                    {
+                        Some(tx) if scheduler.claim(tx) => break,
+                        Some(_) => {}
+                        None => scheduler.idle(None),
+                    }
+                }
+            })
+        });
+        workers.into_iter().for_each(|worker| worker.join().expect("it has found a transaction"));
+    });
 }
 
 #[test]

@@ -69,6 +69,9 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
                 commits.hands_over = speed_check.is_slow_after(took, self.run.works_ahead_of(tx))
                     || scheduler.hooks.spuriously(Site::HandOver, tx);
             }
+            if self.run.allowance.grows_at(commits.ledger.admission.gas_used()) {
+                scheduler.offer_again();
+            }
             self.run.check_fit(tx.next(), &commits.ledger.admission);
             let freed = role.commit(tx);
             if commits.hands_over {

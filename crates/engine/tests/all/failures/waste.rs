@@ -15,6 +15,7 @@ use warpline_engine::{
 use warpline_primitives::{Account, MemoryState, MissingState, StateSource};
 use warpline_testkit::{
     Asm, Case, Fork, Key, Tx, account, deployer, op,
+    payloads::{BURNER, OPENER},
     traps::{Bait, Trap, Waste},
     within,
 };
@@ -22,10 +23,10 @@ use warpline_testkit::{
 use super::{ALICE, BOB, COUNTER, LIMIT, engine, run};
 
 /// More gas than any computer spends during a test.
-const ENDLESS: u64 = 1 << 50;
+pub(super) const ENDLESS: u64 = 1 << 50;
 
 /// A state that calls a function before each read of a slot.
-struct Watched<'s, F>(&'s MemoryState, F);
+pub(super) struct Watched<'s, F>(pub(super) &'s MemoryState, pub(super) F);
 
 impl<F: Fn(U256) + Send + Sync> StateSource for Watched<'_, F> {
     type Error = MissingState;
@@ -35,7 +36,7 @@ impl<F: Fn(U256) + Send + Sync> StateSource for Watched<'_, F> {
     }
 
     fn storage(&self, address: Address, slot: U256) -> Result<U256, MissingState> {
-        if address == COUNTER {
+        if [COUNTER, OPENER, BURNER].contains(&address) {
             (self.1)(slot);
         }
         self.0.storage(address, slot)
@@ -51,7 +52,7 @@ impl<F: Fn(U256) + Send + Sync> StateSource for Watched<'_, F> {
 }
 
 /// Waits until `is_done`, for at most `longest`.
-fn wait(longest: Duration, is_done: impl Fn() -> bool) {
+pub(super) fn wait(longest: Duration, is_done: impl Fn() -> bool) {
     let end = Instant::now() + longest;
     while !is_done() && Instant::now() < end {
         thread::sleep(Duration::from_millis(1));

@@ -38,6 +38,10 @@ const GAS_PER_MICROSECOND: u64 = 20;
 pub(crate) struct Allowance {
     /// Relaxed, because it orders nothing else.
     undrawn: AtomicI64,
+    /// The gas that the block is said to use.
+    stated: u64,
+    /// The gas that the allowance gains if the block uses more than is stated; 0 afterwards. Relaxed, as `undrawn`.
+    withheld: AtomicI64,
     /// The gas that a worker draws at once, so that few transactions touch `undrawn`.
     portion: i64,
     /// The gas between two checkpoints.
@@ -60,8 +64,10 @@ pub(crate) struct Share<'a> {
 impl Allowance {
     /// The allowance of a block of `gas`: that much for each two `workers`, rounded up.
     pub(crate) fn new(gas: u64, workers: usize, hooks: &Hooks) -> Self {
-        let all = gas.max(LEAST_GAS).saturating_mul(workers.div_ceil(2) as u64);
+        let all = for_workers(gas, workers);
         Self {
+            stated: gas,
+            withheld: AtomicI64::new(0),
             undrawn: AtomicI64::new(signed(all)),
             portion: signed(all) / signed(8 * workers as u64),
             slice: hooks.gas(SLICE).max(1),
@@ -69,6 +75,21 @@ impl Allowance {
             tickets: AtomicI64::new(signed(workers as u64) - 1),
             started: Instant::now(),
         }
+    }
+
+    /// This allowance, which grows to that of `gas_limit` if the block [exceeds](Self::grows_at) its stated gas.
+    pub(crate) fn up_to(self, gas_limit: u64, workers: usize) -> Self {
+        let of = |gas| signed(for_workers(gas, workers));
+        Self { withheld: AtomicI64::new(of(gas_limit) - of(self.stated)), ..self }
+    }
+
+    /// Notes that the block uses at least `gas`. Returns whether the allowance has grown.
+    pub(crate) fn grows_at(&self, gas: u64) -> bool {
+        if gas <= self.stated || self.withheld.load(Relaxed) == 0 {
+            return false;
+        }
+        self.undrawn.fetch_add(self.withheld.swap(0, Relaxed), Relaxed);
+        true
     }
 
     /// An empty share for a worker.
@@ -150,6 +171,10 @@ impl Drop for Share<'_> {
     }
 }
 
+fn for_workers(gas: u64, workers: usize) -> u64 {
+    gas.max(LEAST_GAS).saturating_mul(workers.div_ceil(2) as u64)
+}
+
 /// `gas`, limited so that sums cannot overflow. A development chain can have any gas limit.
 fn signed(gas: u64) -> i64 {
     gas.min(1 << 56).cast_signed()
@@ -170,6 +195,14 @@ mod tests {
         other.pay_back(3_000_000);
         drop(other);
         assert!(!one.covers(4_000_001) && one.covers(4_000_000));
+    }
+
+    #[test]
+    fn an_understated_block_gets_the_allowance_of_its_gas_limit() {
+        let allowance = Allowance::new(2_000_000, 2, &Hooks::none()).up_to(9_000_000, 2);
+        assert!(!allowance.grows_at(2_000_000) && !allowance.share().covers(2_000_001));
+        assert!(allowance.grows_at(2_000_001) && !allowance.grows_at(3_000_000));
+        assert!(!allowance.share().covers(9_000_001) && allowance.share().covers(9_000_000));
     }
 
     #[test]
