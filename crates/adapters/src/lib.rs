@@ -1,5 +1,6 @@
 //! The engine for chains that already stand on revm or alloy-evm.
 //!
+//! - [`ListExecutor`] replaces a loop over revm: it takes an environment and transactions, and returns each result.
 //! - [`ParallelBlockExecutorFactory`] replaces alloy-evm's `EthBlockExecutorFactory`. Its executors
 //!   execute whole blocks on the engine.
 //! - [`bundle_state`] turns the changes of a block into revm's `BundleState`.
@@ -17,6 +18,7 @@ mod bundle;
 mod deprecated;
 mod executor;
 mod factory;
+mod list;
 mod parent;
 mod reth;
 mod shared;
@@ -25,6 +27,7 @@ pub use bundle::{bundle_state, commit_to};
 pub use deprecated::*;
 pub use executor::ParallelBlockExecutor;
 pub use factory::{ParallelBlockCtx, ParallelBlockExecutorFactory};
+pub use list::{ListExecutor, ListOutput};
 pub use parent::{GivenParent, ParentSource, SourceDb, StateParent};
 #[expect(deprecated, reason = "programs of earlier releases use these names")]
 pub use reth::{RethBlockExecutor, RethBlockExecutorFactory, RethEvm, RethEvmFactory};

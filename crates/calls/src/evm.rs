@@ -5,7 +5,7 @@
 //! run for long without a jump destination, because code has an end. So the instruction `JUMPDEST`
 //! looks at the clock.
 
-use alloy_evm::{Database, EvmEnv, EvmFactory, eth::EthEvmContext};
+use alloy_evm::{Database, EvmEnv, EvmFactory, eth::EthEvmContext, precompiles::PrecompilesMap};
 use alloy_primitives::{
     Address,
     map::{AddressMap, AddressSet},
@@ -112,6 +112,8 @@ impl<'d, I: Inspector<EthEvmContext<CallDb<'d>>>> CallEvm<'d, I> {
 #[derive(Debug)]
 pub(crate) struct MovablePrecompiles {
     fixed: EthPrecompiles,
+    /// Takes the place of `fixed` on a chain with stateful precompiles.
+    own: Option<PrecompilesMap>,
     /// For a changed address, the original address of the precompile there; `None` for no
     /// precompile.
     moved: AddressMap<Option<Address>>,
@@ -124,12 +126,19 @@ impl MovablePrecompiles {
         spec: SpecId,
         block: &revm::context::BlockEnv,
     ) -> Self {
-        Self { fixed: factory.precompiles_in(spec, block), moved: AddressMap::default() }
+        Self {
+            fixed: factory.precompiles_in(spec, block),
+            own: factory.stateful_precompiles(spec, block),
+            moved: AddressMap::default(),
+        }
     }
 
     /// The original address of the precompile at `address`, if there is one.
     pub(crate) fn at(&self, address: &Address) -> Option<Address> {
-        let fixed = || self.fixed.precompiles.contains(address).then_some(*address);
+        let fixed = || match &self.own {
+            Some(own) => own.get(address).map(|_| *address),
+            None => self.fixed.precompiles.contains(address).then_some(*address),
+        };
         self.moved.get(address).copied().unwrap_or_else(fixed)
     }
 
@@ -156,15 +165,22 @@ impl<DB: Database> PrecompileProvider<EthEvmContext<DB>> for MovablePrecompiles 
         context: &mut EthEvmContext<DB>,
         inputs: &CallInputs,
     ) -> Result<Option<InterpreterResult>, String> {
-        if self.moved.is_empty() {
+        if self.moved.is_empty() && self.own.is_none() {
             return self.fixed.run(context, inputs);
         }
         let Some(bytecode_address) = self.at(&inputs.bytecode_address) else { return Ok(None) };
-        self.fixed.run(context, &CallInputs { bytecode_address, ..inputs.clone() })
+        let inputs = &CallInputs { bytecode_address, ..inputs.clone() };
+        match &mut self.own {
+            Some(own) => own.run(context, inputs),
+            None => self.fixed.run(context, inputs),
+        }
     }
 
     fn warm_addresses(&self) -> &AddressSet {
-        PrecompileProvider::<EthEvmContext<DB>>::warm_addresses(&self.fixed)
+        match &self.own {
+            Some(own) => PrecompileProvider::<EthEvmContext<DB>>::warm_addresses(own),
+            None => self.fixed.warm_addresses(),
+        }
     }
 
     fn contains(&self, address: &Address) -> bool {

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | the check of the transaction's nonce, and the address of the contract that it creates | the sender |
 //! | the check of an authorization (EIP-7702) | any account, in a transaction with authorizations |
+//! | a chain's own precompile | any account, in a transaction whose precompile loads one |
 //! | `CREATE` and `CREATE2` | an account with code, which may be a delegation |
 //! | empty accounts (EIP-161), and collisions of created contracts | any account, but only whether its nonce is 0 |
 //!

@@ -14,8 +14,10 @@ mod eip1283;
 mod eip7610;
 pub mod ethereum;
 mod evm;
+mod factory;
 mod hashes;
 mod plain;
+mod precompiles;
 pub(crate) mod reference;
 mod source;
 mod supervision;
@@ -38,7 +40,8 @@ pub use code::analysed;
 pub(crate) use code::{CodeCache, OwnCodes};
 pub(crate) use eip7610::must_ask;
 pub use ethereum::{Ethereum, ExecutorSpec, SystemContractMissing};
-pub use evm::{DeferringEvm, DeferringEvmFactory, PrecompilesOf};
+pub use evm::DeferringEvm;
+pub use factory::{DeferringEvmFactory, PrecompilesOf};
 pub use hashes::bloom_of;
 pub use plain::{PlainEvm, inspect_plainly, transact_plainly};
 pub use reference::Receipts;
@@ -208,7 +211,8 @@ pub trait BlockVm: Clone + std::fmt::Debug + Send + Sync + 'static {
     /// outcome depends on.
     ///
     /// The default reports a dependency on all of them, which is correct for any chain. A chain
-    /// with only the rules of Ethereum can use [`DeferringEvm::transact_noting`].
+    /// with only the rules of Ethereum can use [`DeferringEvm::transact_noting`], and another EVM
+    /// [`BalanceUses::declared`].
     ///
     /// # Errors
     /// As [`transact`](Self::transact).
@@ -221,7 +225,7 @@ pub trait BlockVm: Clone + std::fmt::Debug + Send + Sync + 'static {
     }
 
     /// Lets `supervisor` end the executions of `evm` between their reads of the state. Pass it to
-    /// [`DeferringEvm::supervise`].
+    /// [`DeferringEvm::supervise`], or let another EVM call [`Supervisor::checkpoint`].
     ///
     /// The default ignores it. An outdated execution that does not read can then run to its gas limit, and the commit
     /// waits for it. So a chain with untrusted transactions should implement this method.

@@ -62,8 +62,9 @@ impl EvmFactory for RethEvmFactory {
         env: EvmEnv,
         inspector: I,
     ) -> RethEvm<DB, I> {
+        let own = self.0.stateful_precompiles(env.cfg_env.spec, &env.block_env);
         let precompiles =
-            PrecompilesMap::from(self.0.precompiles_in(env.cfg_env.spec, &env.block_env));
+            own.unwrap_or_else(|| self.0.precompiles_in(env.cfg_env.spec, &env.block_env).into());
         let revm = self.0.create_evm_with_inspector(db, env, inspector).into_inner();
         let inner = revm.with_precompiles(precompiles);
         RethEvm { inner, factory: Some(self.0), is_inspecting: true }

@@ -3,4 +3,6 @@
 mod deprecated;
 pub mod example;
 mod executor;
+mod foreign;
+pub mod list;
 mod reth;

@@ -83,11 +83,11 @@ pub fn trace_block_of<V: ChargedVm, S: StateSource, T: Send>(
     each: impl Fn(usize, TracedTransaction) -> T + Sync,
 ) -> Result<Vec<T>, TraceError<S::Error>> {
     Tracers::new(tracing)?;
-    let precompiles = &precompiles_of(engine, block);
     let make = |_| tracer(tracing, options.memory);
     let done = |inspected: Inspected<'_, '_, _>| {
         let index = inspected.index;
         let tx_hash = Some(*block.transactions[index].inner().tx_hash());
+        let precompiles = &precompiles_of(engine, block);
         let (result, taken) = finish((block, precompiles), inspected)?.into_parts();
         let traced = each(index, TraceResult::Success { result, tx_hash });
         // The trace uses memory until `each` has processed it.

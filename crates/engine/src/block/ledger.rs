@@ -96,12 +96,12 @@ impl<'o, R> Ledger<'o, R> {
             let transacted = vm.transact(evm, job.tx_env(index));
             transacted.map(|transacted| Noted { transacted, balances: BalanceUses::default() })
         };
+        if let Some(error) = evm.db_mut().take_failure() {
+            return Err(ExecutionError::StateRead(error));
+        }
         let Noted { transacted, balances } = match executed {
             Ok(noted) => noted,
             Err(error) => {
-                if let Some(error) = evm.db_mut().take_failure() {
-                    return Err(ExecutionError::StateRead(error));
-                }
                 self.admission.refuse(index, refusal(index, error)?)?;
                 return Ok(TxOutcome::Skipped);
             }

@@ -361,6 +361,10 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
         };
         self.evm.db_mut().end();
         scheduler.hooks.at(Site::Executed, tx);
+        // Also after a success, because a chain's own precompile can swallow the error of a read.
+        if let Some(interruption) = self.evm.db_mut().take_interruption() {
+            return ExecutionEnd::Interrupted(interruption);
+        }
         match result {
             Ok(Noted { mut transacted, balances }) => {
                 if !self.evm.db_mut().note(&balances, &mut transacted.state) {
@@ -372,13 +376,10 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
                 self.learn_conflict_timing(tx);
                 ExecutionEnd::Done(transacted)
             }
-            Err(error) => match self.evm.db_mut().take_interruption() {
-                Some(interruption) => ExecutionEnd::Interrupted(interruption),
-                None => {
-                    self.evm.db_mut().forget_sender();
-                    ExecutionEnd::Failed(error)
-                }
-            },
+            Err(error) => {
+                self.evm.db_mut().forget_sender();
+                ExecutionEnd::Failed(error)
+            }
         }
     }
 

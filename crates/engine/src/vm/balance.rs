@@ -14,6 +14,7 @@
 //! | Place | Effect |
 //! |---|---|
 //! | `BALANCE`, `SELFBALANCE` | seen |
+//! | a chain's own precompile loads the account | seen |
 //! | `SELFDESTRUCT`: the whole balance moves, and a log has the amount (EIP-7708) | seen, for the destroyed account |
 //! | the sender must be able to pay the highest cost of the transaction, with its value and the chain's charges | `before` is at least that cost |
 //! | a contract must be able to pay the value of an inner call or creation | `before` is large enough that it never runs out; seen if the payment failed |
@@ -45,7 +46,7 @@ use revm::{
 };
 use warpline_primitives::Account as Seen;
 
-use super::{Mark, account_of, has, mark};
+use super::{Mark, account_of, has, mark, precompiles::Reach};
 use crate::{
     balance_use::{BalanceUse, TOO_LARGE},
     change::Change,
@@ -66,11 +67,31 @@ struct Notes {
     charged: U256,
     /// Whether EIP-161 is in force.
     emptiness_matters: bool,
-    has_authorizations: bool,
+    /// Whether an authorization or a precompile may have read the nonce of any account.
+    reads_nonces: bool,
+    /// The only accounts that commute, with their least balances, if another EVM has declared them.
+    declared: Option<Vec<(Address, U256)>>,
     payers: Payers,
 }
 
 impl BalanceUses {
+    /// The uses by a transaction of `sender`, for an EVM that does not build on [`DeferringEvm`](crate::DeferringEvm).
+    ///
+    /// `commuting` names accounts with an amount in wei, and promises [`BalanceUse::AtLeast`] that amount: 0 for a fee
+    /// vault, and the highest cost for the sender. Leave out each account whose balance the transaction has read or spent in
+    /// another way. **A wrong promise gives a wrong result.** The outcome may depend on all other balances.
+    pub fn declared(sender: Address, commuting: impl IntoIterator<Item = (Address, U256)>) -> Self {
+        Self(Some(Notes {
+            sender,
+            spending: U256::ZERO,
+            charged: U256::ZERO,
+            emptiness_matters: true,
+            reads_nonces: true,
+            declared: Some(commuting.into_iter().collect()),
+            payers: Payers::default(),
+        }))
+    }
+
     /// The uses of balances by `tx` before it runs.
     pub(super) fn new(cfg: &CfgEnv, tx: &TxEnv) -> Self {
         let unusual = cfg.is_balance_check_disabled() || cfg.is_fee_charge_disabled();
@@ -80,7 +101,8 @@ impl BalanceUses {
             spending,
             charged: U256::ZERO,
             emptiness_matters: cfg.spec.is_enabled_in(SpecId::SPURIOUS_DRAGON),
-            has_authorizations: !tx.authorization_list.is_empty(),
+            declared: None,
+            reads_nonces: !tx.authorization_list.is_empty(),
             payers: Payers::default(),
         }))
     }
@@ -103,12 +125,22 @@ impl BalanceUses {
         }
     }
 
+    /// Records what a precompile has read.
+    #[inline]
+    pub(super) fn note_precompile(&mut self, reach: Reach) {
+        match (reach, &mut self.0) {
+            (Reach::Nothing, _) | (_, None) => {}
+            (Reach::Marked, Some(notes)) => notes.reads_nonces = true,
+            (Reach::Unknown, notes) => *notes = None,
+        }
+    }
+
     /// The change of the account at `address` that the transaction need not wait for. `plain_nonces` is
     /// [`BlockVm::PLAIN_NONCES`](crate::BlockVm::PLAIN_NONCES).
     pub(crate) fn tolerated(&self, address: &Address, plain_nonces: bool) -> Change {
         match &self.0 {
             Some(notes) if notes.sender == *address => Change::Nonce,
-            Some(notes) if plain_nonces && !notes.has_authorizations => Change::LaterNonce,
+            Some(notes) if plain_nonces && !notes.reads_nonces => Change::LaterNonce,
             _ => Change::Balance,
         }
     }
@@ -142,6 +174,11 @@ impl Notes {
         }
         let mut required = U256::ZERO;
         let mut at_least = |amount| required = required.max(amount);
+        if let Some(declared) = &self.declared {
+            at_least(
+                declared.iter().filter(|(it, _)| it == address).map(|(_, least)| *least).max()?,
+            );
+        }
         if self.emptiness_matters && seen.nonce == 0 && !has_code(&seen) {
             at_least(U256::ONE);
         }

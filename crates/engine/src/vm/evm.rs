@@ -7,11 +7,11 @@
 
 use std::{cell::Cell, marker::PhantomData};
 
-use alloy_evm::{Database, Evm, EvmEnv, EvmFactory, eth::EthEvmContext};
+use alloy_evm::{Database, Evm, EvmEnv, eth::EthEvmContext};
 use alloy_primitives::{Address, Bytes, U256};
 use revm::{
-    Context, ExecuteEvm, InspectEvm, Inspector, MainBuilder, MainContext,
-    context::{BlockEnv, ContextTr, DBErrorMarker, TxEnv},
+    Context, ExecuteEvm, InspectEvm, Inspector,
+    context::{BlockEnv, ContextTr, TxEnv},
     context_interface::{
         Block, Cfg, Transaction,
         result::{EVMError, ExecutionResult, HaltReason, ResultAndState},
@@ -22,19 +22,19 @@ use revm::{
     },
     inspector::NoOpInspector,
     interpreter::{InitialAndFloorGas, interpreter_action::FrameInit},
-    precompile::Precompiles,
     primitives::hardfork::SpecId,
     state::EvmState,
 };
 
 use super::{
-    BalanceUses, Charges, Noted, Supervisor, Transacted, balance, eip1283, hashes,
+    BalanceUses, Charges, Noted, Supervisor, Transacted, balance,
     plain::{PlainEvm, Steps, inspect_plainly, transact_plainly},
+    precompiles::Provider,
     supervision::Tank,
     system_call, tight,
 };
 
-pub(super) type Inner<DB, I> = PlainEvm<DB, I, EthPrecompiles>;
+pub(super) type Inner<DB, I> = PlainEvm<DB, I, Provider>;
 
 /// Ethereum's virtual machine with [fee deferral](Self::transact_deferring).
 pub struct DeferringEvm<DB: Database, I = NoOpInspector> {
@@ -166,9 +166,10 @@ impl<DB: Database, I> DeferringEvm<DB, I> {
     }
 
     /// revm's own EVM, with the instructions and precompiles of this one. It credits each fee at
-    /// once, and does not apply EIP-7610.
-    pub fn into_inner(self) -> Inner<DB, I> {
-        self.inner
+    /// once, does not apply EIP-7610, and lacks the stateful precompiles.
+    pub fn into_inner(self) -> PlainEvm<DB, I, EthPrecompiles> {
+        let fixed = self.inner.precompiles.fixed.clone();
+        self.inner.with_precompiles(fixed)
     }
 
     /// Gives back the memory of a processed journal for the next transaction.
@@ -201,7 +202,9 @@ impl<DB: Database, I, C> DeferFees<'_, DB, I, C> {
         init: FrameInit,
     ) -> Result<Option<FrameResult>, EVMError<DB::Error>> {
         self.balances.note_payment(&mut evm.ctx, &init);
-        self.tank.init_frame(evm, self.balances, init)
+        let result = self.tank.init_frame(evm, self.balances, init);
+        self.balances.note_precompile(std::mem::take(&mut evm.precompiles.reach));
+        result
     }
 
     /// Does the same as revm's [`EvmTr::frame_run`], with the [`tight`] loop.
@@ -345,116 +348,11 @@ impl<DB: Database, I: Inspector<EthEvmContext<DB>>> Evm for DeferringEvm<DB, I> 
 
     fn components(&self) -> (&DB, &I, &EthPrecompiles) {
         let Inner { ctx, inspector, precompiles, .. } = &self.inner;
-        (&ctx.journaled_state.database, inspector, precompiles)
+        (&ctx.journaled_state.database, inspector, &precompiles.fixed)
     }
 
     fn components_mut(&mut self) -> (&mut DB, &mut I, &mut EthPrecompiles) {
         let Inner { ctx, inspector, precompiles, .. } = &mut self.inner;
-        (&mut ctx.journaled_state.database, inspector, precompiles)
-    }
-}
-
-/// Returns the precompiles of a fork. A plain function with a static result costs the workers
-/// nothing, and cannot differ between executions.
-pub type PrecompilesOf = fn(SpecId) -> &'static Precompiles;
-
-/// Makes [`DeferringEvm`]s, with revm's precompiles or [others](Self::with_precompiles).
-#[derive(Clone, Copy, Debug, Default)]
-pub struct DeferringEvmFactory {
-    precompiles: Option<PrecompilesOf>,
-    pub(super) confidential_time: Option<u64>,
-    pub(super) has_legacy_system_calls: bool,
-}
-
-const _: () = assert!(
-    warpline_chain::ChainSpec::KNOWS_CONFIDENTIAL == cfg!(feature = "confidential"),
-    "select the feature `confidential` of warpline-engine, not that of warpline-chain"
-);
-
-impl DeferringEvmFactory {
-    /// A factory of EVMs with these precompiles.
-    ///
-    /// A precompile must be a pure function of its input, because it runs several times, on any
-    /// thread, in any order. It has no access to the state. A chain that needs that must use
-    /// contracts or its own EVM. Speculation starts a precompile with a custom id whatever it costs, so each of its calls
-    /// should be short.
-    pub const fn with_precompiles(precompiles: PrecompilesOf) -> Self {
-        Self {
-            precompiles: Some(precompiles),
-            confidential_time: None,
-            has_legacy_system_calls: false,
-        }
-    }
-
-    /// The precompiles under the rules of `spec`.
-    pub fn precompiles(&self, spec: SpecId) -> EthPrecompiles {
-        match self.precompiles {
-            Some(precompiles) => EthPrecompiles { precompiles: precompiles(spec), spec },
-            None => EthPrecompiles::new(spec),
-        }
-    }
-
-    /// The precompiles in `block`, also those that start at a time of their own.
-    pub fn precompiles_in(&self, spec: SpecId, block: &BlockEnv) -> EthPrecompiles {
-        let usual = self.precompiles(spec);
-        match self.confidential_time.filter(|it| block.timestamp >= U256::from(*it)) {
-            #[cfg(feature = "confidential")]
-            Some(_) => EthPrecompiles {
-                precompiles: super::confidential::added_to(usual.precompiles),
-                spec,
-            },
-            #[cfg(not(feature = "confidential"))]
-            Some(_) => unreachable!("no `ChainSpec` has this time without the feature"),
-            None => usual,
-        }
-    }
-
-    fn build<DB: Database, I>(
-        self,
-        db: DB,
-        env: EvmEnv,
-        inspector: I,
-        inspect: bool,
-    ) -> DeferringEvm<DB, I>
-    where
-        I: Inspector<EthEvmContext<DB>>,
-    {
-        let precompiles = self.precompiles_in(env.cfg_env.spec, &env.block_env);
-        let nets_stores = eip1283::is_configured(&env.cfg_env);
-        let mut inner = Context::mainnet()
-            .with_block(env.block_env)
-            .with_cfg(env.cfg_env)
-            .with_db(db)
-            .build_mainnet_with_inspector(inspector)
-            .with_precompiles(precompiles);
-        hashes::install(&mut inner.instruction);
-        if nets_stores {
-            eip1283::install(&mut inner.instruction);
-        }
-        DeferringEvm { inspect, ..DeferringEvm::of(inner, self.has_legacy_system_calls) }
-    }
-}
-
-impl EvmFactory for DeferringEvmFactory {
-    type Evm<DB: Database, I: Inspector<EthEvmContext<DB>>> = DeferringEvm<DB, I>;
-    type Context<DB: Database> = EthEvmContext<DB>;
-    type Tx = TxEnv;
-    type Error<DBError: DBErrorMarker> = EVMError<DBError>;
-    type HaltReason = HaltReason;
-    type Spec = SpecId;
-    type BlockEnv = BlockEnv;
-    type Precompiles = EthPrecompiles;
-
-    fn create_evm<DB: Database>(&self, db: DB, env: EvmEnv) -> DeferringEvm<DB> {
-        self.build(db, env, NoOpInspector {}, false)
-    }
-
-    fn create_evm_with_inspector<DB: Database, I: Inspector<EthEvmContext<DB>>>(
-        &self,
-        db: DB,
-        env: EvmEnv,
-        inspector: I,
-    ) -> DeferringEvm<DB, I> {
-        self.build(db, env, inspector, true)
+        (&mut ctx.journaled_state.database, inspector, &mut precompiles.fixed)
     }
 }

@@ -9,10 +9,8 @@ use revm::{
     context::result::EVMError,
     handler::FrameResult,
     interpreter::{CallInputs, FrameInput, InstructionResult, interpreter_action::FrameInit},
-    precompile::PrecompileId,
     state::EvmState,
 };
-use warpline_chain::ChainSpec;
 
 use super::{BalanceUses, eip7610, evm::Inner, tight::Fuel};
 
@@ -29,6 +27,21 @@ pub struct Supervisor<DB: Database> {
     pub(crate) check: fn(&mut DB, &Checkpoint<'_>) -> Result<(), DB::Error>,
     /// Gets the gas that instructions and precompiles have spent, before each checkpoint and at the end.
     pub(crate) count: fn(&mut DB, u64),
+}
+
+impl<DB: Database> Supervisor<DB> {
+    /// A checkpoint for an EVM that does not build on [`DeferringEvm`](crate::DeferringEvm). Call it about every 16,000
+    /// gas, and before a long step that cannot stop. The call may wait for earlier transactions.
+    ///
+    /// `spent` is the gas since the transaction's last checkpoint, and `next` the most gas until the following one.
+    ///
+    /// # Errors
+    /// If the engine no longer needs the result. End the transaction with this error, as after a failed read.
+    pub fn checkpoint(&self, db: &mut DB, spent: u64, next: u64) -> Result<(), DB::Error> {
+        (self.count)(db, spent);
+        let balances = &BalanceUses::default();
+        (self.check)(db, &Checkpoint { gas: next, journal: &EvmState::default(), balances })
+    }
 }
 
 /// An execution that asks for more fuel.
@@ -95,12 +108,10 @@ impl<'s, DB: Database> Tank<'s, DB> {
         else {
             return eip7610::init_frame(evm, init);
         };
-        let Some(precompile) = evm.precompiles.precompiles.get(&call.bytecode_address) else {
+        let Some(is_foreign) = evm.precompiles.is_foreign(&call.bytecode_address) else {
             return eip7610::init_frame(evm, init);
         };
         // The result of a chain's own precompile may depend on its gas, so it gets all of it.
-        let is_foreign = matches!(precompile.id(), PrecompileId::Custom(_))
-            && call.bytecode_address != ChainSpec::CONFIDENTIAL_PRECOMPILE;
         if is_foreign && self.fuel.left == 0 {
             self.refill(evm, balances, 0)?;
         }
@@ -116,7 +127,7 @@ impl<'s, DB: Database> Tank<'s, DB> {
                 continue;
             }
             let gas = frame.gas_mut();
-            if end != InstructionResult::PrecompileOOG {
+            if is_foreign || end != InstructionResult::PrecompileOOG {
                 self.fuel.burn(gas_limit.saturating_sub(gas.remaining()));
             }
             gas.tracker_mut().set_limit(call.gas_limit);
