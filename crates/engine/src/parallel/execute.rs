@@ -3,7 +3,7 @@
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::atomic::{AtomicU64, Ordering::Relaxed},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use warpline_primitives::{CommitStep, StateSource, WorkCounts};
@@ -84,6 +84,7 @@ pub(crate) fn execute<'b, V: BlockVm, S: StateSource>(
         allowance: Allowance::new(job.expected_gas(&admission), workers, &hooks)
             .up_to(job.rules.gas_limit, workers),
         scheduler: Scheduler::new(transactions, hooks, permits),
+        wasted: Alone(parking_lot::Mutex::default()),
         records: (0..transactions).map(|_| Mutex::default()).collect(),
         observed: sinks.observer.is_some(),
         listed: sinks.list.listens(),
@@ -106,6 +107,7 @@ pub(crate) fn execute<'b, V: BlockVm, S: StateSource>(
     let mut least = MIN_IN_ORDER;
     loop {
         commits.speed_check = may_hand_over.then(SpeedCheck::start);
+        *run.wasted.lock() = Duration::ZERO;
         commits.times = serial::is_measured().then(CommitTimes::default);
         run.check_fit(run.scheduler.next_commit(), &commits.ledger.admission);
         let start = Instant::now();

@@ -1,5 +1,7 @@
 //! The data of one parallel execution.
 
+use std::time::Duration;
+
 use alloy_consensus::Transaction;
 use alloy_primitives::Address;
 use warpline_primitives::{Account, StateSource};
@@ -24,7 +26,7 @@ use crate::{
     },
     serial::CommitTimes,
     sync::{
-        Mutex,
+        Alone, Mutex,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     vm::BlockVm,
@@ -39,6 +41,8 @@ pub(crate) struct Run<'b, V: BlockVm, S: StateSource> {
     pub(crate) started_early: AtomicUsize,
     pub(crate) scheduler: Scheduler,
     pub(crate) allowance: Allowance,
+    /// The time of the discarded executions that the speed check does not know yet.
+    pub(crate) wasted: Alone<parking_lot::Mutex<Duration>>,
     /// One record per transaction, locked by its owner only.
     pub(crate) records: Vec<Mutex<Record<V::Receipt>>>,
     /// Whether the block has an observer, which needs the changes of each transaction.

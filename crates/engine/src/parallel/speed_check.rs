@@ -5,8 +5,9 @@
 //! overhead of speculation. This happens if all transactions depend on each other, or if other
 //! programs use the cores.
 //!
-//! A large loss ends the parallel execution at once, because a hostile block can lose much in few commits. That needs
-//! a discarded execution: a worker that the system has merely delayed is no reason to discard all results.
+//! A large loss ends the parallel execution at once, because a hostile block can lose much in few commits. Only the
+//! time of discarded executions counts for that: a worker that starts late, or that the system has delayed, is no reason to
+//! discard all results.
 
 use std::time::{Duration, Instant};
 
@@ -31,8 +32,8 @@ pub(crate) struct SpeedCheck {
     started: Instant,
     /// The execution time of all commits.
     useful: Duration,
-    /// Whether a committed or skipped transaction had a discarded execution.
-    has_waste: bool,
+    /// The time of discarded executions.
+    wasted: Duration,
     /// When the last comparison was made.
     since: Instant,
     commits: u32,
@@ -52,7 +53,7 @@ impl SpeedCheck {
         Self {
             started,
             useful: Duration::ZERO,
-            has_waste: false,
+            wasted: Duration::ZERO,
             since: started,
             commits: 0,
             executing: Duration::ZERO,
@@ -84,9 +85,9 @@ impl SpeedCheck {
         self.gives_up()
     }
 
-    /// Notes that an execution was discarded.
-    pub(crate) const fn note_waste(&mut self) {
-        self.has_waste = true;
+    /// Adds the time of discarded executions.
+    pub(crate) fn add_waste(&mut self, took: Duration) {
+        self.wasted += took;
     }
 
     /// The earliest time at which the workers should return, after they have stopped now. So their losses stay a small
@@ -102,7 +103,7 @@ impl SpeedCheck {
     }
 
     fn has_large_loss(&self, now: Instant) -> bool {
-        self.has_waste && self.loss(now) > LARGE_LOSS.max(self.useful / 2)
+        self.wasted.min(self.loss(now)) > LARGE_LOSS.max(self.useful / 2)
     }
 
     fn gives_up(&self) -> bool {
@@ -152,12 +153,12 @@ mod tests {
 
     #[test]
     fn a_loss_is_large_only_after_waste_and_beside_little_useful_work() {
-        let delayed = SpeedCheck::start();
+        let delayed = SpeedCheck { wasted: MILLISECOND / 10, ..SpeedCheck::start() };
         assert!(!delayed.has_large_loss(delayed.started + 100 * MILLISECOND));
         let is_large = |useful_ms: u32, elapsed_ms: u32| {
             let check = SpeedCheck {
                 useful: useful_ms * MILLISECOND,
-                has_waste: true,
+                wasted: elapsed_ms * MILLISECOND,
                 ..SpeedCheck::start()
             };
             check.has_large_loss(check.started + elapsed_ms * MILLISECOND)

@@ -224,7 +224,11 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
             if !self.evm.db_mut().can_speculate() || !scheduler.may_speculate(tx) {
                 return self.defer_to_commit(tx);
             }
-            match self.execute(tx, Mode::Speculative) {
+            let ended = self.execute(tx, Mode::Speculative);
+            if !matches!(ended, ExecutionEnd::Done(_)) {
+                *self.run.wasted.lock() += self.started.elapsed();
+            }
+            match ended {
                 ExecutionEnd::Interrupted(Interruption::Blocked(on)) => {
                     scheduler.release(tx);
                     let waits = scheduler.wait(tx, on);
@@ -425,8 +429,16 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
             let not_again = earlier.written.drain(..).filter(|at| !again(at));
             remove(run.memory, version, not_again, &mut self.suspects);
         }
+        self.discard(&earlier);
         self.set_aside(earlier);
         run.scheduler.hooks.at(Site::Kept, tx);
+    }
+
+    /// Counts the result in `record` as waste.
+    fn discard(&self, record: &Record<V::Receipt>) {
+        if let Some(done) = &record.done {
+            *self.run.wasted.lock() += done.took;
+        }
     }
 
     /// Keeps the allocations of a record for another transaction.

@@ -64,7 +64,7 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
             }
             if let Some(speed_check) = &mut commits.speed_check {
                 if executions > 1 || keep && took.is_zero() {
-                    speed_check.note_waste();
+                    speed_check.add_waste(std::mem::take(&mut self.run.wasted.lock()));
                 }
                 commits.hands_over = speed_check.is_slow_after(took, self.run.works_ahead_of(tx))
                     || scheduler.hooks.spuriously(Site::HandOver, tx);
@@ -223,6 +223,7 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
     /// Removes what `tx` has written, because it is not part of the block.
     fn skip(&mut self, tx: TxIndex) {
         let record = std::mem::take(&mut *self.run.records[tx.get()].lock());
+        self.discard(&record);
         remove(self.run.memory, tx.version(), record.written, &mut self.suspects);
     }
 
