@@ -30,6 +30,7 @@ use warpline_engine::{
     AccessListMode, DeferringEvmFactory, DynSource, Engine, ExecuteOptions, ExecutionError,
     InvalidBlock, SourceError, Strategy,
     ethereum::{WithoutDao, dao_change, is_dao_block},
+    relist_withdrawals,
 };
 use warpline_primitives::{BlockOutput, RecoveredBlock};
 
@@ -126,17 +127,19 @@ where
     pub(super) fn finish(
         mut self,
     ) -> Result<(E, BlockExecutionResult<R::Receipt>), BlockExecutionError> {
-        if let Some(withdrawals) = self.inner.ctx.withdrawals.take() {
-            let timestamp = self.inner.evm.block().timestamp.saturating_to();
-            let amounts =
-                post_block_withdrawals_balance_increments(self.spec, timestamp, &withdrawals);
+        let withdrawals = self.inner.ctx.withdrawals.take().unwrap_or_default();
+        let timestamp = self.inner.evm.block().timestamp.saturating_to();
+        let amounts = post_block_withdrawals_balance_increments(self.spec, timestamp, &withdrawals);
+        if !amounts.is_empty() {
             self.inner
                 .evm
                 .db_mut()
                 .increment_balances(amounts)
                 .map_err(BlockExecutionError::other)?;
         }
-        self.inner.finish()
+        let (mut evm, result) = self.inner.finish()?;
+        relist_withdrawals(evm.db_mut(), &withdrawals).map_err(BlockExecutionError::other)?;
+        Ok((evm, result))
     }
 
     /// The block with all fields that execution reads. Roots and hashes are not among them.

@@ -160,4 +160,4 @@ pub use vm::{
     Transacted, analysed, bloom_of, erased, ethereum, inspect_plainly, refusal, transact_plainly,
 };
 #[doc(hidden)]
-pub use vm::{account_and_code, system_call};
+pub use vm::{account_and_code, relist_withdrawals, system_call};

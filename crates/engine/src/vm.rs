@@ -48,7 +48,7 @@ pub use reference::Receipts;
 pub use source::{DynSource, RevmSource, SourceError, account_and_code, erased};
 pub use supervision::Supervisor;
 pub(crate) use supervision::{Checkpoint, SLICE};
-pub use system_call::system_call;
+pub use system_call::{relist_withdrawals, system_call};
 
 use crate::{EngineBug, InvalidBlock, Loops};
 

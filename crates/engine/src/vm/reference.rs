@@ -44,7 +44,7 @@ pub(crate) use any_chain::execute_plainly;
 use super::{
     BlockVm as _, CodeCache, DeferringEvm, Ethereum, account_of,
     ethereum::{ExecutorSpec, WithoutDao, env_of_header, finish_block, pre_block},
-    hashes, info_of,
+    hashes, info_of, relist_withdrawals,
 };
 use crate::{ExecutionError, InvalidBlock, SourceError, loops};
 
@@ -157,6 +157,9 @@ fn run<S: StateSource>(
     let requests = finish_block(&forks, &mut evm, block, logs, spec.dev_rules().is_none())?;
     let result = BlockExecutionResult { receipts, requests, gas_used, blob_gas_used };
     let mut db = evm.into_db();
+    if let Some(withdrawals) = &block.withdrawals {
+        relist_withdrawals(&mut db, withdrawals).map_err(BlockExecutionError::other)?;
+    }
     db.merge_transitions(BundleRetention::PlainState);
     let access_list = db.take_built_alloy_bal();
     Ok(Ran { result, bundle: db.take_bundle(), access_list })

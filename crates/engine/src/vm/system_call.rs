@@ -5,9 +5,11 @@
 
 use std::marker::PhantomData;
 
+use alloy_eips::eip4895::Withdrawal;
 use alloy_evm::{Database, eth::EthEvmContext};
-use alloy_primitives::{Address, Bytes, map::AddressSet};
+use alloy_primitives::{Address, Bytes, U256, map::AddressSet};
 use revm::{
+    DatabaseCommit,
     context::{
         Cfg as _, JournalTr as _, TxEnv,
         result::{EVMError, HaltReason, ResultAndState},
@@ -16,7 +18,9 @@ use revm::{
     handler::{Handler, PrecompileProvider, SystemCallTx as _},
     interpreter::{InitialAndFloorGas, InterpreterResult},
     primitives::eip8037::{CPSB_GLAMSTERDAM, SSTORE_SET_BYTES},
+    state::Account,
 };
+use warpline_chain::REQUEST_CONTRACTS;
 
 use super::PlainEvm;
 
@@ -61,6 +65,32 @@ where
     let result = handler.run_system_call(evm);
     let state = evm.ctx.journaled_state.finalize();
     Ok(ResultAndState::new(result?, state))
+}
+
+/// Commits the `withdrawals` to request contracts once more, after the requests. No balance changes.
+///
+/// revm's `State` drops a change from its access list if the same step then commits the account unchanged, as a system
+/// call does.
+///
+/// # Errors
+/// If the database fails.
+#[doc(hidden)]
+pub fn relist_withdrawals<DB: Database + DatabaseCommit>(
+    db: &mut DB,
+    withdrawals: &[Withdrawal],
+) -> Result<(), DB::Error> {
+    for address in REQUEST_CONTRACTS.iter().map(|it| it.address) {
+        let amount: U256 =
+            withdrawals.iter().filter(|it| it.address == address).map(Withdrawal::amount_wei).sum();
+        if !amount.is_zero()
+            && let Some(now) = db.basic(address)?
+        {
+            let before = now.clone().with_balance(now.balance.saturating_sub(amount));
+            let account = Account::from(before).with_info(now).with_touched_mark();
+            db.commit([(address, account)].into_iter().collect());
+        }
+    }
+    Ok(())
 }
 
 /// revm's handler for mainnet, with a given amount of gas.

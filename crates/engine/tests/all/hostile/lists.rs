@@ -260,16 +260,18 @@ fn a_lie_about_what_comes_last_does_not_cost_another_execution() {
 #[test]
 fn a_step_that_destroys_an_account_and_then_credits_it() {
     // In a single step, the contract of the withdrawal queue creates and destroys a child that had
-    // wei before, and a withdrawal pays the child.
+    // wei before, and the contract of the next queue pays the child.
     let child_init = Asm::new().self_destruct(CAROL).build();
     let child = create2_address(WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS, 0, &child_init);
+    let next = alloy_eips::eip7251::CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS;
     let queue = Asm::new().create2(&child_init, 0, 0).op(op::POP).op(op::STOP);
     let case = Case::new(Fork::Prague)
         .fund_all([ALICE, BOB])
         .contract(WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS, queue)
         .balance(child, U256::from(5))
         .txs([Tx::pay(ALICE, BOB, 1), Tx::pay(BOB, ALICE, 1)])
-        .withdrawal(child, 7);
+        .contract(next, Asm::new().call(child, 7_000_000_000))
+        .fund(next);
     let gwei = U256::from(7_000_000_000_u64);
     let list = list_of(&case);
     assert_eq!(account_of(&list, child).balance_changes, [BalanceChange::new(step(3), gwei)]);
