@@ -242,6 +242,7 @@ mod tests {
     }
 
     /// A machine without the hybrid group. It trusts `authority`, and has a certificate from `other`.
+    #[expect(deprecated, reason = "rustls prefers AWS-LC, which only a feature may require")]
     fn classical(authority: &str, other: &str) -> Keys {
         let [trusted, own] = [authority, other].map(|authority| make_keys(authority).unwrap());
         let certificate = |keys: &str, index| {

@@ -14,6 +14,7 @@ use rustls::{
 };
 
 /// Prefers the hybrid group, and keeps the others for older members.
+#[expect(deprecated, reason = "rustls prefers AWS-LC, which only a feature may require")]
 pub(super) fn provider() -> CryptoProvider {
     let mut provider = ring::default_provider();
     provider.kx_groups.insert(0, &Hybrid);
@@ -29,6 +30,7 @@ struct Client {
     share: Vec<u8>,
 }
 
+#[expect(deprecated, reason = "rustls prefers AWS-LC, which only a feature may require")]
 fn seed<const N: usize>() -> Result<[u8; N], Error> {
     let mut seed = [0; N];
     ring::default_provider().secure_random.fill(&mut seed)?;

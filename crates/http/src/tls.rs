@@ -63,6 +63,7 @@ pub(crate) fn for_second_handshake(error: &ureq::Error) -> Option<TlsConfig> {
     FURTHER.get().filter(|_| is_unknown).cloned().map(trusting)
 }
 
+#[expect(deprecated, reason = "rustls prefers AWS-LC, which only a feature may require")]
 fn trusting(roots: RootCerts) -> TlsConfig {
     TlsConfig::builder()
         .root_certs(roots)
@@ -70,6 +71,7 @@ fn trusting(roots: RootCerts) -> TlsConfig {
         .build()
 }
 
+#[expect(deprecated, reason = "rustls prefers AWS-LC, which only a feature may require")]
 pub(crate) fn for_stream(host: &str) -> Result<ClientConnection, Failure> {
     let name = host.trim_matches(['[', ']']).to_owned().try_into().map_err(|_| Failure::Url)?;
     let mut roots = RootCertStore::empty();
@@ -131,6 +133,7 @@ mod tests {
     const KEY: &str = "MC4CAQAwBQYDK2VwBCIEIKx0ZvG/7frl+t+hivcAxIsiOjPyQjmeuuMXyNvx+bCy";
 
     #[test]
+    #[expect(deprecated, reason = "rustls prefers AWS-LC, which only a feature may require")]
     fn a_further_authority_gets_a_second_handshake_and_one_request() {
         let [certificate, key] = [CERTIFICATE, KEY].map(|it| BASE64_STANDARD.decode(it).unwrap());
         let further = RootCerts::new_with_certs(&[Certificate::from_der(&certificate).to_owned()]);

@@ -15,6 +15,7 @@ use crate::{json, mock::Mock, sample::Sample, served::Served, stderr, warpline};
 const NUMBER: &str = "15600001";
 
 /// Starts a node with a certificate for `host`, and writes the certificate to `file`.
+#[expect(deprecated, reason = "rustls prefers AWS-LC, which only a feature may require")]
 fn node_of(host: &str, file: &Path) -> Mock {
     let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, host);
