@@ -99,6 +99,7 @@
 //! | suspicion | `memory/cell.rs` | when a value changes, workers validate its readers before their commit |
 //! | waiting list | `scheduler/waiting.rs` | the transactions that wait until another one is executed or committed |
 //! | batch | `scheduler/claimed_batches.rs` | short transactions that one worker claims together, and commits itself |
+//! | takeover | `scheduler/takeover.rs` | an idle worker starts transactions of another worker's batch |
 //! | class | `scheduler/conflict.rs` | calls of one function; if they keep conflicting, they run serially or pause at the conflict |
 //! | window | `scheduler.rs` | only the next 4096 transactions may start, apart from a few long ones |
 //! | permit | `scheduler/permits.rs` | the right to run, if reads are slow and there are more workers than threads |
