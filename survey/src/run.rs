@@ -151,6 +151,10 @@ impl Run<'_> {
         let places: BTreeSet<Place> = chosen.into_iter().flat_map(|(_, places)| places).collect();
         let mut paths: Vec<&PathBuf> = places.iter().filter_map(Place::path).collect();
         paths.dedup();
+        // The witness or the traces of a saved block can be anywhere among the inputs.
+        if paths.iter().any(|it| warpline_replay::part_in(it).is_some()) {
+            paths = self.survey.inputs.iter().collect();
+        }
         let indexed = places.iter().filter_map(Place::read);
         let others = Documents::open(paths).filter(|document| {
             let (Ok(Document { origin, .. }) | Err(InputError { origin, .. })) = document;
