@@ -70,7 +70,7 @@ fn payloads() -> Result<(), Failure> {
     println!("claim       work        sequential  with list  without  handovers");
     for claim in Claim::ACCEPTED.into_iter().chain(Claim::REJECTED) {
         for work in [Waste::Loop, Waste::Recoveries, Waste::Pairings, Waste::Hashes, Waste::Blake] {
-            let Payload { chain, state, block, list } = Payload::new(claim, work, 12, 4_000_000);
+            let Payload { chain, state, block, list } = Payload::new(claim, work, 6, 4_000_000);
             let engine = Engine::new(Ethereum::new(chain), EngineConfig::with_threads(2))?;
             let round = |mode| {
                 let [(one, expected), (two, found)] =

@@ -199,7 +199,7 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
             batches,
             next_long: AtomicUsize::new(0),
             next: AtomicUsize::new(range.start),
-            pace: Pace::new(range.start, job.rules.gas_limit, width),
+            pace: Pace::new(range.start, job.rules.gas_limit),
             entries: range.clone().map(entry).collect(),
             range,
             deleted: Mutex::default(),

@@ -77,6 +77,12 @@ impl Allowance {
         }
     }
 
+    /// The limits on steps in an execution from an access list. Nothing runs twice there, so a block loses at most its
+    /// last steps. These may take as long as the block so far, and need no tickets.
+    pub(crate) fn with_list() -> Self {
+        Self { gas_per_microsecond: 2 * GAS_PER_MICROSECOND, ..Self::new(0, 1, &Hooks::none()) }
+    }
+
     /// This allowance, which grows to that of `gas_limit` if the block [exceeds](Self::grows_at) its stated gas.
     pub(crate) fn up_to(self, gas_limit: u64, workers: usize) -> Self {
         let of = |gas| signed(for_workers(gas, workers));
@@ -104,6 +110,11 @@ impl Allowance {
         }
     }
 
+    /// Whether a step of `gas` that nothing can interrupt may start without a ticket.
+    pub(crate) fn admits_step(&self, gas: u64) -> bool {
+        self.has_time_for(gas, SHORT_SLICES)
+    }
+
     /// Whether the block has run long enough for a step of `gas`, of which `free` slices do not count.
     fn has_time_for(&self, gas: u64, free: u64) -> bool {
         let beyond = gas.saturating_sub(free * self.slice);
@@ -121,7 +132,7 @@ impl Share<'_> {
     pub(crate) fn admits_step(&mut self, gas: u64, has_waited: bool) -> bool {
         self.end_step();
         let allowance = self.allowance;
-        if allowance.has_time_for(gas, SHORT_SLICES) {
+        if allowance.admits_step(gas) {
             return true;
         }
         let take = |free: i64| (free > 0).then(|| free - 1);

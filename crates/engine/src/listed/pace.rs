@@ -13,11 +13,7 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use crate::{
-    block::{
-        allowance::{Allowance, Share},
-        cancel::EarlyEnd,
-    },
-    hooks::Hooks,
+    block::{allowance::Allowance, cancel::EarlyEnd},
     sync::{self, Alone},
     vm::SLICE,
 };
@@ -41,7 +37,6 @@ pub(super) struct Pace {
 /// One worker's part in the [`Pace`].
 pub(super) struct Pacer<'p> {
     pace: &'p Pace,
-    share: Share<'p>,
     /// Takes the finished results, unless another worker does.
     take: &'p dyn Fn(),
     early_end: EarlyEnd<'p>,
@@ -56,14 +51,14 @@ pub(super) struct Pacer<'p> {
 }
 
 impl Pace {
-    /// The pace of `workers` that begin with the transaction `first`.
-    pub(super) fn new(first: usize, gas_limit: u64, workers: usize) -> Self {
+    /// The pace of workers that begin with the transaction `first`.
+    pub(super) fn new(first: usize, gas_limit: u64) -> Self {
         Self {
             failed: AtomicUsize::new(usize::MAX),
             turn: Alone(AtomicUsize::new(first)),
             spent: Alone(AtomicU64::new(0)),
             gas_limit,
-            allowance: Allowance::new(gas_limit, workers, &Hooks::none()),
+            allowance: Allowance::with_list(),
         }
     }
 
@@ -88,7 +83,6 @@ impl Pace {
     pub(super) fn pacer<'p>(&'p self, take: &'p dyn Fn(), early_end: EarlyEnd<'p>) -> Pacer<'p> {
         Pacer {
             pace: self,
-            share: self.allowance.share(),
             take,
             early_end,
             transaction: 0,
@@ -122,7 +116,6 @@ impl Pacer<'_> {
 
     /// Ends the transaction, which takes `gas` of the block's limit.
     pub(super) fn end(&mut self, gas: u64) {
-        self.share.end_step();
         self.finished = self.finished.saturating_add(gas);
         // An EVM without checkpoints counts nothing, and no EVM counts the gas of call data.
         self.stride = self.stride.max(self.finished / 32);
@@ -130,23 +123,20 @@ impl Pacer<'_> {
 
     /// Waits until the transaction may spend `gas` without a stop. Returns `false` if it is halted.
     pub(super) fn admits(&mut self, gas: u64) -> bool {
-        self.share.end_step();
         if gas <= SLICE && self.stride < STRIDE && !self.is_overfull {
             return !self.is_halted();
         }
-        let mut has_waited = false;
         loop {
             self.report();
             if self.is_halted() {
                 return false;
             }
             if self.pace.turn() == self.transaction
-                || !self.is_overfull && self.share.admits_step(gas, has_waited)
+                || !self.is_overfull && self.pace.allowance.admits_step(gas)
             {
                 return true;
             }
             sync::nap();
-            has_waited = true;
         }
     }
 
