@@ -38,7 +38,6 @@ impl Outside {
         self.counts.lock().get(path).copied().unwrap_or_default()
     }
 
-    #[expect(clippy::result_large_err, reason = "the gate takes this type")]
     fn charge(&self, path: &str) -> Result<HeaderMap, Unpaid> {
         if *self.is_chain_stuck.lock() {
             return Err(Unpaid {
