@@ -81,7 +81,7 @@ pub fn genesis() -> InMemoryDB {
     db
 }
 
-/// Calls by random senders, to one of so many `counters` each.
+/// Calls by random senders. Each raises a counter below `counters`.
 pub fn calls(seed: u64, count: u64, counters: u64) -> Vec<TxEnv> {
     let mut nonces = [0; 256];
     let call = |index: u64| {

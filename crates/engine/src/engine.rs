@@ -112,6 +112,9 @@ impl<V: BlockVm> Engine<V> {
     ///
     /// # Errors
     /// When `source` fails.
+    ///
+    /// # Panics
+    /// When `source` answers the hash of some code with empty code.
     pub fn code<S: StateSource>(&self, hash: B256, source: &S) -> Result<Bytecode, S::Error> {
         self.shared.codes.get(hash, source)
     }

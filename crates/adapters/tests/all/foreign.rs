@@ -158,7 +158,7 @@ impl<DB: Database, I: Inspector<EthEvmContext<DB>>> Evm for ForeignEvm<DB, I> {
     }
 }
 
-/// Executes the calls of one sender to so many `counters`. A call fails on an outdated counter. Returns the repeated
+/// Executes the calls of one sender to a number of `counters`. A call fails on an outdated counter. Returns the repeated
 /// executions in the usual schedule, and in disturbed ones.
 fn reexecutions(counters: u64) -> Result<[u64; 2], Box<dyn Error>> {
     let code = Asm::new().arg(0).op(op::SLOAD).arg(1).op(op::SUB).if_top(Asm::revert);

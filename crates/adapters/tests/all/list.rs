@@ -2,10 +2,7 @@
 
 use std::error::Error;
 
-use alloy_evm::{
-    EvmInternalsError,
-    precompiles::{DynPrecompile, PrecompileInput, PrecompilesMap},
-};
+use alloy_evm::precompiles::{DynPrecompile, PrecompileInput, PrecompilesMap};
 use alloy_primitives::{Address, U256};
 use revm::{
     Database as _,
@@ -37,7 +34,7 @@ fn executors(install: fn(&mut PrecompilesMap, &BlockEnv)) -> [ListExecutor; 3] {
 }
 
 /// Reads or changes an account that would otherwise commute: a sender, the vault or the beneficiary.
-fn meddle(input: &mut PrecompileInput<'_>) -> Result<U256, EvmInternalsError> {
+fn meddle(input: &mut PrecompileInput<'_>) -> Result<U256, Box<dyn Error>> {
     let choice = usize::from(input.data[31]);
     let state = &mut input.internals;
     let sender = state.tx_origin();

@@ -54,7 +54,8 @@ impl Engine<Ethereum> {
     /// measurements. It shares only the analysed code and the steps around the transactions with the rest of the engine.
     ///
     /// # Errors
-    /// As [`execute`](Self::execute). An invalid transaction is an [`InvalidBlock::System`] error.
+    /// As [`execute`](Self::execute). An invalid transaction is an
+    /// [`InvalidBlock::System`](crate::InvalidBlock::System) error.
     pub fn execute_reference<S: StateSource>(
         &self,
         block: &RecoveredBlock,
