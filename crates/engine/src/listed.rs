@@ -217,8 +217,10 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
         let transactions = self.range.len();
         let taken = Mutex::new(Taken::new(sinks, transactions));
         self.take(&mut taken.lock());
+        // The caller may itself be a thread of the pool.
+        let caller = self.pool.index();
         self.pool.run(self.width, || {
-            let work = AssertUnwindSafe(|| self.work(self.pool.index(), &taken));
+            let work = AssertUnwindSafe(|| self.work(self.pool.index(), caller, &taken));
             if let Err(panic) = catch_unwind(work) {
                 self.pace.fail(0);
                 let bug = EngineBug::Panic(panic_message(&*panic));
@@ -265,7 +267,7 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
     }
 
     /// Executes transactions until none are left, and takes results in between.
-    fn work(&self, worker: usize, taken: &Mutex<TakenOf<'_, V, S>>) {
+    fn work(&self, worker: usize, caller: usize, taken: &Mutex<TakenOf<'_, V, S>>) {
         // If another worker holds the lock, the results are taken later.
         let take = || _ = taken.try_lock().map(|mut taken| self.take(&mut taken));
         let pacer = self.pace.pacer(&take, self.job.early_end);
@@ -280,7 +282,7 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
         };
         // The calling thread follows the block order, so that it finds a failure no later than
         // sequential execution does.
-        while worker > 0
+        while worker != caller
             && let Some(&long) = self.long.get(self.next_long.fetch_add(1, Relaxed))
         {
             execute(long..long + 1);

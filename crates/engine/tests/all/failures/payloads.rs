@@ -75,6 +75,23 @@ fn an_overfull_block_costs_its_gas_limit_and_one_call_for_each_worker() {
     });
 }
 
+/// Each thread of the pool executes the block. The later calls are long enough to start early.
+#[test]
+fn a_thread_of_the_pool_rejects_an_overfull_block_too() {
+    within(LIMIT, || {
+        let payload = Payload::new(Claim::Overfull, Waste::Loop, 8, 200_000);
+        let engine = engine(&payload, 8);
+        let all = std::sync::Barrier::new(8);
+        engine.for_each(8, 8, |_| {
+            all.wait();
+            let mode = AccessListMode::Verify(&payload.list);
+            let options = ExecuteOptions::from(Strategy::Parallel(8)).access_list(mode);
+            let error = engine.execute_with(&payload.block, &payload.state, options).unwrap_err();
+            assert!(error.to_string().contains("transaction 1: gas limit"), "{error}");
+        });
+    });
+}
+
 #[test]
 fn parts_that_fit_alone_do_not_join_to_an_overfull_block() {
     let payload = Payload::new(Claim::Overfull, Waste::Loop, 2, GAS);
