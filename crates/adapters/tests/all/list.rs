@@ -127,6 +127,18 @@ fn each_transaction_beyond_the_gas_limit_has_its_own_error() -> Outcome {
 }
 
 #[test]
+fn the_environment_can_disable_the_gas_limit() -> Outcome {
+    let mut env = env();
+    env.block_env.gas_limit = 100_000;
+    env.cfg_env.disable_block_gas_limit = true;
+    let [executor, ..] = executors(rollup::install);
+    let charged = calls(0, 3, 1).into_iter().map(|tx| (tx, ToVault));
+    let results = executor.execute_charged(env, charged, &RevmSource(genesis()))?.results;
+    assert!(matches!(results[..], [Ok(_), Ok(_), Ok(_)]));
+    Ok(())
+}
+
+#[test]
 fn a_failed_read_is_no_result_even_if_the_precompile_swallows_it() -> Outcome {
     let mut tx = calls(1, 1, 1).remove(0);
     tx.data = U256::from(3).to_be_bytes_vec().into();
