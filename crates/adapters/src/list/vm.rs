@@ -59,9 +59,9 @@ impl<C: Charges + Clone + Send + Sync + 'static> BlockVm for ListVm<C> {
     }
 
     fn rules(&self, env: &EvmEnv) -> BlockRules {
-let rules = rules_of(env, false);
-let has_limit = !revm::context::Cfg::is_block_gas_limit_disabled(&env.cfg_env);
-let gas_limit = if has_limit { rules.gas_limit } else { u64::MAX };
+        let rules = rules_of(env, false);
+        let has_limit = !revm::context::Cfg::is_block_gas_limit_disabled(&env.cfg_env);
+        let gas_limit = if has_limit { rules.gas_limit } else { u64::MAX };
         // The block is never full, so each transaction gets a result.
         BlockRules { gas_limit, least_gas: 0, ..rules }
     }

@@ -20,6 +20,7 @@ fn a_small_workload_has_all_the_documented_fields() {
             "executions",
             "gas",
             "ggas_per_s",
+            "handovers",
             "noise",
             "parallel_1_ms",
             "parallel_ms",
