@@ -62,6 +62,13 @@ pub(crate) fn decode(
             .map(|capture| Decoded::Traced(Box::new(capture)))
             .map_err(locate),
         None if has(Part::Block) && has(Part::Receipts) => Ok(Decoded::Unknown(unusable(NO_STATE))),
+        // A node's refusal stands for a missing input, so a folder must not skip it.
+        None if fields.contains_key("jsonrpc")
+            && fields.get("result").is_none_or(|it| it.get() == "null")
+            && !fields.contains_key("method") =>
+        {
+            Err(InputError::new(origin.clone(), why_unknown(document)))
+        }
         None => Ok(Decoded::Unknown(why_unknown(document))),
         Some(Format::Snapshot) => rules
             .apply(json, &fields, |chain| snapshot::decode(json, &fields, chain))

@@ -199,7 +199,8 @@ pub(super) fn run(
     let printer = Printer::new(true);
     printer.line(format_args!("{}\n{TIMED_NOTE}\n{text}", Styled(STRONG, answer.sentence())))?;
     if missing > 0 {
-        printer.line(Styled(BAD, format_args!("left out: {}", counted(missing, "block"))))?;
+        let unit = if matches!(source, Source::Files(_)) { "input" } else { "block" };
+        printer.line(Styled(BAD, format_args!("left out: {}", counted(missing, unit))))?;
     }
     written.iter().try_for_each(|path| {
         printer.line(format_args!("{} {}", Styled(GOOD, "wrote"), path.display()))

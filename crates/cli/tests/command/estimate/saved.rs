@@ -57,6 +57,10 @@ fn saved_traces_give_the_estimate_of_their_node() {
     ] {
         assert_says(folder, line, status, expected);
     }
+    let refusal =
+        json!({"jsonrpc": "2.0", "id": 1, "error": {"code": -32005, "message": "rate limit"}});
+    fs::write(folder.join("saved/block-5.json"), refusal.to_string()).unwrap();
+    assert_says(folder, "report --estimate saved", 2, "rate limit");
 }
 
 #[test]
