@@ -67,7 +67,17 @@ impl ChainArg {
     }
 }
 
+pub(crate) const CHOOSE_SYSTEM_CALLS: &str = "the chain has its own system contracts: set `legacySystemCalls` in \
+    `config` to false for a new chain, or to true if the chain's nodes log that it keeps the system calls of release 0.3.0";
+
 impl Definition<'_> {
+    /// Whether the chain's results can depend on `legacySystemCalls`, and the file lacks that field.
+    pub(crate) fn leaves_system_calls_open(&self) -> Result<bool, GenesisError> {
+        let genesis = self.genesis()?;
+        let rules = genesis.chain().rules_at_genesis();
+        Ok(genesis.denies_legacy_calls() && rules.chosen_system_calls().is_none())
+    }
+
     fn genesis(&self) -> Result<&Genesis, GenesisError> {
         if let Some(genesis) = self.genesis.get() {
             return Ok(genesis);
@@ -80,17 +90,11 @@ impl Definition<'_> {
     pub(crate) fn genesis_block(&self) -> Result<GenesisBlock, OpenError> {
         let ChainSource::Json(json) = &self.source else { return self.source.genesis_block() };
         let genesis = self.genesis()?;
-        let denies_legacy_calls = genesis.denies_legacy_calls();
-        if denies_legacy_calls && genesis.chain().rules_at_genesis().chosen_system_calls().is_none()
-        {
-            warn(
-                self.name,
-                &"the chain has its own system contracts: set `legacySystemCalls` in `config` to true if \
-                  Warpline 0.3.0 or older has begun it, and otherwise to false",
-            );
+        if self.leaves_system_calls_open()? {
+            warn(self.name, &CHOOSE_SYSTEM_CALLS);
         }
         Ok(GenesisBlock {
-            config: GenesisForm::File.to_stored_with(json, denies_legacy_calls)?.into(),
+            config: GenesisForm::File.to_stored_with(json, genesis.denies_legacy_calls())?.into(),
             header: genesis.header(B256::ZERO),
             state: genesis.changes(),
             is_forked: false,

@@ -243,3 +243,16 @@ fn a_refused_or_killed_start_leaves_no_database() {
     };
     assert!(tables("new") == tables("old"));
 }
+
+#[test]
+fn a_start_from_a_snapshot_does_not_guess_the_system_calls() {
+    let folder = short_chain();
+    let folder = folder.path();
+    output(folder, "db snapshot --datadir old chain.snapshot");
+    let mut genesis = read_json(&folder.join("genesis.json"));
+    let stores_gas = json!({"balance": "0x0", "code": "0x5a5f55"});
+    genesis["alloc"]["0x000064d678505ad48f8ccb093bc65613800e8282"] = stores_gas;
+    fs::write(folder.join("genesis.json"), genesis.to_string()).unwrap();
+    let line = init_line("new", "chain.snapshot", &B256::ZERO.to_string());
+    assert_refused(folder, &line, "error: genesis.json: the chain has its own system contracts");
+}

@@ -75,6 +75,13 @@ impl SnapshotArgs {
         datadir: &DatadirArgs,
     ) -> anyhow::Result<(Chain, Trust)> {
         let source = name.source()?;
+        // No block of a snapshot is executed, so a wrong guess would change the chain's rules unnoticed.
+        let is_open = source.leaves_system_calls_open().map_err(warpline_node::OpenError::from);
+        anyhow::ensure!(
+            !is_open.with_context(|| name.to_string())?,
+            "{name}: {}",
+            crate::shared::genesis::CHOOSE_SYSTEM_CALLS
+        );
         let genesis = source.genesis_block().with_context(|| name.to_string())?;
         name.check_new(&source)?;
         let database = Database::create(staging.path(), &genesis, datadir.options())?;
