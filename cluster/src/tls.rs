@@ -244,16 +244,18 @@ mod tests {
     /// A machine without the hybrid group. It trusts `authority`, and has a certificate from `other`.
     #[expect(deprecated, reason = "rustls prefers AWS-LC, which only a feature may require")]
     fn classical(authority: &str, other: &str) -> Keys {
+        use rustls::crypto::ring::{default_provider, kx_group};
         let [trusted, own] = [authority, other].map(|authority| make_keys(authority).unwrap());
         let certificate = |keys: &str, index| {
             CertificateDer::pem_slice_iter(keys.as_bytes()).nth(index).unwrap().unwrap()
         };
         let key = PrivateKeyDer::from_pem_slice(own.as_bytes()).unwrap();
+        let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
         let (client, server) = configure(
             certificate(&own, 0),
             &certificate(&trusted, 1),
             key,
-            rustls::crypto::ring::default_provider(),
+            rustls::crypto::CryptoProvider { kx_groups, ..default_provider() },
         )
         .unwrap();
         Keys {

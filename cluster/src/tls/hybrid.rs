@@ -14,11 +14,12 @@ use rustls::{
 };
 
 /// Prefers the hybrid group, and keeps the others for older members.
+/// The default order differs between versions of rustls.
 #[expect(deprecated, reason = "rustls prefers AWS-LC, which only a feature may require")]
 pub(super) fn provider() -> CryptoProvider {
-    let mut provider = ring::default_provider();
-    provider.kx_groups.insert(0, &Hybrid);
-    provider
+    let kx_groups: Vec<&dyn SupportedKxGroup> =
+        vec![&Hybrid, X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
+    CryptoProvider { kx_groups, ..ring::default_provider() }
 }
 
 #[derive(Debug)]
