@@ -40,8 +40,11 @@ pub(crate) struct Allowance {
     undrawn: AtomicI64,
     /// The gas that the block is said to use.
     stated: u64,
-    /// The gas that the allowance gains if the block uses more than is stated; 0 afterwards. Relaxed, as `undrawn`.
-    withheld: AtomicI64,
+    /// The most gas that the block counts as, if it uses more than is stated.
+    limit: u64,
+    workers: usize,
+    /// The whole allowance. Relaxed, as `undrawn`.
+    granted: AtomicI64,
     /// The gas that a worker draws at once, so that few transactions touch `undrawn`.
     portion: i64,
     /// The gas between two checkpoints.
@@ -67,7 +70,9 @@ impl Allowance {
         let all = for_workers(gas, workers);
         Self {
             stated: gas,
-            withheld: AtomicI64::new(0),
+            limit: gas,
+            workers,
+            granted: AtomicI64::new(signed(all)),
             undrawn: AtomicI64::new(signed(all)),
             portion: signed(all) / signed(8 * workers as u64),
             slice: hooks.gas(SLICE).max(1),
@@ -83,18 +88,23 @@ impl Allowance {
         Self { gas_per_microsecond: 2 * GAS_PER_MICROSECOND, ..Self::new(0, 1, &Hooks::none()) }
     }
 
-    /// This allowance, which grows to that of `gas_limit` if the block [exceeds](Self::grows_at) its stated gas.
-    pub(crate) fn up_to(self, gas_limit: u64, workers: usize) -> Self {
-        let of = |gas| signed(for_workers(gas, workers));
-        Self { withheld: AtomicI64::new(of(gas_limit) - of(self.stated)), ..self }
+    /// This allowance, which may [grow](Self::grows_at) to that of a block of `limit` gas.
+    pub(crate) const fn up_to(mut self, limit: u64) -> Self {
+        self.limit = limit;
+        self
     }
 
-    /// Notes that the block uses at least `gas`. Returns whether the allowance has grown.
+    /// Notes that the block uses at least `gas`. Beyond its stated gas, the block counts as four to eight times as much.
+    /// Returns whether the allowance has grown, which happens once for each doubling.
     pub(crate) fn grows_at(&self, gas: u64) -> bool {
-        if gas <= self.stated || self.withheld.load(Relaxed) == 0 {
+        if gas <= self.stated {
             return false;
         }
-        self.undrawn.fetch_add(self.withheld.swap(0, Relaxed), Relaxed);
+        let ahead = gas.saturating_mul(4).checked_next_power_of_two().unwrap_or(u64::MAX);
+        let all = signed(for_workers(ahead.min(self.limit), self.workers));
+        let grow = |granted: i64| (granted < all).then_some(all);
+        let Ok(granted) = self.granted.fetch_update(Relaxed, Relaxed, grow) else { return false };
+        self.undrawn.fetch_add(all - granted, Relaxed);
         true
     }
 
@@ -210,9 +220,11 @@ mod tests {
 
     #[test]
     fn an_understated_block_gets_the_allowance_of_its_gas_limit() {
-        let allowance = Allowance::new(2_000_000, 2, &Hooks::none()).up_to(9_000_000, 2);
+        let allowance = Allowance::new(2_000_000, 2, &Hooks::none()).up_to(9_000_000);
         assert!(!allowance.grows_at(2_000_000) && !allowance.share().covers(2_000_001));
-        assert!(allowance.grows_at(2_000_001) && !allowance.grows_at(3_000_000));
+        assert!(allowance.grows_at(2_000_001) && !allowance.grows_at(2_000_002));
+        assert!(allowance.share().covers(8_000_004) && !allowance.share().covers(9_000_000));
+        assert!(allowance.grows_at(3_000_000) && !allowance.grows_at(u64::MAX));
         assert!(!allowance.share().covers(9_000_001) && allowance.share().covers(9_000_000));
     }
 

@@ -82,7 +82,7 @@ pub(crate) fn execute<'b, V: BlockVm, S: StateSource>(
         plan,
         started_early: AtomicUsize::new(0),
         allowance: Allowance::new(job.expected_gas(&admission), workers, &hooks)
-            .up_to(job.rules.gas_limit, workers),
+            .up_to(job.rules.gas_limit),
         scheduler: Scheduler::new(transactions, hooks, permits),
         wasted: Alone(parking_lot::Mutex::default()),
         records: (0..transactions).map(|_| Mutex::default()).collect(),

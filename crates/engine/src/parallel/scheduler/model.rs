@@ -163,6 +163,7 @@ fn idle_until_over(scheduler: &Arc<Scheduler>, workers: usize) -> Vec<thread::Jo
         while !scheduler.is_over() {
             // Like a worker, it takes what it is given until there is nothing left.
             assert!(next(&scheduler).is_none_or(|tx| !scheduler.claim(tx)));
+            while scheduler.take_over(&APART).is_some() {}
             scheduler.idle(None);
         }
     };
