@@ -159,7 +159,7 @@ fn malformed_requests_get_an_error() {
         ("hello", -32700),
         ("{", -32700),
         (r#"{"jsonrpc":"2.0","id":1"#, -32700),
-        ("{}", -32700),
+        ("{}", -32600),
         ("[]", -32600),
         (r#"{"jsonrpc":"1.0","id":1,"method":"eth_chainId"}"#, -32600),
         (r#"{"jsonrpc":"2.0","id":1}"#, -32600),
