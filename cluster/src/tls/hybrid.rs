@@ -13,13 +13,11 @@ use rustls::{
     },
 };
 
-/// Prefers the hybrid group, and keeps the others for older members.
-/// The default order differs between versions of rustls.
+/// Prefers the hybrid group, and keeps X25519, which all older members have.
+/// A rustls server would prefer the slower P-384 in any order of the list.
 #[expect(deprecated, reason = "rustls prefers AWS-LC, which only a feature may require")]
 pub(super) fn provider() -> CryptoProvider {
-    let kx_groups: Vec<&dyn SupportedKxGroup> =
-        vec![&Hybrid, X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
-    CryptoProvider { kx_groups, ..ring::default_provider() }
+    CryptoProvider { kx_groups: vec![&Hybrid, X25519], ..ring::default_provider() }
 }
 
 #[derive(Debug)]
