@@ -22,7 +22,7 @@ use crate::{ParentSource, shared::Shared};
 /// [`execute_block`](BlockExecutor::execute_block) executes all transactions on the engine.
 ///
 /// The other methods run on `EthBlockExecutor` itself, one transaction after the other. They follow the
-/// specification where it does not: the change of the DAO fork precedes the transactions, withdrawals precede
+/// specification where alloy-evm deviates: the DAO fork precedes the transactions, withdrawals precede
 /// requests, and a system call has 30 million gas.
 ///
 /// `execute_block` returns the same result as the other methods called in order, and makes the same

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn an_understated_block_gets_the_allowance_of_its_gas_limit() {
+    fn the_allowance_of_an_understated_block_grows_up_to_its_gas_limit() {
         let allowance = Allowance::new(2_000_000, 2, &Hooks::none()).up_to(9_000_000);
         assert!(!allowance.grows_at(2_000_000) && !allowance.share().covers(2_000_001));
         assert!(allowance.grows_at(2_000_001) && !allowance.grows_at(2_000_002));

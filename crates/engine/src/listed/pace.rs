@@ -1,7 +1,7 @@
 //! Bounds the work that an invalid block can cause, by the gas that the workers have spent.
 //!
 //! A transaction has its *turn* when the results of all earlier ones are taken. Sequential execution would run it too,
-//! so it never waits. Any other transaction may be in vain:
+//! so that transaction never waits. Any other transaction may be in vain:
 //!
 //! 1. Its worker takes results after each [`STRIDE`] of gas, so a failure ends all later transactions soon.
 //! 2. It waits for its turn once the finished transactions have more gas than the block may have.

@@ -161,7 +161,7 @@ impl Parts {
             let link = file.outline.links().next();
             let blocks = link.map_or_else(|| by_folder.get(&*file.folder), |it| by_link.get(&it));
             let mut blocks = blocks.cloned().unwrap_or_default();
-            // An input must not vanish with a block that nobody has asked for.
+            // An input joins only blocks that are inputs too, because no other block is executed.
             blocks.retain(|at| is_input(at) || !is_input(&index));
             if blocks.iter().any(|at| all[*at].folder == file.folder) {
                 blocks.retain(|at| all[*at].folder == file.folder);
