@@ -31,6 +31,7 @@ type Failure = Box<dyn std::error::Error>;
 const GAS_LIMIT: u64 = 16_000_000;
 
 fn main() -> Result<(), Failure> {
+    warpline_p256::install();
     println!("Hostile blocks: the time on two threads, as a multiple of the sequential time");
     println!("calls  Mgas  bait     waste       sequential  execute  build");
     let mut worst = [0.0_f64; 2];

@@ -47,7 +47,7 @@ pub use plain::{PlainEvm, inspect_plainly, transact_plainly};
 pub use reference::Receipts;
 pub use source::{DynSource, RevmSource, SourceError, account_and_code, erased};
 pub use supervision::Supervisor;
-pub(crate) use supervision::{Checkpoint, SLICE};
+pub(crate) use supervision::{Checkpoint, SLICE, Step};
 pub use system_call::{relist_withdrawals, system_call};
 
 use crate::{EngineBug, InvalidBlock, Loops};

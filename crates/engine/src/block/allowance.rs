@@ -11,21 +11,21 @@
 //! instruction of a slice can cost more. So the discarded gas exceeds the allowance by at most one instruction for each
 //! worker. Without gas, a transaction is left to the commit.
 //!
-//! A long precompile cannot stop half-way, so the allowance also limits such steps. Early in a block, each needs a
-//! *ticket*. There is one ticket less than there are workers, so one worker stays free to commit. Outdated steps then
-//! overlap, and do not delay the commit one after the other.
+//! A long precompile cannot stop half-way, so the allowance also limits such [`Step`]s. Early in a block, only a proof may
+//! start, and it needs a *ticket*. There is one ticket less than there are workers, so one worker stays free to commit.
+//! Outdated steps then overlap, and do not delay the commit one after the other.
 
 use std::time::Instant;
 
 use crate::{
     hooks::Hooks,
     sync::atomic::{AtomicI64, Ordering::Relaxed},
-    vm::SLICE,
+    vm::{SLICE, Step},
 };
 
 /// A smaller block counts as this much gas, so that each worker can hold some slices.
 const LEAST_GAS: u64 = 64 * SLICE;
-/// A ticket admits a step of this many slices at once. That covers a pairing check of six pairs.
+/// A ticket admits a proof of this many slices at once. That covers a pairing check of six pairs.
 const TICKET_SLICES: u64 = 16;
 /// Speculation may start a step of this many slices at once, without a ticket.
 const SHORT_SLICES: u64 = 4;
@@ -82,12 +82,6 @@ impl Allowance {
         }
     }
 
-    /// The limits on steps in an execution from an access list. Nothing runs twice there, so a block loses at most its
-    /// last steps. These may take as long as the block so far, and need no tickets.
-    pub(crate) fn with_list() -> Self {
-        Self { gas_per_microsecond: 2 * GAS_PER_MICROSECOND, ..Self::new(0, 1, &Hooks::none()) }
-    }
-
     /// This allowance, which may [grow](Self::grows_at) to that of a block of `limit` gas.
     pub(crate) const fn up_to(mut self, limit: u64) -> Self {
         self.limit = limit;
@@ -120,9 +114,9 @@ impl Allowance {
         }
     }
 
-    /// Whether a step of `gas` that nothing can interrupt may start without a ticket.
-    pub(crate) fn admits_step(&self, gas: u64) -> bool {
-        self.has_time_for(gas, SHORT_SLICES)
+    /// Whether a worker with a ticket may start `step`.
+    pub(crate) fn admits_with_ticket(&self, step: Step) -> bool {
+        self.has_time_for(step.gas, if step.may_be_proof { TICKET_SLICES } else { SHORT_SLICES })
     }
 
     /// Whether the block has run long enough for a step of `gas`, of which `free` slices do not count.
@@ -135,19 +129,18 @@ impl Allowance {
 }
 
 impl Share<'_> {
-    /// Whether speculation may start a step of `gas` that nothing can interrupt. The commit, or the end of the block,
-    /// may have to wait for it.
+    /// Whether speculation may start `step`. The commit, or the end of the block, may have to wait for it.
     ///
     /// An execution that `has_waited` gets no ticket: the step that has just returned one may be outdated.
-    pub(crate) fn admits_step(&mut self, gas: u64, has_waited: bool) -> bool {
+    pub(crate) fn admits_step(&mut self, step: Step, has_waited: bool) -> bool {
         self.end_step();
         let allowance = self.allowance;
-        if allowance.admits_step(gas) {
+        if allowance.has_time_for(step.gas, SHORT_SLICES) {
             return true;
         }
         let take = |free: i64| (free > 0).then(|| free - 1);
         self.has_ticket = !has_waited
-            && allowance.has_time_for(gas, TICKET_SLICES)
+            && allowance.admits_with_ticket(step)
             && allowance.tickets.fetch_update(Relaxed, Relaxed, take).is_ok();
         self.has_ticket
     }
@@ -239,8 +232,8 @@ mod tests {
         assert!(!allowance.share().covers(1));
     }
 
-    /// The gas of a pairing check of six pairs.
-    const PROOF: u64 = 45_000 + 6 * 34_000;
+    /// A pairing check of six pairs.
+    const PROOF: Step = Step { gas: 45_000 + 6 * 34_000, may_be_proof: true };
 
     /// The allowance of a block that stays young.
     fn without_clock(workers: usize) -> Allowance {
@@ -251,14 +244,22 @@ mod tests {
     fn a_young_block_admits_a_proof_but_no_endless_step() {
         let allowance = Allowance::new(u64::MAX, 64, &Hooks::none());
         assert!(allowance.share().admits_step(PROOF, false));
-        assert!(!allowance.share().admits_step(1 << 50, false));
+        assert!(!allowance.share().admits_step(Step { gas: 1 << 50, ..PROOF }, false));
+    }
+
+    #[test]
+    fn a_ticket_admits_no_hash_that_is_as_long_as_a_proof() {
+        let allowance = without_clock(2);
+        assert!(allowance.admits_with_ticket(PROOF));
+        assert!(!allowance.admits_with_ticket(Step::plain(PROOF.gas)));
+        assert!(!allowance.share().admits_step(Step::plain(PROOF.gas), false));
     }
 
     #[test]
     fn a_lost_long_step_withdraws_all_tickets() {
         let allowance = without_clock(64);
         let mut share = allowance.share();
-        for (lost, admits) in [(SLICE, true), (PROOF, false)] {
+        for (lost, admits) in [(SLICE, true), (PROOF.gas, false)] {
             allowance.note_lost(lost);
             assert_eq!(share.admits_step(PROOF, false), admits);
         }
@@ -269,7 +270,7 @@ mod tests {
         let allowance = without_clock(3);
         let mut shares = [(); 3].map(|()| allowance.share());
         assert_eq!(shares.each_mut().map(|it| it.admits_step(PROOF, false)), [true, true, false]);
-        assert!(shares[2].admits_step(SHORT_SLICES * SLICE, true));
+        assert!(shares[2].admits_step(Step::plain(SHORT_SLICES * SLICE), true));
         shares[0].end_step();
         assert!(!shares[2].admits_step(PROOF, true));
         assert!(shares[2].admits_step(PROOF, false));

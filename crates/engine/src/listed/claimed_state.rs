@@ -244,7 +244,7 @@ impl<'r, 'b, V: BlockVm, S: StateSource> ClaimedDb<'r, 'b, V, S> {
     pub(super) fn supervisor() -> Supervisor<Self> {
         Supervisor {
             slice: SLICE,
-            check: |db, at| if db.pacer.admits(at.gas) { Ok(()) } else { db.halt() },
+            check: |db, at| if db.pacer.admits(at.step) { Ok(()) } else { db.halt() },
             count: |db, gas| db.pacer.count(gas),
         }
     }

@@ -5,7 +5,8 @@
 //!
 //! 1. Its worker takes results after each [`STRIDE`] of gas, so a failure ends all later transactions soon.
 //! 2. It waits for its turn once the finished transactions have more gas than the block may have.
-//! 3. It starts a step that cannot stop only if the [allowance](crate::block::allowance) admits it.
+//! 3. It starts a step that cannot stop only if the [allowance](crate::block::allowance) admits it. Nothing runs
+//!    twice, so each worker loses at most its last step, and always has a ticket.
 //!
 //! No deadlock: each worker follows the block order until all batches are claimed, apart from early starts. The calling
 //! thread makes none. So a worker that does not wait runs the first unfinished transaction, or reaches it next.
@@ -14,8 +15,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use crate::{
     block::{allowance::Allowance, cancel::EarlyEnd},
+    hooks::Hooks,
     sync::{self, Alone},
-    vm::SLICE,
+    vm::{SLICE, Step},
 };
 
 /// The gas that a worker computes before it takes results.
@@ -31,6 +33,7 @@ pub(super) struct Pace {
     /// The gas of the finished transactions, as it counts against the block's limit.
     spent: Alone<AtomicU64>,
     gas_limit: u64,
+    /// Only its limits on steps apply.
     allowance: Allowance,
 }
 
@@ -58,7 +61,7 @@ impl Pace {
             turn: Alone(AtomicUsize::new(first)),
             spent: Alone(AtomicU64::new(0)),
             gas_limit,
-            allowance: Allowance::with_list(),
+            allowance: Allowance::new(0, 1, &Hooks::none()),
         }
     }
 
@@ -105,7 +108,7 @@ impl Pacer<'_> {
         self.transaction = transaction;
         self.computed_gas = 0;
         self.stride += gas;
-        self.admits(gas)
+        self.admits(Step::plain(gas))
     }
 
     /// Counts gas that the transaction has computed.
@@ -121,9 +124,9 @@ impl Pacer<'_> {
         self.stride = self.stride.max(self.finished / 32);
     }
 
-    /// Waits until the transaction may spend `gas` without a stop. Returns `false` if it is halted.
-    pub(super) fn admits(&mut self, gas: u64) -> bool {
-        if gas <= SLICE && self.stride < STRIDE && !self.is_overfull {
+    /// Waits until the transaction may start `step`. Returns `false` if it is halted.
+    pub(super) fn admits(&mut self, step: Step) -> bool {
+        if step.gas <= SLICE && self.stride < STRIDE && !self.is_overfull {
             return !self.is_halted();
         }
         loop {
@@ -132,7 +135,7 @@ impl Pacer<'_> {
                 return false;
             }
             if self.pace.turn() == self.transaction
-                || !self.is_overfull && self.pace.allowance.admits_step(gas)
+                || !self.is_overfull && self.pace.allowance.admits_with_ticket(step)
             {
                 return true;
             }

@@ -30,7 +30,7 @@ use super::{
     BalanceUses, Charges, Noted, Supervisor, Transacted, balance,
     plain::{PlainEvm, Steps, inspect_plainly, transact_plainly},
     precompiles::Provider,
-    supervision::Tank,
+    supervision::{Step, Tank},
     system_call, tight,
 };
 
@@ -217,7 +217,7 @@ impl<DB: Database, I, C> DeferFees<'_, DB, I, C> {
             let (instructions, costs) = (tables.instruction_table(), tables.gas_table());
             match tight::run(interpreter, instructions, costs, &mut evm.ctx, &mut self.tank.fuel) {
                 Ok(action) => break action,
-                Err(needs) => self.tank.refill(evm, self.balances, needs)?,
+                Err(needs) => self.tank.refill(evm, self.balances, Step::plain(needs))?,
             }
         };
         let frame = evm.frame_stack.get();

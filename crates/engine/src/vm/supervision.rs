@@ -5,6 +5,7 @@
 //! for their whole gas in advance. The transaction observes none of this.
 
 use alloy_evm::Database;
+use alloy_primitives::Address;
 use revm::{
     context::result::EVMError,
     handler::FrameResult,
@@ -40,14 +41,36 @@ impl<DB: Database> Supervisor<DB> {
     pub fn checkpoint(&self, db: &mut DB, spent: u64, next: u64) -> Result<(), DB::Error> {
         (self.count)(db, spent);
         let balances = &BalanceUses::default();
-        (self.check)(db, &Checkpoint { gas: next, journal: &EvmState::default(), balances })
+        let step = Step { gas: next, may_be_proof: true };
+        (self.check)(db, &Checkpoint { step, journal: &EvmState::default(), balances })
+    }
+}
+
+/// The work between two checkpoints. Nothing can interrupt it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Step {
+    /// The most gas that it spends, apart from the last instruction.
+    pub(crate) gas: u64,
+    /// Whether it may verify a proof. Ordinary blocks have no other long steps.
+    pub(crate) may_be_proof: bool,
+}
+
+impl Step {
+    /// A step that verifies no proof.
+    pub(crate) const fn plain(gas: u64) -> Self {
+        Self { gas, may_be_proof: false }
+    }
+
+    fn of_precompile(address: Address, gas: u64) -> Self {
+        // SHA-256, RIPEMD-160, the identity, modular exponentiation and BLAKE2.
+        let others = [2, 3, 4, 5, 9].map(Address::with_last_byte);
+        Self { gas, may_be_proof: !others.contains(&address) }
     }
 }
 
 /// An execution that asks for more fuel.
 pub(crate) struct Checkpoint<'c> {
-    /// The most gas that it spends before the next checkpoint, apart from the last instruction.
-    pub(crate) gas: u64,
+    pub(crate) step: Step,
     /// The journal so far.
     pub(crate) journal: &'c EvmState,
     /// The uses of balances so far.
@@ -73,22 +96,23 @@ impl<'s, DB: Database> Tank<'s, DB> {
         }
     }
 
-    /// Stops at a checkpoint, and gets at least the gas that the next step `needs`.
+    /// Stops at a checkpoint, and gets at least the gas of the `next` step.
     #[cold]
     pub(super) fn refill<I>(
         &mut self,
         evm: &mut Inner<DB, I>,
         balances: &BalanceUses,
-        needs: u64,
+        next: Step,
     ) -> Result<(), EVMError<DB::Error>> {
         self.count(evm);
         let Some(Supervisor { slice, check, .. }) = self.supervisor else {
             self.fuel.left = u64::MAX;
             return Ok(());
         };
-        self.fuel.left = needs.max(*slice);
+        self.fuel.left = next.gas.max(*slice);
+        let step = Step { gas: self.fuel.left, ..next };
         let state = &mut evm.ctx.journaled_state;
-        let checkpoint = Checkpoint { gas: self.fuel.left, journal: &state.inner.state, balances };
+        let checkpoint = Checkpoint { step, journal: &state.inner.state, balances };
         check(&mut state.database, &checkpoint).map_err(EVMError::Database)
     }
 
@@ -113,7 +137,7 @@ impl<'s, DB: Database> Tank<'s, DB> {
         };
         // The result of a chain's own precompile may depend on its gas, so it gets all of it.
         if is_foreign && self.fuel.left == 0 {
-            self.refill(evm, balances, 0)?;
+            self.refill(evm, balances, Step::plain(0))?;
         }
         loop {
             let gas_limit = call.gas_limit.min(if is_foreign { u64::MAX } else { self.fuel.left });
@@ -123,7 +147,8 @@ impl<'s, DB: Database> Tank<'s, DB> {
             let end = frame.instruction_result();
             if end == InstructionResult::PrecompileOOG && gas_limit < call.gas_limit {
                 let twice = (gas_limit + 1).checked_next_power_of_two().unwrap_or(u64::MAX);
-                self.refill(evm, balances, twice.min(call.gas_limit))?;
+                let step = Step::of_precompile(call.bytecode_address, twice.min(call.gas_limit));
+                self.refill(evm, balances, step)?;
                 continue;
             }
             let gas = frame.gas_mut();

@@ -102,7 +102,7 @@ impl<S: StateSource> WorkerDb<'_, S> {
             return self.check_halted();
         }
         let allowance = self.share.allowance;
-        let is_long = self.progress.gas.saturating_add(at.gas) > LONG_SLICES * allowance.slice;
+        let is_long = self.progress.gas.saturating_add(at.step.gas) > LONG_SLICES * allowance.slice;
         if is_long && !self.progress.is_long {
             self.progress.is_long = true;
             self.scheduler.begin_long();
@@ -114,7 +114,7 @@ impl<S: StateSource> WorkerDb<'_, S> {
                 self.share.end_step();
                 break;
             }
-            if self.share.admits_step(at.gas, self.progress.naps > 0) {
+            if self.share.admits_step(at.step, self.progress.naps > 0) {
                 break;
             }
             if !is_speculative {
@@ -125,8 +125,12 @@ impl<S: StateSource> WorkerDb<'_, S> {
             self.progress.waited += start.elapsed();
             self.progress.naps += 1;
         }
-        self.progress.longest_step = self.progress.longest_step.max(at.gas);
-        if self.share.covers(at.gas) { Ok(()) } else { self.interrupt(Interruption::AwaitsCommit) }
+        self.progress.longest_step = self.progress.longest_step.max(at.step.gas);
+        if self.share.covers(at.step.gas) {
+            Ok(())
+        } else {
+            self.interrupt(Interruption::AwaitsCommit)
+        }
     }
 
     /// Interrupts the execution if it should end. Otherwise returns whether it has its turn. It has then taken the same
