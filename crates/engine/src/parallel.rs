@@ -18,6 +18,7 @@ pub(crate) mod mode;
 pub(crate) mod parent;
 mod pauses;
 pub(crate) mod plan;
+mod prefetch;
 mod publish;
 pub(crate) mod read_ahead;
 mod record;

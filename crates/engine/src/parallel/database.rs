@@ -50,7 +50,7 @@ const MAX_GUESSES: u32 = 1024;
 /// The maximum number of hot accounts that a worker remembers.
 const MAX_HOT: usize = 64;
 /// The number of unwritten contracts that a worker remembers.
-const CONTRACTS: usize = 64;
+const CONTRACTS: usize = 256;
 
 /// The value is not in the memory.
 struct Unknown;
@@ -94,7 +94,7 @@ pub(crate) struct WorkerDb<'b, S: StateSource> {
     /// The value of [`Memory::hot_changes`] when `hot` was read.
     hot_changes: u32,
     /// Recent contracts of the parent state, by the last bits of their address.
-    contracts: Box<[Option<(Address, SeenAccount)>; CONTRACTS]>,
+    contracts: Box<[Option<(Address, SeenAccount)>]>,
     /// The last final version when the execution started. Each commit writes the scheduler's own.
     last_final: Version,
     interruption: Option<Interruption<S::Error>>,
@@ -141,7 +141,7 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
             pauses: Pauses::default(),
             hot: AddressMap::default(),
             hot_changes: 0,
-            contracts: Box::new([None; CONTRACTS]),
+            contracts: (0..CONTRACTS).map(|_| None).collect(),
             last_final: Version::FIRST,
             interruption: None,
         }
@@ -212,6 +212,8 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
     /// Returns `false` if the transaction depends on the exact balance of the beneficiary. It must
     /// then wait for its commit.
     pub(crate) fn note(&mut self, balances: &BalanceUses, state: &mut EvmState) -> bool {
+        // The transaction publishes its writes next.
+        self.memory.expect(&self.reads);
         let mut stands = true;
         for read in &mut self.reads.accounts {
             let Some(account) = state.get_mut(&read.address) else { continue };

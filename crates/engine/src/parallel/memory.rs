@@ -35,6 +35,7 @@ use crate::{
     block::{load::Loaded, position::Version},
     change::Change,
     hooks::{Hooks, Site},
+    parallel::prefetch,
     pool::Pool,
     sync::{
         Mutex, MutexGuard,
@@ -218,6 +219,7 @@ impl Memory {
                 let at = AccountRef(self.accounts.handle(hash, index));
                 return Ok(shard.entries[index].seen(at, seen, reader.below));
             }
+            prefetch::to_push(&mut shard.entries);
         }
         // Without the lock, because the source may be slow.
         let Loaded { account, has_storage } = load()?;
@@ -275,6 +277,8 @@ impl Memory {
                 self.hooks.at(Site::Found, reader.below);
                 let seen = shard.entries[index].cell.read(reader);
                 found = seen.map(|seen| (SlotRef(self.slots.handle(hash, index)), seen));
+            } else {
+                prefetch::to_push(&mut shard.entries);
             }
         }
         let (at, seen) = match found {
@@ -335,6 +339,20 @@ impl Memory {
             }
             _ => seen,
         }
+    }
+
+    /// Fetches the lock of the account at `address`.
+    pub(crate) fn expect_account(&self, address: Address) {
+        self.accounts.expect(self.accounts.handle(self.hash_address(address), 0));
+    }
+
+    /// Fetches the locks of the first locations in `reads` together, before the caller takes them one by one.
+    pub(crate) fn expect(&self, reads: &ReadSet) {
+        /// About the number of misses that a core can have at once.
+        const MOST: usize = 12;
+        let accounts = reads.accounts.iter().take(MOST).filter(|read| !read.is_old_contract);
+        accounts.for_each(|read| self.accounts.expect(read.at.0));
+        reads.slots.iter().take(MOST).for_each(|read| self.slots.expect(read.at.0));
     }
 
     /// Whether the transaction of `version` would read the same values now, except for those that make no

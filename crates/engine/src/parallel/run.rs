@@ -20,6 +20,7 @@ use crate::{
     parallel::{
         memory::{AccountRef, Memory, Reader},
         plan::Plan,
+        prefetch,
         record::Record,
         scheduler::Scheduler,
         speed_check::SpeedCheck,
@@ -76,6 +77,15 @@ impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
             selector[..length].copy_from_slice(&input[..length]);
             (tx.kind().to().copied().unwrap_or_else(|| tx.signer()), selector)
         })
+    }
+
+    /// Fetches the sender and the record of `tx`, which begins now, and the transactions that the same batch probably has next.
+    pub(crate) fn expect_after(&self, tx: TxIndex) {
+        let later = &self.job.block.transactions[tx.get()..];
+        self.memory.expect_account(later[0].signer());
+        prefetch::to_write(&self.records[tx.get()]);
+        later.get(2).inspect(|it| prefetch::to_read(*it));
+        later.get(1).inspect(|it| prefetch::to_read::<[u8]>(it.input()));
     }
 
     /// Whether a worker recovers senders, or has started a long transaction early that comes after `tx`.

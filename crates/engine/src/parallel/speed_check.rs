@@ -73,6 +73,10 @@ impl SpeedCheck {
         self.executing += took;
         self.useful += took;
         self.works_ahead |= works_ahead;
+        // Most commits need no look at the clock.
+        if self.commits < COMMITS && self.wasted <= LARGE_LOSS.max(self.useful / 2) {
+            return false;
+        }
         let now = Instant::now();
         if self.has_large_loss(now) {
             return true;

@@ -344,7 +344,9 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
         self.counts.executions += 1;
         let Run { job, plan, scheduler, .. } = self.run;
         scheduler.hooks.at(Site::Execute, tx);
+        self.run.expect_after(tx);
         self.evm.db_mut().start(tx.version(), mode);
+        self.evm.db_mut().started_at(self.started);
         let previous = scheduler.conflicts.previous(tx);
         if let Some(previous) = previous.filter(|previous| scheduler.is_settled(*previous)) {
             self.evm.db_mut().watch(previous.version());

@@ -1,6 +1,7 @@
 //! Decides whether a running transaction continues: at each read, and at each [checkpoint](crate::vm::Checkpoint).
 //!
-//! An execution on outdated values can compute until its gas ends. These rules keep it from delaying the commit:
+//! An execution on outdated values can compute until its gas ends. After its [youth](YOUTH), these rules keep it from
+//! delaying the commit:
 //!
 //! 1. A suspected execution compares its slots.
 //! 2. An execution has its *turn* when all earlier transactions are committed. It then compares all that it has read,
@@ -29,6 +30,9 @@ use crate::{
 
 /// An execution is long from this many slices on.
 const LONG_SLICES: u64 = 4;
+/// For this time, an execution needs only gas for its next slice. Most transactions end sooner, and the other checks would
+/// draw the scheduler's cache lines from core to core.
+const YOUTH: Duration = Duration::from_micros(if cfg!(feature = "model") { 0 } else { 100 });
 /// The least gas for which a long execution lets the commit wait for another worker. Most transactions end sooner.
 const PATIENCE: u64 = 16 * SLICE;
 /// The most accounts that an execution compares again at each checkpoint of its turn.
@@ -42,6 +46,8 @@ pub(super) struct Progress {
     /// The naps before long steps. Each counts as a slice against the execution's patience.
     naps: u64,
     is_long: bool,
+    /// The start of a [young](YOUTH) execution.
+    young_since: Option<Instant>,
     /// The most gas that a checkpoint has granted.
     longest_step: u64,
     /// The next transaction to commit, while no worker commits it, and the gas at which the execution gives up for it.
@@ -68,6 +74,11 @@ impl<S: StateSource> WorkerDb<'_, S> {
     /// Pays the gas of a committed speculative execution back to the allowance.
     pub(crate) fn pay_back(&mut self, gas: u64) {
         self.share.pay_back(gas);
+    }
+
+    /// Notes the start of the execution. Tests with shorter slices make all checks from the start.
+    pub(crate) fn started_at(&mut self, start: Instant) {
+        self.progress.young_since = (self.share.allowance.slice == SLICE).then_some(start);
     }
 
     /// Ends the execution that [`start`](Self::start) has prepared.
@@ -101,6 +112,19 @@ impl<S: StateSource> WorkerDb<'_, S> {
             }
             return self.check_halted();
         }
+        self.progress.young_since.take_if(|start| at.step.gas > SLICE || start.elapsed() >= YOUTH);
+        if self.progress.young_since.is_none() {
+            self.give_way(at)?;
+        }
+        if self.share.covers(at.step.gas) {
+            Ok(())
+        } else {
+            self.interrupt(Interruption::AwaitsCommit)
+        }
+    }
+
+    /// Applies the rules of this module to an execution that is not final.
+    fn give_way(&mut self, at: &Checkpoint<'_>) -> Result<(), Interrupted> {
         let allowance = self.share.allowance;
         let is_long = self.progress.gas.saturating_add(at.step.gas) > LONG_SLICES * allowance.slice;
         if is_long && !self.progress.is_long {
@@ -126,11 +150,7 @@ impl<S: StateSource> WorkerDb<'_, S> {
             self.progress.naps += 1;
         }
         self.progress.longest_step = self.progress.longest_step.max(at.step.gas);
-        if self.share.covers(at.step.gas) {
-            Ok(())
-        } else {
-            self.interrupt(Interruption::AwaitsCommit)
-        }
+        Ok(())
     }
 
     /// Interrupts the execution if it should end. Otherwise returns whether it has its turn. It has then taken the same

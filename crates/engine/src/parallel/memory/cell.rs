@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::{Reader, Visible, Writer};
-use crate::block::position::Version;
+use crate::{block::position::Version, parallel::prefetch};
 
 /// A location with this many versions is hot.
 const HOT: usize = if cfg!(feature = "model") { 1 } else { 4 };
@@ -52,6 +52,13 @@ impl<T: Copy + PartialEq + Default> Cell<T> {
 
     /// Like [`value`](Self::value), but remembers a speculative reader.
     pub(super) fn read(&mut self, reader: Reader) -> Option<Visible<T>> {
+        // A reader of a location with many versions usually adds one.
+        if self.versions.spilled() {
+            prefetch::to_write(&self.versions[self.versions.len().saturating_sub(2)..]);
+        }
+        if self.readers.spilled() {
+            self.readers.last().inspect(|last| prefetch::to_write(*last));
+        }
         let seen = self.value(reader.below)?;
         if let Some(committed) = reader.register
             && self.readers.last() != Some(&reader.below)

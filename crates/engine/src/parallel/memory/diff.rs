@@ -11,7 +11,7 @@ use alloy_primitives::{B256, U256, map::AddressIndexMap};
 use warpline_primitives::{Account, AccountDiff, Slots, StateDiff};
 
 use super::{AccountEntry, Memory, SlotEntry, table, table::Table};
-use crate::{block::position::Version, pool::Pool};
+use crate::{block::position::Version, parallel::prefetch, pool::Pool};
 
 /// With fewer entries, waking other workers does not pay.
 const PARALLEL_FROM: usize = 1024;
@@ -20,6 +20,8 @@ const PARALLEL_FROM: usize = 1024;
 const LARGE: usize = 2048;
 /// The ranges of slots that workers sort separately.
 const RANGES: usize = 16;
+/// A worker fetches a slot this many places before it needs it.
+const AHEAD: usize = 4;
 
 // The lowest bits of an account's shard are its part, so that each part consists of whole shards.
 const _: () = assert!(StateDiff::SHARDS.is_power_of_two() && StateDiff::SHARDS <= table::SHARDS);
@@ -131,9 +133,13 @@ impl Tables<'_> {
     /// The changed slots among `handles`, which are those of one account.
     fn changed(&self, handles: &[(u32, u32)]) -> impl Iterator<Item = (U256, U256)> {
         let end = End::of(self.account(handles));
-        handles.iter().filter_map(move |(_, handle)| {
+        let entry = |(_, handle): &(u32, u32)| {
             let (shard, index) = table::shard_and_index(*handle);
-            end.changed(&self.slots[shard].entries[index]).filter(|_| end.after.is_some())
+            &self.slots[shard].entries[index]
+        };
+        handles.iter().enumerate().filter_map(move |(at, handle)| {
+            handles.get(at + AHEAD).inspect(|later| prefetch::to_read(entry(later)));
+            end.changed(entry(handle)).filter(|_| end.after.is_some())
         })
     }
 

@@ -3,7 +3,7 @@
 use hashbrown::HashTable;
 
 use super::Guard;
-use crate::{pool::Pool, sync::Mutex};
+use crate::{parallel::prefetch, pool::Pool, sync::Mutex};
 
 const SHARD_BITS: u32 = if cfg!(feature = "model") { 4 } else { 6 };
 /// The number of shards of each table.
@@ -22,7 +22,11 @@ pub(super) struct Table<E> {
 
 impl<E> Table<E> {
     pub(super) fn find(&self, hash: u64, is_it: impl Fn(&E) -> bool) -> Option<usize> {
-        let found = self.index.find(hash, |at| is_it(&self.entries[*at as usize]));
+        let found = self.index.find(hash, |at| {
+            let entry = &self.entries[*at as usize];
+            prefetch::to_write(entry);
+            is_it(entry)
+        });
         found.map(|at| *at as usize)
     }
 
@@ -94,6 +98,11 @@ impl<E> Shards<E> {
     pub(super) fn of_handle(&self, handle: u32) -> (Guard<'_, E>, usize) {
         let (shard, index) = shard_and_index(handle);
         (self.0[shard].0.lock(), index)
+    }
+
+    /// Fetches the lock of the entry with this handle.
+    pub(super) fn expect(&self, handle: u32) {
+        prefetch::to_write(&self.0[shard_and_index(handle).0].0);
     }
 
     pub(super) fn handle(&self, hash: u64, index: usize) -> u32 {

@@ -22,6 +22,7 @@ use crate::{
     parallel::{
         memory::{Changed, Shift, Writer},
         mode::{Interruption, Mode},
+        prefetch,
         publish::remove,
         record::{Done, Record},
         run::{Commits, Run},
@@ -41,6 +42,7 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
     ) -> Result<(), ExecutionError<S::Error>> {
         let Run { job, scheduler, .. } = self.run;
         let commits = self.commits;
+        prefetch::to_write(commits);
         let mut commits = commits.lock();
         while !scheduler.is_over() {
             if commits.ledger.check_end(job.early_end.reason())?.is_some() {
@@ -113,6 +115,7 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
     ) -> bool {
         self.counts.validations += 1;
         let Run { memory, job, .. } = self.run;
+        memory.expect(&record.reads);
         let version = tx.version();
         let beneficiary = job.rules.beneficiary;
         let with_fees = |address: Address, account: Option<Account>| {
@@ -244,6 +247,7 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
         }
         let position = commits.ledger.receipts.len();
         commits.ledger.receipts.push(receipt);
+        prefetch::to_push(&mut commits.ledger.receipts);
         if wrote_beneficiary {
             commits.fees.clear();
         }
