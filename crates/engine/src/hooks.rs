@@ -175,6 +175,12 @@ mod off {
             usual
         }
 
+        /// Whether a seed decides the schedule, so that the clock must not.
+        #[inline]
+        pub(crate) const fn is_seeded(&self) -> bool {
+            false
+        }
+
         /// Whether to break the validation of `tx`.
         #[inline]
         pub(crate) const fn skips_validation(&self, _tx: u32) -> bool {

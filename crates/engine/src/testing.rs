@@ -195,6 +195,10 @@ impl Hooks {
         self.character().map_or(usual, |character| usual / character.gas_divisor)
     }
 
+    pub(crate) const fn is_seeded(&self) -> bool {
+        self.perturbation.seed.is_some()
+    }
+
     pub(crate) fn skips_validation(&self, tx: u32) -> bool {
         match self.perturbation.sabotage {
             Some(Sabotage::SkipValidation) => true,

@@ -76,9 +76,9 @@ impl<S: StateSource> WorkerDb<'_, S> {
         self.share.pay_back(gas);
     }
 
-    /// Notes the start of the execution. Tests with shorter slices make all checks from the start.
+    /// Notes the start of the execution. A seeded schedule has no youth.
     pub(crate) fn started_at(&mut self, start: Instant) {
-        self.progress.young_since = (self.share.allowance.slice == SLICE).then_some(start);
+        self.progress.young_since = (!self.scheduler.hooks.is_seeded()).then_some(start);
     }
 
     /// Ends the execution that [`start`](Self::start) has prepared.
