@@ -1,5 +1,6 @@
 //! The pool itself: adds transactions, follows the head, and chooses the candidates for a block.
 
+mod blobs;
 mod delegations;
 mod eviction;
 mod policy;
@@ -202,38 +203,6 @@ impl Pool {
         }
         self.check_blobs(sender, transaction)?;
         if self.limits.strict { self.check_delegations(sender, transaction) } else { Ok(()) }
-    }
-
-    /// Limits the memory for blobs. They are large, so a strict pool takes a transaction with blobs
-    /// only if the next block can contain it.
-    fn check_blobs(
-        &self,
-        sender: &Sender,
-        transaction: &PooledTransaction,
-    ) -> Result<(), PoolError> {
-        let (address, nonce, bid) = (transaction.sender(), transaction.nonce(), transaction.bid());
-        let Some(cap) = bid.blob_fee_cap else { return Ok(()) };
-        let replaced = sender.get(nonce).map_or(0, |old| old.transaction.sidecar_len());
-        if self.blob_bytes - replaced + transaction.sidecar_len() > self.limits.blob_bytes {
-            return Err(PoolError::Full);
-        }
-        if !self.limits.strict {
-            return Ok(());
-        }
-        let HeadFees { base_fee, blob_base_fee, .. } = self.head;
-        if cap < blob_base_fee {
-            return Err(CallRule::BlobFeeCapTooLow { address, cap, base_fee: blob_base_fee }.into());
-        }
-        if bid.fee_cap < base_fee.into() {
-            return Err(CallRule::FeeCapTooLow { address, cap: bid.fee_cap, base_fee }.into());
-        }
-        let fits = |entry: &&Entry| entry.transaction.bid().tip_in(&self.head).is_some();
-        let ready = sender.run().take_while(fits).last();
-        let state = ready.map_or(sender.account.nonce, |entry| entry.transaction.nonce() + 1);
-        if nonce > state {
-            return Err(CallRule::NonceTooHigh { address, tx: nonce, state }.into());
-        }
-        Ok(())
     }
 
     /// Tells the pool about a new head: what the next block demands, and the accounts that have

@@ -35,6 +35,7 @@ pub struct Rules {
     timestamp: u64,
     gas_limit: u64,
     transactions: TransactionRules,
+    pub(super) takes_any_sidecar: bool,
 }
 
 impl Rules {
@@ -47,7 +48,16 @@ impl Rules {
             timestamp: header.timestamp,
             gas_limit: header.gas_limit,
             transactions: TransactionRules::new(vm, header),
+            // Libraries send either version, and no other node gets the blobs of a development chain.
+            takes_any_sidecar: vm.spec().is_for_development(),
         }
+    }
+
+    /// These rules, but blobs may have the proofs of any fork.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_any_sidecar(self) -> Self {
+        Self { takes_any_sidecar: true, ..self }
     }
 
     /// Checks everything but the signature and the blobs.

@@ -224,6 +224,25 @@ impl PooledTransaction {
         self.sidecar.as_ref()
     }
 
+    /// This transaction with its blobs, which the caller has validated before.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_sidecar(self, sidecar: BlobTransactionSidecarVariant) -> Self {
+        Self { sidecar: Some(sidecar), ..self }
+    }
+
+    /// A copy whose blobs have cell proofs (EIP-7594). That takes a fraction of a second for each blob. `None` without
+    /// valid blobs.
+    #[doc(hidden)]
+    pub fn with_cell_proofs(&self) -> Option<Self> {
+        Some(Self {
+            sidecar: Some(self.sidecar.clone()?.try_convert_into_eip7594().ok()?),
+            transaction: self.transaction.clone(),
+            authorities: self.authorities.clone(),
+            ..*self
+        })
+    }
+
     /// Encodes the transaction as `eth_sendRawTransaction` takes it, with its blobs.
     pub fn encode(&self) -> Bytes {
         match (&self.sidecar, self.transaction.inner()) {
@@ -287,8 +306,7 @@ fn check_sidecar(
     rules: &Rules,
 ) -> Result<(), PoolError> {
     let (expected, found) = (rules.sidecar_version(), sidecar.is_eip7594().into());
-    // Libraries send either version, and no other node gets the blobs of a development chain.
-    if expected != found && !rules.is_for_development() {
+    if expected != found && !rules.takes_any_sidecar {
         return Err(PoolError::SidecarVersion { expected, found });
     }
     let hashes = transaction.blob_versioned_hashes().unwrap_or_default();
