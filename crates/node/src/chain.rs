@@ -77,6 +77,13 @@ pub use self::{
     writer::ChainReader,
 };
 
+pub(crate) use self::{
+    build::BuildLimits,
+    expected::{ExpectedReads, Keys},
+    layers::Layers,
+    loaded::LoadedBlock,
+    parts::BlockParts,
+};
 use self::{
     descendants::Descendants,
     execute::Executed,
@@ -85,12 +92,6 @@ use self::{
     side::{Branch, SideBlock, SideBlocks},
     snapshot_tries::SnapshotTries,
     writer::Writer,
-};
-pub(crate) use self::{
-    expected::{ExpectedReads, Keys},
-    layers::Layers,
-    loaded::LoadedBlock,
-    parts::BlockParts,
 };
 use crate::event::{ChainEvent, EventBlock, EventSender};
 

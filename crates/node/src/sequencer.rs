@@ -10,6 +10,7 @@
 //! new transactions gather in the mempool. The next block takes them.
 
 mod agreed;
+mod blobs;
 mod builder;
 pub(crate) mod clock;
 mod consensus;
@@ -119,6 +120,9 @@ pub(crate) struct Shared {
     mines_at_once: AtomicBool,
     /// The block that the node needs to follow its consensus client.
     missing_block: Mutex<Option<B256>>,
+    limbo: Mutex<blobs::Limbo>,
+    /// Whether a thread gives waiting blobs their cell proofs.
+    converts_blobs: AtomicBool,
     behavior: DevBehavior,
     /// Further checks of new transactions. Only a development node has them.
     pub(crate) admission: Option<Arc<dyn Admission>>,
@@ -191,6 +195,8 @@ impl Sequencer {
             is_notified: AtomicBool::new(false),
             mines_at_once: AtomicBool::new(config.mining == Mining::Automatic),
             missing_block: Mutex::default(),
+            limbo: Mutex::default(),
+            converts_blobs: AtomicBool::new(false),
             behavior: config.behavior,
             admission: config.admission,
             next_params: Mutex::default(),

@@ -9,17 +9,19 @@
 use std::sync::Arc;
 
 use alloy_consensus::{
-    Header, TxReceipt as _, constants::EMPTY_OMMER_ROOT_HASH, proofs::calculate_withdrawals_root,
-    transaction::Recovered,
+    Header, Transaction as _, TxReceipt as _, constants::EMPTY_OMMER_ROOT_HASH,
+    proofs::calculate_withdrawals_root, transaction::Recovered,
 };
 use alloy_eip7928::{
     BlockAccessListGasError, ITEM_COST, compute_block_access_list_hash, total_bal_items,
 };
 use alloy_eips::{eip4895::Withdrawal, eip7685::Requests};
-use alloy_primitives::{Address, B256, Bloom, Bytes};
+use alloy_primitives::{Address, B256, Bloom, Bytes, U256};
 use alloy_rlp::Encodable;
 use warpline_chain::{ChainSpec, EthereumHardforks as _, HeaderError, MAX_BLOCK_RLP_LEN, Tip};
-use warpline_engine::{Budget, BuiltBlock, ExecuteOptions, ExecutionError, Skipped};
+use warpline_engine::{
+    Budget, BuildEnd, BuiltBlock, Cancellation, ExecuteOptions, ExecutionError, Skipped,
+};
 use warpline_primitives::{BlockOutput, Receipt, RecoveredBlock, Transaction};
 use warpline_storage::{StorageError, StoredHeader};
 use warpline_trie::StateTrie;
@@ -59,6 +61,19 @@ pub struct BlockAttributes {
 /// Attributes, and the slot number if a consensus client has chosen one (EIP-7843).
 pub(crate) type AttributesWithSlot = (BlockAttributes, Option<u64>);
 
+/// What ends a build. A cancelled build fails, so that it spends no time on a state root.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BuildLimits<'c> {
+    pub(crate) budget: Budget,
+    pub(crate) cancellation: Option<&'c Cancellation>,
+}
+
+impl From<Budget> for BuildLimits<'_> {
+    fn from(budget: Budget) -> Self {
+        Self { budget, cancellation: None }
+    }
+}
+
 /// A new block.
 #[derive(Debug)]
 pub struct NewBlock {
@@ -73,6 +88,19 @@ pub struct NewBlock {
 }
 
 impl NewBlock {
+    /// The tips that the fee recipient earns, in wei.
+    pub(crate) fn tips(&self) -> U256 {
+        let base_fee = self.block.header.base_fee_per_gas.unwrap_or_default();
+        let (mut tips, mut gas_before) = (U256::ZERO, 0);
+        for (transaction, receipt) in self.block.transactions.iter().zip(self.receipts.iter()) {
+            let gas_used = receipt.cumulative_gas_used() - gas_before;
+            gas_before = receipt.cumulative_gas_used();
+            let tip = transaction.effective_tip_per_gas(base_fee).unwrap_or_default();
+            tips += U256::from(gas_used) * U256::from(tip);
+        }
+        tips
+    }
+
     /// Whether the block is empty although there were candidates, and a later block may contain all
     /// of them.
     pub fn has_only_temporary_skips(&self) -> bool {
@@ -136,7 +164,7 @@ impl Chain {
         publish: Publish,
     ) -> Result<NewBlock, BuildError> {
         let Sealed { block, executed, trie, is_published, requests, skipped } =
-            self.seal_next((attributes, None), candidates, budget, publish)?;
+            self.seal_next((attributes, None), candidates, budget.into(), publish)?;
         if !is_published {
             let (block, receipts) = (Arc::new(block), Arc::new(executed.receipts));
             return Ok(NewBlock { block, receipts, requests, skipped });
@@ -158,7 +186,7 @@ impl Chain {
         budget: Budget,
     ) -> Result<Arc<ChainView>, BuildError> {
         let Sealed { block, executed, .. } =
-            self.seal_unsigned((attributes, None), candidates, budget, Publish::Never)?;
+            self.seal_unsigned((attributes, None), candidates, budget.into(), Publish::Never)?;
         // A trie's commit number tracks which of its nodes the database has. This block is never stored, so 0 will do.
         let block = RecentBlock::new(block, executed, 0, &self.view);
         Ok(Arc::new(self.view.with_block(Arc::new(block))))
@@ -172,7 +200,7 @@ impl Chain {
         candidates: Vec<Recovered<Transaction>>,
     ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
         let Sealed { block, executed, requests, skipped, .. } =
-            self.seal_next(attributes, candidates, Budget::default(), Publish::Never)?;
+            self.seal_next(attributes, candidates, BuildLimits::default(), Publish::Never)?;
         let access_list = executed.access_list.map(|list| alloy_rlp::encode(list).into());
         let (block, receipts) = (Arc::new(block), Arc::new(executed.receipts));
         Ok((NewBlock { block, receipts, requests, skipped }, access_list))
@@ -184,12 +212,12 @@ impl Chain {
         &mut self,
         (mut attributes, slot): AttributesWithSlot,
         mut candidates: Vec<Recovered<Transaction>>,
-        budget: Budget,
+        limits: BuildLimits<'_>,
         publish: Publish,
     ) -> Result<Sealed, BuildError> {
         self.prepare_attributes(&mut attributes)?;
         let forced_count = self.prepend_forced(&attributes, &mut candidates)?;
-        let mut sealed = self.seal_unsigned((attributes, slot), candidates, budget, publish)?;
+        let mut sealed = self.seal_unsigned((attributes, slot), candidates, limits, publish)?;
         // The indices must refer to the caller's list, which lacks the forced withdrawals.
         sealed.skipped.retain(|it| it.index >= forced_count);
         sealed.skipped.iter_mut().for_each(|it| it.index -= forced_count);
@@ -201,16 +229,20 @@ impl Chain {
         &mut self,
         attributes: AttributesWithSlot,
         candidates: Vec<Recovered<Transaction>>,
-        mut budget: Budget,
+        mut limits: BuildLimits<'_>,
         publish: Publish,
     ) -> Result<Sealed, BuildError> {
         let parent = self.view.head().clone();
         let rules = self.rules_after(&parent);
         let mut draft = draft(&rules, &parent, attributes, candidates)?;
-        budget.bytes = budget.bytes.min(max_bytes(&draft));
+        limits.budget.bytes = limits.budget.bytes.min(max_bytes(&draft));
         let mut trie = self.take_trie()?;
-        let built = self.execute_within_list_limit(&rules, &mut draft, budget, &mut trie);
-        let BuiltBlock { included, skipped, mut output, .. } = built?;
+        let built = self.execute_within_list_limit(&rules, &mut draft, limits, &mut trie);
+        let BuiltBlock { included, skipped, mut output, end } = built?;
+        if end == BuildEnd::Cancelled {
+            self.trie = Some(trie);
+            return Err(BuildError::Failed(ExecutionError::<StorageError>::Cancelled.into()));
+        }
         if !self.edited.is_empty() {
             let mut state = self.edited.clone();
             state.append(output.state);
@@ -237,12 +269,12 @@ impl Chain {
         &self,
         rules: &Arc<ChainSpec>,
         draft: &mut RecoveredBlock,
-        mut budget: Budget,
+        mut limits: BuildLimits<'_>,
         trie: &mut StateTrie,
     ) -> Result<BuiltBlock<Receipt>, BuildError> {
         let gas_limit = draft.header.gas_limit;
         loop {
-            let built = self.execute_draft(rules, draft, budget, trie)?;
+            let built = self.execute_draft(rules, draft, limits, trie)?;
             let items = built.output.access_list.as_deref().map_or(0, total_bal_items);
             // No other node validates the blocks of a development node.
             if items <= gas_limit / ITEM_COST as u64 || rules.dev_rules().is_some() {
@@ -254,6 +286,7 @@ impl Chain {
                 ));
             }
             draft.transactions.truncate(built.considered());
+            let budget = &mut limits.budget;
             (budget.gas, budget.deadline) = (budget.gas.min(built.output.gas_used) / 4 * 3, None);
         }
     }
@@ -264,7 +297,7 @@ impl Chain {
         &self,
         rules: &Arc<ChainSpec>,
         draft: &mut RecoveredBlock,
-        budget: Budget,
+        BuildLimits { budget, cancellation }: BuildLimits<'_>,
         trie: &mut StateTrie,
     ) -> Result<BuiltBlock<Receipt>, BuildError> {
         let engine = self.engine.with_vm(crate::vm::ethereum(Arc::clone(rules)));
@@ -272,6 +305,7 @@ impl Chain {
         prefetch::prefetch_during(trie, draft.transactions.len(), |on_writes| {
             let mut options = ExecuteOptions::from(self.strategy);
             options.on_writes = on_writes;
+            options.cancellation = cancellation;
             let built =
                 timed(Phase::Execute, || rollup::build(&engine, draft, &state, budget, options));
             built.map_err(|error| match error {

@@ -23,7 +23,7 @@ use warpline_trie::StateTrie;
 use super::{
     Arrival, BlockAttributes, BuildError, Chain, ChainView, ImportError, Imported, IncomingBlock,
     NewBlock, Publish,
-    build::Sealed,
+    build::{AttributesWithSlot, BuildLimits, Sealed},
     execute::Executed,
     metrics,
     payload_store::PayloadRecord,
@@ -199,18 +199,33 @@ impl Chain {
         candidates: Vec<Recovered<Transaction>>,
         budget: Budget,
     ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
+        self.propose_if((attributes, slot), candidates, budget.into(), |_| true)
+    }
+
+    /// As [`propose_in_slot`](Self::propose_in_slot). The block replaces the last proposal only if it `is_better`.
+    pub(crate) fn propose_if(
+        &mut self,
+        attributes: AttributesWithSlot,
+        candidates: Vec<Recovered<Transaction>>,
+        limits: BuildLimits<'_>,
+        is_better: impl FnOnce(&NewBlock) -> bool,
+    ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
         self.view = self.reader().view();
         let Sealed { block, executed, trie, requests, skipped, .. } =
-            self.seal_next((attributes, slot), candidates, budget, Publish::Never)?;
+            self.seal_next(attributes, candidates, limits, Publish::Never)?;
         let access_list = executed.access_list.as_ref().map(|list| alloy_rlp::encode(list).into());
         let receipts = Arc::new(executed.receipts.clone());
-        let view = Arc::clone(&self.view);
-        let copy = Arc::new(block.clone());
-        if let Err(error) = self.add_descendant(block, executed, trie, &view, true) {
+        let new = NewBlock { block: Arc::new(block.clone()), receipts, requests, skipped };
+        // The client may have sent the same block, and the next proposal must not displace that.
+        if is_better(&new)
+            && self.header_of(block.hash)?.is_none()
+            && let Err(error) =
+                self.add_descendant(block, executed, trie, &Arc::clone(&self.view), true)
+        {
             // The block is only cached. Without it, the node executes the payload again when the client sends it back.
             tracing::debug!(%error, "a proposal is not kept");
         }
-        Ok((NewBlock { block: copy, receipts, requests, skipped }, access_list))
+        Ok((new, access_list))
     }
 
     /// Makes a valid block the head: an ancestor of the head, a descendant, or a block on a side

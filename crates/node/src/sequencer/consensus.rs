@@ -13,7 +13,7 @@ use warpline_storage::StorageError;
 use super::{Builder, Outcome, Sequencer, Stopped};
 use crate::{
     Arrival, BlockAttributes, BuildError, ChainView, Finality, ImportError, Imported,
-    IncomingBlock, NewBlock, pool::PooledTransaction,
+    IncomingBlock, NewBlock, chain::BuildLimits, pool::PooledTransaction,
 };
 
 /// The blocks that a consensus client has chosen, by their hashes.
@@ -110,7 +110,7 @@ impl Sequencer {
     }
 
     /// Follows the choice of a consensus client. Transactions of removed blocks return to the
-    /// mempool, except for those with blobs.
+    /// mempool. One with blobs returns only if it has come from there.
     ///
     /// # Errors
     /// Fails if the choice contradicts itself, or if the chain cannot be changed.
@@ -120,13 +120,23 @@ impl Sequencer {
             let sequencer = self.clone();
             let add = move || {
                 let rules = sequencer.rules();
-                let pooled = removed.into_iter().map(|tx| PooledTransaction::recovered(tx, &rules));
+                let pooled = removed.into_iter().filter_map(|tx| {
+                    if !tx.is_eip4844() {
+                        return Some(PooledTransaction::recovered(tx, &rules));
+                    }
+                    let blobs = sequencer.shared.limbo.lock().take(tx.tx_hash())?;
+                    Some(PooledTransaction::recovered(tx, &rules).map(|it| it.with_sidecar(blobs)))
+                });
                 // Transactions that are invalid on the new branch are dropped.
                 sequencer.add(pooled.collect(), false);
             };
             // This fails only after a panic, which the runtime reports.
             let _ = tokio::task::spawn_blocking(add).await;
         }
+        if let Some(finalized) = self.shared.reader.view().finality().finalized(u64::MAX) {
+            self.shared.limbo.lock().finalize(finalized);
+        }
+        self.convert_blobs();
         Ok(chosen)
     }
 }
@@ -171,11 +181,21 @@ impl Builder {
         if self.chain.header_of(choice.head)?.is_none() {
             return Ok((Chosen::Unknown, Vec::new()));
         }
-        // A final block stays final if the client names none.
+        // A final block stays final if the client names none, or an older one.
         if let Finality::Blocks { finalized: Some(last), .. } = before.finality()
-            && choice.finalized.is_zero()
+            && let Some(final_hash) = before.hash(last)?
         {
-            choice.finalized = before.hash(last)?.unwrap_or_default();
+            if self.chain.number_on_branch(choice.head, final_hash)?.is_none() {
+                return Err(ChooseError::NoAncestor(final_hash));
+            }
+            if choice.finalized.is_zero() {
+                choice.finalized = final_hash;
+            }
+            for hash in [&mut choice.safe, &mut choice.finalized] {
+                if before.number(*hash)?.is_some_and(|number| number < last) {
+                    *hash = final_hash;
+                }
+            }
         }
         for hash in [choice.safe, choice.finalized] {
             if !hash.is_zero() && self.chain.number_on_branch(choice.head, hash)?.is_none() {
@@ -188,6 +208,7 @@ impl Builder {
         // The error is returned later, because the mempool must follow the new head in any case.
         let finalized = self.chain.finalize(choice.safe, choice.finalized);
         self.preview = None;
+        let mut with_blobs = self.shared.pool.lock().with_blobs();
         let mut removed = Vec::new();
         match change {
             Imported::Known | Imported::SideBranch => {}
@@ -197,6 +218,8 @@ impl Builder {
                 self.update_pool(None, Vec::new())?;
             }
         }
+        with_blobs.retain(|it| self.shared.pool.lock().get(it.hash()).is_none());
+        self.shared.limbo.lock().add(self.head().header.number, with_blobs);
         finalized?;
         self.clear_missing_block(before.number(choice.head)?.is_none())?;
         Ok((Chosen::Done, removed))
@@ -238,9 +261,7 @@ impl Builder {
         for number in ancestor + 1..=older.head().header.number {
             let block = older.block(number)?;
             for transaction in block.iter().flat_map(|block| &block.transactions) {
-                // The node does not keep the blobs of included transactions.
-                if !transaction.is_eip4844() && view.transaction(*transaction.tx_hash())?.is_none()
-                {
+                if view.transaction(*transaction.tx_hash())?.is_none() {
                     removed.push(transaction.clone());
                 }
             }
@@ -259,20 +280,22 @@ impl Builder {
         candidates: &[Arc<PooledTransaction>],
         budget: Budget,
     ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
-        self.propose_in_slot(attributes, None, candidates, budget)
+        self.propose_if((attributes, None), candidates, budget.into(), |_| true)
     }
 
-    /// As [`propose`](Self::propose), with the slot number that the consensus client has chosen.
-    pub(crate) fn propose_in_slot(
+    /// As [`propose`](Self::propose), with the slot number that the consensus client has chosen. The chain keeps the
+    /// block's result only if it `is_better`.
+    pub(crate) fn propose_if(
         &mut self,
-        attributes: BlockAttributes,
-        slot: Option<u64>,
+        (attributes, slot): (BlockAttributes, Option<u64>),
         candidates: &[Arc<PooledTransaction>],
-        budget: Budget,
+        limits: BuildLimits<'_>,
+        is_better: impl FnOnce(&NewBlock) -> bool,
     ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
         let attributes = BlockAttributes { extra_data: self.extra_data.clone(), ..attributes };
         let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
-        let proposed = self.chain.propose_in_slot(attributes, slot, transactions, budget)?;
+        let proposed =
+            self.chain.propose_if((attributes, slot), transactions, limits, is_better)?;
         self.drop_invalid(&proposed.0, candidates);
         Ok(proposed)
     }

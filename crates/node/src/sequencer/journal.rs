@@ -159,7 +159,9 @@ impl Sequencer {
         let is_removed = |index, it: &PooledTransaction| {
             removed_after.get(it.hash()).is_some_and(|count| index < *count)
         };
-        let decoded = self.decode(&saved).into_iter().enumerate();
+        // Osaka may have begun since a blob was saved.
+        let rules = self.rules().with_any_sidecar();
+        let decoded = self.shared.decoder.decode_all(&saved, &rules).into_iter().enumerate();
         let kept =
             decoded.filter(|(index, it)| !it.as_ref().is_ok_and(|it| is_removed(*index, it)));
         let mut added = self.insert(kept.map(|(_, it)| it).collect(), false);

@@ -2,6 +2,7 @@
 
 mod amsterdam;
 mod blobs;
+mod building;
 mod errors;
 mod fixtures;
 pub(crate) mod node;

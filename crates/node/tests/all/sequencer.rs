@@ -26,7 +26,7 @@ const SENDERS: u8 = 8;
 /// Adds one to its first slot.
 const COUNTER: Address = Address::with_last_byte(0xc1);
 /// Uses all gas.
-const LOOP: Address = Address::with_last_byte(0xc2);
+pub(crate) const LOOP: Address = Address::with_last_byte(0xc2);
 const RECIPIENT: Address = Address::with_last_byte(0xb1);
 
 /// A genesis file with all forks up to Shanghai.

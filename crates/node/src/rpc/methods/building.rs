@@ -49,7 +49,7 @@ async fn build(
         let mut attributes = block_attributes(&attributes, builder.next_gas_limit());
         attributes.extra_data = extra_data.unwrap_or_default();
         let is_given = candidates.is_some();
-        let candidates = candidates.unwrap_or_else(|| builder.candidates());
+        let candidates = candidates.unwrap_or_else(|| builder.candidates_at(attributes.timestamp));
         let (new, list) = builder.dry_run(attributes, slot, &candidates)?;
         match new.skipped.first().filter(|_| is_given) {
             None => Ok((new, list, candidates)),

@@ -12,8 +12,10 @@
 mod bodies;
 mod building;
 mod choice;
+mod jobs;
 mod orphans;
 mod payload;
+mod rounds;
 mod verification;
 
 use alloy_primitives::B256;
@@ -21,8 +23,8 @@ use alloy_rpc_types_engine::{PayloadStatus, PayloadStatusEnum};
 use serde::{Deserialize, Serialize};
 use warpline_chain::{ChainSpec, EthereumHardforks as _};
 
-pub(super) use self::building::{Envelope, block_attributes};
-use self::{building::PayloadJobs, orphans::OrphanBlocks, verification::InvalidBlocks};
+pub(super) use self::{building::Envelope, jobs::block_attributes};
+use self::{jobs::PayloadJobs, orphans::OrphanBlocks, verification::InvalidBlocks};
 use super::{Call, Json, Registry, RpcError};
 use crate::chain::open::has_only_access_lists;
 

@@ -6,9 +6,12 @@ use alloy_consensus::{
 use alloy_eips::{Encodable2718 as _, eip7594::BlobTransactionSidecarVariant};
 use alloy_primitives::{Address, B256, Bytes, Signature};
 use serde_json::{Value, json};
-use warpline_testkit::Key;
+use warpline_testkit::{Key, harness::wait_until};
 
-use super::node::{Driven, FORKS, ZERO};
+use super::{
+    node::{Driven, FORKS, ZERO},
+    two_nodes::follow,
+};
 
 fn blob() -> SidecarBuilder<SimpleCoder> {
     SidecarBuilder::from_slice(b"some data")
@@ -68,4 +71,25 @@ fn a_blob_has_a_proof_for_each_cell_and_bits_select_the_cells() {
 
     let built = node.build(&json!(node.head()), 12);
     assert_eq!(built["blobsBundle"]["proofs"], whole["proofs"]);
+}
+
+#[test]
+fn a_blob_survives_a_reorganisation_and_the_start_of_osaka() {
+    let mut node = Driven::with_genesis(FORKS[3], |it| it["config"]["osakaTime"] = 100.into());
+    let genesis = json!(node.head());
+    let hash = send(&mut node, blob().build_4844().unwrap().into());
+    let removed = node.build(&genesis, 12);
+    follow(&mut node, &removed);
+    assert!(node.result("engine_getBlobsV1", &json!([[hash]])) == json!([null]));
+    assert!(node.build(&genesis, 13)["blobsBundle"] == removed["blobsBundle"]);
+
+    node.fork = FORKS[4];
+    let first = node.build(&genesis, 100);
+    assert_eq!(first["executionPayload"]["transactions"], json!([]));
+    follow(&mut node, &first);
+    wait_until("the blob has cell proofs", || {
+        !node.result("engine_getBlobsV2", &json!([[hash]])).is_null()
+    });
+    let second = node.build(&json!(node.head()), 112);
+    assert_eq!(second["blobsBundle"]["proofs"], json!(blob().build_7594().unwrap().cell_proofs));
 }

@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use alloy_eips::{
     eip2935::{HISTORY_STORAGE_ADDRESS, HISTORY_STORAGE_CODE},
     eip4788::{BEACON_ROOTS_ADDRESS, BEACON_ROOTS_CODE},
+    eip4844::kzg_to_versioned_hash,
 };
 use alloy_primitives::{B256, hex};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -94,7 +95,13 @@ pub(super) struct Driven {
 
 impl Driven {
     pub(super) fn new(fork: Fork) -> Self {
-        let served = Served::new(&genesis(fork));
+        Self::with_genesis(fork, |_| {})
+    }
+
+    pub(super) fn with_genesis(fork: Fork, change: impl FnOnce(&mut Value)) -> Self {
+        let mut file = serde_json::from_slice(&genesis(fork)).unwrap();
+        change(&mut file);
+        let served = Served::new(file.to_string().as_bytes());
         let chain = served.open();
         Self::start(served.sequenced(chain, SequencerConfig::default()), fork)
     }
@@ -157,7 +164,10 @@ impl Driven {
         let version = self.fork.new_payload;
         let mut params = vec![built["executionPayload"].clone()];
         if version > 2 {
-            params.extend([json!([]), json!(ZERO)]);
+            let commitments = built["blobsBundle"]["commitments"].as_array().into_iter().flatten();
+            let hash =
+                |it: &Value| kzg_to_versioned_hash(&hex::decode(it.as_str().unwrap()).unwrap());
+            params.extend([json!(Vec::from_iter(commitments.map(hash))), json!(ZERO)]);
         }
         if version > 3 {
             params.push(built["executionRequests"].clone());

@@ -176,3 +176,25 @@ fn a_gap_lasts_until_the_client_chooses_a_new_head() {
     follow(&mut behind, &other);
     assert_eq!(behind.result("eth_syncing", &json!([])), false);
 }
+
+#[test]
+fn a_final_block_stays_final_whatever_a_later_choice_names() {
+    let mut node = Driven::new(FORKS[1]);
+    let genesis = node.head();
+    let [rival, chosen] = [12, 13].map(|time| node.build(&json!(genesis), time));
+    assert_eq!(node.new_payload(&rival)["status"], "VALID");
+    follow(&mut node, &chosen);
+    node.choose(&hash(&chosen), node.head(), Value::Null);
+    for finalized in [json!(ZERO), json!(genesis), hash(&rival)] {
+        let state = json!({"headBlockHash": hash(&rival), "safeBlockHash": finalized, "finalizedBlockHash": finalized});
+        assert_eq!(node.error("engine_forkchoiceUpdatedV2", &json!([state])), -38002);
+    }
+    node.choose(&hash(&chosen), genesis, Value::Null);
+    for tag in ["latest", "safe", "finalized"] {
+        assert_eq!(
+            node.result("eth_getBlockByNumber", &json!([tag, false]))["hash"],
+            hash(&chosen),
+            "{tag}"
+        );
+    }
+}

@@ -90,8 +90,7 @@ fn find_blobs<T>(
     if hashes.len() > MAX_BLOBS {
         return Err(EngineError::TooLarge { max: MAX_BLOBS }.into());
     }
-    let mut transactions = call.node.sequencer()?.with_pool(|pool| pool.transactions());
-    transactions.retain(|transaction| transaction.sidecar().is_some());
+    let transactions = call.node.sequencer()?.with_pool(|pool| pool.with_blobs());
     let mut places = B256Map::default();
     for sidecar in transactions.iter().filter_map(|transaction| transaction.sidecar()) {
         for (index, commitment) in sidecar.commitments().iter().enumerate() {

@@ -55,6 +55,7 @@ async fn update(
     state: ForkchoiceState,
     attributes: Option<BoundedJson<serde_json::Value>>,
 ) -> Result<ForkchoiceUpdated, RpcError> {
+    let _priority = node.consensus.jobs.pause();
     let head = state.head_block_hash;
     execute_orphan_ancestors(&node, head).await?;
     if let Some(status) = node.consensus.invalid.find(head) {

@@ -73,6 +73,7 @@ async fn new_payload<const VERSION: u8>(
     parameters: Parameters,
 ) -> Result<Value, RpcError> {
     check_version(VERSION, &parameters, node.context.chain.rules_at_genesis())?;
+    let _priority = node.consensus.jobs.pause();
     let (Json(payload), hashes, beacon_root, requests) = parameters;
     let cancun = hashes.zip(beacon_root).map(|(Json(it), root)| CancunPayloadFields::new(root, it));
     let prague = requests.map(|Json(it)| PraguePayloadFields::new(Requests::new(it)));
