@@ -146,7 +146,7 @@ impl Disk {
     ) -> Result<Self, StorageError> {
         let faults = Arc::new(Faults::default());
         manifest::check(&folder.join(TREE), check_integrity, &faults)?;
-        manifest::move_foreign_files(&folder.join(TREE), &folder.join("foreign"))?;
+        manifest::move_foreign_files(&folder.join(TREE), &folder.join(manifest::FOREIGN))?;
         spill::clean(folder);
         let tree = Tree::open(
             &folder.join(TREE),

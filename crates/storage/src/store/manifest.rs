@@ -11,6 +11,7 @@
 //! ```
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     io::{self, Read},
     path::{Path, PathBuf},
@@ -22,6 +23,8 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 use super::faults::Faults;
 use crate::StorageError;
 
+/// The folder for the files of other programs, beside the tree.
+pub(super) const FOREIGN: &str = "foreign";
 pub(super) const CURRENT: &str = "current";
 
 /// The contents of the file [`CURRENT`] for a manifest.
@@ -56,36 +59,60 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Moves the files of other programs, such as rsync or an editor, from the tree to the folder `quarantine`. lsm-tree
-/// refuses unknown names among its tables, and deletes each file whose name starts like that of a manifest.
+/// Moves the files of other programs, such as rsync or an editor, from the checked tree to the folder `quarantine`.
+/// lsm-tree refuses unknown names among its tables, and deletes each table, blob and manifest that it does not need.
 pub(super) fn move_foreign_files(tree: &Path, quarantine: &Path) -> Result<(), StorageError> {
-    let is_number = |name: &str| name.parse::<u64>().is_ok_and(|it| it.to_string() == name);
-    for (folder, prefix) in [(tree.join("tables"), ""), (tree.to_owned(), "v")] {
-        // Opening the tree reports a folder that cannot be read.
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-            let (name, path) = (entry.file_name(), entry.path());
-            if name
-                .to_string_lossy()
-                .strip_prefix(prefix)
-                .is_none_or(|it| is_number(it) && path.is_file())
-            {
-                continue;
-            }
-            let mut target = quarantine.join(name);
-            while target.exists() {
-                target.add_extension("again");
-            }
-            fs::create_dir_all(quarantine).and_then(|()| fs::rename(&path, &target)).map_err(
-                |error| {
-                    let advice = format!(
-                        "this is no file of the database, and cannot be moved ({error}): remove it"
-                    );
-                    StorageError::io(&path)(io::Error::other(advice))
-                },
-            )?;
-            tracing::warn!(from = %path.display(), to = %target.display(), "moved a file that is no part of the database");
-        }
+    /// A crash leaves only files whose numbers are this close to those in use.
+    const MAX_AHEAD: u64 = 1000;
+    let number = |path: &Path, prefix| {
+        let name = path.file_name()?.to_str()?.strip_prefix(prefix)?;
+        name.parse::<u64>().ok().filter(|it| it.to_string() == name && path.is_file())
+    };
+    let current = File::open(tree.join(CURRENT)).and_then(|mut it| read_array(&mut it));
+    let current = u64::from_le_bytes(current.map_err(StorageError::io(tree))?);
+    let listed = files(&tree.join(format!("v{current}"))).map_err(StorageError::io(tree))?;
+    let listed: BTreeSet<_> = listed.iter().filter_map(|(path, _)| number(path, "")).collect();
+    let is_table = |path: &Path| {
+        number(path, "").is_some_and(|id| {
+            listed.contains(&id)
+                || id <= listed.last().unwrap_or(&0) + MAX_AHEAD && starts_like_table(path)
+        })
+    };
+    let is_no_false_manifest = |path: &Path| {
+        path.file_name().is_none_or(|name| !name.as_encoded_bytes().starts_with(b"v"))
+            || number(path, "v").is_some_and(|it| {
+                it <= current + 1
+                    && fs::read(path).is_ok_and(|bytes| bytes.windows(4).any(|it| it == b"SFA!"))
+            })
+    };
+    // Opening the tree reports a folder that cannot be read.
+    let paths =
+        |name| fs::read_dir(tree.join(name)).into_iter().flatten().flatten().map(|it| it.path());
+    let foreign = paths("tables").filter(|it| !is_table(it)).chain(paths("blobs"));
+    foreign
+        .chain(paths("").filter(|it| !is_no_false_manifest(it)))
+        .try_for_each(|it| move_aside(&it, quarantine))
+}
+
+/// A crash can also leave an empty table.
+fn starts_like_table(path: &Path) -> bool {
+    let mut start = Vec::new();
+    File::open(path).and_then(|it| it.take(3).read_to_end(&mut start)).is_ok()
+        && b"LSM".starts_with(&start)
+}
+
+/// Moves a file that may belong to another program into the folder `quarantine`.
+pub(super) fn move_aside(path: &Path, quarantine: &Path) -> Result<(), StorageError> {
+    let mut target = quarantine.join(path.file_name().unwrap_or_default());
+    while target.symlink_metadata().is_ok() {
+        target.add_extension("again");
     }
+    fs::create_dir_all(quarantine).and_then(|()| fs::rename(path, &target)).map_err(|error| {
+        let advice =
+            format!("this is no file of the database, and cannot be moved ({error}): remove it");
+        StorageError::io(path)(io::Error::other(advice))
+    })?;
+    tracing::warn!(from = %path.display(), to = %target.display(), "moved a file that is no part of the database");
     Ok(())
 }
 

@@ -17,7 +17,10 @@ use alloy_rlp::{RlpDecodable, RlpEncodable};
 use quick_cache::sync::Cache;
 use warpline_format::{disk, resources::FileShares};
 
-use super::faults::{Faults, retry_open};
+use super::{
+    faults::{Faults, retry_open},
+    manifest::{FOREIGN, move_aside},
+};
 use crate::StorageError;
 
 /// A new file starts when the newest one has the size of the stream divided by this. So expiry and
@@ -218,11 +221,37 @@ impl Stream {
         Ok(orphan_files)
     }
 
+    /// Deletes the files that continue the stream in either direction, as a crash leaves them. Any other file may belong
+    /// to another program, and is moved aside.
+    fn remove_orphans(&self) -> io::Result<()> {
+        let length = |start| fs::metadata(self.path(start)).map(|it| it.len());
+        let mut first = self.extents.first().map_or(0, |it| it.start);
+        let mut end = self
+            .extents
+            .last()
+            .map_or(Ok(0), |it| length(it.start).map(|length| it.start + length))?;
+        let (earlier, later): (Vec<_>, Vec<_>) =
+            self.orphan_files()?.into_iter().partition(|it| it.0 < first);
+        for (start, path) in earlier.into_iter().rev().chain(later) {
+            match length(start).ok().filter(|_| path.is_file()) {
+                Some(length) if start == end => end += length,
+                Some(length) if start.saturating_add(length) == first => first = start,
+                _ => {
+                    move_aside(&path, &self.folder.with_file_name(FOREIGN))
+                        .map_err(io::Error::other)?;
+                    continue;
+                }
+            }
+            fs::remove_file(path)?;
+        }
+        Ok(())
+    }
+
     /// Removes all bytes that are not part of the stream, and makes the others durable.
     pub(super) fn trim(&self) -> Result<(), StorageError> {
         let trim = || {
             fs::create_dir_all(&self.folder)?;
-            self.orphan_files()?.into_iter().try_for_each(|(_, path)| fs::remove_file(path))?;
+            self.remove_orphans()?;
             if let Some(newest) = self.extents.last() {
                 let file = File::options().write(true).open(self.path(newest.start))?;
                 if file.metadata()?.len() > newest.length {

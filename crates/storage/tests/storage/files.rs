@@ -287,6 +287,12 @@ fn foreign_files_are_no_damage_and_stay() {
         "tree/v1.bak",
         "blocks/7.seg",
         "history/x",
+        "history/0000000099999999.seg",
+        "blocks/0000000000000007.seg",
+        "tree/tables/77",
+        "tree/blobs/1",
+        "tree/v0",
+        "tree/v2027",
     ];
     all.extend(names.map(|name| (Path::new("warpline.db").join(name), b"foreign".to_vec())));
     let copy = folder_with(&all);
