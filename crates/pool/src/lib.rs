@@ -13,6 +13,7 @@
 //! of a sender, first queued ones and then those that pay least.
 
 mod error;
+mod kzg;
 mod limits;
 mod pool;
 mod rules;
@@ -20,6 +21,8 @@ mod sender;
 mod transaction;
 
 pub use error::{PoolError, Price};
+#[doc(hidden)]
+pub use kzg::preload_kzg_setup;
 pub use limits::{Order, PoolLimits};
 pub use pool::{Contents, Inserted, Policy, Pool, WaitsFor};
 pub use rules::{MAX_TRANSACTION_LEN, Rules};

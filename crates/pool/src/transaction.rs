@@ -9,7 +9,6 @@ use alloy_consensus::{
 };
 use alloy_eips::{
     eip2718::{Decodable2718, Encodable2718},
-    eip4844::env_settings::EnvKzgSettings,
     eip7594::{BlobTransactionSidecarVariant, Encodable7594},
 };
 use alloy_primitives::{Address, B256, Bytes, U256};
@@ -310,7 +309,7 @@ fn check_sidecar(
         return Err(PoolError::SidecarVersion { expected, found });
     }
     let hashes = transaction.blob_versioned_hashes().unwrap_or_default();
-    sidecar.validate(hashes, EnvKzgSettings::Default.get()).map_err(PoolError::Sidecar)
+    sidecar.validate(hashes, crate::kzg::setup()).map_err(PoolError::Sidecar)
 }
 
 /// A transaction and its blobs.
