@@ -1,15 +1,10 @@
 //! Imports blocks into the chain of a node.
 //!
-//! The parent of a new block decides what happens:
+//! Each block takes the same way, wherever it comes from:
 //!
 //! ```text
-//! the head             check ─▶ execute ─▶ state root ─▶ append to the chain
-//! an older block, or
-//! a side branch        check ─▶ execute ─▶ state root ─▶ keep on the side branch
-//!                                                          │ if the branch is better than the chain
-//!                                                          ▼
-//!                                                        revert to its start and append the branch
-//! unknown              error
+//! check ─▶ execute ─▶ state root ─▶ side block of the tree ── chosen ──▶ trunk ─▶ database
+//! └─────────── `branch` ──────────┘        `tree`             `head`          `writer`
 //! ```
 //!
 //! An invalid block changes nothing. Readers see the chain before or after a block, never in
@@ -19,9 +14,11 @@
 //! of the peg's multisig commits.
 
 mod arrival;
+mod background;
+pub(crate) mod block_log;
+mod branch;
 mod build;
 mod certified;
-mod descendants;
 mod durability;
 mod edit;
 mod execute;
@@ -29,71 +26,64 @@ pub(crate) mod expected;
 mod finality;
 mod forced;
 pub(crate) mod fork;
+mod head;
 mod health_checks;
 mod history;
 mod layers;
 mod loaded;
 pub(crate) mod log;
+mod logs;
 pub(crate) mod metrics;
 pub(crate) mod open;
 mod optimistic_root;
 mod parts;
-mod payload_store;
 mod peg;
 mod prefetch;
+mod proposal;
 mod recent;
-mod reorged;
 mod reverts;
 mod rules;
-mod side;
-mod snapshot_tries;
 mod steps;
+mod tree;
+mod tries;
 mod view;
 pub(crate) mod witness;
 mod writer;
 
-use std::{
-    mem,
-    sync::{Arc, mpsc::Sender},
-};
+use std::sync::{Arc, mpsc::Sender};
 
 use alloy_primitives::B256;
+use parking_lot::Mutex;
 use warpline_chain::{ChainConfig, ChainSpec, Ethash, Tip};
 use warpline_engine::{Engine, Ethereum, Strategy};
 use warpline_primitives::{RecoveredBlock, StateDiff};
 use warpline_replay::Rejection;
-use warpline_storage::{Database, Durability, StorageError, StoredHeader};
+use warpline_storage::{Database, StorageError, StoredHeader};
 use warpline_trie::StateTrie;
 
 pub use self::{
     arrival::Arrival,
     build::{BlockAttributes, BuildError, NewBlock, Publish},
+    durability::has_log,
     edit::{Edit, Snapshot},
     finality::Finality,
     history::History,
-    log::{encode_block, has_log},
+    log::encode_block,
     open::{Adopted, ChainSource, OpenError},
     view::{ChainState, ChainView},
     writer::ChainReader,
 };
 
 pub(crate) use self::{
+    branch::Purpose,
     build::BuildLimits,
     expected::{ExpectedReads, Keys},
     layers::Layers,
     loaded::LoadedBlock,
     parts::BlockParts,
 };
-use self::{
-    descendants::Descendants,
-    execute::Executed,
-    peg::Peg,
-    recent::RecentBlock,
-    side::{Branch, SideBlock, SideBlocks},
-    snapshot_tries::SnapshotTries,
-    writer::Writer,
-};
-use crate::event::{ChainEvent, EventBlock, EventSender};
+use self::{logs::Logs, peg::Peg, tries::Tries, writer::Writer};
+use crate::event::EventSender;
 
 /// A chain, and the engine that executes new blocks.
 ///
@@ -107,18 +97,8 @@ pub struct Chain {
     options: ChainOptions,
     /// The chain after the last change.
     view: Arc<ChainView>,
-    /// The trie after the head, with the nodes that it has read. `None` at the start and
-    /// after a failure. The next block then reads it from the database.
-    trie: Option<StateTrie>,
-    /// The tries of a development node's newest `evm_snapshot` calls.
-    snapshot_tries: SnapshotTries,
-    /// Number of trie nodes that have changed since `shrink_trie` last counted the cached ones.
-    changed_nodes: usize,
-    side_blocks: SideBlocks,
-    /// Executed blocks on top of the head that wait for a forkchoice update.
-    descendants: Descendants,
-    /// Persists the payloads of the Engine API. `None` without a consensus client.
-    payload_store: Option<payload_store::PayloadStore>,
+    tries: Mutex<Tries>,
+    logs: Logs,
     /// The edits since the head: state changes without a transaction, such as `anvil_setBalance`. The next block
     /// contains them.
     edited: StateDiff,
@@ -320,31 +300,40 @@ impl Chain {
     }
 
     fn import_inner(&mut self, arrival: Arrival) -> Result<Imported, ImportError> {
-        // The writer thread may have committed blocks since this view was taken.
-        self.view = self.reader().view();
-        let hash = arrival.block().hash;
-        if self.view.number(hash)?.is_some() {
-            return Ok(Imported::Known);
+        let (hash, extends) =
+            (arrival.block().hash, arrival.block().header.parent_hash == self.head().hash);
+        let parent = match self.captures.clone().filter(|_| extends) {
+            Some(captures) => Some((
+                captures,
+                self.view.state(),
+                self.tries.get_mut().after(&self.view, true)?.trie,
+            )),
+            None => None,
+        };
+        let inserted = self.insert(arrival, Purpose::Import)?;
+        let Some(block) = self.writer.with_tree(|tree| tree.side_block(hash)) else {
+            return Ok(inserted);
+        };
+        if extends && inserted == Imported::SideBranch {
+            let (ancestor, blocks) = (self.head().header.number, vec![Arc::clone(&block)]);
+            self.extend(&branch::Branch { ancestor, blocks }, None)?;
+        } else if extends || self.tip(&block.header).replaces(self.tip(self.head())) {
+            self.check_credits_again(&self.writer.with_tree(|tree| tree.branch(hash)))?;
+            if let Some(change @ Imported::Reorganised { .. }) = self.set_head(hash)? {
+                return Ok(change);
+            }
+        } else {
+            return Ok(inserted);
         }
-        let is_known = self.side_blocks.contains(hash);
-        if !is_known && arrival.block().header.parent_hash == self.head().hash {
-            return self.extend(arrival);
+        if let Some((captures, state, trie)) = parent {
+            // This fails only if there is no receiver.
+            let _ = captures.send(BlockOnParent {
+                block: Arc::clone(&block.contents.block),
+                state,
+                trie,
+            });
         }
-        // A side branch executes on the stored state of its ancestor, so the database needs all
-        // blocks.
-        self.commit()?;
-        if !is_known {
-            self.add_side_block(self.recovered(arrival)?, None)?;
-        }
-        let branch = self.execute_branch(hash)?;
-        // Blocks that were executed again take more memory than before.
-        self.side_blocks.enforce_limits(&self.view, Some(hash))?;
-        let tip = branch.blocks.last().and_then(|last| Some(last.executed.as_ref()?.0.tip));
-        match tip {
-            Some(tip) if tip.replaces(self.tip()) => self.reorganise(&branch),
-            _ if is_known => Ok(Imported::Known),
-            _ => Ok(Imported::SideBranch),
-        }
+        Ok(Imported::Extended)
     }
 
     /// Waits until all blocks of the chain are on the disk.
@@ -365,9 +354,18 @@ impl Chain {
         Ok(())
     }
 
-    /// The values of the head that the fork choice compares.
-    fn tip(&self) -> Tip {
-        let StoredHeader { header, total_difficulty, .. } = self.view.head();
+    /// Takes the newest view, because the writer thread may have committed blocks.
+    fn refresh(&mut self) {
+        let new = self.reader().view();
+        let old = std::mem::replace(&mut self.view, new);
+        // This view is often the last owner of the written blocks.
+        if old.recent().len() > self.view.recent().len() {
+            background::free(old.recent().to_vec());
+        }
+    }
+
+    /// The values of a block that the fork choice compares.
+    fn tip(&self, StoredHeader { header, total_difficulty, .. }: &StoredHeader) -> Tip {
         let is_merged = if header.number == 0 {
             // The genesis block has no parent on which the rules could depend.
             self.config.rules_at_genesis().is_merged(0)
@@ -376,158 +374,5 @@ impl Chain {
             self.config.rules_after(header.number - 1, of_parent).is_merged(header.number)
         };
         Tip { total_difficulty: *total_difficulty, is_merged }
-    }
-
-    /// Executes a child of the head, and makes it the new head.
-    fn extend(&mut self, arrival: Arrival) -> Result<Imported, ImportError> {
-        let trie = self.take_trie()?;
-        let state = self.view.state();
-        let parent = self.captures.clone().map(|captures| (captures, trie.clone()));
-        let (block, executed, trie) =
-            self.execute_arrival((arrival, None), self.view.head(), &state, trie)?;
-        let block = self.publish(block, executed, trie)?;
-        if let Some((captures, trie)) = parent {
-            // This fails only if there is no receiver.
-            let _ = captures.send(BlockOnParent { block: Arc::clone(&block.block), state, trie });
-        }
-        Ok(Imported::Extended)
-    }
-
-    /// Takes the trie out of the chain, because changing a clone would copy the shared nodes. If
-    /// the next block is invalid, the trie is lost, and the block after it reads the nodes again.
-    fn take_trie(&mut self) -> Result<StateTrie, StorageError> {
-        if let Some(mut trie) = self.trie.take() {
-            // The trie holds all nodes that have changed since the stored state, so it can load the others from that
-            // state.
-            trie.set_source(Arc::new(self.view.stored().state()));
-            return Ok(trie);
-        }
-        self.commit()?;
-        Ok(self.view.state().trie())
-    }
-
-    /// Makes a valid child of the head the new head. `trie` is the trie after it.
-    fn publish(
-        &mut self,
-        block: RecoveredBlock,
-        executed: Executed,
-        trie: StateTrie,
-    ) -> Result<Arc<EventBlock>, StorageError> {
-        let block = Arc::new(RecentBlock::new(block, executed, trie.commits(), &self.view));
-        self.append(block, trie)
-    }
-
-    /// Makes an executed child of the head the new head. `trie` is the trie after it.
-    fn append(
-        &mut self,
-        block: Arc<RecentBlock>,
-        trie: StateTrie,
-    ) -> Result<Arc<EventBlock>, StorageError> {
-        self.log_and_show(&block)?;
-        self.adopt_head(&block, trie)
-    }
-
-    /// Logs a child of the head, and shows it to readers. After a failure, the chain is unchanged.
-    fn log_and_show(&mut self, block: &Arc<RecentBlock>) -> Result<(), StorageError> {
-        // Crash recovery may use the reserved disk space. Otherwise a node with a full disk could
-        // not start.
-        if !self.replays_log {
-            self.reader().check_space()?;
-        }
-        // Recovery executes logged blocks again, which cannot reproduce edits. So a block with
-        // edits skips the log, and is flushed at once.
-        self.view = self.writer.publish(Arc::clone(block), self.edited.is_empty())?;
-        Ok(())
-    }
-
-    /// Updates all that depends on the head, once `block` is [visible](Self::log_and_show).
-    fn adopt_head(
-        &mut self,
-        block: &RecentBlock,
-        trie: StateTrie,
-    ) -> Result<Arc<EventBlock>, StorageError> {
-        // Blocks that compete with the new head become side blocks. This comes before any step that can fail, because
-        // `descendants` must hold only blocks that build on the head.
-        self.side_blocks.add(self.descendants.rebase(block.header.hash));
-        self.changed_nodes += block.changed_nodes();
-        let has_edits = !mem::take(&mut self.edited).is_empty();
-        if has_edits && self.writer.has_log() {
-            self.finish()?;
-        }
-        self.trie = Some(trie);
-        metrics::head(block.number());
-        self.update_peg_record([(&*block.contents.block, &block.contents.receipts[..])])?;
-        self.announce(Vec::new(), vec![Arc::clone(&block.contents)]);
-        self.side_blocks.enforce_limits(&self.view, None)?;
-        self.shrink_trie();
-        Ok(Arc::clone(&block.contents))
-    }
-
-    /// Drops nodes of the trie if too many are in memory.
-    fn shrink_trie(&mut self) {
-        let limit = self.options.cached_nodes;
-        // Counting the nodes takes milliseconds, and is pointless while few have changed.
-        if self.changed_nodes <= limit / 2 {
-            return;
-        }
-        self.changed_nodes = 0;
-        let Some(trie) = &mut self.trie else { return };
-        let unwritten = self.view.recent().first();
-        let written = unwritten.map_or_else(|| trie.commits(), |block| block.commit - 1);
-        trie.halve_above(limit, || (Arc::new(self.view.stored().state()), written));
-    }
-
-    /// Sends an event, if there are receivers.
-    fn announce(&self, removed: Vec<Arc<EventBlock>>, added: Vec<Arc<EventBlock>>) {
-        if let Some(events) = &self.events {
-            // This fails only if there is no receiver.
-            let _ = events.send(Arc::new(ChainEvent { removed, added }));
-        }
-    }
-
-    /// Replaces the blocks after the ancestor of `branch` by the branch. All blocks must be
-    /// written.
-    fn reorganise(&mut self, branch: &Branch) -> Result<Imported, ImportError> {
-        assert!(self.view.recent().is_empty(), "a reorganisation would lose unwritten blocks");
-        let (ancestor, head) = (branch.ancestor.header.number, self.head().header.number);
-        // Bitcoin may have anchored a block while the branch was executed.
-        self.check_revert_to(ancestor)?;
-        branch.blocks.iter().try_for_each(|block| self.check_anchor(&block.incoming.block))?;
-        let removed = self.blocks_after(ancestor)?;
-        // Save the removed blocks before the revert. A pending bitcoin transaction may still anchor one of them, and
-        // the node must then restore that block.
-        self.save_reorged(&removed)?;
-        let new_side_blocks = removed.iter().map(|removed| SideBlock::unexecuted(removed));
-        let new_side_blocks = new_side_blocks.collect();
-        let added: Vec<_> = branch.executed().collect();
-        // One transaction reverts and appends, so a crash leaves the old branch or the new one.
-        let mut writer = self.database().writer()?;
-        writer.revert_to(ancestor)?;
-        let blocks = added.iter().map(|(block, executed)| executed.stored(&block.incoming.block));
-        writer.append(&blocks.collect::<Vec<_>>())?;
-        writer.commit(Durability::Durable)?;
-        self.trie = None;
-        self.snapshot_tries.clear();
-        self.view = self.writer.reload()?;
-        metrics::head(self.head().header.number);
-        self.side_blocks.replace(branch, new_side_blocks);
-        self.update_peg_record(
-            added.iter().map(|(it, done)| (&it.incoming.block, &done.receipts[..])),
-        )?;
-        self.side_blocks.add(self.descendants.rebase(self.view.head().hash));
-        self.side_blocks.enforce_limits(&self.view, None)?;
-        let event = |(block, executed): &(&SideBlock, &Executed)| {
-            Arc::new(EventBlock {
-                block: Arc::new(block.incoming.block.clone()),
-                receipts: Arc::new(executed.receipts.clone()),
-                total_difficulty: block.total_difficulty,
-            })
-        };
-        let added = added.iter().map(event).collect();
-        self.announce(removed, added);
-        Ok(match head - ancestor {
-            0 => Imported::Extended,
-            removed => Imported::Reorganised { ancestor, removed },
-        })
     }
 }

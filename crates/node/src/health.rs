@@ -39,6 +39,8 @@ struct State {
     /// Since when the node is not [synced](Stage::Whole).
     out_of_sync_since: Option<Instant>,
     was_synced: bool,
+    /// When the silence of the consensus client makes the node suspect.
+    client_deadline: Option<Instant>,
     /// The head at the start of the current sync.
     starting_block: Option<u64>,
     /// The concerns that were active at the last logging.
@@ -103,6 +105,8 @@ pub enum Concern {
     SavedMempool,
     /// The disk has only the database's reserve left, so the node adds no block.
     DiskSpace,
+    /// Transactions wait in the mempool, and no peer answers.
+    Relay,
 }
 
 /// The progress of a node that may lack blocks, as block numbers.
@@ -254,30 +258,25 @@ impl Health {
                 .any(|it| matches!(it.0, Database | BlockLog | DiskSpace | Mining | Clock))
     }
 
-    /// Reports that the head is the block that the consensus client has just chosen.
-    pub(crate) fn record_forkchoice(&self) {
-        let reason = "the consensus client has chosen no valid head for a minute";
-        self.postpone(Concern::Consensus, Instant::now() + CONSENSUS_TIMEOUT, reason);
+    /// Starts the wait for the next fork choice. A node that `may_be_behind` is suspect until then.
+    pub(crate) fn awaits_consensus(&self, may_be_behind: bool) {
+        let patience = if may_be_behind { Duration::ZERO } else { CONSENSUS_TIMEOUT };
+        self.0.state.lock().client_deadline = Some(Instant::now() + patience);
     }
 
-    /// As [`record_forkchoice`](Self::record_forkchoice), if the node lacks no block that the client has named.
+    /// Reports that the head is the block that the consensus client has just chosen.
     pub(crate) fn follows_consensus(&self) {
-        self.record_forkchoice();
+        let reason = "the consensus client has chosen no valid head for a minute";
+        self.postpone(Concern::Consensus, Instant::now() + CONSENSUS_TIMEOUT, reason);
+        self.awaits_consensus(false);
         self.clear(Concern::Payloads);
         // The consensus client has sent the blocks that a failed import has left out.
         self.clear(Concern::Import);
         self.set_highest_block(0);
     }
 
-    /// Reports that the consensus client has named a block that the node cannot execute yet.
-    pub(crate) fn lacks_payloads(&self) {
-        self.raise(Concern::Payloads, "the node lacks blocks that its consensus client has named");
-    }
-
-    /// As [`lacks_payloads`](Self::lacks_payloads), with the hash of the missing block.
-    pub(crate) fn lacks_block(&self, hash: alloy_primitives::B256) {
-        let reason =
-            format!("the node lacks blocks that its consensus client has named, up to {hash}");
+    /// Reports that the consensus client has chosen a head that the node cannot reach yet.
+    pub(crate) fn lacks_payloads(&self, reason: impl Display) {
         self.raise(Concern::Payloads, reason);
     }
 
@@ -316,7 +315,7 @@ impl Health {
     }
 
     /// The sync stage of a node with this head. If the node has lost durable blocks, `confirmed` is the last of them.
-    /// The second value says whether a consensus client or an import
+    /// The second value says whether an import
     /// [chooses the head](crate::knowledge::Knowledge::has_external_head).
     pub(crate) fn stage(&self, head: u64, confirmed: u64) -> (Stage, bool) {
         use Concern::{Consensus, DiskSpace, Import, Payloads, SavedMempool};
@@ -326,18 +325,20 @@ impl Health {
         // Until its first contact, a node that was stopped has probably missed blocks.
         let is_starting = !state.was_synced && state.has_just_lost_sync();
         let (stage, has_external_head) = if confirmed > head {
-            (Stage::Healing(confirmed), has(Consensus))
+            (Stage::Healing(confirmed), false)
         } else if has(DiskSpace) && state.highest_block > head {
-            (Stage::CatchingUp, has(Consensus))
+            (Stage::CatchingUp, false)
         } else if is_cluster_ready && !state.active().any(|(concern, _)| concern.is_syncing()) {
-            (Stage::Whole, false)
+            let is_alone = state.client_deadline.is_some_and(|it| it <= Instant::now());
+            let stage = if state.is_behind { Stage::CatchingUp } else { Stage::Suspect };
+            (if is_alone { stage } else { Stage::Whole }, false)
         } else if state.is_behind
             || is_starting && !has(Import) && !has(Consensus)
             || !is_cluster_ready && state.highest_block > head
         {
             (Stage::CatchingUp, false)
         } else if has(Import) || has(Payloads) || has(SavedMempool) {
-            (Stage::CatchingUp, has(Import) || has(Consensus))
+            (Stage::CatchingUp, has(Import))
         } else {
             (Stage::Suspect, false)
         };
@@ -473,6 +474,7 @@ mod tests {
         advance(SECOND).await;
         assert_ne!(health.condition(), Condition::Ready);
         assert_eq!(health.sync_progress(1), None);
+        assert_eq!(health.stage(1, 0), (Stage::Suspect, false));
     }
 
     #[test]

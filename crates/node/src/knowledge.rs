@@ -29,7 +29,7 @@ pub(crate) struct Knowledge {
     pub(crate) blocks: RangeInclusive<u64>,
     /// Whether earlier blocks have expired, or were before the node's snapshot.
     pub(crate) has_gap: bool,
-    /// Whether a consensus client or an imported file chooses the head. The node then still answers
+    /// Whether an imported file chooses the head, or the consensus client that is asking. The node then still answers
     /// about blocks, because that client uses the answers to find out which blocks to send.
     pub(crate) has_external_head: bool,
 }

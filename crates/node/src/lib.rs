@@ -17,7 +17,7 @@
 //! - `service` starts and connects the parts.
 //! - `dev` replaces anvil: its methods, state dumps, forks and a block explorer.
 //! - `rpc` has the JSON-RPC transport and the methods of all nodes.
-//! - `follow` imports the blocks of an upstream node.
+//! - `follow` exchanges blocks and transactions with named peers.
 //! - `sequencer` is the thread that owns the chain, also in a node that only reads.
 //! - `chain` validates, builds and stores blocks, and prunes history.
 //!
@@ -31,7 +31,7 @@
 //!    the newest blocks in memory.
 //! 3. A sequencer or follower appends each new head to the write-ahead log before readers see it. A
 //!    background thread commits blocks in batches, and a start replays the log (ADR 0031, ADR
-//!    0071).
+//!    0071). With a consensus client, the log has each payload and each fork choice (ADR 0088).
 //! 4. One [`peg::Guard`] checks each change of a sidechain, wherever the block comes from (ADR
 //!    0051). The node has no Bitcoin client: it asks a
 //!    [`CreditSource`](warpline_chain::CreditSource).
@@ -102,4 +102,8 @@ pub use service::start::SequencerConfig;
 pub use warpline_pool as pool;
 pub use warpline_profile::abi;
 #[doc(hidden)]
-pub use {chain::Arrival, knowledge::RESTORED_FILE, sequencer::journal::forget_transactions};
+pub use {
+    chain::{Arrival, block_log::logged_final_block},
+    knowledge::RESTORED_FILE,
+    sequencer::journal::forget_transactions,
+};

@@ -50,7 +50,9 @@ impl RpcServer {
         // With the Engine API, the node reports itself as not ready until a consensus client has
         // chosen a head.
         if config.authrpc.enabled {
-            reader.health().raise(Concern::Consensus, "no consensus client has chosen a head yet");
+            reader
+                .health()
+                .raise(Concern::Consensus, "no consensus client has chosen a known head yet");
         }
         // Called for its side effect: it records the `startingBlock` of `eth_syncing`.
         reader.health().sync_progress(reader.view().head().header.number);
@@ -60,8 +62,7 @@ impl RpcServer {
         let send_batch = methods::send_batch(&node);
         let addresses = transport::listen(config, &hooks, &methods, &send_batch, &stopped).await?;
         let authrpc = if config.authrpc.enabled {
-            let mut methods = methods;
-            methods.merge(methods::for_consensus(Arc::clone(&node))?)?;
+            let methods = methods::for_consensus(&node)?;
             Some(transport::listen_for_consensus(config, &methods, &send_batch, &stopped).await?)
         } else {
             None

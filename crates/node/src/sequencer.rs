@@ -15,6 +15,7 @@ mod builder;
 pub(crate) mod clock;
 mod consensus;
 pub(crate) mod journal;
+mod payloads;
 mod schedule;
 mod settings;
 mod stuck;
@@ -38,7 +39,7 @@ use alloy_primitives::{
     map::{AddressMap, AddressSet, B256Map},
 };
 use parking_lot::Mutex;
-use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 use warpline_chain::ChainConfig;
 use warpline_engine::Ethereum;
 use warpline_primitives::StateSource as _;
@@ -52,12 +53,15 @@ use crate::{
     },
 };
 
-pub(crate) use self::settings::{Admission, DevBehavior, Observer, Settings};
 pub use self::{
     agreed::Verdict,
     builder::{Builder, NextBlock},
     clock::Clock,
     consensus::{ChooseError, Chosen, ForkChoice},
+};
+pub(crate) use self::{
+    payloads::{Validity, Wanted},
+    settings::{Admission, DevBehavior, Observer, Settings},
 };
 
 /// The capacity of the broadcast channels for new transactions, in batches.
@@ -100,6 +104,8 @@ pub struct Sequencer {
 
 #[derive(Debug)]
 pub(crate) struct Shared {
+    /// A random hash that only this node does not lack. With it, the relay recognises the node's own URL.
+    pub(crate) id: B256,
     pub(crate) reader: ChainReader,
     chain: ChainConfig,
     decoder: Decoder,
@@ -118,8 +124,8 @@ pub(crate) struct Shared {
     is_notified: AtomicBool,
     /// Whether each new transaction triggers a block (automine).
     mines_at_once: AtomicBool,
-    /// The block that the node needs to follow its consensus client.
-    missing_block: Mutex<Option<B256>>,
+    /// Wakes the task that gets the blocks of a consensus client.
+    wants_blocks: Notify,
     limbo: Mutex<blobs::Limbo>,
     /// Whether a thread gives waiting blobs their cell proofs.
     converts_blobs: AtomicBool,
@@ -183,6 +189,7 @@ impl Sequencer {
         let (messages, received) = channel();
         let decoder = Decoder::new(chain.engine().threads()).map_err(io::Error::other)?;
         let shared = Arc::new(Shared {
+            id: B256::new(rand::random()),
             reader: chain.reader().clone(),
             chain: chain.config().clone(),
             decoder,
@@ -194,7 +201,7 @@ impl Sequencer {
             waiting: Mutex::default(),
             is_notified: AtomicBool::new(false),
             mines_at_once: AtomicBool::new(config.mining == Mining::Automatic),
-            missing_block: Mutex::default(),
+            wants_blocks: Notify::new(),
             limbo: Mutex::default(),
             converts_blobs: AtomicBool::new(false),
             behavior: config.behavior,
@@ -216,6 +223,8 @@ impl Sequencer {
             credits: config.credits,
             awaits_agreement: config.awaits_agreement,
             proposal: None,
+            client: payloads::Client::default(),
+            removed: Vec::new(),
             clock: config.clock,
             timestamp_interval: None,
             next_block: NextBlock::default(),

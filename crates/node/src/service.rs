@@ -3,7 +3,6 @@
 //! A chain with a peg is a Bitcoin sidechain, whose credits are the withdrawals that mint the coins of peg-ins. A
 //! `Concern` is a reason why `/ready` fails.
 
-mod catch_up;
 mod peg;
 mod servers;
 pub(crate) mod start;
@@ -33,8 +32,8 @@ use warpline_storage::StorageError;
 
 use self::servers::Servers;
 use crate::{
-    Chain, ChainReader, Concern, Finality, Health, ImportFileError, ImportProgress, Mining,
-    RESTORED_FILE, Sequencer, SequencerConfig, Stopped,
+    Chain, ChainReader, Concern, Finality, Health, ImportError, ImportFileError, ImportProgress,
+    Mining, RESTORED_FILE, Sequencer, SequencerConfig, Stopped,
     abi::Abis,
     chain::open::has_only_access_lists,
     config::RpcConfig,
@@ -44,7 +43,7 @@ use crate::{
         journal::{self, Print},
     },
     event,
-    follow::{BlockFetcher, BlockMaker, Connection, Upstreams},
+    follow::{BlockMaker, Connection, Peers, Role},
     import_file,
     peg::Refusal,
     rpc::{RpcContext, RpcServerError},
@@ -78,7 +77,7 @@ pub struct ServiceConfig {
     /// A chain with a peg needs it, unless the chain is [bound](Chain::bind_peg) or the node only reads.
     pub credits: Option<Arc<dyn CreditSource>>,
     /// The node whose blocks this one imports. With the Engine API, it imports only those that the consensus client
-    /// needs and does not send.
+    /// needs and does not send, and relays its transactions to that node.
     pub follow: Option<Connection>,
     /// Chain files to import while the servers run, in order. `-` is the standard input.
     pub imports: Vec<PathBuf>,
@@ -197,14 +196,13 @@ pub async fn run(
 pub async fn run_with_peers(
     mut chain: Chain,
     config: ServiceConfig,
-    mut peers: Vec<Connection>,
+    peers: Vec<Connection>,
     started: impl FnOnce(Listening),
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServiceError> {
-    let gossip_peers = config.follow.iter().chain(&peers).cloned().collect();
-    let upstreams =
-        config.follow.clone().map(|first| Upstreams::new(first, std::mem::take(&mut peers)));
-    prepare(&mut chain, &config, !peers.is_empty())?;
+    let awaits_peers = !peers.is_empty() && config.follow.is_none();
+    let connections: Vec<_> = config.follow.iter().cloned().chain(peers).collect();
+    prepare(&mut chain, &config, awaits_peers)?;
     let checks_peg = chain.peg().is_some_and(|guard| guard.source().is_ok());
     let events = event::channel(EVENT_CAPACITY);
     chain.announce_to(events.clone());
@@ -218,23 +216,22 @@ pub async fn run_with_peers(
     let SequencerConfig { dump_to, dev, .. } = &mut sequencer_config;
     let state_file = StateFile::take(dump_to, dev.as_deref(), &chain, &engine)?;
     let (sequencer, mut thread) =
-        Sequencer::start_after_peers(chain, sequencer_config, !peers.is_empty())
+        Sequencer::start_after_peers(chain, sequencer_config, awaits_peers)
             .map_err(ServiceError::Thread)?;
     if let Some(directory) = reader.database().path().parent()
         && config.sequencer.as_ref().is_some_and(|it| it.dev.is_none())
     {
         sequencer.restore_pool(directory)?;
     }
+    let peers =
+        Peers::new(&connections, role(&config, awaits_peers), config.credits.clone(), &sequencer);
     let context = RpcContext {
         reader: reader.clone(),
         chain: rules,
         engine,
         events,
         sequencer: makes_blocks.then(|| sequencer.clone()),
-        block_maker: upstreams
-            .clone()
-            .filter(|_| !config.rpc.authrpc.enabled)
-            .map(|it| BlockMaker(it)),
+        block_maker: config.follow.as_ref().map(|_| BlockMaker(Arc::new(peers.clone()))),
         min_tip: config.min_tip,
         abis: Arc::clone(&config.abis),
         forker: config.forker.clone(),
@@ -256,7 +253,7 @@ pub async fn run_with_peers(
     let agreement = agreement.map(|run| run(sequencer.clone(), reader.clone(), health.clone()));
 
     let (stop, stopped) = watch::channel(false);
-    let sync = sync_blocks(&config, upstreams, peers, &sequencer, &reader, stopped);
+    let sync = sync_blocks(&config, (&peers, awaits_peers), &sequencer, stopped);
     let mines = config.sequencer.as_ref().is_some_and(|it| it.mining != Mining::Manual);
     let agree = async {
         match agreement {
@@ -273,7 +270,7 @@ pub async fn run_with_peers(
         () = state_file.save_regularly(&sequencer) => {}
         _ = sync => {}
         _ = servers::maintain(&sequencer) => {}
-        _ = peg::watch(&sequencer, &reader, gossip_peers, mines), if checks_peg => {}
+        _ = peg::watch(&sequencer, &reader, connections, mines), if checks_peg => {}
         ended = agree => agreed = ended,
     }
     if let Err(error) = &agreed {
@@ -295,9 +292,21 @@ pub async fn run_with_peers(
     sequencer.save_pool(true);
     let written = spawn_blocking(move || reader.written(None)).await??;
     info!(head = written.head().header.number, "stopped");
-    chain.ok().transpose()?;
+    chain.ok().transpose()?.map(Chain::close_log).transpose()?;
     saved?;
     agreed.map_err(ServiceError::Agreement)
+}
+
+const fn role(config: &ServiceConfig, awaits_peers: bool) -> Role {
+    if config.rpc.authrpc.enabled && !awaits_peers {
+        Role::Driven
+    } else if config.follow.is_some() {
+        Role::Follower
+    } else if config.agreement.is_some() {
+        Role::Member
+    } else {
+        Role::Sequencer
+    }
 }
 
 /// Checks the configuration, and sets the chain up for it.
@@ -334,18 +343,29 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
     if !(has_other_nodes || has_consensus) {
         chain.check_complete()?;
     }
-    if has_consensus {
-        chain.open_payload_store()?;
-    }
     chain.reader().health().starts(!config.imports.is_empty(), follows, is_in_cluster);
     let database = chain.database();
-    if config.sequencer.is_some() || follows {
+    if config.sequencer.is_some() || follows || has_consensus {
         database.upgrade()?;
     }
+    if has_consensus {
+        chain.log_choices().map_err(|error| match error {
+            ImportError::Storage(error) => error,
+            error => StorageError::Io {
+                path: database.path().to_owned(),
+                source: io::Error::other(error),
+            },
+        })?;
+        chain.reader().health().awaits_consensus(
+            chain.head().header.number > 0
+                || config.follow.is_some()
+                || chain.check_complete().is_err(),
+        );
+    }
     let is_restored = database.path().parent().is_some_and(|it| it.join(RESTORED_FILE).exists());
-    let may_be_behind =
-        is_restored || chain.head().header.number == 0 || chain.check_complete().is_err();
-    chain.reader().health().set_behind(has_other_nodes && may_be_behind);
+    let is_old = is_restored || chain.check_complete().is_err();
+    let may_be_behind = has_other_nodes && (is_old || chain.head().header.number == 0);
+    chain.reader().health().set_behind(may_be_behind || has_consensus && is_old);
     chain.reader().check_database_health();
     Ok(())
 }
@@ -379,16 +399,13 @@ fn prepare_peg(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Re
 /// Imports the files, and then the blocks of other nodes, until the node stops.
 async fn sync_blocks(
     config: &ServiceConfig,
-    upstreams: Option<Arc<Upstreams>>,
-    peers: Vec<Connection>,
+    (peers, has_peers): (&Peers, bool),
     sequencer: &Sequencer,
-    reader: &ChainReader,
     stopped: watch::Receiver<bool>,
 ) -> Result<Infallible, Stopped> {
     if !config.imports.is_empty() {
         peg::wait_for_bitcoin(sequencer).await?;
         let (paths, stopped) = (config.imports.clone(), stopped.clone());
-        let has_peers = !peers.is_empty();
         let import = move |chain: &mut Chain| {
             // A failed fsync already makes the readiness check fail, so the result is not needed.
             let _ =
@@ -397,23 +414,17 @@ async fn sync_blocks(
         };
         sequencer.run(|builder| builder.change_chain(import)).await?;
     }
-    let new_fetcher = |connection| {
-        BlockFetcher::new(connection, config.credits.clone(), reader.clone(), sequencer.clone())
-    };
-    if let Some(upstreams) = upstreams {
-        if config.rpc.authrpc.enabled {
-            new_fetcher(upstreams as Connection).fill_gaps(stopped).await;
-        } else {
-            upstreams.follow(new_fetcher, stopped).await;
+    match peers.role {
+        Role::Driven => tokio::select! {
+            stopped = peers.fetch_wanted() => return stopped,
+            never = peers.relay() => match never {},
+        },
+        Role::Follower => peers.follow(stopped).await,
+        Role::Sequencer | Role::Member if has_peers => {
+            peg::wait_for_bitcoin(sequencer).await?;
+            return peers.guard_sequencer().await;
         }
-    } else if !peers.is_empty() {
-        let peer_sync = catch_up::PeerSync {
-            peers: peers.into_iter().map(new_fetcher).collect(),
-            sequencer: sequencer.clone(),
-            reader: reader.clone(),
-            is_in_cluster: config.agreement.is_some(),
-        };
-        return peer_sync.run().await;
+        Role::Sequencer | Role::Member => {}
     }
     pending().await
 }

@@ -21,7 +21,7 @@ use alloy_primitives::{Address, B256};
 use warpline_trie::{Nibbles, TrieKey};
 
 /// The newest version of the tables and their encodings. Opening an older database migrates it.
-pub const SCHEMA_VERSION: u32 = 6;
+pub const SCHEMA_VERSION: u32 = 7;
 /// The first schema whose tables are in [`FOLDER_NAME`]. The file [`FILE_NAME`] keeps this version
 /// under later schemas too.
 pub(crate) const FOLDER_SCHEMA: u32 = 5;

@@ -70,9 +70,9 @@ pub(crate) struct NodeArgs {
     import: Vec<PathBuf>,
     #[command(flatten)]
     taking_in: TakingInArgs,
-    /// Import each new block of the node with this JSON-RPC URL, after executing and verifying it. With a consensus
-    /// client, import only the blocks that this client needs and does not send. Can be repeated: the node starts with
-    /// the last URL, and turns to another one when that fails.
+    /// Import each new block of the node with this JSON-RPC URL, after executing and verifying it. Can be repeated: the
+    /// node starts with the last URL, and turns to another one when that fails. With a consensus client, each URL is a
+    /// peer: it gets this node's transactions, and supplies the blocks that the client names and does not send.
     #[arg(long, value_name = "URL", conflicts_with = "mine")]
     follow: Vec<String>,
     /// A header for the requests of --follow, such as `X-Api-Key: VALUE`. Can be repeated.
@@ -495,7 +495,22 @@ pub(crate) fn run(args: &NodeArgs) -> anyhow::Result<u8> {
         bitcoin.follow()?;
     }
     let config = args.service(&chain, follow)?;
+    if args.authrpc.is_enabled()
+        && chain.config().rules_at_genesis().blob_params_at(u64::MAX).is_some()
+    {
+        preload_kzg_setup();
+    }
     serve(chain, config, peers, announce)
+}
+
+/// Spares the first blob a wait of seconds. On Linux, this takes only idle time.
+fn preload_kzg_setup() {
+    // After a failure, the first blob loads the setup.
+    let _ = std::thread::Builder::new().name("kzg".into()).spawn(|| {
+        #[cfg(target_os = "linux")]
+        let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 19);
+        warpline_node::pool::preload_kzg_setup();
+    });
 }
 
 /// Prints the addresses of the servers. With port 0, this is the only way to find them.

@@ -57,7 +57,8 @@ impl Driven {
     }
 
     fn hash(&self, tag: &str) -> Value {
-        self.node.call("eth_getBlockByNumber", &json!([tag, false]))["result"]["hash"].take()
+        let request = Request::rpc("eth_getBlockByNumber", &json!([tag, false]));
+        request.header("Authorization", &authorization(&[7; 32])).send(&self.engine).json()["result"]["hash"].take()
     }
 
     fn update(&self, head: &Value, finalized: &Value, attributes: &Value) -> Value {
@@ -96,9 +97,10 @@ impl Driven {
 
 #[test]
 fn the_valid_and_final_blocks_of_an_earlier_release_stay() {
-    for name in ["44ca2118/consensus", "4da4289e/consensus"] {
+    for name in ["44ca2118/consensus", "4da4289e/consensus", "4bf447b9/consensus"] {
         let sample = warpline_testkit::sample(name);
         let hashes = crate::upgrade_node::read_json(&sample.path().join("hashes.json"));
+        drop(Driven::open(sample.path(), "data", &[]));
         let node = Driven::open(sample.path(), "data", &[]);
         for (tag, number) in [("finalized", 1), ("safe", 2), ("latest", 2)] {
             assert_eq!(node.hash(tag), hashes[number], "{tag}");
@@ -137,9 +139,54 @@ fn valid_and_final_blocks_survive_a_kill() {
     assert_eq!(node.choose(&blocks[3], Some(&blocks[3])), "VALID");
     assert_eq!(node.choose(&blocks[3], None), "VALID");
     assert_eq!(node.hash("finalized"), blocks[3]["blockHash"], "a zero hash changes nothing");
-    let files = fs::read_dir(folder.path().join("node/consensus")).unwrap();
-    let files: Vec<_> = files.map(|file| file.unwrap().file_name()).collect();
-    assert_eq!(files, ["finality"], "the database has all final blocks");
+}
+
+/// Runs `warpline db` in `folder`, and returns its warnings.
+fn db(folder: &Path, words: &str) -> String {
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_warpline"));
+    let output = command.current_dir(folder).arg("db").args(words.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{words}: {output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn the_commands_see_the_choices_of_a_killed_node() {
+    let folder = TempDir::new().unwrap();
+    let (path, node) = (folder.path(), Driven::start(folder.path(), "node", &[]));
+    let blocks = node.make_chain(4);
+    node.choose(&blocks[3], Some(&blocks[1]));
+    drop(node);
+    db(path, "backup backup --datadir node");
+    db(path, "restore backup --datadir copy");
+    assert!(db(path, "snapshot head --datadir node").contains("block 4 is not final"));
+    assert!(!db(path, "snapshot final --block finalized --datadir node").contains("warning"));
+    db(path, "rewind 3 --yes --datadir node");
+    for (name, head) in [("copy", 3), ("node", 2)] {
+        let node = Driven::open(path, name, &[]);
+        assert_eq!(
+            [node.hash("latest"), node.hash("finalized")],
+            [head, 1].map(|it| blocks[it]["blockHash"].clone())
+        );
+    }
+}
+
+#[test]
+#[cfg(feature = "rpc")]
+fn a_gap_beyond_the_tree_is_filled_by_the_one_peer_that_can() {
+    use warpline_testkit::harness::free_port;
+    let folder = TempDir::new().unwrap();
+    let proposer = Driven::start(folder.path(), "proposer", &[]);
+    let head = proposer.make_chain(1_100).pop().unwrap();
+    let rival = Driven::start(folder.path(), "rival", &[]);
+    rival.make(&rival.hash("latest"), 1);
+    let peers = [&proposer.node.http, &rival.node.http, &format!("127.0.0.1:{}", free_port())];
+    let options = peers.map(|it| format!("--follow=http://{it}"));
+    let node = Driven::start(folder.path(), "node", &options.each_ref().map(String::as_str));
+    assert_eq!(node.choose(&head, Some(&head)), "SYNCING");
+    retry(|| match node.hash("finalized") {
+        hash if hash == head["blockHash"] => Ok(()),
+        hash => Err(hash.to_string()),
+    });
 }
 
 #[test]
@@ -193,11 +240,45 @@ fn a_gap_is_filled_although_the_client_repeats_its_old_head() {
     let genesis = json!({ "blockHash": node.hash("earliest") });
     assert_eq!(node.send(&blocks[19]), "SYNCING");
     assert_eq!(node.choose(&genesis, None), "VALID");
-    // That choice may have come after the last missing block, and has then moved it to a side branch.
-    retry(|| match node.node.call("eth_syncing", &json!([]))["result"].take() {
-        Value::Bool(false) => Ok(()),
-        _ if node.hash("latest") == blocks[18]["blockHash"] => Ok(()),
-        progress => Err(progress.to_string()),
-    });
+    let find = || node.node.call("eth_getBlockByHash", &json!([blocks[19]["blockHash"], false]));
+    retry(|| find()["result"].is_object().then_some(()).ok_or_else(|| "unknown".to_owned()));
+    assert_eq!(node.hash("latest"), genesis["blockHash"]);
     assert_eq!(node.choose(&blocks[19], None), "VALID");
+}
+
+#[test]
+#[cfg(feature = "rpc")]
+fn a_node_without_old_blocks_asks_any_peer_about_a_hash_and_never_in_a_circle() {
+    let folder = TempDir::new().unwrap();
+    let archive = Driven::start(folder.path(), "archive", &[]);
+    let head = archive.make_chain(400).pop().unwrap();
+    for words in [
+        "backup backup --datadir archive",
+        "restore backup --datadir node",
+        "prune --history 64 --datadir node",
+    ] {
+        db(folder.path(), words);
+    }
+    let (port, frozen) = (
+        warpline_testkit::harness::free_port(),
+        std::net::TcpListener::bind("127.0.0.1:0").unwrap(),
+    );
+    let options = [
+        format!("--http.port={port}"),
+        format!("--follow=http://{}", archive.node.http),
+        format!("--follow=http://127.0.0.1:{port}"),
+        format!("--follow=http://{}", frozen.local_addr().unwrap()),
+    ];
+    let node = Driven::open(folder.path(), "node", &options.each_ref().map(String::as_str));
+    let receipt = || node.node.call("eth_getTransactionReceipt", &json!([B256::ZERO]));
+    retry(|| {
+        assert_eq!([&archive, &node].map(|it| it.choose(&head, None)), ["VALID"; 2]);
+        receipt()
+            .get("result")
+            .filter(|it| it.is_null())
+            .map(drop)
+            .ok_or_else(|| "an error".to_owned())
+    });
+    drop(archive);
+    assert_eq!(receipt()["error"]["code"], 4444);
 }

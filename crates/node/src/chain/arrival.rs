@@ -1,5 +1,6 @@
 //! A block to import whose senders may not be recovered yet. Recovery then overlaps with execution.
 
+use alloy_eip7928::BlockAccessList;
 use warpline_chain::ChainSpec;
 use warpline_primitives::RecoveredBlock;
 use warpline_replay::{BlockDecodeError, pipeline};
@@ -14,11 +15,13 @@ pub struct Arrival {
     /// Whether senders with the zero address still need recovery. A flag is necessary, because a
     /// development chain can impersonate that address.
     pub(crate) needs_recovery: bool,
+    /// The access list (EIP-7928), if it has come with the block.
+    pub(crate) access_list: Option<BlockAccessList>,
 }
 
 impl From<IncomingBlock> for Arrival {
     fn from(incoming: IncomingBlock) -> Self {
-        Self { incoming, needs_recovery: false }
+        Self { incoming, needs_recovery: false, access_list: None }
     }
 }
 
@@ -33,6 +36,7 @@ impl Arrival {
         Self {
             incoming: IncomingBlock { block, encoded_len: Some(encoded_len) },
             needs_recovery: true,
+            access_list: None,
         }
     }
 

@@ -18,7 +18,7 @@ use alloy_eip7928::{
 use alloy_eips::{eip4895::Withdrawal, eip7685::Requests};
 use alloy_primitives::{Address, B256, Bloom, Bytes, U256};
 use alloy_rlp::Encodable;
-use warpline_chain::{ChainSpec, EthereumHardforks as _, HeaderError, MAX_BLOCK_RLP_LEN, Tip};
+use warpline_chain::{ChainSpec, EthereumHardforks as _, HeaderError, MAX_BLOCK_RLP_LEN};
 use warpline_engine::{
     Budget, BuildEnd, BuiltBlock, Cancellation, ExecuteOptions, ExecutionError, Skipped,
 };
@@ -28,10 +28,12 @@ use warpline_trie::StateTrie;
 
 use super::{
     Chain, ChainView, ExpectedReads,
+    branch::Branch,
     execute::Executed,
     metrics::{self, Phase, timed},
     prefetch,
     recent::RecentBlock,
+    tries::WarmTrie,
 };
 use crate::rollup;
 
@@ -115,7 +117,7 @@ pub(super) struct Sealed {
     pub(super) block: RecoveredBlock,
     pub(super) executed: Executed,
     /// The trie after the block.
-    pub(super) trie: StateTrie,
+    pub(super) trie: WarmTrie,
     /// Whether the block is to become the head.
     is_published: bool,
     pub(super) requests: Requests,
@@ -169,7 +171,10 @@ impl Chain {
             let (block, receipts) = (Arc::new(block), Arc::new(executed.receipts));
             return Ok(NewBlock { block, receipts, requests, skipped });
         }
-        let contents = self.publish(block, executed, trie)?;
+        let block = Arc::new(RecentBlock::new(block, executed, &self.view));
+        let contents = Arc::clone(&block.contents);
+        self.tries.get_mut().keep(block.hash(), trie);
+        self.extend(&Branch { ancestor: block.number() - 1, blocks: vec![block] }, None)?;
         let (block, receipts) = (Arc::clone(&contents.block), Arc::clone(&contents.receipts));
         Ok(NewBlock { block, receipts, requests, skipped })
     }
@@ -187,9 +192,8 @@ impl Chain {
     ) -> Result<Arc<ChainView>, BuildError> {
         let Sealed { block, executed, .. } =
             self.seal_unsigned((attributes, None), candidates, budget.into(), Publish::Never)?;
-        // A trie's commit number tracks which of its nodes the database has. This block is never stored, so 0 will do.
-        let block = RecentBlock::new(block, executed, 0, &self.view);
-        Ok(Arc::new(self.view.with_block(Arc::new(block))))
+        let block = Arc::new(RecentBlock::new(block, executed, &self.view));
+        Ok(self.view.on_branch(self.head().header.number, &[block])?)
     }
 
     /// Builds a block like [`build`](Self::build) without keeping it. Also returns the RLP of its
@@ -236,11 +240,11 @@ impl Chain {
         let rules = self.rules_after(&parent);
         let mut draft = draft(&rules, &parent, attributes, candidates)?;
         limits.budget.bytes = limits.budget.bytes.min(max_bytes(&draft));
-        let mut trie = self.take_trie()?;
+        let WarmTrie { mut trie, base } = self.tries.get_mut().after(&self.view, false)?;
         let built = self.execute_within_list_limit(&rules, &mut draft, limits, &mut trie);
         let BuiltBlock { included, skipped, mut output, end } = built?;
         if end == BuildEnd::Cancelled {
-            self.trie = Some(trie);
+            self.tries.get_mut().keep(parent.hash, WarmTrie { trie, base });
             return Err(BuildError::Failed(ExecutionError::<StorageError>::Cancelled.into()));
         }
         if !self.edited.is_empty() {
@@ -257,9 +261,12 @@ impl Chain {
         };
         let block = retain_included(draft, &included);
         let requests = output.requests.clone();
-        let (block, executed) = seal(&rules, &parent, block, output, &mut trie)?;
+        let (block, executed) = seal(&parent, block, output, &mut trie)?;
         let is_published = parent_trie.is_none();
-        self.trie = parent_trie;
+        if let Some(trie) = parent_trie {
+            self.tries.get_mut().keep(parent.hash, WarmTrie { trie, base });
+        }
+        let trie = WarmTrie { trie, base };
         Ok(Sealed { block, executed, trie, is_published, requests, skipped })
     }
 
@@ -396,7 +403,6 @@ fn retain_included(mut draft: RecoveredBlock, included: &[usize]) -> RecoveredBl
 /// Completes the header of an executed block, and applies its changes to `trie`. After an error, `trie` is
 /// useless.
 fn seal(
-    rules: &ChainSpec,
     parent: &StoredHeader,
     mut block: RecoveredBlock,
     output: BlockOutput,
@@ -431,10 +437,7 @@ fn seal(
     header.block_access_list_hash = header.block_access_list_hash.and(list_hash);
     block.hash = header.hash_slow();
     let executed = Executed {
-        tip: Tip {
-            total_difficulty: parent.total_difficulty,
-            is_merged: rules.is_merged(block.number()),
-        },
+        total_difficulty: parent.total_difficulty,
         receipts,
         state,
         access_list,

@@ -4,23 +4,40 @@
 //! A block is confirmed once it is fsynced to the log, because clients may then have its receipts. A node that has lost
 //! confirmed blocks is healing until it has them again.
 
+mod choices;
+
+use std::path::Path;
+
 use warpline_primitives::RecoveredBlock;
 use warpline_replay::Rejection;
 use warpline_storage::{Database, StorageError};
 
-use super::{Chain, ImportError, IncomingBlock, has_log, log, writer::Logging};
+use super::{
+    Chain, ImportError, IncomingBlock,
+    block_log::{ChoiceStatus, last_choice},
+    log,
+    writer::Logging,
+};
 use crate::knowledge::Stage;
 
 /// The log has lost blocks for which clients have receipts.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error(
-    "the confirmed blocks {} to {last} are lost, because a file in warpline.db/blocks is damaged. Fetch \
-     them from another node with --peer URL, or give them up with `warpline db rewind {head}`",
+    "the confirmed blocks {} to {last} are lost, because a file in warpline.db/blocks or consensus is damaged. Fetch \
+     them from another node with --peer URL or --follow URL, or give them up with `warpline db rewind {head}`",
     head + 1
 )]
 struct LostBlocks {
     head: u64,
     last: u64,
+}
+
+/// Whether `directory` has a log. The database beside it may then lack the newest blocks.
+pub fn has_log(directory: &Path) -> bool {
+    // The replay reports an unreadable log.
+    log::exists(directory)
+        || !last_choice(directory)
+            .is_ok_and(|it| it.is_none_or(|it| it.status == ChoiceStatus::Closed))
 }
 
 impl Chain {
@@ -55,6 +72,7 @@ impl Chain {
     ) -> Result<T, StorageError> {
         self.writer.defer_sync();
         let result = import(self);
+        self.logs.sync()?;
         self.writer.sync().map(|()| result)
     }
 
@@ -88,7 +106,7 @@ impl Chain {
     /// database's log.
     pub(super) fn replay_log(&mut self) -> Result<(), ImportError> {
         let (database, head) = (self.database(), self.head().header.number);
-        let Some(directory) = database.path().parent().filter(|it| has_log(it)) else {
+        let Some(directory) = database.path().parent().filter(|it| log::exists(it)) else {
             return Ok(());
         };
         self.set_restoring(true);

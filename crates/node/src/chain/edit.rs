@@ -11,14 +11,12 @@
 //! any other. Other nodes refuse the block, because its transactions do not lead to this state
 //! root.
 
-use std::sync::Arc;
-
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use warpline_primitives::{AccountDiff, Slots, StateDiff, StateSource as _};
-use warpline_storage::{Durability, StorageError, StoredHeader};
+use warpline_storage::{StorageError, StoredHeader};
 
-use super::{Chain, descendants::Descendants, layers::Layers, metrics, side::SideBlocks};
-use crate::{event::EventBlock, peg::Refusal};
+use super::{Chain, branch::Branch, layers::Layers, tree::BlockTree};
+use crate::peg::Refusal;
 
 /// A change of an account.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,7 +95,7 @@ impl Chain {
 
     /// Returns a snapshot of the current chain.
     pub fn snapshot(&self) -> Snapshot {
-        self.trie.iter().for_each(|trie| self.snapshot_tries.keep(self.head().hash, trie));
+        self.tries.lock().pin(self.head().hash);
         self.light_snapshot()
     }
 
@@ -121,50 +119,20 @@ impl Chain {
             return Ok(false);
         }
         self.check_revert_to(snapshot.number).map_err(|refusal| self.peg_error(refusal))?;
-        let removed = self.blocks_after(snapshot.number)?;
-        if !removed.is_empty() {
-            self.save_reorged(&removed)?;
-            self.remove_after(snapshot)?;
-            (self.side_blocks, self.descendants) = (SideBlocks::default(), Descendants::default());
-            metrics::head(snapshot.number);
+        let mut removed = Vec::new();
+        if snapshot.hash != self.head().hash {
+            removed =
+                self.reorganise(&Branch { ancestor: snapshot.number, blocks: Vec::new() }, None)?;
+            self.writer.with_tree(BlockTree::keep_only_trunk);
+            removed.iter().for_each(|block| self.tries.get_mut().forget(block.hash()));
         }
         self.view = self.writer.set_edits(snapshot.edits.clone());
         self.edited = snapshot.edited.clone();
         self.publish_rules();
         if !removed.is_empty() {
             self.reader().record_revert(snapshot.number);
-            self.announce(removed, Vec::new());
+            self.announce(&removed, &[]);
         }
         Ok(true)
-    }
-
-    /// Removes the blocks after the head of the snapshot: in memory, if the database has none of them.
-    fn remove_after(&mut self, snapshot: &Snapshot) -> Result<(), StorageError> {
-        if self.writer.discard_unwritten_after(snapshot.number) {
-            self.trie = self.snapshot_tries.return_to(snapshot.hash);
-            return Ok(());
-        }
-        self.commit()?;
-        let mut writer = self.database().writer()?;
-        writer.revert_to(snapshot.number)?;
-        writer.commit(Durability::Durable)?;
-        self.writer.reload()?;
-        self.trie = None;
-        self.snapshot_tries.clear();
-        Ok(())
-    }
-
-    /// Returns the blocks after block `number`, newest first.
-    pub(super) fn blocks_after(&self, number: u64) -> Result<Vec<Arc<EventBlock>>, StorageError> {
-        let mut blocks = Vec::new();
-        for number in (number + 1..=self.head().header.number).rev() {
-            let total_difficulty =
-                self.view.header(number)?.map(|it| it.total_difficulty).unwrap_or_default();
-            let receipts = self.view.receipts(number)?.unwrap_or_default();
-            let block = self.view.block(number)?;
-            let event = |block| Arc::new(EventBlock { block, receipts, total_difficulty });
-            blocks.extend(block.map(event));
-        }
-        Ok(blocks)
     }
 }

@@ -4,16 +4,15 @@ use std::sync::Arc;
 
 use alloy_consensus::Header;
 use alloy_eip7928::BlockAccessList;
-use alloy_primitives::{Address, B256};
-use alloy_rlp::Encodable;
-use warpline_chain::{ChainSpec, Tip};
+use alloy_primitives::{B256, U256};
+use warpline_chain::ChainSpec;
 use warpline_primitives::{Receipt, RecoveredBlock, StateDiff};
 use warpline_replay::{PendingSenders, Rejection, pipeline, pre_byzantium_receipts};
-use warpline_storage::{ExecutedBlock, StorageError, StoredHeader};
+use warpline_storage::{StorageError, StoredHeader};
 use warpline_trie::{StateTrie, TrieUpdates};
 
 use super::{
-    Arrival, Chain, ImportError, IncomingBlock, metrics,
+    Arrival, Chain, ImportError, IncomingBlock, Purpose, metrics,
     steps::{Execution, NodeSteps, State},
 };
 
@@ -23,8 +22,7 @@ const OMMER_GENERATIONS: usize = 7;
 /// The result of a valid block.
 #[derive(Clone, Debug)]
 pub(super) struct Executed {
-    /// The values of the block that the fork choice compares.
-    pub(super) tip: Tip,
+    pub(super) total_difficulty: U256,
     pub(super) receipts: Vec<Receipt>,
     pub(super) state: StateDiff,
     pub(super) access_list: Option<BlockAccessList>,
@@ -32,31 +30,16 @@ pub(super) struct Executed {
 }
 
 impl Executed {
-    /// Approximate size in memory.
-    pub(super) fn bytes(&self) -> usize {
+    /// Approximate size of the changes in memory.
+    pub(super) fn change_bytes(&self) -> usize {
         /// Approximate size of a trie node, both in the trie and encoded.
         const NODE_BYTES: usize = 1024;
-        /// Approximate size of an account, a slot, or a log without its data.
+        /// Approximate size of an account or a slot.
         const ENTRY_BYTES: usize = 256;
-        let logs = self.receipts.iter().flat_map(|receipt| receipt.logs());
-        let logs = logs.map(|log| ENTRY_BYTES + log.data.data.len()).sum::<usize>();
         let entries = self.state.accounts().map(|(_, change)| 1 + change.storage.len());
         let entries = entries.sum::<usize>();
         let codes = self.state.codes().values().map(|code| code.len()).sum::<usize>();
-        let list = self.access_list.as_ref().map_or(0, Encodable::length);
-        logs + codes + 2 * list + ENTRY_BYTES * entries + NODE_BYTES * self.updates.written()
-    }
-
-    /// Returns the parts that the database stores.
-    pub(super) fn stored<'a>(&'a self, block: &'a RecoveredBlock) -> ExecutedBlock<'a> {
-        ExecutedBlock {
-            block,
-            total_difficulty: self.tip.total_difficulty,
-            receipts: &self.receipts,
-            state: &self.state,
-            trie: &self.updates,
-            access_list: self.access_list.as_ref(),
-        }
+        codes + ENTRY_BYTES * entries + NODE_BYTES * self.updates.written()
     }
 }
 
@@ -66,77 +49,50 @@ impl Chain {
         Ok(arrival.recovered(self.config.rules_at_genesis())?)
     }
 
-    /// As [`execute_with_access_list`](Self::execute_with_access_list). Also returns the block with all its senders.
-    pub(super) fn execute_arrival(
+    /// Checks and executes a block on `state`, whose trie is `trie`. Returns the block with all its senders, and the trie
+    /// after it.
+    pub(super) fn execute(
         &self,
-        (arrival, list): (Arrival, Option<BlockAccessList>),
+        (mut arrival, purpose): (Arrival, Purpose),
         parent: &StoredHeader,
         state: &State<'_>,
         trie: StateTrie,
     ) -> Result<(RecoveredBlock, Executed, StateTrie), ImportError> {
-        let rules = self.config.rules_at_genesis();
+        let (rules, list) = (self.rules_after(parent), arrival.access_list.take());
         // An OP Stack rollup first converts the block to its own transaction types, which needs the senders. So their
         // recovery cannot overlap with the execution.
-        if !arrival.needs_recovery || rules.op_stack().is_some() {
-            let incoming = self.recovered(arrival)?;
-            let (executed, trie) =
-                self.execute_with_access_list((&incoming, list), parent, state, trie)?;
-            return Ok((incoming.block, executed, trie));
-        }
-        let mut incoming = arrival.incoming;
-        let senders = PendingSenders::unknown(&incoming.block, rules);
-        let (senders, executed, trie) =
-            self.validate((&incoming, list), senders, parent, state, trie)?;
-        pipeline::name_senders(&mut incoming.block, &senders);
-        Ok((incoming.block, executed, trie))
-    }
-
-    /// Checks and executes a block on `state`, whose trie is `trie`. Also returns the trie after
-    /// the block. The engine uses and verifies the block access list (EIP-7928), if there is one.
-    pub(super) fn execute_with_access_list(
-        &self,
-        (incoming, list): (&IncomingBlock, Option<BlockAccessList>),
-        parent: &StoredHeader,
-        state: &State<'_>,
-        trie: StateTrie,
-    ) -> Result<(Executed, StateTrie), ImportError> {
-        let senders = PendingSenders::with(&incoming.block, |part| {
-            part.iter().map(|it| Ok(it.signer())).collect()
-        });
-        let (_, executed, trie) = self.validate((incoming, list), senders, parent, state, trie)?;
-        Ok((executed, trie))
-    }
-
-    fn validate(
-        &self,
-        (incoming, list): (&IncomingBlock, Option<BlockAccessList>),
-        senders: PendingSenders<'_>,
-        parent: &StoredHeader,
-        state: &State<'_>,
-        trie: StateTrie,
-    ) -> Result<(Vec<Address>, Executed, StateTrie), ImportError> {
-        let (block, rules) = (&incoming.block, self.rules_after(parent));
-        self.check(incoming, parent, &rules)?;
+        let recovers = arrival.needs_recovery && rules.op_stack().is_none();
+        let mut incoming = if recovers { arrival.incoming } else { self.recovered(arrival)? };
+        let block = &incoming.block;
+        self.check(&incoming, parent, &rules)?;
         self.check_deadlines(block, &parent.header, &state)?;
-        let steps = NodeSteps { chain: self, rules: &rules, incoming, list: list.into(), state };
+        let senders = match recovers {
+            true => PendingSenders::unknown(block, self.config.rules_at_genesis()),
+            false => {
+                PendingSenders::with(block, |part| part.iter().map(|it| Ok(it.signer())).collect())
+            }
+        };
+        let steps =
+            NodeSteps { chain: self, rules: &rules, incoming: &incoming, list: list.into(), state };
+        let validate = || pipeline::validate(&steps, senders, trie);
         let (senders, Execution { output, roots, .. }, (updates, trie)) =
-            pipeline::validate(&steps, senders, trie)?;
+            self.logs.add_during(block, purpose == Purpose::Answer, validate)?;
         metrics::executed(block.transactions.len(), output.gas_used, &output.work);
         let receipts = match roots {
             Some(roots) => pre_byzantium_receipts(&output.receipts, &roots),
             None => output.receipts,
         };
         let executed = Executed {
-            tip: Tip {
-                total_difficulty: parent.total_difficulty.saturating_add(block.header.difficulty),
-                is_merged: rules.is_merged(block.number()),
-            },
+            total_difficulty: parent.total_difficulty.saturating_add(block.header.difficulty),
             receipts,
             state: output.state,
             access_list: output.access_list,
             updates,
         };
-        Ok((senders, executed, trie))
+        if recovers {
+            pipeline::name_senders(&mut incoming.block, &senders);
+        }
+        Ok((incoming.block, executed, trie))
     }
 
     /// Returns the rules for children of `parent`.
@@ -178,19 +134,10 @@ impl Chain {
         }
         let mut next = incoming.block.header.parent_hash;
         while ancestors.len() < OMMER_GENERATIONS {
-            let block = match self.side_blocks.get(next) {
-                Some(block) => Some(block.clone()),
-                None => match self.view.number(next)? {
-                    Some(number) => {
-                        self.view.block(number)?.map(|block| RecoveredBlock::clone(&block))
-                    }
-                    None => None,
-                },
-            };
-            let Some(block) = block else { break };
+            let Some(block) = self.block_of(next)? else { break };
             included.extend(block.ommers.iter().map(Header::hash_slow));
             next = block.header.parent_hash;
-            ancestors.push(block.header);
+            ancestors.push(block.header.clone());
         }
         Ok((ancestors, included))
     }

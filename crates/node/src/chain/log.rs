@@ -1,5 +1,5 @@
-//! Files of checksummed, versioned records: the payloads of a consensus client, certificates, the
-//! mempool journal, and the write-ahead log `blocks-N.log` of older releases. This release has its
+//! Files of checksummed, versioned records: certificates, the mempool journal, and the
+//! payloads and the write-ahead log `blocks-N.log` of older releases. This release has its
 //! write-ahead log in the [database](Database::log).
 //!
 //! ```text
@@ -19,7 +19,7 @@ use std::{
 
 use alloy_consensus::{Block, BlockBody};
 use alloy_primitives::Address;
-use alloy_rlp::{Decodable, Encodable, RlpDecodable, RlpEncodable};
+use alloy_rlp::{Decodable, Encodable, RlpDecodable};
 use warpline_format::{Newer, frame};
 use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_storage::{Database, StorageError};
@@ -54,18 +54,6 @@ enum UnknownRecord {
 struct Payload {
     block: Block<Transaction>,
     senders: Vec<Address>,
-}
-
-/// A [`Payload`] without a copy of the transactions.
-#[derive(RlpEncodable)]
-struct PayloadRef<'b> {
-    block: Block<&'b Transaction>,
-    senders: Vec<Address>,
-}
-
-pub(super) fn encode(block: &RecoveredBlock) -> Vec<u8> {
-    let senders = block.transactions.iter().map(|transaction| transaction.signer()).collect();
-    encode_record(&PayloadRef { block: plain_block(block), senders })
 }
 
 /// Frames `content` as a record.
@@ -175,8 +163,8 @@ fn files(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
     Ok(files.into_iter().map(|(_, path)| path).collect())
 }
 
-/// Whether `directory` has a log. The database beside it may then lack the newest blocks.
-pub fn has_log(directory: &Path) -> bool {
+/// Whether `directory` has the write-ahead log of a sequencer or follower.
+pub(super) fn exists(directory: &Path) -> bool {
     Database::has_log(directory) || files(directory).is_ok_and(|files| !files.is_empty())
 }
 
@@ -251,6 +239,12 @@ mod tests {
     use alloy_consensus::Header;
 
     use super::*;
+
+    fn encode(block: &RecoveredBlock) -> Vec<u8> {
+        #[derive(alloy_rlp::RlpEncodable)]
+        struct Payload<'b>(Block<&'b Transaction>, Vec<Address>);
+        encode_record(&Payload(plain_block(block), Vec::new()))
+    }
 
     fn block(number: u64) -> RecoveredBlock {
         let header = Header { number, extra_data: vec![7; 20].into(), ..Header::default() };

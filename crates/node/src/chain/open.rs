@@ -14,9 +14,8 @@ use warpline_trie::StateTrie;
 
 use super::{
     Chain, ChainOptions, ImportError,
-    descendants::Descendants,
     fork::{Fork, UpstreamState},
-    side::SideBlocks,
+    logs::Logs,
     writer::Writer,
 };
 
@@ -280,7 +279,7 @@ impl Chain {
         let chain = stored_rules(&database)?;
         let engine = Engine::new(Ethereum::new(Arc::clone(chain.rules_at_genesis())), engine)?;
         let mut chain = Self::with_engine(database, chain, engine, options)?;
-        chain.replay_log().map_err(Box::new)?;
+        chain.replay_log().and_then(|()| chain.replay_choices()).map_err(Box::new)?;
         Ok(chain)
     }
 
@@ -327,16 +326,12 @@ impl Chain {
         writer.set_rules(0, config.clone());
         let mut chain = Self {
             view: writer.reader().view(),
+            logs: Logs::new(writer.reader()),
             writer,
             config,
             engine,
             options,
-            trie: None,
-            snapshot_tries: Default::default(),
-            changed_nodes: 0,
-            side_blocks: SideBlocks::default(),
-            descendants: Descendants::default(),
-            payload_store: None,
+            tries: Default::default(),
             edited: StateDiff::default(),
             ethash: options.verify_pow.then(Ethash::default),
             peg: None,

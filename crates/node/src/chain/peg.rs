@@ -442,8 +442,7 @@ impl Blocks for Chain {
     }
 
     fn link(&self, hash: B256) -> Result<Option<Link>, StorageError> {
-        let non_canonical = self.descendants.get(hash).or_else(|| self.side_blocks.get(hash));
-        non_canonical.map_or_else(|| self.view.link(hash), |block| Ok(Some(link(block))))
+        Ok(self.block_of(hash)?.as_deref().map(link))
     }
 
     fn contains(&self, block: BlockNumHash) -> Result<bool, StorageError> {

@@ -1,24 +1,18 @@
 //! A block that the database may not have yet.
 
-use std::{
-    mem,
-    panic::resume_unwind,
-    sync::Arc,
-    thread::{self, JoinHandle},
-};
+use std::{mem, sync::Arc};
 
 use alloy_eip7928::BlockAccessList;
 use alloy_eips::Encodable2718 as _;
 use alloy_primitives::{B256, map::B256Map};
-use parking_lot::Mutex;
 use warpline_primitives::{Receipt, RecoveredBlock, StateDiff};
-use warpline_storage::{ExecutedBlock, LogRecord, PlacedReceipt, StorageError, StoredHeader};
+use warpline_storage::{ExecutedBlock, PlacedReceipt, StoredHeader};
 use warpline_trie::TrieUpdates;
 
 use super::{execute::Executed, layers::Layers, view::ChainView};
 use crate::event::EventBlock;
 
-/// A block of the chain, with everything that the database stores of it.
+/// A valid block, with everything that the database stores of it.
 #[derive(Debug)]
 pub(super) struct RecentBlock {
     pub(super) header: StoredHeader,
@@ -26,8 +20,8 @@ pub(super) struct RecentBlock {
     pub(super) access_list: Option<BlockAccessList>,
     pub(super) state: StateDiff,
     trie: TrieUpdates,
-    /// The number of the [commit](warpline_trie::StateTrie::commits) that made `trie`.
-    pub(super) commit: u32,
+    /// `layers` have all changes after the block with this number. `None` if the block has lost its changes.
+    base: Option<u64>,
     /// The changes of this block and the recent ones before it.
     pub(super) layers: Layers,
     /// The indices of the transactions, by hash.
@@ -36,63 +30,70 @@ pub(super) struct RecentBlock {
     logs_before: Vec<usize>,
     /// Approximate size in memory.
     pub(super) bytes: usize,
-    /// The thread that encodes the record for the write-ahead log.
-    record: Mutex<Option<JoinHandle<Result<LogRecord, StorageError>>>>,
 }
 
 impl RecentBlock {
     /// Makes a child of the head of `parent`.
-    pub(super) fn new(
-        block: RecoveredBlock,
-        executed: Executed,
-        commit: u32,
-        parent: &ChainView,
+    pub(super) fn new(block: RecoveredBlock, executed: Executed, parent: &ChainView) -> Self {
+        let (change_bytes, base) = (executed.change_bytes(), parent.last_without_layers());
+        let Executed { total_difficulty, receipts, state, access_list, updates } = executed;
+        let layers = parent.layers().with(block.number(), (&state, &updates), base);
+        let contents =
+            EventBlock { block: Arc::new(block), receipts: Arc::new(receipts), total_difficulty };
+        let block = Self::stateless(Arc::new(contents), access_list);
+        Self {
+            bytes: block.bytes + change_bytes,
+            state,
+            trie: updates,
+            base: Some(base),
+            layers,
+            ..block
+        }
+    }
+
+    /// A valid block whose changes of the state are unknown.
+    pub(super) fn stateless(
+        contents: Arc<EventBlock>,
+        access_list: Option<BlockAccessList>,
     ) -> Self {
-        let bytes = transaction_bytes(&block) + executed.bytes();
-        let Executed { tip, receipts, state, access_list, updates } = executed;
-        let total_difficulty = tip.total_difficulty;
-        let (number, hash) = (block.number(), block.hash);
-        let header = StoredHeader { header: block.header.clone(), hash, total_difficulty };
+        let &EventBlock { ref block, ref receipts, total_difficulty } = &*contents;
         let hashes = block.transactions.iter().map(|transaction| *transaction.tx_hash());
         let count =
             |logs: &mut usize, it: &Receipt| Some(mem::replace(logs, *logs + it.logs().len()));
         Self {
+            header: StoredHeader {
+                header: block.header.clone(),
+                hash: block.hash,
+                total_difficulty,
+            },
             indices: hashes.zip(0..).collect(),
             logs_before: receipts.iter().scan(0, count).collect(),
-            layers: parent.layers().with(number, (&state, &updates), parent.last_without_layers()),
-            header,
-            contents: Arc::new(EventBlock {
-                block: Arc::new(block),
-                receipts: Arc::new(receipts),
-                total_difficulty,
-            }),
+            bytes: content_bytes(&contents)
+                + 2 * access_list.as_ref().map_or(0, alloy_rlp::Encodable::length),
+            contents,
             access_list,
-            state,
-            trie: updates,
-            commit,
-            bytes,
-            record: Mutex::default(),
+            state: StateDiff::default(),
+            trie: TrieUpdates::default(),
+            base: None,
+            layers: Layers::default(),
         }
     }
 
-    /// Encodes the log record in the background, so that it is ready when the forkchoice update
-    /// arrives.
-    pub(super) fn prepare_record(self: &Arc<Self>) {
-        // The new thread uses rayon, so a rayon worker that waits for it could deadlock.
-        if rayon::current_thread_index().is_some() {
-            return;
-        }
-        let block = Arc::clone(self);
-        let make = move || LogRecord::of(&block.stored());
-        *self.record.lock() = thread::Builder::new().name("record".into()).spawn(make).ok();
+    pub(super) fn without_state(&self) -> Self {
+        Self::stateless(Arc::clone(&self.contents), self.access_list.clone())
     }
 
-    /// The record for the write-ahead log.
-    pub(super) fn record(&self) -> Result<LogRecord, StorageError> {
-        match self.record.lock().take() {
-            Some(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
-            None => LogRecord::of(&self.stored()),
-        }
+    /// Whether the layers lead from the stored state of the ancestor with this number to the state after the block.
+    pub(super) fn has_state_on(&self, stored: u64) -> bool {
+        self.base.is_some_and(|base| base <= stored)
+    }
+
+    pub(super) const fn hash(&self) -> B256 {
+        self.header.hash
+    }
+
+    pub(super) const fn parent(&self) -> B256 {
+        self.header.header.parent_hash
     }
 
     /// Number of trie nodes that the block has changed.
@@ -119,6 +120,7 @@ impl RecentBlock {
 
     /// The parts that the database stores.
     pub(super) fn stored(&self) -> ExecutedBlock<'_> {
+        assert!(self.base.is_some(), "the database gets only executed blocks");
         ExecutedBlock {
             block: &self.contents.block,
             total_difficulty: self.header.total_difficulty,
@@ -130,10 +132,13 @@ impl RecentBlock {
     }
 }
 
-/// Approximate size of the transactions of a block in memory.
-pub(super) fn transaction_bytes(block: &RecoveredBlock) -> usize {
-    /// Approximate size of a transaction without its data.
+/// Approximate size of the transactions and logs of a block in memory.
+fn content_bytes(EventBlock { block, receipts, .. }: &EventBlock) -> usize {
+    /// Approximate sizes without the data.
     const TRANSACTION_BYTES: usize = 512;
-    let transactions = block.transactions.iter();
-    transactions.map(|tx| TRANSACTION_BYTES + 2 * tx.inner().encode_2718_len()).sum()
+    const LOG_BYTES: usize = 256;
+    let transactions =
+        block.transactions.iter().map(|tx| TRANSACTION_BYTES + 2 * tx.inner().encode_2718_len());
+    let logs = receipts.iter().flat_map(Receipt::logs).map(|log| LOG_BYTES + log.data.data.len());
+    transactions.chain(logs).sum()
 }

@@ -25,7 +25,9 @@ use super::{
     layers::Layers,
     parts::BlockParts,
     recent::RecentBlock,
+    tree::Blocks,
 };
+use crate::event::EventBlock;
 
 /// A snapshot of the chain, which any number of threads can read.
 ///
@@ -33,7 +35,9 @@ use super::{
 #[derive(Debug)]
 pub struct ChainView {
     stored: Arc<View>,
-    /// The blocks after the head of `stored`, oldest first.
+    /// On a side branch that leaves the chain within `stored`, the last common block. The view hides later ones.
+    branch_point: Option<Box<StoredHeader>>,
+    /// The blocks after those of `stored`, oldest first.
     recent: Vec<Arc<RecentBlock>>,
     /// The [edits](super::edit) after each block, by the block's number.
     edits: Arc<BTreeMap<u64, Layers>>,
@@ -51,6 +55,7 @@ impl ChainView {
         let finality = Finality::default();
         Self {
             stored,
+            branch_point: None,
             recent: Vec::new(),
             edits: Arc::default(),
             fork,
@@ -65,6 +70,7 @@ impl ChainView {
         let (edits, fork) = (Arc::clone(&self.edits), self.fork.clone());
         Self {
             stored: Arc::clone(stored),
+            branch_point: None,
             recent,
             edits,
             fork,
@@ -147,12 +153,45 @@ impl ChainView {
         }
     }
 
-    /// This view with a child of the head.
-    pub(super) fn with_block(&self, block: Arc<RecentBlock>) -> Self {
-        let mut recent = Vec::with_capacity(self.recent.len() + 1);
-        recent.extend(self.recent.iter().map(Arc::clone));
-        recent.push(block);
-        self.with(&self.stored, recent)
+    /// This view with other blocks in memory.
+    pub(super) fn with_trunk(&self, trunk: &[Arc<RecentBlock>]) -> Self {
+        self.with(&self.stored, trunk.to_vec())
+    }
+
+    /// The chain as it would be with `blocks` after block `ancestor`. Read its states with [`state_at`](Self::state_at).
+    pub(super) fn on_branch(
+        self: &Arc<Self>,
+        ancestor: u64,
+        blocks: &[Arc<RecentBlock>],
+    ) -> Result<Arc<Self>, StorageError> {
+        if blocks.is_empty() && ancestor == self.head().header.number {
+            return Ok(Arc::clone(self));
+        }
+        let mut view = self.until(ancestor);
+        view.recent.extend_from_slice(blocks);
+        if ancestor < self.stored_number() {
+            let pruned = StorageError::Pruned { number: ancestor, earliest: self.earliest_state() };
+            view.branch_point = Some(Box::new(self.stored.header(ancestor)?.ok_or(pruned)?));
+        }
+        Ok(Arc::new(view))
+    }
+
+    /// Returns the blocks after block `number`.
+    pub(super) fn blocks_after(&self, number: u64) -> Result<Blocks, StorageError> {
+        let mut blocks = Vec::new();
+        for number in number + 1..=self.stored_number() {
+            let (Some(header), Some(block)) = (self.header(number)?, self.block(number)?) else {
+                continue;
+            };
+            let (receipts, total_difficulty) =
+                (self.receipts(number)?.unwrap_or_default(), header.total_difficulty);
+            let list =
+                self.access_list(number)?.and_then(|list| alloy_rlp::decode_exact(list).ok());
+            let contents = Arc::new(EventBlock { block, receipts, total_difficulty });
+            blocks.push(Arc::new(RecentBlock::stateless(contents, list)));
+        }
+        blocks.extend(self.recent.iter().filter(|block| block.number() > number).cloned());
+        Ok(blocks)
     }
 
     /// This view without the blocks in memory after block `number`.
@@ -203,8 +242,25 @@ impl ChainView {
         &self.stored
     }
 
+    fn stored_head(&self) -> &StoredHeader {
+        self.branch_point.as_deref().unwrap_or_else(|| self.stored.head())
+    }
+
     pub(super) fn stored_number(&self) -> u64 {
-        self.stored.head().header.number
+        self.stored_head().header.number
+    }
+
+    /// The state on which the blocks in memory build.
+    pub(super) fn stored_state(&self) -> Result<StateView, StorageError> {
+        match &self.branch_point {
+            Some(point) => self.stored.state_at(point.header.number),
+            None => Ok(self.stored.state()),
+        }
+    }
+
+    /// Whether the database may have a block with this number on another branch.
+    fn hides(&self, number: u64) -> bool {
+        self.branch_point.as_ref().is_some_and(|point| number > point.header.number)
     }
 
     /// The blocks that the database does not have, oldest first.
@@ -216,7 +272,7 @@ impl ChainView {
     pub(super) fn layers(&self) -> Layers {
         match self.recent.last() {
             Some(block) => block.layers.clone(),
-            None => self.written_layers(self.stored.head().hash),
+            None => self.written_layers(self.stored_head().hash),
         }
     }
 
@@ -238,7 +294,7 @@ impl ChainView {
 
     /// The last block of the chain.
     pub fn head(&self) -> &StoredHeader {
-        self.recent.last().map_or_else(|| self.stored.head(), |block| &block.header)
+        self.recent.last().map_or_else(|| self.stored_head(), |block| &block.header)
     }
 
     /// The first block whose state is available.
@@ -253,6 +309,7 @@ impl ChainView {
     pub fn header(&self, number: u64) -> Result<Option<StoredHeader>, StorageError> {
         match self.recent_block(number) {
             Some(block) => Ok(Some(block.header.clone())),
+            None if self.hides(number) => Ok(None),
             None => self.stored.header(number),
         }
     }
@@ -264,6 +321,7 @@ impl ChainView {
     pub fn hash(&self, number: u64) -> Result<Option<B256>, StorageError> {
         match self.recent_block(number) {
             Some(block) => Ok(Some(block.header.hash)),
+            None if self.hides(number) => Ok(None),
             None => self.stored.hash(number),
         }
     }
@@ -275,7 +333,7 @@ impl ChainView {
     pub fn number(&self, hash: B256) -> Result<Option<u64>, StorageError> {
         match self.recent.iter().rev().find(|block| block.header.hash == hash) {
             Some(block) => Ok(Some(block.number())),
-            None => self.stored.number(hash),
+            None => Ok(self.stored.number(hash)?.filter(|number| !self.hides(*number))),
         }
     }
 
@@ -286,6 +344,7 @@ impl ChainView {
     pub fn block(&self, number: u64) -> Result<Option<Arc<RecoveredBlock>>, StorageError> {
         match self.recent_block(number) {
             Some(block) => Ok(Some(Arc::clone(&block.contents.block))),
+            None if self.hides(number) => Ok(None),
             None => Ok(self.stored.block(number)?.map(Arc::new)),
         }
     }
@@ -295,6 +354,7 @@ impl ChainView {
     pub(crate) fn parts(&self, number: u64) -> Result<Option<BlockParts<'_>>, StorageError> {
         match self.recent_block(number) {
             Some(block) => Ok(Some(BlockParts::recent(block))),
+            None if self.hides(number) => Ok(None),
             None => Ok(self.stored.reader(number)?.map(BlockParts::stored)),
         }
     }
@@ -306,6 +366,7 @@ impl ChainView {
     pub fn receipts(&self, number: u64) -> Result<Option<Arc<Vec<Receipt>>>, StorageError> {
         match self.recent_block(number) {
             Some(block) => Ok(Some(Arc::clone(&block.contents.receipts))),
+            None if self.hides(number) => Ok(None),
             None => Ok(self.stored.receipts(number)?.map(Arc::new)),
         }
     }
@@ -319,6 +380,7 @@ impl ChainView {
             Some(block) => {
                 Ok(block.access_list.as_ref().map(|list| alloy_rlp::encode(list).into()))
             }
+            None if self.hides(number) => Ok(None),
             None => self.stored.access_list(number),
         }
     }
@@ -334,7 +396,7 @@ impl ChainView {
         };
         match self.recent.iter().rev().find_map(place) {
             Some(place) => Ok(Some(place)),
-            None => self.stored.transaction(hash),
+            None => Ok(self.stored.transaction(hash)?.filter(|place| !self.hides(place.block))),
         }
     }
 
@@ -366,13 +428,21 @@ impl ChainView {
     /// pruned.
     pub fn state_at(self: &Arc<Self>, number: u64) -> Result<ChainState, StorageError> {
         Ok(match self.recent_block(number) {
-            Some(block) => self.state_with(number, self.stored.state(), block.layers.clone()),
+            Some(_) if self.has_lost_state(number) => {
+                return Err(StorageError::Pruned { number, earliest: self.earliest_state() });
+            }
+            Some(block) => self.state_with(number, self.stored_state()?, block.layers.clone()),
             None => {
                 let stored = self.stored.state_at(number)?;
                 let hash = self.fork.as_ref().map_or(Ok(None), |_| self.stored.hash(number))?;
                 self.state_with(number, stored, self.written_layers(hash.unwrap_or_default()))
             }
         })
+    }
+
+    /// Whether block `number` is a side block that has lost its state changes.
+    pub(crate) fn has_lost_state(&self, number: u64) -> bool {
+        self.recent_block(number).is_some_and(|block| !block.has_state_on(self.stored_number()))
     }
 
     /// An account after block `number`.
@@ -392,6 +462,7 @@ impl ChainView {
 
     /// Returns the state after the head.
     pub fn state(self: &Arc<Self>) -> ChainState {
+        assert!(self.branch_point.is_none(), "a side branch may lack its state");
         self.state_with(self.head().header.number, self.stored.state(), self.layers())
     }
 

@@ -27,12 +27,15 @@ use std::{
 
 use parking_lot::RwLock;
 use warpline_chain::ChainConfig;
-use warpline_storage::{Database, StorageError};
+use warpline_storage::{Database, Durability, LogRecord, StorageError};
 
-pub(super) use self::batch::Logging;
-use self::batch::{MAX_LOG_TIME, Shared};
+use self::batch::Shared;
+pub(super) use self::batch::{Logging, MAX_LOG_TIME};
 pub use self::reader::ChainReader;
-use super::{fork::Fork, history::Expiry, layers::Layers, recent::RecentBlock, view::ChainView};
+use super::{
+    fork::Fork, history::Expiry, layers::Layers, recent::RecentBlock, tree::BlockTree,
+    view::ChainView,
+};
 use crate::health::Concern;
 
 /// Maximum number of unwritten batches. New blocks wait until the disk has caught up.
@@ -77,8 +80,20 @@ impl Writer {
         self.shared.rules.set(first, rules);
     }
 
+    /// The database must be flushed.
     pub(super) fn set_logging(&self, logging: Logging) {
-        self.shared.state.lock().logging = logging;
+        let state = &mut *self.shared.state.lock();
+        (state.logging, state.last_flushed) = (logging, state.view.stored_number());
+    }
+
+    /// A block up to which the database's files have the chain.
+    pub(super) fn last_flushed(&self) -> u64 {
+        self.shared.state.lock().last_flushed
+    }
+
+    /// Lets `access` read the tree, or change its side blocks. Readers wait meanwhile.
+    pub(super) fn with_tree<T>(&self, access: impl FnOnce(&mut BlockTree) -> T) -> T {
+        access(&mut self.shared.state.lock().tree)
     }
 
     pub(super) fn change_expiry<T>(&self, change: impl FnOnce(&mut Expiry) -> T) -> T {
@@ -100,6 +115,15 @@ impl Writer {
         Ok(())
     }
 
+    /// Waits while too many blocks are unwritten.
+    pub(super) fn wait_for_room(&self) -> Result<(), StorageError> {
+        let mut state = self.shared.state.lock();
+        while state.has_batches(MAX_BATCHES) {
+            self.shared.wait_for_batch(&mut state, None)?;
+        }
+        state.check()
+    }
+
     /// Makes `block`, a child of the head, the new head. Waits if too many blocks are unwritten.
     ///
     /// # Errors
@@ -107,21 +131,17 @@ impl Writer {
     /// part of the chain.
     pub(super) fn publish(
         &self,
-        block: Arc<RecentBlock>,
+        block: &Arc<RecentBlock>,
         is_logged: bool,
-    ) -> Result<Arc<ChainView>, StorageError> {
-        let shared = &self.shared;
-        let mut state = shared.state.lock();
-        state.check()?;
-        while state.has_batches(MAX_BATCHES) {
-            shared.wait_for_batch(&mut state, None)?;
-        }
+    ) -> Result<(), StorageError> {
+        self.wait_for_room()?;
+        let (shared, state) = (&self.shared, self.shared.state.lock());
         let (logging, is_deferred) = (state.logging, state.view.synced().is_some());
         drop(state);
         // The log comes before the view. Otherwise a crash could lose a block whose receipts
         // clients have seen (ADR 0031).
-        if is_logged && logging != Logging::Off {
-            let append = || shared.database.log_record(&block.record()?);
+        if is_logged && logging.is_in_database() {
+            let append = || shared.database.log_record(&LogRecord::of(&block.stored())?);
             shared.health.watch_write(Concern::BlockLog, MAX_LOG_TIME, append)?;
             if logging == Logging::Synced && !is_deferred {
                 shared.sync_log()?;
@@ -130,12 +150,37 @@ impl Writer {
         // Any new block clears the health alert about failed block production. Otherwise a former Raft leader, which
         // builds no more blocks, would keep that alert for ever.
         shared.health.clear(Concern::Mining);
-        let mut state = shared.state.lock();
-        state.unwritten_bytes += block.bytes;
-        state.view = Arc::new(state.view.with_block(block));
-        if state.schedule() {
-            shared.changed.notify_all();
+        shared.choose(&mut shared.state.lock(), block.number() - 1, std::slice::from_ref(block));
+        Ok(())
+    }
+
+    /// Replaces the blocks after block `ancestor`, which are `removed`, by `added`. A crash leaves one of the two branches.
+    pub(super) fn replace(
+        &self,
+        ancestor: u64,
+        removed: &[Arc<RecentBlock>],
+        added: &[Arc<RecentBlock>],
+    ) -> Result<Arc<ChainView>, StorageError> {
+        let mut state = self.shared.state.lock();
+        state.check()?;
+        if !state.logging.is_in_database()
+            && ancestor >= state.writes_until.unwrap_or(state.view.stored_number())
+        {
+            return Ok(self.shared.choose(&mut state, ancestor, added));
         }
+        drop(state);
+        self.reader.committed(None)?;
+        let mut writer = self.shared.database.writer()?;
+        writer.revert_to(ancestor)?;
+        if !added.is_empty() {
+            writer.append(&added.iter().map(|block| block.stored()).collect::<Vec<_>>())?;
+        }
+        writer.commit(Durability::Durable)?;
+        let stored = batch::view_after_commit(&self.shared.database)?;
+        let state = &mut *self.shared.state.lock();
+        state.tree.exchange(removed.to_vec(), added, ancestor);
+        state.view = Arc::new(state.view.rebased_on(stored));
+        state.last_flushed = state.view.stored_number();
         Ok(Arc::clone(&state.view))
     }
 
@@ -151,21 +196,6 @@ impl Writer {
         let own = Arc::new(RwLock::new(Arc::clone(&self.shared)));
         reader.move_to(&ChainReader { shared: own, health: self.reader.health.clone() });
         *self.reader.shared.write() = Arc::clone(&self.shared);
-    }
-
-    /// Removes the blocks after block `number`, if only the memory has them. Otherwise returns `false`, and changes
-    /// nothing.
-    pub(super) fn discard_unwritten_after(&self, number: u64) -> bool {
-        if self.has_log() {
-            return false;
-        }
-        let mut state = self.shared.state.lock();
-        if state.is_writing || state.failure.is_some() || state.view.stored_number() > number {
-            return false;
-        }
-        state.view = Arc::new(state.view.until(number));
-        state.unwritten_bytes = state.view.recent().iter().map(|block| block.bytes).sum();
-        true
     }
 
     /// Replaces the edits after the head.

@@ -7,7 +7,7 @@
 use alloy_eips::BlockNumHash;
 use warpline_storage::StorageError;
 
-use super::BlockFetcher;
+use super::Peers;
 use crate::Finality;
 
 /// The block numbers that an upstream node reports.
@@ -24,7 +24,7 @@ impl UpstreamStatus {
     }
 }
 
-impl BlockFetcher {
+impl Peers {
     /// Initialises the finality before an import, because a restart forgets it. If the upstream node has instant
     /// finality, all local blocks are final.
     pub(super) fn init_finality(&self, status: UpstreamStatus) {

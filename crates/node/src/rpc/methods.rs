@@ -28,6 +28,7 @@ mod logs;
 pub(crate) mod node;
 pub(crate) mod otterscan;
 pub(crate) mod parity;
+mod peers;
 mod pending;
 mod pool;
 mod position;
@@ -72,7 +73,13 @@ use crate::Finality;
 
 /// Returns all methods of all namespaces.
 pub(super) fn all(node: &Arc<Node>) -> Result<Methods, RegisterMethodError> {
-    let mut methods = Registry { module: RpcModule::from_arc(Arc::clone(node)), failure: None };
+    let methods = common(node, false);
+    methods.failure.map_or_else(|| Ok(methods.module.into()), Err)
+}
+
+fn common(node: &Arc<Node>, is_for_consensus: bool) -> Registry {
+    let mut methods =
+        Registry { module: RpcModule::from_arc(Arc::clone(node)), failure: None, is_for_consensus };
     node::register(&mut methods);
     blocks::register(&mut methods);
     certificates::register(&mut methods);
@@ -92,21 +99,22 @@ pub(super) fn all(node: &Arc<Node>) -> Result<Methods, RegisterMethodError> {
     traces::register(&mut methods);
     witness::register(&mut methods);
     parity::register(&mut methods);
+    peers::register(&mut methods);
     otterscan::register(&mut methods);
     if let Some(extension) = node.settings.extension {
         extension.register(node, &mut methods);
     }
-    methods.failure.map_or_else(|| Ok(methods.module.into()), Err)
+    methods
 }
 
-/// Returns the methods of the Engine API. Only consensus clients may call them. This also makes
+/// As [`all`], with the Engine API. Only consensus clients may call these methods. This also makes
 /// consensus clients decide which blocks are final.
-pub(super) fn for_consensus(node: Arc<Node>) -> Result<Methods, RegisterMethodError> {
+pub(super) fn for_consensus(node: &Arc<Node>) -> Result<Methods, RegisterMethodError> {
     let reader = &node.context.reader;
     if reader.view().finality() == Finality::Head {
         reader.set_finality(Finality::Blocks { safe: None, finalized: None });
     }
-    let mut methods = Registry { module: RpcModule::from_arc(node), failure: None };
+    let mut methods = common(node, true);
     engine::register(&mut methods);
     methods.failure.map_or_else(|| Ok(methods.module.into()), Err)
 }
@@ -126,6 +134,7 @@ type Normalizer = fn(Option<&str>) -> Option<String>;
 pub(crate) struct Registry {
     module: RpcModule<Node>,
     failure: Option<RegisterMethodError>,
+    is_for_consensus: bool,
 }
 
 impl Registry {
@@ -184,7 +193,8 @@ impl Registry {
                     let deadline = Deadline::after(node.limits.call_time());
                     let call = Call { node: Arc::clone(&node), deadline };
                     let is_cheap = inline::is_cheap(name, params.as_str());
-                    let is_follower = node.context.block_maker.is_some();
+                    let is_follower =
+                        node.context.block_maker.is_some() && node.context.sequencer.is_none();
                     let weight = weight.of_call(name, params.as_str(), is_follower);
                     let work = move || {
                         let run = |params: Option<&str>| answer(&call, params);
@@ -231,14 +241,21 @@ impl Registry {
     /// Registers a method. If it reads chain data, `sync_gate` withholds the answers that could be
     /// wrong while the node lacks blocks.
     fn add_handler(&mut self, name: &'static str, start: Arc<Start>) -> &mut Self {
-        let subject = sync_gate::Subject::of(name);
+        let (subject, is_for_consensus) = (sync_gate::Subject::of(name), self.is_for_consensus);
         self.add(|module| {
             let added = module.register_async_method(name, move |params, node, _| {
                 let start = Arc::clone(&start);
                 async move {
                     let answer = match subject {
                         Some(subject) => {
-                            sync_gate::answer(&node, (name, subject), params, &*start).await
+                            sync_gate::answer(
+                                &node,
+                                (name, subject),
+                                is_for_consensus,
+                                params,
+                                &*start,
+                            )
+                            .await
                         }
                         None => start(Arc::clone(&node), params).await,
                     };

@@ -19,7 +19,7 @@ use crate::pool::PooledTransaction;
 const MAX_LIMBO_BYTES: usize = 256 << 20;
 
 /// The blob transactions that have left the mempool for blocks that are not final, oldest first. Each has the number of
-/// the head at that time.
+/// the head at that time. The [journal](super::journal) keeps them through a restart.
 #[derive(Debug, Default)]
 pub(super) struct Limbo(VecDeque<(u64, Arc<PooledTransaction>)>);
 
@@ -35,6 +35,10 @@ impl Limbo {
         {
             bytes -= oldest.sidecar_len();
         }
+    }
+
+    pub(super) fn transactions(&self) -> Vec<Arc<PooledTransaction>> {
+        self.0.iter().map(|(_, it)| Arc::clone(it)).collect()
     }
 
     /// Removes a transaction, and returns its blobs.

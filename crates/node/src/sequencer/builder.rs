@@ -14,11 +14,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use alloy_consensus::transaction::Recovered;
 use alloy_primitives::{Address, B256, Bytes, keccak256};
 use tokio::sync::oneshot;
 use warpline_chain::{ChainSpec, CreditSource, Credits, HeaderError};
 use warpline_engine::{Budget, Skipped};
-use warpline_primitives::RecoveredBlock;
+use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_storage::{StorageError, StoredHeader};
 
 use super::{
@@ -79,6 +80,9 @@ pub struct Builder {
     /// The cached [pending](super::Sequencer::pending) block, and when it was built.
     pub(crate) preview: Option<(Instant, Arc<ChainView>)>,
     pub(crate) observer: Box<dyn Observer>,
+    pub(super) client: super::payloads::Client,
+    /// The transactions that fork choices have removed, until they return to the mempool.
+    pub(super) removed: Vec<Recovered<Transaction>>,
 }
 
 /// Values for the next block only.

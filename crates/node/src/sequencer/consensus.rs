@@ -1,9 +1,9 @@
-//! Applies the payloads and forkchoice updates of a consensus client.
+//! Applies the fork choices of a consensus client.
 
 use std::sync::Arc;
 
 use alloy_consensus::{crypto::RecoveryError, transaction::Recovered};
-use alloy_eip7928::BlockAccessList;
+use alloy_eips::BlockNumHash;
 use alloy_primitives::{Address, B256, Bytes};
 use warpline_engine::Budget;
 use warpline_primitives::Transaction;
@@ -12,8 +12,8 @@ use warpline_storage::StorageError;
 
 use super::{Builder, Outcome, Sequencer, Stopped};
 use crate::{
-    Arrival, BlockAttributes, BuildError, ChainView, Finality, ImportError, Imported,
-    IncomingBlock, NewBlock, chain::BuildLimits, pool::PooledTransaction,
+    Arrival, BlockAttributes, BuildError, Finality, ImportError, Imported, IncomingBlock, NewBlock,
+    chain::BuildLimits, pool::PooledTransaction,
 };
 
 /// The blocks that a consensus client has chosen, by their hashes.
@@ -59,23 +59,6 @@ impl From<StorageError> for ChooseError {
 }
 
 impl Sequencer {
-    /// Notes the block that the node needs to follow its consensus client.
-    pub(crate) fn set_missing_block(&self, hash: B256) {
-        let before = self.shared.missing_block.lock().replace(hash);
-        self.shared.reader.health().lacks_block(hash);
-        if before != Some(hash) {
-            tracing::warn!(
-                missing = %hash,
-                "the consensus client needs this block; only a node with `--follow URL` can fetch it"
-            );
-        }
-    }
-
-    /// The block that the consensus client needs and the node lacks, if any.
-    pub(crate) fn missing_block(&self) -> Option<B256> {
-        *self.shared.missing_block.lock()
-    }
-
     /// Recovers the senders of a block's transactions, in parallel. Those in the mempool need no
     /// work.
     ///
@@ -115,29 +98,41 @@ impl Sequencer {
     /// # Errors
     /// Fails if the choice contradicts itself, or if the chain cannot be changed.
     pub async fn choose(&self, choice: ForkChoice) -> Result<Chosen, ChooseError> {
-        let (chosen, removed) = self.run(move |builder| builder.choose(choice)).await??;
-        if !removed.is_empty() {
-            let sequencer = self.clone();
-            let add = move || {
-                let rules = sequencer.rules();
-                let pooled = removed.into_iter().filter_map(|tx| {
-                    if !tx.is_eip4844() {
-                        return Some(PooledTransaction::recovered(tx, &rules));
-                    }
-                    let blobs = sequencer.shared.limbo.lock().take(tx.tx_hash())?;
-                    Some(PooledTransaction::recovered(tx, &rules).map(|it| it.with_sidecar(blobs)))
-                });
-                // Transactions that are invalid on the new branch are dropped.
-                sequencer.add(pooled.collect(), false);
-            };
-            // This fails only after a panic, which the runtime reports.
-            let _ = tokio::task::spawn_blocking(add).await;
+        self.run_choice(move |builder| builder.choose(choice)).await?
+    }
+
+    /// Runs a task that may move the head. Removed transactions return to the mempool even if the caller has left.
+    pub(crate) async fn run_choice<T: Send + 'static>(
+        &self,
+        task: impl FnOnce(&mut Builder) -> T + Send + 'static,
+    ) -> Result<T, Stopped> {
+        let sequencer = self.clone();
+        self.run(move |builder| {
+            let result = task(builder);
+            sequencer.take_back(std::mem::take(&mut builder.removed));
+            if let Some(finalized) = sequencer.shared.reader.finality().finalized(u64::MAX) {
+                sequencer.shared.limbo.lock().finalize(finalized);
+            }
+            sequencer.convert_blobs();
+            result
+        })
+        .await
+    }
+
+    /// Returns transactions to the mempool, which drops those that are invalid on the new branch.
+    fn take_back(&self, removed: Vec<Recovered<Transaction>>) {
+        if removed.is_empty() {
+            return;
         }
-        if let Some(finalized) = self.shared.reader.view().finality().finalized(u64::MAX) {
-            self.shared.limbo.lock().finalize(finalized);
-        }
-        self.convert_blobs();
-        Ok(chosen)
+        let rules = self.rules();
+        let pooled = removed.into_iter().filter_map(|tx| {
+            if !tx.is_eip4844() {
+                return Some(PooledTransaction::recovered(tx, &rules));
+            }
+            let blobs = self.shared.limbo.lock().take(tx.tx_hash())?;
+            Some(PooledTransaction::recovered(tx, &rules).map(|it| it.with_sidecar(blobs)))
+        });
+        self.insert(pooled.collect(), false);
     }
 }
 
@@ -150,15 +145,6 @@ impl Builder {
         self.chain.verify(incoming)
     }
 
-    /// Executes a block with its access list (EIP-7928), if it has one, and leaves the head as it is.
-    pub(crate) fn verify_listed(
-        &mut self,
-        arrival: Arrival,
-        list: Option<BlockAccessList>,
-    ) -> Result<Imported, ImportError> {
-        self.chain.verify_arrival(arrival, list)
-    }
-
     /// Whether the block was made with proof of work. `None` if it is unknown.
     ///
     /// # Errors
@@ -167,19 +153,16 @@ impl Builder {
         Ok(self.chain.header_of(hash)?.map(|header| !header.difficulty.is_zero()))
     }
 
-    /// Changes the chain, and returns the transactions that it no longer contains.
-    fn choose(
-        &mut self,
-        mut choice: ForkChoice,
-    ) -> Result<(Chosen, Vec<Recovered<Transaction>>), ChooseError> {
+    /// Changes the chain and the mempool. Call it within [`Sequencer::run_choice`].
+    pub(super) fn choose(&mut self, mut choice: ForkChoice) -> Result<Chosen, ChooseError> {
         let before = self.chain.reader().view();
         if let Finality::Blocks { finalized: Some(last), .. } = before.finality()
             && before.number(choice.head)?.is_some_and(|number| number < last)
         {
-            return Ok((Chosen::Final, Vec::new()));
+            return Ok(Chosen::Final);
         }
         if self.chain.header_of(choice.head)?.is_none() {
-            return Ok((Chosen::Unknown, Vec::new()));
+            return Ok(Chosen::Unknown);
         }
         // A final block stays final if the client names none, or an older one.
         if let Finality::Blocks { finalized: Some(last), .. } = before.finality()
@@ -197,42 +180,31 @@ impl Builder {
                 }
             }
         }
-        for hash in [choice.safe, choice.finalized] {
-            if !hash.is_zero() && self.chain.number_on_branch(choice.head, hash)?.is_none() {
-                return Err(ChooseError::NoAncestor(hash));
-            }
+        let mut finals = [choice.safe, choice.finalized].map(|hash| BlockNumHash::new(0, hash));
+        for BlockNumHash { number, hash } in finals.iter_mut().filter(|it| !it.hash.is_zero()) {
+            *number = self
+                .chain
+                .number_on_branch(choice.head, *hash)?
+                .ok_or(ChooseError::NoAncestor(*hash))?;
         }
-        let Some(change) = self.chain.set_head(choice.head)? else {
-            return Ok((Chosen::Unknown, Vec::new()));
+        let removed = self.chain.transactions_left_for(choice.head)?;
+        self.shared.record_return(&removed);
+        let Some(change) = self.chain.choose(choice.head, Some(finals))? else {
+            return Ok(Chosen::Unknown);
         };
-        // The error is returned later, because the mempool must follow the new head in any case.
-        let finalized = self.chain.finalize(choice.safe, choice.finalized);
         self.preview = None;
         let mut with_blobs = self.shared.pool.lock().with_blobs();
-        let mut removed = Vec::new();
         match change {
             Imported::Known | Imported::SideBranch => {}
             Imported::Extended => self.update_pool_since(before.head().header.number)?,
-            Imported::Reorganised { ancestor, .. } => {
-                removed = self.removed_since(&before, ancestor)?;
+            Imported::Reorganised { .. } => {
+                self.removed.extend(removed);
                 self.update_pool(None, Vec::new())?;
             }
         }
         with_blobs.retain(|it| self.shared.pool.lock().get(it.hash()).is_none());
         self.shared.limbo.lock().add(self.head().header.number, with_blobs);
-        finalized?;
-        self.clear_missing_block(before.number(choice.head)?.is_none())?;
-        Ok((Chosen::Done, removed))
-    }
-
-    /// Forgets the missing block if the node has it by now, or if the client has moved on to a new head without it. A
-    /// client that waits for the block repeats its old head.
-    fn clear_missing_block(&self, is_new_head: bool) -> Result<(), StorageError> {
-        let Some(hash) = *self.shared.missing_block.lock() else { return Ok(()) };
-        if is_new_head || self.chain.header_of(hash)?.is_some() {
-            self.shared.missing_block.lock().take_if(|missing| *missing == hash);
-        }
-        Ok(())
+        Ok(Chosen::Done)
     }
 
     /// Tells the mempool about new blocks.
@@ -248,25 +220,6 @@ impl Builder {
             self.shared.send_outcomes(included.map(|tx| (*tx.tx_hash(), Outcome::Included)));
         }
         self.update_pool(None, Vec::new())
-    }
-
-    /// The transactions that an older chain has after block `ancestor`, and the current one lacks.
-    fn removed_since(
-        &self,
-        older: &Arc<ChainView>,
-        ancestor: u64,
-    ) -> Result<Vec<Recovered<Transaction>>, StorageError> {
-        let view = self.chain.reader().view();
-        let mut removed = Vec::new();
-        for number in ancestor + 1..=older.head().header.number {
-            let block = older.block(number)?;
-            for transaction in block.iter().flat_map(|block| &block.transactions) {
-                if view.transaction(*transaction.tx_hash())?.is_none() {
-                    removed.push(transaction.clone());
-                }
-            }
-        }
-        Ok(removed)
     }
 
     /// Builds a child of the head from `candidates`, without changing the chain. Returns the block

@@ -13,8 +13,11 @@ use std::{
     sync::Arc,
 };
 
+use alloy_consensus::transaction::Recovered;
+use alloy_eips::Encodable2718 as _;
 use alloy_primitives::{B256, Bytes, map::B256Map};
 use alloy_rlp::Decodable;
+use warpline_primitives::Transaction;
 use warpline_storage::StorageError;
 
 use super::{Sequencer, Shared};
@@ -76,6 +79,18 @@ pub fn forget_transactions(directory: &Path, hashes: impl Iterator<Item = B256>)
 }
 
 impl Shared {
+    /// Records transactions before a reorganisation removes them, so that a kill in between loses none.
+    pub(super) fn record_return(&self, removed: &[Recovered<Transaction>]) {
+        if !removed.is_empty()
+            && let Some(journal) = &mut *self.journal.lock()
+        {
+            let record = |it: &Recovered<Transaction>| {
+                log::encode_record(&vec![Bytes::from(it.encoded_2718())])
+            };
+            journal.append(&Vec::from_iter(removed.iter().flat_map(record)), self.reader.health());
+        }
+    }
+
     /// Records that these transactions have left the mempool without a block.
     pub(super) fn record_removal(&self, hashes: impl ExactSizeIterator<Item = B256>) {
         if hashes.len() == 0 {
@@ -164,7 +179,19 @@ impl Sequencer {
         let decoded = self.shared.decoder.decode_all(&saved, &rules).into_iter().enumerate();
         let kept =
             decoded.filter(|(index, it)| !it.as_ref().is_ok_and(|it| is_removed(*index, it)));
-        let mut added = self.insert(kept.map(|(_, it)| it).collect(), false);
+        let (mut waiting, view) = (Vec::new(), reader.view());
+        for transaction in kept.filter_map(|(_, it)| it.ok()) {
+            let place = transaction
+                .sidecar()
+                .map_or(Ok(None), |_| view.transaction(*transaction.hash()))?;
+            match place.filter(|it| Some(it.block) > view.finalized()) {
+                Some(place) => {
+                    self.shared.limbo.lock().add(place.block, vec![Arc::new(transaction)])
+                }
+                None => waiting.push(Ok(transaction)),
+            }
+        }
+        let mut added = self.insert(waiting, false);
         // If a sender's account cannot be read, fail before the journal is rewritten without that sender's
         // transactions.
         if let Some(Err(AddError::Storage(error))) =
@@ -217,7 +244,7 @@ impl Sequencer {
         else {
             return;
         };
-        let transactions = pool.transactions();
+        let transactions = [self.shared.limbo.lock().transactions(), pool.transactions()].concat();
         drop(pool);
         let (records, health) = (records(&transactions), self.shared.reader.health());
         let file = File::create(&path).and_then(|mut file| {

@@ -24,7 +24,7 @@ use crate::{
     peg::Refusal,
 };
 
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A node stays ready if its bitcoin node returns within this time.
 const RECONNECT_GRACE: Duration = Duration::from_secs(10);
 
@@ -119,7 +119,7 @@ pub(super) async fn wait_for_bitcoin(sequencer: &Sequencer) -> Result<(), Stoppe
 /// removed it.
 fn check_anchored_branch(chain: &mut Chain) -> Result<(), Refusal> {
     if let Some(Err(Refusal::LacksAnchor(anchor))) = chain.peg().map(|it| it.check_chain(chain))
-        && let Err(error) = chain.restore_reorged(anchor.hash)
+        && let Err(error) = chain.restore_left(anchor.hash)
     {
         return Err(match error.peg_refusal() {
             Some(Refusal::Final(_)) => Refusal::LostBranch(anchor),

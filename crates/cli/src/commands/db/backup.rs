@@ -100,8 +100,10 @@ fn write_backup(
     }
     // After the database, so that the treasury's history has all bitcoin blocks that the chain names.
     for name in file_names(source)? {
-        let is_block_log = name.starts_with("blocks-") && name.ends_with(".log");
-        let is_left_block = name.starts_with(LEFT) && name.ends_with(".rlp");
+        let is_block_log =
+            (name.starts_with("blocks-") || name.starts_with(CONSENSUS)) && name.ends_with(".log");
+        let is_left_block =
+            name.starts_with(LEFT) && (name.ends_with(".rlp") || name.ends_with(".log"));
         if name == TREASURY_HISTORY || is_left_block || (is_block_log && is_stopped) {
             copy(&source.join(&name), &staging.path().join(&name))?;
         } else if name == CLUSTER_LOG {
@@ -112,11 +114,15 @@ fn write_backup(
             if is_stopped {
                 notes.push("if this member was killed, the backup lacks its newest blocks".into());
             }
-        } else if !is_block_log && name != Database::FILE_NAME && name != RESTORED_FILE {
+        } else if !is_block_log
+            && !name.starts_with(CONSENSUS)
+            && name != Database::FILE_NAME
+            && name != RESTORED_FILE
+        {
             notes.push(format!("not included: {name}"));
         }
     }
-    if source.join(CONSENSUS).is_dir() {
+    if source.join(CONSENSUS).is_dir() && !staging.path().join(CONSENSUS).exists() {
         notes.push(format!(
             "not included: {CONSENSUS}, which has the final block's hash and valid blocks outside the chain"
         ));
@@ -152,7 +158,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> anyhow::Result<u8> {
     } else if target.join(TREASURY_HISTORY).exists() {
         "If this node makes blocks, start it with --peg.peer, so that it fetches the newer blocks first."
     } else {
-        "If this node makes blocks, start it with --peer, so that it fetches the newer blocks first."
+        "If this node runs with --mine, start it with --peer, so that it fetches the newer blocks first."
     })?;
     Ok(SUCCESS)
 }
@@ -222,7 +228,7 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     copied.map(drop).with_context(|| format!("cannot copy {}", from.display()))
 }
 
-/// The sorted names of the regular files in `directory`, and in its directory [`LEFT`].
+/// The sorted names of the regular files in `directory`, and in [`LEFT`] and [`CONSENSUS`].
 fn file_names(directory: &Path) -> anyhow::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory).with_context(|| directory.display().to_string())? {
@@ -231,8 +237,8 @@ fn file_names(directory: &Path) -> anyhow::Result<Vec<String>> {
             names.push(entry.file_name().to_string_lossy().into_owned());
         }
     }
-    if directory.join(LEFT).is_dir() {
-        names.extend(file_names(&directory.join(LEFT))?.iter().map(|it| format!("{LEFT}{it}")));
+    for inner in [LEFT, CONSENSUS].into_iter().filter(|it| directory.join(it).is_dir()) {
+        names.extend(file_names(&directory.join(inner))?.iter().map(|it| format!("{inner}{it}")));
     }
     names.sort_unstable();
     Ok(names)

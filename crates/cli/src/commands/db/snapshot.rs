@@ -5,11 +5,12 @@ use std::path::Path;
 use alloy_eips::BlockNumHash;
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use warpline_node::{backup::request_state, snapshot};
+use warpline_node::{backup::request_state, logged_final_block, snapshot};
 use warpline_storage::{Database, StorageError};
 use warpline_terminal::{Output, Printer, SUCCESS};
 
 use crate::shared::{
+    block_chain::warn,
     datadir::{DatadirArgs, TREASURY_HISTORY, open_recovered},
     options::FileArg,
 };
@@ -23,12 +24,27 @@ pub(crate) struct SnapshotArgs {
     /// Output file; `-` for standard output.
     #[arg(value_name = "FILE|-")]
     file: FileArg,
-    /// Number of the block [default: on a chain with a peg the last block that Bitcoin anchors, otherwise
-    /// the newest].
-    #[arg(long, value_name = "N")]
-    block: Option<u64>,
+    /// Number of the block, or the last one that the consensus client has finalized [default: on a chain with a peg the
+    /// last block that Bitcoin anchors, otherwise the newest].
+    #[arg(long, value_name = "N|finalized", value_parser = block)]
+    block: Option<Block>,
     #[command(flatten)]
     datadir: DatadirArgs,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Block {
+    Number(u64),
+    Finalized,
+}
+
+fn block(text: &str) -> Result<Block, &'static str> {
+    match text {
+        "finalized" => Ok(Block::Finalized),
+        _ => {
+            text.parse().map(Block::Number).map_err(|_| "expected a decimal number, or `finalized`")
+        }
+    }
 }
 
 /// Runs the command and returns the exit status.
@@ -42,7 +58,17 @@ pub(crate) fn run(args: &SnapshotArgs) -> anyhow::Result<u8> {
     let history = directory.join(TREASURY_HISTORY);
     let has_default_anchor = args.block.is_none() && history.exists();
     let anchor = has_default_anchor.then(|| last_anchor(&history)).transpose()?;
-    let number = args.block.or(anchor.map(|anchor| anchor.number));
+    let finalized = logged_final_block(&directory)?;
+    let number = match args.block {
+        Some(Block::Number(number)) => Some(number),
+        Some(Block::Finalized) => {
+            Some(finalized.filter(|number| *number > 0).with_context(|| {
+                let (place, advice) = (directory.display(), "wait, or give --block a number");
+                format!("no consensus client has finalized a block in {place}: {advice}")
+            })?)
+        }
+        None => anchor.map(|anchor| anchor.number),
+    };
 
     let mut output = Output::open(file.path(), &[&directory.join(Database::FILE_NAME), &history])?;
     let printer = Printer::new(!output.is_stdout());
@@ -60,6 +86,10 @@ pub(crate) fn run(args: &SnapshotArgs) -> anyhow::Result<u8> {
         "snapshot of block {} {} written to {file}",
         block.number, block.hash
     ))?;
+    if anchor.is_none() && finalized.is_some_and(|last| last < block.number) {
+        let risk = "a node that starts from it cannot leave its branch: use --block finalized";
+        warn(file, &format_args!("block {} is not final, and {risk}", block.number));
+    }
     Ok(SUCCESS)
 }
 

@@ -14,11 +14,14 @@ use warpline_storage::{Database, Durability, StorageError, View};
 
 use crate::{
     chain::{
+        background::AFTER_ANSWER,
         fork::Fork,
         history::Expiry,
         metrics::{Phase, timed},
+        recent::RecentBlock,
         reverts::RevertLog,
         rules::RuleHistory,
+        tree::{BlockTree, bytes_of},
         view::ChainView,
     },
     health::{Concern, Health},
@@ -34,12 +37,14 @@ const BATCH_BLOCKS: usize = 512;
 /// The writer starts early when unwritten blocks reach the size of the database's cache divided by
 /// this number.
 const BATCH_CACHE_DIVISOR: usize = 8;
+/// The most blocks that stay in memory because a consensus client may still replace them.
+const MAX_HELD_BLOCKS: usize = 4;
 /// A commit is made durable after this many blocks, or `MAX_LOGGED_GAS`, which bounds the replay of the write-ahead log
 /// after a crash. A full memtable can force a flush earlier.
 const MAX_LOGGED_BLOCKS: u64 = 8192;
 const MAX_LOGGED_GAS: u64 = 4_000_000_000;
 /// The node is not ready while a write or a sync of the log takes longer.
-pub(super) const MAX_LOG_TIME: Duration = Duration::from_secs(30);
+pub(in crate::chain) const MAX_LOG_TIME: Duration = Duration::from_secs(30);
 /// The node is not ready while the write of a batch takes longer.
 const MAX_BATCH_TIME: Duration = Duration::from_secs(120);
 /// The delay before a batch is retried after a lack of file descriptors.
@@ -54,6 +59,15 @@ pub(in crate::chain) enum Logging {
     Unsynced,
     /// Each block is logged and fsynced before readers see it.
     Synced,
+    /// The [block log](crate::chain::block_log) of a consensus client has each block.
+    Choices,
+}
+
+impl Logging {
+    /// Whether the database's own log gets each new head.
+    pub(super) const fn is_in_database(self) -> bool {
+        matches!(self, Self::Unsynced | Self::Synced)
+    }
 }
 
 #[derive(Debug)]
@@ -69,7 +83,12 @@ pub(super) struct Shared {
 
 #[derive(Debug)]
 pub(super) struct State {
+    pub(super) tree: BlockTree,
+    /// The database with the trunk of `tree`.
     pub(super) view: Arc<ChainView>,
+    pub(super) last_flushed: u64,
+    /// Whether a caller waits until the database has the whole trunk.
+    pub(super) wants_all: bool,
     /// Approximate size of the unwritten blocks in memory.
     pub(super) unwritten_bytes: usize,
     batch_bytes: usize,
@@ -85,8 +104,8 @@ pub(super) struct State {
     deadline: Instant,
     /// Why the blocks in memory cannot be written.
     pub(super) failure: Option<Arc<StorageError>>,
-    /// Whether the writer is in a transaction.
-    pub(super) is_writing: bool,
+    /// The last block of the running transaction.
+    pub(super) writes_until: Option<u64>,
     /// Whether the chain was dropped.
     pub(super) is_stopping: bool,
     /// Whether the writer has ended.
@@ -116,7 +135,14 @@ impl State {
         // With a write-ahead log, the blocks survive a crash, so the writer waits for a larger batch. Fewer commits
         // write less, because each one adds the replaced trie nodes to the history.
         let delay = if self.logging == Logging::Off { IDLE_DELAY } else { MAX_DELAY };
-        let due = if self.has_batches(1) { now } else { self.deadline.min(now + delay) };
+        if self.has_batches(1) {
+            self.deadline = self.deadline.min(if self.logging == Logging::Choices {
+                now + AFTER_ANSWER
+            } else {
+                now
+            });
+        }
+        let due = self.deadline.min(now + delay);
         match self.due {
             // The batch is due already, for example because a caller waits for it. Do not postpone it.
             Some(before) if before <= now => false,
@@ -127,9 +153,22 @@ impl State {
         }
     }
 
-    /// Decides whether the next commit needs an fsync.
-    fn next_durability(&mut self) -> Durability {
-        for block in self.view.recent() {
+    /// The chain up to the last block of the next batch.
+    fn next_batch(&mut self) -> ChainView {
+        let (head, wants_all) =
+            (self.view.head().header.number, std::mem::take(&mut self.wants_all));
+        let holds = self.logging == Logging::Choices && !wants_all && !self.is_stopping;
+        let (finalized, mut bytes) = (self.view.finality().finalized(head), 0);
+        let held = self.tree.trunk().iter().rev().take(MAX_HELD_BLOCKS).take_while(|block| {
+            bytes += block.bytes;
+            holds && Some(block.number()) > finalized && bytes <= self.batch_bytes / 2
+        });
+        self.view.until(head - held.count() as u64)
+    }
+
+    /// Decides whether the commit of `batch` needs an fsync.
+    fn next_durability(&mut self, batch: &ChainView) -> Durability {
+        for block in batch.recent() {
             self.logged_blocks += 1;
             self.logged_gas = self.logged_gas.saturating_add(block.header.header.gas_used);
         }
@@ -177,7 +216,10 @@ impl Shared {
             due: None,
             deadline: Instant::now(),
             failure: None,
-            is_writing: false,
+            writes_until: None,
+            tree: BlockTree::default(),
+            last_flushed: 0,
+            wants_all: false,
             is_stopping: false,
             has_stopped: false,
         };
@@ -189,6 +231,22 @@ impl Shared {
             state: Mutex::new(state),
             changed: Condvar::new(),
         })
+    }
+
+    /// Replaces the trunk after block `ancestor` by `blocks`, and shows it to readers.
+    pub(super) fn choose(
+        &self,
+        state: &mut State,
+        ancestor: u64,
+        blocks: &[Arc<RecentBlock>],
+    ) -> Arc<ChainView> {
+        state.tree.choose(ancestor, blocks);
+        state.unwritten_bytes = bytes_of(state.tree.trunk());
+        state.view = Arc::new(state.view.with_trunk(state.tree.trunk()));
+        if state.schedule() {
+            self.changed.notify_all();
+        }
+        Arc::clone(&state.view)
     }
 
     pub(super) fn sync_log(&self) -> Result<(), StorageError> {
@@ -227,7 +285,12 @@ impl Shared {
                     self.changed.wait_until(&mut state, due);
                 }
                 Some(_) => self.write_batch(&mut state),
-                None if state.is_stopping => break,
+                None if state.is_stopping
+                    && (state.tree.trunk().is_empty() || state.failure.is_some()) =>
+                {
+                    break;
+                }
+                None if state.is_stopping => self.write_batch(&mut state),
                 None => self.changed.wait(&mut state),
             }
         }
@@ -239,15 +302,16 @@ impl Shared {
     /// Writes the blocks that are in memory. The chain may publish more meanwhile.
     fn write_batch(&self, state: &mut MutexGuard<'_, State>) {
         state.due = None;
+        let (view, mut freed) = (state.next_batch(), Vec::new());
         // A caller may have requested a batch while the last one was being written.
-        if state.view.recent().is_empty() {
+        if view.recent().is_empty() {
             // The blocks for which a caller waits may have been removed.
             self.changed.notify_all();
             return;
         }
-        state.is_writing = true;
-        let (view, expiry, durability) =
-            (Arc::clone(&state.view), state.expiry, state.next_durability());
+        let last = view.head().header.number;
+        state.writes_until = Some(last);
+        let (expiry, durability) = (state.expiry, state.next_durability(&view));
         let written = MutexGuard::unlocked(state, || {
             // A node that has lost contact with the source of its blocks prunes nothing. That source may have lost
             // data, and need this node's blocks to recover.
@@ -260,11 +324,15 @@ impl Shared {
                 || timed(Phase::Commit, || write(&self.database, &view, expiry, durability));
             self.health.watch_write(Concern::Database, MAX_BATCH_TIME, commit)
         });
-        state.is_writing = false;
+        state.writes_until = None;
         match written {
             Ok(stored) => {
                 state.view = Arc::new(state.view.rebased_on(stored));
-                state.unwritten_bytes = state.view.recent().iter().map(|block| block.bytes).sum();
+                freed = state.tree.written(last);
+                state.unwritten_bytes = bytes_of(state.tree.trunk());
+                if durability == Durability::Durable {
+                    state.last_flushed = last;
+                }
                 if !state.view.recent().is_empty() && state.due.is_none() {
                     state.schedule();
                 }
@@ -287,7 +355,7 @@ impl Shared {
         }
         self.changed.notify_all();
         // This frees the blocks and can delete files, for which no reader should wait.
-        MutexGuard::unlocked(state, || drop(view));
+        MutexGuard::unlocked(state, || drop((view, freed)));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Instant};
 
+use alloy_primitives::B256;
 use parking_lot::RwLock;
 use warpline_chain::ChainConfig;
 use warpline_storage::{Database, Space, StorageError};
@@ -87,6 +88,20 @@ impl ChainReader {
         Arc::clone(&self.shared.read().state.lock().view)
     }
 
+    /// The newest view, or the branch that ends with block `hash` if that is a side block.
+    pub(crate) fn view_with(&self, hash: B256) -> Result<Arc<ChainView>, StorageError> {
+        let shared = self.shared();
+        let state = shared.state.lock();
+        // A proposal is secret until the consensus client publishes it.
+        let is_public = state.tree.proposal() != Some(hash);
+        let (view, blocks) = (Arc::clone(&state.view), state.tree.branch(hash));
+        drop(state);
+        match blocks.first() {
+            Some(first) if is_public => view.on_branch(first.number() - 1, &blocks),
+            _ => Ok(view),
+        }
+    }
+
     /// Sets which blocks are final. It takes microseconds and does not touch the disk, so the
     /// node can call it for each block. A restart forgets it.
     pub fn set_finality(&self, finality: Finality) {
@@ -157,6 +172,7 @@ impl ChainReader {
         let head = state.view.head().header.number;
         // The chain may become shorter meanwhile.
         while state.view.stored_number() < head && !state.view.recent().is_empty() {
+            state.wants_all = true;
             shared.wait_for_batch(&mut state, deadline)?;
         }
         Ok(Arc::new(state.view.written()))

@@ -109,7 +109,7 @@ fn trace_many(
     (BoundedJson(calls), block): (BoundedJson<Vec<(Request, Value)>>, Option<BlockId>),
 ) -> Result<Box<RawValue>, RpcError> {
     let block = block.or(Some(BlockId::pending()));
-    let context = CallContext::in_view(call, &call.view_of(block), block)?;
+    let context = CallContext::in_view(call, &call.view_of(block)?, block)?;
     let mut steps = Vec::new();
     for (request, types) in calls {
         steps.push(Step {

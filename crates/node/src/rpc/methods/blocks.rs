@@ -15,7 +15,6 @@ use super::{
     Argument, ArgumentError, Call, Inconsistency, Quantity, Registry, RpcError, args::spelling,
     transactions,
 };
-use crate::follow::range::{self, BlockRange};
 use crate::{ChainView, chain::BlockParts, rollup};
 
 pub(super) type RpcBlock = rpc::Block<transactions::RpcTransaction>;
@@ -34,37 +33,7 @@ pub(super) fn register(methods: &mut Registry) {
         .light("eth_getUncleCountByBlockNumber", uncle_count::<NumberOrTag>)
         .light("eth_getUncleByBlockHashAndIndex", uncle::<B256>)
         .light("eth_getUncleByBlockNumberAndIndex", uncle::<NumberOrTag>)
-        .light(range::METHOD, raw_range)
         .light("eth_getBlockAccessList", access_list);
-}
-
-/// Returns at most `count` blocks from `first` on.
-fn raw_range(
-    call: &Call,
-    (Quantity(first), Quantity(count)): (Quantity, Quantity),
-) -> Result<BlockRange, RpcError> {
-    /// An answer ends before it exceeds this size, unless it has a single block.
-    const MAX_BYTES: usize = 2 << 20;
-    let (view, mut blocks, mut bytes) = (call.view(), Vec::new(), 0);
-    let (head, max_bytes) =
-        (view.head(), MAX_BYTES.min(call.limits().response_bytes() as usize / 3));
-    for number in
-        (first..=head.header.number).take_while(|it| it - first < count.min(range::MAX_BLOCKS))
-    {
-        let Some(block) = view.parts(number)? else { break };
-        bytes += block.encoded_len()?;
-        if bytes > max_bytes && number > first {
-            break;
-        }
-        blocks.push(crate::encode_block(&*block.with_first(usize::MAX)?).into());
-    }
-    Ok(BlockRange {
-        blocks,
-        head: U64::from(head.header.number),
-        head_hash: head.hash,
-        finalized: view.finalized().map(U64::from),
-        time: U64::from(crate::Clock::default().now()),
-    })
 }
 
 /// Returns the number of the block with this id, or `None` if the chain has no such block. Fails
@@ -78,7 +47,6 @@ pub(crate) fn find(view: &ChainView, id: BlockId) -> Result<Option<u64>, RpcErro
     let follows_fork = view.fork().is_some_and(|fork| fork.state().number() == view.first_block());
     let first = if follows_fork { 0 } else { view.first_block() };
     Ok(match id {
-        // The database has only canonical blocks, so `require_canonical` changes nothing.
         BlockId::Hash(hash) => super::expired::block_number(view, hash.block_hash)?,
         BlockId::Number(tag) => match tag {
             BlockNumberOrTag::Latest | BlockNumberOrTag::Pending => Some(head),
@@ -156,7 +124,7 @@ pub(super) fn header_by<Id: Into<BlockId>>(
     (id,): (Id,),
 ) -> Result<Option<rpc::Header>, RpcError> {
     let id = id.into();
-    let view = call.view_of(Some(id));
+    let view = call.view_of(Some(id))?;
     let Some(number) = find(&view, id)? else { return Ok(None) };
     let StoredHeader { header, hash, .. } = header(&view, number)?;
     Ok(Some(rpc_header(header, hash)))
@@ -168,7 +136,7 @@ pub(crate) fn find_block(
     id: BlockId,
     is_full: bool,
 ) -> Result<Option<RpcBlock>, RpcError> {
-    let view = call.view_of(Some(id));
+    let view = call.view_of(Some(id))?;
     let Some(number) = find(&view, id)? else { return Ok(None) };
     let mut found = rpc_block(&*block(&view, number)?, is_full);
     // Geth has dropped this member, but anvil and Hardhat have it.
@@ -184,7 +152,7 @@ fn read_parts<T>(
     id: BlockId,
     read: impl FnOnce(&BlockParts<'_>) -> Result<T, StorageError>,
 ) -> Result<Option<T>, RpcError> {
-    let view = call.view_of(Some(id));
+    let view = call.view_of(Some(id))?;
     let Some(number) = find(&view, id)? else { return Ok(None) };
     Ok(Some(read(&parts(&view, number)?)?))
 }
@@ -235,7 +203,7 @@ fn uncle<Id: Into<BlockId>>(
 /// Returns the number and the encoded access list (EIP-7928) of the block with this id. `None` if
 /// the chain has no such block. Fails with [`RpcError::NoAccessList`] if the block has no list.
 pub(super) fn raw_access_list(call: &Call, id: BlockId) -> Result<Option<(u64, Bytes)>, RpcError> {
-    let view = call.view();
+    let view = call.branch_of(id)?;
     let Some(number) = find(&view, id)? else { return Ok(None) };
     let list = view.access_list(number)?.ok_or(RpcError::NoAccessList(number))?;
     Ok(Some((number, list)))

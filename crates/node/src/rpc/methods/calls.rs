@@ -83,7 +83,7 @@ pub(crate) fn execute<T>(
         CallOptions<'_>,
     ) -> Result<T, CallError<StorageError>>,
 ) -> Result<T, RpcError> {
-    let view = call.view_of(block);
+    let view = call.view_of(block)?;
     let mut context = CallContext::in_view(call, &view, block)?;
     let deadline = call.deadline.within(call.limits().evm_time());
     let mut state_overrides = state_overrides.map(|BoundedJson(overrides)| overrides);

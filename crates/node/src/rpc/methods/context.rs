@@ -13,7 +13,7 @@ use super::{
     addresses::LazyAddressIndex,
     batcher::{Batcher, Submission},
     engine::EngineApiState,
-    expired::RecentSubmissions,
+    expired::{OpenLookups, RecentHashes},
     fees::TipCache,
     filters::Filters,
     pool::ThreadPool,
@@ -38,7 +38,8 @@ pub struct RpcContext {
     pub events: EventSender,
     /// Takes transactions and makes blocks. `None` if the node only reads.
     pub sequencer: Option<Sequencer>,
-    /// The upstream sequencer, to which a follower forwards transactions.
+    /// The upstream sequencer, to which a follower forwards transactions. A node with a sequencer only asks it about
+    /// hashes that expired blocks may have.
     pub block_maker: Option<BlockMaker>,
     /// The lowest tip that the node accepts, in wei.
     pub min_tip: u128,
@@ -74,7 +75,10 @@ pub(crate) struct Node {
     pub(crate) pool: ThreadPool,
     pub(super) addresses: LazyAddressIndex,
     /// Recently sent transactions, which cannot be in pruned history.
-    pub(super) submissions: RecentSubmissions,
+    pub(super) submissions: RecentHashes,
+    /// Transactions that peers have offered.
+    pub(super) offers: RecentHashes,
+    pub(super) lookups: OpenLookups,
     /// Batches the transactions of callers that do not wait for the block.
     pub(super) batcher: Arc<Batcher<Submission>>,
     /// Batches the transactions of callers that wait for the block.
@@ -106,7 +110,9 @@ impl Node {
             pool: ThreadPool::new(threads, limits.max_waiting),
             filters: Filters::new(limits.max_filters),
             addresses: LazyAddressIndex::default(),
-            submissions: RecentSubmissions::default(),
+            submissions: RecentHashes::default(),
+            offers: RecentHashes::default(),
+            lookups: OpenLookups::default(),
             batcher: Batcher::new(),
             awaited_batcher: Batcher::new(),
             filter_budget: FilterBudget::default(),
@@ -171,13 +177,23 @@ impl Call {
         self.context().reader.view()
     }
 
+    /// Returns the current view, or a side branch if `id` is the hash of its last block.
+    pub(super) fn branch_of(&self, id: BlockId) -> Result<Arc<ChainView>, RpcError> {
+        match id {
+            BlockId::Hash(it) if it.require_canonical != Some(true) => {
+                Ok(self.context().reader.view_with(it.block_hash)?)
+            }
+            _ => Ok(self.view()),
+        }
+    }
+
     /// Returns the view that has the block with this id. For `pending`, its head is the block that the
     /// node would make now.
-    pub(crate) fn view_of(&self, id: Option<BlockId>) -> Arc<ChainView> {
+    pub(crate) fn view_of(&self, id: Option<BlockId>) -> Result<Arc<ChainView>, RpcError> {
         let sequencer = self.context().sequencer.as_ref();
         let pending = sequencer.filter(|_| id.is_some_and(|id| id.is_pending()));
         let pending = pending.and_then(|sequencer| sequencer.pending(self.deadline.at()));
-        pending.unwrap_or_else(|| self.view())
+        pending.map_or_else(|| self.branch_of(id.unwrap_or_default()), Ok)
     }
 
     /// Waits until the blocks in memory are written to the database, and returns the view. Only the

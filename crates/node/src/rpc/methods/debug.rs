@@ -33,19 +33,19 @@ fn rules(call: &Call, (): ()) -> Result<serde_json::Value, RpcError> {
 }
 
 fn raw_block(call: &Call, (id,): (BlockId,)) -> Result<Bytes, RpcError> {
-    let view = call.view();
+    let view = call.branch_of(id)?;
     let block = blocks::block(&view, blocks::resolve(&view, Some(id))?)?;
     Ok(alloy_rlp::encode(rollup::block_of(&block)).into())
 }
 
 fn raw_header(call: &Call, (id,): (BlockId,)) -> Result<Bytes, RpcError> {
-    let view = call.view();
+    let view = call.branch_of(id)?;
     let header = blocks::header(&view, blocks::resolve(&view, Some(id))?)?;
     Ok(alloy_rlp::encode(header.header).into())
 }
 
 fn raw_receipts(call: &Call, (id,): (BlockId,)) -> Result<Vec<Bytes>, RpcError> {
-    let view = call.view();
+    let view = call.branch_of(id)?;
     let block = blocks::block(&view, blocks::resolve(&view, Some(id))?)?;
     let receipts = receipts_of(&view, &block)?;
     let pairs = block.transactions.iter().zip(&*receipts);

@@ -13,7 +13,6 @@ mod bodies;
 mod building;
 mod choice;
 mod jobs;
-mod orphans;
 mod payload;
 mod rounds;
 mod verification;
@@ -23,8 +22,8 @@ use alloy_rpc_types_engine::{PayloadStatus, PayloadStatusEnum};
 use serde::{Deserialize, Serialize};
 use warpline_chain::{ChainSpec, EthereumHardforks as _};
 
+use self::jobs::PayloadJobs;
 pub(super) use self::{building::Envelope, jobs::block_attributes};
-use self::{jobs::PayloadJobs, orphans::OrphanBlocks, verification::InvalidBlocks};
 use super::{Call, Json, Registry, RpcError};
 use crate::chain::open::has_only_access_lists;
 
@@ -69,11 +68,6 @@ pub(super) fn register(methods: &mut Registry) {
 /// The state of the Engine API between calls.
 #[derive(Debug, Default)]
 pub(super) struct EngineApiState {
-    invalid: InvalidBlocks,
-    orphans: OrphanBlocks,
-    /// Held while orphans (payloads that arrived before their parents) are executed, because such a
-    /// block is then neither in `orphans` nor known to the chain.
-    orphan_lock: tokio::sync::Mutex<()>,
     jobs: PayloadJobs,
 }
 
@@ -99,7 +93,7 @@ pub enum EngineError {
     #[error("unsupported fork: the block is of {0}, which needs another version of this method")]
     Fork(EngineFork),
     /// The new head is too old, so the node no longer has its state.
-    #[error("too deep reorg: the state of the new head is pruned")]
+    #[error("too deep reorg: the new branch starts too far back, or its state is pruned")]
     TooDeep,
     /// The parameters do not fit the version of the method.
     #[error("invalid params: {0}")]

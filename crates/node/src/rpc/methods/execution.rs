@@ -28,7 +28,7 @@ impl CallContext {
     /// Returns the context after the block with this id, by default the head. Fails if the chain
     /// has no such block, or if its state was pruned.
     pub(crate) fn after(call: &Call, id: Option<BlockId>) -> Result<Self, RpcError> {
-        Self::in_view(call, &call.view_of(id), id)
+        Self::in_view(call, &call.view_of(id)?, id)
     }
 
     /// Like [`after`](Self::after), in the given view.
@@ -87,7 +87,7 @@ pub(crate) fn block_with_parent(
     call: &Call,
     id: BlockId,
 ) -> Result<(Arc<RecoveredBlock>, Parent), RpcError> {
-    let view = call.view();
+    let view = call.branch_of(id)?;
     let block = blocks::block(&view, blocks::resolve(&view, Some(id))?)?;
     let parent = Parent::of(call, &view, &block.header)?;
     Ok((block, parent))

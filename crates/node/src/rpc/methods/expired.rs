@@ -5,7 +5,11 @@
 //! payer to pay again. So the answer is an error, unless the transaction was submitted recently, or
 //! the upstream node rules out the pruned blocks (ADR 0085).
 
-use std::{mem, sync::Arc};
+use std::{
+    mem,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use alloy_primitives::{B256, U64, map::B256Map};
 use parking_lot::Mutex;
@@ -19,24 +23,61 @@ use crate::{
     follow::{BlockMaker, range::rpc_call},
 };
 
-/// The capacity of each of the two maps of `RecentSubmissions`. The node remembers between this
+/// The capacity of each of the two maps of `RecentHashes`. The node remembers between this
 /// many transactions and twice as many.
 const GENERATION_SIZE: usize = 100_000;
 
-/// The head's number at the submission of each recent transaction. When the newer of the two maps
+/// The head's number at the arrival of each recent transaction. When the newer of the two maps
 /// is full, it replaces the older one.
 #[derive(Debug, Default)]
-pub(super) struct RecentSubmissions(Mutex<[B256Map<u64>; 2]>);
+pub(super) struct RecentHashes(Mutex<[B256Map<u64>; 2]>);
 
-impl RecentSubmissions {
+impl RecentHashes {
+    /// As [`add`](Self::add), if the node lacks old blocks.
     pub(super) fn record(&self, view: &ChainView, hashes: impl Iterator<Item = B256>) {
         if view.stored().earliest_state() > 0 {
-            let [new, old] = &mut *self.0.lock();
-            new.extend(hashes.map(|hash| (hash, view.head().header.number)));
-            if new.len() >= GENERATION_SIZE {
-                *old = mem::take(new);
-            }
+            self.add(view, hashes);
         }
+    }
+
+    pub(super) fn add(&self, view: &ChainView, hashes: impl Iterator<Item = B256>) {
+        let [new, old] = &mut *self.0.lock();
+        new.extend(hashes.map(|hash| (hash, view.head().header.number)));
+        if new.len() >= GENERATION_SIZE {
+            *old = mem::take(new);
+        }
+    }
+
+    pub(super) fn get(&self, hash: B256) -> Option<u64> {
+        self.0.lock().iter().find_map(|it| it.get(&hash).copied())
+    }
+}
+
+/// The hashes about which a node is asking its peers, or has just done so in vain, with the end of that attempt. Peers
+/// name each other, so its own question can come back.
+#[derive(Debug, Default)]
+pub(super) struct OpenLookups(Mutex<B256Map<Option<Instant>>>);
+
+impl OpenLookups {
+    fn ask_once(&self, hash: B256, ask: impl FnOnce() -> bool) -> bool {
+        const PAUSE: Duration = Duration::from_secs(1);
+        let mut open = self.0.lock();
+        open.retain(|_, end| end.is_none_or(|end| end.elapsed() < PAUSE));
+        if open.contains_key(&hash) {
+            return false;
+        }
+        open.insert(hash, None);
+        let has_answer = parking_lot::MutexGuard::unlocked(&mut open, ask);
+        if has_answer {
+            open.remove(&hash)
+        } else {
+            open.insert(hash, Some(Instant::now()))
+        };
+        has_answer
+    }
+
+    fn is_running(&self, hash: B256) -> bool {
+        self.0.lock().get(&hash) == Some(&None)
     }
 }
 
@@ -54,7 +95,7 @@ pub(super) fn transaction(
 ) -> Result<Option<TransactionPlace>, StorageError> {
     let place = view.transaction(hash)?;
     let (None, Err(expired)) = (place, view.stored().require_hashes()) else { return Ok(place) };
-    let submitted_at = call.node.submissions.0.lock().iter().find_map(|it| it.get(&hash).copied());
+    let submitted_at = call.node.submissions.get(hash);
     // The mempool is checked before a fresh view, because a transaction leaves it only after the
     // newest view has it.
     let is_newer = submitted_at.is_some_and(|head| head >= view.complete_from())
@@ -94,7 +135,12 @@ pub(super) async fn upstream_rules_out_pruned(
             false => rpc_call(&upstream, "eth_getBlockByHash", json!([hash, false])),
         };
         let number = location.map(|it| it?.number);
-        Ok(number.is_ok_and(|it| it.is_none_or(|number| number >= U64::from(view.complete_from()))))
+        number.is_ok_and(|it| it.is_none_or(|number| number >= U64::from(view.complete_from())))
     };
-    node.on_pool(Weight::Upstream, check).await.unwrap_or(false)
+    let check = move |call: &Call| match call.context().sequencer {
+        Some(_) => Ok(call.node.lookups.ask_once(hash, || check(call))),
+        None => Ok(check(call)),
+    };
+    // A returning question must not wait for the thread that has asked it.
+    !node.lookups.is_running(hash) && node.on_pool(Weight::Upstream, check).await.unwrap_or(false)
 }

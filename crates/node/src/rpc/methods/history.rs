@@ -10,6 +10,9 @@ use crate::ChainView;
 impl Call {
     /// Fails if clients may not ask about the state after block `number`.
     pub(super) fn check_history(&self, view: &ChainView, number: u64) -> Result<(), RpcError> {
+        if view.has_lost_state(number) {
+            return Err(RpcError::unknown_hash(view.head().hash));
+        }
         let Some(kept) = self.node.settings.earlier_states else { return Ok(()) };
         let earliest = view.head().header.number.saturating_sub(kept);
         // In a fork, the upstream node has the state of the first block.

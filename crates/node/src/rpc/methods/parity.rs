@@ -56,7 +56,7 @@ fn get(call: &Call, (hash, path): (B256, Json<Vec<U256>>)) -> Result<Option<Valu
 }
 
 fn block(call: &Call, (Block(id),): (Block,)) -> Result<Option<Vec<Value>>, RpcError> {
-    let view = call.view();
+    let view = call.branch_of(id)?;
     let Some(number) = blocks::find(&view, id)? else { return Ok(None) };
     frames_of(call, &view, number).map(Some)
 }
@@ -91,7 +91,7 @@ fn replay_block(
         tx_hash: B256,
         result: Value,
     }
-    let view = call.view();
+    let view = call.branch_of(id)?;
     let Some(number) = blocks::find(&view, id)? else { return Ok(None) };
     let block = blocks::block(&view, number)?;
     if block.transactions.is_empty() {

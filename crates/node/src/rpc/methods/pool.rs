@@ -87,7 +87,7 @@ impl Weight {
             "eth_call" => Self::Call,
             "eth_estimateGas" | "eth_createAccessList" => Self::Estimate,
             "eth_getBlockByHash" | "eth_getBlockByNumber" if has("true") => Self::Blocks,
-            crate::follow::range::METHOD => Self::Blocks,
+            crate::follow::range::METHOD | crate::follow::ANCESTORS_METHOD => Self::Blocks,
             "eth_getTransactionCount" if is_follower && has("pending") => Self::Upstream,
             _ => self,
         }

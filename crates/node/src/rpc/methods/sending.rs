@@ -100,10 +100,26 @@ async fn add_batch(
     deadline: Deadline,
 ) -> Result<Vec<Result<Accepted, AddError>>, RpcError> {
     let (sequencer, is_small) = (sequencer.clone(), is_small(&raw));
-    let work = move || Ok(sequencer.add_encoded(&raw, wants_outcomes));
+    let receiver = Arc::clone(node);
+    let work = move || {
+        let decoded = sequencer.decode(&raw);
+        let hashes: Vec<_> = decoded.iter().map(|it| Some(*it.as_ref().ok()?.hash())).collect();
+        let added = sequencer.add(decoded, wants_outcomes).into_iter().zip(hashes);
+        Ok(Vec::from_iter(added.map(|(added, hash)| {
+            added.or_else(|error| relayed(&receiver, hash, &error).ok_or(error))
+        })))
+    };
     let added = node.run((Weight::Light, is_small), deadline, work).await?;
     node.submissions.record(&node.context.reader.view(), added.iter().flatten().map(|it| it.hash));
     Ok(added)
+}
+
+/// Accepts a refused transaction if a peer has been faster with it. A client may send to all nodes.
+fn relayed(node: &Node, hash: Option<B256>, error: &AddError) -> Option<Accepted> {
+    let hash = hash.filter(|hash| node.offers.get(*hash).is_some())?;
+    let is_known = matches!(error, AddError::Refused(crate::pool::PoolError::AlreadyKnown))
+        || matches!(node.context.reader.view().transaction(hash), Ok(Some(_)));
+    is_known.then_some(Accepted { hash, waits_for: None, outcome: None })
 }
 
 /// Returns the function that answers one `eth_sendRawTransaction`, or consecutive ones of a batch.

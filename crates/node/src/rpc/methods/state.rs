@@ -29,14 +29,14 @@ pub(super) fn register(methods: &mut Registry) {
 /// Returns the state after the block with this id, by default the head. Fails with
 /// [`RpcError::UnknownBlock`] or [`RpcError::Pruned`].
 pub(crate) fn state(call: &Call, id: Option<BlockId>) -> Result<ChainState, RpcError> {
-    let view = call.view_of(id);
+    let view = call.view_of(id)?;
     let number = resolve(&view, id)?;
     call.check_history(&view, number)?;
     Ok(view.state_at(number)?.until(call.deadline.at()))
 }
 
 fn account(call: &Call, address: Address, id: Option<BlockId>) -> Result<Account, RpcError> {
-    let view = call.view_of(id);
+    let view = call.view_of(id)?;
     let number = resolve(&view, id)?;
     call.check_history(&view, number)?;
     Ok(view.account_at(number, address)?.unwrap_or_default())

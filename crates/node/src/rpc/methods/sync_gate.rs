@@ -5,7 +5,7 @@
 //! hash is true at any time.
 //!
 //! In that status, `is_whole` means synced, and `has_gap` that old blocks are pruned.
-//! `has_external_head` means that a consensus client or an imported file chooses the head. A
+//! `has_external_head` means that the caller or an imported file chooses the head. A
 //! `Suspect` node cannot tell whether it is behind, because it has lost or rejects its source of
 //! blocks.
 
@@ -35,6 +35,8 @@ pub(super) enum Subject {
     Block,
     /// The state after the block in the argument with this index.
     State(usize),
+    /// The nonce after the block in the second argument.
+    Nonce,
     /// The blocks of a filter.
     Range,
     /// All blocks, or the mempool.
@@ -63,7 +65,8 @@ impl Subject {
                 | "traceTransaction"
                 | "getContractCreator",
             ) => Self::Transaction,
-            ("eth", "getBalance" | "getTransactionCount" | "getCode" | "getStorageValues")
+            ("eth", "getTransactionCount") => Self::Nonce,
+            ("eth", "getBalance" | "getCode" | "getStorageValues")
             | ("eth", "call" | "estimateGas" | "createAccessList" | "simulateV1" | "feeHistory")
             | ("debug", "traceCall")
             | ("ots", "hasCode") => Self::State(1),
@@ -98,6 +101,7 @@ impl Subject {
                     && !known.has_external_head
                     && ["safe", "finalized"].iter().any(|it| argument(0).contains(it))
             }
+            Self::Nonce => follows_head(argument(1)),
             Self::State(index) if known.stage == Stage::Suspect => {
                 argument(index).contains("pending")
             }
@@ -118,7 +122,13 @@ impl Subject {
         let may_exist = self == Self::Transaction || !known.has_external_head;
         may_exist
             && match answer {
-                Ok(result) => result.get() == "null",
+                Ok(result) if result.get() == "null" => true,
+                // A transaction in the mempool of an outdated node may have its block.
+                Ok(result) => {
+                    self == Self::Transaction
+                        && known.is_outdated()
+                        && result.get().contains(r#""blockHash":null"#)
+                }
                 Err(fault) => matches!(
                     fault,
                     Fault::Rpc(
@@ -171,6 +181,7 @@ fn not_found(method: &str, subject: Subject, hash: B256) -> Answer {
 pub(super) async fn answer(
     node: &Arc<Node>,
     (method, subject): (&str, Subject),
+    is_for_consensus: bool,
     params: Params<'static>,
     start: &Start,
 ) -> Answer {
@@ -179,7 +190,8 @@ pub(super) async fn answer(
         let has_just_lost_sync = reader.health().has_just_lost_sync();
         // The status is read before the method runs, so the method sees at least the blocks in
         // `known`.
-        let known = reader.knowledge();
+        let mut known = reader.knowledge();
+        known.has_external_head |= is_for_consensus;
         if known.is_whole() && !known.has_gap {
             return start(Arc::clone(node), params).await;
         }
@@ -221,7 +233,10 @@ mod tests {
         for (method, params, result, withheld) in [
             ("eth_getTransactionReceipt", r#"["0x1"]"#, "null", 4),
             ("eth_getTransactionReceipt", r#"["0x1"]"#, "{}", 0),
-            ("eth_getTransactionCount", r#"["0x1", "pending"]"#, "1", 3),
+            ("eth_getTransactionByHash", r#"["0x1"]"#, r#"{"blockHash":null}"#, 2),
+            ("eth_getTransactionCount", r#"["0x1", "pending"]"#, "1", 4),
+            ("eth_getTransactionCount", r#"["0x1"]"#, "1", 4),
+            ("eth_getTransactionCount", r#"["0x1", "0x2"]"#, "1", 0),
             ("eth_getBalance", r#"["0x1"]"#, "1", 2),
             ("eth_getBalance", r#"["0x1", {"blockNumber": "finalized"}]"#, "1", 2),
             ("eth_getBalance", r#"["0x1", "0x2"]"#, "1", 0),

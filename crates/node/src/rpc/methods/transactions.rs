@@ -291,7 +291,8 @@ fn by_index<Id: Into<BlockId>>(
     call: &Call,
     (id, index): (Id, Quantity),
 ) -> Result<Option<RpcTransaction>, RpcError> {
-    find_by_index(&call.view(), id.into(), index)?.map(into_rpc).transpose()
+    let id = id.into();
+    find_by_index(&*call.branch_of(id)?, id, index)?.map(into_rpc).transpose()
 }
 
 /// Returns the encoded transaction with this hash.
@@ -304,7 +305,8 @@ fn raw_by_index<Id: Into<BlockId>>(
     call: &Call,
     (id, index): (Id, Quantity),
 ) -> Result<Option<Bytes>, RpcError> {
-    find_by_index(&call.view(), id.into(), index)?.map(encoded).transpose()
+    let id = id.into();
+    find_by_index(&*call.branch_of(id)?, id, index)?.map(encoded).transpose()
 }
 
 /// Reads the receipts of a block, one per transaction.
@@ -432,7 +434,7 @@ fn block_receipts(
     call: &Call,
     (id,): (BlockId,),
 ) -> Result<Option<Vec<ExtendedReceipt>>, RpcError> {
-    let view = call.view();
+    let view = call.branch_of(id)?;
     let Some(number) = find(&view, id)? else { return Ok(None) };
     let block = blocks::block(&view, number)?;
     Ok(Some(extended_receipts(call, &block, &receipts_of(&view, &block)?)))

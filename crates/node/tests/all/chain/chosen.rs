@@ -1,6 +1,6 @@
 //! Blocks that are verified first, and chosen later or never.
 
-use warpline_node::{ImportError, Imported};
+use warpline_node::{ChainOptions, ImportError, Imported};
 use warpline_replay::Rejection;
 
 use super::{
@@ -81,7 +81,7 @@ fn ancestry(blocks: &[(usize, Built)], mut index: usize) -> Vec<&Built> {
 fn the_head_can_move_to_any_block_of_a_tree() {
     const BLOCKS: usize = 24;
     let builder = Builder::new(true);
-    for seed in 1..=6_u32 {
+    for seed in 1..=24_u32 {
         let mut state = seed;
         let mut random = |below: usize| {
             state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -96,9 +96,12 @@ fn the_head_can_move_to_any_block_of_a_tree() {
             let block = builder.child(&blocks[parent].1, u8::try_from(salt).unwrap(), &payers);
             blocks.push((parent, block));
         }
-        let mut chain = builder.chain(OPTIONS);
+        let mut chain = builder.chain(ChainOptions { cached_nodes: 1 << (seed % 8), ..OPTIONS });
         let mut verified = 1;
         for _ in 0..80 {
+            if random(5) == 0 {
+                chain.finish().unwrap();
+            }
             if verified < BLOCKS && random(2) == 0 {
                 chain.verify(blocks[verified].1.incoming()).unwrap();
                 verified += 1;

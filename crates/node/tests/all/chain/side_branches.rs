@@ -182,7 +182,6 @@ fn pruning_keeps_the_configured_number_of_states() {
     assert_chain(&chain, &blocks[6..].iter().collect::<Vec<_>>());
 }
 
-/// Only the last side block has a cached trie. The others are built on their stored changes.
 #[test]
 fn a_branch_of_a_side_branch_becomes_the_chain() {
     let builder = Builder::new(false);

@@ -123,7 +123,7 @@ fn an_invalid_block_does_not_affect_unwritten_ones() {
 }
 
 #[test]
-fn a_reorganisation_waits_for_unwritten_blocks() {
+fn a_reorganisation_replaces_unwritten_blocks() {
     let builder = Builder::new(false);
     let genesis = builder.genesis();
     let (a, b) = (branch(&builder, &genesis, 1, 3), branch(&builder, &genesis, 2, 5));
@@ -132,7 +132,6 @@ fn a_reorganisation_waits_for_unwritten_blocks() {
         assert_eq!(import(&mut chain, block), Imported::Extended);
     }
     assert_eq!(import(&mut chain, &b[0]), Imported::SideBranch);
-    assert_eq!(written(&chain), 3);
     assert_eq!(import(&mut chain, &b[1]), Imported::SideBranch);
     assert_eq!(import(&mut chain, &b[2]), Imported::SideBranch);
     let reorganised = Imported::Reorganised { ancestor: 0, removed: 3 };

@@ -135,6 +135,8 @@ fn a_node_is_syncing_while_it_lacks_blocks_of_its_consensus_client() {
     });
     assert_eq!(behind.result("eth_syncing", &json!([])), false);
     assert_eq!(behind.new_payload(&blocks[1])["status"], "SYNCING");
+    assert_eq!(behind.result("eth_syncing", &json!([])), false, "the client has not chosen it");
+    behind.choose(&hash(&blocks[1]), ZERO, Value::Null);
     let progress = json!({ "startingBlock": "0x0", "currentBlock": "0x0", "highestBlock": "0x2" });
     assert_eq!(behind.result("eth_syncing", &json!([])), progress);
     blocks.iter().for_each(|built| follow(&mut behind, built));
@@ -164,17 +166,83 @@ fn blocks_that_come_before_their_parent_are_kept() {
 }
 
 #[test]
-fn a_gap_lasts_until_the_client_chooses_a_new_head() {
-    let [mut ahead, mut behind] = [(); 2].map(|()| Driven::new(FORKS[1]));
-    let genesis = json!(behind.head());
-    let first = ahead.build(&genesis, 12);
-    follow(&mut ahead, &first);
-    assert_eq!(behind.new_payload(&ahead.build(&hash(&first), 24))["status"], "SYNCING");
-    // This chooses the old head.
-    let other = behind.build(&genesis, 13);
-    assert_eq!(behind.result("eth_syncing", &json!([]))["highestBlock"], "0x2");
-    follow(&mut behind, &other);
-    assert_eq!(behind.result("eth_syncing", &json!([])), false);
+fn a_gap_lasts_until_the_client_chooses_a_known_head() {
+    let mut node = Driven::new(FORKS[1]);
+    node.choose(&json!(alloy_primitives::B256::repeat_byte(1)), ZERO, Value::Null);
+    assert_ne!(node.result("eth_syncing", &json!([])), false);
+    node.choose(&json!(node.head()), ZERO, Value::Null);
+    assert_eq!(node.result("eth_syncing", &json!([])), false);
+}
+
+#[test]
+fn a_side_block_is_found_by_its_hash_and_only_by_that() {
+    let (mut node, sender) = (Driven::new(FORKS[5]), "0x7e5f4552091a69125d5dfcb7b8c2659029395bdf");
+    let genesis = json!(node.head());
+    let empty = node.build(&genesis, 12);
+    send(&mut node, 1, 0);
+    let built = node.build(&genesis, 13);
+    let side = hash(&built);
+    assert_eq!(
+        node.result("eth_getBlockByHash", &json!([side, false])),
+        Value::Null,
+        "a proposal is secret"
+    );
+    node.new_payload(&built);
+    for step in ["unchosen", "beside the database", "reverted"] {
+        if step == "reverted" {
+            follow(&mut node, &built);
+            node.node.served.reader.written(None).unwrap();
+        }
+        if step != "unchosen" {
+            follow(&mut node, &empty);
+            node.node.served.reader.written(None).unwrap();
+        }
+        let paid = node.result("eth_getBlockByHash", &json!([side, false]))["transactions"].take();
+        assert_eq!(
+            node.result("eth_getBlockReceipts", &json!([side]))[0]["blockHash"],
+            side,
+            "{step}"
+        );
+        assert_eq!(node.result("eth_getTransactionReceipt", &paid), Value::Null, "{step}");
+        let body = node.result("engine_getPayloadBodiesByHashV2", &json!([[side]]))[0].take();
+        assert_eq!(body["blockAccessList"], built["executionPayload"]["blockAccessList"], "{step}");
+        let nonce = node.call("eth_getTransactionCount", &json!([sender, side]));
+        assert_eq!(nonce.get("result"), (step != "reverted").then_some(&json!("0x1")), "{step}");
+        node.error(
+            "eth_getTransactionCount",
+            &json!([sender, {"blockHash": side, "requireCanonical": true}]),
+        );
+    }
+}
+
+#[test]
+fn a_branch_that_starts_too_far_back_has_its_own_error() {
+    let mut node = Driven::new(FORKS[1]);
+    let rival = node.build(&json!(node.head()), 1);
+    for time in 2..1_030 {
+        let built = node.build(&json!(node.head()), time);
+        follow(&mut node, &built);
+    }
+    assert_eq!(node.new_payload(&rival)["status"], "ACCEPTED");
+    let state =
+        json!({"headBlockHash": hash(&rival), "safeBlockHash": ZERO, "finalizedBlockHash": ZERO});
+    assert_eq!(node.error("engine_forkchoiceUpdatedV2", &json!([state])), -38006);
+}
+
+#[test]
+fn a_transaction_that_a_peer_has_relayed_still_gets_its_hash() {
+    let (mut node, raw) = (Driven::new(FORKS[1]), signed(1, 0, |_| {}));
+    let (hashes, sent) = (json!([alloy_primitives::keccak256(&raw)]), json!([raw]));
+    send(&mut node, 2, 0);
+    node.error("eth_sendRawTransaction", &json!([signed(2, 0, |_| {})]));
+    assert_eq!(node.result("eth_offerTransactions", &json!([hashes])), hashes);
+    send(&mut node, 1, 0);
+    for time in [1, 2] {
+        assert_eq!(node.result("eth_offerTransactions", &json!([hashes])), json!([]));
+        assert_eq!(node.result("eth_sendRawTransaction", &sent), hashes[0]);
+        let built = node.build(&json!(node.head()), time);
+        follow(&mut node, &built);
+    }
 }
 
 #[test]

@@ -58,10 +58,9 @@ fn bodies_by_hash<const VERSION: u8, Body: From<ExecutionPayloadBodyV2>>(
     if hashes.len() > MAX_BODIES {
         return Err(EngineError::TooLarge { max: MAX_BODIES }.into());
     }
-    let view = call.view();
-    let find = |hash| match view.number(hash)? {
-        Some(number) => Ok(body(&view, number, VERSION)?),
-        None => Ok(None),
+    let find = |hash| {
+        let view = call.context().reader.view_with(hash)?;
+        Ok(view.number(hash)?.map_or(Ok(None), |number| body(&view, number, VERSION))?)
     };
     hashes.into_iter().map(find).collect()
 }

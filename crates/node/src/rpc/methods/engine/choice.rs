@@ -8,14 +8,12 @@ use serde::Deserialize as _;
 use warpline_chain::ChainSpec;
 use warpline_storage::StorageError;
 
-use super::{
-    EngineError, EngineFork as Fork, SYNCING, building, invalid, valid,
-    verification::execute_orphan_ancestors,
-};
+use super::{EngineError, EngineFork as Fork, SYNCING, building, invalid, valid};
 use crate::{
     ChooseError, Chosen, ForkChoice, ImportError,
     peg::Refusal,
     rpc::methods::{BoundedJson, Json, Node, Registry, RpcError},
+    sequencer::Validity,
 };
 
 pub(super) fn register(methods: &mut Registry) {
@@ -33,8 +31,8 @@ async fn without_columns<const VERSION: u8>(
     update(node, VERSION, state, attributes).await
 }
 
-/// The last parameter names the columns of blob data that the consensus client keeps. The node has
-/// no peers to exchange them with.
+/// The last parameter names the columns of blob data that the consensus client keeps. Peers exchange
+/// whole blobs, so the node needs none.
 async fn with_columns(
     node: Arc<Node>,
     (Json(state), attributes, columns): (
@@ -57,12 +55,8 @@ async fn update(
 ) -> Result<ForkchoiceUpdated, RpcError> {
     let _priority = node.consensus.jobs.pause();
     let head = state.head_block_hash;
-    execute_orphan_ancestors(&node, head).await?;
-    if let Some(status) = node.consensus.invalid.find(head) {
-        return Ok(ForkchoiceUpdated::new(status));
-    }
     let (safe, finalized) = (state.safe_block_hash, state.finalized_block_hash);
-    let chosen = node.sequencer()?.choose(ForkChoice { head, safe, finalized }).await;
+    let chosen = node.sequencer()?.follow(ForkChoice { head, safe, finalized }).await;
     // On a Bitcoin sidechain, the rules of the bridge (the peg) can refuse a head. Its branch must
     // contain the final block and the anchor: the block that a bitcoin transaction or a quorum of
     // the bridge's signers has committed to.
@@ -75,22 +69,20 @@ async fn update(
             }
             _ if refusal.is_invalid() => Ok(ForkchoiceUpdated::new(invalid(None, refusal))),
             _ => {
-                node.context.reader.health().lacks_payloads();
+                node.context.reader.health().lacks_payloads(refusal);
                 Ok(ForkchoiceUpdated::new(SYNCING))
             }
         };
     }
     let valid = ForkchoiceUpdated::new(valid(head));
     match chosen? {
-        Chosen::Unknown => {
-            node.sequencer()?.set_missing_block(node.consensus.orphans.first_missing(head));
-            return Ok(ForkchoiceUpdated::new(SYNCING));
+        Ok(Chosen::Done) => {}
+        Ok(Chosen::Final) => return Ok(valid),
+        Err(Validity::Invalid { latest_valid, reason }) => {
+            return Ok(ForkchoiceUpdated::new(invalid(Some(latest_valid), reason)));
         }
-        Chosen::Final => return Ok(valid),
-        Chosen::Done if node.sequencer()?.missing_block().is_some() => {
-            node.context.reader.health().record_forkchoice();
-        }
-        Chosen::Done => node.context.reader.health().follows_consensus(),
+        Err(Validity::TooDeep) => return Err(EngineError::TooDeep.into()),
+        Ok(Chosen::Unknown) | Err(_) => return Ok(ForkchoiceUpdated::new(SYNCING)),
     }
     let Some(BoundedJson(attributes)) = attributes else { return Ok(valid) };
     let attributes = PayloadAttributes::deserialize(attributes)

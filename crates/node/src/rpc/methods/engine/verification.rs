@@ -1,8 +1,6 @@
 //! `engine_newPayload`: checks a block without changing the chain.
-//!
-//! An orphan is a payload that has arrived before its parent. It waits in a buffer.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 
 use alloy_consensus::transaction::Recovered;
 use alloy_eips::eip7685::Requests;
@@ -11,25 +9,20 @@ use alloy_rpc_types_engine::{
     CancunPayloadFields, ExecutionPayloadSidecar, PayloadStatus, PayloadStatusEnum,
     PraguePayloadFields,
 };
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 use warpline_chain::ChainSpec;
 use warpline_primitives::RecoveredBlock;
-use warpline_replay::Rejection;
-use warpline_storage::StorageError;
 
 use super::{
-    EngineApiState, EngineError, EngineFork as Fork, SYNCING, invalid,
+    EngineError, EngineFork as Fork, SYNCING, invalid,
     payload::{DecodedPayload, Payload, PayloadError},
     valid,
 };
 use crate::{
-    Arrival, Builder, ImportError,
-    rpc::methods::{Deadline, Json, Node, Registry, RpcError, Weight},
+    Arrival, ImportError,
+    rpc::methods::{Json, Node, Registry, RpcError, Weight},
+    sequencer::Validity,
 };
-
-/// Number of invalid blocks that the node remembers.
-const MAX_INVALID: usize = 512;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -38,32 +31,6 @@ pub(super) fn register(methods: &mut Registry) {
         .asynchronous("engine_newPayloadV3", new_payload::<3>)
         .asynchronous("engine_newPayloadV4", new_payload::<4>)
         .asynchronous("engine_newPayloadV5", new_payload::<5>);
-}
-
-/// The latest invalid blocks, oldest first.
-#[derive(Debug, Default)]
-pub(super) struct InvalidBlocks(Mutex<VecDeque<InvalidBlock>>);
-
-#[derive(Clone, Debug)]
-struct InvalidBlock {
-    hash: B256,
-    /// The answer about the block and its descendants.
-    status: PayloadStatus,
-}
-
-impl InvalidBlocks {
-    pub(super) fn find(&self, hash: B256) -> Option<PayloadStatus> {
-        let blocks = self.0.lock();
-        blocks.iter().find(|block| block.hash == hash).map(|block| block.status.clone())
-    }
-
-    fn add(&self, hash: B256, status: &PayloadStatus) {
-        let mut blocks = self.0.lock();
-        if blocks.len() == MAX_INVALID {
-            blocks.pop_front();
-        }
-        blocks.push_back(InvalidBlock { hash, status: status.clone() });
-    }
 }
 
 type Parameters = (Json<Payload>, Option<Json<Vec<B256>>>, Option<B256>, Option<Json<Vec<Bytes>>>);
@@ -82,9 +49,11 @@ async fn new_payload<const VERSION: u8>(
         (Some(cancun), None) => ExecutionPayloadSidecar::v3(cancun),
         (None, _) => ExecutionPayloadSidecar::none(),
     };
-    let (hash, parent) = (payload.base.block_hash, payload.base.parent_hash);
-    let decoded = match node.on_pool(Weight::Light, move |_| Ok(payload.decode(&sidecar))).await? {
-        Ok(decoded) => decoded,
+    let (hash, sequencer) = (payload.base.block_hash, node.sequencer()?.clone());
+    let decode =
+        move || payload.decode(&sidecar).map(|it| sequencer.with_pooled_senders(arrival(hash, it)));
+    let block = match node.on_pool(Weight::Light, move |_| Ok(decode())).await? {
+        Ok(block) => block,
         Err(error @ PayloadError::Hash { .. }) if VERSION == 1 => {
             // Only this version has the status, and alloy lacks it.
             let mut answer = json!(invalid(None, error));
@@ -93,88 +62,30 @@ async fn new_payload<const VERSION: u8>(
         }
         Err(error) => return Ok(json!(invalid(None, error))),
     };
-    execute_orphan_ancestors(&node, parent).await?;
-    let status = validate_payload(&node, hash, decoded).await?;
-    if status.is_valid() || status.is_invalid() {
-        // The response does not wait for the buffered descendants.
-        tokio::spawn(async move {
-            let _guard = node.consensus.orphan_lock.lock().await;
-            if let Err(error) = execute_orphan_descendants(&node, hash).await {
-                tracing::warn!(%error, "blocks that came before their parent were not executed");
-            }
-        });
-    }
+    let status = match node.with_builder(|builder| builder.new_payload(block)).await? {
+        Ok(Validity::Valid) => valid(hash),
+        Ok(Validity::Invalid { latest_valid, reason }) => invalid(Some(latest_valid), reason),
+        Ok(Validity::Lacks(_)) => SYNCING,
+        Ok(Validity::TooDeep) | Err(ImportError::NoRoom { .. }) => {
+            PayloadStatus::from_status(PayloadStatusEnum::Accepted)
+        }
+        // A sidechain's Bitcoin bridge cannot accept the block at present, which does not prove it
+        // invalid.
+        Err(error) if error.peg_refusal().is_some() => SYNCING,
+        Err(error) => return Err(error.into()),
+    };
     Ok(json!(status))
 }
 
-/// Executes the orphans that lead to block `hash`, if the parent of the first one has arrived.
-pub(super) async fn execute_orphan_ancestors(node: &Arc<Node>, hash: B256) -> Result<(), RpcError> {
-    let _guard = node.consensus.orphan_lock.lock().await;
-    let first_parent = node.consensus.orphans.first_missing(hash);
-    if first_parent != hash && is_known(node, first_parent).await? {
-        execute_orphan_descendants(node, first_parent).await?;
-    }
-    Ok(())
-}
-
-async fn execute_orphan_descendants(node: &Arc<Node>, ancestor: B256) -> Result<(), RpcError> {
-    let mut parents = vec![ancestor];
-    while let Some(parent) = parents.last() {
-        let Some((hash, child)) = node.consensus.orphans.take_child(*parent) else {
-            parents.pop();
-            continue;
-        };
-        match validate_payload(node, hash, child).await?.status {
-            PayloadStatusEnum::Valid | PayloadStatusEnum::Invalid { .. } => parents.push(hash),
-            // `validate_payload` may have buffered the block again, and the loop would then take it
-            // forever.
-            _ => break,
-        }
-    }
-    Ok(())
-}
-
-/// Whether the node has executed the block, and it is valid.
-async fn is_known(node: &Node, hash: B256) -> Result<bool, RpcError> {
-    let find = move |builder: &mut Builder| builder.chain().header_of(hash);
-    Ok(node.with_builder(find).await??.is_some())
-}
-
-/// Executes a block if its parent is known, and keeps it for later otherwise.
-async fn validate_payload(
-    node: &Arc<Node>,
+fn arrival(
     hash: B256,
-    decoded: DecodedPayload,
-) -> Result<PayloadStatus, RpcError> {
-    let EngineApiState { invalid, orphans, .. } = &node.consensus;
-    let (number, parent) = (decoded.header.number, decoded.header.parent_hash);
-    if let Some(status) = invalid.find(hash) {
-        return Ok(status);
-    }
-    if let Some(status) = invalid.find(parent) {
-        invalid.add(hash, &status);
-        return Ok(status);
-    }
-    let reader = &node.context.reader;
-    let is_ahead = number > reader.view().head().header.number;
-    let status = if is_known(node, parent).await? {
-        execute(node, hash, decoded, Deadline::after(node.limits.call_time())).await?
-    } else {
-        orphans.add(hash, decoded);
-        SYNCING
-    };
-    if status.is_syncing() && is_ahead {
-        reader.health().set_highest_block(number);
-        match orphans.first_missing(hash) {
-            missing if missing == hash => reader.health().lacks_payloads(),
-            missing => node.sequencer()?.set_missing_block(missing),
-        }
-    }
-    if let Some(error) = status.status.validation_error() {
-        tracing::warn!(%hash, error, "invalid block from the consensus");
-        invalid.add(hash, &status);
-    }
-    Ok(status)
+    DecodedPayload { header, body, encoded_len, access_list }: DecodedPayload,
+) -> Arrival {
+    let unknown = |transaction| Recovered::new_unchecked(transaction, Address::ZERO);
+    let (transactions, withdrawals) =
+        (body.transactions.into_iter().map(unknown).collect(), body.withdrawals);
+    let block = RecoveredBlock { header, hash, transactions, ommers: Vec::new(), withdrawals };
+    Arrival { access_list, ..Arrival::unrecovered(block, encoded_len) }
 }
 
 /// Checks that the parameters are those of the method's version.
@@ -218,49 +129,4 @@ fn check_version(
         return Err(EngineError::Params("slotNumber"));
     }
     Ok(())
-}
-
-async fn execute(
-    node: &Arc<Node>,
-    hash: B256,
-    decoded: DecodedPayload,
-    deadline: Deadline,
-) -> Result<PayloadStatus, RpcError> {
-    let DecodedPayload { header, body, encoded_len, access_list } = decoded;
-    let parent = header.parent_hash;
-    let sequencer = node.sequencer()?.clone();
-    let prepare = move || {
-        let unknown = |transaction| Recovered::new_unchecked(transaction, Address::ZERO);
-        let (transactions, withdrawals) =
-            (body.transactions.into_iter().map(unknown).collect(), body.withdrawals);
-        let block = RecoveredBlock { header, hash, transactions, ommers: Vec::new(), withdrawals };
-        Ok(sequencer.with_pooled_senders(Arrival::unrecovered(block, encoded_len)))
-    };
-    let arrival = node.pool.run(Weight::Light, deadline, prepare).await?;
-    let verify = move |builder: &mut Builder| {
-        (builder.verify_listed(arrival, access_list), builder.has_proof_of_work(parent))
-    };
-    let (verified, is_parent_pow) = node.with_builder(verify).await?;
-    let Some(is_parent_pow) = is_parent_pow? else {
-        return Ok(SYNCING);
-    };
-    match verified {
-        Ok(_) => Ok(valid(hash)),
-        Err(ImportError::Rejected(Rejection::UnknownParent { .. })) => Ok(SYNCING),
-        Err(ImportError::Rejected(rejection)) => {
-            // The Engine API demands a zero `latestValidHash` if the parent is a proof-of-work
-            // block.
-            let latest_valid = if is_parent_pow { B256::ZERO } else { parent };
-            Ok(invalid(Some(latest_valid), rejection))
-        }
-        Err(
-            ImportError::TooFarBehind { .. }
-            | ImportError::NoRoom { .. }
-            | ImportError::Storage(StorageError::Pruned { .. }),
-        ) => Ok(PayloadStatus::from_status(PayloadStatusEnum::Accepted)),
-        // A sidechain's Bitcoin bridge cannot accept the block at present, which does not prove it
-        // invalid.
-        Err(error) if error.peg_refusal().is_some() => Ok(SYNCING),
-        Err(error) => Err(error.into()),
-    }
 }

@@ -5,7 +5,7 @@
 //! have committed to. The rank (`Standing`) orders chains: by whether they have the anchor, then by their approved
 //! peg-outs, then by length. A claim is the rank that a peer reports, which only its blocks can prove.
 
-use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
 use alloy_eips::BlockNumHash;
 use alloy_primitives::{B256, U64, U256};
@@ -19,10 +19,9 @@ use warpline_primitives::StateSource as _;
 use warpline_replay::RpcRequest;
 use warpline_storage::StorageError;
 
-use super::peg::{POLL_INTERVAL, wait_for_bitcoin};
+use super::{FollowError, POLL_INTERVAL, Peers, Role, peer};
 use crate::{
-    Builder, Chain, ChainReader, Concern, Sequencer, Stopped,
-    follow::{BlockFetcher, FollowError},
+    Builder, Chain, ChainReader, Concern, Stopped,
     peg::{Blocks as _, CatchUp, Peer, QUEUE_SLOT, Refusal, Standing, after_import, catch_up},
     sequencer::clock::MAX_AHEAD_S,
 };
@@ -37,23 +36,12 @@ const WARN_AFTER: u64 = 3;
 const WARN_EVERY: u64 = 30;
 const _: () = assert!(WARN_AFTER < WARN_EVERY);
 
-/// A sequencer and its peers.
-pub(super) struct PeerSync {
-    pub(super) peers: Vec<BlockFetcher>,
-    pub(super) sequencer: Sequencer,
-    pub(super) reader: ChainReader,
-    /// Only the Raft log may change the chain of a cluster member. So a member waits, and imports
-    /// nothing.
-    pub(super) is_in_cluster: bool,
-}
-
 /// The index of each peer that delays the sync, with the reason.
 type PeerProblems = Vec<(usize, String)>;
 
-impl PeerSync {
+impl Peers {
     /// Runs until the node stops. The caller must have paused block production with `set_awaits_peers`.
-    pub(super) async fn run(&self) -> Result<Infallible, Stopped> {
-        wait_for_bitcoin(&self.sequencer).await?;
+    pub(crate) async fn guard_sequencer(&self) -> Result<Infallible, Stopped> {
         tokio::select! {
             stopped = self.sync_whenever_behind() => stopped,
             never = self.watch_branches() => match never {},
@@ -63,11 +51,11 @@ impl PeerSync {
     /// Warns of peers that stay on another branch. It only warns, so that no peer can stop the
     /// sequencer.
     async fn watch_branches(&self) -> Infallible {
-        let mut mismatches = vec![0; self.peers.len()];
+        let mut mismatches = vec![0; self.all.len()];
         loop {
             sleep(COMPARE_INTERVAL).await;
             for (index, count) in mismatches.iter_mut().enumerate() {
-                let (peer, reader) = (self.peers[index].clone(), self.reader.clone());
+                let (peer, reader) = (Arc::clone(&self.all[index]), self.reader.clone());
                 let compared = spawn_blocking(move || differing_block(&peer, &reader)).await;
                 let Ok(Ok(block)) = compared else { continue };
                 *count = if block.is_some() { *count + 1 } else { 0 };
@@ -135,8 +123,8 @@ impl PeerSync {
         let mut peers = self.poll_peers(anchor, problems).await?;
         // Without a peg, each block is final at once. So only a person can choose between two
         // branches.
-        let has_instant_finality =
-            !self.is_in_cluster && self.sequencer.run(|it| it.chain().peg().is_none()).await?;
+        let has_instant_finality = self.role != Role::Member
+            && self.sequencer.run(|it| it.chain().peg().is_none()).await?;
         let final_peers = if has_instant_finality { peers.clone() } else { Vec::new() };
         loop {
             if !self.shares_branch(&final_peers, problems).await? {
@@ -146,7 +134,7 @@ impl PeerSync {
             let index = match catch_up(own, &peers, started.elapsed() >= PEER_GRACE) {
                 CatchUp::Import(index) => index,
                 CatchUp::Wait => return Ok(false),
-                CatchUp::Done if self.is_in_cluster => return Ok(true),
+                CatchUp::Done if self.role == Role::Member => return Ok(true),
                 // A peer has final blocks that could not be imported, and a new block would fork
                 // from them. `problems` has the reason.
                 CatchUp::Done
@@ -167,7 +155,7 @@ impl PeerSync {
                 }
             };
             let Peer::Has(claim) = peers[index] else { return Ok(false) };
-            if self.is_in_cluster {
+            if self.role == Role::Member {
                 problems
                     .push((index, "it has blocks that this machine of the cluster lacks".into()));
                 if started.elapsed() < PEER_GRACE
@@ -180,10 +168,10 @@ impl PeerSync {
             }
             self.reader.health().set_highest_block(claim.head);
             if has_instant_finality {
-                self.peers[index].finalize_up_to(own.head);
+                self.finalize_up_to(own.head);
             }
             self.reader.health().set_behind(true);
-            let imported = import(&self.peers[index], claim.head).await;
+            let imported = self.import_all(index, claim.head).await;
             self.reader
                 .health()
                 .set_behind(!imported.as_ref().is_err_and(FollowError::is_rejection));
@@ -227,7 +215,7 @@ impl PeerSync {
         problems: &mut PeerProblems,
     ) -> Result<bool, FollowError> {
         for index in (0..peers.len()).filter(|index| peers[*index] != Peer::Failed) {
-            let (peer, reader) = (self.peers[index].clone(), self.reader.clone());
+            let (peer, reader) = (Arc::clone(&self.all[index]), self.reader.clone());
             if let Some(last) = spawn_blocking(move || last_before_fork(&peer, &reader)).await? {
                 let advice =
                     format!("run `warpline db rewind {last}` on the node whose blocks you give up");
@@ -250,7 +238,7 @@ impl PeerSync {
     ) -> Result<bool, FollowError> {
         let (mut accepting, mut rejecting) = (0, 0);
         for index in (0..peers.len()).filter(|index| peers[*index] != Peer::Failed) {
-            let (peer, now) = (self.peers[index].clone(), self.sequencer.clock().now());
+            let (peer, now) = (Arc::clone(&self.all[index]), self.sequencer.clock().now());
             match spawn_blocking(move || peer.time()).await?.map(|time| now.saturating_sub(time)) {
                 Some(ahead) if ahead > MAX_AHEAD_S => {
                     problems.push((
@@ -275,7 +263,7 @@ impl PeerSync {
         problems: &mut PeerProblems,
     ) -> Result<bool, FollowError> {
         let source = self.sequencer.run(|it| it.chain().peg()?.source().ok().cloned()).await?;
-        let (peer, view) = (self.peers[index].clone(), self.reader.view());
+        let (peer, view) = (Arc::clone(&self.all[index]), self.reader.view());
         let check = move || -> Result<&str, PegError> {
             let rules = source.as_ref().and_then(|it| it.peg_rules());
             let Some(rules) = rules.filter(|it| it.needs_signature(view.head_number() + 1)) else {
@@ -312,8 +300,8 @@ impl PeerSync {
         problems: &mut PeerProblems,
     ) -> Result<Vec<Peer>, FollowError> {
         let genesis = self.reader.view().hash(0)?.unwrap_or_default();
-        let start = |peer| spawn_blocking(move || poll_peer(&peer, genesis, anchor));
-        let polls: Vec<_> = self.peers.iter().cloned().map(start).collect();
+        let start = |peer: Arc<_>| spawn_blocking(move || poll_peer(&peer, genesis, anchor));
+        let polls: Vec<_> = self.all.iter().cloned().map(start).collect();
         let mut peers = Vec::new();
         for poll in polls {
             let answer = poll.await?;
@@ -331,22 +319,22 @@ impl PeerSync {
             head: view.head_number(),
         })
     }
-}
 
-async fn import(peer: &BlockFetcher, head: u64) -> Result<(), FollowError> {
-    while peer.import_towards(head).await? > 0 {}
-    Ok(())
+    async fn import_all(&self, index: usize, head: u64) -> Result<(), FollowError> {
+        while self.import_towards(&self.all[index], head).await? > 0 {}
+        Ok(())
+    }
 }
 
 /// The highest number that both chains have, if their blocks differ there.
-fn differing_block(peer: &BlockFetcher, reader: &ChainReader) -> Result<Option<u64>, PegError> {
+fn differing_block(peer: &peer::Peer, reader: &ChainReader) -> Result<Option<u64>, PegError> {
     let number = peer.remote.latest()?.min(reader.view().head_number());
     let hash = peer.remote.head(number)?.hash;
     Ok(reader.view().hash(number)?.is_some_and(|own| own != hash).then_some(number))
 }
 
 /// The last common block, if the two chains have forked. An expired or unreadable block counts as common.
-fn last_before_fork(peer: &BlockFetcher, reader: &ChainReader) -> Option<u64> {
+fn last_before_fork(peer: &peer::Peer, reader: &ChainReader) -> Option<u64> {
     let (mut common, mut other) = (0, differing_block(peer, reader).ok()??);
     while common + 1 < other {
         let middle = u64::midpoint(common, other);
@@ -360,7 +348,7 @@ fn last_before_fork(peer: &BlockFetcher, reader: &ChainReader) -> Option<u64> {
 
 /// Asks a peer for the rank of its chain.
 fn poll_peer(
-    peer: &BlockFetcher,
+    peer: &peer::Peer,
     genesis: B256,
     anchor: Option<BlockNumHash>,
 ) -> Result<Standing, PegError> {

@@ -1,0 +1,14 @@
+//! Keeps housekeeping out of the way of answers.
+
+use std::{thread, time::Duration};
+
+/// Work that a new head causes starts after this time, unless somebody waits for it. So the answer gets a core first.
+pub(super) const AFTER_ANSWER: Duration = Duration::from_millis(20);
+
+/// Frees a large value on another thread, or on this one if none can start.
+pub(super) fn free<T: Send + 'static>(value: T) {
+    let _ = thread::Builder::new().name("trim".into()).spawn(move || {
+        thread::sleep(AFTER_ANSWER);
+        drop(value);
+    });
+}

@@ -1,0 +1,187 @@
+//! The files of a [block log](super).
+//!
+//! ```text
+//! file     SEQUENCE-SALT.log, with one checksummed frame for each record
+//! record   salt (8 bytes) ++ version (1 byte) ++ kind (1 byte) ++ content
+//! kind 0   a block: id ++ hash of the parent ++ RLP
+//! kind 1   a valid block: hash
+//! kind 2-4 a choice, by its status: the ids of the head, the safe and the final block
+//! id       number (8 bytes, big-endian) ++ hash
+//! ```
+//!
+//! After damage, a reader searches for the next record. The salt is random, so no transaction can contain a forged one.
+
+use std::{
+    fs::{self, File},
+    io,
+    ops::Range,
+    path::{Path, PathBuf},
+};
+
+use alloy_eips::BlockNumHash;
+use alloy_primitives::B256;
+use warpline_format::{Newer, disk::sync_folder, frame};
+
+use crate::chain::head::FinalBlocks;
+
+const VERSION: u8 = 1;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FileName {
+    sequence: u64,
+    salt: u64,
+}
+
+pub(super) enum Record<'b> {
+    Block { id: BlockNumHash, parent: B256, rlp: &'b [u8] },
+    Valid(B256),
+    Choice(Choice),
+}
+
+/// A fork choice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::chain) struct Choice {
+    pub(in crate::chain) head: BlockNumHash,
+    pub(in crate::chain) finals: FinalBlocks,
+    pub(in crate::chain) status: ChoiceStatus,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::chain) enum ChoiceStatus {
+    /// A power failure may have lost earlier records.
+    Appended = 2,
+    /// All earlier records were on the disk.
+    Synced = 3,
+    /// The database has the head, and other commands may move it. Only the final blocks still count.
+    Closed = 4,
+}
+
+impl Choice {
+    /// This choice after an fsync.
+    pub(super) fn synced(self) -> Self {
+        if self.status == ChoiceStatus::Appended {
+            Self { status: ChoiceStatus::Synced, ..self }
+        } else {
+            self
+        }
+    }
+}
+
+impl FileName {
+    pub(super) fn after(last: Option<&Self>) -> Self {
+        Self { sequence: last.map_or(0, |last| last.sequence) + 1, salt: rand::random() }
+    }
+
+    /// The files of the log in `folder`, oldest first.
+    pub(super) fn list(folder: &Path) -> io::Result<Vec<Self>> {
+        let parse = |path: PathBuf| {
+            let (sequence, salt) = path.file_stem()?.to_str()?.split_once('-')?;
+            let name = Self {
+                sequence: sequence.parse().ok()?,
+                salt: u64::from_str_radix(salt, 16).ok()?,
+            };
+            (name.path(folder) == path).then_some(name)
+        };
+        let mut names = Vec::from_iter(paths(folder)?.into_iter().filter_map(parse));
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    pub(super) fn path(self, folder: &Path) -> PathBuf {
+        folder.join(format!("{:08}-{:016x}.log", self.sequence, self.salt))
+    }
+
+    /// Opens or creates the file for appending, and makes its name durable.
+    pub(super) fn open(self, folder: &Path) -> io::Result<File> {
+        let file = File::options().append(true).create(true).open(self.path(folder))?;
+        sync_folder(folder).map(|()| file)
+    }
+
+    /// Passes each intact record to `visit`, with its place. Returns the number of other bytes.
+    pub(super) fn scan(
+        self,
+        folder: &Path,
+        mut visit: impl FnMut(Record<'_>, Range<u64>),
+    ) -> io::Result<usize> {
+        let (bytes, mut start, mut skipped) = (fs::read(self.path(folder))?, 0, 0);
+        while start < bytes.len() {
+            if let Some((record, length)) = self.decode(&bytes[start..])? {
+                visit(record, start as u64..(start + length) as u64);
+                start += length;
+            } else {
+                (start, skipped) = (start + 1, skipped + 1);
+            }
+        }
+        Ok(skipped)
+    }
+
+    pub(super) fn encode(self, record: &Record<'_>) -> Vec<u8> {
+        let encode_id = |id: BlockNumHash| [&id.number.to_be_bytes()[..], &id.hash[..]].concat();
+        let (kind, ids, rest) = match *record {
+            Record::Block { id, parent, rlp } => {
+                (0, [encode_id(id), parent.to_vec()].concat(), rlp)
+            }
+            Record::Valid(hash) => (1, hash.to_vec(), &[][..]),
+            Record::Choice(Choice { head, finals: [safe, finalized], status }) => {
+                (status as u8, [head, safe, finalized].map(encode_id).concat(), &[][..])
+            }
+        };
+        frame::plain(&[&self.salt.to_be_bytes()[..], &[VERSION, kind], &ids, rest].concat())
+    }
+
+    /// The record with which `bytes` start, and its length. Fails if an intact record has an unknown format.
+    pub(super) fn decode(self, bytes: &[u8]) -> io::Result<Option<(Record<'_>, usize)>> {
+        let salt = self.salt.to_be_bytes();
+        let has_salt = bytes.get(frame::HEADER_BYTES..).is_some_and(|data| data.starts_with(&salt));
+        let Some((data, rest)) = has_salt.then(|| frame::split_plain(bytes)).flatten() else {
+            return Ok(None);
+        };
+        let Some([version, kind, content @ ..]) = data.strip_prefix(&salt) else { return Ok(None) };
+        Newer::check(Path::new("the file"), (*version).into(), VERSION.into())
+            .map_err(|newer| io::Error::new(io::ErrorKind::Unsupported, newer))?;
+        let unknown = || {
+            io::Error::new(
+                io::ErrorKind::Unsupported,
+                "an unknown record: use the warpline that wrote it",
+            )
+        };
+        Ok(Some((parse(*kind, content).ok_or_else(unknown)?, bytes.len() - rest.len())))
+    }
+}
+
+/// The contents of a folder that may be missing.
+pub(super) fn paths(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    match fs::read_dir(folder) {
+        Err(error)
+            if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
+        {
+            Ok(Vec::new())
+        }
+        entries => entries?.map(|entry| Ok(entry?.path())).collect(),
+    }
+}
+
+fn parse(kind: u8, mut content: &[u8]) -> Option<Record<'_>> {
+    fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+        bytes.split_off(..N)?.try_into().ok()
+    }
+    let id = |bytes: &mut &[u8]| {
+        Some(BlockNumHash::new(u64::from_be_bytes(take(bytes)?), B256::new(take(bytes)?)))
+    };
+    let rest = &mut content;
+    let status = match kind {
+        0 => {
+            return Some(Record::Block {
+                id: id(rest)?,
+                parent: B256::new(take(rest)?),
+                rlp: rest,
+            });
+        }
+        1 => return Some(Record::Valid(B256::new(take(rest)?))),
+        2 => ChoiceStatus::Appended,
+        3 => ChoiceStatus::Synced,
+        4 => ChoiceStatus::Closed,
+        _ => return None,
+    };
+    Some(Record::Choice(Choice { head: id(rest)?, finals: [id(rest)?, id(rest)?], status }))
+}

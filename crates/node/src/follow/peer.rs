@@ -1,0 +1,185 @@
+//! Fetches blocks from one [peer](super::Peers).
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use alloy_eips::BlockNumHash;
+use alloy_primitives::{B256, Bytes};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::sync::Semaphore;
+use warpline_chain::ChainConfig;
+use warpline_replay::{BlockHead, FetchError, Rejection, RemoteNode, StateFrom};
+
+use super::{
+    ANCESTORS_METHOD, Connection, FollowError, MAX_REORG_DEPTH,
+    finality::UpstreamStatus,
+    range::{self, BlockNumberJson, BlockRange, rpc_call},
+};
+use crate::{Arrival, ChainView, ImportError, chain::metrics, peg::Refusal};
+
+/// The time until `eth_getRawBlockRange` is tried again on a node that lacks it. The node may have
+/// been upgraded.
+const RANGE_PROBE_INTERVAL: Duration = Duration::from_secs(600);
+/// The maximum number of blocks that are fetched one by one before they are imported.
+const MAX_SINGLE_FETCHES: u64 = 16;
+/// The threads that wait for one peer on behalf of clients. A hanging peer soon has all, and is then skipped.
+const MAX_LOOKUPS: usize = 8;
+
+/// Another node of the chain. All methods block.
+pub(super) struct Peer {
+    pub(super) connection: Connection,
+    pub(super) remote: RemoteNode<Connection>,
+    chain: ChainConfig,
+    /// When the node last failed to serve `eth_getRawBlockRange`.
+    range_failed_at: Mutex<Option<Instant>>,
+    pub(super) lookups: Arc<Semaphore>,
+}
+
+impl Peer {
+    pub(super) fn new(connection: Connection, chain: ChainConfig) -> Self {
+        let remote = RemoteNode::new(Arc::clone(&connection), chain.clone(), StateFrom::default());
+        Self {
+            connection,
+            remote,
+            chain,
+            range_failed_at: Mutex::default(),
+            lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)),
+        }
+    }
+
+    /// The upstream node's Unix time in seconds, if it reports one.
+    pub(super) fn time(&self) -> Option<u64> {
+        Some(BlockRange::fetch(&self.connection, 0, 0).ok()?.time.to())
+    }
+
+    /// Fetches the blocks after block `head`, up to block `last`. `None` if the upstream node does not
+    /// serve ranges.
+    pub(super) fn range(&self, head: u64, last: u64) -> Result<Option<BlockRange>, FetchError> {
+        if self.range_failed_at.lock().is_some_and(|since| since.elapsed() < RANGE_PROBE_INTERVAL) {
+            return Ok(None);
+        }
+        match BlockRange::fetch(
+            &self.connection,
+            head + 1,
+            last.saturating_sub(head).min(range::MAX_BLOCKS),
+        ) {
+            Ok(range) => return Ok(Some(range)),
+            // A proxy can reject an unknown method with any HTTP status, which looks like an outage. If a standard
+            // method succeeds, the node is reachable.
+            Err(FetchError::Transport(_)) => drop(self.remote.latest()?),
+            Err(_) => {}
+        }
+        // The failure may be transient, so an empty range probes the method again.
+        *self.range_failed_at.lock() = self.time().is_none().then(Instant::now);
+        Ok(None)
+    }
+
+    /// Fetches the head and the finalized block with standard methods.
+    pub(super) fn fetch_status(&self) -> Result<UpstreamStatus, FetchError> {
+        let head = self.remote.latest()?;
+        let block = rpc_call(&self.connection, "eth_getBlockByNumber", json!(["finalized", false]));
+        let block: Option<BlockNumberJson> = match block {
+            Err(error @ FetchError::Transport(_)) => return Err(error),
+            block => block.ok().flatten(),
+        };
+        Ok(UpstreamStatus { head, finalized: block.map(|block| block.number.to()) })
+    }
+
+    pub(super) fn fetch(&self, head: &BlockHead) -> Result<Arrival, FollowError> {
+        Self::decode(&self.remote.encoded_block(head)?, head.header.number)
+    }
+
+    pub(super) fn decode(rlp: &Bytes, number: u64) -> Result<Arrival, FollowError> {
+        Arrival::decode(rlp).map_err(|error| FollowError::Import {
+            number,
+            source: ImportError::Rejected(error.into()),
+        })
+    }
+
+    /// Fetches the block with this hash and its ancestors, newest first: at least one block, and at most `count`. The hash
+    /// proves them all.
+    pub(super) fn ancestors(&self, hash: B256, count: u64) -> Result<Vec<Arrival>, FollowError> {
+        let encoded = match rpc_call(
+            &self.connection,
+            ANCESTORS_METHOD,
+            json!([hash, format!("{count:#x}")]),
+        ) {
+            Ok(encoded) => encoded,
+            // A proxy can reject an unknown method with any HTTP status.
+            Err(_) => self.canonical_ancestors(hash, count)?,
+        };
+        let (mut blocks, mut expected) = (Vec::new(), hash);
+        for (rlp, _) in encoded.iter().zip(0..count) {
+            let arrival = Arrival::decode(rlp).ok().filter(|it| it.block().hash == expected);
+            let arrival = arrival.ok_or(FollowError::WrongBlock(expected))?;
+            let block = arrival.block();
+            // With a false body, the node would remember a valid hash as invalid.
+            self.chain.rules_for(&block.header).validate_body(block, None).map_err(|error| {
+                FollowError::Import {
+                    number: block.number(),
+                    source: Rejection::Body(error).into(),
+                }
+            })?;
+            expected = block.header.parent_hash;
+            blocks.push(arrival);
+        }
+        if blocks.is_empty() { Err(FollowError::NoBlock) } else { Ok(blocks) }
+    }
+
+    /// Fetches ancestors with standard methods, if the block is part of the peer's chain.
+    fn canonical_ancestors(&self, hash: B256, count: u64) -> Result<Vec<Bytes>, FetchError> {
+        let block: Option<BlockNumberJson> =
+            rpc_call(&self.connection, "eth_getBlockByHash", json!([hash, false]))?;
+        let Some(last) = block.map(|block| block.number.to::<u64>()) else { return Ok(Vec::new()) };
+        let fetch = |number| self.remote.encoded_block(&self.remote.head(number)?);
+        let older = (last.saturating_sub(count.min(MAX_SINGLE_FETCHES) - 1)..last).rev();
+        // The peer may lack older blocks, which this node may not need.
+        Ok([fetch(last)?].into_iter().chain(older.map_while(|number| fetch(number).ok())).collect())
+    }
+
+    /// Returns the headers of the upstream node that follow the last common block, oldest first.
+    pub(super) fn new_heads(
+        &self,
+        view: &ChainView,
+        latest: u64,
+        final_block: Option<BlockNumHash>,
+    ) -> Result<Vec<BlockHead>, FollowError> {
+        let mut heads = Vec::new();
+        let mut number = latest.min(view.head().header.number);
+        loop {
+            let head = self.remote.head(number)?;
+            if view.hash(number)? == Some(head.hash) {
+                break;
+            }
+            // If the upstream chain lacks the local final block, the reorg would be rejected. So fail without searching for
+            // the common ancestor.
+            if let Some(block) = final_block.filter(|_| heads.is_empty())
+                && (number <= block.number || self.remote.head(block.number)?.hash != block.hash)
+            {
+                if view.hash(0)? != Some(self.remote.head(0)?.hash) {
+                    return Err(FollowError::OtherChain);
+                }
+                let refusal = Refusal::Final(block);
+                metrics::refused(&refusal);
+                return Err(refusal.into());
+            }
+            number = number.checked_sub(1).ok_or(FollowError::OtherChain)?;
+            heads.push(head);
+            if heads.len() > MAX_REORG_DEPTH {
+                return Err(FollowError::ReorgTooDeep);
+            }
+        }
+        if let Some(block) = final_block.filter(|block| block.number > latest) {
+            return Err(Refusal::Final(block).into());
+        }
+        heads.reverse();
+        let known = number + heads.len() as u64;
+        for number in known + 1..=latest.min(known + MAX_SINGLE_FETCHES) {
+            heads.push(self.remote.head(number)?);
+        }
+        Ok(heads)
+    }
+}
