@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from harness.engine import Engine
 from harness.net import Call, Port, Rpc, request
 from harness.node import CHAIN_ID, FUNDED, Node, write_genesis
 from harness.processes import run
@@ -54,6 +55,7 @@ class Host:
 
     def __init__(self, template: Template, data: Path) -> None:
         self.ports = [Port() for _ in range(3)]
+        self.engine = Engine()
         self.rpc, self.metrics, self.raft = (f"127.0.0.1:{it.number}" for it in self.ports)
         self.data, self.url, self.role, self.runs = data, f"http://{self.rpc}", list[str](), list[Node]()
         self.command = [template.program, "node", "--chain", str(template.folder / "genesis.json"), "--datadir", str(data)]
@@ -84,7 +86,10 @@ class Host:
 
 
 class Chain:
-    """`subject` has this role, and `archive` the opposite one. A cluster also has a third member."""
+    """`subject` has this role, and `archive` the opposite one. A cluster also has a third member.
+
+    Two driven nodes have this script as their consensus client, and the archive proposes.
+    """
 
     def __init__(self, template: Template, role: str, disk: Path, elsewhere: Path) -> None:
         self.template, self.program, self.role = template, template.program, role
@@ -97,6 +102,9 @@ class Chain:
         if role == "member":
             for it in self.machines:
                 it.role = ["--mine", "auto", "--cluster.listen", it.raft]
+        elif role == "driven":
+            for it, peer in zip(self.machines, reversed(self.machines), strict=True):
+                it.role = [*it.engine.options(elsewhere), "--follow", peer.url, "--http.api", "all"]
         elif role == "follower":
             self.archive.role, self.subject.role = ["--mine", "auto"], ["--follow", self.archive.url]
         else:
@@ -114,12 +122,32 @@ class Chain:
             for it in self.machines[1:]:
                 self.administer("add", it.raft)
         for it in self.machines:
-            wait_for(f"{it.data.name} to be ready", it.is_ready)
+            self.await_ready(it)
+
+    def drive(self, machines: Sequence[Host]) -> bool:
+        """Makes a final block if a payment waits, and tells driven nodes to fetch the head. False if a call fails."""
+        with contextlib.suppress(*TRANSIENT):
+            if self.role == "driven":
+                if self.archive.call("txpool_status")["pending"] != "0x0":
+                    self.archive.engine.extend()
+                head = self.archive.call("eth_getBlockByNumber", "latest", False)["hash"]
+                for it in machines:
+                    it.engine.choose(head, head)
+            return True
+        return False
+
+    def await_ready(self, host: Host) -> None:
+        def is_ready() -> bool:
+            self.drive([host])
+            return host.is_ready()
+
+        wait_for(f"{host.data.name} to be ready", is_ready)
 
     def pay(self, machines: Sequence[Host]) -> None:
         """Sends the next payment to the last machine until all have it. An earlier attempt may have arrived."""
         def has_arrived() -> bool:
             machines[-1].call("eth_sendRawTransaction", self.template.signed[self.nonce])
+            self.drive(machines)
             return all(it.call("eth_getTransactionCount", FUNDED, "finalized") == hex(self.nonce + 1) for it in machines)
 
         wait_for(f"payment {self.nonce}", has_arrived)
@@ -128,7 +156,7 @@ class Chain:
 
     def truth(self) -> list[tuple[Call, Any]]:
         """What the archive answers. Each node that is ready must answer the first three questions."""
-        wait_for("the archive", self.archive.is_ready)
+        self.await_ready(self.archive)
         head = int(self.archive.call("eth_blockNumber"), 16)
         questions: list[Call] = [("eth_getBalance", [PAYEE, it]) for it in ("latest", "finalized")]
         questions += [("eth_getTransactionCount", [FUNDED, "pending"])]

@@ -9,8 +9,9 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from harness.engine import Client
 from harness.net import encode_call
-from nodes import Client, Program, serving, started, timed
+from nodes import Program, serving, started, timed
 from snapshots import Snapshot
 from transactions import as_bytes, keccak, words
 from world import CONTRACTS, World

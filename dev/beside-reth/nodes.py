@@ -1,7 +1,5 @@
 """Runs Warpline and reth on the loopback interface, and speaks to them as a consensus client does."""
 
-import base64
-import hmac
 import json
 import os
 import shlex
@@ -12,11 +10,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.net import Port, Rpc, result_of
-from harness.processes import peak_kib, run, spawn
+from harness.engine import SECRET, Client
+from harness.net import result_of
+from harness.processes import await_idle, peak_kib, run, spawn
 from harness.waiting import until
 
-SECRET = bytes(range(32))
 START_S = 600
 # reth must neither look for peers, nor write outside its data directory.
 RETH_LOGS = "--log.file.max-files 0 --color never".split()
@@ -47,23 +45,6 @@ def timed(command: list[str]) -> tuple[float, str]:
     start = time.perf_counter()
     output = run(*command, timeout_s=None)
     return time.perf_counter() - start, output
-
-
-class Client(Rpc):
-    """A connection to a free port. Each request has the JWT of the Engine API."""
-
-    def __init__(self) -> None:
-        self.port = Port()
-        super().__init__(f"http://127.0.0.1:{self.port.number}", keep_alive=True)
-
-    def post(self, body: bytes) -> tuple[int, bytes]:
-        def text(data: bytes) -> bytes:
-            return base64.urlsafe_b64encode(data).rstrip(b"=")
-
-        claims = text(b'{"alg":"HS256"}') + b"." + text(b'{"iat":%d}' % time.time())
-        token = claims + b"." + text(hmac.digest(SECRET, claims, "sha256"))
-        self.headers["authorization"] = f"Bearer {token.decode()}"
-        return super().post(body)
 
 
 @contextmanager
@@ -109,6 +90,7 @@ def started(program: Program, genesis: Path, folder: Path, *options: object) -> 
     ports = ["--http", "--http.port", rpc.port.number, "--authrpc.port", engine.port.number, "--authrpc.jwtsecret", secret]
     chain = ["--chain", genesis] if program.is_reth else []
     with serving(program.command("node", data, *chain, *ports, *options), folder / "log", rpc, engine) as pid:
+        await_idle(pid)
         # This resets the peak of the memory, which could be that of parsing the genesis file.
         Path(f"/proc/{pid}/clear_refs").write_text("5")
         yield Node(program.name, pid, rpc, engine)

@@ -50,6 +50,19 @@ def processor_s(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
+def await_idle(pid: int) -> None:
+    """Waits until a process has ended its work in the background, such as loading the KZG setup."""
+
+    def is_running(thread: Path) -> bool:
+        return (thread / "stat").read_text().rpartition(") ")[2].startswith(("R", "D"))
+
+    def is_idle() -> bool:
+        time.sleep(0.05)
+        return not any(map(is_running, Path(f"/proc/{pid}/task").iterdir()))
+
+    until("an idle process", is_idle, 0, 600)
+
+
 def proc_counter(pid: int, file: str, name: str) -> int:
     return int(re.findall(rf"(?m)^{name}:\s+(\d+)", Path(f"/proc/{pid}/{file}").read_text())[0])
 
