@@ -84,6 +84,12 @@ impl Chain {
         finals: Option<FinalBlocks>,
     ) -> Result<(), StorageError> {
         self.log_choice(branch, finals)?;
+        if self.logs.is_active() && branch.blocks.len() > 1 {
+            // Readers must see no head that the consensus client has not chosen.
+            self.writer.wait_for_room()?;
+            self.view = self.writer.replace(branch.ancestor, &[], &branch.blocks)?;
+            return self.adopt(&[], &branch.blocks);
+        }
         for block in &branch.blocks {
             // Recovery executes logged blocks again, which cannot reproduce edits. So a block with
             // edits skips the log, and is flushed at once.

@@ -1,6 +1,6 @@
 //! Restores a chain from its [block logs](crate::chain::block_log).
 
-use alloy_primitives::B256;
+use alloy_primitives::{B256, map::B256Set};
 use warpline_storage::{Durability, StorageError};
 
 use crate::chain::{
@@ -41,25 +41,25 @@ impl Chain {
     /// Follows the newest of `choices` whose blocks continue the database, and closes the log. A choice that reverts
     /// the database is durable there before its answer.
     fn replay(&mut self, log: &mut BlockLog, choices: &[Choice]) -> Result<(), ImportError> {
-        let (head, mut followed, mut lost) = (self.head().header.number, choices.first(), None);
-        let mut broken = alloy_primitives::map::B256Set::default();
+        let (head, mut followed, mut lost) = (self.head().header.number, None, None);
+        let mut broken = B256Set::default();
         for choice in choices.iter().rev() {
             let mut hash = choice.head.hash;
-            let path = match choice.status {
-                ChoiceStatus::Closed => Some((head, Vec::new())),
-                _ if broken.contains(&hash) => None,
-                _ => path_to(log, &self.view, hash)?,
-            };
-            match path {
-                Some((ancestor, path)) if ancestor == head || path.is_empty() => {
+            if choice.status == ChoiceStatus::Closed {
+                followed = followed.or(Some(choice));
+                break;
+            }
+            match if broken.contains(&hash) { None } else { path_to(log, &self.view, hash)? } {
+                Some((ancestor, path)) if ancestor == head => {
                     self.import_logged(&path, true, |_, hash| log.read(hash))?;
                     followed = Some(choice);
                     break;
                 }
-                Some(_) => {}
+                // The crash has interrupted a revert, so the choice before it counts. Or an import has outrun the log.
+                Some((_, path)) => followed = followed.or(path.is_empty().then_some(choice)),
                 None => {
-                    lost = lost
-                        .or((choice.status == ChoiceStatus::Synced).then_some(choice.head.number));
+                    let is_lost = choice.status == ChoiceStatus::Synced && followed.is_none();
+                    lost = lost.or(is_lost.then_some(choice.head.number));
                     while broken.insert(hash)
                         && let Some(parent) = log.parent_of(hash)
                     {
@@ -78,7 +78,7 @@ impl Chain {
         if let blocks @ 1.. = self.head().header.number - head {
             tracing::info!(blocks, "restored blocks after a crash");
         }
-        Ok(close(log, followed.copied())?)
+        Ok(close(log, followed.or(choices.first()).copied())?)
     }
 
     /// Imports the blocks of `path`. A sidechain checks `trusted` ones against Bitcoin no more.
