@@ -94,6 +94,7 @@ async fn a_node_from_an_anchored_snapshot_makes_blocks_and_serves_operators() {
     // The old node only reads, so the new one catches up with it, and makes the next blocks.
     let old = server(world, "old", "");
     let new = server(world, "new", &mine("200ms").replace("alone", &format!("peer {}", old.url)));
+    world.mine_until("its first block", || new.head() > old.head());
     world.mine_until("the second credit", || new.balance_sat(&account) == balance);
     // One operator knows only blocks that the node lacks, and the other one knows none.
     std::fs::copy(folder.join("early.json"), folder.join("a/signer.json")).unwrap();
