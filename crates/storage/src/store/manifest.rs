@@ -81,8 +81,11 @@ pub(super) fn move_foreign_files(tree: &Path, quarantine: &Path) -> Result<(), S
     let is_no_false_manifest = |path: &Path| {
         path.file_name().is_none_or(|name| !name.as_encoded_bytes().starts_with(b"v"))
             || number(path, "v").is_some_and(|it| {
-                it <= current + 1
-                    && fs::read(path).is_ok_and(|bytes| bytes.windows(4).any(|it| it == b"SFA!"))
+                // A failed read must not move the manifest in use.
+                it == current
+                    || it <= current + 1
+                        && fs::read(path)
+                            .is_ok_and(|bytes| bytes.windows(4).any(|it| it == b"SFA!"))
             })
     };
     // Opening the tree reports a folder that cannot be read.
