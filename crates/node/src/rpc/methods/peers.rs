@@ -3,9 +3,12 @@
 use alloy_primitives::{B256, Bytes, U64, U256};
 
 use super::{Call, Json, Quantity, Registry, RpcError};
-use crate::follow::{
-    ANCESTORS_METHOD, MAX_OFFERED, OFFER_METHOD,
-    range::{self, BlockRange},
+use crate::{
+    ChainView,
+    follow::{
+        ANCESTORS_METHOD, MAX_OFFERED, OFFER_METHOD,
+        range::{self, BlockRange},
+    },
 };
 
 pub(super) fn register(methods: &mut Registry) {
@@ -15,9 +18,24 @@ pub(super) fn register(methods: &mut Registry) {
         .light(OFFER_METHOD, offer);
 }
 
-/// An answer ends before it exceeds this size, unless it has a single block.
-fn max_bytes(call: &Call) -> usize {
-    (call.limits().response_bytes() as usize / 3).min(2 << 20)
+/// Encodes the first blocks of `numbers`: at most `count`, and within the size limit unless the first block exceeds it.
+fn encode_blocks(
+    call: &Call,
+    view: &ChainView,
+    numbers: impl Iterator<Item = u64>,
+    count: u64,
+) -> Result<Vec<Bytes>, RpcError> {
+    let max_bytes = (call.limits().response_bytes() as usize / 3).min(2 << 20);
+    let (mut blocks, mut bytes) = (Vec::new(), 0);
+    for (number, _) in numbers.zip(0..count.min(range::MAX_BLOCKS)) {
+        let Some(block) = view.parts(number)? else { break };
+        bytes += block.encoded_len()?;
+        if bytes > max_bytes && !blocks.is_empty() {
+            break;
+        }
+        blocks.push(crate::encode_block(&*block.with_first(usize::MAX)?).into());
+    }
+    Ok(blocks)
 }
 
 /// Returns at most `count` blocks from `first` on.
@@ -25,20 +43,10 @@ fn raw_range(
     call: &Call,
     (Quantity(first), Quantity(count)): (Quantity, Quantity),
 ) -> Result<BlockRange, RpcError> {
-    let (view, mut blocks, mut bytes) = (call.view(), Vec::new(), 0);
-    let (head, max_bytes) = (view.head(), max_bytes(call));
-    for number in
-        (first..=head.header.number).take_while(|it| it - first < count.min(range::MAX_BLOCKS))
-    {
-        let Some(block) = view.parts(number)? else { break };
-        bytes += block.encoded_len()?;
-        if bytes > max_bytes && number > first {
-            break;
-        }
-        blocks.push(crate::encode_block(&*block.with_first(usize::MAX)?).into());
-    }
+    let view = call.view();
+    let head = view.head();
     Ok(BlockRange {
-        blocks,
+        blocks: encode_blocks(call, &view, first..=head.header.number, count)?,
         head: U64::from(head.header.number),
         head_hash: head.hash,
         finalized: view.finalized().map(U64::from),
@@ -51,20 +59,9 @@ fn raw_ancestors(
     call: &Call,
     (hash, Quantity(count)): (B256, Quantity),
 ) -> Result<Vec<Bytes>, RpcError> {
-    let (view, mut blocks, mut bytes) = (call.branch_of(hash.into())?, Vec::new(), 0);
-    let Some(last) = view.number(hash)? else { return Ok(blocks) };
-    for number in (view.complete_from()..=last)
-        .rev()
-        .take_while(|it| last - it < count.min(range::MAX_BLOCKS))
-    {
-        let Some(block) = view.parts(number)? else { break };
-        bytes += block.encoded_len()?;
-        if bytes > max_bytes(call) && number < last {
-            break;
-        }
-        blocks.push(crate::encode_block(&*block.with_first(usize::MAX)?).into());
-    }
-    Ok(blocks)
+    let view = call.branch_of(hash.into())?;
+    let Some(last) = view.number(hash)? else { return Ok(Vec::new()) };
+    encode_blocks(call, &view, (view.complete_from()..=last).rev(), count)
 }
 
 /// Returns the hashes that are neither in the mempool nor in the chain.
