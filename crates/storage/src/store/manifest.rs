@@ -78,7 +78,7 @@ pub(super) fn move_foreign_files(tree: &Path, quarantine: &Path) -> Result<(), S
                 || id <= listed.last().unwrap_or(&0) + MAX_AHEAD && starts_like_table(path)
         })
     };
-    let is_no_false_manifest = |path: &Path| {
+    let may_stay_in_root = |path: &Path| {
         path.file_name().is_none_or(|name| !name.as_encoded_bytes().starts_with(b"v"))
             || number(path, "v").is_some_and(|it| {
                 // A failed read must not move the manifest in use.
@@ -93,7 +93,7 @@ pub(super) fn move_foreign_files(tree: &Path, quarantine: &Path) -> Result<(), S
         |name| fs::read_dir(tree.join(name)).into_iter().flatten().flatten().map(|it| it.path());
     let foreign = paths("tables").filter(|it| !is_table(it)).chain(paths("blobs"));
     foreign
-        .chain(paths("").filter(|it| !is_no_false_manifest(it)))
+        .chain(paths("").filter(|it| !may_stay_in_root(it)))
         .try_for_each(|it| move_aside(&it, quarantine))
 }
 
