@@ -151,7 +151,7 @@ impl FollowError {
     }
 }
 
-/// What a node needs its peers for.
+/// The role of a node decides how it uses its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Follower,

@@ -104,7 +104,7 @@ pub struct Sequencer {
 
 #[derive(Debug)]
 pub(crate) struct Shared {
-    /// A random hash that only this node does not lack. With it, the relay recognises the node's own URL.
+    /// A random hash that this node reports as known in an offer. The relay offers it to detect the node's own URL.
     pub(crate) id: B256,
     pub(crate) reader: ChainReader,
     chain: ChainConfig,

@@ -2,7 +2,8 @@
 
 use std::{thread, time::Duration};
 
-/// Work that a new head causes starts after this time, unless somebody waits for it. So the answer gets a core first.
+/// The delay of background work after a new head, so that the RPC answer gets a core first. A caller that needs the
+/// result ends the delay.
 pub(super) const AFTER_ANSWER: Duration = Duration::from_millis(20);
 
 /// Frees a large value on another thread, or on this one if none can start.

@@ -25,7 +25,7 @@ pub(super) struct Branch {
     pub(super) blocks: Blocks,
 }
 
-/// What follows the execution of a block.
+/// The reason for executing a block. It decides when the log is synced, and whether the parent's trie is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// The block will probably become the head at once, so it may use up the trie of its parent.

@@ -70,7 +70,7 @@ impl Chain {
         Ok(())
     }
 
-    /// Tells readers those of the final blocks that are part of the chain.
+    /// Publishes the safe and the final block. A block outside the chain counts as unset.
     pub(super) fn show_finality(&self, finals: FinalBlocks) -> Result<(), StorageError> {
         let [safe, finalized] = finals.map(|block| self.view.number(block.hash));
         self.reader().set_finality(Finality::Blocks { safe: safe?, finalized: finalized? });
@@ -147,7 +147,7 @@ impl Chain {
         if self.replays_log { Ok(()) } else { self.reader().check_space() }
     }
 
-    /// Updates all that depends on the head, once readers see it.
+    /// Updates the peg's record and announces the new head, which readers already see.
     fn adopt(
         &mut self,
         removed: &[Arc<RecentBlock>],

@@ -155,7 +155,7 @@ impl Peers {
         Ok(())
     }
 
-    /// The first of `blocks`, up to one that the node knows.
+    /// Truncates `blocks` before the first known block.
     async fn unknown(&self, mut blocks: Vec<Arrival>) -> Result<Vec<Arrival>, FollowError> {
         let cut = move |builder: &mut Builder| {
             let mut count = 0;

@@ -25,7 +25,7 @@ use crate::{Arrival, ChainView, ImportError, chain::metrics, peg::Refusal};
 const RANGE_PROBE_INTERVAL: Duration = Duration::from_secs(600);
 /// The maximum number of blocks that are fetched one by one before they are imported.
 const MAX_SINGLE_FETCHES: u64 = 16;
-/// The threads that wait for one peer on behalf of clients. A hanging peer soon has all, and is then skipped.
+/// The maximum number of concurrent lookups at one peer. A hanging peer soon reaches it, and is then skipped.
 const MAX_LOOKUPS: usize = 8;
 
 /// Another node of the chain. All methods block.

@@ -38,7 +38,7 @@ const LAST_PAUSE: Duration = Duration::from_secs(32);
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 const _: () = assert!(LAST_PAUSE.as_secs() < MAX_SILENCE.as_secs());
 
-/// What one peer has heard.
+/// The state of the relay to one peer.
 #[derive(Default)]
 struct Offers {
     /// For each waiting transaction, the time of the last offer and the pause after it.
@@ -69,8 +69,8 @@ impl Offers {
         due
     }
 
-    /// Sends the transactions that the peer lacks. One that cannot tell, such as another client, gets all. Returns the
-    /// reason if it has refused a transaction for the third time.
+    /// Sends the transactions that the peer lacks. A peer without [`OFFER_METHOD`] gets all of `due`. Returns the
+    /// peer's error message if it refuses a transaction at the third offer.
     fn send(
         &mut self,
         peer: &Connection,

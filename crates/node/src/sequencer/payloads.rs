@@ -12,11 +12,12 @@ use crate::{Arrival, ImportError, chain::Purpose};
 /// The number of refused blocks that the node remembers.
 const MAX_REFUSED: usize = 512;
 
-/// What the node knows about a block.
+/// The result of validating a block and its ancestors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Validity {
     Valid,
-    /// The block or an ancestor is invalid. `latest_valid` is that one's parent, or zero if this has proof of work.
+    /// The block or an ancestor is invalid. `latest_valid` is the parent of the first invalid block, or zero if that
+    /// parent has proof of work.
     Invalid {
         latest_valid: B256,
         reason: String,
@@ -27,7 +28,7 @@ pub(crate) enum Validity {
     Lacks(B256),
 }
 
-/// What the node remembers of its consensus client.
+/// The refused blocks and the open requests of the consensus client.
 #[derive(Debug, Default)]
 pub(super) struct Client {
     /// Oldest first.

@@ -81,7 +81,7 @@ impl Chain {
         Ok(close(log, followed.or(choices.first()).copied())?)
     }
 
-    /// Imports the blocks of `path`. A sidechain checks `trusted` ones against Bitcoin no more.
+    /// Imports the blocks of `path`. If they are `trusted`, a sidechain skips their checks against Bitcoin.
     fn import_logged(
         &mut self,
         path: &[B256],

@@ -53,8 +53,8 @@ impl RecentHashes {
     }
 }
 
-/// The hashes about which a node is asking its peers, or has just done so in vain, with the end of that attempt. Peers
-/// name each other, so its own question can come back.
+/// The running lookups of hashes at peers (`None`), and the times of recently failed lookups. Peers name each other, so
+/// a lookup can return to the node that has started it.
 #[derive(Debug, Default)]
 pub(super) struct OpenLookups(Mutex<B256Map<Option<Instant>>>);
 
