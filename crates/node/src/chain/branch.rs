@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use alloy_consensus::{Header, transaction::Recovered};
 use alloy_eip7928::BlockAccessList;
+use alloy_eips::Encodable2718 as _;
 use alloy_primitives::{B256, map::B256Set};
 use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_replay::Rejection;
@@ -15,6 +16,9 @@ use super::{
     tree::{self, Blocks, MAX_BLOCKS, MAX_BYTES, MAX_DISTANCE},
     tries::WarmTrie,
 };
+
+/// The most bytes of transactions that a reorganisation returns to the mempool.
+const MAX_RETURNED_BYTES: usize = 256 << 20;
 
 /// The way from the chain to a valid block.
 #[derive(Debug)]
@@ -145,7 +149,8 @@ impl Chain {
         Ok(Some(Branch { ancestor, blocks }))
     }
 
-    /// The transactions of the chain that the branch up to block `hash` lacks.
+    /// The transactions of the chain that the branch up to block `hash` lacks: the oldest ones, up to about
+    /// [`MAX_RETURNED_BYTES`].
     pub(crate) fn transactions_left_for(
         &self,
         hash: B256,
@@ -161,15 +166,16 @@ impl Chain {
             .flat_map(|it| &it.contents.block.transactions)
             .map(|it| *it.tx_hash())
             .collect();
+        let mut bytes = 0;
         for number in ancestor + 1..=head {
-            let block = self.view.block(number)?;
-            left.extend(
-                block
-                    .iter()
-                    .flat_map(|it| &it.transactions)
-                    .filter(|it| !kept.contains(it.tx_hash()))
-                    .cloned(),
-            );
+            let Some(block) = self.view.block(number)? else { continue };
+            for transaction in block.transactions.iter().filter(|it| !kept.contains(it.tx_hash())) {
+                bytes += size_of_val(transaction) + transaction.encode_2718_len();
+                left.push(transaction.clone());
+            }
+            if bytes > MAX_RETURNED_BYTES {
+                break;
+            }
         }
         Ok(left)
     }

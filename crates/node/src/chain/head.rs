@@ -8,8 +8,11 @@ use warpline_replay::Rejection;
 use warpline_storage::StorageError;
 
 use super::{
-    Chain, Finality, ImportError, Imported, branch::Branch, metrics, recent::RecentBlock,
-    tree::Blocks,
+    Chain, Finality, ImportError, Imported,
+    branch::Branch,
+    metrics,
+    recent::RecentBlock,
+    tree::{Blocks, MAX_DISTANCE},
 };
 use crate::event::ChainEvent;
 
@@ -48,12 +51,33 @@ impl Chain {
                     "its branch lacks the final block of the consensus client".into(),
                 ));
             }
+            if self.logs.is_active() && branch.blocks.is_empty() {
+                self.step_back_towards(ancestor, finals)?;
+            }
             let old = self.reorganise(&branch, finals)?;
             self.adopt(&old, &branch.blocks)?;
             Imported::Reorganised { ancestor, removed }
         };
         finals.map(|finals| self.show_finality(finals)).transpose()?;
         Ok(Some(change))
+    }
+
+    /// Removes blocks until block `number` is at most [`MAX_DISTANCE`] behind the head. Only the blocks of one step are
+    /// in memory at a time.
+    fn step_back_towards(
+        &mut self,
+        number: u64,
+        finals: Option<FinalBlocks>,
+    ) -> Result<(), StorageError> {
+        self.view.state_at(number)?;
+        while let head = self.head().header.number
+            && head - number > MAX_DISTANCE
+        {
+            let step = Branch { ancestor: head - MAX_DISTANCE / 4, blocks: Vec::new() };
+            let removed = self.reorganise(&step, finals)?;
+            self.adopt(&removed, &[])?;
+        }
+        Ok(())
     }
 
     /// Checks the side blocks of a sidechain against Bitcoin, which may have dropped their deposits since their execution.

@@ -218,8 +218,12 @@ fn a_side_block_is_found_by_its_hash_and_only_by_that() {
 #[test]
 fn a_branch_that_starts_too_far_back_has_its_own_error() {
     let mut node = Driven::new(FORKS[1]);
-    let rival = node.build(&json!(node.head()), 1);
+    let genesis = json!(node.head());
+    let rival = node.build(&genesis, 1);
     for time in 2..1_030 {
+        if time % 500 == 2 {
+            send(&mut node, 1, time / 500);
+        }
         let built = node.build(&json!(node.head()), time);
         follow(&mut node, &built);
     }
@@ -227,6 +231,9 @@ fn a_branch_that_starts_too_far_back_has_its_own_error() {
     let state =
         json!({"headBlockHash": hash(&rival), "safeBlockHash": ZERO, "finalizedBlockHash": ZERO});
     assert_eq!(node.error("engine_forkchoiceUpdatedV2", &json!([state])), -38006);
+    // The client can go back to its start first.
+    assert_eq!(transactions(&node.build(&genesis, 2)), 3);
+    follow(&mut node, &rival);
 }
 
 #[test]
