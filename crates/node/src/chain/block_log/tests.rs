@@ -76,3 +76,21 @@ fn a_newer_version_is_refused() {
     let error = BlockLog::open(log.folder).unwrap_err().to_string();
     assert!(error.contains("format version 2"), "{error}");
 }
+
+#[test]
+fn the_removed_blocks_of_an_earlier_release_move_into_the_log() {
+    let source = crate::ChainSource::Json(br#"{"config": {"chainId": 7}}"#.to_vec());
+    let database = warpline_storage::Database::in_memory(&source.genesis_block().unwrap()).unwrap();
+    let (folder, [whole, cut]) =
+        (tempfile::tempdir().unwrap(), [1, 2].map(|it| block(it, Vec::new())));
+    let path = |block: &RecoveredBlock| folder.path().join(format!("{}.rlp", block.hash));
+    let rlp = alloy_rlp::encode(alloy_consensus::Block::<alloy_consensus::TxEnvelope>::uncle(
+        whole.header.clone(),
+    ));
+    fs::write(path(&whole), &rlp).unwrap();
+    fs::write(path(&cut), &rlp[..100]).unwrap();
+    let open = || BlockLog::open(folder.path().to_owned()).unwrap().0;
+    open().migrate(&crate::ChainReader::new(database).unwrap().view()).unwrap();
+    assert_eq!(open().read(whole.hash).unwrap().unwrap().block().header, whole.header);
+    assert_eq!([&whole, &cut].map(|it| path(it).exists()), [false, true]);
+}
