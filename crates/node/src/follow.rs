@@ -19,7 +19,7 @@ mod relay;
 mod start;
 
 use std::{
-    fmt,
+    fmt, slice,
     sync::{Arc, mpsc},
     thread,
     time::Duration,
@@ -28,7 +28,7 @@ use std::{
 use alloy_eips::BlockNumHash;
 use alloy_primitives::{Address, B256, U64};
 use parking_lot::Mutex;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 use warpline_chain::CreditSource;
 use warpline_replay::{FetchError, JsonRpc, RpcAnswer, RpcRequest, TransportError};
@@ -207,17 +207,32 @@ impl Peers {
         self.all.iter().enumerate().cycle().skip(self.active.lock().index).take(self.all.len())
     }
 
-    /// Asks all peers at once, and returns the first answers without a refusal.
+    /// Asks all peers at once, and returns the first answers without a refusal. A peer must also name a recent block of
+    /// this chain, because one that is far behind or on another chain would deny its transactions.
     fn ask_all(&self, requests: &[RpcRequest]) -> Result<Vec<RpcAnswer>, TransportError> {
         const PATIENCE: Duration = Duration::from_secs(2);
+        const MAX_LAG: u64 = 16;
+        let view = self.reader.view();
+        let head = view.head().header.number;
+        let number = head.saturating_sub(MAX_LAG).max(view.complete_from()).min(head);
+        let hash = json!(view.hash(number)?.ok_or("the node lacks its recent blocks")?);
+        let recent = RpcRequest {
+            method: "eth_getBlockByNumber",
+            params: json!([U64::from(number), false]),
+        };
         let (sender, receiver) = mpsc::channel();
         for peer in self.all.iter() {
             let Ok(permit) = Arc::clone(&peer.lookups).try_acquire_owned() else { continue };
-            let (connection, requests, sender) =
-                (Arc::clone(&peer.connection), requests.to_vec(), sender.clone());
+            let (connection, hash, sender) =
+                (Arc::clone(&peer.connection), hash.clone(), sender.clone());
+            let requests = [slice::from_ref(&recent), requests].concat();
             thread::Builder::new().name("lookup".into()).spawn(move || {
-                let answers =
-                    connection.send(&requests).ok().filter(|all| all.iter().all(Result::is_ok));
+                let answers = connection.send(&requests).ok().and_then(|mut all| {
+                    let block: Value =
+                        serde_json::from_str(all.first()?.as_ref().ok()?.get()).ok()?;
+                    (block["hash"] == hash && all.iter().all(Result::is_ok))
+                        .then(|| all.split_off(1))
+                });
                 // This fails only if the caller no longer waits.
                 let _ = answers.map(|answers| sender.send(answers));
                 drop(permit);

@@ -1,15 +1,25 @@
-//! Real processes under a consensus client: restarts and gaps.
+//! Real processes under a consensus client: restarts.
+
+#[cfg(feature = "rpc")]
+mod peers;
 
 use std::{fs, path::Path, time::UNIX_EPOCH};
 
-use alloy_primitives::B256;
+use alloy_consensus::{BlobTransactionSidecar, Signed, TxEip4844, TxEip4844Variant, TxEnvelope};
+use alloy_eips::{
+    Encodable2718 as _,
+    eip4844::{Blob, Bytes48},
+    eip7594::BlobTransactionSidecarVariant,
+};
+use alloy_primitives::{B256, Bytes, Signature};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use bitcoin_hashes::{Hash as _, HashEngine as _, Hmac, HmacEngine, sha256};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use warpline_testkit::harness::Request;
-#[cfg(feature = "rpc")]
-use warpline_testkit::harness::retry;
+use warpline_testkit::{
+    Key,
+    harness::{Request, wait_until},
+};
 
 use crate::node::Node;
 
@@ -34,7 +44,13 @@ impl Driven {
     /// Starts a node of a chain at Cancun, whose database is `name` in `folder`.
     fn start(folder: &Path, name: &str, more: &[&str]) -> Self {
         let config = json!({ "chainId": 7, "terminalTotalDifficulty": 0, "cancunTime": 0 });
-        fs::write(folder.join("genesis.json"), json!({ "config": config }).to_string()).unwrap();
+        let alloc =
+            json!({ Key::new(1).address.to_string(): { "balance": "0xffffffffffffffffff" } });
+        fs::write(
+            folder.join("genesis.json"),
+            json!({ "config": config, "alloc": alloc, "gasLimit": "0x1c9c380" }).to_string(),
+        )
+        .unwrap();
         fs::write(folder.join("secret"), "07".repeat(32)).unwrap();
         Self::open(folder, name, more)
     }
@@ -75,14 +91,19 @@ impl Driven {
         self.call("engine_newPayloadV3", &json!([block, [], B256::ZERO]))["status"].take()
     }
 
-    /// Builds a child of the block `parent`, and makes it the head.
-    fn make(&self, parent: &Value, time: u64) -> Value {
+    /// Builds a child of the block `parent`, and returns it with its blobs.
+    fn build(&self, parent: &Value, time: u64) -> Value {
         let attributes = json!({
             "timestamp": format!("{time:#x}"), "prevRandao": B256::ZERO, "withdrawals": [],
             "suggestedFeeRecipient": alloy_primitives::Address::ZERO, "parentBeaconBlockRoot": B256::ZERO,
         });
         let id = self.update(parent, &json!(B256::ZERO), &attributes)["payloadId"].take();
-        let block = self.call("engine_getPayloadV3", &json!([id]))["executionPayload"].take();
+        self.call("engine_getPayloadV3", &json!([id]))
+    }
+
+    /// Builds a child of the block `parent`, and makes it the head.
+    fn make(&self, parent: &Value, time: u64) -> Value {
+        let block = self.build(parent, time)["executionPayload"].take();
         assert_eq!(
             (self.send(&block), self.choose(&block, None)),
             (json!("VALID"), json!("VALID"))
@@ -171,25 +192,6 @@ fn the_commands_see_the_choices_of_a_killed_node() {
 }
 
 #[test]
-#[cfg(feature = "rpc")]
-fn a_gap_beyond_the_tree_is_filled_by_the_one_peer_that_can() {
-    use warpline_testkit::harness::free_port;
-    let folder = TempDir::new().unwrap();
-    let proposer = Driven::start(folder.path(), "proposer", &[]);
-    let head = proposer.make_chain(1_100).pop().unwrap();
-    let rival = Driven::start(folder.path(), "rival", &[]);
-    rival.make(&rival.hash("latest"), 1);
-    let peers = [&proposer.node.http, &rival.node.http, &format!("127.0.0.1:{}", free_port())];
-    let options = peers.map(|it| format!("--follow=http://{it}"));
-    let node = Driven::start(folder.path(), "node", &options.each_ref().map(String::as_str));
-    assert_eq!(node.choose(&head, Some(&head)), "SYNCING");
-    retry(|| match node.hash("finalized") {
-        hash if hash == head["blockHash"] => Ok(()),
-        hash => Err(hash.to_string()),
-    });
-}
-
-#[test]
 #[cfg(unix)]
 fn unreadable_files_are_left_out_and_written_again() {
     let folder = TempDir::new().unwrap();
@@ -213,72 +215,41 @@ fn unreadable_files_are_left_out_and_written_again() {
 }
 
 #[test]
-#[cfg(feature = "rpc")]
-fn a_gap_is_filled_from_another_node_up_to_the_chosen_block() {
+fn a_blob_returns_from_a_block_that_is_removed_after_restarts() {
     let folder = TempDir::new().unwrap();
-    let proposer = Driven::start(folder.path(), "proposer", &["--http.api=all"]);
-    let blocks = proposer.make_chain(40);
-    let url = format!("http://{}", proposer.node.http);
-    let node = Driven::start(folder.path(), "node", &["--follow", &url]);
-    assert_eq!(node.send(&blocks[35]), "SYNCING");
-    retry(|| match node.choose(&blocks[35], None) {
-        status if status == "VALID" => Ok(()),
-        status => Err(status.to_string()),
-    });
-    assert_eq!(node.hash("latest"), blocks[35]["blockHash"]);
-    assert_eq!(node.hash("0x25"), Value::Null, "the consensus client chooses the chain");
-}
-
-#[test]
-#[cfg(feature = "rpc")]
-fn a_gap_is_filled_although_the_client_repeats_its_old_head() {
-    let folder = TempDir::new().unwrap();
-    let proposer = Driven::start(folder.path(), "proposer", &["--http.api=all"]);
-    let blocks = proposer.make_chain(20);
-    let url = format!("http://{}", proposer.node.http);
-    let node = Driven::start(folder.path(), "node", &["--follow", &url]);
-    let genesis = json!({ "blockHash": node.hash("earliest") });
-    assert_eq!(node.send(&blocks[19]), "SYNCING");
-    assert_eq!(node.choose(&genesis, None), "VALID");
-    let find = || node.node.call("eth_getBlockByHash", &json!([blocks[19]["blockHash"], false]));
-    retry(|| find()["result"].is_object().then_some(()).ok_or_else(|| "unknown".to_owned()));
-    assert_eq!(node.hash("latest"), genesis["blockHash"]);
-    assert_eq!(node.choose(&blocks[19], None), "VALID");
-}
-
-#[test]
-#[cfg(feature = "rpc")]
-fn a_node_without_old_blocks_asks_any_peer_about_a_hash_and_never_in_a_circle() {
-    let folder = TempDir::new().unwrap();
-    let archive = Driven::start(folder.path(), "archive", &[]);
-    let head = archive.make_chain(400).pop().unwrap();
-    for words in [
-        "backup backup --datadir archive",
-        "restore backup --datadir node",
-        "prune --history 64 --datadir node",
-    ] {
-        db(folder.path(), words);
-    }
-    let (port, frozen) = (
-        warpline_testkit::harness::free_port(),
-        std::net::TcpListener::bind("127.0.0.1:0").unwrap(),
+    let mut node = Driven::start(folder.path(), "node", &[]);
+    // The commitment and the proof of an empty blob are the point at infinity.
+    let infinity = vec![Bytes48::right_padding_from(&[0xc0])];
+    let sidecar = BlobTransactionSidecar::new(vec![Blob::ZERO], infinity.clone(), infinity);
+    let hashes = Vec::from_iter(sidecar.versioned_hashes());
+    let transaction = TxEip4844 {
+        chain_id: 7,
+        gas_limit: 21_000,
+        max_fee_per_gas: 10_000_000_000,
+        max_fee_per_blob_gas: 10,
+        blob_versioned_hashes: hashes.clone(),
+        ..TxEip4844::default()
+    };
+    let signed = Key::new(1)
+        .sign(Signed::new_unhashed(transaction.clone(), Signature::test_signature()).into());
+    let with_blob = TxEip4844Variant::from(
+        transaction.with_sidecar(BlobTransactionSidecarVariant::from(sidecar)),
     );
-    let options = [
-        format!("--http.port={port}"),
-        format!("--follow=http://{}", archive.node.http),
-        format!("--follow=http://127.0.0.1:{port}"),
-        format!("--follow=http://{}", frozen.local_addr().unwrap()),
-    ];
-    let node = Driven::open(folder.path(), "node", &options.each_ref().map(String::as_str));
-    let receipt = || node.node.call("eth_getTransactionReceipt", &json!([B256::ZERO]));
-    retry(|| {
-        assert_eq!([&archive, &node].map(|it| it.choose(&head, None)), ["VALID"; 2]);
-        receipt()
-            .get("result")
-            .filter(|it| it.is_null())
-            .map(drop)
-            .ok_or_else(|| "an error".to_owned())
+    let raw = TxEnvelope::from(Signed::new_unhashed(with_blob, *signed.signature())).encoded_2718();
+    node.call("eth_sendRawTransaction", &json!([Bytes::from(raw)]));
+    let (genesis, mut times, mut block) = (node.hash("latest"), 1.., Value::Null);
+    wait_until("a block has the blob", || {
+        block = node.build(&genesis, times.next().unwrap())["executionPayload"].take();
+        block["transactions"] != json!([])
     });
-    drop(archive);
-    assert_eq!(receipt()["error"]["code"], 4444);
+    node.call("engine_newPayloadV3", &json!([block, hashes, B256::ZERO]));
+    assert_eq!(node.choose(&block, None), "VALID");
+    for _ in 0..2 {
+        drop(node);
+        node = Driven::open(folder.path(), "node", &[]);
+    }
+    let has_blob = || !node.call("engine_getBlobsV1", &json!([hashes]))[0].is_null();
+    assert!(!has_blob());
+    assert_eq!(node.choose(&json!({ "blockHash": genesis }), None), "VALID");
+    wait_until("the blob is back in the mempool", has_blob);
 }

@@ -17,8 +17,9 @@ use crate::{
     sequencer::{Validity, Wanted},
 };
 
-/// After this time without an answer, the next peer is asked too.
-const HEDGE_DELAY: Duration = Duration::from_secs(1);
+/// After twice its usual time without an answer from a peer, the next one is asked too. These are the limits.
+const MIN_HEDGE_DELAY: Duration = Duration::from_secs(1);
+const MAX_HEDGE_DELAY: Duration = Duration::from_secs(10);
 /// The blocks of a first request, and those that a later one adds for a branch that starts before the head.
 const FEW_BLOCKS: u64 = 4;
 /// The RLP of the fetched blocks that stay in memory. Further ones are fetched again for their execution.
@@ -217,7 +218,11 @@ impl Peers {
             if is_busy(requests) {
                 requests.retain(|key, request| key.0 != index || !request.is_finished());
             }
-            let delay = if old.is_some() { Duration::ZERO } else { HEDGE_DELAY };
+            // A peer that has stopped answering gets its long delay only once.
+            let hedge_delay = || {
+                (2 * mem::take(&mut *peer.latency.lock())).clamp(MIN_HEDGE_DELAY, MAX_HEDGE_DELAY)
+            };
+            let delay = if old.is_some() { Duration::ZERO } else { hedge_delay() };
             let ask = || {
                 (!is_busy(requests)).then(|| spawn_blocking(move || peer.ancestors(hash, count)))
             };

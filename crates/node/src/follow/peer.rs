@@ -36,6 +36,8 @@ pub(super) struct Peer {
     /// When the node last failed to serve `eth_getRawBlockRange`.
     range_failed_at: Mutex<Option<Instant>>,
     pub(super) lookups: Arc<Semaphore>,
+    /// How long the last successful request for [ancestors](Self::ancestors) took.
+    pub(super) latency: Mutex<Duration>,
 }
 
 impl Peer {
@@ -47,6 +49,7 @@ impl Peer {
             chain,
             range_failed_at: Mutex::default(),
             lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)),
+            latency: Mutex::default(),
         }
     }
 
@@ -102,6 +105,7 @@ impl Peer {
     /// Fetches the block with this hash and its ancestors, newest first: at least one block, and at most `count`. The hash
     /// proves them all.
     pub(super) fn ancestors(&self, hash: B256, count: u64) -> Result<Vec<Arrival>, FollowError> {
+        let start = Instant::now();
         let encoded = match rpc_call(
             &self.connection,
             ANCESTORS_METHOD,
@@ -126,7 +130,11 @@ impl Peer {
             expected = block.header.parent_hash;
             blocks.push(arrival);
         }
-        if blocks.is_empty() { Err(FollowError::NoBlock) } else { Ok(blocks) }
+        if blocks.is_empty() {
+            return Err(FollowError::NoBlock);
+        }
+        *self.latency.lock() = start.elapsed();
+        Ok(blocks)
     }
 
     /// Fetches ancestors with standard methods, if the block is part of the peer's chain.
