@@ -1,6 +1,7 @@
 """Lets Warpline build the chains of the benchmark, and keeps them as files for later runs."""
 
 import json
+import random
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator
@@ -12,9 +13,9 @@ from typing import Any
 from harness.engine import Client
 from harness.net import encode_call
 from nodes import Program, serving, started, timed
-from snapshots import Snapshot
-from transactions import as_bytes, keccak, words
-from world import CONTRACTS, World
+from snapshots import Snapshot, merged
+from transactions import as_bytes, keccak, sender_of, words
+from world import CONTRACTS, PLENTY, World
 
 OLD_FORKS = "homestead eip150 eip155 eip158 byzantium constantinople petersburg istanbul berlin london mergeNetsplit".split()
 FORKS = "shanghai cancun prague osaka bpo1 bpo2 amsterdam".split()
@@ -68,6 +69,15 @@ def warm_up(world: World, age: int) -> Iterator[Body]:
     return ((world.block(300 if left <= 4 else 10), {}) for left in range(age, 0, -1))
 
 
+def grow(alloc: dict[str, Any], keys: int) -> None:
+    """Adds random accounts and slots, half of each. A contract gets slots in proportion to those that it has."""
+    source, storages = random.Random(0), [it["storage"] for it in alloc.values()]
+    for storage in source.choices(storages, list(map(len, storages)), k=keys // 2):
+        storage[f"0x{source.getrandbits(256):064x}"] = f"0x{source.getrandbits(80):064x}"
+    for _ in range(keys // 2):
+        alloc[f"0x{source.getrandbits(160):040x}"] = {"balance": hex(source.getrandbits(60))}
+
+
 @dataclass
 class Chains:
     program: Program
@@ -76,7 +86,7 @@ class Chains:
 
     @cached_property
     def codes(self) -> dict[str, str]:
-        found = {name: it.alloc[name]["code"] for it in self.snapshots for name in CONTRACTS if name in it.alloc}
+        found = {name: it.alloc[name]["code"] for it in self.snapshots for name in CONTRACTS if "code" in it.alloc.get(name, {})}
         if len(found) < len(CONTRACTS):
             sys.exit("error: the snapshots lack the code of USDT, WETH or Uniswap V2: add blocks 19932148 and 19933597")
         return found
@@ -102,16 +112,23 @@ class Chains:
             self.build(chain, shape.fork, self.genesis(shape.fork, 4242, 120_000_000 * factor, world.alloc), bodies)
         return chain
 
-    def real(self, snapshot: Snapshot, age: int) -> Chain:
-        """A chain that starts with the state before a mainnet block, and ends with that block's transactions."""
-        chain = Chain(self.work / f"{snapshot.number}-{age}")
+    def real(self, keys: int, age: int) -> Chain:
+        """A chain with the transactions of all snapshots. It starts with their merged prestates, and `keys` further keys."""
+        chain = Chain(self.work / f"real-{keccak(words(*(it.number for it in self.snapshots))).hex()[:8]}-{keys}-{age}")
         if not chain.folder.exists():
-            world = World(self.codes, 1, 1_000, 10_000)
-            genesis = self.genesis("cancun", 1, 120_000_000, world.alloc | snapshot.alloc)
+            world, alloc = World(self.codes, 1, 1_000, 10_000), merged([it.alloc for it in self.snapshots])
             # reth loads the KZG setup at its first point evaluation, which takes seconds once in a process.
-            first, earlier = world.evaluate_point(), list(warm_up(world, age))
-            earlier[0][0].insert(0, first)
-            self.build(chain, "cancun", genesis, [*earlier, (snapshot.transactions, snapshot.attributes)])
+            first, bodies = world.evaluate_point(), list(warm_up(world, age))
+            bodies[0][0].insert(0, first)
+            for next_index, snapshot in enumerate(self.snapshots, 1):
+                # An account has the nonce of the last prestate that names it.
+                later = {address for it in self.snapshots[next_index:] for address in it.alloc}
+                senders = {it: sender for it in snapshot.transactions if (sender := sender_of(it)) not in later}
+                for sender in senders.values():
+                    alloc.setdefault(sender, {"storage": {}})["balance"] = hex(PLENTY)
+                bodies.append((list(senders), snapshot.attributes))
+            grow(alloc, keys)
+            self.build(chain, "cancun", self.genesis("cancun", 1, 120_000_000, world.alloc | alloc), bodies)
         return chain
 
     def build(self, chain: Chain, fork: str, genesis: dict[str, Any], bodies: Iterable[Body]) -> None:

@@ -6,7 +6,7 @@ import shlex
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -30,14 +30,25 @@ class Program:
     path: str
     is_reth: bool = False
     setting: str = ""
+    # The words before the path, such as `env NAME=VALUE`.
+    wrapper: tuple[str, ...] = ()
 
     def command(self, verb: str, data: Path | str, *options: object) -> list[str]:
         own = RETH_LOGS + (RETH_OFFLINE if verb == "node" else []) if self.is_reth else []
         setting = shlex.split(self.setting) if verb == "node" else []
-        return [self.path, verb, "--datadir", str(data), *own, *setting, *map(str, options)]
+        return [*self.wrapper, self.path, verb, "--datadir", str(data), *own, *setting, *map(str, options)]
 
     def init(self, data: Path, genesis: Path) -> list[str]:
         return self.command("init", data, *(["--chain"] if self.is_reth else []), genesis)
+
+
+@dataclass
+class Result:
+    """One run of one program."""
+
+    # For each row, the mean for a block, or the time for 1,000 transactions under load.
+    ms: list[float]
+    peak_mib: float | None = None
 
 
 def timed(command: list[str]) -> tuple[float, str]:
@@ -45,6 +56,14 @@ def timed(command: list[str]) -> tuple[float, str]:
     start = time.perf_counter()
     output = run(*command, timeout_s=None)
     return time.perf_counter() - start, output
+
+
+def evict(folder: Path) -> None:
+    """Drops the files in `folder` from the system's cache. Pages that a process has mapped stay."""
+    for path in folder.rglob("*"):
+        with suppress(FileNotFoundError, IsADirectoryError), path.open("rb") as file:
+            os.fdatasync(file)
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 @contextmanager
@@ -76,6 +95,11 @@ class Node:
         if any(it["status"] != "VALID" for it in answers):
             sys.exit(f"error: {self.name} does not accept block {int(json.loads(payload)['params'][0]['blockNumber'], 16)}: {answers}")
         return took
+
+    def offer(self, payload: bytes) -> int:
+        """Sends the transactions of a block to the mempool. Returns how many of them the node refuses."""
+        calls = [("eth_sendRawTransaction", [it]) for it in json.loads(payload)["params"][0]["transactions"]]
+        return sum("error" in it for start in range(0, len(calls), 100) for it in self.rpc.batch(calls[start : start + 100]))
 
     def peak_mib(self) -> int:
         return peak_kib(self.pid) // 1024

@@ -1,6 +1,7 @@
-"""Reads mainnet blocks with their prestates. `warpline convert` checks the files, and gives them one format."""
+"""Reads mainnet blocks with their prestates or witnesses. `warpline convert` checks the files, and gives them one format."""
 
 import csv
+import json
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
@@ -38,14 +39,30 @@ def quantity(data: bytes) -> str:
     return hex(int.from_bytes(data))
 
 
-def decode(capture: bytes) -> Snapshot | None:
-    """Returns nothing for a witness, which has only the hashes of its addresses."""
+def traced_prestate(capture: bytes, program: str) -> dict[str, Any]:
+    """The prestate in a witness. That has only the hashes of its keys, so an execution must find them."""
+    with tempfile.NamedTemporaryFile(suffix=".capture") as file:
+        Path(file.name).write_bytes(capture)
+        traces = json.loads(timed([program, "trace", file.name, "--tracer", "prestateTracer"])[1])["traces"]
+    first = merged([it["result"] for it in reversed(traces)])
+    return {address: it | {"nonce": hex(it.get("nonce", 0))} for address, it in first.items()
+            if it.get("nonce") or it.get("code") or int(it["balance"], 16)}
+
+
+def merged(allocs: list[dict[str, Any]]) -> dict[str, Any]:
+    """The last value of each account and slot."""
+    found: dict[str, Any] = {}
+    for alloc in allocs:
+        for address, account in alloc.items():
+            found[address] = account | {"storage": found.get(address, {}).get("storage", {}) | account.get("storage", {})}
+    return found
+
+
+def decode(capture: bytes, program: str) -> Snapshot:
     assert capture.startswith(CAPTURE_START), "the script knows the program's format of captures"
     [[block, _, _, is_witness, accounts, _, codes, *_]] = items(ZstdDecompressor().decompressobj().decompress(capture[CAPTURE_HEAD_BYTES:]))
-    if is_witness:
-        return None
     [[header, listed, *_]], code_of = items(block), {keccak(it): it for it in codes if it}
-    alloc = {
+    alloc = traced_prestate(capture, program) if is_witness else {
         text(address): {"balance": quantity(balance), "nonce": quantity(nonce), "code": text(code_of.get(code_hash, b"")),
                         "storage": {text(words(slot)): text(words(value)) for slot, value in slots}}
         for address, balance, nonce, code_hash, slots in accounts if balance or nonce or code_hash in code_of}
@@ -65,5 +82,5 @@ def snapshots_in(folder: Path, program: str) -> list[Snapshot]:
             if row["chain_id"] == "1" and int(row["block_number"]) in SHANGHAI_TO_PRAGUE and int(row["gas_used"]) >= LEAST_GAS:
                 with Path(captures, row["file"]).open("rb") as file:
                     file.seek(int(row["offset"]))
-                    found.append(decode(file.read(int(row["bytes"]))))
-    return [it for it in found if it]
+                    found.append(decode(file.read(int(row["bytes"])), program))
+    return found
