@@ -19,6 +19,9 @@ pub(crate) const HASH_CODE: u8 = EMPTY_STRING_CODE + 32;
 /// A batch hashes its nodes when their encodings exceed this many bytes, so that they stay in the caches.
 const MAX_BYTES: usize = if cfg!(test) { 1 << 10 } else { 128 << 10 };
 
+/// Most batches have fewer nodes.
+pub(crate) const USUAL_NODES: usize = 512;
+
 /// What a parent encodes for a node: its hash, or its RLP if that is shorter than a hash.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Encoding {
@@ -119,6 +122,15 @@ struct Waiting {
 }
 
 impl Batch {
+    /// A batch that need not grow for [`USUAL_NODES`].
+    pub(crate) fn with_room() -> Self {
+        Self {
+            bytes: Vec::with_capacity(MAX_BYTES / 2),
+            waiting: Vec::with_capacity(USUAL_NODES),
+            nodes: Vec::with_capacity(USUAL_NODES),
+        }
+    }
+
     /// Adds a leaf, and returns its index.
     pub(crate) fn leaf(&mut self, path: &Nibbles, value: &[u8]) -> usize {
         let start = self.bytes.len();

@@ -74,6 +74,10 @@ impl HashBranch {
 }
 
 impl Children {
+    pub(crate) fn with_capacity(count: usize) -> Self {
+        Self { mask: 0, links: Vec::with_capacity(count) }
+    }
+
     /// Adds the child at `nibble`, which must be larger than the nibbles of all other children.
     pub(crate) fn push(&mut self, nibble: u8, link: Link) {
         debug_assert!(self.mask >> nibble == 0, "children are added in order");

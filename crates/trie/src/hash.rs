@@ -6,7 +6,7 @@ use alloy_primitives::B256;
 use rayon::prelude::*;
 
 use crate::{
-    batch::{Batch, Child, Encoding},
+    batch::{Batch, Child, Encoding, USUAL_NODES},
     node::{Link, LoadedNode, MIN_PARALLEL_HASHES, Node},
 };
 
@@ -40,7 +40,11 @@ pub(crate) fn encode_all(mut subtrees: Vec<Weighted<'_>>) {
 
 /// Computes the missing encodings of `links` in one batch.
 pub(crate) fn encode_together<'a>(links: impl IntoIterator<Item = &'a mut Link>) {
-    let (mut batch, mut missing) = (Batch::default(), Vec::new());
+    let mut links = links.into_iter().filter(|link| !link.is_encoded()).peekable();
+    if links.peek().is_none() {
+        return;
+    }
+    let (mut batch, mut missing) = (Batch::with_room(), Vec::with_capacity(USUAL_NODES));
     for link in links {
         add(link, &mut batch, &mut missing);
     }

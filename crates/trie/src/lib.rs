@@ -79,6 +79,7 @@ mod deprecated;
 mod error;
 mod hash;
 mod leaf;
+mod load;
 mod memory_tables;
 mod node;
 mod ordered;
@@ -95,6 +96,8 @@ pub use commit::{NodeUpdates, StorageUpdates, TrieUpdates};
 pub use deprecated::*;
 pub use error::{DamagedNode, TrieError, TrieId};
 pub use leaf::{account_leaf, change_leaves, node_above, storage_leaf};
+#[doc(hidden)]
+pub use load::{ReadMode, Readers};
 pub use memory_tables::MemoryTables;
 pub use ordered::list_root;
 pub use proof::{AccountProof, SlotProof};

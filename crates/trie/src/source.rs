@@ -8,10 +8,11 @@ use std::{error::Error, fmt, sync::Arc};
 
 use alloy_primitives::{B256, Bytes};
 use alloy_trie::Nibbles;
-use warpline_crypto::keccak256;
+use warpline_crypto::{keccak256, keccak256_each};
 
 use crate::{
     DamagedNode, TrieError, TrieId,
+    hash::encode_together,
     node::{Link, Node},
     update,
     witness::Nodes,
@@ -174,27 +175,91 @@ impl Source {
         hash: B256,
         needed: Needed<'_>,
     ) -> Result<Node, TrieError> {
-        let missing = || TrieError::MissingNode { trie, path, hash };
-        let source = match self {
-            Self::Witness(nodes) => return nodes.get(hash)?.ok_or_else(missing),
-            Self::Database(source) => source,
+        let mut node = self.read((trie, key), path, hash)?;
+        let found = node.hash();
+        node.checked((trie, path), (hash, found), needed)
+    }
+
+    /// The first half of [`resolve`](Self::resolve).
+    pub(crate) fn read(
+        &self,
+        (trie, key): (TrieId, TrieKey),
+        path: Nibbles,
+        hash: B256,
+    ) -> Result<Unchecked, TrieError> {
+        let found = match self {
+            Self::Witness(nodes) => nodes.get(hash)?.map(|node| Unchecked::ByHash(hash, node)),
+            Self::Database(source) => {
+                let stored = source.stored(key, &path, hash);
+                stored.map_err(|error| TrieError::Source { trie, path, error })?.map(
+                    |it| match it {
+                        StoredNode::Rlp(rlp) => Unchecked::Rlp(rlp),
+                        StoredNode::Leaves(leaves) => {
+                            Unchecked::Subtree(update::build(leaves, path.len()))
+                        }
+                    },
+                )
+            }
         };
-        let check = |found: B256| {
-            let damaged = DamagedNode { trie, path, expected: hash, found };
-            if found == hash { Ok(()) } else { Err(TrieError::DamagedNode(Box::new(damaged))) }
-        };
-        let stored = source.stored(key, &path, hash);
-        let stored = stored.map_err(|error| TrieError::Source { trie, path, error })?;
-        match stored.ok_or_else(missing)? {
-            StoredNode::Rlp(rlp) => {
-                check(keccak256(&rlp))?;
+        found.ok_or(TrieError::MissingNode { trie, path, hash })
+    }
+}
+
+/// A node from a source, before the check of its hash.
+pub(crate) enum Unchecked {
+    ByHash(B256, Node),
+    Rlp(Bytes),
+    Subtree(Link),
+}
+
+impl Unchecked {
+    fn hash(&mut self) -> B256 {
+        match self {
+            Self::ByHash(hash, _) => *hash,
+            Self::Rlp(rlp) => keccak256(rlp),
+            Self::Subtree(link) => link.hash(0),
+        }
+    }
+
+    /// The hashes of all `nodes`, computed together.
+    pub(crate) fn hashes(nodes: &mut [Self]) -> Vec<B256> {
+        encode_together(
+            nodes
+                .iter_mut()
+                .filter_map(|it| if let Self::Subtree(link) = it { Some(link) } else { None }),
+        );
+        let encoded = nodes
+            .iter()
+            .filter_map(|it| if let Self::Rlp(rlp) = it { Some(&rlp[..]) } else { None });
+        let mut hashes = keccak256_each(encoded).into_iter().peekable();
+        nodes
+            .iter_mut()
+            .map(|it| hashes.next_if(|_| matches!(it, Self::Rlp(_))).unwrap_or_else(|| it.hash()))
+            .collect()
+    }
+
+    /// The node at `path`, if the hash that was `found` for it is the expected one.
+    pub(crate) fn checked(
+        self,
+        (trie, path): (TrieId, Nibbles),
+        (hash, found): (B256, B256),
+        needed: Needed<'_>,
+    ) -> Result<Node, TrieError> {
+        match self {
+            Self::Subtree(Link::Empty | Link::Hash(_)) => {
+                Err(TrieError::MissingNode { trie, path, hash })
+            }
+            _ if found != hash => Err(TrieError::DamagedNode(Box::new(DamagedNode {
+                trie,
+                path,
+                expected: hash,
+                found,
+            }))),
+            Self::ByHash(_, node) => Ok(node),
+            Self::Rlp(rlp) => {
                 Node::decode(&rlp).map_err(|error| TrieError::MalformedNode { hash, error })
             }
-            StoredNode::Leaves(leaves) => {
-                let mut subtree = update::build(leaves, path.len());
-                let found = subtree.hash(0);
-                let Link::Node(top) = subtree else { return Err(missing()) };
-                check(found)?;
+            Self::Subtree(Link::Node(top)) => {
                 let mut node = Arc::unwrap_or_clone(top.node);
                 keep_needed(&mut node, path, needed);
                 Ok(node)

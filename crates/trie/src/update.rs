@@ -59,8 +59,9 @@ fn build_below(items: &mut [Item], depth: usize) -> Link {
         [(first, _), .., (last, _)] => (*first, *last),
     };
     let fork = first.common_prefix_length(&last);
-    let mut children = Children::default();
-    for group in items.chunk_by_mut(|(a, _), (b, _)| nibble(a, fork) == nibble(b, fork)) {
+    let is_same = |(a, _): &Item, (b, _): &Item| nibble(a, fork) == nibble(b, fork);
+    let mut children = Children::with_capacity(items.chunk_by(is_same).count());
+    for group in items.chunk_by_mut(is_same) {
         children.push(nibble(&group[0].0, fork), build_below(group, fork + 1));
     }
     Node::branch_below(first.slice(depth..fork), children).into()

@@ -1,7 +1,5 @@
 //! Following keys through a trie, to read values or to load nodes.
 
-use std::sync::Arc;
-
 use alloy_primitives::B256;
 use alloy_trie::Nibbles;
 use rayon::prelude::*;
@@ -18,9 +16,6 @@ pub(crate) const KEY_NIBBLES: usize = 64;
 /// Least number of keys below a node for which several threads share the work. The limit is low in
 /// tests, so that few keys are enough to cover the parallel code.
 pub(crate) const MIN_PARALLEL_KEYS: usize = if cfg!(test) { 3 } else { 96 };
-
-/// About as many reads of memory as a core can wait for at once.
-const KEYS_IN_TURN: usize = 16;
 
 /// Calls `work` with each index below `count`. If `parallel`, the current rayon pool shares many indices.
 pub(crate) fn each<T: Send>(
@@ -105,62 +100,6 @@ impl Walk<'_> {
         }
     }
 
-    /// Loads the missing nodes on the paths to sorted `keys` and keeps them in memory, also if a
-    /// later node fails.
-    ///
-    /// # Errors
-    /// As [`get`](Self::get). The smallest key with an error determines the result.
-    pub(crate) fn fetch(&self, root: &mut Link, keys: &[Nibbles]) -> Result<(), TrieError> {
-        // Skip keys whose nodes are all loaded: `fetch_below` would copy nodes that this trie
-        // shares with its clones.
-        let parts: Vec<_> = keys.chunks(KEYS_IN_TURN).collect();
-        let needed = each(parts.len(), self.parallel, |at| unloaded(root, parts[at])).concat();
-        self.fetch_below(root, &needed, 0)
-    }
-
-    fn fetch_below(
-        &self,
-        link: &mut Link,
-        keys: &[Nibbles],
-        depth: usize,
-    ) -> Result<(), TrieError> {
-        let Some(first) = keys.first() else { return Ok(()) };
-        self.load_if_leaf(link, first, depth);
-        let needed = |path: &Nibbles| keys.iter().any(|key| key.starts_with(path));
-        let Some(loaded) = self.load(link, &first.slice(..depth), &needed)? else { return Ok(()) };
-        if loaded.node.is_leaf() {
-            return Ok(());
-        }
-        match Arc::make_mut(&mut loaded.node) {
-            Node::Leaf { .. } => Ok(()),
-            Node::Extension { path, child } => {
-                let depth_below = depth + path.len();
-                let start = keys.partition_point(|key| key.slice(depth..depth_below) < *path);
-                let keys = &keys[start..];
-                let end = keys.partition_point(|key| key.slice(depth..depth_below) == *path);
-                self.fetch_below(child, &keys[..end], depth_below)
-            }
-            Node::Branch(children) => {
-                let mut groups = keys.chunk_by(|a, b| nibble(a, depth) == nibble(b, depth));
-                let mut group = groups.next();
-                let work = children.iter_mut().filter_map(move |(at, link)| {
-                    let at_of = |keys: &[Nibbles]| nibble(&keys[0], depth);
-                    while group.is_some_and(|keys| at_of(keys) < at) {
-                        group = groups.next();
-                    }
-                    Some((link, group.filter(|keys| at_of(keys) == at)?))
-                });
-                let fetch = |(link, keys)| self.fetch_below(link, keys, depth + 1);
-                if !self.parallel || keys.len() < MIN_PARALLEL_KEYS {
-                    return work.map(fetch).find(Result::is_err).unwrap_or(Ok(()));
-                }
-                let work: Vec<_> = work.collect();
-                let results: Vec<_> = work.into_par_iter().map(fetch).collect();
-                results.into_iter().collect()
-            }
-        }
-    }
-
     fn resolve(&self, hash: B256, path: Nibbles, needed: Needed<'_>) -> Result<Node, TrieError> {
         self.source.resolve((self.trie, self.key), path, hash, needed)
     }
@@ -213,31 +152,6 @@ impl Walk<'_> {
         let misplaced = || TrieError::Misplaced { trie: self.trie, path: key.slice(..depth) };
         fits.then_some(()).ok_or_else(misplaced)
     }
-}
-
-/// The keys whose paths lead to a node that is not loaded. The keys take their steps in turn, so that the processor
-/// waits for the memory of all at once.
-fn unloaded(root: &Link, keys: &[Nibbles]) -> Vec<Nibbles> {
-    let (mut places, mut has_moved) = ([(root, 0); KEYS_IN_TURN], true);
-    while std::mem::take(&mut has_moved) {
-        for ((link, depth), key) in places.iter_mut().zip(keys) {
-            let Link::Node(loaded) = link else { continue };
-            (*link, *depth) = match &*loaded.node {
-                Node::Extension { path, child } => (&**child, *depth + path.len()),
-                Node::Branch(children) if *depth < KEY_NIBBLES => {
-                    (children.get(nibble(key, *depth)), *depth + 1)
-                }
-                // The operation that uses the key will report a branch that is too deep.
-                Node::Branch(_) | Node::Leaf { .. } => continue,
-            };
-            has_moved = true;
-        }
-    }
-    keys.iter()
-        .zip(places)
-        .filter(|(_, (link, _))| matches!(link, Link::Hash(_)))
-        .map(|(key, _)| *key)
-        .collect()
 }
 
 /// The nibble of `key` at `depth`, which must be less than the length of the key.

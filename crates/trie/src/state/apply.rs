@@ -12,9 +12,10 @@ use super::{
     keys::{HashedChange, HashedKeys},
 };
 use crate::{
-    TrieError,
+    ReadMode, Readers, TrieError,
     hash::encode_all,
     leaf::account_leaf,
+    load::load,
     node::Link,
     source::Source,
     update::{Change, Effect},
@@ -58,14 +59,24 @@ impl StateTrie {
     ///
     /// # Errors
     /// As [`apply`](Self::apply).
-    pub fn applied(mut self, diff: &StateDiff) -> Result<Self, TrieError> {
-        self.change(HashedChange::of(diff, !self.sequential), mem::take)?;
+    pub fn applied(self, diff: &StateDiff) -> Result<Self, TrieError> {
+        self.applied_with(diff, &ReadMode::Cores)
+    }
+
+    /// As [`applied`](Self::applied). `readers` load the paths to the changed keys.
+    #[doc(hidden)]
+    pub fn applied_with(
+        mut self,
+        diff: &StateDiff,
+        readers: &dyn Readers,
+    ) -> Result<Self, TrieError> {
+        self.change(HashedChange::of(diff, !self.sequential), mem::take, readers)?;
         Ok(self)
     }
 
     /// Applies changes that are sorted by key.
     pub(crate) fn apply_hashed(&mut self, changes: Vec<HashedChange>) -> Result<(), TrieError> {
-        self.change(changes, |root| root.clone())
+        self.change(changes, |root| root.clone(), &ReadMode::Cores)
     }
 
     /// Applies changes that are sorted by key. `get` clones or takes the root of each trie that changes.
@@ -73,11 +84,15 @@ impl StateTrie {
         &mut self,
         mut changes: Vec<HashedChange>,
         get: fn(&mut Link) -> Link,
+        readers: &dyn Readers,
     ) -> Result<(), TrieError> {
         let (count, parallel) = (changes.len(), !self.sequential);
-        // Each path is walked twice, and a database should read it once.
-        if matches!(self.source, Source::Database(_)) {
-            self.fetch_accounts(&each(count, parallel, |at| Nibbles::unpack(changes[at].key)))?;
+        let has_database = matches!(self.source, Source::Database(_));
+        if has_database {
+            self.fetch_accounts(
+                &each(count, parallel, |at| Nibbles::unpack(changes[at].key)),
+                readers,
+            )?;
         }
         let mut roots = each(count, parallel, |at| {
             Ok::<_, Box<TrieError>>(self.leaf(changes[at].key)?.unwrap_or_default().storage_root)
@@ -89,6 +104,15 @@ impl StateTrie {
         let storages =
             storages.filter_map(|(at, change)| self.storage_before((at, change), roots[at], get));
         let mut storages: Vec<_> = storages.collect();
+        if has_database {
+            let keys: Vec<Vec<_>> =
+                storages.iter().map(|it| it.slots.iter().map(|slot| slot.key).collect()).collect();
+            let tries =
+                storages.iter_mut().zip(&keys).map(|(ChangedStorage { at, root, .. }, keys)| {
+                    (self.storage_walk(changes[*at].address, changes[*at].key), root, &keys[..])
+                });
+            load(tries.collect(), readers)?;
+        }
         self.change_storages(&changes, &mut storages)?;
         storages.iter().for_each(|storage| roots[storage.at] = storage.root.root_hash());
         let mut leaves = each(count, parallel, |at| {
@@ -124,10 +148,24 @@ impl StateTrie {
         S: IntoIterator<Item = U256>,
     {
         let keys = keys.into_iter().map(|(address, slots)| (address, slots.into_iter().collect()));
-        self.prefetch_hashed(HashedKeys::of(keys.collect()))
+        self.prefetch_with(keys.collect(), &ReadMode::Cores)
     }
 
-    pub(crate) fn prefetch_hashed(&mut self, mut wanted: Vec<HashedKeys>) -> Result<(), TrieError> {
+    /// As [`prefetch`](Self::prefetch), until `readers` stop.
+    #[doc(hidden)]
+    pub fn prefetch_with(
+        &mut self,
+        keys: Vec<(Address, Vec<U256>)>,
+        readers: &dyn Readers,
+    ) -> Result<(), TrieError> {
+        self.prefetch_hashed(HashedKeys::of(keys), readers)
+    }
+
+    pub(crate) fn prefetch_hashed(
+        &mut self,
+        mut wanted: Vec<HashedKeys>,
+        readers: &dyn Readers,
+    ) -> Result<(), TrieError> {
         wanted.sort_by_key(|wanted| wanted.key);
         wanted.dedup_by(|next, first| {
             let same = next.key == first.key;
@@ -137,7 +175,10 @@ impl StateTrie {
             same
         });
         let keys: Vec<_> = wanted.iter().map(|wanted| Nibbles::unpack(wanted.key)).collect();
-        self.fetch_accounts(&keys)?;
+        self.fetch_accounts(&keys, readers)?;
+        if readers.mode() == ReadMode::Stop {
+            return Ok(());
+        }
         wanted.retain(|wanted| !wanted.slots.is_empty());
         let roots = wanted.iter_mut().map(|wanted| {
             wanted.slots.sort_unstable();
@@ -150,30 +191,23 @@ impl StateTrie {
             held.unwrap_or_else(|| Storage { root: Link::root(root), ..Storage::default() })
         });
         let mut storages: Vec<_> = storages.collect();
-        let work = wanted.iter().zip(&mut storages);
-        let fetch = |(wanted, storage): (&HashedKeys, &mut Storage)| {
-            let walk = self.storage_walk(wanted.address, wanted.key);
-            walk.fetch(&mut storage.root, &wanted.slots)
-        };
-        let slots: usize = wanted.iter().map(|wanted| wanted.slots.len()).sum();
-        let results: Vec<_> = if self.sequential || slots < MIN_PARALLEL_KEYS {
-            work.map(fetch).collect()
-        } else {
-            work.collect::<Vec<_>>().into_par_iter().map(fetch).collect()
-        };
+        let tries = wanted.iter().zip(&mut storages).map(|(wanted, storage)| {
+            (self.storage_walk(wanted.address, wanted.key), &mut storage.root, &wanted.slots[..])
+        });
+        let result = load(tries.collect(), readers);
         for (HashedKeys { key, .. }, mut storage) in wanted.into_iter().zip(storages) {
             if !storage.root.is_empty() || storage.uncommitted.changed {
                 storage.used = self.generation;
                 self.storages.insert(key, storage);
             }
         }
-        results.into_iter().collect()
+        result
     }
 
     /// Loads the nodes on the paths to accounts. `keys` are sorted.
-    fn fetch_accounts(&mut self, keys: &[Nibbles]) -> Result<(), TrieError> {
+    fn fetch_accounts(&mut self, keys: &[Nibbles], readers: &dyn Readers) -> Result<(), TrieError> {
         let mut accounts = mem::take(&mut self.accounts);
-        let result = self.accounts_walk().fetch(&mut accounts, keys);
+        let result = load(vec![(self.accounts_walk(), &mut accounts, keys)], readers);
         self.accounts = accounts;
         result
     }

@@ -239,12 +239,12 @@ proptest! {
             trie.set_parallel(!round.sequential);
             for (steps, prefetch) in &round.blocks {
                 if *prefetch {
-                    trie.prefetch_hashed(changed_keys(steps)).unwrap();
+                    trie.prefetch_hashed(changed_keys(steps), &crate::ReadMode::Pool(3)).unwrap();
                 }
                 // Both ways to change a trie take turns.
                 let get: fn(&mut Link) -> Link =
                     if steps.len() % 2 == 0 { std::mem::take } else { |root| root.clone() };
-                trie.change(changes(steps), get).unwrap();
+                trie.change(changes(steps), get, &crate::ReadMode::Cores).unwrap();
                 advance(&mut state, steps);
             }
             let updates = trie.commit();

@@ -194,7 +194,7 @@ proptest! {
         let mut link = Link::root(root);
         for (key, _) in &changes {
             let _ = get(&source, &link, key);
-            let _ = walk(&source).fetch(&mut link, &[Nibbles::unpack(key)]);
+            let _ = crate::load::load(vec![(walk(&source), &mut link, &[Nibbles::unpack(key)])], &crate::ReadMode::Cores);
         }
         for change in changes {
             let mut trial = link.clone();

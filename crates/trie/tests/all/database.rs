@@ -8,8 +8,8 @@ use std::sync::{
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use warpline_primitives::{Account, AccountDiff, StateDiff};
 use warpline_trie::{
-    MemoryTables, Nibbles, NodeSource, NodeSourceError, Recorder, StateTrie, TrieError, TrieKey,
-    TrieUpdates,
+    MemoryTables, Nibbles, NodeSource, NodeSourceError, ReadMode, Readers, Recorder, StateTrie,
+    TrieError, TrieKey, TrieUpdates,
 };
 
 const ACCOUNTS: u64 = 3000;
@@ -205,6 +205,39 @@ fn prefetched_nodes_are_not_read_again() {
     assert!(rest < without_prefetch / 10, "{rest} of {without_prefetch}");
     assert!(prefetched + rest <= without_prefetch + without_prefetch / 10, "{prefetched} + {rest}");
     assert_eq!(trie.root(), expected);
+}
+
+/// Readers that change their mode after this number of questions.
+struct Switching(AtomicUsize, ReadMode);
+
+impl Readers for Switching {
+    fn mode(&self) -> ReadMode {
+        let left =
+            self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(1));
+        if left.is_ok() { ReadMode::Cores } else { self.1 }
+    }
+}
+
+#[test]
+fn a_load_can_stop_or_change_its_threads_at_any_read_and_repeats_none() {
+    let ((tables, root), diff) = (tables(), block(1));
+    let counted = CountingSource::new(tables);
+    let run = |questions: usize, mode| {
+        let mut trie = StateTrie::from_source(root, counted.clone());
+        trie.prefetch_with(keys(&diff).collect(), &Switching(questions.into(), mode)).unwrap();
+        let early = counted.take();
+        trie.prefetch(keys(&diff)).unwrap();
+        (early, counted.take(), trie.applied(&diff).unwrap().commit(), counted.take())
+    };
+    let expected = run(0, ReadMode::Cores);
+    for questions in [0, 1, 3, 30, 300, 3_000] {
+        assert!(run(questions, ReadMode::Pool(16)) == expected, "{questions}");
+        let (early, rest, updates, _) = run(questions, ReadMode::Stop);
+        assert!(
+            early <= questions && early + rest == expected.0 && updates == expected.2,
+            "{questions}"
+        );
+    }
 }
 
 #[test]
