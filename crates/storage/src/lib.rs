@@ -48,6 +48,7 @@ mod nodes;
 mod packed;
 mod past;
 mod peg;
+mod read_costs;
 mod schema;
 mod senders;
 mod snapshot;
@@ -80,5 +81,6 @@ pub use write::{ExecutedBlock, ResumeError, Resumption, Writer};
 pub use {
     block::BlockReader,
     heal::Damage,
+    read_costs::ReadCosts,
     store::{Checkpoint, CheckpointFile, Space},
 };

@@ -28,8 +28,9 @@ use warpline_trie::{
 use crate::{
     StateView, StorageError,
     codec::{DecodeError, raw_item},
+    read_costs,
     state::{decode_account, decode_slot},
-    store::Tables as _,
+    store::{Snapshot, Tables as _},
     tables::{Table, history_key, node_key},
 };
 
@@ -206,19 +207,26 @@ impl StateView {
     /// The accounts or slots below `path`, as leaves. Call it only for a node that is not stored: more than
     /// `MAX_UNSTORED_LEAVES` leaves mean that a stored node is missing.
     fn leaves_below(&self, trie: TrieKey, path: &Nibbles) -> Result<Vec<Leaf>, StorageError> {
-        let mut leaves = Vec::new();
-        self.for_each_leaf(trie, path, |key, value| {
-            if leaves.len() == MAX_UNSTORED_LEAVES {
-                return Err(StorageError::missing("nodes", &node_key(trie, path)));
-            }
-            let leaf = match trie {
-                TrieKey::Accounts => decode_account(key, value)
-                    .map(|it| account_leaf(&it.account, it.storage_root))?,
-                TrieKey::Storage(_) => storage_leaf(decode_slot(key, value)?),
-            };
-            leaves.push((key, leaf));
-            Ok(())
-        })?;
+        let mut leaves = Vec::with_capacity(MAX_UNSTORED_LEAVES);
+        let mut scan = || {
+            self.for_each_leaf(trie, path, |key, value| {
+                if leaves.len() == MAX_UNSTORED_LEAVES {
+                    return Err(StorageError::missing("nodes", &node_key(trie, path)));
+                }
+                let leaf = match trie {
+                    TrieKey::Accounts => decode_account(key, value)
+                        .map(|it| account_leaf(&it.account, it.storage_root))?,
+                    TrieKey::Storage(_) => storage_leaf(decode_slot(key, value)?),
+                };
+                leaves.push((key, leaf));
+                Ok(())
+            })
+        };
+        match self.view().tables {
+            Snapshot::Disk(_) => read_costs::timed(scan)?,
+            Snapshot::Memory(_) => scan()?,
+        }
+        read_costs::count_scan(leaves.len());
         Ok(leaves)
     }
 }

@@ -243,7 +243,13 @@ impl StateSource for StateView {
     fn code(&self, code_hash: B256) -> Result<Bytes, StorageError> {
         let code = self.view.tables.get(Table::Codes, &code_hash.0)?;
         let code = code.ok_or_else(|| StorageError::missing("codes", &code_hash.0))?;
-        Ok(Bytes::copy_from_slice(&code))
+        Ok(match code {
+            // Shorter code would keep a much larger page of the file in memory.
+            Value::Shared(code) if code.len() >= 4096 => {
+                Bytes(alloy_primitives::bytes::Bytes::from_owner(code))
+            }
+            code => Bytes::copy_from_slice(&code),
+        })
     }
 
     fn block_hash(&self, number: u64) -> Result<B256, StorageError> {

@@ -34,7 +34,7 @@ use super::{
     row_cache::RowCache,
     rows::TableRows,
 };
-use crate::{StorageError, tables::Table, threads};
+use crate::{StorageError, read_costs, tables::Table, threads};
 
 /// Lets flushes and compactions drop all overwritten entries. Each snapshot pins its own files.
 const GC_WATERMARK: SeqNo = SeqNo::MAX;
@@ -437,8 +437,11 @@ impl Snapshot {
             Ok(entry) => Ok(entry.filter(|it| !it.is_tombstone()).map(|it| it.value)),
             Err(error) => Err(self.files.diagnose(error, &key, &key)),
         };
-        let value =
-            if RowCache::caches(table) { self.rows.get(self.commit, &key, read) } else { read() };
+        let value = if RowCache::caches(table) {
+            self.rows.get(self.commit, &key, || read_costs::timed(read))
+        } else {
+            read()
+        };
         Ok(value?.map(Value::Shared))
     }
 
