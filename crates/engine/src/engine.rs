@@ -52,7 +52,7 @@ pub struct Engine<V: BlockVm = Ethereum> {
 #[derive(Debug)]
 struct Shared {
     pool: Pool,
-    codes: CodeCache,
+    codes: Arc<CodeCache>,
     /// Empty memories, kept for their allocations.
     memories: Mutex<Vec<Memory>>,
     handovers: AtomicU64,
@@ -66,13 +66,25 @@ impl<V: BlockVm> Engine<V> {
     pub fn new(vm: V, config: EngineConfig) -> Result<Self, PoolError> {
         let pool = Pool::new(config.threads, config.read_depth, config.pin)?;
         let shared = Shared {
-            codes: CodeCache::new(config.code_cache_bytes, pool.useful()),
+            codes: Arc::new(CodeCache::new(config.code_cache_bytes, pool.useful())),
             pool,
             memories: Mutex::default(),
             handovers: AtomicU64::new(0),
         };
         let techniques = Techniques::default();
         Ok(Self { vm, shared: Arc::new(shared), techniques, hooks: Hooks::none() })
+    }
+
+    /// An engine with the same cache of code, and new workers with this [read depth](EngineConfig::read_depth).
+    #[doc(hidden)]
+    pub fn with_read_depth(&self, reads: usize) -> Result<Self, PoolError> {
+        let shared = Shared {
+            pool: Pool::new(self.threads(), reads, false)?,
+            codes: Arc::clone(&self.shared.codes),
+            memories: Mutex::default(),
+            handovers: AtomicU64::new(0),
+        };
+        Ok(Self { shared: Arc::new(shared), ..self.clone() })
     }
 
     /// An engine for another chain on the same workers and caches.

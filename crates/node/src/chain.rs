@@ -39,7 +39,9 @@ mod optimistic_root;
 mod parts;
 mod peg;
 mod prefetch;
+pub(crate) mod prewarm;
 mod proposal;
+mod read_pool;
 mod recent;
 mod reverts;
 mod rules;
@@ -82,7 +84,7 @@ pub(crate) use self::{
     loaded::LoadedBlock,
     parts::BlockParts,
 };
-use self::{logs::Logs, peg::Peg, tries::Tries, writer::Writer};
+use self::{logs::Logs, peg::Peg, read_pool::ReadPool, tries::Tries, writer::Writer};
 use crate::event::EventSender;
 
 /// A chain, and the engine that executes new blocks.
@@ -94,6 +96,7 @@ pub struct Chain {
     writer: Writer,
     config: ChainConfig,
     engine: Engine<Ethereum>,
+    read_pool: ReadPool,
     options: ChainOptions,
     /// The chain after the last change.
     view: Arc<ChainView>,

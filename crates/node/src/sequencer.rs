@@ -9,11 +9,13 @@
 //! Only this thread changes the chain, so no two changes can interfere. While it builds a block,
 //! new transactions gather in the mempool. The next block takes them.
 
+pub(crate) mod activity;
 mod agreed;
 mod blobs;
 mod builder;
 pub(crate) mod clock;
 mod consensus;
+mod idle;
 pub(crate) mod journal;
 mod payloads;
 mod schedule;
@@ -109,6 +111,7 @@ pub(crate) struct Shared {
     pub(crate) reader: ChainReader,
     chain: ChainConfig,
     decoder: Decoder,
+    pub(crate) activity: activity::Activity,
     pub(crate) pool: Mutex<Pool>,
     /// The file that keeps the mempool through a restart. Locked after `pool`.
     journal: Mutex<Option<journal::Journal>>,
@@ -193,6 +196,7 @@ impl Sequencer {
             reader: chain.reader().clone(),
             chain: chain.config().clone(),
             decoder,
+            activity: activity::Activity::default(),
             pool: Mutex::new(Pool::new(config.pool.clone())),
             journal: Mutex::default(),
             arrivals: broadcast::Sender::new(FEED_CAPACITY),
@@ -292,7 +296,7 @@ impl Sequencer {
         transactions: Vec<Result<PooledTransaction, PoolError>>,
         wants_outcomes: bool,
     ) -> Vec<Result<Accepted, AddError>> {
-        let reader = &self.shared.reader;
+        let (reader, _busy) = (&self.shared.reader, self.shared.activity.begin());
         let closed = |reason: &str| AddError::Refused(PoolError::Closed(reason.into()));
         if let Some(reason) =
             reader.health().reason(&[Concern::Healing, Concern::SavedMempool, Concern::DiskSpace])
@@ -411,6 +415,15 @@ impl Sequencer {
     /// # Errors
     /// [`Stopped`] if the node stops.
     pub async fn run<T: Send + 'static>(
+        &self,
+        task: impl FnOnce(&mut Builder) -> T + Send + 'static,
+    ) -> Result<T, Stopped> {
+        let _busy = self.shared.activity.begin();
+        self.run_quietly(task).await
+    }
+
+    /// As [`run`](Self::run), for a task that ends no idle time.
+    async fn run_quietly<T: Send + 'static>(
         &self,
         task: impl FnOnce(&mut Builder) -> T + Send + 'static,
     ) -> Result<T, Stopped> {
@@ -541,6 +554,7 @@ impl SequencerThread {
     /// # Panics
     /// Panics if the thread has panicked.
     pub fn stop(self) -> Chain {
+        let _busy = self.sequencer.shared.activity.begin();
         let _ = self.sequencer.messages.send(Message::Stop);
         self.thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }

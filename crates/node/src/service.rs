@@ -218,9 +218,8 @@ pub async fn run_with_peers(
     let (sequencer, mut thread) =
         Sequencer::start_after_peers(chain, sequencer_config, awaits_peers)
             .map_err(ServiceError::Thread)?;
-    if let Some(directory) = reader.database().path().parent()
-        && config.sequencer.as_ref().is_some_and(|it| it.dev.is_none())
-    {
+    let has_real_pool = config.sequencer.as_ref().is_some_and(|it| it.dev.is_none());
+    if has_real_pool && let Some(directory) = reader.database().path().parent() {
         sequencer.restore_pool(directory)?;
     }
     let peers =
@@ -270,6 +269,7 @@ pub async fn run_with_peers(
         () = state_file.save_regularly(&sequencer) => {}
         _ = sync => {}
         _ = servers::maintain(&sequencer) => {}
+        _ = sequencer.prewarm(), if has_real_pool => {}
         _ = peg::watch(&sequencer, &reader, connections, mines), if checks_peg => {}
         ended = agree => agreed = ended,
     }

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "rpc")]
 mod peers;
+mod prewarm;
 
 use std::{fs, path::Path, time::UNIX_EPOCH};
 

@@ -15,13 +15,15 @@ pub struct Arrival {
     /// Whether senders with the zero address still need recovery. A flag is necessary, because a
     /// development chain can impersonate that address.
     pub(crate) needs_recovery: bool,
+    /// Whether this node has computed the header's roots of transactions, ommers and withdrawals from the body.
+    pub(crate) has_body_roots: bool,
     /// The access list (EIP-7928), if it has come with the block.
     pub(crate) access_list: Option<BlockAccessList>,
 }
 
 impl From<IncomingBlock> for Arrival {
     fn from(incoming: IncomingBlock) -> Self {
-        Self { incoming, needs_recovery: false, access_list: None }
+        Self { incoming, needs_recovery: false, has_body_roots: false, access_list: None }
     }
 }
 
@@ -36,6 +38,7 @@ impl Arrival {
         Self {
             incoming: IncomingBlock { block, encoded_len: Some(encoded_len) },
             needs_recovery: true,
+            has_body_roots: false,
             access_list: None,
         }
     }

@@ -20,7 +20,7 @@ use alloy_primitives::{Address, B256, Bloom, Bytes, U256};
 use alloy_rlp::Encodable;
 use warpline_chain::{ChainSpec, EthereumHardforks as _, HeaderError, MAX_BLOCK_RLP_LEN};
 use warpline_engine::{
-    Budget, BuildEnd, BuiltBlock, Cancellation, ExecuteOptions, ExecutionError, Skipped,
+    Budget, BuildEnd, BuiltBlock, Cancellation, Engine, ExecuteOptions, ExecutionError, Skipped,
 };
 use warpline_primitives::{BlockOutput, Receipt, RecoveredBlock, Transaction};
 use warpline_storage::{StorageError, StoredHeader};
@@ -32,6 +32,7 @@ use super::{
     execute::Executed,
     metrics::{self, Phase, timed},
     prefetch,
+    read_pool::{ReadPool, State},
     recent::RecentBlock,
     tries::WarmTrie,
 };
@@ -261,7 +262,7 @@ impl Chain {
         };
         let block = retain_included(draft, &included);
         let requests = output.requests.clone();
-        let (block, executed) = seal(&parent, block, output, &mut trie)?;
+        let (block, executed) = seal(&parent, block, output, &mut trie, &self.read_pool)?;
         let is_published = parent_trie.is_none();
         if let Some(trie) = parent_trie {
             self.tries.get_mut().keep(parent.hash, WarmTrie { trie, base });
@@ -307,14 +308,16 @@ impl Chain {
         BuildLimits { budget, cancellation }: BuildLimits<'_>,
         trie: &mut StateTrie,
     ) -> Result<BuiltBlock<Receipt>, BuildError> {
-        let engine = self.engine.with_vm(crate::vm::ethereum(Arc::clone(rules)));
         let state = self.view.state().expecting(|| ExpectedReads::block(draft, rules));
         prefetch::prefetch_during(trie, draft.transactions.len(), |on_writes| {
-            let mut options = ExecuteOptions::from(self.strategy);
-            options.on_writes = on_writes;
-            options.cancellation = cancellation;
-            let built =
-                timed(Phase::Execute, || rollup::build(&engine, draft, &state, budget, options));
+            let attempt = |engine: &Engine, state: &State<'_>| {
+                let mut options = ExecuteOptions::from(self.strategy);
+                options.on_writes = on_writes;
+                options.cancellation = cancellation;
+                rollup::build(engine, draft, &state, budget, options)
+            };
+            let reads = self.read_pool.watch().before(budget.deadline);
+            let built = timed(Phase::Execute, || reads.execute(rules, &state, attempt));
             built.map_err(|error| match error {
                 ExecutionError::StateRead(error) => BuildError::Storage(error),
                 error => BuildError::Failed(Box::new(error)),
@@ -324,7 +327,7 @@ impl Chain {
 }
 
 /// Returns a block with all candidates. Its header lacks the values that follow from the execution.
-fn draft(
+pub(super) fn draft(
     rules: &ChainSpec,
     parent: &StoredHeader,
     (attributes, slot): AttributesWithSlot,
@@ -407,13 +410,14 @@ fn seal(
     mut block: RecoveredBlock,
     output: BlockOutput,
     trie: &mut StateTrie,
+    pool: &ReadPool,
 ) -> Result<(RecoveredBlock, Executed), StorageError> {
     let BlockOutput { receipts, state, requests, gas_used, blob_gas_used, access_list, .. } =
         output;
     let transactions = &block.transactions;
     let roots = || rollup::roots(transactions, &receipts);
     let mut commit = || {
-        *trie = std::mem::take(trie).applied(&state)?;
+        *trie = std::mem::take(trie).applied_with(&state, &pool.watch())?;
         Ok(trie.commit())
     };
     let ((transactions_root, receipts_root), updates) = timed(Phase::Root, || {

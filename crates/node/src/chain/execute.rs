@@ -13,7 +13,8 @@ use warpline_trie::{StateTrie, TrieUpdates};
 
 use super::{
     Arrival, Chain, ImportError, IncomingBlock, Purpose, metrics,
-    steps::{Execution, NodeSteps, State},
+    read_pool::State,
+    steps::{Execution, NodeSteps},
 };
 
 /// An ommer's parent is at most this many generations before the block.
@@ -59,6 +60,7 @@ impl Chain {
         trie: StateTrie,
     ) -> Result<(RecoveredBlock, Executed, StateTrie), ImportError> {
         let (rules, list) = (self.rules_after(parent), arrival.access_list.take());
+        let has_body_roots = arrival.has_body_roots;
         // An OP Stack rollup first converts the block to its own transaction types, which needs the senders. So their
         // recovery cannot overlap with the execution.
         let recovers = arrival.needs_recovery && rules.op_stack().is_none();
@@ -72,8 +74,14 @@ impl Chain {
                 PendingSenders::with(block, |part| part.iter().map(|it| Ok(it.signer())).collect())
             }
         };
-        let steps =
-            NodeSteps { chain: self, rules: &rules, incoming: &incoming, list: list.into(), state };
+        let steps = NodeSteps {
+            chain: self,
+            rules: &rules,
+            incoming: &incoming,
+            has_body_roots,
+            list: list.into(),
+            state,
+        };
         let validate = || pipeline::validate(&steps, senders, trie);
         let (senders, Execution { output, roots, .. }, (updates, trie)) =
             self.logs.add_during(block, purpose == Purpose::Answer, validate)?;

@@ -11,7 +11,7 @@ use metrics::{
 };
 use warpline_format::resources;
 use warpline_primitives::WorkCounts;
-use warpline_storage::View;
+use warpline_storage::{ReadCosts, View};
 
 use super::{ChainReader, ImportError, Imported};
 use crate::{
@@ -39,6 +39,10 @@ const REEXECUTIONS: &str = "warpline_engine_reexecutions_total";
 const VALIDATIONS: &str = "warpline_engine_validations_total";
 const EXECUTE_SECONDS: &str = "warpline_engine_execute_seconds";
 const ROOT_SECONDS: &str = "warpline_root_seconds";
+const READ_POOL_USES: &str = "warpline_read_pool_uses_total";
+const TRIE_SCANS: &str = "warpline_trie_scans_total";
+const SCANNED_LEAVES: &str = "warpline_trie_scanned_leaves_total";
+const PREWARMED: &str = "warpline_prewarmed_transactions_total";
 const COMMIT_SECONDS: &str = "warpline_storage_commit_seconds";
 const FILE_BYTES: &str = "warpline_storage_file_bytes";
 const TABLE_ENTRIES: &str = "warpline_storage_table_entries";
@@ -77,6 +81,15 @@ pub(crate) fn describe() {
         Unit::Seconds,
         "time from the end of the execution to the state root"
     );
+    describe_counter!(
+        READ_POOL_USES,
+        "executions and loads of trie nodes that have waited for the disk"
+    );
+    describe_counter!(TRIE_SCANS, "range scans that have rebuilt a trie node from its leaves");
+    describe_counter!(SCANNED_LEAVES, "leaves that these scans have found");
+    describe_counter!(PREWARMED, "waiting transactions whose state was loaded in idle time");
+    reads(false);
+    prewarmed(0);
     describe_histogram!(COMMIT_SECONDS, Unit::Seconds, "time to write the blocks of a transaction");
     describe_gauge!(FILE_BYTES, Unit::Bytes, "size of the files of the database");
     describe_gauge!(TABLE_ENTRIES, "entries in the database, by table");
@@ -162,6 +175,17 @@ pub(super) fn executed(transactions: usize, gas: u64, work: &WorkCounts) {
     counter!(EXECUTIONS).increment(work.executions);
     counter!(REEXECUTIONS).increment(work.reexecutions);
     counter!(VALIDATIONS).increment(work.validations);
+}
+
+pub(super) fn reads(were_slow: bool) {
+    let [scans, leaves] = ReadCosts::trie_scans();
+    counter!(READ_POOL_USES).increment(were_slow.into());
+    counter!(TRIE_SCANS).absolute(scans);
+    counter!(SCANNED_LEAVES).absolute(leaves);
+}
+
+pub(super) fn prewarmed(transactions: usize) {
+    counter!(PREWARMED).increment(transactions as u64);
 }
 
 pub(super) fn imported(imported: &Result<Imported, ImportError>) {

@@ -329,6 +329,7 @@ impl Chain {
             logs: Logs::new(writer.reader()),
             writer,
             config,
+            read_pool: super::ReadPool::new(engine.clone()),
             engine,
             options,
             tries: Default::default(),

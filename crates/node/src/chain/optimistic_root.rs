@@ -12,6 +12,8 @@ use warpline_primitives::{AccountDiff, RecoveredBlock, StateDiff, StateSource};
 use warpline_storage::StorageError;
 use warpline_trie::StateTrie;
 
+use super::read_pool::ReadPool;
+
 /// Whether to compute the root on its own thread. The size limit of EIP-7928 also bounds the work
 /// for a wrong list.
 pub(super) fn is_worthwhile(block: &RecoveredBlock, list: &[AccountChanges]) -> bool {
@@ -26,12 +28,12 @@ pub(super) fn is_worthwhile(block: &RecoveredBlock, list: &[AccountChanges]) -> 
 pub(super) fn apply_during<T>(
     trie: &mut StateTrie,
     list: &[AccountChanges],
-    parent: &impl StateSource<Error = StorageError>,
+    (parent, pool): (&impl StateSource<Error = StorageError>, &ReadPool),
     work: impl FnOnce() -> T,
 ) -> (T, Result<StateDiff, StorageError>) {
     let apply = || {
         let claimed = post_state(list, parent)?;
-        *trie = mem::take(trie).applied(&claimed)?;
+        *trie = mem::take(trie).applied_with(&claimed, &pool.watch())?;
         trie.root();
         Ok(claimed)
     };

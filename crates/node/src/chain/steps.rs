@@ -5,9 +5,9 @@ use std::sync::Arc;
 use alloy_eip7928::BlockAccessList;
 use alloy_primitives::B256;
 use parking_lot::Mutex;
-use warpline_chain::{ChainSpec, EthereumHardforks as _};
-use warpline_engine::{AccessListMode, ExecuteOptions, ExecutionError};
-use warpline_primitives::{BlockOutput, CommitObserver, SenderSource, StateDiff, StateSource};
+use warpline_chain::{ChainSpec, EthereumHardforks as _, MAX_BLOCK_RLP_LEN};
+use warpline_engine::{AccessListMode, Engine, ExecuteOptions, ExecutionError};
+use warpline_primitives::{BlockOutput, CommitObserver, SenderSource, StateDiff};
 use warpline_replay::{
     BlockDecodeError, Rejection, TransactionRoots, VerifyError, pipeline::Steps, verify_output,
 };
@@ -19,15 +19,16 @@ use super::{
     metrics::{Phase, timed},
     optimistic_root,
     prefetch::{OnWrites, prefetch_during},
+    read_pool::State,
 };
 use crate::rollup;
-
-pub(super) type State<'a> = dyn StateSource<Error = StorageError> + 'a;
 
 pub(super) struct NodeSteps<'a> {
     pub(super) chain: &'a Chain,
     pub(super) rules: &'a Arc<ChainSpec>,
     pub(super) incoming: &'a IncomingBlock,
+    /// See [`Arrival::has_body_roots`](super::Arrival).
+    pub(super) has_body_roots: bool,
     /// The block access list (EIP-7928). `execute` moves it into the output.
     pub(super) list: Mutex<Option<BlockAccessList>>,
     pub(super) state: &'a State<'a>,
@@ -53,6 +54,13 @@ impl Steps for NodeSteps<'_> {
 
     fn check_body(&self) -> Result<(), ImportError> {
         let IncomingBlock { block, encoded_len } = self.incoming;
+        let has_withdrawals = self.rules.is_shanghai_active_at_timestamp(block.header.timestamp);
+        if self.has_body_roots
+            && *encoded_len <= Some(MAX_BLOCK_RLP_LEN)
+            && block.withdrawals.is_some() == has_withdrawals
+        {
+            return Ok(());
+        }
         Ok(self.rules.validate_body(block, *encoded_len).map_err(Rejection::Body)?)
     }
 
@@ -62,25 +70,33 @@ impl Steps for NodeSteps<'_> {
         trie: &mut StateTrie,
     ) -> Result<Self::Output, ImportError> {
         let (block, state, list) = (&self.incoming.block, &self.state, self.list.lock().take());
-        let engine = self.chain.engine.with_vm(crate::vm::ethereum(Arc::clone(self.rules)));
+        let pool = &self.chain.read_pool;
         let has_roots = !self.rules.is_byzantium_active_at_block(block.number());
-        let mut roots = has_roots.then(|| TransactionRoots::new(trie.clone()));
-        let mut execute = |on_writes: OnWrites<'_>| {
+        let (before, mut roots) = (has_roots.then(|| trie.clone()), None);
+        let mut attempt = |engine: &Engine, state: &State<'_>, on_writes: OnWrites<'_>| {
+            roots = before.clone().map(TransactionRoots::new);
             let mut options = ExecuteOptions::from(self.chain.strategy);
             options.on_writes = on_writes;
             options.observer = roots.as_mut().map(|it| it as &mut dyn CommitObserver);
             options.access_list =
                 list.as_deref().map_or(AccessListMode::ByFork, AccessListMode::Verify);
-            timed(Phase::Execute, || match self.rules.op_stack() {
-                Some(_) => rollup::execute(&engine, block, state, options),
-                None => engine.execute_recovering(block, senders, state, options),
+            match self.rules.op_stack() {
+                Some(_) => rollup::execute(engine, block, &state, options),
+                None => engine.execute_recovering(block, senders, &state, options),
+            }
+        };
+        let mut execute = |on_writes: OnWrites<'_>| {
+            timed(Phase::Execute, || {
+                pool.watch().execute(self.rules, self.state, |engine, state| {
+                    attempt(engine, state, on_writes)
+                })
             })
         };
         let (output, claimed) =
             match list.as_deref().filter(|it| optimistic_root::is_worthwhile(block, it)) {
                 Some(list) => {
                     let (output, claimed) =
-                        optimistic_root::apply_during(trie, list, state, || execute(None));
+                        optimistic_root::apply_during(trie, list, (state, pool), || execute(None));
                     (output, Some(claimed))
                 }
                 None => (prefetch_during(trie, block.transactions.len(), execute), None),
@@ -116,7 +132,10 @@ impl Steps for NodeSteps<'_> {
             .map(|it| optimistic_root::correction(it, &output.state, &self.state))
             .transpose()?;
         let changes = correction.as_ref().unwrap_or(&output.state);
-        let commit = || trie.applied(changes).map(|mut trie| (trie.commit(), trie));
+        let commit = || {
+            trie.applied_with(changes, &self.chain.read_pool.watch())
+                .map(|mut trie| (trie.commit(), trie))
+        };
         let (updates, trie) = timed(Phase::Root, commit).map_err(StorageError::Trie)?;
         let (expected, found) = (self.incoming.block.header.state_root, updates.root);
         if expected != found {

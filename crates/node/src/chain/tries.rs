@@ -127,6 +127,11 @@ impl Tries {
         }
     }
 
+    /// Counts nodes that a trie has loaded without a block, so that they too lead to a trim.
+    pub(super) const fn add_loaded(&mut self, nodes: usize) {
+        self.changed_nodes += nodes;
+    }
+
     pub(super) fn forget(&mut self, block: B256) {
         self.remove(block);
     }

@@ -495,6 +495,11 @@ impl ChainState {
         Self { expected, ..self }
     }
 
+    /// This state with `later` changes.
+    pub(super) fn followed_by(self, later: &Layers) -> Self {
+        Self { layers: self.layers.followed_by(later), ..self }
+    }
+
     /// Reads a value that no block in memory has changed.
     fn read<T>(
         &self,

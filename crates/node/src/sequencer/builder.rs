@@ -160,6 +160,7 @@ impl Builder {
             // A due block comes before any message. Otherwise a stream of messages could starve
             // mining.
             if time.is_some_and(|time| time.is_zero()) {
+                let _busy = self.shared.activity.begin();
                 self.mine_or_report();
                 stuck.schedule(&self.shared);
             }

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     Builder, ChainReader, ChainView, Sequencer, abi::Abis, chain::fork::Forker, config::RpcLimits,
-    event::EventSender, follow::BlockMaker,
+    event::EventSender, follow::BlockMaker, sequencer::activity::Busy,
 };
 
 /// The parts of a node that its JSON-RPC servers need.
@@ -139,13 +139,18 @@ impl Node {
         self.sequencer()?.run(task).await.map_err(|_| RpcError::NoPool)
     }
 
+    /// Keeps the work of idle times out of the way of a request.
+    pub(super) fn busy(&self) -> Option<Busy> {
+        self.context.sequencer.as_ref().map(|it| it.shared.activity.begin())
+    }
+
     /// Runs `work` on the pool, within the time limit of a call.
     pub(crate) async fn on_pool<T: Send + 'static>(
         self: &Arc<Self>,
         weight: Weight,
         work: impl FnOnce(&Call) -> Result<T, RpcError> + Send + 'static,
     ) -> Result<T, RpcError> {
-        let call = Call::new(self);
+        let (call, _busy) = (Call::new(self), self.busy());
         self.pool.run(weight, call.deadline, move || work(&call)).await
     }
 }

@@ -53,6 +53,7 @@ impl Node {
         if is_cheap && !self.follows_geth() && self.context.reader.view().fork().is_none() {
             return catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(RpcError::Panicked));
         }
+        let _busy = self.busy();
         self.pool.run(weight, deadline, work).await
     }
 }

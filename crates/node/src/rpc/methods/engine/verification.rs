@@ -85,7 +85,7 @@ fn arrival(
     let (transactions, withdrawals) =
         (body.transactions.into_iter().map(unknown).collect(), body.withdrawals);
     let block = RecoveredBlock { header, hash, transactions, ommers: Vec::new(), withdrawals };
-    Arrival { access_list, ..Arrival::unrecovered(block, encoded_len) }
+    Arrival { access_list, has_body_roots: true, ..Arrival::unrecovered(block, encoded_len) }
 }
 
 /// Checks that the parameters are those of the method's version.
