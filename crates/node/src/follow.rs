@@ -208,7 +208,7 @@ impl Peers {
     }
 
     /// Asks all peers at once, and returns the first answers without a refusal. A peer must also name a recent block of
-    /// this chain, because one that is far behind or on another chain would deny its transactions.
+    /// this chain, because a peer that is far behind or on another chain would deny our transactions.
     fn ask_all(&self, requests: &[RpcRequest]) -> Result<Vec<RpcAnswer>, TransportError> {
         const PATIENCE: Duration = Duration::from_secs(2);
         const MAX_LAG: u64 = 16;

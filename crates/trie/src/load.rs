@@ -1,6 +1,6 @@
 //! Loads the nodes on the paths to many keys.
 //!
-//! The load goes down all paths level by level. So many reads can run at once, and vector lanes check their hashes.
+//! [`load`] follows all paths level by level. The reads of a level can run at once, and SIMD lanes hash their nodes.
 
 use std::{
     mem,

@@ -62,8 +62,8 @@ impl Chain {
         Ok(Some(change))
     }
 
-    /// Removes blocks until block `number` is at most [`MAX_DISTANCE`] behind the head. Only the blocks of one step are
-    /// in memory at a time.
+    /// Removes blocks until block `number` is at most [`MAX_DISTANCE`] behind the head. Each step reads only its own
+    /// blocks from the database.
     fn step_back_towards(
         &mut self,
         number: u64,

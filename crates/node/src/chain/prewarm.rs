@@ -21,13 +21,13 @@ use super::{
 };
 use crate::rollup;
 
-/// The most transactions of one round.
+/// The most transactions of one round. Prewarming ends after this many in a row without a cold round.
 const ROUND: usize = 256;
 /// The most time for the executions on one head.
 const MAX_TIME: Duration = Duration::from_secs(2);
 /// The most changed accounts and slots on one head. Each keeps a few trie nodes in memory.
 const MAX_KEYS: usize = 1 << 15;
-/// Prewarming ends if [`ROUND`] transactions in a row miss the cache less often than once for this many of them.
+/// A round counts as cold if it has at least one cache miss for this number of transactions.
 const TRANSACTIONS_PER_MISS: usize = 2;
 
 /// The progress of *prewarming* on one head: the execution of waiting transactions before their block.

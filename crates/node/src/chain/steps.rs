@@ -55,6 +55,7 @@ impl Steps for NodeSteps<'_> {
     fn check_body(&self) -> Result<(), ImportError> {
         let IncomingBlock { block, encoded_len } = self.incoming;
         let has_withdrawals = self.rules.is_shanghai_active_at_timestamp(block.header.timestamp);
+        // `Chain::check` has validated the transactions, so only these two rules of the body remain.
         if self.has_body_roots
             && *encoded_len <= Some(MAX_BLOCK_RLP_LEN)
             && block.withdrawals.is_some() == has_withdrawals

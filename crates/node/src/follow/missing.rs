@@ -17,7 +17,7 @@ use crate::{
     sequencer::{Validity, Wanted},
 };
 
-/// After twice its usual time without an answer from a peer, the next one is asked too. These are the limits.
+/// The node waits for twice a peer's last latency, within these limits. Then it asks the next peer too.
 const MIN_HEDGE_DELAY: Duration = Duration::from_secs(1);
 const MAX_HEDGE_DELAY: Duration = Duration::from_secs(10);
 /// The blocks of a first request, and those that a later one adds for a branch that starts before the head.
