@@ -48,18 +48,18 @@ pub(crate) fn timed<T>(read: impl FnOnce() -> T) -> T {
     let (start, result) = (Instant::now(), read());
     let (took, mut costs) = (start.elapsed(), COSTS.get());
     costs.uncached += 1;
-    CHECKS_LEFT.set(if took >= SLOW_WAIT {
-        CHECKED_READS
-    } else {
-        CHECKS_LEFT.get().saturating_sub(1)
-    });
-    if took >= SLOW_WAIT
-        && let Some(worked) = processor.and_then(|it| it.try_elapsed().ok())
-        && took >= worked + SLOW_WAIT
-    {
-        costs.slow += 1;
-        costs.waited += took - worked;
+    let mut checks_left = CHECKS_LEFT.get().saturating_sub(1);
+    if took >= SLOW_WAIT {
+        let worked = processor.and_then(|it| it.try_elapsed().ok());
+        let waited = worked.map(|worked| took.saturating_sub(worked));
+        // A read that was long only by its work is no reason to check further ones.
+        if waited.is_none_or(|it| it >= SLOW_WAIT) {
+            checks_left = CHECKED_READS;
+            costs.slow += u64::from(waited.is_some());
+            costs.waited += waited.unwrap_or_default();
+        }
     }
+    CHECKS_LEFT.set(checks_left);
     COSTS.set(costs);
     result
 }
