@@ -9,17 +9,23 @@
 
 mod batch;
 mod compaction;
+mod compactor;
 mod cursor;
 mod disk;
 mod faults;
+mod foreign;
 mod log;
 mod manifest;
 mod memory;
+mod memtable;
+mod merge;
 mod record;
 mod row_cache;
 mod rows;
+mod runs;
 pub(crate) mod salvage;
 mod segments;
+mod sorted_file;
 mod spill;
 mod tree;
 
@@ -66,7 +72,7 @@ impl Deref for Value {
 
 /// A key with its value.
 pub(crate) type Entry = Result<(Value, Value), StorageError>;
-pub(crate) type Entries = Box<dyn DoubleEndedIterator<Item = Entry> + Send>;
+pub(crate) type Entries = Box<dyn Iterator<Item = Entry> + Send>;
 
 /// Reads that a [`Snapshot`] and a [`Batch`] have in common.
 pub(crate) trait Tables {
@@ -115,23 +121,19 @@ impl Snapshot {
         }
     }
 
-    /// The first value in a range of history entries, whose keys differ only in their block number. Writers must add
-    /// each entry with a higher block number than all existing entries of its key.
-    ///
-    /// This rule allows a shortcut. Level 0 of the LSM tree has the newest writes, so it has no live entry before one
-    /// that survives in a deeper level. A point lookup in level 0 then replaces a range scan.
+    /// The first value in a range of history entries, whose keys differ only in their block number.
     pub(crate) fn first_version(
         &self,
         table: Table,
         first: &[u8],
         last: &[u8],
     ) -> Result<Option<Value>, StorageError> {
-        if let Self::Disk(it) = self
-            && let Some(value) = it.tree.oldest(table, first, last)?
-        {
-            return Ok(Some(value));
+        match self {
+            Self::Memory(_) => {
+                self.range(table, first, last).next().map(|entry| Ok(entry?.1)).transpose()
+            }
+            Self::Disk(it) => it.tree.first(table, first, last),
         }
-        self.range(table, first, last).next().map(|entry| Ok(entry?.1)).transpose()
     }
 
     pub(crate) fn all(&self, table: Table) -> Entries {
@@ -147,7 +149,7 @@ impl Snapshot {
     pub(crate) fn tree_bytes(&self) -> Option<u64> {
         match self {
             Self::Memory(_) => None,
-            Self::Disk(it) => Some(it.tree.bytes),
+            Self::Disk(it) => Some(it.tree.bytes()),
         }
     }
 }

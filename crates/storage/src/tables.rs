@@ -166,6 +166,22 @@ impl Table {
         matches!(self, Self::Blocks | Self::Changes | Self::NodeHistory)
     }
 
+    /// Whether each key ends with a block number.
+    pub(crate) const fn ends_with_block(self) -> bool {
+        use Table::*;
+        matches!(
+            self,
+            Blocks
+                | AccessLists
+                | Changes
+                | Tries
+                | Logs
+                | AccountHistory
+                | SlotHistory
+                | NodeHistory
+        )
+    }
+
     /// The table with the old values of `Accounts`, `Slots` or `Nodes`.
     pub(crate) const fn history(self) -> Self {
         match self {

@@ -193,16 +193,21 @@ impl View {
         &self,
         range: RangeInclusive<u64>,
     ) -> Result<impl DoubleEndedIterator<Item = Result<u64, StorageError>> + '_, StorageError> {
+        /// The tables are read only forwards, so each end of the iterator takes this many blocks at a time.
+        const CHUNK: u64 = 256;
         self.require_blocks(range.clone())?;
-        let entries = self.tables.range(
-            Table::Blocks,
-            &range.start().to_be_bytes(),
-            &range.end().to_be_bytes(),
-        );
-        Ok(entries.filter_map(|entry| {
-            entry
-                .map(|(key, value)| store::has_transactions(&value).then(|| block_number_of(&key)))
-                .transpose()
+        let first = self.first_block().max(*range.start());
+        let last = self.head.header.number.min(*range.end());
+        Ok((first / CHUNK..=last / CHUNK).flat_map(move |chunk| {
+            let low = first.max(chunk * CHUNK).to_be_bytes();
+            let high = last.min(chunk * CHUNK + (CHUNK - 1)).to_be_bytes();
+            Vec::from_iter(self.tables.range(Table::Blocks, &low, &high).filter_map(|entry| {
+                entry
+                    .map(|(key, value)| {
+                        store::has_transactions(&value).then(|| block_number_of(&key))
+                    })
+                    .transpose()
+            }))
         }))
     }
 

@@ -144,7 +144,7 @@ impl Source {
     /// The leaf of `key`, if that is the node with this hash at `depth`.
     ///
     /// The execution has just read the value, so a database has it in its cache. A read by path
-    /// would search each level of the LSM tree.
+    /// would search each run of the LSM tree.
     pub(crate) fn guess_leaf(
         &self,
         trie: TrieKey,

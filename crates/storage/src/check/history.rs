@@ -77,16 +77,17 @@ impl View {
 
     /// Checks that each block with a history belongs to a group with a stored trie.
     fn check_groups(&self) -> Result<(), CheckError> {
-        let mut next = self.head().header.number;
-        for group in self.tables.all(Table::Tries).rev() {
+        let mut covered = self.earliest_state();
+        for (index, group) in self.tables.all(Table::Tries).enumerate() {
             let (last, first) =
                 group.map(|(last, first)| (block_number_of(&last), block_number_of(&first)))?;
-            if last != next || first > next {
-                return Err(missing("tries", next).into());
+            // The first blocks of the oldest group may have been pruned.
+            if first > last || first > covered + 1 || index > 0 && first <= covered {
+                return Err(missing("tries", first.saturating_sub(1)).into());
             }
-            next = first.saturating_sub(1);
+            covered = last;
         }
-        let is_complete = next <= self.earliest_state();
-        is_complete.then_some(()).ok_or_else(|| missing("tries", next).into())
+        let head = self.head().header.number;
+        (covered == head).then_some(()).ok_or_else(|| missing("tries", head).into())
     }
 }

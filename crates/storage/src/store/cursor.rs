@@ -1,4 +1,4 @@
-//! A forward-only cursor. A seek in an LSM tree reads each level, so iterating to a nearby key is
+//! A forward-only cursor. A seek in an LSM tree reads each run, so iterating to a nearby key is
 //! faster.
 
 use super::{Entry, Value};

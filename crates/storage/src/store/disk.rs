@@ -8,8 +8,8 @@
 //! ```
 //!
 //! A commit appends its records, and puts its entries into the memtable. A flush syncs the segment files, and then
-//! writes the memtable together with the lengths of these files. The entries of a commit that triggers a flush bypass
-//! the memtable. After a crash, the database is as after the last flush.
+//! writes the memtable together with the lengths of these files.
+//! After a crash, the database is as after the last flush.
 
 use std::{
     fs, mem,
@@ -23,17 +23,19 @@ use warpline_format::{disk::sync_folder, resources};
 use super::{
     BlockId, Record,
     batch::{Changes, Rows},
-    compaction::{Compactor, MAX_MERGE_BYTES},
-    faults::Faults,
+    compaction::MAX_MERGE_BYTES,
+    compactor::Compactor,
     log::{Log, ParseBlock},
     manifest, record,
+    runs::Runs,
     segments::{Extent, RecordLocation, Segment, Stream},
     spill::{self, Spill},
-    tree::{self, Tree},
+    tree::{self, Tree, TreeOptions},
 };
 use crate::{
     StorageError, frame,
-    tables::{Table, block_number_of},
+    schema::SCHEMA,
+    tables::{FOLDER_SCHEMA, SCHEMA_VERSION, Table, block_number_of},
 };
 
 pub(super) const TREE: &str = "tree";
@@ -72,7 +74,7 @@ pub(super) fn stream_of(table: Table) -> usize {
 
 pub(crate) struct Disk {
     folder: PathBuf,
-    tree: Tree,
+    tree: Arc<Tree>,
     memtable_bytes: u64,
     /// Locked before `log`.
     write_state: Mutex<WriteState>,
@@ -109,7 +111,7 @@ impl Snapshot {
 pub struct Checkpoint {
     /// The files.
     pub files: Vec<CheckpointFile>,
-    _pinned: (tree::Files, Arc<Snapshot>),
+    _pinned: (Arc<Runs>, Arc<Snapshot>),
 }
 
 /// A file of a [`Checkpoint`].
@@ -132,7 +134,7 @@ impl Disk {
         memory_budget_bytes: usize,
         parse: ParseBlock,
     ) -> Result<Self, StorageError> {
-        drop(Tree::open(&folder.join(TREE), 0, Arc::default())?);
+        Tree::create(&folder.join(TREE))?;
         Self::open(folder, memory_budget_bytes, false, parse)
     }
 
@@ -144,15 +146,14 @@ impl Disk {
         check_integrity: bool,
         parse: ParseBlock,
     ) -> Result<Self, StorageError> {
-        let faults = Arc::new(Faults::default());
-        manifest::check(&folder.join(TREE), check_integrity, &faults)?;
-        manifest::move_foreign_files(&folder.join(TREE), &folder.join(manifest::FOREIGN))?;
+        let options = TreeOptions {
+            cache_bytes: memory_budget_bytes / CACHE_DIVISOR,
+            open_files: resources::FileShares::current().tree,
+            check_integrity,
+        };
+        let tree = Tree::open(&folder.join(TREE), options)?;
+        let faults = Arc::clone(&tree.faults);
         spill::clean(folder);
-        let tree = Tree::open(
-            &folder.join(TREE),
-            memory_budget_bytes / CACHE_DIVISOR,
-            Arc::clone(&faults),
-        )?;
         let snapshot = tree.snapshot();
         let [blocks, history] = STREAMS.map(|name| {
             let stored = snapshot.get(Table::Segments, name.as_bytes())?;
@@ -180,7 +181,7 @@ impl Disk {
 
     pub(crate) fn space(&self) -> Option<Space> {
         let tree = &self.snapshot().tree;
-        let reserve = MIN_RESERVE_BYTES + tree.memtable_bytes + tree.bytes.min(MAX_MERGE_BYTES);
+        let reserve = MIN_RESERVE_BYTES + tree.memtable_bytes() + tree.bytes().min(MAX_MERGE_BYTES);
         Some(Space { free: resources::free_bytes(&self.folder)?, reserve })
     }
 
@@ -198,7 +199,7 @@ impl Disk {
         let snapshot = self.snapshot();
         let files = snapshot.segments.iter().flat_map(|it| it.iter());
         let lengths = files.filter_map(|it| Some(fs::metadata(&it.path).ok()?.len()));
-        snapshot.tree.bytes + lengths.sum::<u64>()
+        snapshot.tree.bytes() + lengths.sum::<u64>()
     }
 
     /// Appends the record of a block that a later commit adds to the tables.
@@ -317,14 +318,18 @@ impl Disk {
                 let extents = alloy_rlp::encode(extents).into();
                 rows[Table::Segments as usize].insert(name.into(), Some(extents));
             }
+            let meta = &mut rows[Table::Meta as usize];
+            if meta.get(SCHEMA.as_bytes()).is_none() && self.has_older_schema().map_err(fail)? {
+                meta.insert(SCHEMA.into(), Some(SCHEMA_VERSION.to_be_bytes().into()));
+            }
             let streamed =
                 |table| spill.filter(|_| spill::TABLES.contains(&table)).map(|it| it.all(table));
-            self.tree.flush_with(rows, &streamed).map_err(fail)?;
+            self.tree.flush(rows, &streamed).map_err(fail)?;
             write_state.is_flushed = true;
             // Delete only after the flush. Until then, a crash restores a tree that lists these
             // files.
             write_state.expired.drain(..).for_each(|segment| segment.expire());
-            self.compactor(write_state)?.apply_backpressure();
+            self.start_compactor(write_state)?.apply_backpressure();
         }
         self.log.lock().flushed();
         Ok(())
@@ -335,12 +340,20 @@ impl Disk {
         [self.log.lock().committed(), write_state.history.extents.clone()]
     }
 
-    fn compactor<'w>(
+    /// Whether an older release would accept the database. It would misread our runs, so the first flush ends that.
+    fn has_older_schema(&self) -> Result<bool, StorageError> {
+        let stored = self.snapshot().tree.get(Table::Meta, SCHEMA.as_bytes())?;
+        Ok((FOLDER_SCHEMA..SCHEMA_VERSION).any(|it| stored.as_deref() == Some(&it.to_be_bytes())))
+    }
+
+    fn start_compactor<'w>(
         &self,
         write_state: &'w mut WriteState,
     ) -> Result<&'w Compactor, StorageError> {
-        let started =
-            write_state.compactor.take().map_or_else(|| Compactor::start(self.tree.clone()), Ok);
+        let started = write_state
+            .compactor
+            .take()
+            .map_or_else(|| Compactor::start(Arc::clone(&self.tree)), Ok);
         Ok(write_state.compactor.insert(started.map_err(|error| self.tree.failed(error.into()))?))
     }
 
@@ -353,20 +366,22 @@ impl Disk {
     /// Waits for the compactions that are due.
     pub(crate) fn settle(&self) -> Result<(), StorageError> {
         let write_state = &mut *self.write_state.lock();
-        self.compactor(write_state)?.settle();
-        self.check().inspect(|()| self.publish(write_state))
+        if self.has_older_schema()? {
+            write_state.is_flushed = false;
+            self.flush(write_state)?;
+        }
+        self.start_compactor(write_state)?;
+        write_state.compactor.iter().for_each(|it| it.settle(|| self.publish(write_state)));
+        self.check()
     }
 
-    /// Runs a full compaction of a small tree, because only the last level drops tombstones. In a
-    /// large tree, they take a small share.
+    /// Runs a full compaction of a small tree, which drops its tombstones. In a large tree, they take a small share.
     pub(crate) fn shrink(&self) -> Result<(), StorageError> {
         self.settle()?;
-        let write_state = &mut *self.write_state.lock();
-        if self.snapshot().tree.bytes <= MAX_MERGE_BYTES {
-            self.tree.merge_all_if_room()?;
-        }
-        self.publish(write_state);
-        Ok(())
+        let write_state = &*self.write_state.lock();
+        let is_small = self.snapshot().tree.bytes() <= MAX_MERGE_BYTES;
+        let compactor = write_state.compactor.as_ref().filter(|_| is_small);
+        compactor.map_or(Ok(()), |it| it.merge_all(|| self.publish(write_state)))
     }
 
     /// Makes all commits durable, and lists the files that have them.
@@ -377,7 +392,9 @@ impl Disk {
         self.publish(write_state);
         let ((tables, manifest_files), snapshot) = (self.tree.pin()?, self.snapshot());
         let mut files = Vec::new();
-        for name in tables.names().map(|name| format!("{TREE}/{name}")) {
+        for name in
+            tables.files().into_keys().map(|id| format!("{TREE}/{}", manifest::file_name(id)))
+        {
             let path = self.folder.join(&name);
             let length =
                 fs::metadata(&path).map_err(|it| self.tree.faults.read_failed(&path, it))?.len();

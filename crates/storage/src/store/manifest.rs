@@ -1,141 +1,218 @@
-//! Checks the files of the LSM tree without opening it.
-//!
-//! The crate lsm-tree verifies each data block that it reads, but leaves three gaps. It deletes the files that its
-//! manifest does not list, without verifying the manifest. It allocates memory for a file's table of contents before it
-//! verifies that table. And its errors do not name the corrupt file.
+//! The manifest lists the files of the LSM tree. Replacing it commits a flush, or a step of a merge.
 //!
 //! ```text
 //! current     number and checksum of the manifest
-//! vNUMBER     the manifest: the files of each level with their checksums
+//! vNUMBER     the manifest
 //! tables/ID   sorted entries, which never change
 //! ```
+//!
+//! The manifest is an archive of sections, and the section `runs` is the RLP of a [`Manifest`]. Up to schema 6, it had
+//! only the sections of lsm-tree. These remain, so that an older release can read the schema's version, and refuse it.
 
 use std::{
-    collections::BTreeSet,
     fs::{self, File},
-    io::{self, Read},
-    path::{Path, PathBuf},
+    io::{self, Cursor, Read, Write as _},
+    path::Path,
 };
 
+use alloy_primitives::Bytes;
+use alloy_rlp::{RlpDecodable, RlpEncodable};
 use warpline_format::disk;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
-use super::faults::Faults;
+use super::faults::{Faults, is_data_loss, retry_open};
 use crate::StorageError;
 
-/// The folder for the files of other programs, beside the tree.
-pub(super) const FOREIGN: &str = "foreign";
 pub(super) const CURRENT: &str = "current";
+pub(super) const TABLES: &str = "tables";
+const RUNS: &str = "runs";
+/// lsm-tree expects this number of levels.
+const LEVELS: u8 = 7;
+
+/// The stored form of [`Runs`](super::runs::Runs).
+#[derive(Default, RlpDecodable, RlpEncodable)]
+pub(super) struct Manifest {
+    pub(super) state: Vec<RunEntry>,
+    pub(super) history: Vec<RunEntry>,
+}
+
+#[derive(Clone, Default, RlpDecodable, RlpEncodable)]
+pub(super) struct RunEntry {
+    pub(super) start: Bytes,
+    pub(super) files: Vec<FileEntry>,
+}
+
+#[derive(Clone, Copy, RlpDecodable, RlpEncodable)]
+pub(super) struct FileEntry {
+    pub(super) id: u64,
+    pub(super) checksum: u128,
+    /// The block numbers at the end of the keys that have values.
+    pub(super) values: BlockRange,
+    /// The same for tombstones. Those of an expiry are far from the values.
+    pub(super) tombstones: BlockRange,
+}
+
+#[derive(Clone, Copy, RlpDecodable, RlpEncodable)]
+pub(super) struct BlockRange {
+    pub(super) first: u64,
+    pub(super) last: u64,
+}
+
+impl BlockRange {
+    pub(super) const EMPTY: Self = Self { first: u64::MAX, last: 0 };
+    const ALL: Self = Self { first: 0, last: u64::MAX };
+
+    pub(super) fn include(&mut self, block: u64) {
+        *self = Self { first: self.first.min(block), last: self.last.max(block) };
+    }
+
+    pub(super) fn overlaps(self, other: Self) -> bool {
+        self.first.max(other.first) <= self.last.min(other.last)
+    }
+}
+
+/// The path of a sorted file within the folder of the tree.
+pub(super) fn file_name(id: u64) -> String {
+    format!("{TABLES}/{id}")
+}
+
+pub(super) fn manifest_name(number: u64) -> String {
+    format!("v{number}")
+}
 
 /// The contents of the file [`CURRENT`] for a manifest.
 fn encode_current(number: u64, manifest: &[u8]) -> Vec<u8> {
     [&number.to_le_bytes()[..], &xxh3_128(manifest).to_le_bytes(), &[0]].concat()
 }
 
-/// Checks the manifest and the table of contents of each file. With `check_integrity`, it reads all bytes.
-pub(super) fn check(
-    folder: &Path,
-    check_integrity: bool,
-    faults: &Faults,
-) -> Result<(), StorageError> {
-    let path = folder.join(CURRENT);
-    let found = fs::read(&path).map_err(|error| faults.read_failed(&path, error))?;
-    let number = read_array(&mut &*found).map_err(|error| faults.read_failed(&path, error))?;
-    let number = u64::from_le_bytes(number);
-    let manifest = folder.join(format!("v{number}"));
-    match fs::read(&manifest) {
-        Ok(bytes) if encode_current(number, &bytes) == found => {}
-        Err(error) if !super::faults::is_data_loss(&error) => {
-            return Err(faults.read_failed(&manifest, error));
+impl Manifest {
+    /// Reads the current manifest with its number.
+    pub(super) fn read(folder: &Path, faults: &Faults) -> Result<(u64, Self), StorageError> {
+        let current = folder.join(CURRENT);
+        let failed = |error| faults.read_failed(&current, error);
+        let found = fs::read(&current).map_err(failed)?;
+        let number = u64::from_le_bytes(read_array(&mut &*found).map_err(failed)?);
+        let path = folder.join(manifest_name(number));
+        let manifest = match fs::read(&path) {
+            Ok(bytes) if encode_current(number, &bytes) == found => Self::decode(&path),
+            Err(error) if !is_data_loss(&error) => Err(error),
+            _ => return Err(faults.damaged(&current, format_args!("or {} is", path.display()))),
+        };
+        Ok((number, manifest.map_err(|error| faults.read_failed(&path, error))?))
+    }
+
+    /// Makes this manifest the current one, and waits for the disk. `number` must be the next one.
+    pub(super) fn write(&self, folder: &Path, number: u64) -> io::Result<()> {
+        let bytes = self.encode()?;
+        retry_open(|| {
+            let mut file = File::create(folder.join(manifest_name(number)))?;
+            file.write_all(&bytes)?;
+            file.sync_all()?;
+            disk::sync_folder(folder)
+        })?;
+        let current = encode_current(number, &bytes);
+        retry_open(|| disk::replace(&folder.join(CURRENT), |file| file.write_all(&current)))?;
+        if let Some(old) = number.checked_sub(1) {
+            // If this fails, the next start repeats it.
+            let _ = fs::remove_file(folder.join(manifest_name(old)));
         }
-        _ => return Err(faults.damaged(&path, format_args!("or {} is", manifest.display()))),
+        Ok(())
     }
-    for (path, checksum) in
-        files(&manifest).map_err(|error| faults.read_failed(&manifest, error))?
-    {
-        let checked = if check_integrity { check_file(&path, checksum) } else { check_toc(&path) };
-        checked.map_err(|error| faults.read_failed(&path, error))?;
-    }
-    Ok(())
-}
 
-/// Moves the files of other programs, such as rsync or an editor, from the checked tree to the folder `quarantine`.
-/// lsm-tree refuses unknown names among its tables, and deletes each table, blob and manifest that it does not need.
-pub(super) fn move_foreign_files(tree: &Path, quarantine: &Path) -> Result<(), StorageError> {
-    /// A crash leaves only files whose numbers are this close to those in use.
-    const MAX_AHEAD: u64 = 1000;
-    let number = |path: &Path, prefix| {
-        let name = path.file_name()?.to_str()?.strip_prefix(prefix)?;
-        name.parse::<u64>().ok().filter(|it| it.to_string() == name && path.is_file())
-    };
-    let current = File::open(tree.join(CURRENT)).and_then(|mut it| read_array(&mut it));
-    let current = u64::from_le_bytes(current.map_err(StorageError::io(tree))?);
-    let listed = files(&tree.join(format!("v{current}"))).map_err(StorageError::io(tree))?;
-    let listed: BTreeSet<_> = listed.iter().filter_map(|(path, _)| number(path, "")).collect();
-    let is_table = |path: &Path| {
-        number(path, "").is_some_and(|id| {
-            listed.contains(&id)
-                || id <= listed.last().unwrap_or(&0) + MAX_AHEAD && starts_like_table(path)
+    /// Each file once.
+    pub(super) fn files(&self) -> Vec<FileEntry> {
+        let runs = self.state.iter().chain(&self.history);
+        let mut files = Vec::from_iter(runs.flat_map(|run| &run.files).copied());
+        files.sort_by_key(|file| file.id);
+        files.dedup_by_key(|file| file.id);
+        files
+    }
+
+    /// Checks the table of contents of each file, for which lsm-tree would allocate memory before it verifies it.
+    /// With `check_integrity`, this reads all bytes.
+    pub(super) fn check_files(
+        &self,
+        folder: &Path,
+        check_integrity: bool,
+        faults: &Faults,
+    ) -> Result<(), StorageError> {
+        self.files().into_iter().try_for_each(|file| {
+            let path = folder.join(file_name(file.id));
+            let checked =
+                if check_integrity { check_file(&path, file.checksum) } else { check_toc(&path) };
+            checked.map_err(|error| faults.read_failed(&path, error))
         })
-    };
-    let may_stay_in_root = |path: &Path| {
-        path.file_name().is_none_or(|name| !name.as_encoded_bytes().starts_with(b"v"))
-            || number(path, "v").is_some_and(|it| {
-                // A failed read must not move the manifest in use.
-                it == current
-                    || it <= current + 1
-                        && fs::read(path)
-                            .is_ok_and(|bytes| bytes.windows(4).any(|it| it == b"SFA!"))
-            })
-    };
-    // Opening the tree reports a folder that cannot be read.
-    let paths =
-        |name| fs::read_dir(tree.join(name)).into_iter().flatten().flatten().map(|it| it.path());
-    let foreign = paths("tables").filter(|it| !is_table(it)).chain(paths("blobs"));
-    foreign
-        .chain(paths("").filter(|it| !may_stay_in_root(it)))
-        .try_for_each(|it| move_aside(&it, quarantine))
-}
-
-/// A crash can also leave an empty table.
-fn starts_like_table(path: &Path) -> bool {
-    let mut start = Vec::new();
-    File::open(path).and_then(|it| it.take(3).read_to_end(&mut start)).is_ok()
-        && b"LSM".starts_with(&start)
-}
-
-/// Moves a file that may belong to another program into the folder `quarantine`.
-pub(super) fn move_aside(path: &Path, quarantine: &Path) -> Result<(), StorageError> {
-    let mut target = quarantine.join(path.file_name().unwrap_or_default());
-    while target.symlink_metadata().is_ok() {
-        target.add_extension("again");
     }
-    fs::create_dir_all(quarantine).and_then(|()| fs::rename(path, &target)).map_err(|error| {
-        let advice =
-            format!("this is no file of the database, and cannot be moved ({error}): remove it");
-        StorageError::io(path)(io::Error::other(advice))
-    })?;
-    tracing::warn!(from = %path.display(), to = %target.display(), "moved a file that is no part of the database");
-    Ok(())
-}
 
-/// The files of a manifest with their checksums.
-fn files(manifest: &Path) -> io::Result<Vec<(PathBuf, u128)>> {
-    let reader = sfa::Reader::new(manifest).map_err(io::Error::other)?;
-    let section = reader.toc().section(b"tables").ok_or(io::ErrorKind::InvalidData)?;
-    let (input, mut files) = (&mut section.buf_reader(manifest)?, Vec::new());
-    for _level in 0..u8::from_le_bytes(read_array(input)?) {
-        for _run in 0..u8::from_le_bytes(read_array(input)?) {
-            for _file in 0..u32::from_le_bytes(read_array(input)?) {
-                let (id, [_kind], checksum) =
-                    (read_array(input)?, read_array(input)?, read_array(input)?);
-                let _sequence_number = read_array::<8>(input)?;
-                let name = format!("tables/{}", u64::from_le_bytes(id));
-                files.push((manifest.with_file_name(name), u128::from_le_bytes(checksum)));
+    fn decode(path: &Path) -> io::Result<Self> {
+        let reader = sfa::Reader::new(path).map_err(io::Error::other)?;
+        if let Some(section) = reader.toc().section(RUNS.as_bytes()) {
+            let mut rlp = Vec::new();
+            section.buf_reader(path)?.read_to_end(&mut rlp)?;
+            return alloy_rlp::decode_exact(rlp).map_err(io::Error::other);
+        }
+        let section = reader.toc().section(TABLES.as_bytes()).ok_or(io::ErrorKind::InvalidData)?;
+        let input = &mut section.buf_reader(path)?;
+        let mut runs = Vec::new();
+        for _level in 0..u8::from_le_bytes(read_array(input)?) {
+            for _run in 0..u8::from_le_bytes(read_array(input)?) {
+                let mut run = RunEntry::default();
+                for _file in 0..u32::from_le_bytes(read_array(input)?) {
+                    let id = u64::from_le_bytes(read_array(input)?);
+                    let [_checksum_kind] = read_array(input)?;
+                    let checksum = u128::from_le_bytes(read_array(input)?);
+                    let _sequence_number = read_array::<8>(input)?;
+                    run.files.push(FileEntry {
+                        id,
+                        checksum,
+                        values: BlockRange::ALL,
+                        tombstones: BlockRange::ALL,
+                    });
+                }
+                runs.push(run);
             }
         }
+        Ok(Self { state: runs.clone(), history: runs })
     }
-    Ok(files)
+
+    fn encode(&self) -> io::Result<Vec<u8>> {
+        let mut bytes = Cursor::new(Vec::new());
+        let mut archive = sfa::Writer::from_writer(&mut bytes);
+        for (name, section) in [
+            (RUNS, &*alloy_rlp::encode(self)),
+            (TABLES, &self.encode_levels().map_err(io::Error::other)?),
+            ("format_version", &[3]),
+            ("tree_type", &[0]),
+            ("level_count", &[LEVELS]),
+            ("filter_hash_type", &[0]),
+            ("blob_files", &[0; 4]),
+            ("blob_gc_stats", &[0; 4]),
+        ] {
+            archive.start(name)?;
+            archive.write_all(section)?;
+        }
+        archive.finish().map_err(io::Error::other)?;
+        Ok(bytes.into_inner())
+    }
+
+    /// The levels for an older release. It finds the version in the runs of the state, and would delete a file that
+    /// is not listed.
+    fn encode_levels(&self) -> Result<Vec<u8>, std::num::TryFromIntError> {
+        let all = self.files();
+        let state = self.state.iter().map(|run| &run.files).take(usize::from(u8::MAX - 1));
+        let runs = Vec::from_iter(state.chain([&all]).filter(|files| !files.is_empty()));
+        let mut bytes = vec![LEVELS, runs.len().try_into()?];
+        for files in runs {
+            bytes.extend(u32::try_from(files.len())?.to_le_bytes());
+            for FileEntry { id, checksum, .. } in files {
+                bytes.extend(
+                    [&id.to_le_bytes()[..], &[0], &checksum.to_le_bytes(), &[0; 8]].concat(),
+                );
+            }
+        }
+        bytes.extend([0; LEVELS as usize - 1]);
+        Ok(bytes)
+    }
 }
 
 pub(super) fn check_file(path: &Path, checksum: u128) -> io::Result<()> {

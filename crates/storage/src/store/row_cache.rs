@@ -1,5 +1,4 @@
-//! A write-through cache of hot rows. A lookup in the LSM tree reads each level, and gets slower as
-//! the history grows.
+//! A write-through cache of hot rows. A lookup in the LSM tree asks each run.
 //!
 //! Each commit overwrites its keys here, so a cached row is always the newest value. Any snapshot taken at or after the
 //! commit that cached the row can use it. Older snapshots read the tree.

@@ -47,10 +47,6 @@ impl TableRows {
             .map(|(key, value)| (&key.0, value))
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Slice, &Option<Slice>)> {
-        self.0.iter().rev().map(|(key, value)| (&key.0, value))
-    }
-
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&Slice, &mut Option<Slice>)> {
         self.0.iter_mut().rev().map(|(key, value)| (&key.0, value))
     }

@@ -15,11 +15,9 @@ use warpline_format::frame;
 use super::{
     BlockId, Record,
     disk::{BLOCK_STREAM, STREAMS, TREE},
-    faults::Faults,
     log::{self, ParseBlock},
-    manifest,
     segments::{RecordLocation, Segment, Stream},
-    tree::Tree,
+    tree::{Tree, TreeOptions},
 };
 use crate::tables::{CONFIRMED, HEAD, Table, block_number_of};
 
@@ -38,9 +36,7 @@ pub(crate) fn last_block(folder: &Path, parse: ParseBlock) -> Option<u64> {
 }
 
 fn last_in_tree(folder: &Path) -> Option<u64> {
-    manifest::check(folder, false, &Faults::default()).ok()?;
-    manifest::move_foreign_files(folder, &folder.with_file_name(manifest::FOREIGN)).ok()?;
-    let tree = Tree::open(folder, 0, Arc::default()).ok()?.snapshot();
+    let tree = Tree::open(folder, TreeOptions::SMALL).ok()?.snapshot();
     let number = |table, key| Some(block_number_of(&tree.get(table, key).ok()??));
     number(Table::Internal, HEAD).max(number(Table::Meta, CONFIRMED.as_bytes()))
 }

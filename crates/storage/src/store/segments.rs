@@ -19,7 +19,7 @@ use warpline_format::{disk, resources::FileShares};
 
 use super::{
     faults::{Faults, retry_open},
-    manifest::{FOREIGN, move_aside},
+    foreign::{FOREIGN, move_aside},
 };
 use crate::StorageError;
 

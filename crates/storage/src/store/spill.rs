@@ -13,7 +13,7 @@ use lsm_tree::Slice;
 use super::{
     MAX_KEY,
     batch::Rows,
-    tree::{Row, Snapshot, Tree},
+    tree::{Row, Snapshot, Tree, TreeOptions},
 };
 use crate::{StorageError, tables::Table};
 
@@ -21,14 +21,12 @@ use crate::{StorageError, tables::Table};
 pub(super) const TABLES: [Table; 4] =
     [Table::Slots, Table::Nodes, Table::SlotHistory, Table::NodeHistory];
 const FOLDER: &str = "scratch";
-const CACHE_BYTES: usize = 1 << 20;
-const OPEN_FILES: usize = 16;
 /// The first byte of each spilled value that is not a deletion. A deletion is stored as an empty value, because reads
 /// of the scratch tree would skip a tombstone.
 const PRESENT: u8 = 1;
 
 pub(super) struct Spill {
-    tree: Tree,
+    tree: Arc<Tree>,
     snapshot: Snapshot,
     _folder: Scratch,
 }
@@ -58,7 +56,8 @@ impl Spill {
         let folder = Scratch(database.join(FOLDER));
         // This fails if the rows of an earlier batch are still there.
         fs::create_dir(&folder.0).map_err(StorageError::io(&folder.0))?;
-        let tree = Tree::open_with(&folder.0, CACHE_BYTES, OPEN_FILES, Arc::default())?;
+        Tree::create(&folder.0)?;
+        let tree = Tree::open(&folder.0, TreeOptions::SMALL)?;
         Ok(Self { snapshot: tree.snapshot(), tree, _folder: folder })
     }
 
@@ -72,7 +71,7 @@ impl Spill {
                 *value = Some(encoded.unwrap_or_default().into());
             }
         }
-        self.tree.flush(taken)?;
+        self.tree.flush(taken, &|_| None)?;
         self.snapshot = self.tree.snapshot();
         Ok(())
     }
@@ -96,7 +95,10 @@ impl Spill {
         entries.map(|entry| entry.map(|(key, value)| (Slice::from(&*key), decode(&value))))
     }
 
-    pub(super) fn all(&self, table: Table) -> Box<dyn Iterator<Item = Result<Row, StorageError>>> {
+    pub(super) fn all(
+        &self,
+        table: Table,
+    ) -> Box<dyn Iterator<Item = Result<Row, StorageError>> + Send> {
         Box::new(self.range(table, &[], MAX_KEY))
     }
 }
