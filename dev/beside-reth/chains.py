@@ -71,7 +71,8 @@ def warm_up(world: World, age: int) -> Iterator[Body]:
 
 def grow(alloc: dict[str, Any], keys: int) -> None:
     """Adds random accounts and slots, half of each. A contract gets slots in proportion to those that it has."""
-    source, storages = random.Random(0), [it["storage"] for it in alloc.values()]
+    # Slots without code would prevent a creation (EIP-7610), and reth lacks that rule.
+    source, storages = random.Random(0), [it["storage"] for it in alloc.values() if it.get("code", "0x") != "0x"]
     for storage in source.choices(storages, list(map(len, storages)), k=keys // 2):
         storage[f"0x{source.getrandbits(256):064x}"] = f"0x{source.getrandbits(80):064x}"
     for _ in range(keys // 2):
