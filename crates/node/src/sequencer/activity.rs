@@ -1,4 +1,4 @@
-//! Knows whether the node is idle, and cancels the work of idle times.
+//! Lets background work give way to urgent work.
 
 use std::{
     sync::Arc,
@@ -8,7 +8,7 @@ use std::{
 use parking_lot::Mutex;
 use warpline_engine::Cancellation;
 
-/// The running requests and tasks of a node. Clones share them.
+/// The running requests and tasks to which some background work gives way. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Activity(Arc<Mutex<State>>);
 
@@ -19,7 +19,7 @@ struct State {
     idle_work: Option<Cancellation>,
 }
 
-/// The node is not idle while this value exists.
+/// Its [`Activity`] is not idle while this value exists.
 #[derive(Debug)]
 pub(crate) struct Busy(Activity);
 
@@ -32,7 +32,7 @@ impl Activity {
     }
 
     /// `Some` if nothing has run for this time. The next request or task cancels it.
-    pub(super) fn idle_for(&self, time: Duration) -> Option<Cancellation> {
+    pub(crate) fn idle_for(&self, time: Duration) -> Option<Cancellation> {
         let mut state = self.0.lock();
         let is_idle = state.running == 0 && state.last_end.is_none_or(|end| end.elapsed() >= time);
         is_idle.then(|| state.idle_work.get_or_insert_default().clone())

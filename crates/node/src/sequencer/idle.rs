@@ -2,7 +2,13 @@
 //!
 //! The executions have a thread of their own, because a precompile cannot be cancelled, and no payload may wait for it.
 
-use std::{convert::Infallible, error::Error, mem, time::Duration};
+use std::{
+    convert::Infallible,
+    error::Error,
+    mem,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use tokio::{
     task::spawn_blocking,
@@ -59,6 +65,8 @@ impl Sequencer {
             None => self.run_quietly(|builder| builder.chain.start_prewarming()).await?,
         };
         let mut goes_on = true;
+        // Ranking holds the lock of the mempool, so all rounds share its result.
+        let ranked = Arc::new(OnceLock::new());
         while goes_on && !cancellation.is_cancelled() {
             let (this, cancellation) = (self.clone(), cancellation.clone());
             if progress.has_paths_to_load() {
@@ -69,14 +77,15 @@ impl Sequencer {
                     .await??;
                 continue;
             }
+            let ranked = Arc::clone(&ranked);
             let execute = move || {
                 let view = this.shared.reader.view();
                 if progress.is_over() || progress.head != view.head().hash {
                     return Ok((false, progress));
                 }
-                let candidates = this.with_pool(|pool| {
-                    pool.candidates_to_use(view.head().header.gas_limit.saturating_mul(2))
-                });
+                let gas = view.head().header.gas_limit.saturating_mul(2);
+                let candidates =
+                    ranked.get_or_init(|| this.with_pool(|pool| pool.candidates_to_use(gas)));
                 let transactions = candidates.iter().map(|it| it.transaction());
                 progress
                     .execute(&view, transactions, &cancellation)

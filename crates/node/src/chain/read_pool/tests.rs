@@ -90,3 +90,29 @@ fn a_build_does_not_start_again_near_its_deadline() {
         assert_eq!(reads.before(Some(start + Duration::from_secs(seconds))).is_slow(), is_slow);
     }
 }
+
+#[test]
+fn prewarming_ends_at_its_gas_or_when_the_state_is_warm() {
+    let cold = || ReadCosts { uncached: 1000, ..ReadCosts::default() };
+    // The init code INVALID uses all its gas. Two blocks have room for 600 of these transactions.
+    let creations = Vec::from_iter((0..1100).map(|nonce| {
+        let creation = TxLegacy {
+            nonce,
+            gas_limit: 100_000,
+            gas_price: 1 << 32,
+            input: [0xfe].into(),
+            ..TxLegacy::default()
+        };
+        Key::new(1).sign(Signed::new_unhashed(creation, Signature::test_signature()).into())
+    }));
+    for (take_costs, most_rounds) in [(cold as fn() -> ReadCosts, 3), (ReadCosts::default, 1)] {
+        let chain = chain(take_costs);
+        let mut prewarming = chain.start_prewarming();
+        for _ in 0..most_rounds {
+            assert!(
+                prewarming.execute(&chain.view, creations.iter(), &Default::default()).unwrap()
+            );
+        }
+        assert!(prewarming.is_over());
+    }
+}

@@ -20,8 +20,11 @@ use warpline_engine::Cancellation;
 
 use super::rounds::{Round, Rounds, SHORT, SlowGas};
 use crate::{
-    BlockAttributes, BuildError, Builder, NewBlock, Sequencer, chain::BuildLimits,
-    pool::PooledTransaction, rpc::methods::RpcError,
+    BlockAttributes, BuildError, Builder, NewBlock, Sequencer,
+    chain::BuildLimits,
+    pool::PooledTransaction,
+    rpc::methods::RpcError,
+    sequencer::activity::{Activity, Busy},
 };
 
 /// The number of payloads that the node remembers.
@@ -38,22 +41,16 @@ pub(super) struct PayloadJobs {
     jobs: Mutex<VecDeque<Arc<PayloadJob>>>,
     /// The task that improves the newest one. Dropping the set ends it.
     improver: Mutex<JoinSet<()>>,
-    common: Arc<Mutex<Common>>,
+    common: Arc<Common>,
 }
 
 /// What all jobs share.
 #[derive(Debug, Default)]
 struct Common {
-    slow: SlowGas,
-    /// The number of [`Pause`]s.
-    pauses: usize,
-    /// Switched while there is one.
-    cancellation: Cancellation,
+    slow: Mutex<SlowGas>,
+    /// The calls of the consensus client, to which improvements give way.
+    calls: Activity,
 }
-
-/// Keeps improvements off the sequencer's thread until it is dropped.
-#[derive(Debug)]
-pub(super) struct Pause(Arc<Mutex<Common>>);
 
 #[derive(Debug)]
 pub(super) struct PayloadJob {
@@ -61,9 +58,9 @@ pub(super) struct PayloadJob {
     parent: B256,
     pub(super) attributes: PayloadAttributes,
     started: Instant,
-    /// Locked before `common`, and never during an execution.
+    /// Locked before `common.slow`, and never during an execution.
     progress: Mutex<Progress>,
-    common: Arc<Mutex<Common>>,
+    common: Arc<Common>,
 }
 
 #[derive(Debug, Default)]
@@ -122,28 +119,9 @@ impl PayloadJobs {
         self.jobs.lock().iter().find(|job| job.id == id).cloned()
     }
 
-    /// Cancels the running improvement.
-    pub(super) fn pause(&self) -> Pause {
-        Pause::of(&self.common)
-    }
-}
-
-impl Pause {
-    fn of(common: &Arc<Mutex<Common>>) -> Self {
-        let mut locked = common.lock();
-        locked.pauses += 1;
-        locked.cancellation.cancel();
-        Self(Arc::clone(common))
-    }
-}
-
-impl Drop for Pause {
-    fn drop(&mut self) {
-        let mut common = self.0.lock();
-        common.pauses -= 1;
-        if common.pauses == 0 {
-            common.cancellation = Cancellation::default();
-        }
+    /// Keeps improvements off the sequencer's thread until the result is dropped.
+    pub(super) fn pause(&self) -> Busy {
+        self.common.calls.begin()
     }
 }
 
@@ -160,7 +138,7 @@ impl PayloadJob {
         self: &Arc<Self>,
         sequencer: &Sequencer,
     ) -> Result<Option<Arc<BuiltPayload>>, RpcError> {
-        let _priority = Pause::of(&self.common);
+        let _priority = self.common.calls.begin();
         self.first_round(sequencer).await?;
         // A client that does not wait for a slot gets the rest of the first round's time.
         let time = SHORT.saturating_sub(self.started.elapsed()).max(LAST_ROUND);
@@ -182,10 +160,9 @@ impl PayloadJob {
             let (pause, time) = self.progress.lock().rounds.next();
             sleep(pause).await;
             let round = move |job: &Self, builder: &mut Builder| {
-                let cancellation = job.common.lock().cancellation.clone();
-                if cancellation.is_cancelled() {
+                let Some(cancellation) = job.common.calls.idle_for(Duration::ZERO) else {
                     return Ok(());
-                }
+                };
                 let result = job.round(builder, time, Some(&cancellation));
                 if cancellation.is_cancelled() { Ok(()) } else { result }
             };
@@ -231,7 +208,7 @@ impl PayloadJob {
         }
         let mut offered = builder.candidates_at(self.attributes.timestamp);
         let start = Instant::now();
-        let most_gas = self.progress.lock().rounds.most_gas(time, self.common.lock().slow, start);
+        let most_gas = self.progress.lock().rounds.most_gas(time, *self.common.slow.lock(), start);
         offered.retain(|it| it.bid().gas_limit <= most_gas);
         let candidates: Vec<_> = offered.iter().map(|it| *it.hash()).collect();
         if !self.progress.lock().rounds.can_improve(&candidates, time) {
@@ -260,7 +237,7 @@ impl PayloadJob {
             it.sidecar().is_some() && included.iter().any(|tx| tx.tx_hash() == it.hash())
         });
         let mut progress = self.progress.lock();
-        progress.rounds.add(round, &mut self.common.lock().slow, Instant::now());
+        progress.rounds.add(round, &mut self.common.slow.lock(), Instant::now());
         if progress.is_improved_by(&new) {
             progress.best = Some(Arc::new(BuiltPayload { new, access_list, blobs: offered }));
         }
