@@ -105,11 +105,28 @@ impl ChainSpec {
     ) -> Result<(), BodyError> {
         self.validate_transactions(block)?;
         self.validate_roots(block)?;
+        self.validate_body_form(block, encoded_len)
+    }
+
+    /// The rules of [`validate_body`](Self::validate_body) that concern neither a transaction nor a root.
+    #[doc(hidden)]
+    pub fn validate_body_form(
+        &self,
+        block: &RecoveredBlock,
+        encoded_len: Option<usize>,
+    ) -> Result<(), BodyError> {
+        self.validate_has_withdrawals(block)?;
         let limited = self.is_osaka_active_at_timestamp(block.header.timestamp);
         match encoded_len.filter(|found| limited && *found > MAX_BLOCK_RLP_LEN) {
             Some(found) => Err(BodyError::BlockSize { max: MAX_BLOCK_RLP_LEN, found }),
             None => Ok(()),
         }
+    }
+
+    fn validate_has_withdrawals(&self, block: &RecoveredBlock) -> Result<(), BodyError> {
+        let expected = self.is_shanghai_active_at_timestamp(block.header.timestamp);
+        let found = block.withdrawals.is_some();
+        if expected == found { Ok(()) } else { Err(BodyError::Withdrawals { expected, found }) }
     }
 
     /// Checks the types, chain ids and blob gas of the transactions.
@@ -156,11 +173,7 @@ impl ChainSpec {
         if expected != found {
             return Err(BodyError::OmmersHash { expected, found });
         }
-        let expected = self.is_shanghai_active_at_timestamp(header.timestamp);
-        let found = block.withdrawals.is_some();
-        if expected != found {
-            return Err(BodyError::Withdrawals { expected, found });
-        }
+        self.validate_has_withdrawals(block)?;
         let found =
             block.withdrawals.as_ref().map(|withdrawals| calculate_withdrawals_root(withdrawals));
         let expected = header.withdrawals_root;

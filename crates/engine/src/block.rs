@@ -16,4 +16,3 @@ pub(crate) mod own_code;
 pub(crate) mod position;
 pub(crate) mod sinks;
 pub(crate) mod step;
-pub(crate) mod writes;

@@ -102,9 +102,6 @@ pub struct ExecuteOptions<'a> {
     pub activity: Option<&'a ActivityLog>,
     /// Expected accesses and times of the transactions.
     pub hints: Option<&'a AccessHints>,
-    /// Gets most written keys early, from any worker. Unlike an observer, it does not delay the commit.
-    #[doc(hidden)]
-    pub on_writes: crate::block::writes::OnWrites<'a>,
 }
 
 impl<'a> ExecuteOptions<'a> {

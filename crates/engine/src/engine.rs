@@ -27,7 +27,6 @@ use crate::{
         hints::BoundedHints,
         job::{BlockResult, Job, OutputResult, Senders},
         sinks::{Resumable, Sinks},
-        writes,
     },
     hooks::Hooks,
     loops::{Planned, Source, on_source},
@@ -239,20 +238,13 @@ impl<V: BlockVm> Engine<V> {
         source: &S,
         options: ExecuteOptions<'_>,
     ) -> Result<BlockOutput<V::Receipt>, ExecutionError<S::Error>> {
-        let ExecuteOptions {
-            strategy,
-            observer,
-            access_list,
-            cancellation,
-            activity,
-            hints,
-            on_writes,
-        } = options;
+        let ExecuteOptions { strategy, observer, access_list, cancellation, activity, hints } =
+            options;
         let early_end = EarlyEnd { cancellation, deadline: None };
         on_source(&self.completed(block, senders, source), |source| {
             let env = &self.vm.env(block);
             let job = self.job(block, source, env, early_end);
-            let job = Job { activity, hints, on_writes, senders, ..job };
+            let job = Job { activity, hints, senders, ..job };
             let sinks = match access_list {
                 AccessListMode::Verify(list) => {
                     return self.run_from_list(job, strategy, list, observer);
@@ -311,20 +303,13 @@ impl<V: BlockVm> Engine<V> {
         budget: Budget,
         options: impl Into<ExecuteOptions<'o>>,
     ) -> Result<BuiltBlock<V::Receipt>, ExecutionError<S::Error>> {
-        let ExecuteOptions {
-            strategy,
-            observer,
-            access_list,
-            cancellation,
-            activity,
-            hints,
-            on_writes,
-        } = options.into();
+        let ExecuteOptions { strategy, observer, access_list, cancellation, activity, hints } =
+            options.into();
         let early_end = EarlyEnd { cancellation, deadline: budget.deadline };
         on_source(&self.with_own_code(draft, source), |source| {
             let env = &self.vm.env(draft);
             let job = self.job(draft, source, env, early_end);
-            let mut job = Job { activity, hints, on_writes, ..job };
+            let mut job = Job { activity, hints, ..job };
             job.rules.gas_limit = job.rules.gas_limit.min(budget.gas);
             let sinks = Sinks::new(observer, access_list.builds(&job.rules));
             let admission = Admission::new(job.rules, Some(budget));
@@ -352,7 +337,6 @@ impl<V: BlockVm> Engine<V> {
             techniques,
             activity: None,
             hints: None,
-            on_writes: None,
             senders: None,
         }
     }
@@ -384,7 +368,6 @@ impl<V: BlockVm> Engine<V> {
         let transactions = job.block.transactions.len();
         let claims = Claims::new(list, transactions, job.block.header.gas_limit)
             .map_err(InvalidBlock::AccessList)?;
-        writes::report_list(list, job.on_writes);
         let width = match strategy {
             Strategy::Sequential => None,
             Strategy::Parallel(width) => Some(width),

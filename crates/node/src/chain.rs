@@ -38,13 +38,13 @@ pub(crate) mod open;
 mod optimistic_root;
 mod parts;
 mod peg;
-mod prefetch;
 pub(crate) mod prewarm;
 mod proposal;
 mod read_pool;
 mod recent;
 mod reverts;
 mod rules;
+mod spare_memory;
 mod steps;
 mod tree;
 mod tries;
@@ -97,6 +97,7 @@ pub struct Chain {
     config: ChainConfig,
     engine: Engine<Ethereum>,
     read_pool: ReadPool,
+    spare_memory: spare_memory::SpareMemory,
     options: ChainOptions,
     /// The chain after the last change.
     view: Arc<ChainView>,

@@ -7,7 +7,7 @@ use std::{io, time::Duration};
 
 use cpu_time::ThreadTime;
 use serde::Serialize;
-use warpline_engine::{Engine, ExecuteOptions, Strategy, serial_time};
+use warpline_engine::{Engine, Strategy, serial_time};
 use warpline_primitives::{MemoryState, RecoveredBlock, Transaction};
 use warpline_replay::{CompleteState, pipeline::decode_signed};
 use warpline_terminal::{Printer, STRONG, Styled, factor, ms, time};
@@ -54,11 +54,8 @@ pub fn measure(
         let mut trie = CompleteState::new(state.clone()).trie().clone();
         trie.commit();
         let (decoded, decoding) = on_this_thread(|| decode_signed::<Transaction>(&rlp));
-        let mut options = ExecuteOptions::from(strategy);
-        // A node collects the written keys, and a sequential client would not.
-        options.on_writes = (strategy == Strategy::Auto).then_some(&drop);
         engine.execute_with(block, state, strategy)?;
-        let (output, execution) = serial_time(|| engine.execute_with(block, state, options));
+        let (output, execution) = serial_time(|| engine.execute_with(block, state, strategy));
         let (decoded, output) = (decoded?, output?);
         let (_, roots) =
             on_this_thread(|| [list_root(&decoded.transactions), list_root(&output.receipts)]);

@@ -11,7 +11,6 @@ use crate::{
     block::{
         admission::{Admission, Finished},
         cancel::EarlyEnd,
-        writes::OnWrites,
     },
     vm::{BlockVm, CodeCache, EnvOf, HaltOf},
 };
@@ -29,7 +28,6 @@ pub(crate) struct Job<'b, V: BlockVm, S> {
     /// The log for the activity of the workers.
     pub(crate) activity: Option<&'b ActivityLog>,
     pub(crate) hints: Option<&'b AccessHints>,
-    pub(crate) on_writes: OnWrites<'b>,
     /// The senders, if those in `block` do not count.
     pub(crate) senders: Option<Senders<'b, V>>,
 }

@@ -16,7 +16,6 @@ use crate::{
         overlay::Overlay,
         sinks::Sinks,
         step,
-        writes::Writes,
     },
     vm::{BlockVm, EvmOf, Transacted, diff_of, refusal},
 };
@@ -28,7 +27,6 @@ pub(crate) struct Ledger<'o, R> {
     pub(crate) sinks: Sinks<'o>,
     /// Why a block that is being built ends before its candidates do.
     pub(crate) end: Option<BuildEnd>,
-    writes: Writes,
 }
 
 /// What became of the next transaction.
@@ -45,13 +43,7 @@ pub(crate) enum TxOutcome {
 impl<'o, R> Ledger<'o, R> {
     /// The ledger of a block with this number of transactions or candidates.
     pub(crate) fn new(admission: Admission, sinks: Sinks<'o>, transactions: usize) -> Self {
-        Self {
-            admission,
-            receipts: Vec::with_capacity(transactions),
-            sinks,
-            end: None,
-            writes: Writes::default(),
-        }
+        Self { admission, receipts: Vec::with_capacity(transactions), sinks, end: None }
     }
 
     /// Why the next transaction is not executed, if the block ends here.
@@ -112,7 +104,6 @@ impl<'o, R> Ledger<'o, R> {
         self.admission.include(index, bytes);
         let mut receipt = job.receipt(index, result, &journal);
         V::set_cumulative_gas(&mut receipt, cumulative);
-        self.writes.add(&journal, job.on_writes);
         let followed = self.sinks.follow_fees();
         let fee = evm.db_mut().commit_transaction(&journal, deferred_fee, followed)?;
         let changes = self.sinks.observer.is_some().then(|| Box::new(diff_of(&journal)));

@@ -12,10 +12,7 @@ use warpline_primitives::{StateSource, WorkCounts};
 
 use crate::{
     Activity, Technique,
-    block::{
-        position::{TxIndex, Version},
-        writes::Writes,
-    },
+    block::position::{TxIndex, Version},
     hooks::Site,
     parallel::{
         database::WorkerDb,
@@ -69,7 +66,6 @@ pub(crate) struct Worker<'r, 'o, V: BlockVm, S: StateSource> {
     /// Empty records.
     spare: Vec<Record<V::Receipt>>,
     counts: WorkCounts,
-    writes: Writes,
     /// What the worker did, if there is a log.
     activities: Vec<Activity>,
 }
@@ -95,7 +91,6 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
             corrections: Vec::new(),
             spare: Vec::new(),
             counts: WorkCounts::default(),
-            writes: Writes::default(),
             activities: Vec::new(),
         }
     }
@@ -403,7 +398,6 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
             let Transacted { result, state, deferred_fee } = transacted;
             let written = &mut record.written;
             publish(run.memory, writer, &state, &mut self.suspects, |at| written.push(at));
-            self.writes.add(&state, run.job.on_writes);
             let wrote_beneficiary = writes_beneficiary(&state, run);
             let changes = run.observed.then(|| Box::new(diff_of(&state)));
             let (gas, receipt) = (*result.gas(), run.job.receipt(tx.get(), result, &state));

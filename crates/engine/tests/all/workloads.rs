@@ -1,9 +1,7 @@
 //! All ways to execute a block give the same output, for every generated workload and the default
 //! chain.
 
-use warpline_engine::{
-    Engine, EngineConfig, Ethereum, ExecuteOptions, Strategy, Technique, Techniques,
-};
+use warpline_engine::{Engine, EngineConfig, Ethereum, Strategy, Technique, Techniques};
 use warpline_primitives::{MemoryState, StateSource};
 use warpline_testkit::{Plan, check_block};
 use warpline_workloads::{Size, Workload, default_chain, generate};
@@ -36,7 +34,7 @@ fn independent_token_transfers() {
 }
 
 #[test]
-fn a_large_contract_gets_its_whole_diff_and_workers_report_its_keys() {
+fn a_large_contract_gets_its_whole_diff() {
     let generated = generate(Workload::Erc20Independent, Size::Transactions(4_200), 42);
     let (block, state) = (&generated.block, &generated.state);
     let engine =
@@ -45,18 +43,7 @@ fn a_large_contract_gets_its_whole_diff_and_workers_report_its_keys() {
     let expected = engine.execute_reference(block, state).unwrap();
     // The second run has the memory that the workers have cleared.
     for strategy in [Strategy::Parallel(2), Strategy::Parallel(2), Strategy::Sequential] {
-        let ((sender, keys), mut options) =
-            (std::sync::mpsc::channel(), ExecuteOptions::from(strategy));
-        let report = |keys| sender.send(keys).unwrap();
-        options.on_writes = Some(&report);
-        expected.compare(&engine.execute_with(block, state, options).unwrap()).unwrap();
-        let mut reported = 0;
-        for (address, slots) in keys.try_iter().flatten() {
-            let changed = &expected.state.account(&address).unwrap().storage;
-            assert!(slots.iter().all(|slot| changed.contains_key(slot)));
-            reported += slots.len();
-        }
-        assert!(reported > 8_000, "{reported}");
+        expected.compare(&engine.execute_with(block, state, strategy).unwrap()).unwrap();
     }
 }
 

@@ -8,8 +8,18 @@ pub(super) const AFTER_ANSWER: Duration = Duration::from_millis(20);
 
 /// Frees a large value on another thread, or on this one if none can start.
 pub(super) fn free<T: Send + 'static>(value: T) {
+    after_answer(move || drop(value));
+}
+
+/// Runs `work` on another thread, if one can start.
+pub(super) fn after_answer(work: impl FnOnce() + Send + 'static) {
     let _ = thread::Builder::new().name("trim".into()).spawn(move || {
         thread::sleep(AFTER_ANSWER);
-        drop(value);
+        work();
     });
+}
+
+/// Whether a block is large enough to give a part of its work to another thread.
+pub(super) const fn is_worth_a_thread(transactions: usize) -> bool {
+    transactions >= 64
 }

@@ -68,8 +68,16 @@ impl Chain {
         arrival: Arrival,
         purpose: Purpose,
     ) -> Result<Imported, ImportError> {
+        let is_large = arrival.incoming.block.header.gas_used >= super::spare_memory::MIN_GAS;
+        let uses_spare = purpose == Purpose::Answer && is_large;
+        if uses_spare {
+            self.spare_memory.release();
+        }
         let inserted = self.insert(arrival, purpose);
         metrics::imported(&inserted);
+        if uses_spare {
+            self.spare_memory.refill();
+        }
         if inserted.is_ok() && purpose == Purpose::Answer {
             self.logs.sync()?;
         }

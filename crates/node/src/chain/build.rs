@@ -27,11 +27,10 @@ use warpline_storage::{StorageError, StoredHeader};
 use warpline_trie::StateTrie;
 
 use super::{
-    Chain, ChainView, ExpectedReads,
+    Chain, ChainView, ExpectedReads, background,
     branch::Branch,
     execute::Executed,
     metrics::{self, Phase, timed},
-    prefetch,
     read_pool::{ReadPool, State},
     recent::RecentBlock,
     tries::WarmTrie,
@@ -241,11 +240,9 @@ impl Chain {
         let rules = self.rules_after(&parent);
         let mut draft = draft(&rules, &parent, attributes, candidates)?;
         limits.budget.bytes = limits.budget.bytes.min(max_bytes(&draft));
-        let WarmTrie { mut trie, base } = self.tries.get_mut().after(&self.view, false)?;
-        let built = self.execute_within_list_limit(&rules, &mut draft, limits, &mut trie);
+        let built = self.execute_within_list_limit(&rules, &mut draft, limits);
         let BuiltBlock { included, skipped, mut output, end } = built?;
         if end == BuildEnd::Cancelled {
-            self.tries.get_mut().keep(parent.hash, WarmTrie { trie, base });
             return Err(BuildError::Failed(ExecutionError::<StorageError>::Cancelled.into()));
         }
         if !self.edited.is_empty() {
@@ -255,6 +252,7 @@ impl Chain {
         }
         self.apply_peg_changes(&draft, &self.view.state(), &mut output.state)?;
         metrics::executed(included.len(), output.gas_used, &output.work);
+        let WarmTrie { mut trie, base } = self.tries.get_mut().after(&self.view, false)?;
         let parent_trie = match publish {
             Publish::Never => Some(trie.clone()),
             Publish::UnlessEmpty if included.is_empty() => Some(trie.clone()),
@@ -278,11 +276,10 @@ impl Chain {
         rules: &Arc<ChainSpec>,
         draft: &mut RecoveredBlock,
         mut limits: BuildLimits<'_>,
-        trie: &mut StateTrie,
     ) -> Result<BuiltBlock<Receipt>, BuildError> {
         let gas_limit = draft.header.gas_limit;
         loop {
-            let built = self.execute_draft(rules, draft, limits, trie)?;
+            let built = self.execute_draft(rules, draft, limits)?;
             let items = built.output.access_list.as_deref().map_or(0, total_bal_items);
             // No other node validates the blocks of a development node.
             if items <= gas_limit / ITEM_COST as u64 || rules.dev_rules().is_some() {
@@ -299,29 +296,24 @@ impl Chain {
         }
     }
 
-    /// Executes the candidates of `draft`. Meanwhile loads the nodes that the state root needs into
-    /// `trie`.
+    /// Executes the candidates of `draft`.
     fn execute_draft(
         &self,
         rules: &Arc<ChainSpec>,
         draft: &mut RecoveredBlock,
         BuildLimits { budget, cancellation }: BuildLimits<'_>,
-        trie: &mut StateTrie,
     ) -> Result<BuiltBlock<Receipt>, BuildError> {
         let state = self.view.state().expecting(|| ExpectedReads::block(draft, rules));
-        prefetch::prefetch_during(trie, draft.transactions.len(), |on_writes| {
-            let attempt = |engine: &Engine, state: &State<'_>| {
-                let mut options = ExecuteOptions::from(self.strategy);
-                options.on_writes = on_writes;
-                options.cancellation = cancellation;
-                rollup::build(engine, draft, &state, budget, options)
-            };
-            let reads = self.read_pool.watch().before(budget.deadline);
-            let built = timed(Phase::Execute, || reads.execute(rules, &state, attempt));
-            built.map_err(|error| match error {
-                ExecutionError::StateRead(error) => BuildError::Storage(error),
-                error => BuildError::Failed(Box::new(error)),
-            })
+        let attempt = |engine: &Engine, state: &State<'_>| {
+            let mut options = ExecuteOptions::from(self.strategy);
+            options.cancellation = cancellation;
+            rollup::build(engine, draft, &state, budget, options)
+        };
+        let reads = self.read_pool.watch().before(budget.deadline);
+        let built = timed(Phase::Execute, || reads.execute(rules, &state, attempt));
+        built.map_err(|error| match error {
+            ExecutionError::StateRead(error) => BuildError::Storage(error),
+            error => BuildError::Failed(Box::new(error)),
         })
     }
 }
@@ -421,7 +413,7 @@ fn seal(
         Ok(trie.commit())
     };
     let ((transactions_root, receipts_root), updates) = timed(Phase::Root, || {
-        if prefetch::is_worthwhile(transactions.len()) {
+        if background::is_worth_a_thread(transactions.len()) {
             rayon::join(roots, commit)
         } else {
             (roots(), commit())

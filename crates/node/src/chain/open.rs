@@ -329,6 +329,7 @@ impl Chain {
             logs: Logs::new(writer.reader()),
             writer,
             config,
+            spare_memory: Default::default(),
             read_pool: super::ReadPool::new(engine.clone()),
             engine,
             options,

@@ -17,7 +17,7 @@ use super::read_pool::ReadPool;
 /// Whether to compute the root on its own thread. The size limit of EIP-7928 also bounds the work
 /// for a wrong list.
 pub(super) fn is_worthwhile(block: &RecoveredBlock, list: &[AccountChanges]) -> bool {
-    super::prefetch::is_worthwhile(block.transactions.len())
+    super::background::is_worth_a_thread(block.transactions.len())
         && total_bal_items(list) <= block.header.gas_limit / ITEM_COST as u64
         // The root's thread uses rayon, so a rayon worker that waits for it could deadlock.
         && rayon::current_thread_index().is_none()

@@ -6,17 +6,15 @@ use std::{
 };
 
 use alloy_consensus::transaction::Recovered;
-use alloy_primitives::{B256, map::B256Set};
+use alloy_primitives::{Address, B256, U256, map::B256Set};
 use warpline_chain::ChainSpec;
 use warpline_engine::{Budget, Cancellation, ExecuteOptions, Strategy};
 use warpline_primitives::Transaction;
 use warpline_storage::StorageError;
+use warpline_trie::{ReadMode, Readers};
 
 use super::{
-    BlockAttributes, BuildError, Chain, ChainView, Layers,
-    build::draft,
-    metrics,
-    prefetch::{Keys, Until},
+    BlockAttributes, BuildError, Chain, ChainView, Layers, build::draft, metrics,
     read_pool::ReadPool,
 };
 use crate::rollup;
@@ -40,12 +38,25 @@ pub(crate) struct Prewarming {
     /// The changes of the executed transactions, on which later ones may depend.
     changes: Layers,
     /// The changed keys whose trie paths are still to load, and the number of their transactions.
-    unloaded: (Keys, usize),
+    unloaded: (Vec<(Address, Vec<U256>)>, usize),
     gas_left: u64,
     time_left: Duration,
     keys_left: usize,
     /// The number of the last transactions whose state was in memory already.
     warm_streak: usize,
+}
+
+/// Readers that stop at a cancellation.
+struct Until<'a>(&'a Cancellation, &'a dyn Readers);
+
+impl Readers for Until<'_> {
+    fn mode(&self) -> ReadMode {
+        if self.0.is_cancelled() { ReadMode::Stop } else { self.1.mode() }
+    }
+
+    fn for_each(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
+        self.1.for_each(count, work);
+    }
 }
 
 impl Prewarming {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use alloy_eip7928::BlockAccessList;
 use alloy_primitives::B256;
 use parking_lot::Mutex;
-use warpline_chain::{ChainSpec, EthereumHardforks as _, MAX_BLOCK_RLP_LEN};
+use warpline_chain::{ChainSpec, EthereumHardforks as _};
 use warpline_engine::{AccessListMode, Engine, ExecuteOptions, ExecutionError};
 use warpline_primitives::{BlockOutput, CommitObserver, SenderSource, StateDiff};
 use warpline_replay::{
@@ -18,7 +18,6 @@ use super::{
     Chain, ImportError, IncomingBlock,
     metrics::{Phase, timed},
     optimistic_root,
-    prefetch::{OnWrites, prefetch_during},
     read_pool::State,
 };
 use crate::rollup;
@@ -54,15 +53,11 @@ impl Steps for NodeSteps<'_> {
 
     fn check_body(&self) -> Result<(), ImportError> {
         let IncomingBlock { block, encoded_len } = self.incoming;
-        let has_withdrawals = self.rules.is_shanghai_active_at_timestamp(block.header.timestamp);
-        // `Chain::check` has validated the transactions, so only these two rules of the body remain.
-        if self.has_body_roots
-            && *encoded_len <= Some(MAX_BLOCK_RLP_LEN)
-            && block.withdrawals.is_some() == has_withdrawals
-        {
-            return Ok(());
+        // `Chain::check` has validated the transactions.
+        if !self.has_body_roots {
+            self.rules.validate_roots(block).map_err(Rejection::Body)?;
         }
-        Ok(self.rules.validate_body(block, *encoded_len).map_err(Rejection::Body)?)
+        Ok(self.rules.validate_body_form(block, *encoded_len).map_err(Rejection::Body)?)
     }
 
     fn execute(
@@ -74,10 +69,9 @@ impl Steps for NodeSteps<'_> {
         let pool = &self.chain.read_pool;
         let has_roots = !self.rules.is_byzantium_active_at_block(block.number());
         let (before, mut roots) = (has_roots.then(|| trie.clone()), None);
-        let mut attempt = |engine: &Engine, state: &State<'_>, on_writes: OnWrites<'_>| {
+        let attempt = |engine: &Engine, state: &State<'_>| {
             roots = before.clone().map(TransactionRoots::new);
             let mut options = ExecuteOptions::from(self.chain.strategy);
-            options.on_writes = on_writes;
             options.observer = roots.as_mut().map(|it| it as &mut dyn CommitObserver);
             options.access_list =
                 list.as_deref().map_or(AccessListMode::ByFork, AccessListMode::Verify);
@@ -86,21 +80,16 @@ impl Steps for NodeSteps<'_> {
                 None => engine.execute_recovering(block, senders, &state, options),
             }
         };
-        let mut execute = |on_writes: OnWrites<'_>| {
-            timed(Phase::Execute, || {
-                pool.watch().execute(self.rules, self.state, |engine, state| {
-                    attempt(engine, state, on_writes)
-                })
-            })
-        };
+        let execute =
+            || timed(Phase::Execute, || pool.watch().execute(self.rules, self.state, attempt));
         let (output, claimed) =
             match list.as_deref().filter(|it| optimistic_root::is_worthwhile(block, it)) {
                 Some(list) => {
                     let (output, claimed) =
-                        optimistic_root::apply_during(trie, list, (state, pool), || execute(None));
+                        optimistic_root::apply_during(trie, list, (state, pool), execute);
                     (output, Some(claimed))
                 }
-                None => (prefetch_during(trie, block.transactions.len(), execute), None),
+                None => (execute(), None),
             };
         let mut output = output.map_err(|error| match error {
             ExecutionError::InvalidBlock(error) => Rejection::Execution(Box::new(error)).into(),
