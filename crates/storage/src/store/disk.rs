@@ -25,6 +25,7 @@ use super::{
     batch::{Changes, Rows},
     compaction::MAX_MERGE_BYTES,
     compactor::Compactor,
+    faults::retry_open,
     log::{Log, ParseBlock},
     manifest, record,
     runs::Runs,
@@ -342,7 +343,7 @@ impl Disk {
 
     /// Whether an older release would accept the database. It would misread our runs, so the first flush ends that.
     fn has_older_schema(&self) -> Result<bool, StorageError> {
-        let stored = self.snapshot().tree.get(Table::Meta, SCHEMA.as_bytes())?;
+        let stored = retry_open(|| self.snapshot().tree.get(Table::Meta, SCHEMA.as_bytes()))?;
         Ok((FOLDER_SCHEMA..SCHEMA_VERSION).any(|it| stored.as_deref() == Some(&it.to_be_bytes())))
     }
 
