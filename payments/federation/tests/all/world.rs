@@ -314,13 +314,14 @@ impl World {
         sent.is_some()
     }
 
-    /// Waits until all nodes know that a transaction has succeeded.
+    /// Waits until a transaction has succeeded, and is final on all nodes. Operators read only final blocks.
     pub(crate) async fn succeeds(&self, transaction: B256) {
         for node in self.nodes.clone() {
             self.until("a transaction succeeds", move || {
-                let result = node.has_succeeded(transaction).unwrap();
-                assert_ne!(result, Some(false), "{transaction}");
-                result.is_some()
+                node.receipt(transaction).unwrap().is_some_and(|receipt| {
+                    assert!(receipt.has_succeeded(), "{transaction}");
+                    receipt.block_number <= node.newest().unwrap().number
+                })
             })
             .await;
         }
