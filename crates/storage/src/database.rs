@@ -304,3 +304,29 @@ impl std::fmt::Debug for Inner {
         f.debug_struct("Inner").field("path", &self.path).finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flush_locks_older_releases_out() {
+        let folder = tempfile::tempdir().unwrap();
+        let genesis = GenesisBlock {
+            config: [].into(),
+            header: Default::default(),
+            state: Default::default(),
+            is_forked: false,
+        };
+        let database =
+            Database::create(folder.path(), &genesis, DatabaseOptions::default()).unwrap();
+        for (name, schema) in [(SCHEMA, 6), ("other", SCHEMA_VERSION)] {
+            let mut writer = database.writer().unwrap();
+            writer.put_meta(name, &6_u32.to_be_bytes()).unwrap();
+            writer.commit(Durability::Durable).unwrap();
+            let found =
+                database.view().unwrap().tables.array(Table::Meta, SCHEMA.as_bytes()).unwrap();
+            assert_eq!(found, Some(schema.to_be_bytes()));
+        }
+    }
+}

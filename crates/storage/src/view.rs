@@ -196,7 +196,12 @@ impl View {
         /// The tables are read only forwards, so each end of the iterator takes this many blocks at a time.
         const CHUNK: u64 = 256;
         self.require_blocks(range.clone())?;
-        let first = self.first_block().max(*range.start());
+        // A forked chain has no block before its fork.
+        let stored = self
+            .tables
+            .range(Table::Blocks, &range.start().to_be_bytes(), &u64::MAX.to_be_bytes())
+            .next();
+        let first = stored.transpose()?.map_or(u64::MAX, |(key, _)| block_number_of(&key));
         let last = self.head.header.number.min(*range.end());
         Ok((first / CHUNK..=last / CHUNK).flat_map(move |chunk| {
             let low = first.max(chunk * CHUNK).to_be_bytes();

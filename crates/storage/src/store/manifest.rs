@@ -223,7 +223,7 @@ pub(super) fn check_file(path: &Path, checksum: u128) -> io::Result<()> {
 
 /// A file ends with its table of contents (TOC) and a trailer. The trailer ends with the TOC's
 /// checksum, offset and length.
-fn check_toc(path: &Path) -> io::Result<()> {
+pub(super) fn check_toc(path: &Path) -> io::Result<()> {
     const MAX_TOC_BYTES: u64 = 1 << 16;
     let (file, mut trailer) = (File::open(path)?, [0; 32]);
     let end = file.metadata()?.len().saturating_sub(trailer.len() as u64);

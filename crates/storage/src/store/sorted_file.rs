@@ -12,7 +12,7 @@ use std::{
 use lsm_tree::{Cache, Checksum, CompressionType, DescriptorTable, Slice, table::Writer};
 
 use super::{
-    manifest::{BlockRange, FileEntry, file_name},
+    manifest::{BlockRange, FileEntry, check_toc, file_name},
     merge::Item,
 };
 use crate::tables::{Table, block_number_of};
@@ -75,6 +75,7 @@ impl Folder {
 
     /// Opens a file again without the cache, so that a merge evicts no page of another reader.
     pub(super) fn uncached(&self, file: &SortedFile) -> lsm_tree::Result<lsm_tree::Table> {
+        check_toc(&file.table.path)?;
         self.open_table(&file.entry, Arc::new(Cache::with_capacity_bytes(0)), false)
     }
 

@@ -180,6 +180,12 @@ impl Tree {
     /// Writes the memtables, `rows` and the `spilled` rows of the same commit atomically, with fsync. After a failure,
     /// the tree must take no more changes and no snapshot.
     pub(super) fn flush(&self, rows: Rows, spilled: &SpilledRows<'_>) -> Result<(), StorageError> {
+        let has_one_source =
+            |table: Table| rows[table as usize].is_empty() || spilled(table).is_none();
+        assert!(
+            Table::ALL.into_iter().all(has_one_source),
+            "a commit spills all rows of a table, or none"
+        );
         let commit = &OnceLock::new();
         let mut unflushed = mem::take(&mut *self.unflushed.lock());
         self.add(&mut unflushed, rows, commit, Memtable::push);
@@ -244,8 +250,9 @@ impl Tree {
 
     /// Reports a failed flush or compaction.
     pub(super) fn failed(&self, error: lsm_tree::Error) -> StorageError {
+        use io::ErrorKind::{InvalidData, UnexpectedEof};
         match error {
-            lsm_tree::Error::Io(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
+            lsm_tree::Error::Io(error) if !matches!(error.kind(), InvalidData | UnexpectedEof) => {
                 self.faults.write_failed(&self.folder.path, &error)
             }
             error => self.diagnose(&self.runs(), error, &[], &[u8::MAX]),
@@ -299,7 +306,7 @@ impl Unflushed {
 impl Snapshot {
     /// The approximate size of the files.
     pub(super) fn bytes(&self) -> u64 {
-        self.runs.0.iter().flatten().map(|run| run.bytes()).sum()
+        self.runs.files().values().map(|file| file.bytes()).sum()
     }
 
     pub(super) const fn memtable_bytes(&self) -> u64 {
@@ -341,8 +348,10 @@ impl Snapshot {
                 entry.map_err(|error| self.tree.diagnose(&self.runs, error, &low, high))?.or(found);
         }
         let high = found.as_ref().map_or(&high, |it| &it.key.user_key);
-        let is_in_memory = self.unflushed.tables[table as usize].range(&low, high).next().is_some();
-        if is_in_memory || found.as_ref().is_some_and(InternalValue::is_tombstone) {
+        let mut in_memory =
+            Newest::of(self.unflushed.tables[table as usize].range(&low, high).collect());
+        let found = in_memory.next().map(|it| it.expect("no source reads a file")).or(found);
+        if found.as_ref().is_some_and(InternalValue::is_tombstone) {
             return self.range(table, first, last).next().map(|entry| Ok(entry?.1)).transpose();
         }
         Ok(found.map(|it| Value::Shared(it.value)))

@@ -107,8 +107,10 @@ fn prewarming_ends_at_its_gas_or_when_the_state_is_warm() {
     }));
     for (take_costs, most_rounds) in [(cold as fn() -> ReadCosts, 3), (ReadCosts::default, 1)] {
         let chain = chain(take_costs);
-        let mut prewarming = chain.start_prewarming();
+        let (start, mut prewarming) = (Instant::now(), chain.start_prewarming());
         for _ in 0..most_rounds {
+            // Only a stalled machine uses up the time.
+            assert!(!prewarming.is_over() || start.elapsed() >= Duration::from_secs(2));
             assert!(
                 prewarming.execute(&chain.view, creations.iter(), &Default::default()).unwrap()
             );

@@ -234,7 +234,10 @@ fn the_levels_of_lsm_tree_open_and_an_older_release_finds_the_newest_state() {
         let leveled = lsm_tree::compaction::Leveled::default().with_table_target_size(4096);
         old.compact(Arc::new(leveled), SeqNo::MAX).unwrap();
     }
+    let bytes = old.disk_space();
     drop(old);
+    model.restart();
+    assert_eq!(model.tree.snapshot().bytes(), bytes, "a file of both families counts once");
     for _ in 0..20 {
         model.restart();
         assert_entries(&model.tree.snapshot(), &model.expected);
@@ -247,6 +250,25 @@ fn the_levels_of_lsm_tree_open_and_an_older_release_finds_the_newest_state() {
             let found = old.get([&[*table as u8], &**key].concat(), SeqNo::MAX).unwrap();
             assert_eq!(found.as_deref(), value.as_deref());
         }
+    }
+}
+
+#[test]
+fn a_merge_names_a_file_whose_table_of_contents_has_rotted() {
+    for from_end in (1..120).step_by(3) {
+        let mut model = Model::new(9);
+        (0..MIN_INPUTS).for_each(|_| model.flush(0));
+        let runs = model.tree.runs();
+        let path = &*runs.of(Family::State)[0].files[0].table.path;
+        let mut bytes = std::fs::read(path).unwrap();
+        *bytes.iter_mut().nth_back(from_end).unwrap() ^= 0x40;
+        std::fs::write(path, bytes).unwrap();
+        let error = Merge::due(&runs, &[])
+            .iter()
+            .find_map(|it| it.step(&model.tree.folder, &false.into()).err());
+        let error = model.tree.failed(error.unwrap());
+        assert_eq!(error.kind(), crate::StorageErrorKind::Damaged, "{from_end}: {error}");
+        assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
     }
 }
 
