@@ -2,14 +2,15 @@
 //! recover their senders.
 //!
 //! An interrupted import can be repeated with the same file. Blocks that the chain has already are
-//! skipped after hashing their headers, without recovering senders.
+//! skipped after hashing their headers, without recovering senders. Expired blocks count as known once the file
+//! links them to a stored block.
 
 use std::{
     num::NonZeroU64,
     panic::resume_unwind,
     sync::{
         Arc,
-        mpsc::{Receiver, RecvTimeoutError, TryRecvError, sync_channel},
+        mpsc::{Receiver, RecvTimeoutError, sync_channel},
     },
     thread,
     time::Duration,
@@ -22,7 +23,7 @@ use warpline_chain::ChainSpec;
 use warpline_replay::{
     BlockDecodeError, ChainFile, ChainFileError, RawBlock, Rejection, decode_block_in_parallel,
 };
-use warpline_storage::StorageError;
+use warpline_storage::{StorageError, StorageErrorKind};
 
 use crate::{Chain, ImportError, Imported, IncomingBlock};
 
@@ -199,10 +200,14 @@ fn decode_whole(raw: &RawBlock, spec: &ChainSpec) -> Result<IncomingBlock, Block
 /// # Errors
 /// If the bytes do not begin with a block.
 pub fn header_of(rlp: &[u8]) -> alloy_rlp::Result<(u64, B256)> {
+    hashed_header(rlp).map(|(header, hash)| (header.number, hash))
+}
+
+fn hashed_header(rlp: &[u8]) -> alloy_rlp::Result<(Header, B256)> {
     let block = alloy_rlp::Header::decode_bytes(&mut &*rlp, true)?;
     let mut rest = block;
     let header = Header::decode(&mut rest)?;
-    Ok((header.number, keccak256(&block[..block.len() - rest.len()])))
+    Ok((header, keccak256(&block[..block.len() - rest.len()])))
 }
 
 /// Why an import without errors ended.
@@ -231,19 +236,21 @@ fn import_all(
     progress: &mut dyn FnMut(&ImportProgress) -> bool,
 ) -> Result<(ImportProgress, Ended), ImportFileError> {
     let mut done = ImportProgress::default();
+    let mut expired = None::<Expired>;
     loop {
-        let decoded = match blocks.try_recv() {
-            Ok(decoded) => decoded,
-            Err(TryRecvError::Disconnected) => return Ok((done, Ended::EndOfFile)),
-            Err(TryRecvError::Empty) => match wait(blocks, || progress(&done)) {
-                Ok(decoded) => decoded,
-                Err(ended) => return Ok((done, ended)),
-            },
+        let decoded = match wait(blocks, || progress(&done)) {
+            Ok(decoded) => decoded?,
+            Err(Ended::EndOfFile) => {
+                return expired.map_or(Ok((done, Ended::EndOfFile)), |it| Err(it.refusal));
+            }
+            Err(ended) => return Ok((done, ended)),
         };
-        let decoded = decoded?;
         let (number, end) = (decoded.number, decoded.raw.end());
         let before = done.imported;
-        import_one(chain, decoded, &mut done)?;
+        expired = skip_expired(chain, &decoded, expired, &mut done)?;
+        if expired.is_none() {
+            import_one(chain, decoded, &mut done)?;
+        }
         if done.imported > before && done.imported % durable_every == 0 {
             chain.finish()?;
         }
@@ -252,6 +259,48 @@ fn import_all(
         if !progress(&done) {
             return Ok((done, Ended::Stopped));
         }
+    }
+}
+
+/// Consecutive blocks of the file, at heights that have expired in the database.
+struct Expired {
+    count: u64,
+    last: B256,
+    /// The result if they lead to no stored block.
+    refusal: ImportFileError,
+}
+
+/// Adds a block to the `earlier` ones if it has expired. Refuses a block that is missing for another reason.
+fn skip_expired(
+    chain: &Chain,
+    Decoded { number, raw, .. }: &Decoded,
+    earlier: Option<Expired>,
+    done: &mut ImportProgress,
+) -> Result<Option<Expired>, ImportFileError> {
+    let Ok((header, hash)) = hashed_header(&raw.rlp) else { return Ok(None) };
+    let stored = chain.reader().view().stored().require_blocks(header.number..=header.number);
+    match (earlier, stored) {
+        (None, Ok(())) => Ok(None),
+        (None, Err(error)) => {
+            let has_expired = matches!(error.kind(), StorageErrorKind::Expired(_));
+            let refusal = ImportFileError::Block {
+                number: *number,
+                offset: raw.offset,
+                source: Box::new(error.into()),
+            };
+            if has_expired {
+                Ok(Some(Expired { count: 1, last: hash, refusal }))
+            } else {
+                Err(refusal)
+            }
+        }
+        (Some(it), _) if it.last != header.parent_hash => Err(it.refusal),
+        (Some(it), Err(_)) => Ok(Some(Expired { count: it.count + 1, last: hash, ..it })),
+        (Some(it), Ok(())) if chain.has(hash)? => {
+            done.known += it.count;
+            Ok(None)
+        }
+        (Some(it), Ok(())) => Err(it.refusal),
     }
 }
 
@@ -267,10 +316,6 @@ fn import_one(
         error => ImportFileError::Block { number, offset: raw.offset, source: Box::new(error) },
     };
     let malformed = |error| failed(Rejection::Decode(error).into());
-    if let Some(number) = number {
-        let stored = chain.reader().view().stored().require_blocks(number..=number);
-        stored.map_err(|error| failed(error.into()))?;
-    }
     let incoming = match block.map_err(malformed)? {
         Content::Whole(block) => *block,
         Content::Hash(hash) if chain.has(hash)? => {

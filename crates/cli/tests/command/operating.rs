@@ -299,9 +299,13 @@ fn expired_data_gets_an_error_and_backups_share_their_files() {
 
     let size =
         || files_in(&world.path().join("window")).unwrap().values().map(Vec::len).sum::<usize>();
+    run(world.path(), "export all.rlp --datadir window").success();
+    run(world.path(), "export early.rlp --last 2 --datadir window").success();
     let before = size();
     run(world.path(), "db prune --history 64 --datadir window").success();
     assert!(size() < before && !world.path().join("window").join(FIRST_SEGMENT).exists());
+    run(world.path(), "import all.rlp --history 64 --datadir window").success();
+    world.refuses("import early.rlp --history 64 --datadir window", "have expired");
     let window = world.start("window", "--mine 60m --history 64 --http.api all");
     let (hash, block, number) = (&old["transactionHash"], &old["blockHash"], &old["blockNumber"]);
     for (method, params) in [
