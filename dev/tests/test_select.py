@@ -41,6 +41,10 @@ class Selection(unittest.TestCase):
             self.assertEqual((found.guides, found.needs_program, found.tested()), (["docs/lending.md"], True, set()))
         self.assertEqual(self.select("docs/lending.md", "crates/cli/src/main.rs").guides, [])
 
+    def test_an_application_selects_its_step_and_the_program(self):
+        found = self.select("crates/cli/tests/apps/project/contracts/Token.sol")
+        self.assertEqual((found.steps & script.PROGRAM_STEPS, found.needs_program), ({"apps"}, True))
+
     def test_a_page_selects_the_module_that_reads_it(self):
         readers = {"commands.md": "cli", "contracts/anvil.md": "dev_behaviour", "grafana/new.json": "watched",
                    "node/metrics.md": "peg_user", "prometheus/alerts.test.yml": "peg_user"}
