@@ -8,10 +8,14 @@
 //! A single transaction is inspected after a sequential execution of the transactions before it.
 
 mod before;
+mod erc7562;
 mod error;
 mod flat;
+mod held;
 mod keys;
+mod logs;
 mod memory;
+mod prestate;
 pub mod series;
 mod sites;
 mod tracer;
@@ -35,10 +39,11 @@ use warpline_primitives::{BlockOutput, RecoveredBlock, StateSource};
 pub use before::StateBefore;
 pub use error::{BadTracer, TraceError};
 pub use flat::FlatTrace;
+pub use held::{HeldTrace, HeldTransaction};
 pub use keys::{SlotKeys, SlotRecorder, slot_keys};
-pub use memory::{HeldTrace, TraceMemory};
+pub use memory::TraceMemory;
 pub use tracer::{
-    TracedTransaction, trace_block, trace_block_of, trace_block_with, trace_call,
+    TracedTransaction, trace_block, trace_block_held, trace_block_of, trace_block_with, trace_call,
     trace_call_within, trace_call_within_of, trace_transaction, trace_transaction_of,
 };
 pub use tracers::TracerOutput;
@@ -111,7 +116,8 @@ where
     I: for<'d> Inspector<EthEvmContext<CallDb<'d>>>,
     T: Send,
 {
-    let (output, transactions) = inspect_all(engine, block, source, options, make, done)?;
+    let (output, transactions) =
+        inspect_all(engine, block, source, options, |index, _| make(index), done)?;
     Ok(InspectedBlock { output, transactions })
 }
 
@@ -133,19 +139,19 @@ where
     I: for<'d> Inspector<EthEvmContext<CallDb<'d>>>,
     T: Send,
 {
-    Ok(inspect_all(engine, block, source, options, make, done)?.1)
+    Ok(inspect_all(engine, block, source, options, |index, _| make(index), done)?.1)
 }
 
 /// The output of a block of the chain `V`, and a result for each transaction.
 type All<V, T> = (BlockOutput<<V as BlockVm>::Receipt>, Vec<T>);
 
-/// As [`inspect_block`], for any chain.
+/// As [`inspect_block`], for any chain. `make` also gets the number of the block's earlier logs, if that is known.
 fn inspect_all<V, S, I, T>(
     engine: &Engine<V>,
     block: &RecoveredBlock<V::Transaction>,
     source: &S,
     options: InspectOptions<'_>,
-    make: impl Fn(usize) -> I + Sync,
+    make: impl Fn(usize, Option<usize>) -> I + Sync,
     done: impl Fn(Inspected<'_, '_, I>) -> T + Sync,
 ) -> Result<All<V, T>, ExecutionError<S::Error>>
 where
@@ -160,6 +166,11 @@ where
         let count = block.transactions.len();
         let results: Vec<_> = (0..count).map(|_| Mutex::new(None)).collect();
         let failure = Mutex::new(None);
+        let sums = output.receipts.iter().scan(0, |sum, receipt| {
+            *sum += V::log_count(receipt)?;
+            Some(*sum)
+        });
+        let earlier_logs: Vec<_> = std::iter::once(0).chain(sums).collect();
         engine.for_each(engine.threads(), count, |index| {
             if failure.lock().is_some() {
                 return;
@@ -167,7 +178,8 @@ where
             let before = erased(states.before(index));
             let before: &DynSource<'_> = &before;
             let db = CallDb::new(engine, &before, rules, options.early_end());
-            match inspect(engine.vm(), db, env, (block, index), make(index), &done) {
+            let inspector = make(index, earlier_logs.get(index).copied());
+            match inspect(engine.vm(), db, env, (block, index), inspector, &done) {
                 Ok(result) => *results[index].lock() = Some(result),
                 Err(error) => {
                     failure.lock().get_or_insert(error);
@@ -186,18 +198,19 @@ where
 }
 
 /// Executes the step before the transactions of `block` and the first `count` transactions, in
-/// order.
+/// order. Also returns the number of their logs.
 fn execute_prefix<'d, V: BlockVm>(
     vm: &V,
     block: &RecoveredBlock<V::Transaction>,
     count: usize,
     db: CallDb<'d>,
-) -> Result<CallDb<'d>, ExecutionError<SourceError>> {
+) -> Result<(CallDb<'d>, usize), ExecutionError<SourceError>> {
     let mut evm = vm.factory().create_evm(db, vm.env(block));
     if let Err(error) = vm.pre_block(&mut evm, block) {
         let unfinished = unfinished(evm.db_mut());
         return Err(unfinished.unwrap_or_else(|| InvalidBlock::System(error).into()));
     }
+    let mut logs = 0;
     for (index, tx) in block.transactions.iter().take(count).enumerate() {
         let transacted = match vm.transact(&mut evm, vm.in_block(vm.tx_env(tx), block, index)) {
             Ok(transacted) => transacted,
@@ -209,9 +222,10 @@ fn execute_prefix<'d, V: BlockVm>(
             }
         };
         evm.db_mut().overlay().commit_transacted(&transacted)?;
+        logs += transacted.result.logs().len();
         vm.recycle(&mut evm, transacted.state);
     }
-    Ok(evm.into_db())
+    Ok((evm.into_db(), logs))
 }
 
 /// Executes a transaction on `db` with `inspector`.

@@ -52,7 +52,7 @@ pub use inspect::{
     trace_call_within, trace_call_within_of, trace_transaction, trace_transaction_of,
 };
 #[doc(hidden)]
-pub use inspect::{SlotRecorder, series};
+pub use inspect::{HeldTransaction, SlotRecorder, series, trace_block_held};
 pub use rules::TransactionRules;
 pub use simulate::{
     SIMULATED_BLOCK_SECONDS, SimulateError, SimulateOptions, SimulateRefusal, SimulatedBlock,

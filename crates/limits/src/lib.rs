@@ -10,8 +10,11 @@
 
 mod file;
 mod json;
+mod memory;
 mod settings;
 
 pub use file::{FileLimit, without_bom};
 pub use json::{JsonLimit, JsonLimitError};
+#[doc(hidden)]
+pub use memory::{MemoryBudget, Reservation, SMALL_MESSAGE_BYTES};
 pub use settings::parse_toml;

@@ -25,7 +25,7 @@ pub(crate) use warpline_op::{envelope::*, on_its_vm};
 pub use self::json::deposit_from_json;
 pub(crate) use self::{
     encoding::{block_of, decode_block, encode_receipt, roots},
-    execution::{build, execute, trace, trace_block_with, trace_call_within, trace_transaction},
+    execution::{build, execute, trace, trace_block, trace_call_within, trace_transaction},
     json::{DepositJson, ReceiptJson},
 };
 

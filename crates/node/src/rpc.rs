@@ -10,6 +10,7 @@
 //! and running time. A request above a limit fails, and other clients are served as before.
 
 pub(crate) mod codes;
+mod memory;
 pub(crate) mod methods;
 mod random_id;
 mod transport;
@@ -60,7 +61,9 @@ impl RpcServer {
         let methods = methods::all(&node)?;
         let (stopped, stop) = stop_channel();
         let send_batch = methods::send_batch(&node);
-        let addresses = transport::listen(config, &hooks, &methods, &send_batch, &stopped).await?;
+        let memory = &node.memory.messages;
+        let addresses =
+            transport::listen(config, &hooks, &methods, &send_batch, memory, &stopped).await?;
         let authrpc = if config.authrpc.enabled {
             let methods = methods::for_consensus(&node)?;
             Some(transport::listen_for_consensus(config, &methods, &send_batch, &stopped).await?)

@@ -65,6 +65,7 @@ pub(crate) use self::{
     payloads::{Validity, Wanted},
     settings::{Admission, DevBehavior, Observer, Settings},
 };
+pub(crate) use upcoming::NextBlockEnv;
 
 /// The capacity of the broadcast channels for new transactions, in batches.
 const FEED_CAPACITY: usize = 1024;

@@ -104,6 +104,24 @@ impl fmt::Debug for ServiceConfig {
     }
 }
 
+/// The settings that the frozen [`ServiceConfig`] has no fields for.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct ServiceOptions {
+    /// As in [`run_with_peers`].
+    pub peers: Vec<Connection>,
+    /// The most addresses in a log filter, or topics at one position; `None` for the default, and 0 for no limit.
+    pub log_query_limit: Option<usize>,
+}
+
+impl fmt::Debug for ServiceOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServiceOptions")
+            .field("log_query_limit", &self.log_query_limit)
+            .finish_non_exhaustive()
+    }
+}
+
 /// Runs the consensus protocol of a cluster, such as Raft, beside the node.
 ///
 /// Gets the sequencer, which [awaits agreement](SequencerConfig::awaits_agreement). The future is dropped when
@@ -194,9 +212,21 @@ pub async fn run(
 /// # Errors
 /// As [`run`].
 pub async fn run_with_peers(
-    mut chain: Chain,
+    chain: Chain,
     config: ServiceConfig,
     peers: Vec<Connection>,
+    started: impl FnOnce(Listening),
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), ServiceError> {
+    run_with(chain, config, ServiceOptions { peers, ..Default::default() }, started, shutdown).await
+}
+
+/// As [`run`], with further options.
+#[doc(hidden)]
+pub async fn run_with(
+    mut chain: Chain,
+    config: ServiceConfig,
+    ServiceOptions { peers, log_query_limit }: ServiceOptions,
     started: impl FnOnce(Listening),
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServiceError> {
@@ -246,7 +276,7 @@ pub async fn run_with_peers(
         // confirmed the same result.
         reader.set_finality(Finality::Blocks { safe: Some(u64::MAX), finalized: None });
     }
-    let servers = Servers::start(context, &config, health.clone()).await?;
+    let servers = Servers::start(context, &config, log_query_limit, health.clone()).await?;
     started(servers.listening());
     let agreement = config.agreement.as_ref();
     let agreement = agreement.map(|run| run(sequencer.clone(), reader.clone(), health.clone()));
@@ -316,10 +346,11 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
         std::fs::metadata(path).map_err(failed)?;
     }
     prepare_peg(chain, config, has_peers).map_err(|refusal| chain.peg_error(refusal))?;
+    let path = chain.database().path().to_owned();
     info!(
         version = config.client_version,
         chain = chain.config().chain_id(),
-        database = %chain.database().path().display(),
+        database = %std::path::absolute(&path).unwrap_or(path).display(),
         head = chain.head().header.number,
         hash = %chain.head().hash,
         "starting"

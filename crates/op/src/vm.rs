@@ -230,6 +230,10 @@ impl BlockVm for OpStack {
 impl ChargedVm for OpStack {
     type Charges = OpCharges;
 
+    fn log_count(receipt: &Self::Receipt) -> Option<usize> {
+        Some(receipt.logs().len())
+    }
+
     /// If `env` has a later EVM than the block's own, the precompiles are those of Ethereum for it.
     fn base_factory(&self, env: &EvmEnv) -> DeferringEvmFactory {
         let (timestamp, number) =

@@ -5,7 +5,7 @@
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use bitcoin::Network;
 use clap::Args;
 use warpline_coin::Accounts;
@@ -17,9 +17,7 @@ use warpline_till::open_store;
 use crate::{
     admin::AdminHandler,
     config::{Settings, seed},
-    damage,
-    limited::LimitedListener,
-    loss,
+    damage, loss,
     serve::{listen, node::start},
 };
 
@@ -77,10 +75,7 @@ async fn serve(args: HubArgs) -> anyhow::Result<()> {
     let hub =
         tokio::task::spawn_blocking(move || Hub::open(config, lightning, chain_node, hub_store));
     let hub = hub.await??;
-    let shops = LimitedListener::new(
-        listen(address, "the hub", "choose another address with --listen").await?,
-        MAX_SHOPS,
-    );
+    let shops = listen(address, "the hub", "choose another address with --listen").await?;
     let Info { account, chain_id, .. } = hub.info().await?;
     let coins = tokio::task::spawn_blocking(move || chain.balance(account)).await??;
     if let Some(address) = LightningNode::address(&node) {
@@ -89,9 +84,7 @@ async fn serve(args: HubArgs) -> anyhow::Result<()> {
     anstream::println!("account  {account} on the chain {chain_id}, with {} sat", coins.to_sat());
     anstream::println!("shops    http://{address}");
     tokio::select! {
-        result = async { axum::serve(shops, routes(hub.clone())).await } => {
-            result.context("the hub cannot serve shops")
-        }
+        never = warpline_server::serve(shops, routes(hub.clone()), MAX_SHOPS) => match never {},
         () = hub.run() => Err(damage::failure(&store, "hub")),
         () = store.failed() => Err(damage::failure(&store, "hub")),
     }

@@ -19,7 +19,6 @@ mod folder;
 mod hub;
 mod init;
 mod legacy_input;
-mod limited;
 mod loss;
 mod peg_out;
 mod recover;

@@ -40,9 +40,7 @@ use crate::{
     config::{ApiCredentials, ChainSettings, RemittanceSettings, Settings, seed},
     damage,
     init::public_url,
-    legacy_input,
-    limited::LimitedListener,
-    loss, users,
+    legacy_input, loss, users,
     vouchers::{self, VoucherArgs},
     withdrawals,
 };
@@ -53,6 +51,7 @@ const CLI_KEY_LABEL: &str = "till commands";
 /// The most connections to the checkout pages. The usual limit of a process is 1,024 file
 /// descriptors.
 const MAX_PAGE_CONNECTIONS: usize = 500;
+const MAX_API_CONNECTIONS: usize = 1000;
 
 /// How long the shop waits for its channels or its coins before it opens.
 const STARTUP_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -231,7 +230,7 @@ impl OpenedShop {
             anyhow::Ok(())
         };
         tokio::select! {
-            result = async { axum::serve(api, routes).await } => result?,
+            never = warpline_server::serve(api, routes, MAX_API_CONNECTIONS) => match never {},
             () = self.shop.run() => return Err(damage::failure(&self.store, "shop")),
             () = self.cashier.run() => {}
             result = report => result?,
@@ -391,19 +390,20 @@ async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()>
                         None => std::future::pending().await,
                     }
                 };
+                let routes = crate::shutdown::track_requests(routes);
                 tokio::select! {
-                    result = async { axum::serve(listener, crate::shutdown::track_requests(routes)).await } => result,
-                    () = claim => Ok(()),
+                    never = warpline_server::serve(listener, routes, MAX_PAGE_CONNECTIONS / 2) => match never {},
+                    () = claim => {}
                 }
             }
             None => std::future::pending().await,
         }
     };
     // The API stays reachable if visitors open all connections that the pages accept.
-    let pages = LimitedListener::new(pages, MAX_PAGE_CONNECTIONS);
+    let pages = warpline_server::serve(pages, pages::routes(shop.clone()), MAX_PAGE_CONNECTIONS);
     tokio::select! {
-        result = async { axum::serve(pages, pages::routes(shop.clone())).await } => result?,
-        result = paywall => result?,
+        never = pages => match never {},
+        () = paywall => {}
         result = opened.follow_wallet() => result?,
         result = opened.run_with_api(api, &access, vouchers, office::routes(opened.cashier.clone())) => result?,
     }
@@ -505,7 +505,7 @@ async fn open_gate(
     opened: &OpenedShop,
     args: GateArgs,
     config: GateSetup,
-) -> anyhow::Result<(LimitedListener, Router, Option<Vouchers>)> {
+) -> anyhow::Result<(TcpListener, Router, Option<Vouchers>)> {
     let OpenedShop { shop, store, .. } = opened;
     ensure!(
         args.upstream.scheme_str() == Some("http"),
@@ -516,7 +516,7 @@ async fn open_gate(
         "programs pay by Lightning or with vouchers, but this shop has no Lightning node: add --chain"
     );
     let listener = listen(args.listen, "the paywall", "choose another address with --listen");
-    let listener = LimitedListener::new(listener.await?, MAX_PAGE_CONNECTIONS / 2);
+    let listener = listener.await?;
     let vouchers =
         args.vouchers.open(&args.directory, store.clone(), opened.node.as_ref(), shop).await?;
     let upstream = warpline_http::shown(&args.upstream.to_string());

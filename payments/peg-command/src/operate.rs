@@ -32,6 +32,8 @@ use super::{key::read_key, options::BitcoinArgs, page::PageArgs};
 const MIN_SYNC_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_SYNC_INTERVAL: Duration = Duration::from_secs(2);
 
+const MAX_CONNECTIONS: usize = 500;
+
 #[derive(Args, Debug)]
 pub struct OperateArgs {
     /// The file with the description of the peg.
@@ -255,14 +257,13 @@ impl Opened {
         let mut work = tokio::task::spawn_blocking(move || {
             operator.work(&peers, rounds, || stopped.load(Ordering::Relaxed))
         });
-        let served = tokio::select! {
-            served = axum::serve(listener, routes) => served.context("the server has stopped"),
+        tokio::select! {
+            never = warpline_server::serve(listener, routes, MAX_CONNECTIONS) => match never {},
             panicked = &mut work => return panicked.context("the operator has stopped"),
-            _ = signal => Ok(()),
-        };
+            _ = signal => {}
+        }
         is_stopped.store(true, Ordering::Relaxed);
-        work.await?;
-        served
+        Ok(work.await?)
     }
 }
 

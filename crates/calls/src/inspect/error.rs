@@ -33,8 +33,7 @@ pub enum TraceError<E> {
 }
 
 /// The list of tracers for error messages.
-const TRACERS: &str =
-    "there are callTracer, prestateTracer, 4byteTracer, flatCallTracer, muxTracer and noopTracer";
+const TRACERS: &str = "there are callTracer, prestateTracer, 4byteTracer, flatCallTracer, erc7562Tracer, muxTracer and noopTracer";
 
 /// The error in the name or the configuration of a tracer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

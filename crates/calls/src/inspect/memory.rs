@@ -5,24 +5,14 @@
 //! trace is estimated while it grows. If the traces of all current transactions exceed the limit, a
 //! transaction is stopped and has no trace.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    mem,
-    ops::Deref,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_primitives::{Address, Log, U256};
-use alloy_rpc_types_trace::geth::{
-    GethDebugBuiltInTracerType, GethDebugTracerType, GethDebugTracingOptions,
-};
+use alloy_rpc_types_trace::geth::GethDebugTracingOptions;
 use revm::{
     Inspector,
     bytecode::opcode::{SLOAD, SSTORE},
-    context::ContextTr,
+    context::{ContextTr, JournalTr as _},
     handler::FrameResult,
     inspector::JournalExt,
     interpreter::{
@@ -31,27 +21,24 @@ use revm::{
         interpreter_types::{InputsTr, Jumps, MemoryTr},
     },
 };
+use warpline_limits::{MemoryBudget, Reservation};
 
-use super::tracers::{TracerOutput, Tracers, has_vm_trace};
+use super::tracers::Tracers;
 
 /// A limit for the memory of all traces that use it. Clones share the limit.
 #[derive(Clone, Debug)]
-pub struct TraceMemory(Arc<AtomicUsize>);
+pub struct TraceMemory(MemoryBudget);
 
 impl TraceMemory {
     /// A limit of about `bytes` bytes.
     pub fn new(bytes: usize) -> Self {
-        Self(Arc::new(AtomicUsize::new(bytes)))
+        Self(MemoryBudget::new(bytes))
     }
 
-    /// Takes `bytes` bytes, if they are available.
-    fn take(&self, bytes: usize) -> bool {
-        // Relaxed: the threads share only the number.
-        self.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
-    }
-
-    fn give_back(&self, bytes: usize) {
-        self.0.fetch_add(bytes, Relaxed);
+    /// A limit that the traces share with other users of `budget`.
+    #[doc(hidden)]
+    pub const fn within(budget: MemoryBudget) -> Self {
+        Self(budget)
     }
 }
 
@@ -61,70 +48,34 @@ const PORTION: usize = 1 << 20;
 /// The memory that a tracer has taken. Dropping it gives the memory back.
 #[derive(Debug)]
 pub(super) struct Taken {
-    memory: Option<TraceMemory>,
-    taken: usize,
+    memory: Option<Reservation>,
     used: usize,
     /// Whether the memory ran out.
     exhausted: bool,
 }
 
 impl Taken {
+    fn new(memory: Option<&TraceMemory>) -> Self {
+        Self { memory: memory.map(|it| it.0.reserve()), used: 0, exhausted: false }
+    }
+
     /// Counts `bytes` more bytes, and takes memory for them if needed.
     fn use_up(&mut self, bytes: usize) {
-        let Some(memory) = self.memory.as_ref().filter(|_| !self.exhausted) else { return };
+        let Some(memory) = self.memory.as_mut().filter(|_| !self.exhausted) else { return };
         self.used = self.used.saturating_add(bytes);
-        let Some(missing) = self.used.checked_sub(self.taken).filter(|missing| *missing > 0) else {
-            return;
-        };
-        let wanted = missing.max(PORTION);
-        if memory.take(wanted) {
-            self.taken += wanted;
-        } else {
-            self.exhausted = true;
-        }
+        let missing = self.used.saturating_sub(memory.bytes());
+        self.exhausted = missing > 0 && !memory.grow(missing.max(PORTION));
+    }
+
+    /// Takes out the memory that the finished trace uses.
+    pub(super) fn finish(&mut self) -> Option<Reservation> {
+        let mut memory = self.memory.take()?;
+        memory.release(memory.bytes().saturating_sub(self.used));
+        Some(memory)
     }
 
     pub(super) const fn is_exhausted(&self) -> bool {
         self.exhausted
-    }
-}
-
-/// A trace that counts against the [`TraceMemory`] until it is dropped. Keep it until the trace is
-/// processed.
-#[derive(Debug)]
-pub struct HeldTrace {
-    trace: TracerOutput,
-    taken: Taken,
-}
-
-impl HeldTrace {
-    pub(super) const fn new(trace: TracerOutput, taken: Taken) -> Self {
-        Self { trace, taken }
-    }
-
-    pub(super) fn into_parts(self) -> (TracerOutput, Taken) {
-        (self.trace, self.taken)
-    }
-
-    /// The trace, which no longer counts.
-    pub fn into_trace(self) -> TracerOutput {
-        self.trace
-    }
-}
-
-impl Deref for HeldTrace {
-    type Target = TracerOutput;
-
-    fn deref(&self) -> &TracerOutput {
-        &self.trace
-    }
-}
-
-impl Drop for Taken {
-    fn drop(&mut self) {
-        if let Some(memory) = &self.memory {
-            memory.give_back(self.taken);
-        }
     }
 }
 
@@ -141,13 +92,10 @@ struct Step {
 }
 
 impl Step {
-    fn of(tracing: &GethDebugTracingOptions) -> Option<Self> {
+    fn of(tracers: &Tracers, tracing: &GethDebugTracingOptions) -> Option<Self> {
         let itself = 512;
         match &tracing.tracer {
-            Some(GethDebugTracerType::BuiltInTracer(GethDebugBuiltInTracerType::Erc7562Tracer)) => {
-                Some(Self { itself, of_stack: 32, of_memory: 0, of_slots: 0, most: u64::MAX })
-            }
-            _ if has_vm_trace(tracing) => {
+            _ if tracers.has_vm_trace() => {
                 Some(Self { itself, of_stack: 0, of_memory: 0, of_slots: 0, most: u64::MAX })
             }
             Some(tracer) if !tracer.as_str().is_empty() => None,
@@ -177,6 +125,8 @@ pub(super) struct Counted {
     step: Option<Step>,
     slots: BTreeMap<Address, BTreeSet<U256>>,
     steps: u64,
+    /// The [recorded bytes](Tracers::recorded_bytes) that are counted.
+    recorded: usize,
 }
 
 impl Counted {
@@ -186,14 +136,21 @@ impl Counted {
         tracing: &GethDebugTracingOptions,
         memory: Option<&TraceMemory>,
     ) -> Self {
-        let taken = Taken { memory: memory.cloned(), taken: 0, used: 0, exhausted: false };
-        let step = memory.and_then(|_| Step::of(tracing));
-        Self { tracers, taken, step, slots: BTreeMap::new(), steps: 0 }
+        let step = memory.and_then(|_| Step::of(&tracers, tracing));
+        Self {
+            tracers,
+            taken: Taken::new(memory),
+            step,
+            slots: BTreeMap::new(),
+            steps: 0,
+            recorded: 0,
+        }
     }
 
-    /// Takes out the used memory. The tracers use no more from now on.
-    pub(super) const fn take(&mut self) -> Taken {
-        mem::replace(&mut self.taken, Taken { memory: None, taken: 0, used: 0, exhausted: false })
+    /// Counts a new frame. In the format of OpenEthereum, it holds its path from the root.
+    fn count_frame(&mut self, input_bytes: usize, depth: usize) {
+        let path = if self.tracers.has_paths() { depth * size_of::<usize>() } else { 0 };
+        self.use_up_each(FRAME + input_bytes + path);
     }
 
     /// Counts `bytes` for each tracer.
@@ -240,6 +197,10 @@ impl<CTX: ContextTr<Journal: JournalExt>> Inspector<CTX> for Counted {
 
     fn step_end(&mut self, interpreter: &mut Interpreter, context: &mut CTX) {
         self.tracers.step_end(interpreter, context);
+        if let new @ 1.. = self.tracers.recorded_bytes().saturating_sub(self.recorded) {
+            self.recorded += new;
+            self.taken.use_up(new);
+        }
     }
 
     fn log(&mut self, context: &mut CTX, log: Log) {
@@ -261,7 +222,7 @@ impl<CTX: ContextTr<Journal: JournalExt>> Inspector<CTX> for Counted {
     }
 
     fn call(&mut self, context: &mut CTX, inputs: &mut CallInputs) -> Option<CallOutcome> {
-        self.use_up_each(FRAME + inputs.input.len());
+        self.count_frame(inputs.input.len(), context.journal_ref().depth());
         self.tracers.call(context, inputs)
     }
 
@@ -271,7 +232,7 @@ impl<CTX: ContextTr<Journal: JournalExt>> Inspector<CTX> for Counted {
     }
 
     fn create(&mut self, context: &mut CTX, inputs: &mut CreateInputs) -> Option<CreateOutcome> {
-        self.use_up_each(FRAME + inputs.init_code().len());
+        self.count_frame(inputs.init_code().len(), context.journal_ref().depth());
         self.tracers.create(context, inputs)
     }
 
@@ -298,7 +259,7 @@ mod tests {
     #[test]
     fn memory_is_shared_and_given_back() {
         let memory = TraceMemory::new(3 * PORTION);
-        let taken = || Taken { memory: Some(memory.clone()), taken: 0, used: 0, exhausted: false };
+        let taken = || Taken::new(Some(&memory));
         let (mut first, mut second) = (taken(), taken());
         first.use_up(PORTION + 1);
         second.use_up(1);
@@ -310,6 +271,6 @@ mod tests {
         third.use_up(2 * PORTION);
         assert!(!third.is_exhausted());
         drop((second, third));
-        assert!(memory.take(3 * PORTION));
+        assert!(memory.0.reserve().grow(3 * PORTION));
     }
 }

@@ -8,10 +8,11 @@ use warpline_engine::{BlockVm, ChargedVm, Engine, EngineBug, ExecutionError, Sou
 use warpline_primitives::{RecoveredBlock, StateSource};
 
 use super::{
-    InspectOptions, Inspected, StateBefore, TraceError, TraceMemory, TracerOutput, execute_prefix,
+    HeldTrace, InspectOptions, Inspected, StateBefore, TraceError, TraceMemory, TracerOutput,
+    execute_prefix,
     flat::FlatPlace,
     inspect, inspect_all,
-    memory::{Counted, HeldTrace},
+    memory::Counted,
     tracers::{Traced, Tracers},
 };
 use crate::{
@@ -82,17 +83,29 @@ pub fn trace_block_of<V: ChargedVm, S: StateSource, T: Send>(
     options: InspectOptions<'_>,
     each: impl Fn(usize, TracedTransaction) -> T + Sync,
 ) -> Result<Vec<T>, TraceError<S::Error>> {
+    trace_block_held(engine, block, source, tracing, options, |index, trace| {
+        let tx_hash = Some(*block.transactions[index].inner().tx_hash());
+        // The trace uses memory until `each` has processed it.
+        let (result, _memory) = trace.into_parts();
+        each(index, TraceResult::Success { result, tx_hash })
+    })
+}
+
+/// As [`trace_block_of`], with traces that keep their memory and their code hashes.
+#[doc(hidden)]
+pub fn trace_block_held<V: ChargedVm, S: StateSource, T: Send>(
+    engine: &Engine<V>,
+    block: &RecoveredBlock<V::Transaction>,
+    source: &S,
+    tracing: &GethDebugTracingOptions,
+    options: InspectOptions<'_>,
+    each: impl Fn(usize, HeldTrace) -> T + Sync,
+) -> Result<Vec<T>, TraceError<S::Error>> {
     Tracers::new(tracing)?;
-    let make = |_| tracer(tracing, options.memory);
+    let make = |_, earlier_logs| tracer(tracing, options.memory, earlier_logs);
     let done = |inspected: Inspected<'_, '_, _>| {
         let index = inspected.index;
-        let tx_hash = Some(*block.transactions[index].inner().tx_hash());
-        let precompiles = &precompiles_of(engine, block);
-        let (result, taken) = finish((block, precompiles), inspected)?.into_parts();
-        let traced = each(index, TraceResult::Success { result, tx_hash });
-        // The trace uses memory until `each` has processed it.
-        drop(taken);
-        Ok(traced)
+        Ok(each(index, finish((block, &precompiles_of(engine, block)), inspected)?))
     };
     let (_, traced) = inspect_all(engine, block, source, options, make, done)?;
     traced.into_iter().enumerate().map(|(index, said)| known(index, said)).collect()
@@ -135,10 +148,10 @@ pub fn trace_transaction_of<V: ChargedVm, S: StateSource>(
         let vm = engine.vm();
         let env = vm.env(block);
         let db = CallDb::new(engine, source, &vm.rules(&env), options.early_end());
-        let db = execute_prefix(vm, block, index, db)?;
+        let (db, logs) = execute_prefix(vm, block, index, db)?;
         let precompiles = &precompiles_of(engine, block);
         let done = |inspected: Inspected<'_, '_, _>| finish((block, precompiles), inspected);
-        let tracer = tracer(tracing, options.memory);
+        let tracer = tracer(tracing, options.memory, Some(logs));
         Ok(inspect(vm, db, &env, (block, index), tracer, done)?)
     });
     known(index, traced?)
@@ -159,7 +172,7 @@ pub fn trace_call<S: StateSource>(
     Tracers::new(tracing)?;
     let traced = on_source(source, |source| {
         let db = call_db(engine, header, source, options);
-        trace_call_on(engine, db, header, request, tracing, options)
+        trace_call_on(engine, (db, 0), header, request, tracing, options)
     });
     known(0, traced?)
 }
@@ -201,21 +214,21 @@ pub fn trace_call_within_of<V: BlockVm, S: StateSource>(
     let of_block = engine.with_vm(vm.clone());
     let traced = on_source(&of_block.with_own_code(block, source), |source| {
         let db = call_db(engine, &block.header, source, options);
-        let db = execute_prefix(vm, block, index, db)?;
-        trace_call_on(engine, db, &block.header, request, tracing, options)
+        let (db, logs) = execute_prefix(vm, block, index, db)?;
+        trace_call_on(engine, (db, logs), &block.header, request, tracing, options)
     });
     known(index, traced?)
 }
 
 fn trace_call_on<'d>(
     engine: &'d Engine,
-    db: CallDb<'d>,
+    (db, logs): (CallDb<'d>, usize),
     header: &Header,
     request: &TransactionRequest,
     tracing: &GethDebugTracingOptions,
     options: CallOptions<'d>,
 ) -> Result<Said, CallError<SourceError>> {
-    let tracer = tracer(tracing, options.memory);
+    let tracer = tracer(tracing, options.memory, Some(logs));
     let (mut caller, tx) = Caller::over(engine, header, db, options, request, tracer)?;
     let result = caller.inspect(tx.clone())?;
     trace_of(engine, &mut caller, (request, tx), &result)
@@ -236,7 +249,6 @@ pub(super) fn trace_of(
     let place = FlatPlace { block_hash: None, block_number, tx_hash, tx_index: 0 };
     let traced = Traced { place, tx: &tx, block, result, precompiles };
     let said = say(tracer, &traced, &mut StateBefore::new(db));
-    let said = said.map(|trace| HeldTrace::new(trace, tracer.take()));
     match db.take_unfinished() {
         Some(unfinished) => Err(unfinished.into()),
         None => Ok(said),
@@ -252,8 +264,13 @@ fn precompiles_of<V: ChargedVm>(
 }
 
 /// The tracers that `tracing` names. Every caller has already checked that they exist.
-pub(super) fn tracer(tracing: &GethDebugTracingOptions, memory: Option<&TraceMemory>) -> Counted {
-    let tracers = Tracers::new(tracing).unwrap_or_else(|_| Tracers::none());
+pub(super) fn tracer(
+    tracing: &GethDebugTracingOptions,
+    memory: Option<&TraceMemory>,
+    earlier_logs: Option<usize>,
+) -> Counted {
+    let mut tracers = Tracers::new(tracing).unwrap_or_default();
+    tracers.earlier_logs = earlier_logs;
     Counted::new(tracers, tracing, memory)
 }
 
@@ -270,19 +287,16 @@ fn finish<T: TxHashRef>(
         tx_index: index as u64,
     };
     let traced = Traced { place, tx, block: env, result, precompiles };
-    let said = say(&mut inspector, &traced, &mut before)?;
-    Ok(HeldTrace::new(said, inspector.take()))
+    say(&mut inspector, &traced, &mut before)
 }
 
-fn say(
-    tracer: &mut Counted,
-    traced: &Traced<'_>,
-    before: &mut StateBefore<'_, '_>,
-) -> Result<TracerOutput, NotSaid> {
+fn say(tracer: &mut Counted, traced: &Traced<'_>, before: &mut StateBefore<'_, '_>) -> Said {
     if tracer.taken.is_exhausted() {
         return Err(NotSaid::TooLarge);
     }
-    tracer.tracers.say(traced, before).map_err(|_| NotSaid::ReadFailed)
+    let trace = tracer.tracers.say(traced, before).map_err(|_| NotSaid::ReadFailed)?;
+    let code_hashes = std::mem::take(&mut tracer.tracers.code_hashes);
+    Ok(HeldTrace { trace, code_hashes, memory: tracer.taken.finish() })
 }
 
 /// The output of a tracer whose reads did not fail.

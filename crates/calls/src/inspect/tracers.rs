@@ -1,6 +1,6 @@
 //! The tracers that a request names: one, or several with `muxTracer`.
 //!
-//! They are the tracers of revm-inspectors. This module corrects their output where Geth's differs,
+//! revm-inspectors records the frames and steps. This module corrects its output where Geth's differs,
 //! as known from Geth's sources and answers.
 
 use std::{collections::BTreeMap, mem};
@@ -8,30 +8,35 @@ use std::{collections::BTreeMap, mem};
 use alloy_primitives::{Address, Log, U256, map::HashSet};
 use alloy_rpc_types_trace::{
     geth::{
-        AccountState, CallFrame, FlatCallConfig, GethDebugBuiltInTracerType as BuiltIn,
+        CallConfig, CallFrame, FlatCallConfig, GethDebugBuiltInTracerType as BuiltIn,
         GethDebugTracerConfig, GethDebugTracerType, GethDebugTracingOptions, GethTrace,
-        PreStateFrame, StructLog,
+        PreStateConfig, StructLog,
     },
     parity::{TraceResults, TraceType},
 };
 use revm::{
-    DatabaseRef, Inspector,
+    Inspector,
     context::{BlockEnv, ContextTr, TxEnv, result::ResultAndState},
     handler::FrameResult,
     inspector::JournalExt,
-    interpreter::{CallInputs, CallOutcome, CreateInputs, CreateOutcome, FrameInput, Interpreter},
+    interpreter::{
+        CallInputs, CallOutcome, CreateInputs, CreateOutcome, FrameInput, InstructionResult,
+        Interpreter,
+    },
 };
 use revm_inspectors::tracing::{
-    DebugInspector, DebugInspectorError, TracingInspector, TracingInspectorConfig,
-    TransactionContext,
+    DebugInspector, DebugInspectorError, TracingInspector, TracingInspectorConfig, types::CallTrace,
 };
 use serde::{Deserialize as _, Serialize};
 use warpline_engine::ReadFailed;
 
 use super::{
     StateBefore,
+    erc7562::{self, Accesses},
     error::BadTracer,
     flat::{FlatPlace, FlatTrace},
+    logs,
+    prestate::{self, CodeHashes},
     words::Words,
 };
 use crate::evm::MovablePrecompiles;
@@ -65,12 +70,18 @@ pub(super) struct Traced<'t> {
 }
 
 /// All tracers of a transaction.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Tracers {
     all: Vec<(&'static str, Tracer)>,
     is_mux: bool,
     /// `None` if no tracer lists frames.
     words: Option<Words>,
+    /// Only for `erc7562Tracer`.
+    accesses: Option<Box<Accesses>>,
+    /// The number of the block's logs before this transaction, if it is known.
+    pub(super) earlier_logs: Option<usize>,
+    /// Belongs to the output of `prestateTracer`.
+    pub(super) code_hashes: CodeHashes,
 }
 
 #[derive(Debug)]
@@ -80,11 +91,13 @@ struct Tracer {
 }
 
 /// The corrections that a tracer's output needs.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 enum Kind {
     Calls,
     FlatCalls(FlatCallConfig, OuterGas),
+    Erc7562(erc7562::Config),
     PreState {
+        config: PreStateConfig,
         includes_empty: bool,
     },
     /// The format of OpenEthereum's `trace_replayTransaction`, with these parts.
@@ -125,15 +138,42 @@ impl Tracers {
                 (vec![("", Tracer { inspector, kind: Kind::Other })], false)
             }
         };
-        let has_frames =
-            |(_, tracer): &(_, Tracer)| matches!(tracer.kind, Kind::Calls | Kind::FlatCalls(..));
+        let has_frames = |(_, tracer): &(_, Tracer)| {
+            matches!(tracer.kind, Kind::Calls | Kind::FlatCalls(..) | Kind::Erc7562(_))
+        };
         let words = all.iter().any(has_frames).then(Words::default);
-        Ok(Self { all, is_mux, words })
+        let accesses = all.iter().find_map(|(_, tracer)| match &tracer.kind {
+            Kind::Erc7562(config) => Some(Box::new(Accesses::new(config))),
+            _ => None,
+        });
+        Ok(Self { all, is_mux, words, accesses, ..Self::default() })
     }
 
-    /// No tracers.
-    pub(super) const fn none() -> Self {
-        Self { all: Vec::new(), is_mux: true, words: None }
+    fn has_part(&self, part: TraceType) -> bool {
+        self.all
+            .iter()
+            .any(|(_, it)| matches!(&it.kind, Kind::Parity { types, .. } if types.contains(&part)))
+    }
+
+    /// Whether a tracer records each step for OpenEthereum's `vmTrace`.
+    pub(super) fn has_vm_trace(&self) -> bool {
+        self.has_part(TraceType::VmTrace)
+    }
+
+    /// Whether a tracer lists OpenEthereum's frames.
+    pub(super) fn has_paths(&self) -> bool {
+        self.has_part(TraceType::Trace)
+    }
+
+    /// The memory of the accesses, and of the writes to memory in a `vmTrace`.
+    pub(super) fn recorded_bytes(&self) -> usize {
+        let of_steps = self.all.iter().map(|(_, tracer)| match &tracer.inspector {
+            DebugInspector::CallTracer(calls, _) if calls.config().record_steps => {
+                calls.recorded_bytes()
+            }
+            _ => 0,
+        });
+        of_steps.chain(self.accesses.as_ref().map(|it| it.bytes)).sum()
     }
 
     /// The number of tracers.
@@ -148,14 +188,88 @@ impl Tracers {
         before: &mut StateBefore<'_, '_>,
     ) -> Result<TracerOutput, ReadFailed> {
         let mut said = BTreeMap::new();
-        for (name, tracer) in &mut self.all {
-            let output = tracer.say(traced, self.words.as_mut(), before)?;
+        for (name, tracer) in mem::take(&mut self.all) {
+            let output = self.output(tracer, traced, before)?;
             if !self.is_mux {
                 return Ok(output);
             }
-            said.insert(*name, output);
+            said.insert(name, output);
         }
         Ok(TracerOutput::Mux(said))
+    }
+
+    fn output(
+        &mut self,
+        tracer: Tracer,
+        traced: &Traced<'_>,
+        before: &mut StateBefore<'_, '_>,
+    ) -> Result<TracerOutput, ReadFailed> {
+        let Tracer { mut inspector, kind } = tracer;
+        // The result replaces these figures by those of the transaction.
+        let executed = root_of(&inspector).map(|it| [it.gas_limit, it.gas_used]);
+        if let Kind::PreState { config, includes_empty } = kind {
+            let (frame, hashes) =
+                prestate::frame(config, includes_empty, &traced.result.state, before)?;
+            self.code_hashes = hashes;
+            return Ok(TracerOutput::Geth(frame.into()));
+        }
+        let Traced { place, tx, block, result, precompiles } = *traced;
+        // If a transaction runs out of gas before its first frame (EIP-2780), this call also records that frame.
+        let said = inspector.get_result(None, tx, block, result, before).map_err(|_| ReadFailed)?;
+        Ok(match (kind, said, inspector) {
+            (Kind::Parity { types, outer }, _, DebugInspector::CallTracer(mut calls, _)) => {
+                if let Some([gas_limit, _]) = executed {
+                    calls.set_transaction_gas_limit(gas_limit);
+                }
+                let mut traces = calls.into_parity_builder();
+                if outer == OuterGas::Transaction {
+                    traces.set_transaction_gas_used(result.result.tx_gas_used());
+                }
+                TracerOutput::Parity(
+                    traces.into_trace_results_with_state(result, &types, &*before)?.into(),
+                )
+            }
+            (kind, GethTrace::CallTracer(mut root), DebugInspector::CallTracer(calls, _)) => {
+                self.correct(&mut root, &calls);
+                match (kind, &mut self.accesses) {
+                    (Kind::FlatCalls(config, outer), _) => {
+                        if let Some(gas) = executed.filter(|_| outer == OuterGas::Execution) {
+                            [root.gas, root.gas_used] = gas.map(U256::from);
+                        }
+                        let is_precompile = |address: &Address| precompiles.at(address).is_some();
+                        TracerOutput::Flat(FlatTrace::new(root, config, place, is_precompile))
+                    }
+                    (Kind::Erc7562(_), Some(accesses)) => {
+                        TracerOutput::Geth(accesses.finish(root).into())
+                    }
+                    _ => TracerOutput::Geth(root.into()),
+                }
+            }
+            (_, GethTrace::Default(mut frame), _) => {
+                frame.struct_logs.iter_mut().for_each(leave_out_nothing);
+                TracerOutput::Geth(frame.into())
+            }
+            (_, said, _) => TracerOutput::Geth(said),
+        })
+    }
+
+    fn correct(&self, root: &mut CallFrame, calls: &TracingInspector) {
+        if let Some(words) = &self.words {
+            words.correct(root);
+        }
+        if calls.config().record_logs {
+            logs::renumber(root, calls.traces().nodes(), self.earlier_logs);
+        }
+    }
+
+    fn begin_frame(&mut self) {
+        self.words.iter_mut().for_each(Words::begin);
+        self.accesses.iter_mut().for_each(|it| it.begin());
+    }
+
+    fn end_frame(&mut self, result: InstructionResult) {
+        self.words.iter_mut().for_each(|it| it.end(result));
+        self.accesses.iter_mut().for_each(|it| it.end());
     }
 
     fn inspectors(&mut self) -> impl Iterator<Item = &mut DebugInspector> {
@@ -168,10 +282,6 @@ fn several(config: GethDebugTracerConfig) -> Result<Vec<(&'static str, Tracer)>,
     let bad = |_| BadTracer::Config { tracer: "muxTracer", takes: "names of tracers with theirs" };
     let config = config.into_mux_config().map_err(bad)?;
     let tracer = |(name, config): (GethDebugTracerType, Option<_>)| {
-        // Its memory is counted only when it runs alone.
-        if name == GethDebugTracerType::BuiltInTracer(BuiltIn::Erc7562Tracer) {
-            return Err(BadTracer::UnknownInMux(name.as_str().to_owned()));
-        }
         one(&name, config.unwrap_or_default()).map_err(|bad| match bad {
             BadTracer::Unknown(name) => BadTracer::UnknownInMux(name),
             bad => bad,
@@ -222,34 +332,40 @@ fn one(
             if includes_empty && is("diffMode").unwrap_or_default() {
                 return Err(BadTracer::EmptyDiff);
             }
-            (tracing(*built_in, config), Kind::PreState { includes_empty })
+            let takes = "diffMode, disableCode, disableStorage and includeEmpty";
+            let config = config
+                .into_pre_state_config()
+                .map_err(|_| BadTracer::Config { tracer: name, takes })?;
+            (
+                tracing(BuiltIn::NoopTracer, Default::default()),
+                Kind::PreState { config, includes_empty },
+            )
+        }
+        BuiltIn::Erc7562Tracer => {
+            let bad = |_| BadTracer::Config { tracer: name, takes: "ignoredOpcodes and withLog" };
+            let config =
+                config.from_value::<Option<erc7562::Config>>().map_err(bad)?.unwrap_or_default();
+            let calls = CallConfig { with_log: config.with_log, ..CallConfig::default() };
+            (GethDebugTracingOptions::call_tracer(calls), Kind::Erc7562(config))
         }
         _ => (tracing(*built_in, config), Kind::Other),
     };
     Ok((name, Tracer { inspector: made(tracing, name)?, kind }))
 }
 
-/// Whether `tracing` records each step for OpenEthereum's `vmTrace`.
-pub(super) fn has_vm_trace(tracing: &GethDebugTracingOptions) -> bool {
-    let is_parity = tracing.tracer.as_ref().is_some_and(|name| name.as_str() == PARITY_TRACER);
-    let types = parity_types(&tracing.tracer_config);
-    is_parity && types.is_some_and(|types| types.contains(&TraceType::VmTrace))
-}
-
-fn parity_types(config: &GethDebugTracerConfig) -> Option<HashSet<TraceType>> {
-    HashSet::deserialize(&config.0["types"]).ok()
-}
-
 fn parity(config: GethDebugTracerConfig) -> Result<Tracer, BadTracer> {
     let takes = "types, a list with trace, vmTrace and stateDiff";
     let bad = BadTracer::Config { tracer: PARITY_TRACER, takes };
-    let types = parity_types(&config).ok_or(bad)?;
+    let types = HashSet::deserialize(&config.0["types"]).map_err(|_| bad)?;
     // Raw frames are those of anvil, which include calls of precompiles.
     let is_raw = config.0["rawFrames"] == true;
     let outer = if is_raw { OuterGas::Execution } else { OuterGas::of(&config) };
     let config =
         TracingInspectorConfig::from_parity_config(&types).set_exclude_precompile_calls(!is_raw);
-    let inspector = DebugInspector::FlatCallTracer(TracingInspector::new(config));
+    let inspector = DebugInspector::CallTracer(
+        TracingInspector::new(config),
+        CallConfig::default().only_top_call(),
+    );
     Ok(Tracer { inspector, kind: Kind::Parity { types, outer } })
 }
 
@@ -259,7 +375,6 @@ fn made(
 ) -> Result<DebugInspector, BadTracer> {
     let takes = match tracer {
         "callTracer" => "onlyTopCall and withLog",
-        "prestateTracer" => "diffMode, disableCode, disableStorage and includeEmpty",
         _ => "an object",
     };
     DebugInspector::new(tracing).map_err(|error| match error {
@@ -268,114 +383,10 @@ fn made(
     })
 }
 
-impl Tracer {
-    fn say(
-        &mut self,
-        traced: &Traced<'_>,
-        words: Option<&mut Words>,
-        before: &mut StateBefore<'_, '_>,
-    ) -> Result<TracerOutput, ReadFailed> {
-        let Traced { place, tx, block, result, precompiles } = *traced;
-        if let (Kind::Parity { types, outer }, DebugInspector::FlatCallTracer(inspector)) =
-            (&self.kind, &mut self.inspector)
-        {
-            let mut traces = mem::take(inspector).into_parity_builder();
-            if *outer == OuterGas::Transaction {
-                traces.set_transaction_gas_used(result.result.tx_gas_used());
-            }
-            let results = traces.into_trace_results_with_state(result, types, &*before)?;
-            return Ok(TracerOutput::Parity(Box::new(results)));
-        }
-        let context = TransactionContext {
-            block_hash: place.block_hash,
-            tx_index: usize::try_from(place.tx_index).ok(),
-            tx_hash: Some(place.tx_hash),
-        };
-        // The result replaces these figures by those of the transaction.
-        let executed = match (&self.kind, &self.inspector) {
-            (Kind::FlatCalls(_, OuterGas::Execution), DebugInspector::CallTracer(calls, _)) => {
-                calls.traces().nodes().first().map(|it| [it.trace.gas_limit, it.trace.gas_used])
-            }
-            _ => None,
-        };
-        let said = self.inspector.get_result(Some(context), tx, block, result, before);
-        let said = said.map_err(|_| ReadFailed)?;
-        Ok(match (&self.kind, said) {
-            (Kind::Calls, GethTrace::CallTracer(root)) => {
-                TracerOutput::Geth(corrected(root, words).into())
-            }
-            (Kind::FlatCalls(config, _), GethTrace::CallTracer(root)) => {
-                let is_precompile = |address: &Address| precompiles.at(address).is_some();
-                let mut root = corrected(root, words);
-                if let Some(gas) = executed {
-                    [root.gas, root.gas_used] = gas.map(alloy_primitives::U256::from);
-                }
-                TracerOutput::Flat(FlatTrace::new(root, *config, place, is_precompile))
-            }
-            (Kind::PreState { includes_empty }, GethTrace::PreStateTracer(mut frame)) => {
-                let storage = self.has_storage();
-                let includes = includes_empty.then_some(storage);
-                treat_empty(&mut frame, includes, result, before)?;
-                TracerOutput::Geth(frame.into())
-            }
-            (_, GethTrace::Default(mut frame)) => {
-                frame.struct_logs.iter_mut().for_each(leave_out_nothing);
-                TracerOutput::Geth(frame.into())
-            }
-            (_, said) => TracerOutput::Geth(said),
-        })
-    }
-
-    /// Whether the output contains slots.
-    const fn has_storage(&self) -> bool {
-        match &self.inspector {
-            DebugInspector::PreStateTracer(_, config) => {
-                !matches!(config.disable_storage, Some(true))
-            }
-            _ => true,
-        }
-    }
-}
-
-fn corrected(mut root: CallFrame, words: Option<&mut Words>) -> CallFrame {
-    if let Some(words) = words {
-        words.correct(&mut root);
-    }
-    root
-}
-
-/// Adds accounts that were empty before the transaction, or removes them. `includes` is `None` to
-/// remove them, else it says whether to list their slots.
-fn treat_empty(
-    frame: &mut PreStateFrame,
-    includes: Option<bool>,
-    result: &ResultAndState,
-    before: &StateBefore<'_, '_>,
-) -> Result<(), ReadFailed> {
-    let mut touched: Vec<_> = result.state.iter().collect();
-    touched.sort_unstable_by_key(|(address, _)| **address);
-    for (address, after) in touched {
-        let account = before.basic_ref(*address)?;
-        if !account.is_none_or(|account| account.is_empty()) {
-            continue;
-        }
-        match (&mut *frame, includes) {
-            (PreStateFrame::Default(accounts), Some(has_storage)) => {
-                let mut empty = AccountState::from_account_info(0, U256::ZERO, None);
-                for (slot, value) in after.storage.iter().filter(|_| has_storage) {
-                    empty.storage.insert((*slot).into(), value.original_value().into());
-                }
-                accounts.0.insert(*address, empty);
-            }
-            (PreStateFrame::Default(accounts), None) => {
-                accounts.0.remove(address);
-            }
-            (PreStateFrame::Diff(diff), _) => {
-                diff.pre.remove(address);
-            }
-        }
-    }
-    Ok(())
+/// The outer frame, if the inspector records frames and the transaction has started one.
+fn root_of(inspector: &DebugInspector) -> Option<&CallTrace> {
+    let DebugInspector::CallTracer(calls, _) = inspector else { return None };
+    calls.traces().nodes().first().map(|it| &it.trace).filter(|it| it.status.is_some())
 }
 
 /// Removes empty fields that Geth omits.
@@ -396,6 +407,9 @@ impl<CTX: ContextTr<Journal: JournalExt>> Inspector<CTX> for Tracers {
         if let Some(words) = &mut self.words {
             words.step(interpreter);
         }
+        if let Some(accesses) = &mut self.accesses {
+            accesses.step(interpreter, context);
+        }
         for inspector in self.inspectors() {
             inspector.step(interpreter, context);
         }
@@ -404,6 +418,9 @@ impl<CTX: ContextTr<Journal: JournalExt>> Inspector<CTX> for Tracers {
     fn step_end(&mut self, interpreter: &mut Interpreter, context: &mut CTX) {
         if let Some(words) = &mut self.words {
             words.step_end(interpreter);
+        }
+        if let Some(accesses) = &mut self.accesses {
+            accesses.step_end(interpreter);
         }
         for inspector in self.inspectors() {
             inspector.step_end(interpreter, context);
@@ -437,9 +454,7 @@ impl<CTX: ContextTr<Journal: JournalExt>> Inspector<CTX> for Tracers {
     }
 
     fn call(&mut self, context: &mut CTX, inputs: &mut CallInputs) -> Option<CallOutcome> {
-        if let Some(words) = &mut self.words {
-            words.begin();
-        }
+        self.begin_frame();
         for inspector in self.inspectors() {
             let _ = inspector.call(context, inputs);
         }
@@ -447,18 +462,14 @@ impl<CTX: ContextTr<Journal: JournalExt>> Inspector<CTX> for Tracers {
     }
 
     fn call_end(&mut self, context: &mut CTX, inputs: &CallInputs, outcome: &mut CallOutcome) {
-        if let Some(words) = &mut self.words {
-            words.end(outcome.result.result);
-        }
+        self.end_frame(outcome.result.result);
         for inspector in self.inspectors() {
             inspector.call_end(context, inputs, outcome);
         }
     }
 
     fn create(&mut self, context: &mut CTX, inputs: &mut CreateInputs) -> Option<CreateOutcome> {
-        if let Some(words) = &mut self.words {
-            words.begin();
-        }
+        self.begin_frame();
         for inspector in self.inspectors() {
             let _ = inspector.create(context, inputs);
         }
@@ -471,9 +482,7 @@ impl<CTX: ContextTr<Journal: JournalExt>> Inspector<CTX> for Tracers {
         inputs: &CreateInputs,
         outcome: &mut CreateOutcome,
     ) {
-        if let Some(words) = &mut self.words {
-            words.end(outcome.result.result);
-        }
+        self.end_frame(outcome.result.result);
         for inspector in self.inspectors() {
             inspector.create_end(context, inputs, outcome);
         }

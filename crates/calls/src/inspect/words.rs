@@ -5,7 +5,7 @@
 //! identified by its position in the order in which frames begin, which is also their order in the
 //! trace.
 
-use std::{collections::BTreeMap, mem};
+use std::collections::BTreeMap;
 
 use alloy_rpc_types_trace::geth::CallFrame;
 use revm::{
@@ -72,8 +72,8 @@ impl Words {
     }
 
     /// Puts the messages into the frames of `root`.
-    pub(super) fn correct(&mut self, root: &mut CallFrame) {
-        let mut failures = mem::take(&mut self.failures);
+    pub(super) fn correct(&self, root: &mut CallFrame) {
+        let mut failures = self.failures.clone();
         let mut frames = vec![root];
         let mut position = 0;
         while let Some(frame) = frames.pop().filter(|_| !failures.is_empty()) {

@@ -16,7 +16,7 @@ const CODE: Address = account(0xcc);
 const INNER: Address = account(0xdd);
 const SHA256: Address = Address::with_last_byte(2);
 
-fn options(json: Value) -> GethDebugTracingOptions {
+pub(crate) fn options(json: Value) -> GethDebugTracingOptions {
     serde_json::from_value(json).unwrap()
 }
 
@@ -24,7 +24,7 @@ fn flat(config: Value) -> GethDebugTracingOptions {
     options(json!({ "tracer": "flatCallTracer", "tracerConfig": config }))
 }
 
-fn engine(case: &Case) -> Engine {
+pub(crate) fn engine(case: &Case) -> Engine {
     Engine::new(Ethereum::new(case.chain().clone()), EngineConfig::with_threads(1)).unwrap()
 }
 
@@ -296,7 +296,7 @@ fn what_is_no_tracer_is_refused_in_words() {
         warpline_calls::trace_block(&engine(&case), &block, case.state(), &tracing, limits)
             .unwrap_err()
     };
-    let there_are = "there are callTracer, prestateTracer, 4byteTracer, flatCallTracer, muxTracer and noopTracer";
+    let there_are = "there are callTracer, prestateTracer, 4byteTracer, flatCallTracer, erc7562Tracer, muxTracer and noopTracer";
     assert!(matches!(refused(json!({ "tracer": "foo" })), TraceError::UnknownTracer));
     let of = |tracer: &str, config: Value| {
         refused(json!({ "tracer": tracer, "tracerConfig": config })).to_string()
@@ -307,8 +307,8 @@ fn what_is_no_tracer_is_refused_in_words() {
     );
     assert_eq!(of("muxTracer", json!({ "muxTracer": {} })), BadTracer::MuxInMux.to_string());
     // The memory of this tracer is counted only when it runs alone.
-    let mux = of("muxTracer", json!({ "erc7562Tracer": {} }));
-    assert!(mux.starts_with("unknown tracer \"erc7562Tracer\" in muxTracer"), "{mux}");
+    let mux = of("muxTracer", json!({ "otherTracer": {} }));
+    assert!(mux.starts_with("unknown tracer \"otherTracer\" in muxTracer"), "{mux}");
     assert_eq!(
         of("callTracer", json!(5)),
         "invalid tracerConfig of callTracer, which takes onlyTopCall and withLog"

@@ -7,6 +7,7 @@ mod calls;
 mod chain;
 mod expected;
 mod flat;
+mod indexers;
 mod inspecting;
 mod plain;
 mod simulation;

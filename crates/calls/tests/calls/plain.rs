@@ -1,7 +1,10 @@
 //! Brings the output of revm-inspectors and ours to a common form, without details that only Geth
 //! has.
 
-use alloy_primitives::{Address, B256};
+use std::{collections::BTreeMap, ops::Range};
+
+use alloy_primitives::{Address, B256, U64};
+use revm::state::EvmState;
 use serde_json::{Value, json};
 use warpline_primitives::RecoveredBlock;
 
@@ -17,6 +20,39 @@ pub(crate) fn without_nothing(mut said: Value) -> Value {
         }
     }
     said
+}
+
+/// Gives the logs of `callTracer` the `indices` of their receipt, in the order of execution.
+pub(crate) fn number_logs(frame: &mut Value, indices: &mut Range<usize>) {
+    if let Some(root) = frame.get_mut("callTracer") {
+        return number_logs(root, indices);
+    }
+    if frame["error"].is_string() {
+        frame.as_object_mut().unwrap().remove("logs");
+    }
+    for position in 0_usize.. {
+        let logs = frame.get_mut("logs").and_then(Value::as_array_mut).into_iter().flatten();
+        for log in logs.filter(|log| log["position"] == json!(U64::from(position))) {
+            log["index"] = json!(U64::from(indices.next().unwrap()));
+        }
+        let Some(call) = frame.get_mut("calls").and_then(|it| it.get_mut(position)) else { break };
+        number_logs(call, indices);
+    }
+}
+
+/// Adds to the diff of `prestateTracer` the code that is cleared, and all read slots of a destroyed account.
+pub(crate) fn complete_diff(diff: &mut Value, state: &EvmState) {
+    for (address, account) in BTreeMap::from_iter(state) {
+        let key = format!("{address:#x}");
+        if account.is_selfdestructed() && diff["pre"][&key].is_object() {
+            for (slot, value) in BTreeMap::from_iter(&account.storage) {
+                diff["pre"][&key]["storage"][B256::from(*slot).to_string()] =
+                    json!(B256::from(value.original_value));
+            }
+        } else if account.info.is_empty_code_hash() && diff["pre"][&key]["code"].is_string() {
+            diff["post"][&key]["code"] = json!("0x");
+        }
+    }
 }
 
 /// The frames of `callTracer` as a list, for the transaction at an index.

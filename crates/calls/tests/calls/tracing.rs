@@ -67,6 +67,7 @@ fn one_after_the_other<S: StateSource>(
     let env = vm.env(block);
     let mut evm = EthEvmFactory::default().create_evm_with_inspector(db, env.clone(), inspector);
     SystemCaller::new(vm.spec()).apply_pre_execution_changes(&block.header, &mut evm).unwrap();
+    let mut logs = 0;
     let trace = |(index, tx)| {
         let tx: &alloy_consensus::transaction::Recovered<warpline_primitives::Transaction> = tx;
         let tx_env = vm.tx_env(tx);
@@ -78,8 +79,11 @@ fn one_after_the_other<S: StateSource>(
         let (db, inspector, _) = evm.components_mut();
         let said =
             inspector.get_result(Some(context), &tx_env, &env.block_env, &result, db).unwrap();
-        db.commit(result.state);
         let mut said = expected::without_nothing(serde_json::to_value(said).unwrap());
+        expected::complete_diff(&mut said, &result.state);
+        expected::number_logs(&mut said, &mut (logs..logs + result.result.logs().len()));
+        logs += result.result.logs().len();
+        db.commit(result.state);
         if is_flat {
             said = expected::flat(&said, (block, index));
         }

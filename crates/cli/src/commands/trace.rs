@@ -14,7 +14,7 @@ use alloy_rpc_types_trace::geth::{
 use anyhow::Context as _;
 use clap::Args;
 use serde::Serialize;
-use warpline_calls::{InspectOptions, TraceError, TracedTransaction};
+use warpline_calls::{HeldTransaction, InspectOptions, TraceError};
 use warpline_engine::{Engine, Ethereum};
 use warpline_replay::{
     BlockInput, CompleteState, InputError, Ommers, Origin, ParentState, ParentStateError,
@@ -82,7 +82,7 @@ impl std::str::FromStr for Wanted {
 struct Line<'a> {
     block: u64,
     hash: B256,
-    traces: &'a [TracedTransaction],
+    traces: &'a [HeldTransaction],
 }
 
 /// Runs the command and returns the exit status.
@@ -228,19 +228,23 @@ impl Session {
         &self,
         vm: &V,
         input: &InputOf<V>,
-    ) -> Result<Option<Vec<TracedTransaction>>, TraceError<ParentStateError>> {
+    ) -> Result<Option<Vec<HeldTransaction>>, TraceError<ParentStateError>> {
         let engine = self.engine.with_vm(vm.clone());
         let (block, source, options) = (&input.block, &input.parent, InspectOptions::default());
         let hashes = || block.transactions.iter().map(|tx| *tx.inner().tx_hash());
+        let named = |index: usize, result| HeldTransaction::Success {
+            result,
+            tx_hash: Some(*block.transactions[index].inner().tx_hash()),
+        };
         let index = match self.wanted {
             None => {
-                return warpline_calls::trace_block_of(
+                return warpline_calls::trace_block_held(
                     &engine,
                     block,
                     source,
                     &self.tracing,
                     options,
-                    |_, trace| trace,
+                    named,
                 )
                 .map(Some);
             }
@@ -256,8 +260,6 @@ impl Session {
             &self.tracing,
             options,
         )?;
-        let result = result.into_trace();
-        let tx_hash = hashes().nth(index);
-        Ok(Some(vec![TracedTransaction::Success { result, tx_hash }]))
+        Ok(Some(vec![named(index, result)]))
     }
 }

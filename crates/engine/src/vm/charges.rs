@@ -113,4 +113,10 @@ pub trait ChargedVm:
     ) -> (TxEnv, Self::Charges) {
         self.charged(env, &block.transactions[index])
     }
+
+    /// The number of logs in a receipt. With the default, `None`, the traces of a whole block omit the indices of logs
+    /// after the first transaction.
+    fn log_count(_receipt: &Self::Receipt) -> Option<usize> {
+        None
+    }
 }

@@ -219,6 +219,10 @@ impl BlockVm for Ethereum {
 impl ChargedVm for Ethereum {
     type Charges = ();
 
+    fn log_count(receipt: &Self::Receipt) -> Option<usize> {
+        Some(receipt.logs().len())
+    }
+
     fn base_factory(&self, _: &EvmEnv) -> DeferringEvmFactory {
         self.factory
     }

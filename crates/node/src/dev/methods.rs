@@ -42,6 +42,9 @@ use crate::{
 /// anvil's gas price before London.
 const DEFAULT_GAS_PRICE_WEI: u128 = 1_875_000_000;
 
+/// The most addresses in a log filter. anvil has no limit, and graph-node sends up to 2,000.
+const LOG_QUERY_LIMIT: usize = 10_000;
+
 /// The settings of the common RPC methods for this node.
 pub(crate) fn settings(context: &RpcContext) -> Settings {
     let Some(options) = super::options_of(context) else {
@@ -55,6 +58,7 @@ pub(crate) fn settings(context: &RpcContext) -> Settings {
         gas_price: options.gas_price.unwrap_or(DEFAULT_GAS_PRICE_WEI).into(),
         has_min_tip: options.has_min_tip,
         earlier_states: options.earlier_states,
+        log_query_limit: Some(LOG_QUERY_LIMIT),
         extension: Some(&Development),
     }
 }
@@ -141,7 +145,6 @@ const ALIASES: &[(&str, &str)] = &[
     ("hardhat_autoImpersonateAccount", "anvil_autoImpersonateAccount"),
     ("hardhat_dealERC20", "anvil_dealERC20"),
     ("hardhat_dropAllTransactions", "anvil_dropAllTransactions"),
-    ("hardhat_dropTransaction", "anvil_dropTransaction"),
     ("hardhat_dumpState", "anvil_dumpState"),
     ("hardhat_getAutomine", "anvil_getAutomine"),
     ("hardhat_impersonateAccount", "anvil_impersonateAccount"),

@@ -6,7 +6,7 @@
 use alloy_consensus::ReceiptWithBloom;
 use alloy_rpc_types_eth::TransactionRequest;
 use alloy_rpc_types_trace::geth::GethDebugTracingOptions;
-use warpline_calls::{CallOptions, HeldTrace, InspectOptions, TraceError, TracedTransaction};
+use warpline_calls::{CallOptions, HeldTrace, InspectOptions, TraceError};
 use warpline_engine::{Budget, BuiltBlock, Engine, ExecuteOptions, ExecutionError, TracedBlock};
 use warpline_op::{OpOutput, OpReceiptEnvelope};
 use warpline_primitives::{BlockOutput, Receipt, RecoveredBlock, StateSource};
@@ -95,18 +95,18 @@ pub(crate) fn trace_transaction<S: StateSource>(
 }
 
 /// As [`warpline_calls::trace_block_with`].
-pub(crate) fn trace_block_with<S: StateSource, T: Send>(
+pub(crate) fn trace_block<S: StateSource, T: Send>(
     engine: &Engine,
     block: &RecoveredBlock,
     state: &S,
     tracing: &GethDebugTracingOptions,
     options: InspectOptions<'_>,
-    each: impl Fn(usize, TracedTransaction) -> T + Sync,
+    each: impl Fn(usize, HeldTrace) -> T + Sync,
 ) -> Result<Vec<T>, TraceError<S::Error>> {
     let Some((engine, block)) = converted(engine, block).map_err(ExecutionError::from)? else {
-        return warpline_calls::trace_block_with(engine, block, state, tracing, options, each);
+        return warpline_calls::trace_block_held(engine, block, state, tracing, options, each);
     };
-    warpline_calls::trace_block_of(&engine, &block, state, tracing, options, each)
+    warpline_calls::trace_block_held(&engine, &block, state, tracing, options, each)
 }
 
 /// As [`warpline_calls::trace_call_within`].

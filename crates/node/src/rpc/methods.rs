@@ -34,6 +34,7 @@ mod pool;
 mod position;
 mod proofs;
 pub(crate) mod request;
+mod responses;
 mod search_limits;
 pub(crate) mod sending;
 mod simulation;
@@ -45,7 +46,7 @@ pub(crate) mod traces;
 pub(crate) mod transactions;
 mod witness;
 
-use std::{io, pin::Pin, sync::Arc};
+use std::{pin::Pin, sync::Arc};
 
 use jsonrpsee::{
     RpcModule,
@@ -53,7 +54,6 @@ use jsonrpsee::{
     types::Params,
 };
 use serde::Serialize;
-use serde_json::value::RawValue;
 
 pub use args::ArgumentError;
 pub(crate) use args::{Argument, Arguments, BoundedJson, Json, Overrides, Quantity};
@@ -164,15 +164,27 @@ impl Registry {
         self.method(name, Weight::Heavy, run)
     }
 
+    /// Adds a [heavy](Self::heavy) method that serializes its result itself, through [`Node::responses`].
+    pub(crate) fn serializing<A: Arguments + 'static>(
+        &mut self,
+        name: &'static str,
+        run: fn(&Call, A) -> Answer,
+    ) -> &mut Self {
+        let answer = move |call: &Call, params: Option<&str>| run(call, A::parse(params)?);
+        self.add_blocking(name, Weight::Heavy, A::normalized, Arc::new(answer))
+    }
+
     fn method<A: Arguments + 'static, R: Serialize + 'static, E: Into<Fault> + 'static>(
         &mut self,
         name: &'static str,
         weight: Weight,
         run: fn(&Call, A) -> Result<R, E>,
     ) -> &mut Self {
+        let is_for_consensus = self.is_for_consensus;
         let answer = move |call: &Call, params: Option<&str>| -> Answer {
             let answer = run(call, A::parse(params)?).map_err(E::into)?;
-            Ok(to_json(&answer, call.node.limits.response_bytes() as usize)?)
+            let responses = call.node.responses();
+            if is_for_consensus { responses.without_budget() } else { responses }.to_json(&answer)
         };
         self.add_blocking(name, weight, A::normalized, Arc::new(answer))
     }
@@ -226,13 +238,14 @@ impl Registry {
             name,
             Arc::new(move |node, params| {
                 Box::pin(async move {
-                    let max_bytes = node.limits.response_bytes() as usize;
+                    // These methods change something, so the client must get their result.
+                    let responses = node.responses().without_budget();
                     let arguments =
                         node.with_lenient_params(params.as_str(), A::normalized, |it| {
                             Ok(A::parse(it)?)
                         })?;
                     let answer = run(node, arguments).await.map_err(E::into)?;
-                    Ok(to_json(&answer, max_bytes)?)
+                    responses.to_json(&answer)
                 })
             }),
         )
@@ -280,53 +293,5 @@ impl Registry {
         let added = add(&mut self.module);
         self.failure = self.failure.take().or(added.err());
         self
-    }
-}
-
-/// A buffer with a maximum size.
-struct BoundedBuffer {
-    bytes: Vec<u8>,
-    max_bytes: usize,
-}
-
-impl io::Write for BoundedBuffer {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.bytes.len() + bytes.len() > self.max_bytes {
-            return Err(io::ErrorKind::FileTooLarge.into());
-        }
-        self.bytes.extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// Serializes `result`. Fails with [`RpcError::ResponseTooBig`] above `max_bytes`.
-pub(crate) fn to_json(
-    result: &impl Serialize,
-    max_bytes: usize,
-) -> Result<Box<RawValue>, RpcError> {
-    let mut json = BoundedBuffer { bytes: Vec::new(), max_bytes };
-    serde_json::to_writer(&mut json, result).map_err(|error| {
-        if error.is_io() {
-            RpcError::ResponseTooBig { max_bytes }
-        } else {
-            RpcError::Serialize(error)
-        }
-    })?;
-    serde_json::from_slice(&json.bytes).map_err(RpcError::Serialize)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn responses_have_a_maximum_size() {
-        assert_eq!(to_json(&"abc", 5).unwrap().get(), "\"abc\"");
-        assert!(matches!(to_json(&"abc", 4), Err(RpcError::ResponseTooBig { max_bytes: 4 })));
-        assert_eq!(to_json(&None::<u8>, 9).unwrap().get(), "null");
     }
 }

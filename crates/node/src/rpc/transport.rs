@@ -21,6 +21,7 @@
 //!   twice.
 //! - `flow_control` and `stream`: jsonrpsee starts every call that a WebSocket sends, and keeps all
 //!   responses in memory until the client reads them.
+//! - `request_buffer`: an arriving request counts against the [memory for clients](super::memory).
 //! - `ipc`: a Unix socket, if the [`ServerHooks`] has one.
 
 mod access;
@@ -34,9 +35,9 @@ mod listener;
 mod messages;
 mod precheck;
 mod rejection;
+mod request_buffer;
 mod stream;
 mod token;
-mod unsent;
 
 pub(crate) use endpoint::{ResponseFuture, ServerHooks};
 pub use listener::RpcServerError;

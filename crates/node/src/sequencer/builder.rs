@@ -510,17 +510,11 @@ impl Builder {
 
     pub(super) fn head_fees(&self) -> HeadFees {
         let head = &self.chain.head().header;
-        let rules = self.chain.config().rules_for(head);
-        let blob_base_fee = rules
-            .next_excess_blob_gas(head, head.timestamp)
-            .and_then(|excess| Some(rules.blob_params_at(head.timestamp)?.calc_blob_fee(excess)));
+        let fees = super::upcoming::fees_after(&self.chain.config().rules_for(head), head);
         HeadFees {
-            base_fee: self
-                .chosen_base_fee()
-                .or_else(|| rollup::next_base_fee(&rules, head))
-                .unwrap_or(0),
-            blob_base_fee: blob_base_fee.unwrap_or_default(),
+            base_fee: self.chosen_base_fee().unwrap_or(fees.base_fee),
             gas_limit: self.next_gas_limit(),
+            ..fees
         }
     }
 

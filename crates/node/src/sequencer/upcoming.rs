@@ -1,4 +1,4 @@
-//! The environment of a development node's next block, and its mempool policy.
+//! The environment of the next block, and the mempool policy of a development node.
 //!
 //! `eth_estimateGas` runs in the next block, and must not wait for the sequencer's thread. So the
 //! builder [publishes](Builder::publish_next_params) its parameters after each change.
@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use alloy_consensus::Header;
 use alloy_primitives::{Address, B256, keccak256};
+use warpline_chain::ChainSpec;
 use warpline_storage::{StorageError, StoredHeader};
 
 use super::{Builder, Outcome, Sequencer, Shared, clock::TimestampRule, sender_account};
@@ -14,15 +15,42 @@ use crate::{
     Finality,
     dialect::Dialect,
     pool::{HeadFees, Policy, PooledTransaction},
+    rollup,
 };
 
-/// The values of the next block of a development node, if the node makes it now.
+/// The values of the next block, if it is made now.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NextBlockEnv {
     pub(crate) timestamp: u64,
     pub(crate) beneficiary: Address,
     pub(crate) prev_randao: B256,
     pub(crate) fees: HeadFees,
+}
+
+impl NextBlockEnv {
+    /// The child of `head` that a production sequencer would make at the Unix time `now`, as any node can derive it.
+    pub(crate) fn expected(rules: &ChainSpec, head: &StoredHeader, now: u64) -> Self {
+        let earliest =
+            head.header.timestamp.saturating_add((!rules.allows_equal_timestamps()).into());
+        Self {
+            timestamp: now.max(earliest),
+            beneficiary: head.header.beneficiary,
+            prev_randao: keccak256(head.hash),
+            fees: fees_after(rules, &head.header),
+        }
+    }
+}
+
+/// The fees of the child of `head`, with an unchanged gas limit.
+pub(super) fn fees_after(rules: &ChainSpec, head: &Header) -> HeadFees {
+    let blob_base_fee = rules
+        .next_excess_blob_gas(head, head.timestamp)
+        .and_then(|excess| Some(rules.blob_params_at(head.timestamp)?.calc_blob_fee(excess)));
+    HeadFees {
+        base_fee: rollup::next_base_fee(rules, head).unwrap_or(0),
+        blob_base_fee: blob_base_fee.unwrap_or_default(),
+        gas_limit: head.gas_limit,
+    }
 }
 
 /// The parameters that the builder has published for the next block.

@@ -28,6 +28,7 @@ impl Servers {
     pub(super) async fn start(
         context: RpcContext,
         config: &ServiceConfig,
+        log_query_limit: Option<usize>,
         health: Health,
     ) -> Result<Self, ServiceError> {
         let database = context.reader.database();
@@ -35,7 +36,7 @@ impl Servers {
         chain_metrics::describe();
         // The chain was opened before the recorder was installed.
         chain_metrics::head(context.reader.view().head().header.number);
-        let rpc = RpcServer::start(&config.rpc, context).await?;
+        let rpc = RpcServer::start_limited(&config.rpc, context, log_query_limit).await?;
         rpc.stop_if_unfit(health.clone());
         let Some((address, recorder)) = config.metrics.zip(recorder) else {
             return Ok(Self { rpc, metrics: None, table_metrics: None });

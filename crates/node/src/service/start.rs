@@ -108,7 +108,18 @@ impl RpcServer {
     /// [`RpcServerError::DifferentMethods`] if both servers share an address but offer different
     /// methods, and [`RpcServerError::Secret`] if the secret of the Engine API is unusable.
     pub async fn start(config: &RpcConfig, context: RpcContext) -> Result<Self, RpcServerError> {
-        let (settings, hooks) = (dev::methods::settings(&context), dev::server_hooks(&context));
+        Self::start_limited(config, context, None).await
+    }
+
+    /// As [`start`](Self::start), with another limit for log filters.
+    pub(super) async fn start_limited(
+        config: &RpcConfig,
+        context: RpcContext,
+        log_query_limit: Option<usize>,
+    ) -> Result<Self, RpcServerError> {
+        let mut settings = dev::methods::settings(&context);
+        settings.log_query_limit = log_query_limit.or(settings.log_query_limit);
+        let hooks = dev::server_hooks(&context);
         Self::start_with(config, context, settings, hooks).await
     }
 }

@@ -51,6 +51,7 @@ use crate::{
 
 /// The highest gas limit of one call. Without a bound, a contract wallet could burn any amount in its check of the signature.
 const MAX_GAS: u64 = 2_500_000;
+const MAX_CONNECTIONS: usize = 500;
 const MAX_REQUEST_BYTES: usize = 16 << 10;
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
@@ -132,7 +133,7 @@ pub(super) fn serve(args: &SponsorArgs) -> anyhow::Result<()> {
         })?;
         Printer::new(true).line(format_args!("sponsor: http://{}", listener.local_addr()?))?;
         tokio::select! {
-            served = axum::serve(listener, routes) => served.context("the server has stopped"),
+            never = warpline_server::serve(listener, routes, MAX_CONNECTIONS) => match never {},
             _ = signal => Ok(()),
         }
     });

@@ -41,6 +41,7 @@ pub(super) fn register(methods: &mut Registry) {
         .asynchronous("evm_setBlockGasLimit", set_gas_limit)
         .asynchronous("anvil_setPrevRandao", set_prev_randao)
         .asynchronous("anvil_dropTransaction", drop_transaction)
+        .asynchronous("hardhat_dropTransaction", drop_for_hardhat)
         .light("anvil_dropAllTransactions", drop_all)
         .light("anvil_removePoolTransactions", drop_from)
         .asynchronous("anvil_setLoggingEnabled", set_logging);
@@ -297,4 +298,11 @@ async fn drop_transaction(node: Arc<Node>, (hash,): (B256,)) -> Result<Option<B2
         sequencer.drop_transactions(|transaction| hashes.contains(transaction.hash()))
     });
     Ok((dropped.await? > 0).then_some(hash))
+}
+
+/// Hardhat answers whether it has dropped the transaction. anvil answers with the hash under this name too.
+async fn drop_for_hardhat(node: Arc<Node>, hash: (B256,)) -> Result<Value, RpcError> {
+    let follows_anvil = node.follows_anvil();
+    let dropped = drop_transaction(node, hash).await?;
+    Ok(if follows_anvil { serde_json::json!(dropped) } else { dropped.is_some().into() })
 }

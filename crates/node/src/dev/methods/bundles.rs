@@ -7,14 +7,14 @@ use alloy_rpc_types_eth::{
     BlockOverrides, Bundle, StateContext, TransactionRequest, state::StateOverride,
 };
 use serde::Deserialize;
-use serde_json::{Value, json, value::RawValue};
+use serde_json::{Value, json};
 use warpline_calls::{
-    CallEnd, CallOptions, CallStyle, halt_message, revert_message,
+    CallEnd, CallOptions, CallStyle, HeldTrace, halt_message, revert_message,
     series::{self, Done, Step},
 };
 
 use super::{BoundedJson, Call, CallContext, Fault, Json, Registry, Request, RpcError, calls};
-use crate::rpc::methods::{parity::replay_tracer, to_json};
+use crate::rpc::methods::parity::replay_tracer;
 
 /// By default, a bundle's timestamp is this many seconds after that of the block on whose state it
 /// runs, as in anvil.
@@ -107,7 +107,7 @@ fn merged(new: BlockOverrides, old: BlockOverrides) -> BlockOverrides {
 fn trace_many(
     call: &Call,
     (BoundedJson(calls), block): (BoundedJson<Vec<(Request, Value)>>, Option<BlockId>),
-) -> Result<Box<RawValue>, RpcError> {
+) -> Result<Vec<Option<HeldTrace>>, RpcError> {
     let block = block.or(Some(BlockId::pending()));
     let context = CallContext::in_view(call, &call.view_of(block)?, block)?;
     let mut steps = Vec::new();
@@ -119,8 +119,7 @@ fn trace_many(
         });
     }
     let done = execute(call, (&context, CallStyle::Geth), &steps, None)?;
-    let traces: Vec<_> = done.iter().map(|it| it.trace.as_deref()).collect();
-    to_json(&traces, call.limits().response_bytes() as usize)
+    Ok(done.into_iter().map(|it| it.trace).collect())
 }
 
 /// The argument of `eth_callBundle`, as Flashbots defines it.

@@ -16,7 +16,7 @@ use super::{Answer, Call, Fault, RpcError};
 use crate::{
     ChainView,
     dev::fork::RemoteState,
-    rpc::methods::{args::check_json_bounds, blocks, to_json},
+    rpc::methods::{args::check_json_bounds, blocks},
 };
 
 /// What a method is about.
@@ -220,7 +220,7 @@ impl Request<'_> {
     }
 
     fn answer(&self, answer: &impl serde::Serialize) -> Answer {
-        Ok(to_json(answer, self.call.limits().response_bytes() as usize)?)
+        self.call.node.responses().to_json(answer)
     }
 
     /// Adds `l1BlockNumber` to a local block. Clients of Arbitrum read the value of `block.number`

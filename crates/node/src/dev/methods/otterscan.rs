@@ -53,7 +53,7 @@ fn header(call: &Call, (Block(id),): (Block,)) -> Result<Value, RpcError> {
 /// The calls of a transaction, without creations and self-destructs.
 fn trace(call: &Call, (hash,): (B256,)) -> Result<Vec<Value>, RpcError> {
     let frames = frames_of_transaction(call, hash)?.unwrap_or_default();
-    let entries = frames.iter().filter_map(|it| TraceEntry::from_transaction_trace(&it.trace));
+    let entries = frames.list.iter().filter_map(|it| TraceEntry::from_transaction_trace(&it.trace));
     Ok(entries.map(|entry| json!(entry)).collect())
 }
 
@@ -65,7 +65,7 @@ fn internal_operations(call: &Call, (hash,): (B256,)) -> Result<Vec<InternalOper
     let mut operations = Vec::new();
     // For each open frame, its position in `operations`.
     let mut open = Vec::new();
-    for frame in frames.iter().map(|frame| &frame.trace) {
+    for frame in frames.list.iter().map(|frame| &frame.trace) {
         open.truncate(frame.trace_address.len());
         match open.last().filter(|_| frame.action.is_selfdestruct()) {
             Some(parent) => operations[*parent] = operation(frame),

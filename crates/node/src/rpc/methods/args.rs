@@ -75,7 +75,9 @@ pub enum ArgumentError {
     #[error("cannot specify both blockHash and fromBlock/toBlock, choose one or the other")]
     HashAndRange,
     /// A filter has too many addresses or topics.
-    #[error("{found} alternatives in a filter, at most {max} are allowed")]
+    #[error(
+        "{found} alternatives in a filter, at most {max} are allowed: split the filter. On `warpline node`, --rpc.logquerylimit sets the length of its lists"
+    )]
     TooManyAlternatives {
         /// Number of alternatives in the filter.
         found: usize,

@@ -1,6 +1,8 @@
 //! Single calls on a past or current state: `eth_call`, `eth_estimateGas` and
 //! `eth_createAccessList`.
 
+mod next_block;
+
 use alloy_eips::{BlockId, eip2930::AccessList};
 use alloy_primitives::{Bytes, U64, U256};
 use alloy_rpc_types_eth::{BlockOverrides, TransactionRequest, state::StateOverride};
@@ -14,8 +16,8 @@ use warpline_chain::EthereumHardforks as _;
 use warpline_storage::StorageError;
 
 use super::{
-    BoundedJson, Call, CallContext, Deadline, Fault, Json, Overrides, Registry, Request, RpcError,
-    fees::has_base_fee,
+    BoundedJson, Call, CallContext, Deadline, Fault, Json, Overrides, Registry, Request,
+    RpcContext, RpcError, fees::has_base_fee,
 };
 use crate::{chain::ExpectedReads, dialect::Dialect, pool::Pool};
 
@@ -68,7 +70,7 @@ pub(crate) fn style(call: &Call) -> CallStyle {
 pub(crate) enum TargetBlock {
     /// The block that the arguments name.
     Requested,
-    /// The next block of a development node, without transactions. This saves building the pending block.
+    /// The next block, without transactions. This saves building the pending block.
     Next,
 }
 
@@ -94,10 +96,9 @@ pub(crate) fn execute<T>(
         block_overrides.map(|Json(overrides)| overrides.for_call()).transpose()?;
     let head = view.head();
     let follows_anvil = call.node.follows_anvil();
-    let is_after_head = target == TargetBlock::Next
-        || (follows_anvil && context.header.number == head.header.number);
-    if is_after_head {
-        let next = call.node.sequencer()?.next_block_env(head);
+    let is_latest = context.header.number == head.header.number;
+    if target == TargetBlock::Next || follows_anvil && is_latest {
+        let next = next_block::env(call, head, &request);
         // anvil applies these two values also to calls in the latest block.
         let overrides = block_overrides.get_or_insert_default();
         overrides.gas_limit.get_or_insert(next.fees.gas_limit);
@@ -161,19 +162,35 @@ fn call(call: &Call, arguments: Arguments) -> Result<Bytes, Fault> {
     output(call, called?.end)
 }
 
-pub(crate) fn estimate_gas(call: &Call, mut arguments: Arguments) -> Result<U64, Fault> {
-    let mut target = TargetBlock::Requested;
-    // A development node estimates in the next block, because the call may depend on
-    // `evm_increaseTime` or on transactions in the mempool.
-    if !call.node.follows_geth() && arguments.1.is_none_or(|block| block.is_pending()) {
-        (target, arguments.1) = match call.node.sequencer()?.with_pool(Pool::has_candidates) {
-            true => (TargetBlock::Requested, Some(BlockId::pending())),
-            false => (TargetBlock::Next, None),
-        };
+/// The block for an estimate. Without a named block, that is the next one, if the node can send transactions at all.
+fn estimated_block(call: &Call, named: Option<BlockId>) -> (TargetBlock, Option<BlockId>) {
+    let RpcContext { sequencer, block_maker, .. } = call.context();
+    if named.is_some_and(|it| !it.is_pending()) || sequencer.is_none() && block_maker.is_none() {
+        return (TargetBlock::Requested, named);
     }
+    // A busy production node would build a block for each estimate, so it does that only on request.
+    let sequencer = sequencer.as_ref().filter(|_| named.is_some() || !call.node.follows_geth());
+    match sequencer.is_some_and(|it| it.with_pool(Pool::has_candidates)) {
+        true => (TargetBlock::Requested, Some(BlockId::pending())),
+        false => (TargetBlock::Next, None),
+    }
+}
+
+pub(crate) fn estimate_gas(call: &Call, mut arguments: Arguments) -> Result<U64, Fault> {
+    let target;
+    (target, arguments.1) = estimated_block(call, arguments.1);
+    let follows_clock =
+        target == TargetBlock::Next && call.node.follows_geth() && arguments.3.is_none();
     let estimate = execute(call, target, arguments, |context, request, options| {
         let CallContext { engine, header, state, .. } = context;
-        let estimate = style(call).estimate_gas(engine, header, state, request, options);
+        let search = |options: CallOptions<'_>| {
+            style(call).estimate_gas(engine, header, state, request, options)
+        };
+        let estimate = if follows_clock {
+            next_block::estimate(call, header.timestamp, options, search)
+        } else {
+            search(options)
+        };
         // anvil ignores the fee fields of a plain transfer.
         let is_transfer = matches!(estimate, Ok(GasEstimate::Enough(TRANSFER_GAS)));
         if !is_transfer || request.access_list.is_some() {

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     Builder, ChainReader, ChainView, Sequencer, abi::Abis, chain::fork::Forker, config::RpcLimits,
-    event::EventSender, follow::BlockMaker, sequencer::activity::Busy,
+    event::EventSender, follow::BlockMaker, rpc::memory::ClientMemory, sequencer::activity::Busy,
 };
 
 /// The parts of a node that its JSON-RPC servers need.
@@ -63,10 +63,6 @@ impl RpcContext {
     }
 }
 
-/// Memory of all tracers together, as a multiple of the largest response. A tracer needs about six
-/// times the size of its JSON, so a trace that does not fit would be too big to send.
-const TRACE_MEMORY_PER_RESPONSE: usize = 8;
-
 /// The state that all connections share.
 #[derive(Debug)]
 pub(crate) struct Node {
@@ -89,6 +85,8 @@ pub(crate) struct Node {
     pub(super) removed_blocks: RemovedBlocks,
     /// The cache for the suggested priority fee.
     pub(super) tip: Mutex<TipCache>,
+    pub(crate) memory: ClientMemory,
+    /// The part of `memory` for traces, as tracers take it.
     pub(crate) trace_memory: TraceMemory,
     pub(super) consensus: EngineApiState,
     pub(crate) settings: Settings,
@@ -105,7 +103,7 @@ impl Node {
             0 => 2 * thread::available_parallelism().map_or(1, NonZeroUsize::get),
             threads => threads,
         };
-        let trace_memory = TRACE_MEMORY_PER_RESPONSE * limits.response_bytes() as usize;
+        let memory = ClientMemory::new(&limits);
         Self {
             pool: ThreadPool::new(threads, limits.max_waiting),
             filters: Filters::new(limits.max_filters),
@@ -118,7 +116,8 @@ impl Node {
             filter_budget: FilterBudget::default(),
             removed_blocks: RemovedBlocks::default(),
             tip: Mutex::default(),
-            trace_memory: TraceMemory::new(trace_memory),
+            trace_memory: TraceMemory::within(memory.traces.clone()),
+            memory,
             consensus: EngineApiState::default(),
             settings,
             limits,

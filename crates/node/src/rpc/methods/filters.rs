@@ -18,13 +18,12 @@ use tokio::sync::broadcast::{
 };
 
 use super::{
-    Call, Fault, Json, Node, Registry, RpcError,
+    Answer, Call, Fault, Json, Node, Registry, RpcError,
     blocks::resolve,
     logs::{self, LogFilter, Scope},
     pending,
     position::{self, Position, Report, ReportLimits},
     stored_filter::StoredFilter,
-    to_json,
     transactions::RpcTransaction,
 };
 use crate::{metrics, rpc::random_id::random_id, sequencer::NewTransaction, server_task};
@@ -41,7 +40,7 @@ pub(super) fn register(methods: &mut Registry) {
         .light("eth_newFilter", new_log_filter)
         .light("eth_newBlockFilter", new_block_filter)
         .light("eth_newPendingTransactionFilter", new_pending_filter)
-        .heavy("eth_getFilterChanges", poll)
+        .serializing("eth_getFilterChanges", poll)
         .heavy("eth_getFilterLogs", all_logs)
         .light("eth_uninstallFilter", uninstall);
 }
@@ -156,6 +155,7 @@ fn add(call: &Call, kind: Kind) -> Result<String, RpcError> {
 }
 
 fn new_log_filter(call: &Call, (filter,): (LogFilter,)) -> Result<String, RpcError> {
+    filter.check_size(&call.node, 0)?;
     let is_dev = !call.node.follows_geth();
     let (from, to) = filter.bounds().into_inner();
     let first = match filter.scope {
@@ -235,10 +235,9 @@ impl Changes {
 
 /// Reports the changes since the last poll, as many as fit a response. The filter advances only
 /// when the response is complete and in time, so that a failed poll loses nothing.
-fn poll(call: &Call, (id,): (String,)) -> Result<Box<RawValue>, RpcError> {
+fn poll(call: &Call, (id,): (String,)) -> Answer {
     let (kind, position) = call.node.filters.get(&id)?;
     let mut position = position.try_lock().ok_or(RpcError::FilterBusy)?;
-    let max_bytes = call.limits().response_bytes() as usize;
     let logs = if matches!(kind, Kind::PendingTransactions(_)) {
         MAX_TRANSACTIONS_PER_POLL
     } else {
@@ -248,8 +247,10 @@ fn poll(call: &Call, (id,): (String,)) -> Result<Box<RawValue>, RpcError> {
     let mut limits = ReportLimits { blocks, logs };
     loop {
         let report = report(call, &kind, &position, limits)?;
-        match to_json(&report.changes, max_bytes) {
-            Err(RpcError::ResponseTooBig { .. }) if limits.blocks > 1 || limits.logs > 1 => {
+        match call.node.responses().to_json(&report.changes) {
+            Err(Fault::Rpc(RpcError::ResponseTooBig { .. }))
+                if limits.blocks > 1 || limits.logs > 1 =>
+            {
                 // Halving starts from the actual number of results, because the configured limit
                 // may be much higher.
                 limits.logs = limits.logs.min(report.changes.len());

@@ -10,7 +10,7 @@ use warpline_primitives::{Receipt, RecoveredBlock};
 use warpline_storage::LogQuery;
 
 use super::{
-    Argument, ArgumentError, Call, Fault, Inconsistency, Registry, RpcError, args::Prefixed,
+    Argument, ArgumentError, Call, Fault, Inconsistency, Node, Registry, RpcError, args::Prefixed,
     blocks, search_limits, transactions::RpcLogs,
 };
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
     metrics::{self, SearchWork},
 };
 
-/// Maximum number of addresses, or of topics at one position, in a filter.
+/// The default limit on the addresses in a filter, or the topics at one position, as in Geth.
 const MAX_ALTERNATIVES: usize = 1000;
 
 /// The budget of a search for work that finds no log. One unit is one step through the log index.
@@ -50,6 +50,8 @@ pub(super) enum Scope {
 pub(super) struct LogFilter {
     pub(super) scope: Scope,
     pub(super) query: LogQuery,
+    /// The length of the longest list in the request.
+    alternatives: usize,
 }
 
 #[derive(Debug, Deserialize)]
@@ -85,25 +87,26 @@ struct FilterJson {
 impl Argument for LogFilter {
     fn parse(json: &str) -> Result<Self, ArgumentError> {
         let json: FilterJson = serde_json::from_str(json)?;
-        let check = |found: usize, max: usize| match found > max {
-            true => Err(ArgumentError::TooManyAlternatives { found, max }),
-            false => Ok(()),
-        };
         let addresses = json.address.map(OneOrMany::into_vec).unwrap_or_default();
-        check(addresses.len(), MAX_ALTERNATIVES)?;
+        let mut alternatives = addresses.len();
         let positions = json.topics.unwrap_or_default();
         let mut query = LogQuery {
             addresses: addresses.into_iter().map(|Prefixed(address)| address).collect(),
             ..LogQuery::default()
         };
         sort(&mut query.addresses);
-        check(positions.len(), query.topics.len())?;
+        if positions.len() > query.topics.len() {
+            return Err(ArgumentError::TooManyAlternatives {
+                found: positions.len(),
+                max: query.topics.len(),
+            });
+        }
         for (topics, position) in query.topics.iter_mut().zip(positions) {
-            let alternatives = position.map(OneOrMany::into_vec).unwrap_or_default();
-            check(alternatives.len(), MAX_ALTERNATIVES)?;
+            let listed = position.map(OneOrMany::into_vec).unwrap_or_default();
+            alternatives = alternatives.max(listed.len());
             // `None` if there is a `null` among them. An empty list allows every topic.
-            let alternatives: Option<Vec<_>> = alternatives.into_iter().collect();
-            *topics = alternatives.into_iter().flatten().map(|Prefixed(topic)| topic).collect();
+            let listed: Option<Vec<_>> = listed.into_iter().collect();
+            *topics = listed.into_iter().flatten().map(|Prefixed(topic)| topic).collect();
             sort(topics);
         }
         let scope = match (json.block_hash, json.from_block, json.to_block) {
@@ -111,11 +114,11 @@ impl Argument for LogFilter {
             (None, from, to) => Scope::Range(from, to),
             (Some(_), ..) => return Err(ArgumentError::HashAndRange),
         };
-        Ok(Self { scope, query })
+        Ok(Self { scope, query, alternatives })
     }
 
     fn default_value() -> Option<Self> {
-        Some(Self { scope: Scope::Range(None, None), query: LogQuery::default() })
+        Some(Self { scope: Scope::Range(None, None), query: LogQuery::default(), alternatives: 0 })
     }
 }
 
@@ -125,6 +128,18 @@ fn sort<T: Ord>(alternatives: &mut Vec<T>) {
 }
 
 impl LogFilter {
+    /// Refuses too many addresses or topics. `index` is the position of the filter in the arguments.
+    pub(super) fn check_size(&self, node: &Node, index: usize) -> Result<(), RpcError> {
+        let max = node.settings.log_query_limit.unwrap_or(MAX_ALTERNATIVES);
+        if max == 0 || self.alternatives <= max {
+            return Ok(());
+        }
+        Err(RpcError::Argument {
+            index,
+            problem: ArgumentError::TooManyAlternatives { found: self.alternatives, max },
+        })
+    }
+
     fn matches(&self, log: &alloy_primitives::Log) -> bool {
         let LogQuery { addresses, topics } = &self.query;
         let has_address = addresses.is_empty() || addresses.binary_search(&log.address).is_ok();
@@ -279,6 +294,8 @@ pub(super) struct SearchResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Limit {
     Logs,
+    /// The data of the logs alone would fill a response.
+    Bytes,
     Work,
     Time,
 }
@@ -299,6 +316,7 @@ pub(super) fn search(
     let mut index = view.stored().search_logs(&filter.query, first..=last)?;
     let (mut found, mut number) = (SearchResult::default(), first);
     let (mut blocks, mut block_work, mut next_check) = (0, 0, 0);
+    let mut digits = 0;
     while number <= last {
         let work = index.work() + block_work;
         let is_due = work >= next_check || !found.logs.is_empty();
@@ -319,6 +337,11 @@ pub(super) fn search(
         (blocks, block_work) = (blocks + u64::from(number <= written), block_work + work);
         if !found.logs.is_empty() && found.logs.len() + more.len() > max {
             found.stopped_after = Some((number - 1, Limit::Logs));
+            break;
+        }
+        digits += more.iter().map(|log| 2 * log.data().data.len()).sum::<usize>();
+        if !found.logs.is_empty() && digits > call.limits().response_bytes() as usize {
+            found.stopped_after = Some((number - 1, Limit::Bytes));
             break;
         }
         found.logs.extend(more);
@@ -369,6 +392,10 @@ pub(super) fn all(call: &Call, filter: &LogFilter) -> Result<Vec<rpc::Log>, Faul
             Ok([before_fork(&view, filter, range)?, found.logs].into_iter().flatten().collect())
         }
         Some((last, Limit::Logs)) => Err(RpcError::TooManyLogs { max, from, last }.into()),
+        Some((_, Limit::Bytes)) => {
+            Err(RpcError::ResponseTooBig { max_bytes: call.limits().response_bytes() as usize }
+                .into())
+        }
         Some((last, Limit::Work)) => {
             Err(search_limits::limit_exceeded("the work limit", from, last))
         }
@@ -402,6 +429,7 @@ pub(super) fn before_fork(
 }
 
 fn logs(call: &Call, (filter,): (LogFilter,)) -> Result<Vec<rpc::Log>, Fault> {
+    filter.check_size(&call.node, 0)?;
     all(call, &filter)
 }
 
@@ -434,12 +462,6 @@ mod tests {
 
     #[test]
     fn large_and_contradictory_filters_are_refused() {
-        let addresses = |count| {
-            let addresses = vec![format!("\"{}\"", Address::ZERO); count].join(",");
-            LogFilter::parse(&format!(r#"{{"address":[{addresses}]}}"#))
-        };
-        assert!(addresses(1000).is_ok());
-        assert!(addresses(1001).is_err());
         assert!(LogFilter::parse(r#"{"topics":[null,null,null,null,null]}"#).is_err());
         let hash = B256::ZERO;
         let both = format!(r#"{{"blockHash":"{hash}","fromBlock":"0x1"}}"#);

@@ -12,16 +12,18 @@ use alloy_rpc_types_trace::{
         BlockDetails, InternalIssuance, InternalOperation, OperationType, OtsBlock,
         OtsBlockTransactions,
     },
+    parity::RewardType,
 };
 use serde_json::{Value, json};
-use warpline_calls::{InspectOptions, TracerOutput};
+use warpline_calls::TracerOutput;
 use warpline_primitives::StateSource as _;
 
 use super::{
-    Argument, ArgumentError, Call, Fault, Parent, Quantity, Registry, RpcError,
+    Argument, ArgumentError, Call, Fault, Quantity, Registry, RpcError,
     blocks::{self, RpcBlock, find},
     parity::rewards,
-    transactions::{RpcTransaction, find_for_trace, receipts_of, rpc_receipts},
+    traces::traced_transaction,
+    transactions::{RpcTransaction, receipts_of, rpc_receipts},
 };
 use receipts::with_receipts;
 
@@ -86,8 +88,9 @@ pub(crate) fn block_details<Id: Into<BlockId>>(
         U256::from(it.gas_used) * U256::from(it.effective_gas_price)
     };
     let rewards = rewards(&block, &rules);
-    let sum = |kind| rewards.iter().filter(|it| it.2 == kind).map(|it| it.1).sum::<U256>();
-    let (block_reward, uncle_reward) = (sum("block"), sum("uncle"));
+    let sum =
+        |kind| rewards.iter().filter(|it| it.reward_type == kind).map(|it| it.value).sum::<U256>();
+    let (block_reward, uncle_reward) = (sum(RewardType::Block), sum(RewardType::Uncle));
     let issuance =
         InternalIssuance { block_reward, uncle_reward, issuance: block_reward + uncle_reward };
     let block: RpcBlock = blocks::rpc_block(&block, false);
@@ -127,16 +130,9 @@ pub(crate) fn block_transactions(
 
 /// Traces the calls of a transaction. `None` if it is not part of the chain.
 fn frame(call: &Call, hash: B256) -> Result<Option<CallFrame>, RpcError> {
-    let view = call.view();
-    let Some((block, index)) = find_for_trace(call, &view, hash)? else { return Ok(None) };
-    let Parent { state, engine } = Parent::of(call, &view, &block.header)?;
     let tracer = GethDebugTracingOptions::call_tracer(CallConfig::default());
-    let deadline = call.deadline.within(call.limits().evm_time());
-    let memory = Some(&call.node.trace_memory);
-    let limits = InspectOptions { deadline: Some(deadline.at()), cancellation: None, memory };
-    let trace = crate::rollup::trace_transaction(&engine, &block, &state, index, &tracer, limits);
-    match &*trace.map_err(|error| RpcError::of_trace(error, deadline))? {
-        TracerOutput::Geth(GethTrace::CallTracer(frame)) => Ok(Some(frame.clone())),
+    match traced_transaction(call, hash, &tracer)?.map(|it| it.trace.into_trace()) {
+        Some(TracerOutput::Geth(GethTrace::CallTracer(frame))) => Ok(Some(frame)),
         _ => Ok(None),
     }
 }

@@ -28,7 +28,7 @@ use super::{
     node::sync_status,
     pending,
     position::{self, BlockRef, Position, Report, ReportLimits},
-    stored_filter::{FilterBudget, StoredFilter},
+    stored_filter::StoredFilter,
     transactions::{extended_receipts, receipts_of},
 };
 use crate::{
@@ -37,10 +37,11 @@ use crate::{
 
 /// Changes that are read at a time. They stay in memory until the client reads them.
 const REPORT_LIMITS: ReportLimits = ReportLimits { blocks: 256, logs: 1000 };
-/// A search for logs skips blocks without matches, so it needs no limit of blocks.
-const LOG_LIMITS: ReportLimits = ReportLimits { blocks: u64::MAX, ..REPORT_LIMITS };
 /// Upper bound on the transactions of a subscription to receipts, as in Geth.
 const MAX_RECEIPT_HASHES: usize = 200;
+/// The time after which a subscription tries again to find memory for its notifications.
+const MEMORY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The time between two checks whether a sync has started or ended.
 const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -111,7 +112,7 @@ enum Kind {
 }
 
 impl Kind {
-    fn parse(params: &Params<'_>, budget: &FilterBudget) -> Result<Self, RpcError> {
+    fn parse(params: &Params<'_>, node: &Node) -> Result<Self, RpcError> {
         type Options = Option<Json<Box<RawValue>>>;
         let (kind, options) = <(String, Options)>::parse(params.as_str())?;
         match kind.as_str() {
@@ -135,7 +136,8 @@ impl Kind {
                 if let Scope::Block(_) = filter.scope {
                     return Err(RpcError::FilterOfOneBlock);
                 }
-                Ok(Self::Chain(Topic::Logs(StoredFilter::new(filter, budget)?)))
+                filter.check_size(node, 1)?;
+                Ok(Self::Chain(Topic::Logs(StoredFilter::new(filter, &node.filter_budget)?)))
             }
             _ => Err(RpcError::UnknownSubscription),
         }
@@ -150,7 +152,7 @@ async fn subscribe(
     node: Arc<Node>,
     extensions: Extensions,
 ) -> Result<(), SubscriptionError> {
-    let kind = match Kind::parse(&params, &node.filter_budget) {
+    let kind = match Kind::parse(&params, &node) {
         Ok(kind) => kind,
         Err(error) => {
             pending.reject(error).await;
@@ -158,7 +160,7 @@ async fn subscribe(
         }
     };
     drop(params);
-    let flow_control = FlowControl::of(&extensions).unwrap_or_default();
+    let flow_control = FlowControl::of(&extensions);
     // The receiver exists before the client gets an answer, so the client misses no later event.
     let events = node.context.events.subscribe();
     let feed = match kind {
@@ -224,12 +226,21 @@ fn to_json(changes: impl IntoIterator<Item = impl Serialize>) -> Result<Notifica
     changes.into_iter().map(|change| to_raw_value(&change).map_err(RpcError::Serialize)).collect()
 }
 
+fn size_of_all(notifications: &Notifications) -> usize {
+    notifications.iter().map(|json| json.get().len()).sum()
+}
+
 impl Topic {
     /// Reads the changes after `position` from the chain.
-    fn report(&self, call: &Call, position: &Position) -> Result<Report<Notifications>, RpcError> {
+    fn report(
+        &self,
+        call: &Call,
+        position: &Position,
+        limits: ReportLimits,
+    ) -> Result<Report<Notifications>, RpcError> {
         match self {
             Self::Heads => {
-                let report = position::new_headers(call, position, REPORT_LIMITS)?;
+                let report = position::new_headers(call, position, limits)?;
                 let headers = report.changes.into_iter();
                 let headers = headers.map(|stored| rpc_header(stored.header, stored.hash));
                 Ok(Report { changes: to_json(headers)?, position: report.position })
@@ -250,7 +261,9 @@ impl Topic {
                 Ok(Report { changes, position: report.position })
             }
             Self::Logs(filter) => {
-                let report = position::new_logs(call, position, filter.filter(), LOG_LIMITS)?;
+                // A search for logs skips blocks without matches, so it needs no limit of blocks.
+                let limits = ReportLimits { blocks: u64::MAX, ..limits };
+                let report = position::new_logs(call, position, filter.filter(), limits)?;
                 Ok(Report { changes: to_json(report.changes)?, position: report.position })
             }
         }
@@ -282,16 +295,21 @@ struct Client {
 }
 
 impl Client {
-    async fn send(&self, notifications: Notifications) -> Result<(), Ended> {
-        let mut response = self.flow_control.new_response();
-        response.add(notifications.iter().map(|json| json.get().len()).sum());
+    /// Sends all notifications, or none if they do not fit into the memory now. Returns whether they did.
+    async fn send(&self, notifications: Notifications) -> Result<bool, Ended> {
+        let mut unsent = size_of_all(&notifications);
+        if !self.flow_control.try_queue(unsent) {
+            return Ok(false);
+        }
         for json in notifications {
             let bytes = json.get().len();
-            self.sink.send(json).await.map_err(|_| Ended::Closed)?;
-            // The few bytes that jsonrpsee adds around the notification are not counted.
-            response.finish_part(bytes);
+            if self.sink.send(json).await.is_err() {
+                self.flow_control.dequeue(unsent);
+                return Err(Ended::Closed);
+            }
+            unsent -= bytes;
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Sends new transactions until the client ends the subscription.
@@ -316,7 +334,9 @@ impl Client {
                     };
                     self.send(read(node, find).await?).await?;
                 }
-                Ok(hashes) => self.send(to_json(hashes.iter().map(|(hash, _)| hash))?).await?,
+                Ok(hashes) => {
+                    self.send(to_json(hashes.iter().map(|(hash, _)| hash))?).await?;
+                }
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return Ok(()),
             }
@@ -328,9 +348,12 @@ impl Client {
         let mut was_syncing = None;
         loop {
             let status = sync_status(&node.context.reader);
-            if was_syncing.replace(status.is_some()) != Some(status.is_some()) {
+            let is_syncing = Some(status.is_some());
+            if was_syncing != is_syncing {
                 let started = status.map(|status| json!({ "syncing": true, "status": status }));
-                self.send(to_json([started.unwrap_or(json!(false))])?).await?;
+                if self.send(to_json([started.unwrap_or(json!(false))])?).await? {
+                    was_syncing = is_syncing;
+                }
             }
             if let Ok(closed) = tokio::time::timeout(SYNC_POLL_INTERVAL, self.closed()).await {
                 return closed;
@@ -365,12 +388,12 @@ impl Subscription {
                 Err(RecvError::Lagged(_)) => None,
                 Err(RecvError::Closed) => return Ok(()),
             };
-            match notifications {
-                Some((notifications, last)) => {
-                    self.client.send(notifications).await?;
-                    self.position.advance(last);
-                }
-                None => self.catch_up().await?,
+            if let Some((notifications, last)) = notifications
+                && self.client.send(notifications).await?
+            {
+                self.position.advance(last);
+            } else {
+                self.catch_up().await?;
             }
         }
     }
@@ -383,11 +406,11 @@ impl Subscription {
         &self,
         event: Arc<ChainEvent>,
     ) -> Result<Option<(Notifications, BlockRef)>, RpcError> {
-        let Some(last) = self.position.after(&event) else {
+        if !event.removed.is_empty() {
             // Catching up may need the removed blocks.
             self.node.removed_blocks.add(&event);
-            return Ok(None);
-        };
+        }
+        let Some(last) = self.position.after(&event) else { return Ok(None) };
         let notifications = match &self.topic {
             Topic::Heads => {
                 let headers = event.added.iter().map(|block| &block.block);
@@ -410,14 +433,7 @@ impl Subscription {
                     return Ok(Some((Notifications::new(), last)));
                 }
                 let filter = Arc::clone(filter);
-                let search = move |call: Call| {
-                    let logs = logs_of(&event, &filter)?;
-                    if logs.is_none() {
-                        call.node.removed_blocks.add(&event);
-                    }
-                    Ok(logs)
-                };
-                read(&self.node, search).await?
+                read(&self.node, move |_| logs_of(&event, &filter)).await?
             }
         };
         Ok(notifications.map(|notifications| (notifications, last)))
@@ -429,15 +445,29 @@ impl Subscription {
     /// Only one subscription of a connection catches up at a time, and only while the client reads.
     async fn catch_up(&mut self) -> Result<(), Ended> {
         let _permit = self.client.flow_control.start_catch_up().await;
+        let mut limits = REPORT_LIMITS;
         loop {
             tokio::select! {
                 () = self.client.flow_control.wait_for_room() => {}
                 closed = self.client.closed() => return closed,
             }
             let (topic, position) = (self.topic.clone(), self.position);
-            let report = read(&self.node, move |call| topic.report(&call, &position)).await?;
+            let report =
+                read(&self.node, move |call| topic.report(&call, &position, limits)).await?;
             let is_complete = report.position.last == self.position.last;
-            self.client.send(report.changes).await?;
+            let max_bytes = self.node.memory.messages.largest_message();
+            if limits.logs == 1 && size_of_all(&report.changes) > max_bytes {
+                return Err(RpcError::ResponseTooBig { max_bytes }.into());
+            }
+            if !self.client.send(report.changes).await? {
+                limits = ReportLimits { blocks: 1, logs: 1 };
+                if let Ok(closed) =
+                    tokio::time::timeout(MEMORY_RETRY_INTERVAL, self.client.closed()).await
+                {
+                    return closed;
+                }
+                continue;
+            }
             self.position = report.position;
             if is_complete {
                 return Ok(());

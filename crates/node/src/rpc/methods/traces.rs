@@ -4,36 +4,38 @@
 //! serializes its traces immediately, because a trace in memory is many times larger than its JSON.
 //! Tracing stops when the JSON exceeds the maximum size of a response.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use alloy_eips::BlockId;
 use alloy_primitives::{B256, Bytes};
 use alloy_rpc_types_eth::state::StateOverride;
 use alloy_rpc_types_trace::geth::GethDebugTracingOptions;
 use parking_lot::Mutex;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use warpline_calls::{BadTracer, CallOptions, HeldTrace, InspectOptions, TraceError};
+use warpline_calls::{
+    BadTracer, CallOptions, HeldTrace, HeldTransaction, InspectOptions, TraceError,
+};
 use warpline_engine::Cancellation;
+use warpline_limits::Reservation;
 use warpline_primitives::RecoveredBlock;
 use warpline_storage::StorageError;
 
 use super::{
-    ArgumentError, BoundedJson, Call, CallContext, Deadline, NumberOrTag, Overrides, Parent,
-    Registry, Request, RpcError, blocks, calls,
+    Answer, ArgumentError, BoundedJson, Call, CallContext, Deadline, Fault, NumberOrTag, Overrides,
+    Parent, Registry, Request, RpcError, blocks, calls,
     execution::{StateInBlock, block_with_parent},
-    to_json,
     transactions::find_for_trace,
 };
-use crate::{chain::ExpectedReads, rollup};
+use crate::{chain::ExpectedReads, rollup, rpc::memory::no_memory};
 
 pub(super) fn register(methods: &mut Registry) {
     methods
-        .heavy("debug_traceTransaction", trace_transaction)
-        .heavy("debug_traceCall", trace_call)
-        .heavy("debug_traceBlockByNumber", trace_block_by::<NumberOrTag>)
-        .heavy("debug_traceBlockByHash", trace_block_by::<B256>)
-        .heavy("debug_traceBlock", trace_block);
+        .serializing("debug_traceTransaction", trace_transaction)
+        .serializing("debug_traceCall", trace_call)
+        .serializing("debug_traceBlockByNumber", trace_block_by::<NumberOrTag>)
+        .serializing("debug_traceBlockByHash", trace_block_by::<B256>)
+        .serializing("debug_traceBlock", trace_block);
 }
 
 /// The argument with the options of a trace.
@@ -98,31 +100,33 @@ fn duration(text: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(seconds).ok().filter(|_| !text.is_empty())
 }
 
-pub(super) fn trace_transaction(
+fn trace_transaction(call: &Call, (hash, options): (B256, Options)) -> Answer {
+    let traced = traced_transaction(call, hash, &or_default(options))?;
+    call.node.responses().to_json(&traced.ok_or(RpcError::UnknownTransaction(hash))?.trace)
+}
+
+/// The trace of the transaction at `index` of `block`.
+pub(super) struct Traced {
+    pub(super) block: Arc<RecoveredBlock>,
+    pub(super) index: usize,
+    pub(super) trace: HeldTrace,
+}
+
+/// Traces a transaction. `None` if it is not part of the chain.
+pub(super) fn traced_transaction(
     call: &Call,
-    (hash, options): (B256, Options),
-) -> Result<Box<RawValue>, RpcError> {
-    let options = or_default(options);
-    let deadline = deadline(call, &options, 1, call.limits().evm_time())?;
+    hash: B256,
+    options: &GethDebugTracingOptions,
+) -> Result<Option<Traced>, RpcError> {
+    let deadline = deadline(call, options, 1, call.limits().evm_time())?;
     let view = call.view();
-    let (block, index) =
-        find_for_trace(call, &view, hash)?.ok_or(RpcError::UnknownTransaction(hash))?;
+    let Some((block, index)) = find_for_trace(call, &view, hash)? else { return Ok(None) };
     let Parent { state, engine, .. } = Parent::of(call, &view, &block.header)?;
     let memory = Some(&call.node.trace_memory);
     let limits = InspectOptions { deadline: Some(deadline.at()), cancellation: None, memory };
-    let trace = rollup::trace_transaction(&engine, &block, &state, index, &options, limits);
-    trace_response(call, trace, &options, deadline)
-}
-
-/// Serializes a trace, and then releases its share of the tracers' memory budget.
-fn trace_response(
-    call: &Call,
-    trace: Result<HeldTrace, TraceError<StorageError>>,
-    options: &GethDebugTracingOptions,
-    deadline: Deadline,
-) -> Result<Box<RawValue>, RpcError> {
+    let trace = rollup::trace_transaction(&engine, &block, &state, index, options, limits);
     let trace = trace.map_err(|error| trace_error(error, options, deadline))?;
-    to_json(&*trace, call.limits().response_bytes() as usize)
+    Ok(Some(Traced { block, index, trace }))
 }
 
 /// Converts the error of a trace, and adds the name of an unknown tracer.
@@ -143,7 +147,7 @@ fn trace_error(
 pub(super) fn trace_call(
     call: &Call,
     (request, block, options): (Request, Option<BlockId>, Option<BoundedJson<CallTraceOptions>>),
-) -> Result<Box<RawValue>, RpcError> {
+) -> Answer {
     let options = options.map_or_else(Default::default, |BoundedJson(options)| options);
     let CallTraceOptions { options, mut state_overrides, block_overrides, tx_index } = options;
     let block_overrides = block_overrides.map(Overrides::for_call).transpose()?;
@@ -170,26 +174,30 @@ pub(super) fn trace_call(
             rollup::trace_call_within(&engine, position, &state, &request, &options, call_options)
         }
     };
-    trace_response(call, trace, &options, deadline)
+    call.node.responses().to_json(&trace.map_err(|error| trace_error(error, &options, deadline))?)
 }
 
-/// The serialized traces of a block's transactions, in block order.
-pub(super) type Traces = Vec<Box<RawValue>>;
-
-fn trace_block_by<Id: Into<BlockId>>(
-    call: &Call,
-    (id, options): (Id, Options),
-) -> Result<Traces, RpcError> {
+fn trace_block_by<Id: Into<BlockId>>(call: &Call, (id, options): (Id, Options)) -> Answer {
+    let options = or_default(options);
     match block_with_parent(call, id.into()) {
-        // Indexers trace from block 0 on, so a development node returns no error for genesis.
-        Err(RpcError::NoParent) if !call.node.follows_geth() => Ok(Traces::new()),
-        found => found.and_then(|(block, parent)| traces(call, &block, &parent, options)),
+        // Indexers trace from block 0 on, and name a tracer. Without one, the tests of execution-apis demand an error.
+        Err(RpcError::NoParent) if options.tracer.is_some() || !call.node.follows_geth() => {
+            call.node.responses().to_json(&[(); 0])
+        }
+        found => {
+            let (block, parent) = found?;
+            block_response(call, &block, &parent, &options, named)
+        }
     }
+}
+
+const fn named(hash: B256, result: HeldTrace) -> HeldTransaction {
+    HeldTransaction::Success { result, tx_hash: Some(hash) }
 }
 
 /// Traces a block that the client sends. Its parent must be part of the chain, and its header must
 /// be valid: otherwise the client could give the block any amount of gas.
-fn trace_block(call: &Call, (rlp, options): (Bytes, Options)) -> Result<Traces, RpcError> {
+fn trace_block(call: &Call, (rlp, options): (Bytes, Options)) -> Answer {
     let invalid = |problem| RpcError::Argument { index: 0, problem };
     let block = rollup::decode_block(&rlp, call.context().rules().rules_at_genesis());
     let block = block.map_err(|problem| invalid(problem.into()))?;
@@ -200,84 +208,84 @@ fn trace_block(call: &Call, (rlp, options): (Bytes, Options)) -> Result<Traces, 
     rules
         .validate_header(&block.header, &parent_header)
         .map_err(|problem| invalid(ArgumentError::Header(Box::new(problem))))?;
-    traces(call, &block, &parent, options)
+    block_response(call, &block, &parent, &or_default(options), named)
 }
 
-pub(crate) fn traces(
+/// Traces the transactions of `block` in parallel. `each` gets the index and the trace of each, on any thread.
+pub(crate) fn traced_block<T: Send>(
+    call: &Call,
+    (block, parent): (&RecoveredBlock, &Parent),
+    options: &GethDebugTracingOptions,
+    cancellation: Option<&Cancellation>,
+    each: impl Fn(usize, HeldTrace) -> T + Sync,
+) -> Result<Vec<T>, RpcError> {
+    let deadline = deadline(call, options, 1, call.limits().call_time())?;
+    let memory = Some(&call.node.trace_memory);
+    let limits = InspectOptions { deadline: Some(deadline.at()), cancellation, memory };
+    let traces = rollup::trace_block(&parent.engine, block, &parent.state, options, limits, each);
+    traces.map_err(|error| trace_error(error, options, deadline))
+}
+
+/// Lists the traces of a block. `entry` joins the hash and the trace of a transaction.
+pub(super) fn block_response<T: Serialize>(
     call: &Call,
     block: &RecoveredBlock,
     parent: &Parent,
-    options: Options,
-) -> Result<Traces, RpcError> {
-    let options = or_default(options);
-    let deadline = deadline(call, &options, 1, call.limits().call_time())?;
-    let response = TracesResponse::new(call.limits().response_bytes() as usize);
-    let limits = InspectOptions {
-        deadline: Some(deadline.at()),
-        cancellation: Some(&response.cancellation),
-        memory: Some(&call.node.trace_memory),
-    };
-    let traces = rollup::trace_block_with(
-        &parent.engine,
-        block,
-        &parent.state,
-        &options,
-        limits,
-        |_, trace| response.add(|max_bytes| to_json(&trace, max_bytes)),
+    options: &GethDebugTracingOptions,
+    entry: fn(B256, HeldTrace) -> T,
+) -> Answer {
+    let responses = call.node.responses();
+    let response = TracesResponse::new(
+        call.limits().response_bytes() as usize,
+        call.node.memory.traces.reserve(),
     );
-    if let Some(error) = response.failure.into_inner() {
-        return Err(error);
+    let each = |index: usize, trace| {
+        response.add(responses.to_json(&entry(*block.transactions[index].tx_hash(), trace)))
+    };
+    let traces = traced_block(call, (block, parent), options, Some(&response.cancellation), each);
+    if let Some(fault) = response.failure.lock().take() {
+        return Err(fault);
     }
-    let traces = traces.map_err(|error| trace_error(error, &options, deadline))?;
     // A trace is `None` only after a failure.
-    Ok(traces.into_iter().flatten().collect())
+    responses.to_json(&traces?)
 }
 
 /// The shared state of the threads that serialize the traces of a block.
 #[derive(Debug)]
 struct TracesResponse {
-    bytes_left: Mutex<usize>,
+    /// Counts the JSON of the finished traces.
+    memory: Mutex<Reservation>,
     max_bytes: usize,
     /// The first failure.
-    failure: Mutex<Option<RpcError>>,
+    failure: Mutex<Option<Fault>>,
     /// Stops all threads after a failure.
     cancellation: Cancellation,
 }
 
 impl TracesResponse {
-    fn new(max_bytes: usize) -> Self {
+    fn new(max_bytes: usize, memory: Reservation) -> Self {
         Self {
-            bytes_left: Mutex::new(max_bytes),
+            memory: Mutex::new(memory),
             max_bytes,
             failure: Mutex::default(),
             cancellation: Cancellation::default(),
         }
     }
 
-    /// Returns the JSON that `serialize` makes with a given maximum size, or `None` after a
-    /// failure.
-    fn add(
-        &self,
-        serialize: impl FnOnce(usize) -> Result<Box<RawValue>, RpcError>,
-    ) -> Option<Box<RawValue>> {
-        let too_big = || RpcError::ResponseTooBig { max_bytes: self.max_bytes };
-        let max_bytes = *self.bytes_left.lock();
-        let json = serialize(max_bytes).and_then(|json| {
-            // Other threads may have used some of the bytes in the meantime.
-            let mut left = self.bytes_left.lock();
-            *left = left.checked_sub(json.get().len()).ok_or_else(too_big)?;
-            Ok(json)
-        });
-        json.map_err(|error| {
-            let error = match error {
-                // The error names the limit of the whole response, and not the remaining bytes.
-                RpcError::ResponseTooBig { .. } => too_big(),
-                error => error,
-            };
-            self.failure.lock().get_or_insert(error);
-            self.cancellation.cancel();
-        })
-        .ok()
+    /// Counts and returns the JSON of one trace. `None` after a failure.
+    fn add(&self, json: Answer) -> Option<Box<RawValue>> {
+        let mut memory = self.memory.lock();
+        let fault = match json {
+            Ok(json) if memory.bytes() + json.get().len() > self.max_bytes => {
+                RpcError::ResponseTooBig { max_bytes: self.max_bytes }.into()
+            }
+            Ok(json) if memory.grow(json.get().len()) => return Some(json),
+            Ok(_) => Fault::Other(no_memory()),
+            Err(fault) => fault,
+        };
+        self.failure.lock().get_or_insert(fault);
+        self.cancellation.cancel();
+        None
     }
 }
 
@@ -299,12 +307,13 @@ mod tests {
 
     #[test]
     fn tracing_stops_when_the_response_is_full() {
-        let response = TracesResponse::new(10);
-        let five_bytes = |max_bytes| to_json(&"abc", max_bytes);
-        assert!(response.add(five_bytes).is_some() && response.add(five_bytes).is_some());
+        let response =
+            TracesResponse::new(10, warpline_limits::MemoryBudget::unlimited().reserve());
+        let five_bytes = || Ok(RawValue::FALSE.to_owned());
+        assert!(response.add(five_bytes()).is_some() && response.add(five_bytes()).is_some());
         assert!(!response.cancellation.is_cancelled());
-        assert!(response.add(five_bytes).is_none() && response.cancellation.is_cancelled());
+        assert!(response.add(five_bytes()).is_none() && response.cancellation.is_cancelled());
         let failure = response.failure.into_inner();
-        assert!(matches!(failure, Some(RpcError::ResponseTooBig { max_bytes: 10 })));
+        assert!(matches!(failure, Some(Fault::Rpc(RpcError::ResponseTooBig { max_bytes: 10 }))));
     }
 }

@@ -51,7 +51,9 @@ impl Access {
             self.has_page && own.is_some_and(|own| own.eq_ignore_ascii_case(origin))
         };
         match header("origin") {
-            Some(origin) if !allows_origin(origins, origin) && !is_own(origin) => {
+            Some(origin)
+                if !is_tool(origin) && !allows_origin(origins, origin) && !is_own(origin) =>
+            {
                 Err(HttpRejection::Origin)
             }
             _ => Ok(()),
@@ -65,6 +67,13 @@ impl Access {
         is_address(host)
             || self.hosts.iter().any(|allowed| allowed == ANY || allowed.eq_ignore_ascii_case(name))
     }
+}
+
+/// Whether `origin` is a program's name, as titanoboa sends it. A browser sends only a URL or `null` (RFC 6454).
+fn is_tool(origin: &str) -> bool {
+    let is_name =
+        origin.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./ ".contains(&byte));
+    is_name && !origin.is_empty() && !origin.eq_ignore_ascii_case("null")
 }
 
 fn without_port(host: &str) -> &str {
@@ -133,7 +142,10 @@ mod tests {
         assert_eq!(check(&[]), Ok(()));
         assert_eq!(check(&[("origin", "https://good.example")]), Ok(()));
         assert_eq!(check(&[("origin", "https://evil.example")]), Err(HttpRejection::Origin));
-        assert_eq!(check(&[("origin", "null")]), Err(HttpRejection::Origin));
+        for page in ["null", "", "file://", "moz-extension://a", "http://bücher.example"] {
+            assert_eq!(check(&[("origin", page)]), Err(HttpRejection::Origin), "{page}");
+        }
+        assert_eq!(check(&[("origin", "Titanoboa")]), Ok(()));
         let upgrade = [("connection", "upgrade"), ("upgrade", "websocket")];
         assert_eq!(check(&upgrade), Ok(()));
         let page = [upgrade[0], upgrade[1], ("origin", "https://good.example")];

@@ -5,7 +5,7 @@
 
 use std::{borrow::Cow, fmt, pin::pin, time::Duration};
 
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use http_body_util::BodyExt as _;
 use hyper::{
     Method,
     body::{Body, Bytes, Incoming},
@@ -16,51 +16,58 @@ use serde::{
     de::{SeqAccess, Visitor},
 };
 use serde_json::{Value, value::RawValue};
-use tower::BoxError;
+use warpline_limits::{MemoryBudget, Reservation};
 
-use super::rejection::HttpRejection;
+use super::{
+    flow_control::FlowControl,
+    rejection::HttpRejection,
+    request_buffer::{Refusal, RequestBuffer},
+};
 
 /// Time limit for the whole body to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns the request with its body in memory, at most `limit` bytes.
+/// Returns the request with its body of at most `limit` bytes, and the reservation to keep until it is answered.
 pub(super) async fn read(
     request: HttpRequest<Incoming>,
     limit: u32,
-) -> Result<HttpRequest<Vec<u8>>, HttpRejection> {
+    flow_control: &FlowControl,
+) -> Result<(HttpRequest<Vec<u8>>, Reservation), HttpRejection> {
     let (parts, body) = request.into_parts();
     if parts.method != Method::POST {
         // jsonrpsee refuses other methods without reading the body.
-        return Ok(HttpRequest::from_parts(parts, Vec::new()));
+        return Ok((HttpRequest::from_parts(parts, Vec::new()), flow_control.memory().reserve()));
     }
-    let body = collect(body, limit, BODY_TIMEOUT).await?;
-    Ok(HttpRequest::from_parts(parts, body))
+    flow_control.client().set_uploading(true);
+    let body = collect(body, limit, flow_control.memory(), BODY_TIMEOUT).await;
+    flow_control.client().set_uploading(false);
+    body.map(|(body, memory)| (HttpRequest::from_parts(parts, body), memory))
 }
 
-async fn collect<B>(body: B, limit: u32, timeout: Duration) -> Result<Vec<u8>, HttpRejection>
-where
-    B: Body<Data = Bytes, Error: Into<BoxError>>,
-{
-    if body.size_hint().lower() > u64::from(limit) {
-        return Err(HttpRejection::BodyTooLarge { limit });
-    }
-    // One buffer, because a list of tiny chunks would take many times their size.
-    let mut bytes = Vec::with_capacity(usize::try_from(body.size_hint().lower()).unwrap_or(0));
-    let read = async move {
-        let mut body = pin!(Limited::new(body, limit as usize));
-        while let Some(frame) = body.frame().await {
-            bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+async fn collect(
+    body: impl Body<Data = Bytes>,
+    limit: u32,
+    memory: &MemoryBudget,
+    timeout: Duration,
+) -> Result<(Vec<u8>, Reservation), HttpRejection> {
+    let mut buffer = RequestBuffer::new(limit, memory);
+    buffer.expect(body.size_hint().lower());
+    let read = async {
+        let mut body = pin!(body);
+        // A lack of memory does not end the loop, because a client reads the error only after it has sent its body.
+        while !buffer.is_too_long()
+            && let Some(frame) = body.frame().await
+        {
+            let frame = frame.map_err(|_| HttpRejection::BodyIncomplete)?;
+            buffer.extend(&frame.into_data().unwrap_or_default());
         }
-        Ok::<_, BoxError>(bytes)
+        Ok(())
     };
-    match tokio::time::timeout(timeout, read).await {
-        Ok(Ok(body)) => Ok(body),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            Err(HttpRejection::BodyTooLarge { limit })
-        }
-        Ok(Err(_)) => Err(HttpRejection::BodyIncomplete),
-        Err(_) => Err(HttpRejection::BodyTimeout),
-    }
+    tokio::time::timeout(timeout, read).await.unwrap_or(Err(HttpRejection::BodyTimeout))?;
+    buffer.finish().map_err(|refusal| match refusal {
+        Refusal::TooLong => HttpRejection::BodyTooLarge { limit },
+        Refusal::NoMemory => HttpRejection::NoMemory,
+    })
 }
 
 /// Whether jsonrpsee supports the ids of all calls in `body`. Returns true for malformed requests,
@@ -145,6 +152,7 @@ mod tests {
 
     use http_body_util::Full;
     use hyper::body::Frame;
+    use tower::BoxError;
 
     use super::*;
 
@@ -185,13 +193,11 @@ mod tests {
     #[tokio::test]
     async fn large_and_late_bodies_are_refused() {
         let body = |length| Full::new(Bytes::from(vec![b' '; length]));
-        let collected = collect(body(10), 10, BODY_TIMEOUT).await;
-        assert_eq!(collected.map(|body| body.len()), Ok(10));
-        assert_eq!(
-            collect(body(11), 10, BODY_TIMEOUT).await,
-            Err(HttpRejection::BodyTooLarge { limit: 10 })
-        );
-        let collected = collect(Missing, 10, Duration::from_millis(1)).await;
-        assert_eq!(collected, Err(HttpRejection::BodyTimeout));
+        let memory = &MemoryBudget::unlimited();
+        assert_eq!(collect(body(10), 10, memory, BODY_TIMEOUT).await.unwrap().0.len(), 10);
+        let collected = collect(body(11), 10, memory, BODY_TIMEOUT).await;
+        assert_eq!(collected.unwrap_err(), HttpRejection::BodyTooLarge { limit: 10 });
+        let collected = collect(Missing, 10, memory, Duration::from_millis(1)).await;
+        assert_eq!(collected.unwrap_err(), HttpRejection::BodyTimeout);
     }
 }

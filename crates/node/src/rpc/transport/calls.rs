@@ -20,7 +20,12 @@ use serde_json::value::RawValue;
 use tower::Layer;
 
 use super::{flow_control::FlowControl, precheck::LimitError};
-use crate::{config::RpcLimits, dialect::Dialect, metrics, rpc::codes::TIMED_OUT};
+use crate::{
+    config::RpcLimits,
+    dialect::Dialect,
+    metrics,
+    rpc::{codes::TIMED_OUT, memory::no_memory},
+};
 
 /// Sends the transactions of a batch together. Takes the parameters of each call of [`SEND_METHOD`], and
 /// returns the hash or the error of each.
@@ -123,7 +128,11 @@ impl Calls {
     /// Answers an HTTP body that is one valid call of an ordinary method. Returns `None` for all other bodies.
     ///
     /// jsonrpsee would give the same answer, after it has built a service and has copied the body.
-    pub(super) async fn answer_single(&self, body: &[u8]) -> Option<MethodResponse> {
+    pub(super) async fn answer_single(
+        &self,
+        body: &[u8],
+        flow_control: &FlowControl,
+    ) -> Option<MethodResponse> {
         // serde would also deserialize a struct from an array, which here is a batch.
         let body = Some(body).filter(|body| body.starts_with(b"{"))?;
         let request: Request<'_> = serde_json::from_slice(body).ok()?;
@@ -141,7 +150,7 @@ impl Calls {
                 request.extensions,
             )
         };
-        Some(self.answer(request, call).await)
+        Some(flow_control.queue(request.id(), self.answer(request, call).await))
     }
 
     /// Counts and times a request. `call` runs its method, if that is known.
@@ -185,7 +194,7 @@ where
         &self,
         request: Request<'_>,
         time_left: Duration,
-        flow_control: Option<&FlowControl>,
+        flow_control: &FlowControl,
     ) -> MethodResponse {
         let id = request.id();
         let method = self.layer.methods.method(request.method_name());
@@ -196,10 +205,7 @@ where
             return MethodResponse::error(id, timed_out(self.layer.limits.batch_time()));
         }
         let answer = async {
-            let _call = match flow_control {
-                Some(flow_control) => Some(flow_control.start_call_in_batch().await),
-                None => None,
-            };
+            let _call = flow_control.start_call_in_batch().await;
             self.answer(request).await
         };
         tokio::time::timeout(time_left, answer).await.unwrap_or_else(|_| {
@@ -228,13 +234,9 @@ where
     }
 
     /// Answers the calls of a batch one after the other, but sends consecutive transactions
-    /// [together](Self::answer_sends). After the time limit all other calls fail, and the client
-    /// still receives the earlier responses.
-    async fn answer_batch(
-        &self,
-        batch: Batch<'_>,
-        flow_control: Option<&FlowControl>,
-    ) -> MethodResponse
+    /// [together](Self::answer_sends). After the time limit, or without memory, all other calls fail.
+    /// The client still receives the earlier responses.
+    async fn answer_batch(&self, batch: Batch<'_>, flow_control: &FlowControl) -> MethodResponse
     where
         S: RpcServiceT<NotificationResponse = MethodResponse>,
     {
@@ -242,11 +244,15 @@ where
         metrics::batched(batch.len());
         let max_bytes = self.layer.limits.response_bytes() as usize;
         let mut responses = BatchResponseBuilder::new_with_limit(max_bytes);
-        let mut unsent = flow_control.map(FlowControl::new_response);
+        let mut memory = flow_control.memory().reserve();
+        let mut has_memory = true;
         let mut has_notification = false;
         let mut entries = batch.into_iter().peekable();
         while let Some(entry) = entries.next() {
             let answers = match entry {
+                Ok(BatchEntry::Call(request)) if !has_memory => {
+                    vec![MethodResponse::error(request.id(), no_memory())]
+                }
                 Ok(BatchEntry::Call(request)) if self.sends(&request) => {
                     let mut sends = vec![request];
                     let is_send = |entry: &Result<BatchEntry<'_>, _>| matches!(entry, Ok(BatchEntry::Call(request)) if self.sends(request));
@@ -258,7 +264,9 @@ where
                 Ok(BatchEntry::Call(request)) => {
                     let time_left =
                         self.layer.limits.batch_time().saturating_sub(started.elapsed());
-                    vec![self.answer_in_batch(request, time_left, flow_control).await]
+                    let id = request.id();
+                    let response = self.answer_in_batch(request, time_left, flow_control).await;
+                    vec![flow_control.fitting(id, response)]
                 }
                 Ok(BatchEntry::Notification(notification)) => {
                     has_notification = true;
@@ -271,8 +279,10 @@ where
                 }
             };
             for response in answers {
-                if let Some(unsent) = &mut unsent {
-                    unsent.add(response.as_json().get().len());
+                let bytes = response.as_json().get().len();
+                has_memory = has_memory && memory.grow_message(bytes);
+                if !has_memory {
+                    memory.force(bytes);
                 }
                 if let Err(too_big) = responses.append(response) {
                     return too_big;
@@ -282,11 +292,7 @@ where
         if has_notification && responses.is_empty() {
             return MethodResponse::notification();
         }
-        let response = MethodResponse::from_batch(responses.finish());
-        if let Some(unsent) = unsent {
-            unsent.finish(response.as_json().get().len());
-        }
-        response
+        flow_control.queue(Id::Null, MethodResponse::from_batch(responses.finish()))
     }
 }
 
@@ -308,27 +314,21 @@ where
     fn call<'a>(&self, request: Request<'a>) -> impl Future<Output = MethodResponse> + Send + 'a {
         let service = self.clone();
         async move {
-            let Some(flow_control) = FlowControl::of(request.extensions()) else {
-                return service.answer(request).await;
-            };
+            let flow_control = FlowControl::of(request.extensions());
             let _call = flow_control.start_call().await;
+            let id = request.id();
             let response = service.answer(request).await;
             // A subscription sends its response itself.
-            if response.is_method_call() {
-                flow_control.new_response().finish(response.as_json().get().len());
-            }
-            response
+            if response.is_method_call() { flow_control.queue(id, response) } else { response }
         }
     }
 
     fn batch<'a>(&self, mut batch: Batch<'a>) -> impl Future<Output = MethodResponse> + Send + 'a {
         let service = self.clone();
         async move {
-            let Some(flow_control) = FlowControl::of(batch.extensions()) else {
-                return service.answer_batch(batch, None).await;
-            };
+            let flow_control = FlowControl::of(batch.extensions());
             let _batch = flow_control.start_batch().await;
-            service.answer_batch(batch, Some(&flow_control)).await
+            service.answer_batch(batch, &flow_control).await
         }
     }
 

@@ -152,7 +152,8 @@ impl Endpoint {
         }
         let Some(http) = &self.http else { return Ok(HttpRejection::HttpNotServed.response()) };
         let respond = service_fn(|request| async {
-            let request = match body::read(request, self.precheck.max_bytes).await {
+            let read = body::read(request, self.precheck.max_bytes, &flow_control).await;
+            let (mut request, _memory) = match read {
                 Ok(request) => request,
                 Err(rejection) => return Ok(rejection.response()),
             };
@@ -168,12 +169,16 @@ impl Endpoint {
             if let Some(refused) = self.precheck.find_violation(request.body()) {
                 return Ok(refused.http_response());
             }
-            if is_json && let Some(response) = http.calls.0.answer_single(request.body()).await {
+            if is_json
+                && let Some(response) =
+                    http.calls.0.answer_single(request.body(), &flow_control).await
+            {
                 return Ok(from_method_response(response));
             }
             if !body::has_supported_ids(request.body()) {
                 return Ok(HttpRejection::UnsupportedId.response());
             }
+            request.extensions_mut().insert(flow_control.clone());
             http.service().call(request.map(HttpBody::from)).await
         });
         match &self.cors {

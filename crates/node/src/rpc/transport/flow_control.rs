@@ -1,14 +1,14 @@
-//! Flow control of a WebSocket.
+//! Flow control of a connection, and its share of the [memory for clients](crate::rpc::memory).
 //!
-//! A client may send calls without waiting for responses, and may leave responses unread. jsonrpsee
-//! would start all of these calls at once and keep all of these responses in memory. Instead:
+//! A WebSocket's client may send calls without waiting for responses, and may leave responses unread.
+//! jsonrpsee would start all of these calls at once and keep all of these responses in memory. Instead:
 //!
 //! - A connection runs a few calls at a time, and one batch.
-//! - The stream reads nothing more while many calls are open, or while the client does not read.
-//! - No call starts while too many bytes of responses wait to be sent: see
-//!   [`unsent`](super::unsent).
+//! - The stream reads nothing more while many or large calls are open, or while the client does not read.
+//! - No call starts while too many bytes of responses wait to be sent.
 //!
-//! HTTP needs none of this: a connection sends its next request after the last response.
+//! A response counts until the stream has flushed as many bytes. Headers and pings are subtracted too. So the count
+//! may be a little too small, but a call never waits for bytes that do not exist.
 
 use std::{
     sync::{
@@ -18,11 +18,19 @@ use std::{
     task::{Context, Waker},
 };
 
-use jsonrpsee::server::Extensions;
+use jsonrpsee::{
+    server::{Extensions, MethodResponse},
+    types::Id,
+};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use warpline_limits::{MemoryBudget, Reservation, SMALL_MESSAGE_BYTES};
+use warpline_server::Client;
 
-use super::unsent::{ServerUnsent, Unsent, frame_bytes};
+use crate::rpc::memory::no_memory;
+
+/// The bytes of open calls, or of unsent responses, at which a connection waits.
+const MAX_HELD_BYTES: usize = 16 << 20;
 
 /// Calls that one connection runs at a time.
 const MAX_RUNNING_CALLS: usize = 8;
@@ -42,7 +50,11 @@ struct State {
     batch_permit: Arc<Semaphore>,
     /// Held by the one subscription that is reading the blocks that it has missed.
     catch_up_permit: Arc<Semaphore>,
-    unsent: Unsent,
+    client: Client,
+    memory: MemoryBudget,
+    /// The messages of a WebSocket since it last had no open call. jsonrpsee does not say which call has which message.
+    requests: Mutex<Reservation>,
+    unsent: Mutex<Reservation>,
     /// Notifies waiting calls when the client has read something.
     progress: Notify,
     /// Whether a write is waiting for the client to read.
@@ -58,36 +70,40 @@ pub(super) struct OpenCall {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// Counts the bytes of a response as unsent while the response is being built.
-#[derive(Debug)]
-pub(in crate::rpc) struct PendingResponse {
-    state: Arc<State>,
-    bytes: usize,
-}
-
 impl Default for FlowControl {
     fn default() -> Self {
-        Self::new(ServerUnsent::default())
+        Self::new(Client::default(), MemoryBudget::unlimited())
     }
 }
 
 impl FlowControl {
-    pub(super) fn new(server: ServerUnsent) -> Self {
+    pub(super) fn new(client: Client, memory: MemoryBudget) -> Self {
         Self(Arc::new(State {
             open_calls: AtomicUsize::new(0),
             call_permits: Arc::new(Semaphore::new(MAX_RUNNING_CALLS)),
             batch_permit: Arc::new(Semaphore::new(1)),
             catch_up_permit: Arc::new(Semaphore::new(1)),
-            unsent: Unsent::new(server),
+            client,
+            requests: Mutex::new(memory.reserve()),
+            unsent: Mutex::new(memory.reserve()),
+            memory,
             progress: Notify::new(),
             is_blocked: AtomicBool::new(false),
             reader: Mutex::new(None),
         }))
     }
 
-    /// Returns the flow control of the WebSocket that sent a call; `None` for HTTP.
-    pub(in crate::rpc) fn of(extensions: &Extensions) -> Option<Self> {
-        extensions.get().cloned()
+    pub(super) fn client(&self) -> &Client {
+        &self.0.client
+    }
+
+    pub(super) fn memory(&self) -> &MemoryBudget {
+        &self.0.memory
+    }
+
+    /// Returns the flow control of the connection that sent a call.
+    pub(in crate::rpc) fn of(extensions: &Extensions) -> Self {
+        extensions.get().cloned().unwrap_or_default()
     }
 
     /// Waits until the connection may run another call.
@@ -129,15 +145,48 @@ impl FlowControl {
         loop {
             // Created before the check, so that it sees every later notification.
             let progress = self.0.progress.notified();
-            if !self.0.is_blocked.load(Ordering::Relaxed) && self.0.unsent.has_room() {
+            if !self.0.is_blocked.load(Ordering::Relaxed) && self.0.has_room(&self.0.unsent) {
                 return;
             }
             progress.await;
         }
     }
 
-    pub(in crate::rpc) fn new_response(&self) -> PendingResponse {
-        PendingResponse { state: Arc::clone(&self.0), bytes: 0 }
+    /// Counts a WebSocket's message until its call is answered.
+    pub(super) fn received(&self, message: Reservation) {
+        self.0.requests.lock().force(message.bytes());
+    }
+
+    /// Replaces an error that is too large for the free memory, such as a revert with its output. A result has
+    /// [found room](crate::rpc::methods::Node::responses) already, and may report a change.
+    pub(super) fn fitting(&self, id: Id<'_>, response: MethodResponse) -> MethodResponse {
+        let bytes = response.as_json().get().len();
+        if response.is_error() && !self.0.memory.reserve().grow_message(bytes) {
+            return MethodResponse::error(id, no_memory());
+        }
+        response
+    }
+
+    /// Counts the [`fitting`](Self::fitting) response until it is sent.
+    pub(super) fn queue(&self, id: Id<'_>, response: MethodResponse) -> MethodResponse {
+        let response = self.fitting(id, response);
+        self.0.unsent.lock().force(response.as_json().get().len());
+        response
+    }
+
+    /// Counts notifications of `bytes` until they are sent, if they fit.
+    pub(in crate::rpc) fn try_queue(&self, bytes: usize) -> bool {
+        bytes == 0 || self.0.unsent.lock().grow_message(bytes)
+    }
+
+    /// Records that `bytes` have left the memory.
+    pub(in crate::rpc) fn dequeue(&self, bytes: usize) {
+        self.0.unsent.lock().release(bytes);
+        self.0.progress.notify_waiters();
+        // An invalid message has a response, but opens no call.
+        if self.0.open_calls.load(Ordering::Relaxed) == 0 {
+            self.0.requests.lock().release(usize::MAX);
+        }
     }
 
     /// The number of calls and batches that are received but not answered.
@@ -146,20 +195,12 @@ impl FlowControl {
         self.0.open_calls.load(Ordering::Relaxed)
     }
 
-    /// Records that `bytes` were sent.
-    pub(super) fn sent(&self, bytes: usize) {
-        let was_blocked = self.0.is_blocked.swap(false, Ordering::Relaxed);
-        if was_blocked {
+    /// Records whether a write waits for the client to read.
+    pub(super) fn set_blocked(&self, is_blocked: bool) {
+        if self.0.is_blocked.swap(is_blocked, Ordering::Relaxed) && !is_blocked {
             self.0.wake_reader();
-        }
-        if self.0.unsent.remove(bytes) || was_blocked {
             self.0.progress.notify_waiters();
         }
-    }
-
-    /// Records that a write waits for the client to read.
-    pub(super) fn blocked(&self) {
-        self.0.is_blocked.store(true, Ordering::Relaxed);
     }
 
     /// Whether the stream must not read now. If so, the task of `context` is woken when it may.
@@ -179,8 +220,16 @@ impl FlowControl {
 
 impl State {
     fn is_full(&self) -> bool {
+        let open_calls = self.open_calls.load(Ordering::Relaxed);
         self.is_blocked.load(Ordering::Relaxed)
-            || self.open_calls.load(Ordering::Relaxed) >= MAX_OPEN_CALLS
+            || open_calls >= MAX_OPEN_CALLS
+            || open_calls > 0 && !self.has_room(&self.requests)
+    }
+
+    /// Whether the connection may add to `held`. A connection that holds little is served, whatever others hold.
+    fn has_room(&self, held: &Mutex<Reservation>) -> bool {
+        let bytes = held.lock().bytes();
+        bytes < SMALL_MESSAGE_BYTES || bytes < MAX_HELD_BYTES && !self.memory.is_tight()
     }
 
     fn wake_reader(&self) {
@@ -193,41 +242,12 @@ impl State {
 
 impl Drop for OpenCall {
     fn drop(&mut self) {
-        if self.state.open_calls.fetch_sub(1, Ordering::Relaxed) == MAX_OPEN_CALLS {
-            self.state.wake_reader();
+        let before = self.state.open_calls.fetch_sub(1, Ordering::Relaxed);
+        if before == 1 {
+            self.state.requests.lock().release(usize::MAX);
         }
-    }
-}
-
-impl PendingResponse {
-    /// Adds `bytes` to the response.
-    pub(in crate::rpc) fn add(&mut self, bytes: usize) {
-        self.bytes += bytes;
-        self.state.unsent.add(bytes);
-    }
-
-    /// Hands over the whole response as one message of `bytes`, which count until they are sent.
-    pub(super) fn finish(mut self, bytes: usize) {
-        let added = std::mem::take(&mut self.bytes);
-        self.state.unsent.add(frame_bytes(bytes));
-        self.state.unsent.remove(added);
-    }
-
-    /// Hands over `bytes` of the response as a message of their own, which count until they are
-    /// sent.
-    pub(in crate::rpc) fn finish_part(&mut self, bytes: usize) {
-        let part = bytes.min(self.bytes);
-        self.bytes -= part;
-        self.state.unsent.add(frame_bytes(bytes));
-        self.state.unsent.remove(part);
-    }
-}
-
-impl Drop for PendingResponse {
-    /// Releases the bytes that were never handed over.
-    fn drop(&mut self) {
-        if self.state.unsent.remove(self.bytes) {
-            self.state.progress.notify_waiters();
+        if before == 1 || before == MAX_OPEN_CALLS {
+            self.state.wake_reader();
         }
     }
 }

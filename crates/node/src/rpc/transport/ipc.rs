@@ -4,7 +4,7 @@
 //! line break. This module translates between these values and the messages of a WebSocket.
 
 use std::{
-    fs, io, mem,
+    fs, io,
     os::unix::fs::{FileTypeExt as _, MetadataExt as _},
     path::{Path, PathBuf},
     pin::pin,
@@ -18,8 +18,9 @@ use tokio::{
 };
 use tokio_util::compat::TokioAsyncReadCompatExt as _;
 use tower::BoxError;
+use warpline_limits::{MemoryBudget, Reservation};
 
-use super::{flow_control::FlowControl, precheck::Precheck};
+use super::{flow_control::FlowControl, precheck::Precheck, request_buffer::RequestBuffer};
 
 const BUFFER_BYTES: usize = 64 << 10;
 /// After a client's half-close, the node polls for unanswered calls at this interval.
@@ -76,11 +77,12 @@ pub(super) fn translate(
 }
 
 async fn forward(
-    mut client: UnixStream,
+    client: UnixStream,
     server: DuplexStream,
     precheck: Precheck,
     calls: FlowControl,
 ) -> Result<(), BoxError> {
+    let (mut input, mut output) = tokio::io::split(calls.client().watch(client));
     let mut handshake = Client::new(server.compat(), "127.0.0.1", "/");
     let ServerResponse::Accepted { .. } = handshake.handshake().await? else {
         return Err("the server refused the WebSocket".into());
@@ -89,14 +91,16 @@ async fn forward(
     // The server limits its responses itself.
     builder.set_max_frame_size(usize::MAX);
     builder.set_max_message_size(usize::MAX);
-    let ((mut sender, mut receiver), (mut input, mut output)) = (builder.finish(), client.split());
+    let (mut sender, mut receiver) = builder.finish();
     let requests = async {
-        let (mut values, mut buffer) = (JsonSplitter::new(precheck), vec![0; BUFFER_BYTES]);
+        let mut values = JsonSplitter::new(precheck, calls.memory().clone());
+        let mut buffer = vec![0; BUFFER_BYTES];
         while let length @ 1.. = input.read(&mut buffer).await? {
-            for mut value in values.split(&buffer[..length]) {
+            for (mut value, _memory) in values.split(&buffer[..length]) {
                 sender.send_binary_mut(&mut value).await?;
             }
             sender.flush().await?;
+            calls.client().set_uploading(values.value.is_some());
         }
         // A client such as `nc` still waits for its answers.
         loop {
@@ -111,6 +115,8 @@ async fn forward(
             let mut response = Vec::new();
             receiver.receive_data(&mut response).await?;
             response.push(b'\n');
+            let mut memory = calls.memory().reserve();
+            memory.force(response.len());
             output.write_all(&response).await?;
         }
     });
@@ -127,39 +133,42 @@ async fn forward(
 /// then rejects it.
 struct JsonSplitter {
     precheck: Precheck,
-    /// The current value. It stops growing one byte above the limit.
-    value: Vec<u8>,
+    memory: MemoryBudget,
+    /// The unfinished value.
+    value: Option<RequestBuffer>,
     depth: usize,
     is_in_string: bool,
     is_escaped: bool,
 }
 
 impl JsonSplitter {
-    const fn new(precheck: Precheck) -> Self {
-        Self { precheck, value: Vec::new(), depth: 0, is_in_string: false, is_escaped: false }
+    const fn new(precheck: Precheck, memory: MemoryBudget) -> Self {
+        Self { precheck, memory, value: None, depth: 0, is_in_string: false, is_escaped: false }
     }
 
     /// Takes the next bytes, and returns the values that end in them.
-    fn split(&mut self, bytes: &[u8]) -> Vec<Vec<u8>> {
-        let (mut values, limit) = (Vec::new(), self.precheck.max_bytes as usize);
-        for &byte in bytes {
-            if self.value.is_empty() && byte.is_ascii_whitespace() {
-                continue;
+    fn split(&mut self, mut bytes: &[u8]) -> Vec<(Vec<u8>, Reservation)> {
+        let mut values = Vec::new();
+        loop {
+            if self.value.is_none() {
+                bytes = bytes.trim_ascii_start();
             }
-            if self.value.len() <= limit {
-                self.value.push(byte);
+            if bytes.is_empty() {
+                return values;
             }
-            if self.ends_value(byte) {
-                let value = mem::replace(self, Self::new(self.precheck)).value;
-                let is_too_long = value.len() > limit;
-                values.push(if is_too_long {
-                    self.precheck.too_long().replacement()
-                } else {
-                    value
-                });
+            let end = bytes.iter().position(|byte| self.ends_value(*byte));
+            let (part, rest) = bytes.split_at(end.map_or(bytes.len(), |end| end + 1));
+            let new = || RequestBuffer::new(self.precheck.max_bytes, &self.memory);
+            self.value.get_or_insert_with(new).extend(part);
+            if let Some(value) = self.value.take_if(|_| end.is_some()) {
+                let replace = |refusal| {
+                    (self.precheck.discarded(refusal).replacement(), self.memory.reserve())
+                };
+                values.push(value.finish().unwrap_or_else(replace));
+                *self = Self::new(self.precheck, self.memory.clone());
             }
+            bytes = rest;
         }
-        values
     }
 
     fn ends_value(&mut self, byte: u8) -> bool {
@@ -188,9 +197,9 @@ mod tests {
 
     fn split(text: &str, piece: usize) -> Vec<String> {
         let limits = RpcLimits { max_request_size: 1, ..RpcLimits::default() };
-        let mut values = JsonSplitter::new(Precheck::new(&limits));
+        let mut values = JsonSplitter::new(Precheck::new(&limits), MemoryBudget::unlimited());
         let found = text.as_bytes().chunks(piece).flat_map(|bytes| values.split(bytes));
-        found.map(|value| String::from_utf8(value).unwrap()).collect()
+        found.map(|(value, _)| String::from_utf8(value).unwrap()).collect()
     }
 
     #[test]

@@ -14,6 +14,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use jsonrpsee::server::{Methods, RegisterMethodError, StopHandle};
 use tokio::{net::TcpListener, sync::Semaphore};
 use warpline_format::resources::FileShares;
+use warpline_limits::MemoryBudget;
+use warpline_server::Clients;
 
 #[cfg(unix)]
 use super::ipc;
@@ -24,7 +26,6 @@ use super::{
     rejection::HttpRejection,
     stream::{ConnectionPermits, Stream},
     token::{Secret, SecretError},
-    unsent::ServerUnsent,
 };
 use crate::{
     config::{DevServer, Namespace, RpcConfig, RpcLimits},
@@ -36,10 +37,8 @@ use crate::{
 /// further ones without a response.
 const MAX_REFUSED_CONNECTIONS: usize = 64;
 
-/// The delay after a failed `accept`. The usual cause is a lack of file descriptors, and an
-/// immediate retry would only keep a core busy.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-
+/// Time after which a client that reads nothing is disconnected.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time without a complete request head after which an HTTP connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -86,6 +85,7 @@ pub(in crate::rpc) async fn listen(
     hooks: &ServerHooks,
     methods: &Methods,
     send_batch: &SendBatch,
+    memory: &MemoryBudget,
     stopped: &StopHandle,
 ) -> Result<Addresses, RpcServerError> {
     let (http, ws) = (&config.http, &config.ws);
@@ -109,11 +109,11 @@ pub(in crate::rpc) async fn listen(
             http_server(hooks.dialect),
             address,
             Arc::clone(&endpoint),
-            ConnectionLimits::of_clients(config),
+            ConnectionLimits::of_clients(config, memory),
             stopped,
         )
         .await?;
-        listen_on_extra_addresses(&hooks.server, address, &endpoint, apis).await?;
+        listen_on_extra_addresses(&hooks.server, address, &endpoint, apis, memory).await?;
         bound = Addresses { http: Some(address), ws: shared.map(|_| address) };
     }
     if let Some(address) = ws_address.filter(|_| shared.is_none()) {
@@ -122,7 +122,7 @@ pub(in crate::rpc) async fn listen(
                 WS_SERVER,
                 address,
                 endpoint(None, Some(apis.ws()?)),
-                ConnectionLimits::of_clients(config),
+                ConnectionLimits::of_clients(config, memory),
                 stopped,
             )
             .await?,
@@ -137,6 +137,7 @@ async fn listen_on_extra_addresses(
     first: SocketAddr,
     endpoint: &Arc<Endpoint>,
     apis: ApiBuilder<'_>,
+    memory: &MemoryBudget,
 ) -> Result<(), RpcServerError> {
     let ApiBuilder { config, stopped, .. } = apis;
     for ip in &server.more_addresses {
@@ -144,7 +145,7 @@ async fn listen_on_extra_addresses(
             http_server(apis.dialect),
             SocketAddr::new(*ip, first.port()),
             Arc::clone(endpoint),
-            ConnectionLimits::of_clients(config),
+            ConnectionLimits::of_clients(config, memory),
             stopped,
         )
         .await?;
@@ -158,7 +159,7 @@ async fn listen_on_extra_addresses(
     {
         let endpoint = Arc::new(Endpoint::new(config, None, Some(apis.ipc()?)));
         let socket = ipc::Listener::bind(path).map_err(failed)?;
-        let limits = ConnectionLimits::of_clients(config);
+        let limits = ConnectionLimits::of_clients(config, memory);
         server_task::spawn(stopped, accept_ipc(socket, limits, endpoint, stopped.clone()));
         Ok(())
     }
@@ -193,7 +194,10 @@ pub(in crate::rpc) async fn listen_for_consensus(
         ENGINE_SERVER,
         config.authrpc.socket(),
         Arc::new(endpoint),
-        ConnectionLimits { files, ..ConnectionLimits::of_clients(&config) },
+        ConnectionLimits {
+            files,
+            ..ConnectionLimits::of_clients(&config, &MemoryBudget::unlimited())
+        },
         stopped,
     )
     .await
@@ -240,61 +244,59 @@ async fn bind(
 /// The permits of a server: for served connections, for those that only get an error, and for their
 /// file descriptors.
 struct ConnectionLimits {
-    served: Arc<Semaphore>,
+    served: Clients,
+    memory: MemoryBudget,
     refused: Arc<Semaphore>,
     files: Arc<Semaphore>,
 }
 
 impl ConnectionLimits {
-    fn of_clients(config: &RpcConfig) -> Self {
+    fn of_clients(config: &RpcConfig, memory: &MemoryBudget) -> Self {
         Self {
-            served: Arc::new(Semaphore::new(config.rpc.max_connections as usize)),
+            served: Clients::new(
+                config.rpc.max_connections as usize,
+                memory.clone(),
+                WRITE_TIMEOUT,
+            ),
+            memory: memory.clone(),
             files: Arc::clone(&CLIENT_FILES),
             refused: Arc::new(Semaphore::new(MAX_REFUSED_CONNECTIONS)),
         }
     }
 
-    /// Acquires the permits for a new connection, and returns whether to serve or to reject it.
-    /// `None` if no permit is left.
-    fn take(&self) -> Option<(ConnectionPermits, bool)> {
-        let take = |semaphore: &Arc<Semaphore>| Arc::clone(semaphore).try_acquire_owned().ok();
-        let served = take(&self.served).map(|permit| (permit, true));
-        let (permit, is_served) =
-            served.or_else(|| take(&self.refused).map(|permit| (permit, false)))?;
-        Some(([permit, take(&self.files)?], is_served))
+    /// Waits for a connection that the server can serve, or at least refuse with an error.
+    async fn next<S, F: Future<Output = io::Result<S>>>(
+        &mut self,
+        accept: impl Fn() -> F,
+    ) -> (S, FlowControl, ConnectionPermits) {
+        loop {
+            let socket = self.served.accept(&accept).await;
+            let Some(file) = self.served.acquire(&self.files).await else { continue };
+            let client = self.served.admit().await;
+            let refusal = client.is_none().then(|| Arc::clone(&self.refused).try_acquire_owned());
+            let Ok(refusal) = refusal.transpose() else { continue };
+            let flow_control = FlowControl::new(client.unwrap_or_default(), self.memory.clone());
+            return (socket, flow_control, (file, refusal));
+        }
     }
-}
-
-/// Returns the new connection, or `None` after [`ACCEPT_BACKOFF`].
-async fn or_back_off<T>(accepted: io::Result<T>) -> Option<T> {
-    if let Err(error) = &accepted {
-        tracing::warn!(%error, "cannot accept a connection");
-        tokio::time::sleep(ACCEPT_BACKOFF).await;
-    }
-    accepted.ok()
 }
 
 async fn accept(
     listener: TcpListener,
-    limits: ConnectionLimits,
+    mut limits: ConnectionLimits,
     endpoint: Arc<Endpoint>,
     stopped: StopHandle,
 ) {
-    let unsent = ServerUnsent::default();
     let mut stop = pin!(stopped.clone().shutdown());
     loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+        let ((tcp, _), flow_control, (file, refusal)) = tokio::select! {
+            accepted = limits.next(|| listener.accept()) => accepted,
             () = &mut stop => return,
         };
-        let Some((tcp, _)) = or_back_off(accepted).await else { continue };
-        let Some((permit, is_served)) = limits.take() else { continue };
-        // Nagle's algorithm would hold a response until the client acknowledges the previous one. A
-        // failure only makes responses slower.
-        let _ = tcp.set_nodelay(true);
-        let flow_control = FlowControl::new(unsent.clone());
-        let stream = Stream::new(tcp, flow_control.clone(), permit);
-        let endpoint = is_served.then(|| Arc::clone(&endpoint));
+        warpline_server::tune(&tcp);
+        let endpoint = refusal.is_none().then(|| Arc::clone(&endpoint));
+        let stream =
+            Stream::new(flow_control.client().watch(tcp), flow_control.clone(), (file, refusal));
         spawn_connection(stream, flow_control, endpoint, stopped.clone());
     }
 }
@@ -303,22 +305,19 @@ async fn accept(
 #[cfg(unix)]
 async fn accept_ipc(
     socket: ipc::Listener,
-    limits: ConnectionLimits,
+    mut limits: ConnectionLimits,
     endpoint: Arc<Endpoint>,
     stopped: StopHandle,
 ) {
-    let unsent = ServerUnsent::default();
     let mut stop = pin!(stopped.clone().shutdown());
     loop {
         let accepted = tokio::select! {
-            accepted = socket.accept() => accepted,
+            accepted = limits.next(|| socket.accept()) => accepted,
             () = &mut stop => return,
         };
-        let Some(client) = or_back_off(accepted).await else { continue };
-        let Some((permit, true)) = limits.take() else { continue };
-        let flow_control = FlowControl::new(unsent.clone());
+        let (client, flow_control, permits @ (_, None)) = accepted else { continue };
         let socket = ipc::translate(client, endpoint.precheck, flow_control.clone());
-        let stream = Stream::new(socket, flow_control.clone(), permit);
+        let stream = Stream::new(socket, flow_control.clone(), permits);
         let endpoint = Some(Arc::clone(&endpoint));
         spawn_connection(stream, flow_control, endpoint, stopped.clone());
     }
@@ -355,6 +354,7 @@ async fn serve(
             match endpoint {
                 // With a boxed error, rustc cannot prove that the task may move between threads.
                 Some(endpoint) => {
+                    let _serving = flow_control.client().serving();
                     let response = endpoint.respond(request, flow_control).await;
                     let response = response.map_err(io::Error::other)?;
                     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -387,10 +387,7 @@ mod tests {
     use jsonrpsee::server::stop_channel;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-    use super::{
-        super::stream::{WRITE_TIMEOUT, tests::connect},
-        *,
-    };
+    use super::{super::stream::tests::connect, *};
 
     #[tokio::test]
     async fn the_port_is_closed_before_the_server_has_stopped() {
@@ -400,7 +397,7 @@ mod tests {
             WS_SERVER,
             ([127, 0, 0, 1], 0).into(),
             endpoint,
-            ConnectionLimits::of_clients(&config),
+            ConnectionLimits::of_clients(&config, &MemoryBudget::unlimited()),
             &stopped,
         )
         .await
@@ -415,9 +412,14 @@ mod tests {
         let address = taken.local_addr().unwrap();
         let (config, (stopped, _server)) = (RpcConfig::default(), stop_channel());
         let endpoint = Arc::new(Endpoint::new(&config, None, None));
-        let bound =
-            bind(WS_SERVER, address, endpoint, ConnectionLimits::of_clients(&config), &stopped)
-                .await;
+        let bound = bind(
+            WS_SERVER,
+            address,
+            endpoint,
+            ConnectionLimits::of_clients(&config, &MemoryBudget::unlimited()),
+            &stopped,
+        )
+        .await;
         let message = bound.unwrap_err().to_string();
         for part in [address.to_string().as_str(), "WebSocket server", "--ws.port"] {
             assert!(message.contains(part), "{message}");
@@ -427,7 +429,7 @@ mod tests {
     #[tokio::test]
     async fn a_connection_without_a_complete_request_is_closed() {
         for sent in [&b""[..], b"POST / HT"] {
-            let (stream, mut client) = connect(WRITE_TIMEOUT).await;
+            let (stream, mut client) = connect().await;
             let (stopped, _stop) = stop_channel();
             client.write_all(sent).await.unwrap();
             let idle_timeout = Duration::from_millis(20);

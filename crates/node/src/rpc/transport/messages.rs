@@ -10,7 +10,7 @@ use std::{
     mem,
 };
 
-use super::precheck::Precheck;
+use super::{flow_control::FlowControl, precheck::Precheck, request_buffer::RequestBuffer};
 
 // Bits in the first byte of a frame.
 const FINAL: u8 = 0x80;
@@ -25,18 +25,15 @@ const MAX_CONTROL_BYTES: u64 = 125;
 #[derive(Debug)]
 pub(super) struct MessageAssembler {
     precheck: Precheck,
+    flow_control: FlowControl,
     /// The received part of the next header.
     header: Vec<u8>,
     /// The frame whose payload is arriving.
     frame: Option<Frame>,
     /// The payload of the current control frame.
     control: Vec<u8>,
-    /// The first byte of the first frame of the current message.
-    opening: Option<u8>,
-    /// The announced length of the current message, so far.
-    length: u64,
-    /// The current message. It stops growing when `length` exceeds the limit.
-    message: Vec<u8>,
+    /// The unfinished message, with the first byte of its first frame.
+    message: Option<(u8, RequestBuffer)>,
     /// The headers and payloads of checked frames that jsonrpsee has not read yet.
     ready: VecDeque<Cursor<Vec<u8>>>,
 }
@@ -69,15 +66,14 @@ impl Frame {
 }
 
 impl MessageAssembler {
-    pub(super) const fn new(precheck: Precheck) -> Self {
+    pub(super) const fn new(precheck: Precheck, flow_control: FlowControl) -> Self {
         Self {
             precheck,
+            flow_control,
             header: Vec::new(),
             frame: None,
             control: Vec::new(),
-            opening: None,
-            length: 0,
-            message: Vec::new(),
+            message: None,
             ready: VecDeque::new(),
         }
     }
@@ -86,7 +82,6 @@ impl MessageAssembler {
     pub(super) fn push(&mut self, mut bytes: &mut [u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let mut taken = 1;
-            let is_too_long = self.is_too_long();
             if let Some(frame) = &mut self.frame {
                 taken = bytes.len().min(usize::try_from(frame.missing_bytes).unwrap_or(usize::MAX));
                 let payload = &mut bytes[..taken];
@@ -95,8 +90,8 @@ impl MessageAssembler {
                 frame.missing_bytes -= taken as u64;
                 if frame.is_control() {
                     self.control.extend_from_slice(payload);
-                } else if !is_too_long {
-                    self.message.extend_from_slice(payload);
+                } else if let Some((_, message)) = &mut self.message {
+                    message.extend(payload);
                 }
             } else {
                 self.header.push(bytes[0]);
@@ -125,24 +120,23 @@ impl MessageAssembler {
         Ok(filled)
     }
 
-    fn is_too_long(&self) -> bool {
-        self.length > self.precheck.max_bytes.into()
+    /// Whether the client has sent only a part of a message.
+    pub(super) const fn is_unfinished(&self) -> bool {
+        self.message.is_some()
     }
 
     fn start(&mut self, frame: Frame) -> io::Result<()> {
         let is_valid = match frame.is_control() {
             true => frame.missing_bytes <= MAX_CONTROL_BYTES,
-            false => (frame.first & !FINAL == CONTINUATION) == self.opening.is_some(),
+            false => (frame.first & !FINAL == CONTINUATION) == self.is_unfinished(),
         };
         if !is_valid {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid WebSocket frame"));
         }
         if !frame.is_control() {
-            self.opening.get_or_insert(frame.first);
-            self.length = self.length.saturating_add(frame.missing_bytes);
-            if !self.is_too_long() {
-                self.message.try_reserve(usize::try_from(frame.missing_bytes).unwrap_or(0))?;
-            }
+            let new = || RequestBuffer::new(self.precheck.max_bytes, self.flow_control.memory());
+            let (_, message) = self.message.get_or_insert_with(|| (frame.first, new()));
+            message.expect(frame.missing_bytes);
         }
         self.header.clear();
         self.frame = Some(frame);
@@ -153,12 +147,16 @@ impl MessageAssembler {
         if frame.is_control() {
             let payload = mem::take(&mut self.control);
             self.enqueue_frame(frame.first, payload);
-        } else if let Some(opening) = self.opening.take_if(|_| frame.first & FINAL != 0) {
-            let message = mem::take(&mut self.message);
-            let too_long = self.is_too_long().then(|| self.precheck.too_long());
-            let refused = too_long.or_else(|| self.precheck.find_violation(&message));
-            self.length = 0;
-            self.enqueue_frame(opening | FINAL, refused.map_or(message, |it| it.replacement()));
+        } else if let Some((opening, message)) = self.message.take_if(|_| frame.first & FINAL != 0)
+        {
+            let payload = match message.finish() {
+                Ok((message, memory)) => {
+                    self.flow_control.received(memory);
+                    self.precheck.find_violation(&message).map_or(message, |it| it.replacement())
+                }
+                Err(refusal) => self.precheck.discarded(refusal).replacement(),
+            };
+            self.enqueue_frame(opening | FINAL, payload);
         }
     }
 
@@ -202,7 +200,7 @@ mod tests {
     /// Sends frames in pieces of `piece` bytes. Returns the frames that pass.
     fn checked(frames: &[(u8, &str)], piece: usize) -> io::Result<Vec<(u8, String)>> {
         let limits = RpcLimits { max_request_size: 1, max_batch: 2, ..RpcLimits::default() };
-        let mut messages = MessageAssembler::new(Precheck::new(&limits));
+        let mut messages = MessageAssembler::new(Precheck::new(&limits), FlowControl::default());
         let mut sent = Vec::new();
         for (first, payload) in frames {
             sent.extend([*first, MASKED | 127]);

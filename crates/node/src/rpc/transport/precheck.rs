@@ -11,8 +11,8 @@ use jsonrpsee::{
 use serde_json::{Value, json};
 use warpline_limits::{JsonLimit, JsonLimitError};
 
-use super::body;
-use crate::config::RpcLimits;
+use super::{body, request_buffer::Refusal};
+use crate::{config::RpcLimits, rpc::memory::no_memory};
 
 /// The method of the call that replaces a refused WebSocket message. Only jsonrpsee can write to a
 /// WebSocket, so the error travels through jsonrpsee as the parameters of this call.
@@ -50,9 +50,13 @@ impl Precheck {
         Some(LimitError { id: body::short_id(request).unwrap_or_default(), error })
     }
 
-    /// Returns the answer to a request with too many bytes.
-    pub(super) fn too_long(self) -> LimitError {
-        LimitError { id: Value::Null, error: reject_too_big_request(self.max_bytes) }
+    /// Returns the answer to a request whose bytes the node has discarded.
+    pub(super) fn discarded(self, refusal: Refusal) -> LimitError {
+        let error = match refusal {
+            Refusal::TooLong => reject_too_big_request(self.max_bytes),
+            Refusal::NoMemory => no_memory(),
+        };
+        LimitError { id: Value::Null, error }
     }
 }
 

@@ -12,7 +12,10 @@ use jsonrpsee::{
 };
 
 use super::token::TokenError;
-use crate::rpc::codes::{LIMIT_EXCEEDED, SERVER_ERROR};
+use crate::rpc::{
+    codes::{LIMIT_EXCEEDED, SERVER_ERROR},
+    memory::no_memory,
+};
 
 /// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +29,7 @@ pub(super) enum HttpRejection {
     HttpNotServed,
     WsNotServed,
     TooManyConnections,
+    NoMemory,
     BodyTimeout,
     BodyTooLarge {
         limit: u32,
@@ -48,7 +52,7 @@ impl HttpRejection {
             | Self::HttpNotServed
             | Self::WsNotServed => StatusCode::FORBIDDEN,
             Self::Unauthorized(_) => StatusCode::UNAUTHORIZED,
-            Self::TooManyConnections => StatusCode::SERVICE_UNAVAILABLE,
+            Self::TooManyConnections | Self::NoMemory => StatusCode::SERVICE_UNAVAILABLE,
             Self::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
             Self::BodyTooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             Self::BodyIncomplete => StatusCode::BAD_REQUEST,
@@ -75,6 +79,7 @@ impl HttpRejection {
             Self::HttpNotServed => (SERVER_ERROR, "this address serves WebSockets only"),
             Self::WsNotServed => (SERVER_ERROR, "this address does not serve WebSockets"),
             Self::TooManyConnections => (LIMIT_EXCEEDED, "too many connections, try again later"),
+            Self::NoMemory => return no_memory(),
             Self::BodyTimeout => (SERVER_ERROR, "the request did not arrive in time"),
             Self::BodyTooLarge { limit } => return reject_too_big_request(limit),
             Self::BodyIncomplete => (invalid_request, "the body of the request is incomplete"),

@@ -1,4 +1,4 @@
-//! The stream of a connection, with flow control and a time limit for writes.
+//! The stream of a connection, with flow control.
 
 use std::{
     fmt::Debug,
@@ -6,19 +6,15 @@ use std::{
     pin::Pin,
     sync::{Arc, OnceLock},
     task::{Context, Poll, ready},
-    time::Duration,
 };
 
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::OwnedSemaphorePermit,
-    time::{Sleep, sleep},
 };
+use warpline_server::Serving;
 
 use super::{flow_control::FlowControl, messages::MessageAssembler, precheck::Precheck};
-
-/// Time after which a client that reads nothing is disconnected.
-pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A TCP stream, or the stream in memory that stands for a client of the Unix socket.
 pub(super) trait Socket:
@@ -28,21 +24,19 @@ pub(super) trait Socket:
 
 impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin + 'static> Socket for S {}
 
-/// The permits of a connection: one for its server's connection limit, and one for its file
-/// descriptor.
-pub(super) type ConnectionPermits = [OwnedSemaphorePermit; 2];
+/// The permits of a connection: for its file descriptor, and for its error if the server is full.
+pub(super) type ConnectionPermits = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 /// A connection. It holds its permits until it closes, also after an upgrade to WebSocket.
 #[derive(Debug)]
 pub(super) struct Stream {
     socket: Box<dyn Socket>,
     flow_control: FlowControl,
-    write_timeout: Duration,
-    /// Runs while a write waits for the client to read.
-    write_timer: Option<Pin<Box<Sleep>>>,
+    /// The bytes since the last flush. The memory of a message is free only after its last byte.
+    written: usize,
     upgrade: Arc<OnceLock<Precheck>>,
     /// After the upgrade to WebSocket, joins frames into messages and checks their limits.
-    messages: Option<MessageAssembler>,
+    messages: Option<(MessageAssembler, Serving)>,
     _permits: ConnectionPermits,
 }
 
@@ -52,12 +46,10 @@ impl Stream {
         flow_control: FlowControl,
         permits: ConnectionPermits,
     ) -> Self {
-        let write_timeout = WRITE_TIMEOUT;
         Self {
             socket: Box::new(socket),
             flow_control,
-            write_timeout,
-            write_timer: None,
+            written: 0,
             upgrade: Arc::default(),
             messages: None,
             _permits: permits,
@@ -73,22 +65,13 @@ impl Stream {
         Pin::new(&mut *self.get_mut().socket)
     }
 
-    /// Reports the outcome of a write to the flow control, and fails if the client read nothing for
-    /// too long.
-    fn after_write(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        written: Poll<io::Result<usize>>,
-    ) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        if let Poll::Ready(result) = &written {
-            this.write_timer = None;
-            this.flow_control.sent(*result.as_ref().unwrap_or(&0));
-            return written;
+    /// Reports the outcome of a write to the flow control.
+    fn after_write(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        self.flow_control.set_blocked(written.is_pending());
+        if let Poll::Ready(Ok(bytes)) = written {
+            self.written += bytes;
         }
-        this.flow_control.blocked();
-        let timer = this.write_timer.get_or_insert_with(|| Box::pin(sleep(this.write_timeout)));
-        timer.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
+        written
     }
 }
 
@@ -99,14 +82,19 @@ impl AsyncRead for Stream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.flow_control.must_wait(context) {
+            self.flow_control.client().set_uploading(false);
             return Poll::Pending;
         }
         let Some(&precheck) = self.upgrade.get() else {
             return self.socket().poll_read(context, buffer);
         };
-        let Self { socket, messages, .. } = self.get_mut();
-        let messages = messages.get_or_insert_with(|| MessageAssembler::new(precheck));
+        let Self { socket, messages, flow_control, .. } = self.get_mut();
+        let client = flow_control.client();
+        let (messages, _) = messages.get_or_insert_with(|| {
+            (MessageAssembler::new(precheck, flow_control.clone()), client.serving())
+        });
         loop {
+            client.set_uploading(messages.is_unfinished());
             let pulled = messages.pull(buffer.initialize_unfilled())?;
             if pulled > 0 {
                 buffer.advance(pulled);
@@ -129,7 +117,7 @@ impl AsyncWrite for Stream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = self.as_mut().socket().poll_write(context, bytes);
-        self.after_write(context, written)
+        self.after_write(written)
     }
 
     fn poll_write_vectored(
@@ -138,14 +126,17 @@ impl AsyncWrite for Stream {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = self.as_mut().socket().poll_write_vectored(context, slices);
-        self.after_write(context, written)
+        self.after_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {
         self.socket.is_write_vectored()
     }
 
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let written @ 1.. = std::mem::take(&mut self.written) {
+            self.flow_control.dequeue(written);
+        }
         self.socket().poll_flush(context)
     }
 
@@ -156,6 +147,8 @@ impl AsyncWrite for Stream {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use std::time::Duration;
+
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
         net::{TcpListener, TcpStream},
@@ -168,38 +161,24 @@ pub(super) mod tests {
     const SHORT: Duration = Duration::from_millis(20);
 
     /// Both ends of a connection.
-    pub(in super::super) async fn connect(write_timeout: Duration) -> (Stream, TcpStream) {
+    pub(in super::super) async fn connect() -> (Stream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (tcp, _) = listener.accept().await.unwrap();
-        let permits = [(); 2].map(|()| Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap());
-        let stream = Stream::new(tcp, FlowControl::default(), permits);
-        (Stream { write_timeout, ..stream }, client)
-    }
-
-    #[tokio::test]
-    async fn a_client_that_never_reads_is_disconnected() {
-        let (mut stream, _client) = connect(Duration::from_millis(50)).await;
-        let bytes = vec![0; 1 << 20];
-        let error = loop {
-            if let Err(error) = stream.write_all(&bytes).await {
-                break error;
-            }
-        };
-        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+        let file = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        (Stream::new(tcp, FlowControl::default(), (file, None)), client)
     }
 
     #[tokio::test]
     async fn no_call_starts_while_responses_are_unread() {
-        let (mut stream, mut client) = connect(WRITE_TIMEOUT).await;
+        let (mut stream, mut client) = connect().await;
         let flow_control = stream.flow_control.clone();
         let bytes = vec![0; 20 << 20];
-        let mut dropped = flow_control.new_response();
-        dropped.add(bytes.len());
-        drop(dropped);
+        assert!(flow_control.try_queue(bytes.len()));
+        flow_control.dequeue(bytes.len());
         drop(timeout(SHORT, flow_control.start_call()).await.unwrap());
 
-        flow_control.new_response().finish(bytes.len());
+        assert!(flow_control.try_queue(bytes.len()));
         assert!(timeout(SHORT, flow_control.start_call()).await.is_err());
         assert!(timeout(SHORT, flow_control.start_batch()).await.is_err());
 
@@ -207,8 +186,7 @@ pub(super) mod tests {
             tokio::spawn(async move { tokio::io::copy(&mut client, &mut tokio::io::sink()).await });
         let write = async {
             stream.write_all(&bytes).await?;
-            // The frame header of the message.
-            stream.write_all(&[0; 10]).await
+            stream.flush().await
         };
         let (written, _call) = tokio::join!(write, flow_control.start_call());
         written.unwrap();
@@ -219,7 +197,7 @@ pub(super) mod tests {
 
     #[tokio::test]
     async fn nothing_is_read_while_many_calls_are_open() {
-        let (mut stream, mut client) = connect(WRITE_TIMEOUT).await;
+        let (mut stream, mut client) = connect().await;
         client.write_all(&[1]).await.unwrap();
         let flow_control = stream.flow_control.clone();
         let calls: Vec<_> = (0..MAX_OPEN_CALLS)

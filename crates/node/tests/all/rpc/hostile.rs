@@ -246,23 +246,23 @@ fn the_number_of_connections_is_limited() {
             stream
         })
         .collect();
-    let refused = wait_for("a refusal", || {
-        let response = Http::connect(node.http).post(CHAIN_ID);
-        (response.status == 503).then_some(response)
+    assert_eq!(node.http().post(CHAIN_ID).status, 200);
+    let closed = slow.iter().filter(|stream| {
+        stream.set_nonblocking(true).unwrap();
+        !stream.peek(&mut [0]).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
     });
-    assert!(refused.json()["error"]["message"].as_str().unwrap().contains("connections"));
-    // The limit applies to each server separately.
+    wait_until("one displaced client", || closed.clone().count() == 1);
+
+    // The limit applies to each server separately. A WebSocket may be idle, and keeps its place.
     let mut sockets = vec![node.ws()];
     assert_eq!(sockets[0].call("eth_chainId", "[]")["result"], "0x539");
-    drop(slow);
-    wait_until("a free connection", || Http::connect(node.http).post(CHAIN_ID).status == 200);
-
     let refused = wait_for("a refusal", || {
         let (ws, response) = Ws::try_connect(node.ws, "");
         sockets.push(ws);
         (response.status != 101).then_some(response.status)
     });
     assert_eq!(refused, 503);
+    assert!(Http::connect(node.ws).post(CHAIN_ID).body.contains("too many connections"));
     assert_eq!(sockets.len(), 5);
     assert_eq!(sockets[0].call("eth_chainId", "[]")["result"], "0x539");
     drop(sockets);
@@ -293,6 +293,50 @@ fn slow_clients_do_not_delay_others() {
     slow[0].read_exact(&mut answer).unwrap();
     assert_eq!(&answer, b"HTTP/1.1 405");
     assert_answers(&node);
+}
+
+#[test]
+fn uploads_and_responses_share_one_budget_on_all_transports() {
+    // The budget has 8 MiB. An upload counts twice, so these leave 1 MiB.
+    let fill = || {
+        let node =
+            start(|config| (config.rpc.max_request_size, config.rpc.max_response_size) = (1, 1));
+        let uploads = [1 << 20, 1 << 20, 1 << 20, 1 << 19].map(|length| {
+            let mut stream = TcpStream::connect(node.http).unwrap();
+            write!(
+                stream,
+                "POST / HTTP/1.1\r\nexpect: 100-continue\r\ncontent-length: {length}\r\n\r\n"
+            )
+            .unwrap();
+            stream.read_exact(&mut [0; 12]).unwrap();
+            stream
+        });
+        (node, uploads)
+    };
+    let large_request = format!("{CHAIN_ID}{}", " ".repeat(800_000));
+    let large_response = CHAIN_ID.replace(
+        r#"eth_chainId""#,
+        r#"eth_call","params":[{"to":"0x00000000000000000000000000000000000000b1"}]"#,
+    );
+    let block = CHAIN_ID.replace(r#"eth_chainId""#, r#"eth_getBlockByNumber","params":["latest"]"#);
+    let large_batch = format!("[{}]", vec![block; 500].join(","));
+    for request in [large_request, large_response, large_batch] {
+        for is_ws in [false, true] {
+            let (node, uploads) = fill();
+            let ask = || match is_ws {
+                true => {
+                    let mut ws = node.ws();
+                    ws.send(&request);
+                    ws.receive().to_string()
+                }
+                false => node.http().post(&request).body,
+            };
+            assert!(ask().contains("memory for large requests"), "{is_ws} {}", &request[..60]);
+            assert_answers(&node);
+            drop(uploads);
+            wait_until("free memory", || !ask().contains("error"));
+        }
+    }
 }
 
 /// Returns the memory of this process in MB.

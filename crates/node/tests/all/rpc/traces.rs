@@ -182,7 +182,7 @@ fn flat_traces_contain_block_and_transaction() {
 fn invalid_traces_are_refused() {
     let node = conformance();
     let mut http = node.http();
-    let there_are = "there are callTracer, prestateTracer, 4byteTracer, flatCallTracer, muxTracer and noopTracer";
+    let there_are = "there are callTracer, prestateTracer, 4byteTracer, flatCallTracer, erc7562Tracer, muxTracer and noopTracer";
     let hash = http.result("eth_getBlockByNumber", r#"["0x1"]"#)["transactions"][0].take();
     for (tracing, message) in [
         (

@@ -7,8 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     dev::methods::errors::revert_reason,
     rpc::methods::{
-        BoundedJson, Call, RpcError, blocks::find_block, execution::block_with_parent,
-        traces::traces,
+        Call, RpcError, blocks::find_block, execution::block_with_parent, traces::traced_block,
     },
 };
 
@@ -29,10 +28,9 @@ fn block(call: &Call, hash: B256) -> Result<Value, RpcError> {
     let mut answer = json!(find_block(call, hash.into(), true)?);
     let (block, parent) = block_with_parent(call, hash.into())?;
     let tracer = GethDebugTracingOptions::call_tracer(CallConfig::default().only_top_call());
-    let traces = json!(traces(call, &block, &parent, Some(BoundedJson(tracer)))?);
+    let traces = traced_block(call, (&block, &parent), &tracer, None, |_, trace| json!(trace))?;
     let transactions = answer["transactions"].as_array_mut().into_iter().flatten();
-    for (transaction, trace) in transactions.zip(traces.as_array().into_iter().flatten()) {
-        let frame = &trace["result"];
+    for (transaction, frame) in transactions.zip(traces) {
         let has_reverted = frame["error"] == "execution reverted";
         // A halt has no output.
         if !has_reverted && !frame["error"].is_null() {

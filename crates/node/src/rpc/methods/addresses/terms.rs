@@ -8,10 +8,7 @@ use std::sync::Arc;
 
 use alloy_consensus::Transaction as _;
 use alloy_primitives::{Address, map::B256Map};
-use alloy_rpc_types_trace::{
-    common::TraceResult,
-    geth::{CallConfig, CallFrame, GethDebugTracingOptions, GethTrace},
-};
+use alloy_rpc_types_trace::geth::{CallConfig, CallFrame, GethDebugTracingOptions, GethTrace};
 use warpline_calls::{InspectOptions, TracerOutput};
 use warpline_primitives::{RecoveredBlock, StateSource as _};
 use warpline_storage::{AddressTerm, TransactionPlace};
@@ -92,17 +89,14 @@ impl Collector {
         let tracer = GethDebugTracingOptions::call_tracer(CallConfig::default());
         let (deadline, memory) = (Some(call.deadline.at()), Some(&call.node.trace_memory));
         let limits = InspectOptions { deadline, cancellation: None, memory };
-        // `trace_block_with` executes each transaction twice, so a single one is cheaper to trace
+        // `trace_block` executes each transaction twice, so a single one is cheaper to trace
         // directly.
         let traced = if block.transactions.len() == 1 {
             crate::rollup::trace_transaction(&engine, block, &state, 0, &tracer, limits)
                 .map(|trace| vec![terms_of(&trace)])
         } else {
-            crate::rollup::trace_block_with(&engine, block, &state, &tracer, limits, |_, traced| {
-                match traced {
-                    TraceResult::Success { result, .. } => terms_of(&result),
-                    TraceResult::Error { .. } => vec![AddressTerm::Untraced],
-                }
+            crate::rollup::trace_block(&engine, block, &state, &tracer, limits, |_, trace| {
+                terms_of(&trace)
             })
         };
         traced.map_err(|error| RpcError::of_trace(error, call.deadline))

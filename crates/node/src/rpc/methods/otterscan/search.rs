@@ -4,8 +4,10 @@ use std::{ops::RangeInclusive, sync::Arc};
 
 use alloy_consensus::Transaction as _;
 use alloy_primitives::{Address, B256};
-use alloy_rpc_types_trace::otterscan::{ContractCreator, TransactionsWithReceipts};
-use serde_json::json;
+use alloy_rpc_types_trace::{
+    otterscan::{ContractCreator, TransactionsWithReceipts},
+    parity::{Action, TraceOutput},
+};
 use warpline_primitives::StateSource as _;
 use warpline_storage::AddressTerm;
 
@@ -230,15 +232,14 @@ fn creator_in(
     number: u64,
     address: Address,
 ) -> Result<Option<ContractCreator>, RpcError> {
-    let address = json!(address);
-    let created = frames_of(call, view, number)?.into_iter().rfind(|frame| {
-        frame["type"] == "create"
-            && frame["result"]["address"] == address
-            && frame["error"].is_null()
-    });
-    Ok(created.and_then(|frame| {
-        let hash = serde_json::from_value(frame["transactionHash"].clone()).ok()?;
-        let creator = serde_json::from_value(frame["action"]["from"].clone()).ok()?;
-        Some(ContractCreator { hash, creator })
+    Ok(frames_of(call, view, number)?.list.iter().rev().find_map(|frame| {
+        match (&frame.trace.action, &frame.trace.result) {
+            (Action::Create(action), Some(TraceOutput::Create(created)))
+                if created.address == address =>
+            {
+                Some(ContractCreator { hash: frame.transaction_hash?, creator: action.from })
+            }
+            _ => None,
+        }
     }))
 }

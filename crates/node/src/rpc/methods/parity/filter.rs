@@ -7,22 +7,19 @@ use std::{ops::RangeInclusive, sync::Arc};
 
 use alloy_eips::BlockNumberOrTag;
 use alloy_primitives::{Address, U256};
+use alloy_rpc_types_trace::parity::{Action, TraceOutput, TransactionTrace};
 use serde::Deserialize;
-use serde_json::{
-    Value,
-    value::{RawValue, to_raw_value},
-};
 use warpline_storage::AddressTerm;
 
 use super::{
     super::{
-        Argument, ArgumentError, Call, Fault, RpcError,
+        Answer, Argument, ArgumentError, Call, Fault, RpcError,
         addresses::{Order, Search, with_transactions},
         blocks, search_limits,
     },
     frames::{frames_of, rewards},
 };
-use crate::ChainView;
+use crate::{ChainView, rpc::memory::no_memory};
 
 /// Upper bound on the blocks that one query executes.
 const MAX_BLOCKS: usize = 20_000;
@@ -76,17 +73,20 @@ impl Filter {
         [&self.from_address, &self.to_address].map(|list| list.as_deref().unwrap_or_default())
     }
 
-    fn matches(&self, frame: &Value) -> bool {
-        let (action, result) = (&frame["action"], &frame["result"]);
-        let found = [
-            [&action["from"], &action["address"], &Value::Null],
-            [&action["to"], &result["address"], &action["refundAddress"]],
-        ];
+    fn matches(&self, frame: &TransactionTrace) -> bool {
+        let found = match (&frame.action, &frame.result) {
+            (Action::Call(it), _) => [Some(it.from), Some(it.to)],
+            (Action::Create(it), Some(TraceOutput::Create(new))) => {
+                [Some(it.from), Some(new.address)]
+            }
+            (Action::Create(it), _) => [Some(it.from), None],
+            (Action::Selfdestruct(it), _) => [Some(it.address), Some(it.refund_address)],
+            (Action::Reward(_), _) => [None, None],
+        };
         let lists = self.lists().into_iter().zip(found).filter(|(wanted, _)| !wanted.is_empty());
         let mut matches = lists
             .map(|(wanted, found)| {
-                let mut found = found.into_iter().filter_map(|value| value.as_str()?.parse().ok());
-                found.any(|address| wanted.binary_search(&address).is_ok())
+                found.is_some_and(|address| wanted.binary_search(&address).is_ok())
             })
             .peekable();
         match self.mode {
@@ -140,7 +140,7 @@ impl Filter {
     }
 }
 
-pub(super) fn filter(call: &Call, (filter,): (Filter,)) -> Result<Vec<Box<RawValue>>, Fault> {
+pub(super) fn filter(call: &Call, (filter,): (Filter,)) -> Answer {
     let (call, view) = (&search_limits::with_earlier_deadline(call), call.view());
     let range = filter.range(call, &view)?;
     let from = *range.start();
@@ -157,7 +157,9 @@ pub(super) fn filter(call: &Call, (filter,): (Filter,)) -> Result<Vec<Box<RawVal
     {
         return Err(too_many(next));
     }
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let responses = call.node.responses();
+    let mut memory = call.node.memory.traces.reserve();
+    let mut found = Vec::new();
     let max_bytes = call.limits().response_bytes() as usize;
     while found.len() < count
         && let Some(number) = blocks.look_ahead(blocks.executed)?
@@ -178,16 +180,18 @@ pub(super) fn filter(call: &Call, (filter,): (Filter,)) -> Result<Vec<Box<RawVal
             frames => frames?,
         };
         blocks.executed += 1;
-        for frame in frames.iter().filter(|frame| filter.matches(frame)) {
+        for frame in frames.list.iter().filter(|frame| filter.matches(&frame.trace)) {
             if skipped > 0 {
                 skipped -= 1;
-            } else if found.len() < count {
-                let frame = to_raw_value(frame).map_err(RpcError::Serialize)?;
-                bytes += frame.get().len() + 1;
+            } else if found.len() < count && memory.bytes() <= max_bytes {
+                let frame = responses.to_json(frame)?;
+                if !memory.grow(frame.get().len() + 1) {
+                    return Err(Fault::Other(no_memory()));
+                }
                 found.push(frame);
             }
         }
-        match bytes + ENVELOPE_BYTES > max_bytes {
+        match memory.bytes() + ENVELOPE_BYTES > max_bytes {
             true if blocks.executed == 1 => {
                 return Err(RpcError::ResponseTooBig { max_bytes }.into());
             }
@@ -195,7 +199,7 @@ pub(super) fn filter(call: &Call, (filter,): (Filter,)) -> Result<Vec<Box<RawVal
             false => {}
         }
     }
-    Ok(found)
+    responses.to_json(&found)
 }
 
 /// Room for the members of a response besides its result.

@@ -1,49 +1,58 @@
 //! The call frames of transactions and blocks, as the flat lists of the `trace_*` methods.
 //!
-//! A production node gives the frames of Geth's `flatCallTracer`. A development node gives those of
-//! anvil, which include calls of precompiles. In both, the gas of the outer frame excludes the
-//! intrinsic gas, as in reth.
+//! The gas of the outer frame excludes the intrinsic gas, as in reth. A development node also lists the calls of
+//! precompiles, as anvil does.
 
 use std::sync::Arc;
 
-use alloy_primitives::{Address, B256, U256};
+use alloy_primitives::{B256, U256};
 use alloy_rpc_types_trace::{
-    geth::{
-        GethDebugBuiltInTracerType, GethDebugTracerConfig, GethDebugTracerType,
-        GethDebugTracingOptions,
-    },
-    parity::{LocalizedTransactionTrace, TraceResults},
+    geth::{GethDebugTracerConfig, GethDebugTracerType, GethDebugTracingOptions},
+    parity::{Action, LocalizedTransactionTrace, RewardAction, RewardType, TransactionTrace},
 };
-use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::{Value, json, value::RawValue};
+use serde::Serialize;
+use serde_json::{Value, json};
+use warpline_calls::{HeldTrace, TracerOutput};
 use warpline_chain::{ChainSpec, EthereumHardforks as _};
+use warpline_limits::Reservation;
 use warpline_primitives::RecoveredBlock;
 
 use super::super::{
-    BoundedJson, Call, Parent, RpcError, blocks,
-    traces::{trace_transaction, traces},
+    Call, Parent, RpcError, blocks,
+    traces::{Traced, traced_block, traced_transaction},
 };
 use crate::{
     ChainView,
     metrics::{self, SearchWork},
 };
 
-/// The trace of a transaction in a block.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Traced<T> {
-    tx_hash: B256,
-    result: T,
+/// Frames in the order of their calls. They count against the memory for traces.
+#[derive(Debug, Default, Serialize)]
+#[serde(transparent)]
+pub(crate) struct Frames {
+    pub(crate) list: Vec<LocalizedTransactionTrace>,
+    #[serde(skip)]
+    memory: Vec<Reservation>,
 }
 
-/// The tracer whose output is a list of frames.
-pub(super) fn flat_tracer() -> GethDebugTracingOptions {
-    GethDebugTracingOptions {
-        tracer: Some(GethDebugBuiltInTracerType::FlatCallTracer.into()),
-        tracer_config: GethDebugTracerConfig(
-            json!({ "convertParityErrors": true, "executionGas": true }),
-        ),
-        ..GethDebugTracingOptions::default()
+impl Frames {
+    /// Adds the frames of the transaction at `index`.
+    fn extend(&mut self, block: &RecoveredBlock, index: usize, trace: HeldTrace) {
+        let (TracerOutput::Parity(results), memory) = trace.into_parts() else {
+            unreachable!("only `parityTracer` makes frames")
+        };
+        self.memory.extend(memory);
+        results.trace.into_iter().for_each(|frame| self.push(block, Some(index), frame));
+    }
+
+    fn push(&mut self, block: &RecoveredBlock, index: Option<usize>, trace: TransactionTrace) {
+        self.list.push(LocalizedTransactionTrace {
+            trace,
+            block_hash: Some(block.hash),
+            block_number: Some(block.header.number),
+            transaction_hash: index.map(|index| *block.transactions[index].tx_hash()),
+            transaction_position: index.map(|index| index as u64),
+        });
     }
 }
 
@@ -52,9 +61,10 @@ pub(crate) fn replay_tracer(call: &Call, types: Value) -> GethDebugTracingOption
     parity(json!({ "types": types, "executionGas": call.node.follows_geth() }))
 }
 
-/// The tracer of a development node.
-fn anvil_tracer() -> GethDebugTracingOptions {
-    parity(json!({ "types": ["trace"], "rawFrames": true }))
+fn frame_tracer(call: &Call) -> GethDebugTracingOptions {
+    parity(
+        json!({ "types": ["trace"], "executionGas": true, "rawFrames": !call.node.follows_geth() }),
+    )
 }
 
 fn parity(config: Value) -> GethDebugTracingOptions {
@@ -65,44 +75,15 @@ fn parity(config: Value) -> GethDebugTracingOptions {
     }
 }
 
-/// Returns `null` for an unknown transaction.
-pub(super) fn if_known<T>(found: Result<T, RpcError>) -> Result<Option<T>, RpcError> {
-    match found {
-        Err(RpcError::UnknownTransaction(_)) => Ok(None),
-        found => found.map(Some),
-    }
-}
-
-fn parse<T: DeserializeOwned>(json: &RawValue) -> Result<T, RpcError> {
-    serde_json::from_str(json.get()).map_err(RpcError::Serialize)
-}
-
-/// Adds the hash and the number of the block to each frame, and the hash and the index of the transaction.
-fn localized(
-    traced: TraceResults,
-    (block_hash, number): (B256, u64),
-    (hash, index): (B256, usize),
-) -> impl Iterator<Item = LocalizedTransactionTrace> {
-    traced.trace.into_iter().map(move |trace| LocalizedTransactionTrace {
-        trace,
-        block_hash: Some(block_hash),
-        block_number: Some(number),
-        transaction_hash: Some(hash),
-        transaction_position: Some(index as u64),
-    })
-}
-
-/// The frames of a transaction on a development node. `None` if it is not part of the chain.
-pub(crate) fn frames_of_transaction(
-    call: &Call,
-    hash: B256,
-) -> Result<Option<Vec<LocalizedTransactionTrace>>, RpcError> {
-    let view = call.view();
-    let Some(place) = view.transaction(hash)? else { return Ok(None) };
-    let block = (blocks::header(&view, place.block)?.hash, place.block);
-    let traced = if_known(trace_transaction(call, (hash, Some(BoundedJson(anvil_tracer())))))?;
-    let traced = traced.map(|traced| parse(&traced)).transpose()?;
-    Ok(traced.map(|traced| localized(traced, block, (hash, place.index)).collect()))
+/// The frames of a transaction. `None` if it is not part of the chain.
+pub(crate) fn frames_of_transaction(call: &Call, hash: B256) -> Result<Option<Frames>, RpcError> {
+    Ok(traced_transaction(call, hash, &frame_tracer(call))?.map(
+        |Traced { block, index, trace }| {
+            let mut frames = Frames::default();
+            frames.extend(&block, index, trace);
+            frames
+        },
+    ))
 }
 
 /// The frames of all transactions of a block, and the rewards of its miners.
@@ -110,49 +91,30 @@ pub(in super::super) fn frames_of(
     call: &Call,
     view: &Arc<ChainView>,
     number: u64,
-) -> Result<Vec<Value>, RpcError> {
+) -> Result<Frames, RpcError> {
     let block = blocks::block(view, number)?;
-    let mut frames = Vec::new();
+    let mut frames = Frames::default();
     if !block.transactions.is_empty() {
         metrics::searched(SearchWork::ExecutedBlocks, 1);
         let parent = Parent::of(call, view, &block.header)?;
-        let is_dev = !call.node.follows_geth();
-        let tracer = if is_dev { anvil_tracer() } else { flat_tracer() };
-        for (index, traced) in
-            traces(call, &block, &parent, Some(BoundedJson(tracer)))?.iter().enumerate()
-        {
-            if is_dev {
-                let traced: Traced<TraceResults> = parse(traced)?;
-                let localized =
-                    localized(traced.result, (block.hash, number), (traced.tx_hash, index));
-                frames.extend(localized.map(|frame| json!(frame)));
-            } else {
-                frames.extend(parse::<Traced<Vec<Value>>>(traced)?.result);
-            }
+        let traces = traced_block(call, (&block, &parent), &frame_tracer(call), None, |_, it| it)?;
+        for (index, trace) in traces.into_iter().enumerate() {
+            frames.extend(&block, index, trace);
         }
     }
-    for (author, value, kind) in rewards(&block, &call.context().rules().rules_for(&block.header)) {
-        frames.push(json!({
-            "action": { "author": author, "rewardType": kind, "value": value },
-            "blockHash": block.hash,
-            "blockNumber": number,
-            "result": null,
-            "subtraces": 0,
-            "traceAddress": [],
-            "transactionHash": null,
-            "transactionPosition": null,
-            "type": "reward",
-        }));
+    for reward in rewards(&block, &call.context().rules().rules_for(&block.header)) {
+        frames.push(
+            &block,
+            None,
+            TransactionTrace { action: Action::Reward(reward), ..Default::default() },
+        );
     }
     Ok(frames)
 }
 
 /// The rewards of a block with proof of work, in wei, for its miner and those of its ommers (yellow
 /// paper, section 11.3).
-pub(in super::super) fn rewards(
-    block: &RecoveredBlock,
-    rules: &ChainSpec,
-) -> Vec<(Address, U256, &'static str)> {
+pub(in super::super) fn rewards(block: &RecoveredBlock, rules: &ChainSpec) -> Vec<RewardAction> {
     let number = block.header.number;
     if number == 0 || rules.is_merged(number) || rules.dev_rules().is_some() {
         return Vec::new();
@@ -166,10 +128,11 @@ pub(in super::super) fn rewards(
     };
     let base = U256::from(ether) * U256::from(10_u64.pow(18));
     let for_ommers = base / U256::from(32) * U256::from(block.ommers.len());
-    let mut rewards = vec![(block.header.beneficiary, base + for_ommers, "block")];
+    let reward = |author, value, reward_type| RewardAction { author, reward_type, value };
+    let mut rewards = vec![reward(block.header.beneficiary, base + for_ommers, RewardType::Block)];
     rewards.extend(block.ommers.iter().map(|ommer| {
         let eighths = (8 + ommer.number).saturating_sub(number);
-        (ommer.beneficiary, base * U256::from(eighths) / U256::from(8), "uncle")
+        reward(ommer.beneficiary, base * U256::from(eighths) / U256::from(8), RewardType::Uncle)
     }));
     rewards
 }
