@@ -184,6 +184,17 @@ mod tests {
     }
 
     #[test]
+    fn a_new_chain_has_the_present_fork_of_mainnet() {
+        let mainnet = ChainSpec::mainnet();
+        let is_active =
+            |fork: &&EthereumHardfork| mainnet.scheduled(**fork).active_at_timestamp(COMPARED_AT);
+        assert_eq!(
+            EthereumHardfork::VARIANTS.iter().rfind(is_active),
+            Some(&crate::new_genesis::PRESENT_FORK)
+        );
+    }
+
+    #[test]
     fn only_a_coming_fork_can_have_moved() {
         for (chain, is_coming) in [(ChainSpec::mainnet(), true), (ChainSpec::sepolia(), false)] {
             let start = chain.scheduled(EthereumHardfork::Amsterdam).as_timestamp().unwrap();

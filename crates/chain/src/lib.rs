@@ -54,6 +54,8 @@ mod genesis;
 mod header;
 mod known;
 mod network;
+#[doc(hidden)]
+pub mod new_genesis;
 mod ommers;
 mod op_stack;
 mod operators;

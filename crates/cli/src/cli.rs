@@ -4,11 +4,11 @@ mod help;
 #[cfg(all(test, feature = "full"))]
 mod reference;
 
-use std::io::Write as _;
+use std::{ffi::OsString, io::Write as _};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
-use warpline_terminal::SUCCESS;
+use warpline_terminal::{SUCCESS, warn_of_tilde};
 
 use crate::{commands::*, shared::features};
 
@@ -49,6 +49,8 @@ pub(crate) enum Command {
     /// Run a local development node with funded accounts and mainnet forking. It takes anvil's options.
     #[command(after_help = dev::EXAMPLES, version = VERSION)]
     Dev(Box<dev::DevArgs>),
+    /// Print the genesis file of a new chain, with mainnet's present rules and funded accounts.
+    Genesis(genesis::GenesisArgs),
     /// Create a database from the genesis block of a chain.
     Init(init::InitArgs),
     /// Execute the blocks of RLP chain files in parallel and add them to the database.
@@ -106,12 +108,26 @@ pub(crate) fn command() -> anyhow::Result<Command> {
          `--features payments`, or with `--features full` for all commands"
     );
     let mut program = help::grouped(Cli::command());
-    let matches = program.try_get_matches_from_mut(node::with_file(std::env::args_os().collect())?);
+    let arguments = node::with_file(std::env::args_os().collect())?;
+    warn_of_tildes(&arguments);
+    let matches = program.try_get_matches_from_mut(arguments);
     match matches.and_then(|mut it| {
         Cli::from_arg_matches_mut(&mut it).map_err(|error| error.format(&mut program))
     }) {
         Ok(cli) => Ok(cli.command),
         Err(error) => Err(features::lacking(&error).unwrap_or_else(|| error.exit())),
+    }
+}
+
+/// No shell expands a `~` in a settings file, in the environment of a service, or after `--flag=`.
+fn warn_of_tildes(arguments: &[OsString]) {
+    for argument in arguments.iter().filter_map(|it| it.to_str()) {
+        let joined = argument.strip_prefix("--").and_then(|it| it.split_once('='));
+        let (name, value) = joined.unwrap_or(("an argument", argument));
+        warn_of_tilde(name, value.as_ref());
+    }
+    if let Some(path) = std::env::var_os("WARPLINE_DATADIR") {
+        warn_of_tilde("WARPLINE_DATADIR", path.as_ref());
     }
 }
 

@@ -16,6 +16,7 @@ pub(crate) mod dev;
 pub(crate) mod export;
 pub(crate) mod fetch;
 pub(crate) mod fuzz;
+pub(crate) mod genesis;
 pub(crate) mod import;
 pub(crate) mod init;
 pub(crate) mod node;

@@ -42,6 +42,7 @@ fn run(command: Command) -> anyhow::Result<u8> {
         Command::Trace(args) => trace::run(&args),
         Command::Node(args) => guarded(|| node::run(&args)),
         Command::Dev(args) => guarded(|| dev::run(&args)),
+        Command::Genesis(args) => genesis::run(&args),
         Command::Init(args) => init::run(&args),
         Command::Import(args) => logged(|| import::run(&args)),
         Command::Export(args) => logged(|| export::run(&args)),

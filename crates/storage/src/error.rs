@@ -18,7 +18,7 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The folder contains no database.
-    #[error("no database at {}: check the folder, or make one with `warpline init`", .path.display())]
+    #[error("no database at {}: check the folder. For a new chain, write its file with `warpline genesis`, and give that to `warpline node --chain FILE` or `warpline init FILE`. `warpline dev` needs no set-up", .path.display())]
     Absent {
         /// Expected path of the file.
         path: PathBuf,

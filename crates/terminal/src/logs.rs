@@ -4,7 +4,9 @@ use std::io::{stderr, stdout};
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
-use tracing_subscriber::{EnvFilter, fmt::writer::BoxMakeWriter};
+use tracing_subscriber::{EnvFilter, filter::LevelFilter, fmt::writer::BoxMakeWriter};
+
+const DEFAULT_FILTER: &str = "info,openraft=off";
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Logs on standard error")]
@@ -18,7 +20,7 @@ pub struct LogArgs {
         alias = "log.filter",
         value_name = "FILTER",
         env = "RUST_LOG",
-        default_value = "info,openraft=off"
+        default_value = DEFAULT_FILTER
     )]
     filter: String,
 }
@@ -33,15 +35,49 @@ enum Format {
 
 /// Starts logging.
 pub fn init(args: &LogArgs) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_new(&args.filter)
-        .with_context(|| format!("--log.stdout.filter {}", args.filter))?;
-    begin(args.format, filter, false)
+    let (filter, doubt) = completed(&args.filter, DEFAULT_FILTER)
+        .with_context(|| format!("--log.stdout.filter (RUST_LOG) {}", args.filter))?;
+    begin(args.format, filter, false)?;
+    if let Some(doubt) = doubt {
+        tracing::warn!("--log.stdout.filter (RUST_LOG): {doubt}");
+    }
+    Ok(())
 }
 
-/// Starts logging as text. `filter` applies if the environment has no `variable`.
-pub fn init_with(variable: &str, filter: &str, on_stdout: bool) -> anyhow::Result<()> {
-    let chosen = EnvFilter::try_from_env(variable);
-    begin(Format::Terminal, chosen.unwrap_or_else(|_| EnvFilter::new(filter)), on_stdout)
+/// Starts logging as text. `default` applies if the environment has no valid filter in `variable`.
+pub fn init_with(variable: &str, default: &str, on_stdout: bool) -> anyhow::Result<()> {
+    let chosen = std::env::var_os(variable).unwrap_or_default();
+    let (filter, doubt) = completed(&chosen.to_string_lossy(), default).unwrap_or_else(|error| {
+        (
+            EnvFilter::new(format!("{default},{OWN_WARNINGS}")),
+            Some(format!("the default filter applies: {error}")),
+        )
+    });
+    begin(Format::Terminal, filter, on_stdout)?;
+    if let Some(doubt) = doubt {
+        tracing::warn!("{variable}: {doubt}");
+    }
+    Ok(())
+}
+
+/// Lets a warning about the filter pass that filter.
+const OWN_WARNINGS: &str = concat!(module_path!(), "=warn");
+
+/// The user's filter, in which only `off` hides errors, and a warning if it seems to have a misspelt level.
+///
+/// `tracing` takes an unknown word for a module's name, and silences all modules that a filter does not name.
+fn completed(chosen: &str, default: &str) -> anyhow::Result<(EnvFilter, Option<String>)> {
+    let mut parts: Vec<_> = chosen.split(',').map(str::trim).filter(|it| !it.is_empty()).collect();
+    let is_level = |part: &&str| part.parse::<LevelFilter>().is_ok();
+    let is_module = |part: &&str| part.starts_with("warpline") || part.contains(['=', ':', '[']);
+    let doubt = parts.iter().find(|it| !is_level(it) && !is_module(it)).map(|word| {
+format!("`{word}` is no level, so the filter takes it for a module. The levels are error, warn, info, debug, trace and off")
+});
+    if !parts.iter().any(is_level) {
+        parts.insert(0, if parts.is_empty() || doubt.is_some() { default } else { "error" });
+    }
+    parts.extend(doubt.as_ref().map(|_| OWN_WARNINGS));
+    Ok((EnvFilter::try_new(parts.join(","))?, doubt))
 }
 
 fn begin(format: Format, filter: EnvFilter, on_stdout: bool) -> anyhow::Result<()> {
@@ -61,4 +97,27 @@ fn begin(format: Format, filter: EnvFilter, on_stdout: bool) -> anyhow::Result<(
         Format::Json => logs.json().try_init(),
     };
     begun.map_err(|error| anyhow::anyhow!("logging: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_off_hides_errors() {
+        for (chosen, level, has_doubt) in [
+            ("", "info", false),
+            (" , ", "info", false),
+            ("warning", "info", true),
+            (" WARN ", "warn", false),
+            ("other=debug", "error", false),
+            ("warpline_node", "error", false),
+            ("off", "off", false),
+        ] {
+            let (filter, doubt) = completed(chosen, DEFAULT_FILTER).unwrap();
+            assert!(filter.to_string().split(',').any(|it| it == level), "{chosen}: {filter}");
+            assert_eq!(doubt.is_some(), has_doubt, "{chosen}");
+        }
+        assert!(completed("node=loud", DEFAULT_FILTER).is_err());
+    }
 }

@@ -14,8 +14,8 @@ use bitcoin::{
     secp256k1::PublicKey,
 };
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
-use warpline_chain::peg_contract::OPERATOR_COINS_WEI;
+use serde_json::{Value, json};
+use warpline_chain::{EthereumHardfork, new_genesis, peg_contract::OPERATOR_COINS_WEI};
 use warpline_coin::WEI_PER_SAT;
 use warpline_contracts::{PEG, payment_accounts};
 use warpline_peg::{Group, Peg, Treasury};
@@ -93,11 +93,8 @@ impl PegConfig {
     /// All forks up to Osaka are active from the start. The chain has the first version of the contract; for a
     /// new chain, use [`Description::genesis`](crate::Description::genesis).
     pub fn genesis(&self, chain_id: u64) -> Value {
-        let system = warpline_chain::system_code::OF_PRAGUE;
         let payments = payment_accounts().map(|(address, it)| (address, &it.deployed_bytecode));
-        let system = system.into_iter().chain(payments).map(|(address, code)| {
-            (address.to_string(), json!({ "balance": "0x0", "nonce": "0x1", "code": code }))
-        });
+        let mut alloc = new_genesis::contracts(payments);
         let peg = json!({
             "balance": "0x0",
             "nonce": "0x1",
@@ -110,39 +107,12 @@ impl PegConfig {
             .keys()
             .iter()
             .map(|key| (account(key).to_string(), json!({ "balance": coins })));
-        let contracts = system.chain([(PEG_ADDRESS.to_string(), peg)]);
-        let alloc: Map<_, _> = contracts.chain(operators).collect();
-        let fork_fields = [
-            "homesteadBlock",
-            "eip150Block",
-            "eip155Block",
-            "eip158Block",
-            "byzantiumBlock",
-            "constantinopleBlock",
-            "petersburgBlock",
-            "istanbulBlock",
-            "muirGlacierBlock",
-            "berlinBlock",
-            "londonBlock",
-            "arrowGlacierBlock",
-            "grayGlacierBlock",
-            "mergeNetsplitBlock",
-            "terminalTotalDifficulty",
-            "shanghaiTime",
-            "cancunTime",
-            "pragueTime",
-            "osakaTime",
-        ];
-        let mut config: Map<_, _> =
-            fork_fields.map(|name| (name.to_owned(), json!(0))).into_iter().collect();
-        config.insert("chainId".to_owned(), json!(chain_id));
-        json!({
-            "config": config,
-            "gasLimit": "0x3938700",
-            "difficulty": "0x0",
-            "baseFeePerGas": "0x7",
-            "alloc": alloc,
-        })
+        alloc.insert(PEG_ADDRESS.to_string(), peg);
+        alloc.extend(operators);
+        // The genesis hash of each running peg depends on these values, so they follow no default.
+        let mut config = new_genesis::config(chain_id, EthereumHardfork::Osaka);
+        config["mergeNetsplitBlock"] = 0.into();
+        new_genesis::file(config, 60_000_000, 7, alloc)
     }
 
     /// The contract's genesis storage: the operators' accounts and the threshold.

@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, fmt};
 
 use super::{FieldPath, config, foreign, json::Object};
-use crate::{ChainSpec, DevRules, EthereumHardfork};
+use crate::{ChainSpec, DevRules, EthereumHardfork, new_genesis::MILLISECONDS};
 
 /// The fields at the top of a file that this program reads or checks.
 const OF_FILE: [&str; 17] = [
@@ -72,12 +72,18 @@ pub enum GenesisWarning {
     BeaconRoot(FieldPath),
     /// The file names the DAO fork, but does not say whether the chain follows it.
     DaoFork(FieldPath),
+    /// The time of the genesis block or of a fork would be a present date in milliseconds.
+    Milliseconds(FieldPath),
 }
 
 impl fmt::Display for GenesisWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(path) => write!(f, "{path} is unknown, and has no effect"),
+            Self::Milliseconds(path) => write!(
+                f,
+                "{path} seems to be in milliseconds, and lies thousands of years ahead: write it in seconds"
+            ),
             Self::Repeated(path) => write!(f, "{path} is listed twice: the last value counts"),
             Self::Unsupported(path) => {
                 write!(f, "{path} is not supported, and has no effect on this database")
@@ -125,6 +131,12 @@ pub(super) fn of_file(
     let root = "parentBeaconBlockRoot";
     if !file.number(root).is_ok_and(|root| root.unwrap_or_default().is_zero()) {
         warnings.push(GenesisWarning::BeaconRoot(file.path(root)));
+    }
+    let forks = config::names().filter(|name| name.ends_with("Time")).map(|name| (config, name));
+    for (object, name) in forks.chain([(file, "timestamp")]) {
+        if matches!(object.u64(name), Ok(Some(time)) if MILLISECONDS.contains(&time)) {
+            warnings.push(GenesisWarning::Milliseconds(object.path(name)));
+        }
     }
     let dao = "daoForkBlock";
     let has_dao = matches!(config.u64(dao), Ok(Some(1..)));

@@ -8,7 +8,10 @@ const GROUPS: [(&str, &[&str]); 4] = [
         "Profile contracts and blocks",
         &["profile", "replay", "report", "analyze", "trace", "survey", "fetch", "convert"],
     ),
-    ("Run a node", &["dev", "node", "cluster", "init", "import", "export", "db", "load"]),
+    (
+        "Run a node",
+        &["dev", "genesis", "node", "cluster", "init", "import", "export", "db", "load"],
+    ),
     ("Take payments", &["till", "peg", "confidential"]),
     ("Other commands", &["bench", "conformance", "fuzz", "audit", "completions"]),
 ];

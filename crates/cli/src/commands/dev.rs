@@ -170,7 +170,7 @@ impl DevArgs {
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
-    run_with(args, |chain, config, announce| serve(chain, config, Vec::new(), announce))
+    run_with(args, |chain, config, announce| serve(chain, config, Default::default(), announce))
 }
 
 /// Prepares the node, and lets `serve` run it.

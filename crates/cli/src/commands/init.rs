@@ -15,7 +15,7 @@ use crate::shared::{datadir::DatadirArgs, genesis::ChainArg};
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   warpline init                                       Ethereum mainnet, in the default directory
-  warpline init genesis.json --datadir data           another chain
+  warpline init genesis.json --datadir data           another chain, as from `warpline genesis`
   warpline init genesis.json --datadir data --snapshot chain.snapshot --block-hash HASH")]
 pub(crate) struct InitArgs {
     #[command(flatten)]

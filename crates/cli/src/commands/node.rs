@@ -22,7 +22,7 @@ use warpline_node::{
     Chain, ChainOptions,
     config::{AuthRpcConfig, HttpConfig, Namespace, RpcConfig, RpcLimits, WsConfig},
     follow::Connection,
-    service::{Listening, ServiceConfig},
+    service::{Listening, ServiceConfig, ServiceOptions},
 };
 use warpline_storage::{Database, GenesisBlock};
 use warpline_terminal::{Printer, logs};
@@ -40,6 +40,7 @@ pub(crate) use config::with_file;
 #[derive(Debug, Parser)]
 #[command(args_override_self = true)]
 #[command(after_help = "Examples:
+  warpline node --chain genesis.json --http --mine 1s   a sequencer; `warpline genesis` writes the file
   warpline node --http                                  at http://127.0.0.1:8545
   warpline node --http --ws --http.api eth,net,web3,debug --metrics 127.0.0.1:9001
   warpline node --config node.toml --import chain.rlp   flags from a file, blocks while serving
@@ -221,6 +222,10 @@ struct LimitArgs {
     /// Maximum number of blocks that a log query searches; 0 for no limit.
     #[arg(long = "rpc.max-blocks-per-filter", value_name = "N", default_value_t = RpcLimits::default().max_blocks_per_filter)]
     max_blocks_per_filter: u64,
+    /// Maximum number of addresses in a log filter, and of topics at one position; 0 for no limit [default: 1000].
+    #[arg(long = "rpc.logquerylimit", value_name = "N")]
+    log_query_limit: Option<usize>,
+
     /// Maximum number of installed filters.
     #[arg(long = "rpc.max-filters", value_name = "N", default_value_t = RpcLimits::default().max_filters)]
     max_filters: usize,
@@ -453,6 +458,10 @@ impl NodeArgs {
         self.peg.bind(chain, self.mining.mine.is_some(), self.is_in_cluster() || !peers.is_empty())
     }
 
+    const fn options(&self, peers: Vec<Connection>) -> ServiceOptions {
+        ServiceOptions { peers, log_query_limit: self.limits.log_query_limit }
+    }
+
     fn service(&self, chain: &Chain, follow: Option<Connection>) -> anyhow::Result<ServiceConfig> {
         if let Some(guard) = chain.peg().filter(|_| self.adds_blocks()) {
             guard.source()?;
@@ -500,7 +509,7 @@ pub(crate) fn run(args: &NodeArgs) -> anyhow::Result<u8> {
     {
         preload_kzg_setup();
     }
-    serve(chain, config, peers, announce)
+    serve(chain, config, args.options(peers), announce)
 }
 
 /// Spares the first blob a wait of seconds. On Linux, this takes only idle time.

@@ -35,7 +35,11 @@ impl ChainArg {
             Self::Genesis(path) => {
                 let json = FileLimit::GENESIS
                     .read_text(path)
-                    .with_context(|| format!("{self}: neither `mainnet` nor a genesis file"))?;
+                    .with_context(|| format!("{self}: neither `mainnet` nor a genesis file (`warpline genesis` writes one)"))?;
+                anyhow::ensure!(
+                    !json.trim().is_empty(),
+                    "{self}: the file is empty: write it with `warpline genesis`"
+                );
                 ChainSource::Json(json.into_bytes())
             }
         };
@@ -54,7 +58,7 @@ impl ChainArg {
         if let Some(RequestContract { fork, eip, address, .. }) = genesis.missing_contract() {
             anyhow::bail!(
                 "{self}: no block can follow this genesis, because {fork} needs the system contract of EIP-{eip}: \
-                 add its code to `alloc` at {address}"
+                 add its code to `alloc` at {address}, or write a new file with `warpline genesis`"
             );
         }
         warn_of_unknown_fields(self, genesis.warnings());

@@ -4,8 +4,7 @@ use std::pin::Pin;
 
 use warpline_node::{
     Chain,
-    follow::Connection,
-    service::{self, Listening, ServiceConfig},
+    service::{self, Listening, ServiceConfig, ServiceOptions},
 };
 use warpline_terminal::{SUCCESS, signals};
 
@@ -13,10 +12,10 @@ use warpline_terminal::{SUCCESS, signals};
 pub(crate) fn serve(
     chain: Chain,
     config: ServiceConfig,
-    peers: Vec<Connection>,
+    options: ServiceOptions,
     announce: impl FnOnce(Listening),
 ) -> anyhow::Result<u8> {
-    serve_beside(chain, config, peers, announce, async |signal| {
+    serve_beside(chain, config, options, announce, async |signal| {
         signal.await;
         Ok(())
     })
@@ -26,7 +25,7 @@ pub(crate) fn serve(
 pub(crate) fn serve_beside(
     chain: Chain,
     config: ServiceConfig,
-    peers: Vec<Connection>,
+    options: ServiceOptions,
     announce: impl FnOnce(Listening),
     other: impl AsyncFnOnce(Pin<Box<dyn Future<Output = signals::Signal>>>) -> anyhow::Result<()>,
 ) -> anyhow::Result<u8> {
@@ -44,7 +43,7 @@ pub(crate) fn serve_beside(
         let signal = signals::first()?;
         let mut ended = Ok(());
         let shutdown = async { ended = other(Box::pin(signal)).await };
-        service::run_with_peers(chain, config, peers, announce, shutdown).await?;
+        service::run_with(chain, config, options, announce, shutdown).await?;
         ended
     });
     // Do not wait for threads that still answer disconnected clients.

@@ -71,7 +71,7 @@ fn unusable_input_is_refused_with_the_reason() {
         let said = stderr(&assert) + &stdout(&assert);
         assert!(said.contains(reason), "{arguments:?}: {said}");
     };
-    refused(&["import", "x.rlp"], 2, "make one with `warpline init`");
+    refused(&["import", "x.rlp"], 2, "write its file with `warpline genesis`");
     refused(&["db", "check"], 2, "no database at");
     refused(&["init", "--chain", "nowhere.json"], 2, "neither `mainnet` nor a genesis file");
     refused(&["node"], 2, "no database at");

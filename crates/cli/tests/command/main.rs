@@ -30,6 +30,7 @@ mod dev_state;
 #[cfg(feature = "rpc")]
 mod estimate;
 mod explorer;
+mod first_chain;
 mod fixtures;
 #[cfg(feature = "rpc")]
 mod follow;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use warpline_chain::{DevRules, OpFork};
+use warpline_chain::{DevRules, OpFork, new_genesis::MILLISECONDS};
 use warpline_node::Clock;
 
 use super::{
@@ -108,6 +108,10 @@ impl ChainArgs {
         });
         // Under the name anvil, the two have the same rules.
         let newest = if follows_anvil { Hardfork::Bpo1 } else { Hardfork::Osaka };
+        let late = given.timestamp.filter(|time| MILLISECONDS.contains(time));
+        let late = late.map(|time| {
+            format!("The timestamp {time} seems to be in milliseconds. Write it in seconds.")
+        });
         Ok(Genesis {
             chain_id: given.chain_id.unwrap_or(CHAIN_ID),
             hardfork: forks.rollup.map(|(_, evm)| evm).or(given.hardfork).unwrap_or(newest),
@@ -129,7 +133,7 @@ impl ChainArgs {
                 .or(init.and_then(|it| it.confidential_time)),
             has_deployer: !self.disable_default_create2_deployer,
             follows_anvil,
-            notes: note.into_iter().chain(empty).collect(),
+            notes: note.into_iter().chain(empty).chain(late).collect(),
         })
     }
 

@@ -3,20 +3,16 @@
 use std::{collections::BTreeMap, sync::Arc, time::SystemTime};
 
 use alloy_eips::{eip2935::HISTORY_STORAGE_ADDRESS, eip4788::BEACON_ROOTS_ADDRESS};
-use alloy_primitives::{Address, B256, Bytes, U256, address, bytes, keccak256};
+use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use serde_json::{Map, Value, json};
-use warpline_chain::{DevRules, GenesisAccount, system_code};
+use warpline_chain::{
+    DevRules, GenesisAccount,
+    new_genesis::{DEPLOYER, DEPLOYER_CODE},
+    system_code,
+};
 use warpline_node::ChainSource;
 
 pub(super) use super::hardfork::Hardfork;
-
-/// The contract that deploys others to the same address on every chain. forge and many scripts
-/// require it.
-const DEPLOYER: Address = address!("4e59b44847b379578588920cA78FbF26c0B4956C");
-static DEPLOYER_CODE: Bytes = bytes!(
-    "7fffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffe03601600081602082378035828234f5\
-     8015156039578182fd5b8082525050506014600cf3"
-);
 
 /// The values of the first block.
 #[derive(Clone, Debug)]
@@ -130,8 +126,7 @@ impl Genesis {
     }
 
     fn config(&self) -> Value {
-        let mut config = self.hardfork.config(self.follows_anvil);
-        config["chainId"] = self.chain_id.into();
+        let mut config = self.hardfork.config(self.chain_id, self.follows_anvil);
         config["equalTimestamps"] = true.into();
         config["development"] = true.into();
         if let Some(time) = self.confidential_time {

@@ -4,7 +4,7 @@ use alloy_eips::eip7840::BlobParams;
 use alloy_primitives::{Address, Bytes};
 use clap::ValueEnum;
 use serde_json::{Value, json};
-use warpline_chain::{EthereumHardfork, REQUEST_CONTRACTS};
+use warpline_chain::{EthereumHardfork, REQUEST_CONTRACTS, new_genesis};
 
 /// The rules of the chain. All forks up to this one are active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -39,56 +39,15 @@ pub(super) enum Hardfork {
     Amsterdam,
 }
 
-/// The fields of a genesis file that activate each fork. The DAO fork only moved balances on mainnet.
-const FIELDS: [(Hardfork, &str); 24] = [
-    (Hardfork::Homestead, "homesteadBlock"),
-    (Hardfork::Tangerine, "eip150Block"),
-    (Hardfork::SpuriousDragon, "eip155Block"),
-    (Hardfork::SpuriousDragon, "eip158Block"),
-    (Hardfork::Byzantium, "byzantiumBlock"),
-    (Hardfork::Constantinople, "constantinopleBlock"),
-    (Hardfork::Petersburg, "petersburgBlock"),
-    (Hardfork::Istanbul, "istanbulBlock"),
-    (Hardfork::MuirGlacier, "muirGlacierBlock"),
-    (Hardfork::Berlin, "berlinBlock"),
-    (Hardfork::London, "londonBlock"),
-    (Hardfork::ArrowGlacier, "arrowGlacierBlock"),
-    (Hardfork::GrayGlacier, "grayGlacierBlock"),
-    (Hardfork::Paris, "terminalTotalDifficulty"),
-    (Hardfork::Shanghai, "shanghaiTime"),
-    (Hardfork::Cancun, "cancunTime"),
-    (Hardfork::Prague, "pragueTime"),
-    (Hardfork::Osaka, "osakaTime"),
-    (Hardfork::Bpo1, "bpo1Time"),
-    (Hardfork::Bpo2, "bpo2Time"),
-    (Hardfork::Bpo3, "bpo3Time"),
-    (Hardfork::Bpo4, "bpo4Time"),
-    (Hardfork::Bpo5, "bpo5Time"),
-    (Hardfork::Amsterdam, "amsterdamTime"),
-];
-
 impl Hardfork {
     /// The `config` of a genesis file in which all forks up to this one are active.
-    pub(super) fn config(self, follows_anvil: bool) -> Value {
-        let mut config = json!({});
-        for (fork, field) in FIELDS.into_iter().filter(|(fork, _)| *fork <= self) {
-            // Of the forks that only change blob counts, the last one is enough.
-            if fork <= Self::Osaka || fork == self {
-                config[field] = 0.into();
-            }
-        }
-        if let Some(name) = self.to_possible_value().filter(|_| self > Self::Osaka) {
-            // Public chains raise the counts twice after Osaka (EIP-7892). anvil keeps those of Prague.
-            let counts = match self {
-                Self::Bpo1 | Self::Bpo2 if follows_anvil => BlobParams::prague(),
-                Self::Bpo1 => BlobParams::bpo1(),
-                _ => BlobParams::bpo2(),
-            };
-            config["blobSchedule"] = json!({
-                "cancun": BlobParams::cancun(),
-                "prague": BlobParams::prague(),
-                name.get_name(): counts,
-            });
+    pub(super) fn config(self, chain_id: u64, follows_anvil: bool) -> Value {
+        let name = format!("{self:?}").to_lowercase();
+        let mut config =
+            new_genesis::config(chain_id, name.parse().expect("each fork has alloy's name"));
+        if follows_anvil && matches!(self, Self::Bpo1 | Self::Bpo2) {
+            // anvil keeps the blob counts of Prague.
+            config["blobSchedule"][name] = json!(BlobParams::prague());
         }
         config
     }
@@ -99,5 +58,17 @@ impl Hardfork {
         let contracts = contracts
             .filter(move |it| it.fork < EthereumHardfork::Amsterdam || self >= Self::Amsterdam);
         contracts.map(|it| (it.address, it.code))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_fork_has_a_config() {
+        for fork in Hardfork::value_variants() {
+            assert_eq!(fork.config(7, true)["londonBlock"] == 0, *fork >= Hardfork::London);
+        }
     }
 }

@@ -58,7 +58,7 @@ pub(crate) fn run(args: &OperateArgs) -> anyhow::Result<u8> {
     let rpc = format!("http://{}", SocketAddr::new(host, http.port));
     let operator = signer.open(bitcoin, &rpc, Some(&own))?;
     let config = node.service(&chain, follow)?;
-    serve_beside(chain, config, peers, announce, async move |signal| {
+    serve_beside(chain, config, node.options(peers), announce, async move |signal| {
         // The reader must end before the node closes its database.
         let _own = own;
         operator.serve(signal).await
