@@ -309,8 +309,8 @@ fn what_tracers_write_down_is_bounded() {
             .unwrap_err();
         assert!(matches!(refused, TraceError::TooLarge), "{refused}");
     }
-    // A trace uses memory until it is dropped.
-    let enough_for_one = TraceMemory::new(3 << 19);
+    // A running tracer takes 1 MiB at a time. Its trace keeps the used part until it is dropped.
+    let enough_for_one = TraceMemory::new(1 << 20);
     let limits = InspectOptions { memory: Some(&enough_for_one), ..InspectOptions::default() };
     let tracing = options(json!({ "tracer": "callTracer" }));
     let trace = || warpline_calls::trace_transaction(engine, &block, state, 0, &tracing, limits);

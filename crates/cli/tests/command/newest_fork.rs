@@ -89,7 +89,7 @@ const SERVERS: [&str; 2] = ["dev", "load"];
 
 /// The commands that are clients of a node, do not touch a chain, or need a bitcoin network beside it.
 const WITHOUT_BLOCKS: [(&str, &str); 6] = [
-    ("", "completions"),
+    ("", "completions genesis"),
     ("analyze", "contract"),
     ("cluster", "keys init add remove handover status recover"),
     (

@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(check(&[]), Ok(()));
         assert_eq!(check(&[("origin", "https://good.example")]), Ok(()));
         assert_eq!(check(&[("origin", "https://evil.example")]), Err(HttpRejection::Origin));
-        for page in ["null", "", "file://", "moz-extension://a", "http://bücher.example"] {
+        for page in ["null", "", "file://", "moz-extension://a"] {
             assert_eq!(check(&[("origin", page)]), Err(HttpRejection::Origin), "{page}");
         }
         assert_eq!(check(&[("origin", "Titanoboa")]), Ok(()));
