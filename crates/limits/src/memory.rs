@@ -102,7 +102,7 @@ impl Reservation {
     }
 
     /// Adds `bytes` to a request or response, if the message stays [small](SMALL_MESSAGE_BYTES) or leaves as much free
-    /// as it takes. So many large messages cannot keep out a smaller one.
+    /// as it takes. This rule keeps room for smaller messages.
     #[must_use]
     pub fn grow_message(&mut self, bytes: usize) -> bool {
         let size = self.bytes.saturating_add(bytes);

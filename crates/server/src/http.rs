@@ -24,7 +24,7 @@ use crate::{Client, Clients, NO_MEMORY, Serving, tune};
 
 /// The memory for the unfinished uploads of one server.
 const UPLOAD_BYTES: usize = 128 << 20;
-/// The most that one upload counts. A route that takes more streams the body, or checks a key first.
+/// Upper bound on the bytes that an upload counts. Only the paywall and the route for bank statements take more.
 const MAX_COUNTED_BYTES: usize = 2 << 20;
 /// The longest time for skipping a refused body. A client reads the error only after it has sent its body.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -62,7 +62,7 @@ where
     B: Body<Data = Bytes, Error: Into<BoxError>> + From<&'static str> + Send + Unpin + 'static,
 {
     let memory = MemoryBudget::new(UPLOAD_BYTES);
-    // A buyer may pause a paid download for any time.
+    // A buyer may pause a paid download until another client needs its room.
     let mut clients = Clients::new(max_connections, memory.clone(), Duration::MAX);
     loop {
         let (socket, _) = clients.accept(|| listener.accept()).await;

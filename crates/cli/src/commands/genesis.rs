@@ -27,7 +27,7 @@ const MAX_DIGITS: usize = 15;
   warpline genesis --chain-id 7001 --fund 0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266=100 > genesis.json
   warpline node --chain genesis.json --datadir data --http --mine 1s")]
 pub(crate) struct GenesisArgs {
-    /// The chain id (EIP-155). Choose one that no other chain has.
+    /// The chain id (EIP-155). No other chain should have the same id.
     #[arg(long, value_name = "ID", value_parser = value_parser!(u64).range(1..1 << 53))]
     chain_id: u64,
 
