@@ -166,6 +166,9 @@ impl Origins {
         }
         let shift = first.saturating_to::<usize>();
         let is_by_bytes = self.has_bytes(one) || self.has_bytes(other);
+        // Code also packs fields by an addition without a carry.
+        let keeps_bytes_apart = matches!(opcode, op::AND | op::OR | op::XOR)
+            || opcode == op::ADD && (first & second).is_zero();
         let bytes = match opcode {
             op::LT..=op::ISZERO => return Origin::CONSTANT,
             op::SHL | op::SHR
@@ -180,7 +183,7 @@ impl Origins {
                     bytes.get(from).copied().unwrap_or_default()
                 })
             }
-            op::AND | op::OR if is_by_bytes => {
+            _ if is_by_bytes && keeps_bytes_apart => {
                 let sides = operands.map(|(word, origin)| (word, self.bytes(origin)));
                 array::from_fn(|at| {
                     let clears = |(word, bytes): &(U256, [Origin; 32])| {

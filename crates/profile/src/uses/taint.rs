@@ -242,9 +242,9 @@ impl Taints {
                 }
                 let is_on_both_sides = sides[1 - side].iter().any(|it| it.cancels(term));
                 let is_bound = !other.1.has_terms() && is_end_of_a_type(other.0);
-                if compares
-                    && (is_on_both_sides || is_bound || is_end_of_a_type(word) || other.0.bit(255))
-                {
+                // An overflow check ranks the value against `MAX - amount`. Half of all hashes are that large too.
+                let is_room = other.0.bit(255) && opcode != op::EQ;
+                if compares && (is_on_both_sides || is_bound || is_end_of_a_type(word) || is_room) {
                     usage.checked |= term.bytes;
                     continue;
                 }

@@ -11,6 +11,7 @@ contract Keys {
     address treasury = msg.sender;
     bytes32 root;
     uint256 public claims;
+    bytes32 latest;
     uint256 mode;
     uint256 posts;
     uint256 head;
@@ -38,12 +39,16 @@ contract Keys {
     function serve() external { if (head < queue.length) own[queue[head++]]++; } // sequential: result
     function seat(uint8 at) external { require(bids[at >> 6] & 1 << at == 0); bids[at >> 6] |= 1 << at; } // sequential for one range of at: result
     function choose(uint256 x) external { mode = x; } // sequential: result
+    function rotate(bytes32 hash) external { require(hash != latest || mode == 9); latest = hash; } // sequential: result
     function log(uint256 lot) external { readings[lot].push(4); } // sequential for one lot
     function ask(address judge) external { inboxes[judge].push(4); } // sequential for one judge
     function raise(uint256 lot, uint256 x) external { require(x > bids[lot]); bids[lot] = x; } // sequential for one lot: result
+    function tally(uint256 lot) external { bids[lot]++; posts++; } // sequential: sum sum
     function spread() external { many[uint160(msg.sender) % 256]++; } // parallel
     function crowd() external { few[uint160(msg.sender) & 3]++; } // limited: sum
     function fee() external { own[msg.sender]++; own[treasury]++; } // sequential: sum
+    function dirty() external { own[address(uint160(uint256(uint160(msg.sender)) << 160 ^ 7))]++; } // sequential: sum
+    function pack() external { unchecked { own[address(uint160((uint256(uint160(msg.sender)) << 160) + 7))]++; } } // sequential: sum
     function fund() external payable { own[msg.sender] += msg.value; } // parallel*
     function offer(uint256 id) external { offers[id] = Offer(msg.sender, token); } // parallel
     function buy(uint256 id) external { token.force(msg.sender, offers[id].seller); delete offers[id]; } // parallel

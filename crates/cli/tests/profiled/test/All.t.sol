@@ -86,6 +86,7 @@ contract All {
         vm.startPrank(user);
         it.choose(5); it.log(0); it.ask(address(9)); it.raise(1, 5); it.spread(); it.crowd(); it.buy(1); it.refund(2);
         it.release(address(0xbeef)); it.prove("proof"); it.post(); it.presale(); it.serve(); it.seat(3);
+        it.rotate(hex"c0ffee"); it.tally(7); it.dirty(); it.pack();
         vm.signAndAttachDelegation(code, 7);
         Delegate(user).execute();
     }
