@@ -3,7 +3,10 @@
 //! People differ, unless they serve others. So do ids that a person owns or that a call uses up, such as an NFT or an
 //! order. All other keys are shared, such as a token or a pool.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+};
 
 use alloy_primitives::{Address, U256};
 use warpline_savings::Place;
@@ -18,9 +21,11 @@ use crate::{
     uses::{Origin, Source},
 };
 
-/// Parts of the usual names for the holders of a role.
-const ROLES: [&str; 10] =
-    ["admin", "auth", "govern", "keeper", "manager", "minter", "operator", "owner", "role", "ward"];
+/// The starts of the usual words for the holders of a role.
+const ROLES: [&str; 11] = [
+    "admin", "authoris", "authoriz", "govern", "keeper", "manager", "minter", "operator", "owner",
+    "role", "ward",
+];
 
 pub(super) struct Sharing {
     pub(super) keys: BTreeMap<Place, Keys>,
@@ -119,10 +124,9 @@ impl Sharing {
         let only_sets = sample.call.value.is_zero() && !run.writes.iter().any(adds);
         let is_role = |it: &Place| {
             // Only its name tells the minters of a token from the allowed buyers.
-            let name = Causes::new(sample.abis, [observed]).name(*it).to_lowercase();
+            let name = Causes::new(sample.abis, [observed]).name(*it);
             let variable = name.split_once('.').and_then(|it| it.1.split('[').next());
-            if !only_sets && variable.is_some_and(|name| ROLES.iter().all(|it| !name.contains(it)))
-            {
+            if !only_sets && variable.is_some_and(|it| !names_role(it)) {
                 return false;
             }
             let caller = Key::Person(sample.call.sender);
@@ -211,6 +215,18 @@ impl Sharing {
     }
 }
 
+/// Whether a word in the name of a variable is that of a role, as in `isMinter` but not in `rewards`.
+fn names_role(variable: &str) -> bool {
+    let mut words = String::new();
+    for (before, letter) in iter::once(' ').chain(variable.chars()).zip(variable.chars()) {
+        words.extend((letter.is_uppercase() && before.is_lowercase()).then_some(' '));
+        words.push(letter.to_ascii_lowercase());
+    }
+    words.split(|it: char| !it.is_alphabetic()).any(|word| {
+        ["auth", "auths"].contains(&word) || ROLES.iter().any(|it| word.starts_with(it))
+    })
+}
+
 /// The slots to which `msg.sender` itself leads, and not just an equal argument.
 fn slots_of_caller(run: &Run) -> impl Iterator<Item = Place> {
     let has_caller = |it: &Origin| run.origins.sources(*it).contains(&Source::Caller);
@@ -232,4 +248,17 @@ fn people_in(keys: &Keys) -> impl Iterator<Item = Address> {
 
 fn only_person(keys: &Keys) -> Option<Address> {
     people_in(keys).next().filter(|_| people_in(keys).count() == 1 && !has_id(keys))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_a_whole_word_names_a_role() {
+        for name in ["wards", "isMinter", "_roles", "IS_KEEPER", "authorized", "storage.auth"] {
+            assert!(super::names_role(name), "{name}");
+        }
+        for name in ["rewards", "isAwarded", "authors", "parole", "buyers"] {
+            assert!(!super::names_role(name), "{name}");
+        }
+    }
 }
