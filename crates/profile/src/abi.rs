@@ -8,12 +8,13 @@ mod syntax;
 mod table;
 
 use std::{
+    collections::BTreeSet,
     fs, io,
     path::{Path, PathBuf},
 };
 
 use alloy_json_abi::Function;
-use alloy_primitives::{B256, Bytes, U256};
+use alloy_primitives::{B256, Bytes, Selector, U256};
 use warpline_analysis::{
     bytecode::Names,
     layout::{Layout, Preimages},
@@ -55,6 +56,8 @@ struct Contract {
     table: Table,
     layout: Layout,
     source_map: Option<SourceMap>,
+    /// The functions that a test harness adds.
+    test_functions: BTreeSet<Selector>,
     /// Whether only `build-info` has it, beside the artefacts of a later build.
     is_stale: bool,
 }
@@ -117,7 +120,9 @@ impl Abis {
     }
 
     fn add(&mut self, name: &str, json: &[u8], input: Option<&[u8]>) -> io::Result<()> {
-        for Artefact { name, abi, code, layout, source_map } in artefact::read(name, json, input)? {
+        for Artefact { name, abi, code, layout, source_map, test_functions } in
+            artefact::read(name, json, input)?
+        {
             let layout = layout.unwrap_or_else(|error| {
                 self.warn(format!("the variables of {name} have no names: {error}"));
                 Layout::default()
@@ -131,6 +136,7 @@ impl Abis {
                     table,
                     layout,
                     source_map,
+                    test_functions,
                     is_stale: false,
                 });
             }
@@ -145,6 +151,7 @@ impl Abis {
         match self.contracts.iter_mut().find(is_same) {
             Some(known) => {
                 known.source_map = new.source_map.or(known.source_map.take());
+                known.test_functions.extend(new.test_functions);
                 if !new.layout.is_empty() {
                     known.layout = new.layout;
                 }

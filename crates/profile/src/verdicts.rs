@@ -54,6 +54,7 @@ pub struct Verdicts<'a> {
 #[derive(Debug, Default)]
 struct Candidate {
     calls: usize,
+    is_test_code: bool,
     shapes: BTreeSet<u64>,
     best: Option<(Rank, Verdict, Footprint)>,
 }
@@ -123,6 +124,7 @@ impl<'a> Verdicts<'a> {
             }
             let mut candidate = self.functions.remove(&name).unwrap_or_default();
             candidate.calls += 1;
+            candidate.is_test_code = key.1.is_some_and(|it| self.abis.is_test_code(&codes, it));
             if function.is_some_and(only_reads) && sample.original.writes.is_empty() {
                 candidate.keep((Rank::ReadOnly, Verdict::read_only(), Footprint::default()));
                 let causes = Causes::new(self.abis, [&sample.original.observed])
@@ -173,7 +175,9 @@ impl<'a> Verdicts<'a> {
                 Verdict::unknown("A mock replaces one of its calls, and may hide a conflict.");
             return candidate.keep((Rank::Mocked, verdict, Footprint::default()));
         }
-        self.readers.add_writer(name, &crowd, &causes);
+        if !candidate.is_test_code {
+            self.readers.add_writer(name, &crowd, &causes);
+        }
         let sets = &verdict.figures.bottlenecks;
         let rank = Rank::Load {
             is_rare: sample.original.writes.is_empty() || verdict.once || crowd.founds(),
@@ -238,9 +242,9 @@ impl<'a> Verdicts<'a> {
     pub(crate) fn finish(mut self, notes: &mut BTreeSet<String>) -> (Vec<Verdict>, Vec<Mix>) {
         self.functions.retain(|name, _| self.filter.admits(name));
         let (mut verdicts, mut footprints) = (BTreeMap::new(), BTreeMap::new());
-        for (name, (_, mut verdict, footprint)) in
-            self.functions.into_iter().filter_map(|it| Some((it.0, it.1.best?)))
-        {
+        for (name, candidate) in self.functions {
+            let Some((_, mut verdict, footprint)) = candidate.best else { continue };
+            verdict.test_code = candidate.is_test_code;
             self.readers.check(&mut verdict.figures, notes);
             verdicts.insert(name.clone(), verdict);
             footprints.insert(name, footprint);
@@ -253,6 +257,7 @@ impl<'a> Verdicts<'a> {
                 if self.filter.admits(&name) {
                     verdicts.entry(name).or_insert_with(|| Verdict {
                         verdict: Kind::Untested,
+                        test_code: self.abis.is_test_code(&codes, function.selector().0),
                         ..Verdict::default()
                     });
                 }

@@ -123,7 +123,7 @@ pub(crate) fn run(args: &ProfileArgs) -> anyhow::Result<u8> {
     let (summary, failure) = profile(args, project)?;
     let printer =
         Printer::new(![&json, &findings].iter().any(|it| matches!(it, Some(Target::Stdout))));
-    if args.details || summary.verdicts.iter().all(|it| it.gas.is_none()) {
+    if args.details || summary.verdicts.iter().all(|it| it.gas.is_none() || it.test_code) {
         details::print(&summary, &printer)?;
     } else {
         screen::print(&summary, &printer)?;

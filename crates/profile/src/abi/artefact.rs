@@ -1,8 +1,12 @@
 //! Reads the contracts in the output of foundry, Hardhat and solc.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use alloy_json_abi::JsonAbi;
+use alloy_primitives::Selector;
 use serde::Deserialize;
 use serde_json::{Value, value::RawValue};
 use warpline_analysis::layout::{Layout, LayoutError, printable};
@@ -27,6 +31,8 @@ pub(super) struct Artefact {
     /// Empty if the file has neither a layout nor a syntax tree.
     pub(super) layout: Result<Layout, LayoutError>,
     pub(super) source_map: Option<SourceMap>,
+    /// The functions that a test harness adds.
+    pub(super) test_functions: BTreeSet<Selector>,
 }
 
 /// An object whose members are parsed on demand. Most of a `build-info` file is never needed.
@@ -108,6 +114,8 @@ impl Artefact {
             syntax.and_then(|(declarations, unit)| declarations.layout(unit, name, given));
         let layout = completed.as_ref().or(given).map_or(Ok(Layout::default()), Layout::from_json);
         let code = Code::of_artefact(contract).unwrap_or_default();
-        Some(Self { name: printable(name), abi, code, layout, source_map: None })
+        let test_functions =
+            syntax.map(|(all, unit)| all.test_functions(unit, name)).unwrap_or_default();
+        Some(Self { name: printable(name), abi, code, layout, source_map: None, test_functions })
     }
 }

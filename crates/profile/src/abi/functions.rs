@@ -54,6 +54,12 @@ impl Abis {
         self.function_name(codes, selector) + &types.unwrap_or_default()
     }
 
+    /// Whether a test harness adds the function to a contract of the project.
+    pub(crate) fn is_test_code(&self, codes: &[Bytes], selector: [u8; 4]) -> bool {
+        let mut contracts = codes.iter().filter_map(|it| self.find(it));
+        self.is_own(codes) && contracts.any(|it| it.test_functions.contains(&selector))
+    }
+
     /// Whether an account that runs `codes` may have some of the project's own source. A test's mock token has none.
     pub(crate) fn is_own(&self, codes: &[Bytes]) -> bool {
         let mut maps = codes.iter().filter_map(|it| self.source_map(it)).peekable();

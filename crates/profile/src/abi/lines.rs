@@ -34,9 +34,15 @@ pub(crate) struct SourceMap {
 
 /// Whether a file is no dependency, test, script or mock.
 pub(crate) fn is_own_file(path: &str) -> bool {
-    !DEPENDENCIES.iter().any(|start| path.starts_with(start))
-        && !path.ends_with(".t.sol")
-        && !path.to_lowercase().split('/').any(|it| TEST_FOLDERS.contains(&it))
+    !DEPENDENCIES.iter().any(|start| path.starts_with(start)) && !is_test_file(path)
+}
+
+/// Whether a file is a test, a script, a mock or a part of Foundry's library for them.
+pub(super) fn is_test_file(path: &str) -> bool {
+    let is_for_tests = |folder: &str| {
+        TEST_FOLDERS.contains(&folder) || folder == "ds-test" || folder.starts_with("forge-std")
+    };
+    path.ends_with(".t.sol") || path.to_lowercase().split('/').any(is_for_tests)
 }
 
 impl Source {

@@ -3,11 +3,13 @@
 //! solc writes a layout only on request, and never lists namespaced storage (ERC-7201). The rules are "Layout of State
 //! Variables in Storage" in Solidity's manual, and the result has solc's format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use alloy_primitives::{U256, keccak256};
+use alloy_primitives::{Selector, U256, keccak256};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+
+use super::lines::is_test_file;
 
 /// Upper bound on nested types. A damaged tree can contain itself.
 const MAX_DEPTH: usize = 32;
@@ -19,6 +21,8 @@ pub(super) struct Node {
     id: i64,
     node_type: String,
     name: Option<String>,
+    absolute_path: String,
+    function_selector: Option<String>,
     nodes: Vec<Self>,
     members: Vec<Self>,
     linearized_base_contracts: Vec<i64>,
@@ -44,6 +48,8 @@ pub(super) struct Declarations<'n> {
     nodes: BTreeMap<i64, &'n Node>,
     /// All structs of ERC-7201 and of diamond storage, with their first slots. A contract can use one through a library.
     shared: Vec<(U256, &'n Node)>,
+    /// The contracts in [files for tests](is_test_file).
+    in_tests: BTreeSet<i64>,
 }
 
 /// The types of one layout.
@@ -55,7 +61,9 @@ struct Types<'n> {
 }
 
 impl<'n> Declarations<'n> {
-    pub(super) fn new(units: impl Iterator<Item = &'n Node>) -> Self {
+    pub(super) fn new(units: impl Iterator<Item = &'n Node> + Clone) -> Self {
+        let tests = units.clone().filter(|it| is_test_file(&it.absolute_path));
+        let in_tests = tests.flat_map(|unit| &unit.nodes).map(|it| it.id).collect();
         let outer = units.flat_map(|unit| &unit.nodes);
         let all = outer.flat_map(|node| node.nodes.iter().chain([node]));
         let nodes: BTreeMap<_, _> = all.map(|node| (node.id, node)).collect();
@@ -64,7 +72,23 @@ impl<'n> Declarations<'n> {
             .filter_map(|it| it.diamond_storage())
             .filter_map(|(start, id)| Some((start, *nodes.get(&id)?)));
         let namespaces = nodes.values().filter_map(|it| Some((it.namespace()?, *it)));
-        Self { shared: diamonds.chain(namespaces).collect(), nodes }
+        Self { shared: diamonds.chain(namespaces).collect(), nodes, in_tests }
+    }
+
+    /// The functions that only a test harness adds to the contract `name` in `unit`.
+    pub(super) fn test_functions(&self, unit: &Node, name: &str) -> BTreeSet<Selector> {
+        let contract = unit.nodes.iter().find(|it| it.name.as_deref() == Some(name));
+        let functions = |in_tests: bool| {
+            let bases = contract.into_iter().flat_map(|it| &it.linearized_base_contracts);
+            let bases = bases.filter(|id| self.in_tests.contains(id) == in_tests);
+            let members = bases.filter_map(|id| self.nodes.get(id)).flat_map(|it| &it.nodes);
+            BTreeSet::from_iter(
+                members.filter_map(|it| it.function_selector.as_ref()?.parse().ok()),
+            )
+        };
+        let inherited = functions(false);
+        // Without any, the contract wraps a library, whose verdicts appear nowhere else.
+        if inherited.is_empty() { inherited } else { &functions(true) - &inherited }
     }
 
     /// The layout of the contract `name` in `unit`, with all namespaces. `given` is the compiler's own layout.

@@ -59,6 +59,8 @@ pub struct Verdict {
     /// Whether anybody can repeat the call without a signature, a proof or other contracts as arguments.
     #[serde(skip)]
     pub is_plain: bool,
+    /// Whether only a test harness has the function.
+    pub test_code: bool,
     #[serde(flatten)]
     pub figures: Figures,
     /// Why the verdict is unknown.

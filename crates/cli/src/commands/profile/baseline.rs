@@ -161,7 +161,7 @@ impl Baseline {
                 change.into_iter().chain(new).collect()
             };
         let mut all = worse(self.speedup, saved.speedup, [&self.variables, &saved.variables]);
-        for it in &summary.verdicts {
+        for it in summary.verdicts.iter().filter(|it| !it.test_code) {
             let found = match (self.function(&it.name), saved.function(&it.name)) {
                 (Some(now), before)
                     if !it.is_for_users() && before.is_none_or(|it| it.speedup <= now.speedup) =>

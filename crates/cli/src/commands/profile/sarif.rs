@@ -22,8 +22,8 @@ pub(super) fn of(summary: &Summary, config: Option<&str>) -> Value {
         let name = words::listed(load.functions.iter().map(|it| &it.name));
         results.extend(findings(&name, "as recorded", 0, &load.figures, config));
     }
-    for it in summary.verdicts.iter().filter(|it| it.verdict < Kind::Parallel && it.is_for_users())
-    {
+    let slow = summary.verdicts.iter().filter(|it| it.verdict < Kind::Parallel);
+    for it in slow.filter(|it| it.is_for_users() && !it.test_code) {
         let rule = usize::from(!it.per.is_empty());
         results.extend(findings(&it.name, &words::verdict(it), rule, &it.figures, config));
     }

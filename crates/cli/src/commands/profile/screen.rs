@@ -17,7 +17,9 @@ const MAX_NOTES: usize = 4;
 const MAX_NAME: usize = 44;
 
 pub(super) fn print(summary: &Summary, printer: &Printer) -> io::Result<()> {
-    let is_row = |it: &&Verdict| it.verdict <= Kind::Parallel || it.verdict == Kind::Unknown;
+    let is_row = |it: &&Verdict| {
+        !it.test_code && (it.verdict <= Kind::Parallel || it.verdict == Kind::Unknown)
+    };
     let mut rows = Vec::from_iter(summary.verdicts.iter().filter(is_row));
     rows.sort_by_key(|it| (!it.is_for_users(), it.verdict, !it.per.is_empty(), Reverse(it.gas)));
     let width = rows.iter().map(|it| it.name.len()).filter(|it| *it <= MAX_NAME).max().unwrap_or(0);
@@ -45,7 +47,10 @@ fn load(it: &Load) -> String {
     let size = format!("{} by {}", counted(it.transactions, "call"), counted(it.users, "user"));
     match it.figures.speedup {
         Some(speedup) => {
-            format!("As recorded, {size} run {speedup:.1}x as fast{}", cause(&it.figures))
+            format!(
+                "As recorded, {size} run {speedup:.1}x as fast{}",
+                cause(&it.figures, |_| false)
+            )
         }
         None => Styled(FAINT, format!("Too few users to judge the calls as they are: {size}."))
             .to_string(),
@@ -61,27 +66,28 @@ fn row(it: &Verdict, width: usize) -> String {
             it.reason.as_deref().unwrap_or_default()
         );
     };
+    let has_keys = |name: &str| it.accesses.iter().any(|it| it.name == name && !it.keys.is_empty());
     let (style, cause) = match it.verdict {
         _ if !it.is_for_users() => (FAINT, String::new()),
         Kind::Parallel => (GOOD, String::new()),
-        _ => (BAD, cause(&it.figures)),
+        _ => (BAD, cause(&it.figures, has_keys)),
     };
     let mark = if it.depends_on_engine { '*' } else { ' ' };
     let speedup = Styled(style, format!("{speedup:.1}x{mark}"));
     format!("{speedup}{gas:>8} gas  {name}  {}{cause}", words::verdict(it))
 }
 
-fn cause(figures: &Figures) -> String {
-    let Some(main) = words::variables(figures).next() else { return String::new() };
+/// Names one hot variable. A global one comes first, because it decides the verdict.
+fn cause(figures: &Figures, has_keys: impl Fn(&str) -> bool) -> String {
+    let mut all = Vec::from_iter(words::variables(figures));
+    all.sort_by_key(|it| has_keys(&it.name));
+    let Some((main, others)) = all.split_first() else { return String::new() };
     let line = main
         .lines
         .last()
         .map(|it| format!(" ({}:{})", it.file.rsplit('/').next().unwrap_or_default(), it.line));
     let main = format!("{}{}", main.name, Styled(FAINT, line.unwrap_or_default()));
-    format!(
-        ": {}",
-        first(1, [&main].into_iter().chain(words::variables(figures).skip(1).map(|it| &it.name)))
-    )
+    format!(": {}", first(1, [&main].into_iter().chain(others.iter().map(|it| &it.name))))
 }
 
 fn remedies(rows: &[&Verdict]) -> Vec<String> {
@@ -113,10 +119,9 @@ fn footer(summary: &Summary, rows: &[&Verdict]) -> Vec<String> {
     if rows.iter().any(|it| it.depends_on_engine) {
         lines.push("* Sequential where payments and nonces conflict, as on Sei.".to_owned());
     }
-    let untested = first(
-        3,
-        summary.verdicts.iter().filter(|it| it.verdict == Kind::Untested).map(|it| &it.name),
-    );
+    let untested =
+        summary.verdicts.iter().filter(|it| it.verdict == Kind::Untested && !it.test_code);
+    let untested = first(3, untested.map(|it| &it.name));
     lines.extend((!untested.is_empty()).then(|| format!("Never called: {untested}")));
     let notes = Vec::from_iter(summary.notes.difference(&summary.withdrawals));
     let more = if notes.len() > MAX_NOTES { ", and more notes" } else { "" };

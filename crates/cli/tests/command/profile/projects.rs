@@ -178,6 +178,23 @@ fn an_improvement_is_no_regression() {
 
 #[test]
 #[ignore = "needs forge"]
+fn the_screen_names_the_global_cause_and_no_function_of_a_harness() {
+    let project = Project::new("crates/cli/tests/profiled");
+    let harness = "contract Harness is Delegate { uint all; function poke() external { all++; } }";
+    let test = "function testHarness() external { new Harness().poke(); }";
+    project.edit("test/All.t.sol", "contract All {", &format!("{harness}\ncontract All {{ {test}"));
+    let found = project.json(&["--only", "Harness"]);
+    let verdicts = found["verdicts"].as_array().unwrap().iter();
+    assert_eq!(
+        Value::from_iter(verdicts.map(|it| json!([it["name"], it["test_code"]]))),
+        json!([["Harness.poke", true], ["Harness.execute", false]])
+    );
+    let screen = stdout(&project.profile(&["--only", "Harness,tally"]).success());
+    assert!(screen.contains("sequential: Keys.posts") && !screen.contains("poke"), "{screen}");
+}
+
+#[test]
+#[ignore = "needs forge"]
 fn the_settings_of_the_compiler_change_no_verdict() {
     check_verdicts("optimizer = false");
     check_verdicts("optimizer = true\nvia_ir = true");
