@@ -393,7 +393,7 @@ async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()>
                 };
                 let routes = crate::shutdown::track_requests(routes);
                 tokio::select! {
-                    never = warpline_server::serve(listener, routes, MAX_PAGE_CONNECTIONS / 2, Responses::Paid) => match never {},
+                    never = warpline_server::serve(listener, routes, gate_connections(), Responses::Paid) => match never {},
                     () = claim => {}
                 }
             }
@@ -487,6 +487,13 @@ pub(crate) async fn with_records(
 
 fn checked_url(text: &str, name: &'static str, settings: &Settings) -> anyhow::Result<String> {
     public_url(text).context(name).or_else(|error| legacy_input::url(text, settings, error))
+}
+
+/// The most connections to the paywall. Each needs a second file descriptor for the service.
+fn gate_connections() -> usize {
+    warpline_format::resources::raise_file_limit();
+    let others = MAX_PAGE_CONNECTIONS + MAX_API_CONNECTIONS;
+    (warpline_format::resources::file_limit().saturating_sub(others) / 3).clamp(250, 2_000)
 }
 
 fn gate_config(args: &GateArgs, settings: &Settings) -> anyhow::Result<GateSetup> {

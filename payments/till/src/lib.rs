@@ -113,5 +113,5 @@ pub use web::{api, gate, office, pages};
 pub use {
     receive::issued::IssuedCost,
     wallet::{Claim, NoProof},
-    web::gate::attached::{Authorisation, Bill, Held, Hold, Unpaid},
+    web::gate::attached::{Authorisation, Bill, Held, Hold, Meter, Unpaid},
 };

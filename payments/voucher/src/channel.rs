@@ -10,6 +10,9 @@
 //! on the      owed by     the newest  what the payer
 //! chain       the payer   voucher     cannot take back
 //! ```
+//!
+//! A voucher first *holds* the price of its request. The payer's next voucher counts the open holds, but claims and the
+//! database have only what is charged.
 
 use alloy_primitives::Bytes;
 use serde::{Deserialize, Serialize};
@@ -26,8 +29,8 @@ pub(crate) struct Channel {
     pub(crate) config: ChannelConfig,
     /// What the payer owes for all requests.
     pub(crate) charged: u128,
-    /// The total of the newest voucher. It is above `charged` after a charge was reversed, for example because the
-    /// service did not answer.
+    /// The total of the newest voucher. It is above `charged` while a request is open, and after a request has
+    /// cost less than its voucher allowed.
     pub(crate) signed: u128,
     /// The signature of the newest voucher. Empty before the first.
     pub(crate) signature: Bytes,
@@ -39,12 +42,18 @@ pub(crate) struct Channel {
     /// The part of the balance that an unconfirmed refund returns to the payer.
     #[serde(skip)]
     pub(crate) pending_refund: u128,
+    /// What the open requests can still cost.
+    #[serde(skip)]
+    held: u128,
+    /// The [`total`](Self::total) in the last refusal, until the next voucher is accepted.
+    #[serde(skip)]
+    quoted: Option<u128>,
 }
 
 /// Why a voucher is not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RejectedVoucher {
-    /// Its cumulative amount is not the charged total plus the price.
+    /// Its cumulative amount is not the channel's total plus the price.
     WrongTotal,
     /// The channel does not cover it.
     NotCovered,
@@ -64,29 +73,46 @@ impl Channel {
             seen_at,
             owed_since,
             pending_refund: 0,
+            held: 0,
+            quoted: None,
         }
     }
 
-    /// Accepts a voucher with the cumulative amount `total`, for a request that costs `amount`. The
+    /// The total to which the next voucher adds its price.
+    pub(crate) const fn total(&self) -> u128 {
+        self.charged.saturating_add(self.held)
+    }
+
+    /// Notes that the payer is told the present total.
+    pub(crate) const fn quote(&mut self) {
+        self.quoted = Some(self.total());
+    }
+
+    /// Whether a voucher over `total` is the next one, for a request that costs `amount`.
+    ///
+    /// Clients follow only one correction. A stream can end before their answer to it arrives, so the quoted total
+    /// stays valid if it is higher.
+    pub(crate) fn is_next(&self, total: u128, amount: u128) -> bool {
+        let is_quoted = |base| self.quoted == Some(base) && base > self.total();
+        total.checked_sub(amount).is_some_and(|base| base == self.total() || is_quoted(base))
+    }
+
+    /// Accepts a voucher with the cumulative amount `total`, and holds `amount` for its request. The
     /// caller has verified its signature.
-    pub(crate) fn charge(
+    pub(crate) fn hold(
         &mut self,
         total: u128,
         signature: Bytes,
         amount: u128,
-        now: u64,
     ) -> Result<(), RejectedVoucher> {
-        if Some(total) != self.charged.checked_add(amount) {
+        if !self.is_next(total, amount) {
             return Err(RejectedVoucher::WrongTotal);
         }
         if total > self.covered() {
             return Err(RejectedVoucher::NotCovered);
         }
-        if self.unclaimed() == 0 {
-            self.owed_since = now;
-        }
-        self.charged = total;
-        // After a reversed charge, the stored voucher can have a higher total. Keep the higher one.
+        (self.held, self.quoted) = (self.held + amount, None);
+        // After a lowered charge, the stored voucher can have a higher total. Keep the higher one.
         if total >= self.signed {
             (self.signed, self.signature) = (total, signature);
         }
@@ -94,12 +120,28 @@ impl Channel {
         Ok(())
     }
 
-    /// Reverses a charge, as far as it is unclaimed. Returns the reversed amount.
+    /// Charges a held amount.
+    pub(crate) fn charge(&mut self, amount: u128, now: u64) {
+        if self.unclaimed() == 0 {
+            self.owed_since = now;
+        }
+        self.release(amount);
+        // After a restore from a backup, the chain's claims can have used up the signed total.
+        self.charged = self.charged.saturating_add(amount).min(self.signed);
+        self.check_invariants();
+    }
+
+    /// Turns a charge back into a hold, as far as it is unclaimed. Returns the reversed amount.
     pub(crate) fn uncharge(&mut self, amount: u128) -> u128 {
         let returned = amount.min(self.unclaimed());
         self.charged -= returned;
+        self.held = self.held.saturating_add(returned);
         self.check_invariants();
         returned
+    }
+
+    pub(crate) const fn release(&mut self, amount: u128) {
+        self.held = self.held.saturating_sub(amount);
     }
 
     /// Applies the on-chain state. Claims cannot be undone.
@@ -125,9 +167,9 @@ impl Channel {
         balance.saturating_sub(leaving).saturating_sub(self.pending_refund)
     }
 
-    /// The part of the deposit that the payer has not spent.
+    /// The part of the deposit that the payer has not spent, and that no request holds.
     pub(crate) fn unused(&self) -> u128 {
-        self.on_chain.balance.saturating_sub(self.pending_refund).saturating_sub(self.charged)
+        self.on_chain.balance.saturating_sub(self.pending_refund).saturating_sub(self.total())
     }
 
     /// What the payer owes beyond the claimed total.
@@ -181,20 +223,43 @@ mod tests {
     #[test]
     fn an_unanswered_request_can_be_paid_again() {
         let mut channel = channel(100, 0);
-        channel.charge(10, signature(1), 10, 0).unwrap();
-        channel.charge(20, signature(2), 10, 0).unwrap();
+        channel.hold(10, signature(1), 10).unwrap();
+        channel.hold(20, signature(2), 10).unwrap();
         // The first request fails after the second was paid.
-        channel.uncharge(10);
-        assert_eq!((channel.charged, channel.signed), (10, 20));
+        channel.charge(10, 0);
+        channel.release(10);
+        assert_eq!((channel.total(), channel.signed), (10, 20));
         // The seller keeps the voucher over the larger total, which covers both.
-        channel.charge(15, signature(3), 5, 0).unwrap();
-        assert_eq!((channel.charged, channel.signed, &channel.signature), (15, 20, &signature(2)));
+        channel.hold(15, signature(3), 5).unwrap();
+        assert_eq!((channel.total(), channel.signed, &channel.signature), (15, 20, &signature(2)));
+    }
+
+    #[test]
+    fn a_hold_is_neither_claimed_nor_refunded_nor_stored() {
+        let mut channel = channel(100, 0);
+        channel.hold(40, signature(1), 40).unwrap();
+        channel.charge(3, 0);
+        assert_eq!((channel.total(), channel.unclaimed(), channel.unused()), (40, 3, 60));
+        let stored = Channel::decode(&serde_json::to_vec(&channel).unwrap()).unwrap();
+        assert_eq!((stored.total(), stored.signed), (3, 40));
+    }
+
+    #[test]
+    fn a_quoted_total_pays_once_after_a_stream_has_ended() {
+        let mut channel = channel(100, 0);
+        channel.hold(40, signature(1), 40).unwrap();
+        channel.quote();
+        channel.release(40);
+        channel.hold(50, signature(2), 10).unwrap();
+        assert_eq!(channel.total(), 10);
+        assert_eq!(channel.hold(50, signature(2), 10), Err(RejectedVoucher::WrongTotal));
     }
 
     #[test]
     fn claims_are_not_given_back() {
         let mut channel = channel(100, 0);
-        channel.charge(10, signature(1), 10, 0).unwrap();
+        channel.hold(10, signature(1), 10).unwrap();
+        channel.charge(10, 0);
         channel.update(OnChainState { claimed: 10, ..channel.on_chain }, 1);
         channel.uncharge(10);
         assert_eq!((channel.charged, channel.unclaimed()), (10, 0));
@@ -203,12 +268,13 @@ mod tests {
     #[test]
     fn a_seller_who_has_lost_vouchers_continues_after_the_claims() {
         let mut channel = channel(100, 0);
-        channel.charge(10, signature(1), 10, 0).unwrap();
+        channel.hold(10, signature(1), 10).unwrap();
+        channel.charge(10, 0);
         // An old database does not know the vouchers of these claims.
         channel.update(OnChainState { claimed: 30, ..channel.on_chain }, 1);
         assert!(channel.signature.is_empty(), "it would not fit to the total");
-        assert_eq!(channel.charge(20, signature(2), 10, 1), Err(RejectedVoucher::WrongTotal));
-        channel.charge(40, signature(2), 10, 1).unwrap();
+        assert_eq!(channel.hold(20, signature(2), 10), Err(RejectedVoucher::WrongTotal));
+        channel.hold(40, signature(2), 10).unwrap();
     }
 
     #[test]
@@ -216,10 +282,10 @@ mod tests {
         let mut channel = channel(100, 0);
         channel.on_chain.leaving = 50;
         channel.pending_refund = 20;
-        assert_eq!(channel.charge(31, signature(1), 31, 0), Err(RejectedVoucher::NotCovered));
-        channel.charge(30, signature(1), 30, 0).unwrap();
+        assert_eq!(channel.hold(31, signature(1), 31), Err(RejectedVoucher::NotCovered));
+        channel.hold(30, signature(1), 30).unwrap();
         assert_eq!(
-            channel.charge(u128::MAX, signature(1), u128::MAX, 0),
+            channel.hold(u128::MAX, signature(1), u128::MAX),
             Err(RejectedVoucher::WrongTotal)
         );
     }
@@ -230,12 +296,12 @@ mod tests {
             assert!(channel.is_ordered(), "{channel:?}");
             let Some(steps) = steps.checked_sub(1) else { return };
             for amount in [0, 1, 7, u128::MAX - 1, u128::MAX] {
-                let mut next = [(); 4].map(|()| channel.clone());
-                let _ =
-                    next[0].charge(channel.charged.wrapping_add(amount), Bytes::new(), amount, 0);
+                let mut next = [(); 5].map(|()| channel.clone());
+                let _ = next[0].hold(channel.total().wrapping_add(amount), Bytes::new(), amount);
                 next[1].uncharge(amount);
                 next[2].update(OnChainState { claimed: amount, ..channel.on_chain }, 0);
                 next[3].update(OnChainState { balance: amount, ..channel.on_chain }, 0);
+                next[4].charge(amount, 0);
                 next.iter().for_each(|channel| explore(channel, steps));
             }
         }

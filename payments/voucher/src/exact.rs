@@ -5,7 +5,6 @@
 
 use alloy_primitives::U256;
 use axum::http::HeaderMap;
-use serde_json::json;
 use warpline_contracts::SAT_ADDRESS;
 use warpline_money::Msat;
 use warpline_till::{
@@ -15,7 +14,7 @@ use warpline_till::{
 
 use crate::{
     message::{Envelope, Exact, PaymentError, Transfer},
-    offers::Prices,
+    offers::{Extra, Prices},
 };
 
 /// Extracts the signed transfer. `None` if the payment names no token.
@@ -71,7 +70,7 @@ pub(crate) async fn reserve(
         }
         match reserved.settle(Purpose { document: "paywall".to_owned(), income }).await {
             Ok(transaction) => {
-                Ok(prices.offer.receipt(from, Some((transaction, value)), &json!({})))
+                Ok(prices.offer.receipt(from, Some((transaction, value)), Extra::default()))
             }
             Err(cause) => Err(prices.refuse(PaymentError::Transfer(cause), None)),
         }

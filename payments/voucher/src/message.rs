@@ -58,6 +58,7 @@ impl PaymentError {
             Self::Deposit(cause) | Self::Blocked(cause) | Self::Transfer(cause) | Self::Refund(cause) => return cause.to_string(),
             Self::Payload => "The header `Payment-Signature` is no payment of x402, version 2.",
             Self::Config | Self::Terms => "The gate does not offer this token, receiver and amount now. The headers say how to pay.",
+            Self::Unavailable => "The seller cannot check or store this payment now. Try again later.",
             _ => "This payment is not valid. The headers say how to pay.",
         }
         .to_owned()

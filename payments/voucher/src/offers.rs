@@ -6,11 +6,12 @@
 use alloy_primitives::{Address, B256};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use serde_json::{Value, json};
+use serde::{Serialize, Serializer, ser::SerializeMap as _};
+use serde_json::json;
 use warpline_contracts::SAT_ADDRESS;
 use warpline_till::{Bill, IssuedCost, Unpaid, sponsor::Declined};
 
-use crate::{abi::ChannelConfig, channel::Channel, message::PaymentError};
+use crate::{abi::ChannelConfig, chain::OnChainState, channel::Channel, message::PaymentError};
 
 const PAYMENT_REQUIRED: HeaderName = HeaderName::from_static("payment-required");
 const PAYMENT_RESPONSE: HeaderName = HeaderName::from_static("payment-response");
@@ -136,7 +137,8 @@ impl Prices {
             extra["minDeposit"] =
                 cost.price.saturating_mul(REQUESTS_PER_DEPOSIT).to_string().into();
             if let Some((channel, id)) = channel {
-                extra["channelState"] = channel_state_json(channel, id);
+                let state = ChannelState { id, on_chain: channel.on_chain, total: channel.total() };
+                extra["channelState"] = json!(state);
                 if !channel.signature.is_empty() {
                     extra["voucherState"] = json!({ "signedMaxClaimable": channel.signed.to_string(), "signature": channel.signature });
                 }
@@ -160,40 +162,48 @@ impl Prices {
     }
 }
 
-impl SellerTerms {
-    /// Confirms a voucher. `transaction` is the deposit or the refund, with its amount. `charged` is the price of a request.
-    pub(crate) fn confirm(
-        &self,
-        channel: &Channel,
-        id: B256,
-        transaction: Option<(B256, u128)>,
-        charged: Option<u128>,
-    ) -> HeaderMap {
-        let mut extra = json!({ "channelState": channel_state_json(channel, id) });
-        if let Some(charged) = charged {
-            extra["chargedAmount"] = charged.to_string().into();
-        }
-        self.receipt(channel.config.payer, transaction, &extra)
-    }
+/// What the payer learns about its channel. `total` is the base of its next voucher.
+#[derive(Clone, Copy)]
+pub(crate) struct ChannelState {
+    pub(crate) id: B256,
+    pub(crate) on_chain: OnChainState,
+    pub(crate) total: u128,
+}
 
+/// The member `extra` of a receipt.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Extra {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) channel_state: Option<ChannelState>,
+    /// The price of the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) charged_amount: Option<String>,
+}
+
+impl SellerTerms {
+    /// Confirms a payment. `transaction` is the transfer, the deposit or the refund, with its amount.
     pub(crate) fn receipt(
         &self,
         payer: Address,
         transaction: Option<(B256, u128)>,
-        extra: &Value,
+        extra: Extra,
     ) -> HeaderMap {
-        let (hash, amount) = transaction
+        #[derive(Serialize)]
+        struct Receipt {
+            success: bool,
+            payer: Address,
+            transaction: String,
+            network: String,
+            amount: String,
+            extra: Extra,
+        }
+        let (transaction, amount) = transaction
             .map(|(hash, amount)| (hash.to_string(), amount.to_string()))
             .unwrap_or_default();
-        let message = json!({
-            "success": true,
-            "payer": payer,
-            "transaction": hash,
-            "network": self.network(),
-            "amount": amount,
-            "extra": extra,
-        });
-        headers(PAYMENT_RESPONSE, &message)
+        let network = self.network();
+        let receipt = Receipt { success: true, payer, transaction, network, amount, extra };
+        headers(PAYMENT_RESPONSE, &receipt)
     }
 
     fn network(&self) -> String {
@@ -201,19 +211,22 @@ impl SellerTerms {
     }
 }
 
-fn channel_state_json(channel: &Channel, id: B256) -> Value {
-    json!({
-        "channelId": id,
-        "balance": channel.on_chain.balance.to_string(),
-        "totalClaimed": channel.on_chain.claimed.to_string(),
-        "withdrawRequestedAt": channel.on_chain.leaving_since,
-        "refundNonce": channel.on_chain.refunds.to_string(),
-        "chargedCumulativeAmount": channel.charged.to_string(),
-    })
+impl Serialize for ChannelState {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let OnChainState { balance, claimed, leaving_since, refunds, .. } = self.on_chain;
+        let mut map = to.serialize_map(None)?;
+        map.serialize_entry("channelId", &self.id)?;
+        map.serialize_entry("balance", &format_args!("{balance}"))?;
+        map.serialize_entry("totalClaimed", &format_args!("{claimed}"))?;
+        map.serialize_entry("withdrawRequestedAt", &leaving_since)?;
+        map.serialize_entry("refundNonce", &format_args!("{refunds}"))?;
+        map.serialize_entry("chargedCumulativeAmount", &format_args!("{}", self.total))?;
+        map.end()
+    }
 }
 
-fn headers(name: HeaderName, message: &Value) -> HeaderMap {
-    let text = STANDARD.encode(message.to_string());
+fn headers(name: HeaderName, message: &impl Serialize) -> HeaderMap {
+    let text = STANDARD.encode(serde_json::to_vec(message).expect("all keys are strings"));
     let value =
         HeaderValue::try_from(text).expect("base64 contains only letters, digits and `+/=`");
     HeaderMap::from_iter([(name, value)])

@@ -30,6 +30,7 @@ mod service;
 mod sold;
 mod spool;
 mod upload;
+mod usage;
 
 use std::sync::{Arc, Once};
 

@@ -4,13 +4,13 @@
 //! authorised payment whose final amount the paywall sets after the request. The *sponsor* is the seller's account that
 //! pays the gas for payers.
 
-use alloy_primitives::{B256, Bytes, U256};
+use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_sol_types::{SolCall, SolValue as _};
 use axum::http::HeaderMap;
 use tokio::task::spawn_blocking;
 use warpline_contracts::{CHANNELS_ADDRESS, COLLECTOR_ADDRESS, SAT_ADDRESS};
 use warpline_till::{
-    AttachedPayments, Authorisation, Bill, Cost, Held, Hold, Later, Taken, Unpaid,
+    AttachedPayments, Authorisation, Bill, Cost, Held, Hold, Later, Meter, Taken, Unpaid,
     sponsor::{Declined, Purpose},
     store::StoreError,
 };
@@ -27,44 +27,66 @@ use crate::{
     message::{
         Deposit, Envelope, PAYMENT, Payload, PayloadKind, Payment, PaymentError, SignedVoucher,
     },
-    offers::{Prices, SellerTerms},
+    offers::{ChannelState, Extra, Prices, SellerTerms},
 };
 
 enum Outcome {
-    Charged(Box<Charged>),
+    Accepted(Box<Accepted>),
     Refunded(HeaderMap),
 }
 
-/// A voucher that is on the disk.
-struct Charged {
+/// A voucher that holds `ceiling` in its channel, until this value is dropped.
+struct Accepted {
     vouchers: Vouchers,
-    id: B256,
-    channel: Channel,
-    amount: u128,
+    payer: Address,
+    token: Address,
+    /// The channel as the payer sees it before this request.
+    before: ChannelState,
     deposit: Option<(B256, u128)>,
+    ceiling: u128,
+    charged: u128,
 }
 
-impl Charged {
-    fn receipt(&self) -> HeaderMap {
-        self.vouchers.inner.offer.confirm(&self.channel, self.id, self.deposit, Some(self.amount))
+impl Meter for Accepted {
+    fn receipt(&self, used: u128) -> HeaderMap {
+        // Clients ignore a receipt, and its deposit, unless the total is their own plus the charge.
+        let state = ChannelState { total: self.before.total + used, ..self.before };
+        let extra = Extra { channel_state: Some(state), charged_amount: Some(used.to_string()) };
+        self.vouchers.inner.offer.receipt(self.payer, self.deposit, extra)
     }
 
-    /// Reduces the charge to `used`. The future resolves when that is durable.
-    fn reduce_charge(&mut self, used: u128) -> Option<Later<'static, Result<(), StoreError>>> {
-        let mut channels = (used < self.amount).then(|| self.vouchers.inner.channels.lock())?;
-        let channel = channels.get_mut(&self.id)?;
-        self.amount -= channel.uncharge(self.amount - used);
-        self.channel.clone_from(channel);
-        Some(self.vouchers.save(self.id, channel))
-    }
-
-    fn hold(mut self, prices: Prices) -> Hold {
-        Hold::new(Some(self.channel.config.token), self.amount, async move |used| {
-            if let Some(saved) = self.reduce_charge(used) {
-                saved.await.map_err(|it| prices.refuse(it.into(), None))?;
-            }
-            Ok(self.receipt())
+    fn charge(&mut self, used: u128) -> Later<'static, Result<(), Unpaid>> {
+        assert!(used <= self.ceiling, "a charge of {used} exceeds its hold of {}", self.ceiling);
+        let Inner { channels, clock, .. } = &*self.vouchers.inner;
+        let (id, now) = (self.before.id, clock.now());
+        let mut channels = channels.lock();
+        let Some(channel) = channels.get_mut(&id).filter(|_| used != self.charged) else {
+            return Box::pin(async { Ok(()) });
+        };
+        if used > self.charged {
+            channel.charge(used - self.charged, now);
+            self.charged = used;
+        } else {
+            self.charged -= channel.uncharge(self.charged - used);
+        }
+        let saved = self.vouchers.save(id, channel);
+        Box::pin(async {
+            saved.await.map_err(|error| Unpaid {
+                headers: HeaderMap::new(),
+                text: PaymentError::from(error).text(),
+                can_repeat: true,
+            })
         })
+    }
+}
+
+impl Drop for Accepted {
+    fn drop(&mut self) {
+        if self.charged < self.ceiling
+            && let Some(channel) = self.vouchers.inner.channels.lock().get_mut(&self.before.id)
+        {
+            channel.release(self.ceiling - self.charged);
+        }
     }
 }
 
@@ -76,10 +98,16 @@ impl AttachedPayments for Vouchers {
     fn take<'a>(&'a self, headers: &mut HeaderMap, cost: &'a Cost) -> Later<'a, Option<Taken>> {
         let payment = Payment::take(headers);
         Box::pin(async move {
-            Some(match self.process(payment?, &self.bitcoin_prices(cost)).await {
-                Ok(Outcome::Charged(mut it)) => Taken::Paid {
-                    receipt: it.receipt(),
-                    undo: Box::new(move || drop(it.reduce_charge(0))),
+            let prices = self.bitcoin_prices(cost);
+            Some(match self.process(payment?, &prices).await {
+                Ok(Outcome::Accepted(mut it)) => match it.charge(it.ceiling).await {
+                    Ok(()) => Taken::Paid {
+                        receipt: it.receipt(it.ceiling),
+                        undo: Box::new(move || drop(it.charge(0))),
+                    },
+                    Err(_) => {
+                        Taken::Refused(prices.refuse(PaymentError::Unavailable, None).headers)
+                    }
                 },
                 Ok(Outcome::Refunded(receipt)) => Taken::Done(receipt),
                 Err(unpaid) => Taken::Refused(unpaid.headers),
@@ -144,7 +172,7 @@ impl AttachedPayments for Vouchers {
                 );
             }
             Some(match self.process(payment, &prices).await {
-                Ok(Outcome::Charged(it)) => Held::Paid(it.hold(prices)),
+                Ok(Outcome::Accepted(it)) => Held::Paid(Hold::metered(it.token, it.ceiling, *it)),
                 Ok(Outcome::Refunded(receipt)) => Held::Done(receipt),
                 Err(unpaid) => Held::Refused(unpaid),
             })
@@ -198,13 +226,13 @@ impl Vouchers {
         self.take_payment(*payment, prices).await.map_err(|problem| {
             // Only `WrongTotal` discloses the channel's state. It follows the signature check, so
             // only the payer can cause it.
-            let channel = self
-                .inner
-                .channels
-                .lock()
-                .get(&id)
-                .filter(|_| problem == PaymentError::WrongTotal)
-                .cloned();
+            let mut channels = self.inner.channels.lock();
+            let channel = channels.get_mut(&id).filter(|_| problem == PaymentError::WrongTotal);
+            let channel = channel.map(|channel| {
+                channel.quote();
+                channel.clone()
+            });
+            drop(channels);
             prices.refuse(problem, channel.as_ref().map(|channel| (channel, id)))
         })
     }
@@ -238,7 +266,7 @@ impl Vouchers {
         }
         match deposit {
             Some(deposit) => self.deposit(config, voucher, &deposit, accepted.amount).await,
-            None => self.charge(config, voucher, accepted.amount, None).await,
+            None => self.accept(config, voucher, accepted.amount, None).await,
         }
     }
 
@@ -249,7 +277,7 @@ impl Vouchers {
 
     /// Accepts a voucher with a valid signature. This queries the chain only if the channel is
     /// unknown, stale or exhausted.
-    async fn charge(
+    async fn accept(
         &self,
         config: ChannelConfig,
         voucher: SignedVoucher,
@@ -258,7 +286,7 @@ impl Vouchers {
     ) -> Result<Outcome, PaymentError> {
         let SignedVoucher { channel_id: id, max_claimable_amount: total, signature } = voucher;
         let Inner { offer, clock, channels, .. } = &*self.inner;
-        let charge = || {
+        let hold = || {
             let now = clock.now();
             let mut channels = channels.lock();
             let channel = channels.get_mut(&id).ok_or(RejectedVoucher::NotCovered)?;
@@ -267,26 +295,23 @@ impl Vouchers {
             if now.checked_sub(channel.seen_at).is_none_or(|age| age >= offer.delay_s / 2) {
                 return Err(RejectedVoucher::NotCovered);
             }
-            channel.charge(total, signature.clone(), amount, now)?;
-            Ok((channel.clone(), self.save(id, channel)))
+            channel.hold(total, signature.clone(), amount).map(|()| channel.on_chain)
         };
-        let charged = match charge() {
+        let on_chain = match hold() {
             Err(RejectedVoucher::NotCovered) => {
                 self.refresh_channel(&config, id).await?;
-                charge()
+                hold()
             }
-            charged => charged,
-        };
-        let (channel, saved) = charged?;
-        // The voucher must be durable before the request is served. It is the seller's only claim
-        // to the money.
-        saved.await?;
-        Ok(Outcome::Charged(Box::new(Charged {
+            held => held,
+        }?;
+        Ok(Outcome::Accepted(Box::new(Accepted {
             vouchers: self.clone(),
-            id,
-            channel,
-            amount,
+            payer: config.payer,
+            token: config.token,
+            before: ChannelState { id, on_chain, total: total - amount },
             deposit,
+            ceiling: amount,
+            charged: 0,
         })))
     }
 
@@ -317,14 +342,10 @@ impl Vouchers {
         let id = voucher.channel_id;
         self.refresh_channel(&config, id).await?;
         // The paywall pays no fee for a deposit whose voucher it will refuse.
-        let (charged, covered) = self
-            .inner
-            .channels
-            .lock()
-            .get(&id)
-            .map_or((0, 0), |channel| (channel.charged, channel.covered()));
         let total = voucher.max_claimable_amount;
-        if Some(total) != charged.checked_add(amount) {
+        let (is_next, covered) = (self.inner.channels.lock().get(&id))
+            .map_or((total == amount, 0), |it| (it.is_next(total, amount), it.covered()));
+        if !is_next {
             return Err(PaymentError::WrongTotal);
         }
         if total > covered.saturating_add(deposit.amount) {
@@ -346,7 +367,7 @@ impl Vouchers {
             Err(cause) => return Err(PaymentError::Deposit(cause)),
         };
         self.refresh_channel(&config, id).await?;
-        self.charge(config, voucher, amount, deposit).await
+        self.accept(config, voucher, amount, deposit).await
     }
 
     /// Returns unused tokens to the payer at once, after claiming what the payer owes.
@@ -361,7 +382,7 @@ impl Vouchers {
         let (amount, claim) = {
             let mut channels = self.inner.channels.lock();
             let channel = channels.get_mut(&id).ok_or(PaymentError::Empty)?;
-            if voucher.max_claimable_amount != channel.charged {
+            if !channel.is_next(voucher.max_claimable_amount, 0) {
                 return Err(PaymentError::WrongTotal);
             }
             let unused = channel.unused();
@@ -387,7 +408,9 @@ impl Vouchers {
         let transaction = sent.map_err(PaymentError::Refund)?;
         refreshed?;
         drop(self.save(id, channel));
+        let state = ChannelState { id, on_chain: channel.on_chain, total: channel.total() };
+        let extra = Extra { channel_state: Some(state), charged_amount: None };
         let refund = Some((transaction, amount));
-        Ok(Outcome::Refunded(self.inner.offer.confirm(channel, id, refund, None)))
+        Ok(Outcome::Refunded(self.inner.offer.receipt(config.payer, refund, extra)))
     }
 }

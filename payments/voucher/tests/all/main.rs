@@ -7,4 +7,5 @@ mod interface;
 mod node;
 mod payer;
 mod sales;
+mod streams;
 mod world;

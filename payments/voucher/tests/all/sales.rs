@@ -24,7 +24,11 @@ async fn gate(world: &World) -> String {
         "/broken" => (StatusCode::INTERNAL_SERVER_ERROR, "out of order"),
         _ => (StatusCode::OK, "the forecast"),
     };
-    let upstream = serve!(Router::new().fallback(answer)).parse().unwrap();
+    gate_for(world, &serve!(Router::new().fallback(answer))).await
+}
+
+pub(crate) async fn gate_for(world: &World, service: &str) -> String {
+    let upstream = service.parse().unwrap();
     let config = ShopConfig::new(Network::Regtest, "");
     let rates = Rates::fixed(Decimal::from(50_000));
     let shop = Shop::open(config, world.store.clone(), Clock::system(), rates, None).await.unwrap();

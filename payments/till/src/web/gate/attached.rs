@@ -87,7 +87,7 @@ pub enum Authorisation {
     /// A signed transfer, which the gate submits after the service has responded. `id` is that of
     /// [`Sponsor::id_of`](crate::sponsor::Sponsor::id_of).
     Transfer { id: B256, header: String },
-    /// A channel voucher. The gate charges it before it calls the service, and rejects a replay.
+    /// A channel voucher. The gate holds its amount before it calls the service, and rejects a replay.
     Voucher,
 }
 
@@ -119,13 +119,33 @@ pub struct Hold {
     pub(super) token: Option<Address>,
     /// The most that can be charged, in the token's smallest unit.
     pub(super) ceiling: u128,
-    pub(super) settle: Box<dyn FnOnce(u128) -> Later<'static, Settled> + Send>,
+    pub(super) charge: Charge,
+}
+
+/// How a [`Hold`] takes its money.
+pub(super) enum Charge {
+    /// Once, before the response leaves.
+    Fixed(Box<dyn FnOnce(u128) -> Later<'static, Settled> + Send>),
+    Metered(Box<dyn Meter>),
+}
+
+/// A held amount whose charge can change while the response runs. Amounts are in the token's
+/// smallest unit, and at most the ceiling. Dropping the meter releases the part that is not charged,
+/// and so does a crash.
+#[doc(hidden)]
+pub trait Meter: Send + Sync {
+    /// The headers that confirm a charge of `used`.
+    fn receipt(&self, used: u128) -> HeaderMap;
+
+    /// Sets the whole charge to `used`. The future resolves when that is durable.
+    fn charge(&mut self, used: u128) -> Later<'static, Result<(), Unpaid>>;
 }
 
 impl Hold {
     /// Charges the whole ceiling.
     pub fn charge(self) -> Later<'static, Settled> {
-        (self.settle)(self.ceiling)
+        let ceiling = self.ceiling;
+        self.settle(ceiling)
     }
 
     /// `settle` gets the used part of `ceiling`, in the token's smallest unit, and returns the receipt.
@@ -134,7 +154,26 @@ impl Hold {
         ceiling: u128,
         settle: impl FnOnce(u128) -> F + Send + 'static,
     ) -> Self {
-        Self { token, ceiling, settle: Box::new(|used| Box::pin(settle(used))) }
+        Self { token, ceiling, charge: Charge::Fixed(Box::new(|used| Box::pin(settle(used)))) }
+    }
+
+    pub fn metered(token: Address, ceiling: u128, meter: impl Meter + 'static) -> Self {
+        Self { token: Some(token), ceiling, charge: Charge::Metered(Box::new(meter)) }
+    }
+
+    pub(super) const fn is_metered(&self) -> bool {
+        matches!(self.charge, Charge::Metered(_))
+    }
+
+    /// Charges `used`, and releases the rest.
+    pub(super) fn settle(self, used: u128) -> Later<'static, Settled> {
+        match self.charge {
+            Charge::Fixed(settle) => settle(used),
+            Charge::Metered(mut meter) => {
+                let (charged, receipt) = (meter.charge(used), meter.receipt(used));
+                Box::pin(async { charged.await.map(|()| receipt) })
+            }
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use axum::http::{
     header::{
         ACCEPT, ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS,
         ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, CACHE_CONTROL, CONNECTION,
-        VARY,
+        CONTENT_TYPE, TRAILER, VARY,
     },
 };
 
@@ -30,8 +30,22 @@ const PAYMENT_REQUEST_HEADERS: &str =
 const PAYMENT_RESPONSE_HEADERS: &str =
     "payment-required, payment-response, payment-receipt, www-authenticate";
 
+/// The media types that services use only for streams.
+const STREAM_TYPES: [&str; 6] = [
+    EVENTS_TYPE,
+    "application/x-ndjson",
+    "application/ndjson",
+    "application/jsonl",
+    "application/json-seq",
+    "application/stream+json",
+];
+const EVENTS_TYPE: &str = "text/event-stream";
+
 /// Splits a list header at the commas outside quotes.
 fn items(headers: &HeaderMap, name: &HeaderName) -> Vec<String> {
+    if !headers.contains_key(name) {
+        return Vec::new();
+    }
     let values = headers.get_all(name).iter().map(|it| String::from_utf8_lossy(it.as_bytes()));
     let text = values.collect::<Vec<_>>().join(",");
     let mut is_quoted = false;
@@ -58,6 +72,29 @@ pub(super) fn is_navigation(headers: &HeaderMap) -> bool {
         .min_by(|a, b| weight(b).total_cmp(&weight(a)));
     first.is_some_and(|it| it.starts_with("text/html"))
         && headers.get("sec-fetch-mode").is_none_or(|it| it == "navigate")
+}
+
+fn has_type(headers: &HeaderMap, name: &str) -> bool {
+    let start = headers.get(CONTENT_TYPE).and_then(|it| it.as_bytes().get(..name.len()));
+    start.is_some_and(|it| it.eq_ignore_ascii_case(name.as_bytes()))
+}
+
+pub(super) fn has_events(headers: &HeaderMap) -> bool {
+    has_type(headers, EVENTS_TYPE)
+}
+
+/// Whether the service marks its response as a stream, by its type or with nginx's header.
+pub(super) fn is_live(headers: &HeaderMap) -> bool {
+    STREAM_TYPES.iter().any(|it| has_type(headers, it))
+        || headers.get("x-accel-buffering").is_some_and(|it| it == "no")
+}
+
+pub(super) fn is_no_store(headers: &HeaderMap) -> bool {
+    items(headers, &CACHE_CONTROL).iter().any(|it| it == "no-store")
+}
+
+pub(super) fn announces_trailer(headers: &HeaderMap, name: &str) -> bool {
+    items(headers, &TRAILER).iter().any(|it| it == name)
 }
 
 /// Rewrites a list header as `first`, followed by the existing items that pass `keep`.

@@ -4,6 +4,8 @@
 //! payment held ──▶ action noted ──▶ service asked ──▶ answer stored ──▶ payment settled ──▶ answer sent
 //! ```
 //!
+//! A [stream] with a voucher is settled after its answer instead.
+//!
 //! An *action* is a request whose method is not safe (RFC 9110, 9.2.1). The gate never repeats one that may have happened.
 //!
 //! The *gate* is the paywall, and the *service* is its upstream. An *authorisation* is what pays: a
@@ -11,6 +13,8 @@
 //! Payments Protocol (MPP). A `Hold` is an accepted payment whose final amount is still open. An
 //! `Uncertain` record marks an action until it is paid and answered. If that never happens, the
 //! shop's owner decides whether the service has acted.
+
+mod stream;
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,17 +25,21 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::{IntoResponse as _, Response},
 };
+use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::sleep};
 use tokio_stream::StreamExt as _;
 
+use self::stream::Unfinished;
 use super::{
-    Gate, GateError, mpp, refuse,
+    Gate, GateError,
+    attached::Charge,
+    mpp, refuse,
     service::ServiceError,
     sold::StoredResponse,
     spool::{self, BodyState, Spool},
 };
 use crate::{
-    Authorisation, Held, Hold, InvoiceId, Unpaid,
+    Authorisation, Held, Hold, InvoiceId, Later, Unpaid,
     ledger::{
         responses,
         uncertain::{self, Evidence, Subject, Uncertain},
@@ -41,10 +49,8 @@ use crate::{
 
 /// How long a repeated request waits for the first one.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(75);
-/// How long a sale continues after its buyer has disconnected. The stream of a safe request may be
-/// endless, so it gets less.
+/// How long a sale continues after its buyer has disconnected.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(600);
-const STREAM_DISCONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The fingerprint of a request covers this many bytes of its body.
 const COMPARED_BYTES: usize = 64 << 10;
 /// Vouchers pay for thousands of safe requests a second. Up to this size, their response is stored
@@ -72,8 +78,8 @@ struct Sale {
     payment: SalePayment,
     is_action: bool,
     buyer: oneshot::Sender<Response>,
-    /// A response whose body has not ended.
-    unfinished: Option<(StoredResponse, Spool)>,
+    /// The mutex only makes the sale `Sync`, which a body is not.
+    unfinished: Mutex<Option<Unfinished>>,
     /// Set if an earlier attempt has charged this voucher, and the owner has decided that the
     /// service did not act. The retry is then free. The record is stored again if the service once
     /// more does not act.
@@ -143,7 +149,7 @@ impl Gate {
             payment,
             is_action,
             buyer,
-            unfinished: None,
+            unfinished: Mutex::default(),
             prepaid: None,
         };
         tokio::spawn(async move {
@@ -161,12 +167,10 @@ impl Sale {
         let response = self.handle(hold, request).await.into_response();
         // `send` consumes the sender, so a closed one takes its place. If the buyer has
         // disconnected, a retry gets the stored response.
-        _ = std::mem::replace(&mut self.buyer, oneshot::channel().0).send(response);
-        if let Some((mut sold, mut spool)) = self.unfinished.take() {
-            sold.extent = spool
-                .finish(if self.is_action { DISCONNECT_TIMEOUT } else { STREAM_DISCONNECT_TIMEOUT })
-                .await?;
-            self.save(&sold, Some(spool.tail)).await?;
+        let buyer = std::mem::replace(&mut self.buyer, oneshot::channel().0);
+        let has_head = buyer.send(response).is_ok();
+        if let Some(rest) = self.unfinished.get_mut().take() {
+            Box::pin(self.finish(rest, has_head)).await?;
         }
         if self.is_action { self.gate.report_unfinished(self.id).await } else { Ok(()) }
     }
@@ -231,13 +235,13 @@ impl Sale {
 
     async fn call_service(&mut self, hold: Hold, request: Request) -> Result<Response, GateError> {
         let (gate, id, Hold { token, ceiling, .. }) = (Arc::clone(&self.gate), self.id, &hold);
-        let (token, ceiling) = (*token, *ceiling);
+        let (token, ceiling, is_metered) = (*token, *ceiling, hold.is_metered());
         let action = self.is_action.then(|| {
             let (request, transfer) = (
                 format!("{} {:.200}", request.method(), request.uri().path()),
                 self.transfer().map(str::to_owned),
             );
-            let evidence = Evidence::Running { is_charged: transfer.is_none() };
+            let evidence = Evidence::Running { is_charged: transfer.is_none() && !is_metered };
             Uncertain::new(Subject::Sale { id, request, transfer }, evidence, gate.shop.now().time)
         });
         let ask = async {
@@ -245,23 +249,21 @@ impl Sale {
             if let Some(action) = action.clone() {
                 gate.shop.store().write(move |it| action.put(it)).await?;
             }
-            let (mut response, used) = gate.service.sell(request, token, ceiling).await?;
-            let spool = if used > 0 {
-                Some(Spool::read(&gate.shop, &mut response).await?.ok_or(ServiceError::Broken)?)
+            let (mut response, usage) = gate.service.sell(request, token, ceiling).await?;
+            let spool = if usage.most > 0 {
+                Some(Spool::read(&gate.shop, &mut response, usage, is_metered).await?)
             } else {
                 None
             };
-            Ok::<_, GateError>((response, used, spool))
+            Ok::<_, GateError>((response, spool))
         };
         let asked = tokio::select! {
             asked = ask => asked,
             () = async { self.buyer.closed().await; sleep(DISCONNECT_TIMEOUT).await } => Err(ServiceError::Broken.into()),
         };
         let (response, may_have_acted) = match asked {
-            Ok((response, used, Some(spool))) => {
-                return self.charge(hold, used, response, spool).await;
-            }
-            Ok((response, _, None)) => (response, false),
+            Ok((response, Some(spool))) => return self.charge(hold, response, spool).await,
+            Ok((response, None)) => (response, false),
             Err(error)
                 if self.is_action
                     && !matches!(&error, GateError::Service(it) if it.is_unsent()) =>
@@ -273,7 +275,7 @@ impl Sale {
         };
         // Settle even a free response. The payment may have come with a deposit into its channel,
         // which the receipt reports.
-        let settled = (hold.settle)(0).await;
+        let settled = hold.settle(0).await;
         if let Some(action) = action {
             let prepaid = self.prepaid.take();
             let evidence = Evidence::Interrupted {
@@ -291,14 +293,14 @@ impl Sale {
         Ok(settled.map_or_else(refuse, |receipt| (receipt, response).into_response()))
     }
 
-    /// The response leaves only after its payment is settled.
+    /// The response leaves only after its payment is settled, unless it is a metered stream.
     async fn charge(
         &mut self,
         hold: Hold,
-        used: u128,
         response: Response,
         mut spool: Spool,
     ) -> Result<Response, GateError> {
+        let used = spool.usage.price();
         let is_small_read =
             !self.is_action && spool.short_length().is_some_and(|it| it <= SMALL_BYTES);
         if is_small_read
@@ -306,28 +308,53 @@ impl Sale {
             && !self.buyer.is_closed()
         {
             let response = response.map(|_| Body::from(spool.tail));
-            return Ok((hold.settle)(used)
-                .await
-                .map_or_else(refuse, |receipt| (receipt, response).into_response()));
+            let settled = hold.settle(used).await;
+            return Ok(settled.map_or_else(refuse, |receipt| (receipt, response).into_response()));
         }
-        let (mut sold, mut tail) = (
-            StoredResponse::new(self.request, spool.place, &response, spool.extent()),
-            Some(spool.tail.clone()),
-        );
-        // Store the response before the transfer leaves, so that a crash cannot charge for nothing.
-        if self.transfer().is_some() {
-            self.save(&sold, tail.take()).await?;
-        }
-        let response = match (hold.settle)(used).await {
-            Ok(receipt) => {
-                sold.set_receipt(&receipt);
-                self.save(&sold, tail).await?;
-                sold.response(spool.body())
+        let mut sold = StoredResponse::new(self.request, spool.place, &response, spool.extent());
+        let tail = matches!(sold.extent, BodyState::Stored { .. }).then(|| spool.tail.clone());
+        let settled = match hold.charge {
+            Charge::Metered(meter) if spool.is_stream() => {
+                sold.set_receipt(&meter.receipt(spool.usage.most));
+                let response = sold.response(spool.body());
+                *self.unfinished.get_mut() = Some(Unfinished { sold, spool, meter: Some(meter) });
+                return Ok(response);
             }
+            // Writes keep their order, so a crash cannot charge for nothing.
+            Charge::Metered(mut meter) => {
+                sold.set_receipt(&meter.receipt(used));
+                let (saved, charged) = (self.save(&sold, tail), meter.charge(used));
+                drop(meter);
+                saved.await?;
+                charged.await
+            }
+            Charge::Fixed(settle) => self.settle(&mut sold, tail, || settle(used)).await?,
+        };
+        let response = match settled {
+            Ok(()) => sold.response(spool.body()),
             Err(unpaid) => self.withhold(unpaid),
         };
-        self.unfinished = (sold.extent == BodyState::Partial).then_some((sold, spool));
+        *self.unfinished.get_mut() =
+            (sold.extent == BodyState::Partial).then_some(Unfinished { sold, spool, meter: None });
         Ok(response)
+    }
+
+    /// Settles a fixed payment, and stores the response with its receipt.
+    async fn settle(
+        &self,
+        sold: &mut StoredResponse,
+        mut tail: Option<Vec<u8>>,
+        settle: impl FnOnce() -> Later<'static, Result<HeaderMap, Unpaid>>,
+    ) -> Result<Result<(), Unpaid>, StoreError> {
+        // Store the response before the transfer leaves, so that a crash cannot charge for nothing.
+        if self.transfer().is_some() {
+            self.save(sold, tail.take()).await?;
+        }
+        match settle().await {
+            Ok(receipt) => sold.set_receipt(&receipt),
+            Err(unpaid) => return Ok(Err(unpaid)),
+        }
+        self.save(sold, tail).await.map(Ok)
     }
 
     /// Answers with the payment's failure in place of the service's response.
@@ -339,20 +366,21 @@ impl Sale {
         })
     }
 
+    /// The write is queued at once, before the future is polled.
     fn save(
         &self,
         sold: &StoredResponse,
         last_row: Option<Vec<u8>>,
-    ) -> impl Future<Output = Result<(), StoreError>> {
-        let (id, sold) = (self.id, sold.clone());
+    ) -> Later<'static, Result<(), StoreError>> {
+        let (id, sold, now) = (self.id, sold.clone(), self.gate.shop.now());
         let invoice = if let SalePayment::Invoice(id, _) = self.payment { Some(id) } else { None };
-        self.gate.shop.ledger().write(move |transaction, now| {
+        Box::pin(self.gate.shop.store().write(move |transaction| {
             if let (BodyState::Stored { rows }, Some(row)) = (sold.extent, last_row) {
                 responses::put_row(transaction, sold.place, rows, &row)?;
             }
             invoice.map_or(Ok(()), |it| mpp::mark_used(transaction, it, now))?;
             sold.put(transaction, id)
-        })
+        }))
     }
 
     /// Handles a retry: the authorisation already has a stored response.

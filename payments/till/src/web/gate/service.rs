@@ -9,7 +9,10 @@ use axum::{
     extract::Request,
     http::{
         HeaderMap, HeaderValue, Method, Version,
-        header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, LOCATION, SET_COOKIE},
+        header::{
+            CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, LOCATION, SET_COOKIE,
+            TE,
+        },
     },
     response::Response,
 };
@@ -17,18 +20,20 @@ use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
     rt::{TokioExecutor, TokioTimer},
 };
-use rust_decimal::{Decimal, prelude::ToPrimitive as _};
-use serde::Deserialize;
 use url::{Position, Url};
 
-use super::headers;
+use super::{
+    headers,
+    usage::{OVERRIDES, Usage},
+};
 
 /// The maximum number of redirects that one payment covers.
 pub(super) const MAX_REDIRECTS: usize = 5;
-/// The headers that tell the service about the payment, and the one in which it names a lower price (x402).
+/// The headers that tell the service about the payment.
 const ASSET: &str = "payment-asset";
 const CEILING: &str = "payment-amount";
-const OVERRIDES: &str = "settlement-overrides";
+/// The read buffer of a connection, which also limits the head of a response. Each open stream has one.
+const MAX_BUFFER_BYTES: usize = 64 << 10;
 
 pub(super) struct Service {
     client: Client<HttpConnector, Body>,
@@ -46,7 +51,7 @@ pub(super) enum ServiceError {
     #[error(
         "the service sends `Settlement-Overrides: {0:?}`, but `amount` must be a whole number up to {1}, or a percentage"
     )]
-    Overrides(HeaderValue, u128),
+    Overrides(String, u128),
     #[error("the answer of the service has broken off")]
     Broken,
 }
@@ -65,10 +70,12 @@ pub(super) struct UpstreamInfo {
     pub(super) redirect: Option<String>,
     /// The header `Settlement-Overrides`, with which the service lowers the price.
     overrides: Option<HeaderValue>,
+    /// Whether the header `Trailer` names `Settlement-Overrides`.
+    pub(super) announces_report: bool,
 }
 
 impl UpstreamInfo {
-    fn of(response: &Response) -> Self {
+    pub(super) fn of(response: &Response) -> Self {
         response.extensions().get().cloned().unwrap_or_default()
     }
 }
@@ -82,6 +89,7 @@ impl Service {
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(Duration::from_secs(1))
+            .http1_max_buf_size(MAX_BUFFER_BYTES)
             .build_http();
         Self { client, base, public_url }
     }
@@ -91,8 +99,8 @@ impl Service {
         self.send(request, None).await
     }
 
-    /// Forwards a request with a payment of at most `ceiling`, and returns the part that the
-    /// response costs.
+    /// Forwards a request with a payment of at most `ceiling`, and returns what the head of the
+    /// response says about its cost.
     ///
     /// An error response is free. So is a redirect to another path behind the gate, because the
     /// client sends the same payment again when it follows the redirect.
@@ -101,21 +109,26 @@ impl Service {
         request: Request,
         token: Option<Address>,
         ceiling: u128,
-    ) -> Result<(Response, u128), ServiceError> {
+    ) -> Result<(Response, Usage), ServiceError> {
         let of_action = (!request.method().is_safe()).then(|| request.headers().clone());
         let mut response = self.send(request, token.map(|it| (it, ceiling))).await?;
-        let (status, UpstreamInfo { redirect, overrides }) =
+        let (status, UpstreamInfo { redirect, overrides, .. }) =
             (response.status().as_u16(), UpstreamInfo::of(&response));
         match (status, redirect, of_action) {
             (302 | 303, Some(_), Some(headers)) => {
                 response = self.follow_redirects(response, headers).await
             }
-            (400.., ..) | (_, Some(_), _) => return Ok((response, 0)),
+            (400.., ..) | (_, Some(_), _) => return Ok((response, Usage::free())),
             _ => {}
         }
-        let used = overrides
-            .map(|it| read_overrides(&it, ceiling).ok_or(ServiceError::Overrides(it, ceiling)));
-        Ok((response, used.unwrap_or(Ok(ceiling))?))
+        let has_events = headers::has_events(response.headers());
+        // The gate cannot read compressed events. If it waited for their reports, a buyer could ask
+        // for compression, disconnect before the end, and pay nothing.
+        let is_opaque = has_events && response.headers().contains_key(CONTENT_ENCODING);
+        let is_announced = UpstreamInfo::of(&response).announces_report && !is_opaque;
+        let header = overrides.as_ref().map(HeaderValue::as_bytes);
+        let usage = Usage::new(ceiling, header, is_announced, has_events && !is_opaque)?;
+        Ok((response, usage))
     }
 
     /// Follows the redirects after an unsafe request such as `POST`. The client cannot, because
@@ -174,9 +187,15 @@ impl Service {
         {
             sent.extend(value.parse().map(|it| (axum::http::HeaderName::from_static(name), it)));
         }
+        if payment.is_some() {
+            // Some servers send trailers only on request (RFC 9110, 10.1.4).
+            sent.insert(TE, HeaderValue::from_static("trailers"));
+            sent.insert(CONNECTION, HeaderValue::from_static("te"));
+        }
         let mut response = self.client.request(request).await?.map(Body::new);
         let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
         let received = response.headers_mut();
+        let announces_report = headers::announces_trailer(received, OVERRIDES);
         headers::remove_hop_by_hop(received);
         let target = received
             .get(LOCATION)
@@ -187,6 +206,7 @@ impl Service {
         let served = UpstreamInfo {
             redirect: target.filter(|_| is_redirect),
             overrides: received.remove(OVERRIDES),
+            announces_report,
         };
         response.extensions_mut().insert(served);
         Ok(response)
@@ -219,29 +239,6 @@ impl Service {
     }
 }
 
-fn read_overrides(header: &HeaderValue, ceiling: u128) -> Option<u128> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Overrides {
-        amount: serde_json::Value,
-    }
-    let amount = serde_json::from_slice::<Overrides>(header.as_bytes()).ok()?.amount;
-    let amount = amount.as_str().map_or_else(|| amount.to_string(), str::to_owned);
-    let used = match amount.strip_suffix('%') {
-        Some(percent) => {
-            percent
-                .parse::<Decimal>()
-                .ok()?
-                .checked_mul(10_000.into())?
-                .to_u128()?
-                .checked_mul(ceiling)?
-                / 1_000_000
-        }
-        None => amount.parse().ok()?,
-    };
-    (used <= ceiling).then_some(used)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -262,26 +259,6 @@ mod tests {
                 .within("http://127.0.0.1:3000/api/v1/maps", location)
                 .map(|it| service.location(&it));
             assert_eq!(found.as_deref(), expected, "{location}");
-        }
-    }
-
-    #[test]
-    fn a_service_can_only_lower_the_price() {
-        for (amount, expected) in [
-            ("\"1200\"", Some(1_200)),
-            ("0", Some(0)),
-            ("\"12.5%\"", Some(625)),
-            ("5001", None),
-            ("\"101%\"", None),
-            ("\"-5%\"", None),
-            ("1.5", None),
-            ("\"$1\"", None),
-        ] {
-            assert_eq!(
-                read_overrides(&format!("{{\"amount\": {amount}}}").parse().unwrap(), 5_000),
-                expected,
-                "{amount}"
-            );
         }
     }
 }

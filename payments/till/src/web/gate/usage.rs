@@ -1,0 +1,227 @@
+//! Reads the reports with which the paywall's upstream service lowers the price of a response.
+//!
+//! A *report* is the JSON of x402's `Settlement-Overrides`. It travels in a header, in a trailer, or
+//! in a server-sent event of that name. It states the total so far, and the last one counts. The
+//! *ceiling* is the amount that the buyer has authorised.
+
+use axum::http::HeaderMap;
+use rust_decimal::{Decimal, prelude::ToPrimitive as _};
+use serde::Deserialize;
+use tokio::sync::watch;
+
+use super::service::ServiceError;
+
+/// The name of the header, of the trailer and of the event.
+pub(super) const OVERRIDES: &str = "settlement-overrides";
+/// A line or an event is cut after this many bytes, which no valid report has.
+const MAX_REPORT_BYTES: usize = 256;
+
+/// How a body has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    Whole,
+    /// The service has failed.
+    Broken,
+    /// The buyer has disconnected, and the gate has closed its connection to the service.
+    Stopped,
+}
+
+/// What one response has used, in the token's smallest unit.
+pub(super) struct Usage {
+    ceiling: u128,
+    /// The highest charge, which the receipt in the response's head names.
+    pub(super) most: u128,
+    reported: Option<u128>,
+    /// Whether the service has promised a report, in the header `Trailer`.
+    is_announced: bool,
+    events: Option<Events>,
+    watcher: Option<watch::Sender<Option<u128>>>,
+}
+
+impl Usage {
+    /// A response that costs nothing.
+    pub(super) const fn free() -> Self {
+        Self {
+            ceiling: 0,
+            most: 0,
+            reported: None,
+            is_announced: false,
+            events: None,
+            watcher: None,
+        }
+    }
+
+    /// `header` is the report in the response's head. Unless another report is announced, it is the
+    /// price.
+    pub(super) fn new(
+        ceiling: u128,
+        header: Option<&[u8]>,
+        is_announced: bool,
+        has_events: bool,
+    ) -> Result<Self, ServiceError> {
+        let first = header.map(|it| read(it, ceiling)).transpose()?;
+        let (most, reported) =
+            if is_announced { (ceiling, first) } else { (first.unwrap_or(ceiling), None) };
+        let events = has_events.then(Events::default);
+        Ok(Self { ceiling, most, reported, is_announced, events, watcher: None })
+    }
+
+    pub(super) fn read_data(&mut self, mut data: &[u8]) -> Result<(), ServiceError> {
+        while let Some(report) = self.events.as_mut().and_then(|it| it.next_report(&mut data)) {
+            self.report(&report)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn read_trailers(&mut self, trailers: &HeaderMap) -> Result<(), ServiceError> {
+        trailers.get_all(OVERRIDES).iter().try_for_each(|it| self.report(it.as_bytes()))
+    }
+
+    fn report(&mut self, report: &[u8]) -> Result<(), ServiceError> {
+        self.reported = Some(read(report, self.ceiling)?.min(self.most));
+        if let Some(watcher) = &self.watcher {
+            watcher.send_replace(self.reported);
+        }
+        Ok(())
+    }
+
+    /// The charge so far. `None` if the service has neither sent nor announced a report.
+    pub(super) fn metered(&self) -> Option<u128> {
+        self.reported.or(self.is_announced.then_some(0))
+    }
+
+    /// Follows [`metered`](Self::metered).
+    pub(super) fn watch(&mut self) -> watch::Receiver<Option<u128>> {
+        let now = self.metered();
+        self.watcher.insert(watch::Sender::new(now)).subscribe()
+    }
+
+    /// The charge for the whole body.
+    pub(super) fn price(&self) -> u128 {
+        self.reported.unwrap_or(self.most)
+    }
+
+    /// The final charge. `None` if a body without reports has broken off.
+    pub(super) fn due(&self, end: End) -> Option<u128> {
+        match end {
+            End::Whole => Some(self.price()),
+            End::Broken => self.metered(),
+            // Otherwise a buyer could read all but the last byte for free.
+            End::Stopped => self.metered().or(Some(self.most)),
+        }
+    }
+}
+
+/// Finds reports among server-sent events (HTML, 9.2.6), wherever the chunks end.
+#[derive(Default)]
+struct Events {
+    line: Vec<u8>,
+    data: Vec<u8>,
+    is_report: bool,
+    follows_carriage_return: bool,
+}
+
+impl Events {
+    /// Consumes `bytes` up to the end of the next report, and returns its data.
+    fn next_report(&mut self, bytes: &mut &[u8]) -> Option<Vec<u8>> {
+        while let Some(byte) = bytes.split_off_first().copied() {
+            let was_return = std::mem::replace(&mut self.follows_carriage_return, byte == b'\r');
+            match byte {
+                b'\n' if was_return => {}
+                b'\r' | b'\n' if !self.line.is_empty() => self.end_line(),
+                b'\r' | b'\n' if std::mem::take(&mut self.is_report) => {
+                    return Some(std::mem::take(&mut self.data));
+                }
+                b'\r' | b'\n' => self.data.clear(),
+                _ if self.line.len() < MAX_REPORT_BYTES => self.line.push(byte),
+                _ => {}
+            }
+        }
+        None
+    }
+
+    fn end_line(&mut self) {
+        if let Some(name) = self.line.strip_prefix(b"event:") {
+            self.is_report = name.trim_ascii().eq_ignore_ascii_case(OVERRIDES.as_bytes());
+        } else if let Some(data) = self.line.strip_prefix(b"data:")
+            && self.data.len() < MAX_REPORT_BYTES
+        {
+            self.data.extend_from_slice(data);
+            self.data.push(b'\n');
+        }
+        self.line.clear();
+    }
+}
+
+fn read(report: &[u8], ceiling: u128) -> Result<u128, ServiceError> {
+    amount(report, ceiling).ok_or_else(|| {
+        ServiceError::Overrides(String::from_utf8_lossy(report).trim().to_owned(), ceiling)
+    })
+}
+
+fn amount(report: &[u8], ceiling: u128) -> Option<u128> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Overrides {
+        amount: serde_json::Value,
+    }
+    let amount = serde_json::from_slice::<Overrides>(report).ok()?.amount;
+    let amount = amount.as_str().map_or_else(|| amount.to_string(), str::to_owned);
+    let used = match amount.strip_suffix('%') {
+        Some(percent) => {
+            percent
+                .parse::<Decimal>()
+                .ok()?
+                .checked_mul(10_000.into())?
+                .to_u128()?
+                .checked_mul(ceiling)?
+                / 1_000_000
+        }
+        None => amount.parse().ok()?,
+    };
+    (used <= ceiling).then_some(used)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_can_only_lower_the_price() {
+        for (sent, expected) in [
+            ("\"1200\"", Some(1_200)),
+            ("0", Some(0)),
+            ("\"12.5%\"", Some(625)),
+            ("5001", None),
+            ("\"101%\"", None),
+            ("\"-5%\"", None),
+            ("1.5", None),
+            ("\"$1\"", None),
+        ] {
+            let report = format!("{{\"amount\": {sent}}}");
+            assert_eq!(amount(report.as_bytes(), 5_000), expected, "{sent}");
+        }
+    }
+
+    #[test]
+    fn only_a_whole_event_of_that_name_is_a_report() {
+        let long = format!("data: {}\n\nevent: NAME\ndata: SEVEN\n\n", "a".repeat(1_000));
+        for (events, expected) in [
+            ("data: a\n\nevent: NAME\ndata: SEVEN\n\ndata: [DONE]\n\n", Some(7)),
+            ("data:SEVEN\r\n: comment\r\nevent:Settlement-Overrides\r\n\r\n", Some(7)),
+            ("event: NAME\rdata: {\"amount\":\rdata: 7}\r\r", Some(7)),
+            ("event: NAME\ndata: {\"amount\": 9}\n\nevent: NAME\ndata: SEVEN\n\n", Some(7)),
+            (&long, Some(7)),
+            ("event: NAME\ndata: SEVEN\n", None),
+            ("data: event: NAME\ndata: SEVEN\n\n", None),
+            ("event: NAME\nevent: other\ndata: SEVEN\n\n", None),
+        ] {
+            let text = events.replace("NAME", OVERRIDES).replace("SEVEN", "{\"amount\": 7}");
+            for size in 1..=text.len() {
+                let mut usage = Usage::new(10, None, false, true).unwrap();
+                text.as_bytes().chunks(size).for_each(|it| usage.read_data(it).unwrap());
+                assert_eq!(usage.metered(), expected, "{events:?} in chunks of {size}");
+            }
+        }
+    }
+}
