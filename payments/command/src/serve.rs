@@ -6,6 +6,7 @@
 //! sends all outgoing payments.
 
 pub(crate) mod node;
+mod paywall;
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -14,36 +15,33 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, ensure};
-use axum::{Router, http::Uri};
-use clap::Args;
+use anyhow::Context as _;
+use axum::Router;
 use tokio::{net::TcpListener, time::timeout};
 use warpline_coin::{Accounts, ChainNode};
 use warpline_contracts::SAT_ADDRESS;
 use warpline_hub::HubClient;
 use warpline_lightning::{ConnectedWallet, LightningNode};
-use warpline_money::{Price, internal::FinePrice};
 use warpline_server::Responses;
 use warpline_till::{
     Cashier, Clock, CoinPayout, CoinWallet, KeyInfo, Lightning, Payout, Permission, Policy, Shop,
-    ShopConfig, ShopSetup, Wallet, api, follow_issued,
-    gate::{self, GateSetup},
-    office, open_store, pages,
-    store::Store,
+    ShopConfig, ShopSetup, Wallet, api, follow_issued, office, open_store, pages, store::Store,
     watch_coins,
 };
 use warpline_voucher::Vouchers;
 
-use self::node::NodeGuard;
+pub(crate) use self::paywall::GateArgs;
+use self::{
+    node::NodeGuard,
+    paywall::{gate_config, gate_connections, open_gate},
+};
 use crate::{
     admin::AdminHandler,
     claim::ClaimHandler,
     config::{ApiCredentials, ChainSettings, RemittanceSettings, Settings, seed},
     damage,
     init::public_url,
-    legacy_input, loss, users,
-    vouchers::{self, VoucherArgs},
-    withdrawals,
+    legacy_input, loss, users, vouchers, withdrawals,
 };
 
 /// The label of the key for the commands on this machine.
@@ -56,31 +54,6 @@ const MAX_API_CONNECTIONS: usize = 1000;
 
 /// How long the shop waits for its channels or its coins before it opens.
 const STARTUP_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The arguments of `till gate`.
-#[derive(Args, Clone, Debug)]
-pub struct GateArgs {
-    /// The price of a path, for example `5sat` or `"0.10 EUR"`.
-    #[arg(long)]
-    price: String,
-    /// The service to sell, for example `http://127.0.0.1:3000`.
-    #[arg(long, value_name = "URL")]
-    upstream: Uri,
-    /// The local address of the paywall.
-    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9742")]
-    listen: SocketAddr,
-    /// The address at which payers reach the paywall [default: the local address].
-    #[arg(long, value_name = "URL")]
-    public_url: Option<String>,
-    /// How long a payment opens its path, in minutes.
-    #[arg(long, value_name = "MINUTES", default_value_t = 60)]
-    open_for: u64,
-    #[command(flatten)]
-    vouchers: VoucherArgs,
-    /// The folder of the shop.
-    #[arg(default_value = "till", value_name = "DIR")]
-    pub(crate) directory: PathBuf,
-}
 
 /// An open shop without its pages and API.
 pub(crate) struct OpenedShop {
@@ -487,55 +460,6 @@ pub(crate) async fn with_records(
 
 fn checked_url(text: &str, name: &'static str, settings: &Settings) -> anyhow::Result<String> {
     public_url(text).context(name).or_else(|error| legacy_input::url(text, settings, error))
-}
-
-/// The most connections to the paywall. Each needs a second file descriptor for the service.
-fn gate_connections() -> usize {
-    warpline_format::resources::raise_file_limit();
-    let others = MAX_PAGE_CONNECTIONS + MAX_API_CONNECTIONS;
-    (warpline_format::resources::file_limit().saturating_sub(others) / 3).clamp(250, 2_000)
-}
-
-fn gate_config(args: &GateArgs, settings: &Settings) -> anyhow::Result<GateSetup> {
-    let public_url = match &args.public_url {
-        Some(url) => checked_url(url, "--public-url", settings)?,
-        None => format!("http://{}", args.listen),
-    };
-    Ok(GateSetup {
-        price: FinePrice::read(&args.price)
-            .or_else(|it| {
-                legacy_input::amount::<Price>(&args.price, &args.directory, it.into())
-                    .map(Into::into)
-            })
-            .context("--price")?,
-        open_for_s: args.open_for.saturating_mul(60),
-        upstream: args.upstream.clone(),
-        public_url: public_url.trim_end_matches('/').to_owned(),
-    })
-}
-
-async fn open_gate(
-    opened: &OpenedShop,
-    args: GateArgs,
-    config: GateSetup,
-) -> anyhow::Result<(TcpListener, Router, Option<Vouchers>)> {
-    let OpenedShop { shop, store, .. } = opened;
-    ensure!(
-        args.upstream.scheme_str() == Some("http"),
-        "--upstream must start with http://, because the gate expects the service on this machine"
-    );
-    ensure!(
-        shop.has_lightning() || args.vouchers.chain.is_some(),
-        "programs pay by Lightning or with vouchers, but this shop has no Lightning node: add --chain"
-    );
-    let listener = listen(args.listen, "the paywall", "choose another address with --listen");
-    let listener = listener.await?;
-    let vouchers =
-        args.vouchers.open(&args.directory, store.clone(), opened.node.as_ref(), shop).await?;
-    let upstream = warpline_http::shown(&args.upstream.to_string());
-    anstream::println!("gate   {} sells {upstream} for {}", config.public_url, config.price);
-    let attached = vouchers.clone().map(|vouchers| Arc::new(vouchers) as _);
-    Ok((listener, gate::routes_with(shop.clone(), config, attached), vouchers))
 }
 
 /// Binds `address`. An error names the `server`, and gives the `advice`.

@@ -7,7 +7,7 @@
 //! browser ── GET /article ──▶ gate: the page of an invoice ── paid ──▶ /article, with a cookie
 //! ```
 //!
-//! A payment opens one path for some time. The proof is a macaroon with the preimage of the
+//! A payment opens one path for some time, or all paths below the prefix of a pass. The proof is a macaroon with the preimage of the
 //! Lightning payment, which only the payer gets. Browsers have no preimage, so they show the identifier of their paid
 //! invoice.
 //!
@@ -24,6 +24,7 @@ mod l402;
 mod macaroon;
 mod mpp;
 mod pass;
+mod paths;
 mod price;
 mod sale;
 mod service;
@@ -47,17 +48,20 @@ use axum::{
     response::{AppendHeaders, IntoResponse, Response},
 };
 use serde_json::Value;
+use tokio::sync::OnceCell;
 use warpline_money::{Price, Status, internal::FinePrice};
 
+#[doc(hidden)]
+pub use self::paths::{Paths, PrefixError, Tariff};
 use self::{
     l402::Proof,
-    pass::{PAID, PATH, other_query},
+    pass::{PAID, PATH, PREFIX, other_query},
     sale::SalePayment,
     service::{Service, ServiceError, UpstreamInfo},
 };
 use crate::{
-    AttachedPayments, Authorisation, CreateError, Held, InvoiceId, NewInvoice, Record, Shop,
-    Unpaid, options::InvoiceOptions, store::StoreError, web::limit::RateLimiter,
+    AttachedPayments, Authorisation, CreateError, Held, InvoiceId, NewInvoice, Shop, Unpaid,
+    options::InvoiceOptions, store::StoreError, web::limit::RateLimiter,
 };
 
 /// The maximum number of invoices in a second. Each request without a payment needs one.
@@ -66,6 +70,8 @@ const MAX_INVOICES_PER_S: u32 = 50;
 /// 402 offers only the latter. The limit is low, because x402 clients first send each request
 /// unpaid.
 const MAX_OPTIONAL_INVOICES_PER_S: u32 = 5;
+
+const AMBIGUOUS: &str = "Servers read this path in different ways. Check its capitals, and write it without `..`, `//`, `%2F` or `;`.\n";
 
 /// What a gate sells.
 #[derive(Clone, Debug)]
@@ -80,10 +86,11 @@ pub struct GateConfig {
     pub public_url: String,
 }
 
-/// A [`GateConfig`] whose price can have fractions of a cent.
+/// A [`GateConfig`] whose price can have fractions of a cent, and can differ by path.
 #[doc(hidden)]
 pub struct GateSetup {
     pub price: FinePrice,
+    pub paths: Paths,
     pub open_for_s: u64,
     pub upstream: Uri,
     pub public_url: String,
@@ -98,6 +105,7 @@ struct Gate {
     optional_invoices: RateLimiter,
     /// Ensures that the task that finishes interrupted sales is spawned only once.
     finisher: Once,
+    pass_key: OnceCell<[u8; 32]>,
 }
 
 /// The routes of a gate in front of a service.
@@ -107,7 +115,8 @@ pub fn routes(
     attached: Option<Arc<dyn AttachedPayments>>,
 ) -> Router {
     let GateConfig { price, open_for_s, upstream, public_url } = config;
-    routes_with(shop, GateSetup { price: price.into(), open_for_s, upstream, public_url }, attached)
+    let (price, paths) = (price.into(), Paths::default());
+    routes_with(shop, GateSetup { price, paths, open_for_s, upstream, public_url }, attached)
 }
 
 /// Like [`routes`], but the price can have fractions of a cent.
@@ -117,13 +126,14 @@ pub fn routes_with(
     config: GateSetup,
     attached: Option<Arc<dyn AttachedPayments>>,
 ) -> Router {
-    for (name, decimals) in
-        shop.issued().tokens_with_too_few_decimals(config.price).unwrap_or_default()
-    {
-        tracing::warn!(
-            "{name:?} has only {decimals} decimals, so the gate rounds {} up for it",
-            config.price
-        );
+    for price in config.paths.prices().chain([config.price]) {
+        for (name, decimals) in
+            shop.issued().tokens_with_too_few_decimals(price).unwrap_or_default()
+        {
+            tracing::warn!(
+                "{name:?} has only {decimals} decimals, so the gate rounds {price} up for it"
+            );
+        }
     }
     let service = Service::new(&config.upstream.to_string(), &config.public_url);
     let gate = Arc::new(Gate {
@@ -134,6 +144,7 @@ pub fn routes_with(
         invoices: RateLimiter::new(MAX_INVOICES_PER_S),
         optional_invoices: RateLimiter::new(MAX_OPTIONAL_INVOICES_PER_S),
         finisher: Once::new(),
+        pass_key: OnceCell::new(),
     });
     gate.start_finisher();
     Router::new().fallback(handle).with_state(gate)
@@ -194,19 +205,40 @@ impl Gate {
 
     async fn handle(self: &Arc<Self>, mut request: Request) -> Result<Response, GateError> {
         self.start_finisher();
-        let uri = request.uri().clone();
-        let path = uri.path();
         if request.method() == Method::OPTIONS
             && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD)
         {
             return Ok(self.service.preflight(request).await?);
         }
+        let is_open = match self.config.paths.find(request.uri().path()) {
+            Err(paths::Ambiguous) => {
+                return Ok((StatusCode::BAD_REQUEST, AMBIGUOUS).into_response());
+            }
+            Ok(Some((Tariff::Free, _))) => true,
+            Ok(Some((Tariff::Pass(_), scope))) => self.has_token(request.headers(), scope).await?,
+            Ok(_) => false,
+        };
+        if !is_open {
+            return self.take_payment(request).await;
+        }
+        // The service must not get a payment that it could spend.
+        let headers = request.headers_mut();
+        headers.remove("payment-signature");
+        if mpp::take(headers).is_none() && l402::credential(headers).is_some() {
+            headers.remove(AUTHORIZATION);
+        }
+        Ok(self.service.forward(request).await?)
+    }
+
+    async fn take_payment(self: &Arc<Self>, mut request: Request) -> Result<Response, GateError> {
+        let uri = request.uri().clone();
+        let path = uri.path();
         if let Some(id) = self.settled_for(pass::paid_in_query(&uri), path)? {
             // The browser returns from the checkout. Move the invoice into a cookie, to keep it out
             // of the history. The URL is absolute, because a path such as `//example.org` would be
             // an open redirect.
             let clean = format!("{}{path}{}", self.config.public_url, other_query(&uri));
-            let cookie = pass::cookie(id, &self.service.public_path(path));
+            let cookie = self.invoice_cookie(id, path);
             return Ok(
                 (StatusCode::SEE_OTHER, [(LOCATION, clean), (SET_COOKIE, cookie)]).into_response()
             );
@@ -229,9 +261,7 @@ impl Gate {
             let response = self.service.forward(request).await?;
             let next = self.grant_redirect(id, path, &response).await?.filter(|_| proof.is_none());
             return Ok((
-                AppendHeaders(
-                    next.map(|it| (SET_COOKIE, pass::cookie(id, &self.service.public_path(&it)))),
-                ),
+                AppendHeaders(next.map(|it| (SET_COOKIE, self.invoice_cookie(id, &it)))),
                 response,
             )
                 .into_response());
@@ -277,10 +307,6 @@ impl Gate {
         Ok(None)
     }
 
-    fn grants_access(&self, record: &Record, path: &str) -> bool {
-        pass::grants_access(record, path, self.config.open_for_s, self.shop.now().time)
-    }
-
     /// Extends an invoice's access to the path to which the service redirects, and returns that
     /// path.
     fn grant_redirect(
@@ -292,7 +318,8 @@ impl Gate {
         let target = response
             .extensions()
             .get::<UpstreamInfo>()
-            .and_then(|it| it.redirect.as_ref()?.split(['?', '#']).next());
+            .and_then(|it| it.redirect.as_ref()?.split(['?', '#']).next())
+            .filter(|to| self.config.paths.covers_redirect(from, to));
         let step = target.map(|to| (from.to_owned(), to.to_owned()));
         async move {
             let Some((from, to)) = step.clone() else { return Ok(None) };
@@ -339,7 +366,7 @@ impl Gate {
             .get("accept-payment")
             .and_then(|it| it.to_str().ok())
             .is_some_and(|it| it.contains("lightning"));
-        let text = format!("This costs {}. The headers say how to pay.\n", self.config.price);
+        let text = format!("This costs {}. The headers say how to pay.\n", self.price(path));
         if let Some(offers) = offers.clone().filter(|_| !is_browser) {
             let limit = if wants_mpp { &self.invoices } else { &self.optional_invoices };
             let challenges = match self.shop.has_lightning() && limit.allows() {
@@ -414,9 +441,11 @@ impl Gate {
         let mut new = NewInvoice {
             is_public: true,
             redirect_url,
-            ..NewInvoice::new(self.invoice_price().await?)
+            ..NewInvoice::new(self.invoice_price(path).await?)
         };
         new.metadata.insert(PATH.to_owned(), path.into());
+        let scope = self.config.paths.pass_scope(path);
+        new.metadata.extend(scope.map(|it| (PREFIX.to_owned(), it.into())));
         new.metadata.insert("orderId".to_owned(), path.into());
         let root_key: [u8; 32] = rand::random();
         let options = InvoiceOptions { root_key: Some(root_key), ..InvoiceOptions::default() };

@@ -27,12 +27,12 @@ pub(crate) async fn request(url: String, headers: Vec<(&'static str, String)>) -
     .unwrap()
 }
 
-fn header(answer: &Response<String>, name: &str) -> String {
+pub(crate) fn header(answer: &Response<String>, name: &str) -> String {
     answer.headers()[name].to_str().unwrap().to_owned()
 }
 
 /// Payments without any check: the header `coins` contains the price.
-struct Coins;
+pub(crate) struct Coins;
 
 impl AttachedPayments for Coins {
     fn ask(&self, cost: &Cost) -> HeaderMap {
@@ -96,14 +96,14 @@ async fn a_program_buys_a_path_for_an_hour() {
 }
 
 /// The token of a new challenge, and the preimage of its invoice.
-async fn buy(url: &str) -> (String, String) {
+pub(crate) async fn buy(url: &str) -> (String, String) {
     let challenge = header(&request(url.to_owned(), vec![]).await, "www-authenticate");
     let quoted: Vec<_> = challenge.split('"').collect();
     assert_eq!(quoted[4..8], [", version=", "0", ", token=", quoted[1]]);
     (quoted[1].to_owned(), quoted[3].strip_prefix("lnbcrt").unwrap().to_owned())
 }
 
-async fn status(url: &str, token: &str, preimage: &str) -> u16 {
+pub(crate) async fn status(url: &str, token: &str, preimage: &str) -> u16 {
     let headers = vec![("authorization", format!("l402 {token}:{preimage}"))];
     let answer = request(url.to_owned(), headers).await;
     assert_eq!(answer.status() == 200, !answer.headers().contains_key("www-authenticate"));

@@ -21,6 +21,7 @@ mod node;
 mod notifications;
 mod office;
 mod pages;
+mod passes;
 mod payer;
 mod payout_terms;
 mod plugins;

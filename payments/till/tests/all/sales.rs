@@ -51,11 +51,12 @@ impl Outside {
     }
 
     /// A path is `/KIND/BYTES/NAME`. Only its first answer fails.
-    async fn answer(self, uri: Uri) -> (StatusCode, [(&'static str, String); 1], Body) {
+    async fn answer(self, uri: Uri) -> (StatusCode, HeaderMap, Body) {
         let (path, parts) = (uri.path(), Vec::from_iter(uri.path().split('/')));
         self.counts.lock().entry(path.to_owned()).or_default()[0] += 1;
+        let count = self.of(path)[0];
         let (kind, bytes) =
-            (if self.of(path)[0] == 1 { parts[1] } else { "" }, parts[2].parse::<usize>().unwrap());
+            (if count == 1 { parts[1] } else { "" }, parts[2].parse::<usize>().unwrap());
         let (sender, body) = mpsc::unbounded_channel();
         sender.send(Ok(vec![b'a'; bytes - 1])).unwrap();
         let end =
@@ -69,9 +70,16 @@ impl Outside {
         } else {
             ("content-length", bytes.to_string())
         };
+        // Changing media has another version each time.
+        let version = match parts[1] {
+            "media" => Some(0),
+            "changing" => Some(count),
+            _ => None,
+        };
+        let headers = [header].into_iter().chain(version.map(|it| ("etag", format!("\"{it}\""))));
         (
             if kind == "error" { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::OK },
-            [header],
+            headers.map(|(name, it)| (name.parse().unwrap(), it.parse().unwrap())).collect(),
             Body::from_stream(UnboundedReceiverStream::new(body)),
         )
     }
@@ -236,6 +244,25 @@ async fn a_stream_starts_before_its_end_and_a_long_answer_is_not_kept() {
         );
     }
     assert_eq!(world.uncertain(1).await[0]["reference"], "POST /events-broken/9/POST");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repetition_fetches_the_same_media_again() {
+    let (mut world, outside) = (World::simulated().await, Outside::default());
+    let gate = outside.gate(&mut world).await;
+    for (method, path, status, asked) in [
+        ("GET", "/media/600000/a", 200, 6),
+        ("GET", "/media/20000/b", 200, 6),
+        ("GET", "/changing/600000/c", 410, 4),
+        ("GET", "/changing/9/d", 200, 1),
+        ("POST", "/media/600000/e", 200, 1),
+    ] {
+        assert_eq!(buy(&gate, method, path, "").await, 200);
+        for _ in 0..5 {
+            assert_eq!(buy(&gate, method, path, "").await, status, "{path}");
+        }
+        assert_eq!(outside.of(path), [asked, 1], "{path}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

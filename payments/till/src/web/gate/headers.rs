@@ -5,7 +5,7 @@ use axum::http::{
     header::{
         ACCEPT, ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS,
         ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, CACHE_CONTROL, CONNECTION,
-        CONTENT_TYPE, TRAILER, VARY,
+        CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, LAST_MODIFIED, TRAILER, VARY,
     },
 };
 
@@ -91,6 +91,17 @@ pub(super) fn is_live(headers: &HeaderMap) -> bool {
 
 pub(super) fn is_no_store(headers: &HeaderMap) -> bool {
     items(headers, &CACHE_CONTROL).iter().any(|it| it == "no-store")
+}
+
+/// Whether a response names the version of its body (RFC 9110, 8.8).
+pub(super) fn has_validator(headers: &HeaderMap) -> bool {
+    headers.contains_key(ETAG) || headers.contains_key(LAST_MODIFIED)
+}
+
+/// Whether two responses with a validator have the same bytes of the same version.
+pub(super) fn is_same_version(first: &HeaderMap, second: &HeaderMap) -> bool {
+    let validator = if first.contains_key(ETAG) { ETAG } else { LAST_MODIFIED };
+    [validator, CONTENT_RANGE, CONTENT_LENGTH].iter().all(|it| first.get(it) == second.get(it))
 }
 
 pub(super) fn announces_trailer(headers: &HeaderMap, name: &str) -> bool {

@@ -1,11 +1,25 @@
-//! The paths to which a paid invoice grants access, and the cookie that carries the invoice.
+//! The paths to which a payment grants access, and the cookies that prove it.
+//!
+//! A paid invoice opens its path, or the prefix of a [pass](super::Tariff::Pass). A payment in a
+//! request's headers has no invoice. For a pass, its buyer gets a *token*: a macaroon whose
+//! identifier has the end of the pass and its prefix.
 
-use axum::http::{HeaderMap, Uri, header::COOKIE};
+use axum::http::{
+    HeaderMap, HeaderValue, Uri,
+    header::{COOKIE, SET_COOKIE},
+};
+use redb::{ReadableTable as _, TableDefinition};
 use serde_json::Value;
 
-use super::service::MAX_REDIRECTS;
-use crate::{InvoiceId, Record};
+use super::{Gate, GateError, macaroon::Macaroon, service::MAX_REDIRECTS};
+use crate::{InvoiceId, Record, store::StoreError};
 
+/// The root key of all tokens.
+const KEY: TableDefinition<'_, (), [u8; 32]> = TableDefinition::new("key of passes");
+/// The name of the cookie with a token.
+const TOKEN: &str = "till-pass";
+/// The field of an invoice's metadata that contains the prefix of its pass.
+pub(super) const PREFIX: &str = "gatePrefix";
 /// The name of the cookie and of the query parameter with a paid invoice.
 pub(super) const PAID: &str = "till-invoice";
 /// The field of an invoice's metadata that contains the bought path.
@@ -29,31 +43,91 @@ pub(super) fn other_query(uri: &Uri) -> String {
     if query.is_empty() { query } else { format!("?{query}") }
 }
 
-/// The invoices in the request's cookies, which include those of parent paths.
-pub(super) fn paid_in_cookies(headers: &HeaderMap) -> Vec<InvoiceId> {
+/// The values of the cookies `name`, which include those of parent paths.
+fn cookies<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a str> {
     let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
     let pairs =
         cookies.flat_map(|value| value.split(';')).filter_map(|it| it.trim().split_once('='));
-    pairs.filter(|(name, _)| *name == PAID).filter_map(|(_, id)| id.parse().ok()).take(16).collect()
+    pairs.filter(move |(it, _)| *it == name).map(|(_, value)| value).take(16)
 }
 
-pub(super) fn cookie(id: InvoiceId, public_path: &str) -> String {
-    let scope = if public_path.contains(';') { "/" } else { public_path };
-    format!("{PAID}={id}; Path={scope}; HttpOnly; SameSite=Lax")
+pub(super) fn paid_in_cookies(headers: &HeaderMap) -> Vec<InvoiceId> {
+    cookies(headers, PAID).filter_map(|id| id.parse().ok()).collect()
+}
+
+/// Copies the header that sets the token, if `from` has one.
+pub(super) fn copy_token(from: &HeaderMap, to: &mut HeaderMap) {
+    let is_token = |it: &&HeaderValue| it.as_bytes().starts_with(TOKEN.as_bytes());
+    for cookie in from.get_all(SET_COOKIE).iter().filter(is_token) {
+        to.append(SET_COOKIE, cookie.clone());
+    }
+}
+
+impl Gate {
+    fn cookie(&self, name: &str, value: &str, path: &str) -> String {
+        let path = self.service.public_path(self.config.paths.pass_scope(path).unwrap_or(path));
+        let scope = if path.contains(';') { "/" } else { &path };
+        format!("{name}={value}; Path={scope}; HttpOnly; SameSite=Lax")
+    }
+
+    /// The value of `Set-Cookie` for a paid invoice that opens `path`.
+    pub(super) fn invoice_cookie(&self, id: InvoiceId, path: &str) -> String {
+        self.cookie(PAID, &id.to_string(), path)
+    }
+
+    /// The value of `Set-Cookie` for a pass that starts now.
+    pub(super) async fn token_for(&self, scope: &str) -> Result<HeaderValue, GateError> {
+        let seconds = self.config.open_for_s;
+        let end = self.shop.now().time.saturating_add(seconds);
+        let identifier = [&end.to_be_bytes(), scope.as_bytes()].concat();
+        let token = Macaroon::new(self.pass_key().await?, identifier, Vec::new()).encode();
+        let cookie = format!("{}; Max-Age={seconds}", self.cookie(TOKEN, &token, scope));
+        cookie.try_into().map_err(|_| GateError::NoOffer)
+    }
+
+    /// Whether the request has a valid token for the prefix `scope`.
+    pub(super) async fn has_token(
+        &self,
+        headers: &HeaderMap,
+        scope: &str,
+    ) -> Result<bool, StoreError> {
+        let (key, now) = (self.pass_key().await?, self.shop.now().time);
+        Ok(cookies(headers, TOKEN).filter_map(Macaroon::decode).any(|token| {
+            let terms = token.identifier.split_first_chunk();
+            terms.is_some_and(|(end, it)| it == scope.as_bytes() && now <= u64::from_be_bytes(*end))
+                && token.caveats.is_empty()
+                && token.is_signed_by(key)
+        }))
+    }
+
+    async fn pass_key(&self) -> Result<&[u8; 32], StoreError> {
+        let load = || {
+            self.shop.store().write(|transaction| {
+                let mut table = transaction.open_table(KEY)?;
+                let key = table.get(())?.map_or_else(rand::random, |it| it.value());
+                table.insert((), key)?;
+                Ok(key)
+            })
+        };
+        self.pass_key.get_or_try_init(load).await
+    }
+
+    /// Whether a paid invoice is for `path`, and is not too old.
+    pub(super) fn grants_access(&self, record: &Record, path: &str) -> bool {
+        let paid_at = record.payments().map(|payment| payment.received_at).max();
+        // A payer can show the preimage before the shop has recorded the payment. The access then
+        // counts from the invoice's expiry, which is the latest possible time of payment.
+        let start = paid_at.unwrap_or(record.invoice.terms.expires_at);
+        let has_prefix = |scope: &str| record.metadata.get(PREFIX).is_some_and(|it| it == scope);
+        (paths(record).contains(&path)
+            || self.config.paths.pass_scope(path).is_some_and(has_prefix))
+            && self.shop.now().time <= start.saturating_add(self.config.open_for_s)
+    }
 }
 
 fn paths(record: &Record) -> Vec<&str> {
     let later = record.metadata.get(REDIRECTS).and_then(Value::as_array).into_iter().flatten();
     record.metadata.get(PATH).into_iter().chain(later).filter_map(Value::as_str).collect()
-}
-
-/// Whether a paid invoice is for `path`, and is not too old. Times are in seconds.
-pub(super) fn grants_access(record: &Record, path: &str, open_for_s: u64, now: u64) -> bool {
-    let paid_at = record.payments().map(|payment| payment.received_at).max();
-    // A payer can show the preimage before the shop has recorded the payment. The access then
-    // counts from the invoice's expiry, which is the latest possible time of payment.
-    let end = paid_at.unwrap_or(record.invoice.terms.expires_at).saturating_add(open_for_s);
-    paths(record).contains(&path) && now <= end
 }
 
 /// Grants access to `to` as well. Each path gets one redirect target, or an open redirect would

@@ -36,10 +36,16 @@ async fn in_bitcoin(shop: Shop, price: FinePrice) -> Option<Msat> {
 }
 
 impl Gate {
+    pub(super) fn price(&self, path: &str) -> FinePrice {
+        let found = self.config.paths.find(path).ok().flatten();
+        found.and_then(|(tariff, _)| tariff.price()).unwrap_or(self.config.price)
+    }
+
     /// The prices for a payment in the request's headers. If an exchange rate is unavailable, only
     /// the prices that depend on it are left out.
     pub(super) async fn bill(&self, uri: &Uri) -> Result<Bill, StoreError> {
-        let (price, url) = (self.config.price, format!("{}{}", self.config.public_url, uri.path()));
+        let (price, url) =
+            (self.price(uri.path()), format!("{}{}", self.config.public_url, uri.path()));
         let takes_bitcoin = self.attached.as_ref().is_some_and(|it| it.takes_bitcoin());
         // Whether the shop takes a stablecoin in the price's own currency, which needs no exchange
         // rate.
@@ -74,9 +80,9 @@ impl Gate {
 
     /// An invoice cannot have a sub-cent price. So such a price is rounded to satoshis with
     /// Lightning, and otherwise up to a cent.
-    pub(super) async fn invoice_price(&self) -> Result<Price, CreateError> {
-        let FinePrice { amount, unit } = self.config.price;
-        match (self.config.price.whole(), unit) {
+    pub(super) async fn invoice_price(&self, path: &str) -> Result<Price, CreateError> {
+        let price @ FinePrice { amount, unit } = self.price(path);
+        match (price.whole(), unit) {
             (Some(price), _) => Some(price),
             (None, Unit::Currency(currency)) if self.shop.has_lightning() => {
                 self.shop.market_rate(currency).await?.rate.to_bitcoin(amount).map(Price::from)

@@ -22,7 +22,7 @@ use alloy_primitives::{B256, Keccak256, keccak256};
 use axum::{
     body::{Body, Bytes},
     extract::Request,
-    http::{HeaderMap, StatusCode},
+    http::{HeaderMap, StatusCode, header::SET_COOKIE},
     response::{IntoResponse as _, Response},
 };
 use parking_lot::Mutex;
@@ -41,7 +41,7 @@ use super::{
 use crate::{
     Authorisation, Held, Hold, InvoiceId, Later, Unpaid,
     ledger::{
-        responses,
+        responses::{self, Room},
         uncertain::{self, Evidence, Subject, Uncertain},
     },
     store::StoreError,
@@ -56,7 +56,7 @@ const COMPARED_BYTES: usize = 64 << 10;
 /// Vouchers pay for thousands of safe requests a second. Up to this size, their response is stored
 /// only if the buyer has disconnected.
 const SMALL_BYTES: usize = 16 << 10;
-/// How often a buyer can retry a paid request whose response was truncated.
+/// How often a buyer can retry a paid request for which the service sends something new.
 const MAX_RETRIES: u8 = 3;
 
 const UNKNOWN: &str = "The service may have acted on this request, and its answer is lost. Ask the seller before you order it again.\n";
@@ -236,6 +236,9 @@ impl Sale {
     async fn call_service(&mut self, hold: Hold, request: Request) -> Result<Response, GateError> {
         let (gate, id, Hold { token, ceiling, .. }) = (Arc::clone(&self.gate), self.id, &hold);
         let (token, ceiling, is_metered) = (*token, *ceiling, hold.is_metered());
+        let path = request.uri().path().to_owned();
+        let room = if self.is_action { Room::Actions } else { Room::Downloads };
+        let scope = gate.config.paths.pass_scope(&path);
         let action = self.is_action.then(|| {
             let (request, transfer) = (
                 format!("{} {:.200}", request.method(), request.uri().path()),
@@ -249,12 +252,20 @@ impl Sale {
             if let Some(action) = action.clone() {
                 gate.shop.store().write(move |it| action.put(it)).await?;
             }
-            let (mut response, usage) = gate.service.sell(request, token, ceiling).await?;
+            let is_covered = |to: &str| gate.config.paths.covers_redirect(&path, to);
+            let (mut response, usage) =
+                gate.service.sell(request, token, ceiling, is_covered).await?;
             let spool = if usage.most > 0 {
-                Some(Spool::read(&gate.shop, &mut response, usage, is_metered).await?)
+                let can_lower = is_metered && scope.is_none();
+                Some(Spool::read(&gate.shop, &mut response, room, usage, can_lower).await?)
             } else {
                 None
             };
+            if let Some(scope) = scope
+                && spool.as_ref().is_some_and(|it| it.usage.price() > 0)
+            {
+                response.headers_mut().append(SET_COOKIE, gate.token_for(scope).await?);
+            }
             Ok::<_, GateError>((response, spool))
         };
         let asked = tokio::select! {
@@ -262,7 +273,9 @@ impl Sale {
             () = async { self.buyer.closed().await; sleep(DISCONNECT_TIMEOUT).await } => Err(ServiceError::Broken.into()),
         };
         let (response, may_have_acted) = match asked {
-            Ok((response, Some(spool))) => return self.charge(hold, response, spool).await,
+            Ok((response, Some(spool))) => {
+                return self.charge(hold, response, spool, scope.is_some()).await;
+            }
             Ok((response, None)) => (response, false),
             Err(error)
                 if self.is_action
@@ -293,17 +306,20 @@ impl Sale {
         Ok(settled.map_or_else(refuse, |receipt| (receipt, response).into_response()))
     }
 
-    /// The response leaves only after its payment is settled, unless it is a metered stream.
+    /// The response leaves only after its payment is settled, unless it is a metered stream. With
+    /// `has_pass`, the head is the goods: it is always stored, and a stop lowers no charge.
     async fn charge(
         &mut self,
         hold: Hold,
         response: Response,
         mut spool: Spool,
+        has_pass: bool,
     ) -> Result<Response, GateError> {
         let used = spool.usage.price();
         let is_small_read =
             !self.is_action && spool.short_length().is_some_and(|it| it <= SMALL_BYTES);
         if is_small_read
+            && !has_pass
             && matches!(self.payment, SalePayment::Attached(Authorisation::Voucher))
             && !self.buyer.is_closed()
         {
@@ -311,10 +327,10 @@ impl Sale {
             let settled = hold.settle(used).await;
             return Ok(settled.map_or_else(refuse, |receipt| (receipt, response).into_response()));
         }
-        let mut sold = StoredResponse::new(self.request, spool.place, &response, spool.extent());
+        let mut sold = StoredResponse::new(self.request, &response, &spool);
         let tail = matches!(sold.extent, BodyState::Stored { .. }).then(|| spool.tail.clone());
         let settled = match hold.charge {
-            Charge::Metered(meter) if spool.is_stream() => {
+            Charge::Metered(meter) if spool.is_stream() && !has_pass => {
                 sold.set_receipt(&meter.receipt(spool.usage.most));
                 let response = sold.response(spool.body());
                 *self.unfinished.get_mut() = Some(Unfinished { sold, spool, meter: Some(meter) });
@@ -376,7 +392,7 @@ impl Sale {
         let invoice = if let SalePayment::Invoice(id, _) = self.payment { Some(id) } else { None };
         Box::pin(self.gate.shop.store().write(move |transaction| {
             if let (BodyState::Stored { rows }, Some(row)) = (sold.extent, last_row) {
-                responses::put_row(transaction, sold.place, rows, &row)?;
+                responses::put_row(transaction, sold.place(), rows, &row)?;
             }
             invoice.map_or(Ok(()), |it| mpp::mark_used(transaction, it, now))?;
             sold.put(transaction, id)
@@ -387,7 +403,7 @@ impl Sale {
     async fn repeat(
         &mut self,
         mut sold: StoredResponse,
-        mut request: Request,
+        request: Request,
     ) -> Result<Response, GateError> {
         let (gate, uri) = (Arc::clone(&self.gate), request.uri().clone());
         match (self.transfer().zip(gate.attached.as_ref()), sold.request == self.request) {
@@ -408,22 +424,43 @@ impl Sale {
         match sold.extent {
             BodyState::Stored { rows } => Ok(sold.response(Body::from_stream(spool::stored(
                 gate.shop.clone(),
-                sold.place,
+                sold.place(),
                 rows,
             )))),
-            BodyState::Partial if !self.is_action && sold.retries < MAX_RETRIES => {
-                request.headers_mut().remove("payment-signature");
-                let response = gate.service.forward(request).await?;
-                sold.retries += u8::from(response.status().as_u16() < 400);
-                self.save(&sold, None).await?;
-                Ok((receipt, response).into_response())
+            extent if !self.is_action && (sold.is_media || extent == BodyState::Partial) => {
+                Ok(self.fetch_again(sold, request).await?.unwrap_or_else(|| gone(receipt)))
             }
-            _ => Ok((
-                StatusCode::GONE,
-                receipt,
-                "This request is paid, but the gate has no copy of its answer. Ask the seller.\n",
-            )
-                .into_response()),
+            _ => Ok(gone(receipt)),
         }
     }
+
+    /// Asks the service again for a paid safe request. `None` if the payment does not cover that.
+    async fn fetch_again(
+        &self,
+        mut sold: StoredResponse,
+        mut request: Request,
+    ) -> Result<Option<Response>, GateError> {
+        if sold.retries >= MAX_RETRIES {
+            return Ok(None);
+        }
+        // A browser adds the conditions by itself, and status 304 would look like another version.
+        for name in ["payment-signature", "if-none-match", "if-modified-since"] {
+            request.headers_mut().remove(name);
+        }
+        let response = self.gate.service.forward(request).await?;
+        if response.status().as_u16() < 400 && !sold.is_same_media(&response) {
+            sold.retries += 1;
+            self.save(&sold, None).await?;
+            // A buyer who has got the whole body must pay for another version.
+            if sold.extent != BodyState::Partial {
+                return Ok(None);
+            }
+        }
+        Ok(Some(sold.confirm(response)))
+    }
+}
+
+fn gone(receipt: HeaderMap) -> Response {
+    let text = "This request is paid, but the gate has no copy of its answer. Ask the seller.\n";
+    (StatusCode::GONE, receipt, text).into_response()
 }

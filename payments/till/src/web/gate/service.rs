@@ -103,12 +103,14 @@ impl Service {
     /// response says about its cost.
     ///
     /// An error response is free. So is a redirect to another path behind the gate, because the
-    /// client sends the same payment again when it follows the redirect.
+    /// client sends the same payment again when it follows the redirect. `is_covered` says
+    /// whether the payment also covers a path to which an action redirects.
     pub(super) async fn sell(
         &self,
         request: Request,
         token: Option<Address>,
         ceiling: u128,
+        is_covered: impl Fn(&str) -> bool,
     ) -> Result<(Response, Usage), ServiceError> {
         let of_action = (!request.method().is_safe()).then(|| request.headers().clone());
         let mut response = self.send(request, token.map(|it| (it, ceiling))).await?;
@@ -116,7 +118,7 @@ impl Service {
             (response.status().as_u16(), UpstreamInfo::of(&response));
         match (status, redirect, of_action) {
             (302 | 303, Some(_), Some(headers)) => {
-                response = self.follow_redirects(response, headers).await
+                response = self.follow_redirects(response, headers, is_covered).await
             }
             (400.., ..) | (_, Some(_), _) => return Ok((response, Usage::free())),
             _ => {}
@@ -133,7 +135,12 @@ impl Service {
 
     /// Follows the redirects after an unsafe request such as `POST`. The client cannot, because
     /// that request has used up its payment.
-    async fn follow_redirects(&self, mut response: Response, mut headers: HeaderMap) -> Response {
+    async fn follow_redirects(
+        &self,
+        mut response: Response,
+        mut headers: HeaderMap,
+        is_covered: impl Fn(&str) -> bool,
+    ) -> Response {
         for name in [CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE] {
             headers.remove(name);
         }
@@ -143,6 +150,9 @@ impl Service {
             else {
                 break;
             };
+            if !is_covered(request.uri().path()) {
+                break;
+            }
             request.headers_mut().clone_from(&headers);
             let Ok(mut next) = self.forward(request).await else { break };
             for cookie in response.headers().get_all(SET_COOKIE) {

@@ -22,10 +22,14 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Gate, service::UpstreamInfo, spool::BodyState};
+use super::{
+    Gate, headers, pass,
+    service::UpstreamInfo,
+    spool::{BodyState, Spool},
+};
 use crate::{
     ledger::{
-        responses::{self, BodyKey},
+        responses::{self, BodyKey, Room},
         uncertain::{self, Evidence, Subject, Uncertain},
     },
     sponsor,
@@ -43,15 +47,20 @@ pub(super) struct StoredResponse {
     /// The hash of the request, with its payment.
     pub(super) request: B256,
     /// The database key of the body.
-    pub(super) place: BodyKey,
+    place: BodyKey,
+    #[serde(default)]
+    room: Room,
     status: u16,
     headers: Headers,
     /// Whether the body is stored, was only passed on, or is incomplete.
     pub(super) extent: BodyState,
     /// `None` until the payment is final.
     receipt: Option<Headers>,
-    /// How often the service was asked again, because the body broke off.
+    /// How often the service was asked again, and has sent something new.
     pub(super) retries: u8,
+    /// Whether the service can send the same body again, so that the gate needs no copy.
+    #[serde(default)]
+    pub(super) is_media: bool,
 }
 
 fn encode(headers: &HeaderMap) -> Headers {
@@ -71,21 +80,36 @@ fn decode(headers: &[(String, Bytes)]) -> HeaderMap {
 }
 
 impl StoredResponse {
-    pub(super) fn new(
-        request: B256,
-        place: BodyKey,
-        response: &Response,
-        extent: BodyState,
-    ) -> Self {
+    pub(super) fn new(request: B256, response: &Response, spool: &Spool) -> Self {
         Self {
             request,
-            place,
+            place: spool.place.1,
+            room: spool.place.0,
             status: response.status().as_u16(),
             headers: encode(response.headers()),
-            extent,
+            extent: spool.extent(),
             receipt: None,
             retries: 0,
+            is_media: spool.is_media(),
         }
+    }
+
+    pub(super) const fn place(&self) -> (Room, BodyKey) {
+        (self.room, self.place)
+    }
+
+    /// Whether `response` has the body that was sold.
+    pub(super) fn is_same_media(&self, response: &Response) -> bool {
+        self.is_media
+            && response.status() == self.status
+            && headers::is_same_version(&decode(&self.headers), response.headers())
+    }
+
+    /// Adds the receipt and the pass of this sale to another response.
+    pub(super) fn confirm(&self, mut response: Response) -> Response {
+        response.headers_mut().extend(self.receipt().unwrap_or_default());
+        pass::copy_token(&decode(&self.headers), response.headers_mut());
+        response
     }
 
     pub(super) fn set_receipt(&mut self, receipt: &HeaderMap) {
@@ -108,7 +132,7 @@ impl StoredResponse {
     /// Stores the response for the authorisation `id`. If it has a receipt, this also records the
     /// sale as paid.
     pub(super) fn put(&self, transaction: &WriteTransaction, id: B256) -> Result<(), StoreError> {
-        responses::put_head(transaction, id, self.place, self)?;
+        responses::put_head(transaction, id, self.place(), self)?;
         if self.receipt.is_some() {
             record_paid(transaction, id, self.extent != BodyState::Partial)?;
         }

@@ -24,12 +24,15 @@ use super::{
 };
 use crate::{
     Shop,
-    ledger::responses::{self, BodyKey},
+    ledger::responses::{self, BodyKey, Room},
     store::StoreError,
 };
 
 /// The longest body that the gate keeps, in bytes.
 const MAX_BYTES: usize = 16 << 20;
+/// The longest [media](Shape::Media) that it keeps. Frameworks give a validator to any response,
+/// also to a short one that differs each time.
+const MAX_MEDIA_BYTES: usize = 16 << 10;
 /// The size of a chunk. With its key it stays within 256 KiB, because redb rounds allocations up to
 /// a power of two.
 const ROW_BYTES: usize = 255 << 10;
@@ -63,6 +66,8 @@ pub(super) enum BodyState {
 enum Shape {
     /// It has a length.
     Document,
+    /// It answers a safe request, and has a validator. A repetition fetches it again.
+    Media,
     /// It has no length, and may be a document or a stream.
     Open,
     /// It has no length, and the service marks it as a stream.
@@ -70,20 +75,27 @@ enum Shape {
 }
 
 impl Shape {
-    fn of(response: &Response) -> Self {
-        let announces_report = UpstreamInfo::of(response).announces_report;
-        match response.body().size_hint().exact() {
+    fn of(response: &Response, room: Room) -> Self {
+        let (headers, length) = (response.headers(), response.body().size_hint().exact());
+        match length {
+            None if UpstreamInfo::of(response).announces_report || headers::is_live(headers) => {
+                Self::Live
+            }
+            _ if room == Room::Downloads && headers::has_validator(headers) => Self::Media,
             Some(_) => Self::Document,
-            None if announces_report || headers::is_live(response.headers()) => Self::Live,
             None => Self::Open,
         }
+    }
+
+    const fn can_be_stream(self) -> bool {
+        matches!(self, Self::Open | Self::Live)
     }
 }
 
 pub(super) struct Spool {
     shop: Shop,
     /// The database key of the body.
-    pub(super) place: BodyKey,
+    pub(super) place: (Room, BodyKey),
     pub(super) usage: Usage,
     shape: Shape,
     /// The upstream body; `None` at its end.
@@ -104,7 +116,7 @@ pub(super) struct Spool {
 /// The first `rows` of a body.
 pub(super) fn stored(
     shop: Shop,
-    place: BodyKey,
+    place: (Room, BodyKey),
     rows: u32,
 ) -> impl Stream<Item = io::Result<Bytes>> {
     tokio_stream::iter(1..=rows).map(move |number| {
@@ -119,34 +131,37 @@ impl Spool {
     pub(super) async fn read(
         shop: &Shop,
         response: &mut Response,
+        room: Room,
         usage: Usage,
         can_lower: bool,
     ) -> Result<Self, GateError> {
-        let (shape, start) = (Shape::of(response), Instant::now());
+        let (shape, start) = (Shape::of(response, room), Instant::now());
         let disposable_at = match shape {
-            Shape::Document => None,
+            Shape::Document | Shape::Media => None,
             Shape::Open => Some(start + DOCUMENT_TIME),
             Shape::Live => Some(start),
         };
-        let fits = response.body().size_hint().lower() <= MAX_BYTES as u64;
+        let length = response.body().size_hint().exact();
+        let max_bytes = if shape == Shape::Media { MAX_MEDIA_BYTES } else { MAX_BYTES };
+        let fits = length.is_none_or(|it| it <= max_bytes as u64);
         let mut spool = Self {
             shop: shop.clone(),
-            place: (shop.now().time, rand::random()),
+            place: (room, (shop.now().time, rand::random())),
             usage,
             shape,
             source: Some(std::mem::take(response.body_mut())),
             rows: 0,
             tail: Vec::new(),
-            room_bytes: (fits && shop.ledger().has_room_for_responses()?).then_some(MAX_BYTES),
+            room_bytes: (fits && shop.ledger().has_room_for_responses(room)?).then_some(max_bytes),
             disposable_at: disposable_at.filter(|_| headers::is_no_store(response.headers())),
             buyer: None,
             has_lost_bytes: false,
         };
         let deadline = match (shape, can_lower) {
-            (Shape::Document, _) => None,
+            _ if length.is_some() => None,
             (Shape::Live, true) => return Ok(spool),
             (Shape::Open, true) => Some(start + METERED_WAIT),
-            (_, false) => Some(start + DOCUMENT_TIME),
+            _ => Some(start + DOCUMENT_TIME),
         };
         // A fixed payment waits for the first byte of a stream, so that an empty failure is free.
         let enough_bytes = if shape == Shape::Live { 0 } else { ROW_BYTES };
@@ -182,7 +197,7 @@ impl Spool {
         self.tail.extend_from_slice(data);
         self.room_bytes = (self.room_bytes.and_then(|it| it.checked_sub(data.len())))
             .filter(|_| !self.is_disposable());
-        let is_streaming = self.buyer.is_some() && self.shape != Shape::Document;
+        let is_streaming = self.buyer.is_some() && self.shape.can_be_stream();
         let row_bytes = if is_streaming { STREAM_ROW_BYTES } else { ROW_BYTES };
         while self.room_bytes.is_some() && self.tail.len() > row_bytes {
             self.rows += 1;
@@ -199,8 +214,12 @@ impl Spool {
         self.disposable_at.is_some_and(|it| it <= Instant::now())
     }
 
+    pub(super) fn is_media(&self) -> bool {
+        self.shape == Shape::Media
+    }
+
     pub(super) fn is_stream(&self) -> bool {
-        self.source.is_some() && self.shape != Shape::Document
+        self.source.is_some() && self.shape.can_be_stream()
     }
 
     /// How much of the body the gate has. [`BodyState::Stored`] counts `tail` as the last row,

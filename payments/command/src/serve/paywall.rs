@@ -1,0 +1,120 @@
+//! The settings and the start of `till gate`, the paywall.
+
+use std::{net::SocketAddr, path::PathBuf, sync::Arc};
+
+use anyhow::{Context as _, ensure};
+use axum::{Router, http::Uri};
+use clap::Args;
+use tokio::net::TcpListener;
+use warpline_money::{Price, internal::FinePrice};
+use warpline_till::gate::{self, GateSetup, Paths, Tariff};
+use warpline_voucher::Vouchers;
+
+use super::{MAX_API_CONNECTIONS, MAX_PAGE_CONNECTIONS, OpenedShop, checked_url, listen};
+use crate::{config::Settings, legacy_input, vouchers::VoucherArgs};
+
+/// The arguments of `till gate`.
+#[derive(Args, Clone, Debug)]
+pub struct GateArgs {
+    /// The price of a path, for example `5sat` or `"0.10 EUR"`.
+    #[arg(long)]
+    price: String,
+    /// Another price for the paths below a prefix, for example `/chat=400sat` or `/about=free`. The longest prefix
+    /// decides. Can be repeated.
+    #[arg(long, value_name = "PREFIX=PRICE")]
+    price_at: Vec<String>,
+    /// The price of a pass, which opens all paths below a prefix. In `/films/*=500sat`, each film has its own pass.
+    /// Can be repeated.
+    #[arg(long, value_name = "PREFIX=PRICE")]
+    pass: Vec<String>,
+    /// The service to sell, for example `http://127.0.0.1:3000`.
+    #[arg(long, value_name = "URL")]
+    upstream: Uri,
+    /// The local address of the paywall.
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9742")]
+    listen: SocketAddr,
+    /// The address at which payers reach the paywall [default: the local address].
+    #[arg(long, value_name = "URL")]
+    public_url: Option<String>,
+    /// How long a payment opens its path or its pass, in minutes.
+    #[arg(long, value_name = "MINUTES", default_value_t = 60)]
+    open_for: u64,
+    #[command(flatten)]
+    vouchers: VoucherArgs,
+    /// The folder of the shop.
+    #[arg(default_value = "till", value_name = "DIR")]
+    pub(crate) directory: PathBuf,
+}
+
+/// The most connections to the paywall. Each needs a second file descriptor for the service.
+pub(super) fn gate_connections() -> usize {
+    warpline_format::resources::raise_file_limit();
+    let others = MAX_PAGE_CONNECTIONS + MAX_API_CONNECTIONS;
+    (warpline_format::resources::file_limit().saturating_sub(others) / 3).clamp(250, 2_000)
+}
+
+pub(super) fn gate_config(args: &GateArgs, settings: &Settings) -> anyhow::Result<GateSetup> {
+    let public_url = match &args.public_url {
+        Some(url) => checked_url(url, "--public-url", settings)?,
+        None => format!("http://{}", args.listen),
+    };
+    Ok(GateSetup {
+        price: FinePrice::read(&args.price)
+            .or_else(|it| {
+                legacy_input::amount::<Price>(&args.price, &args.directory, it.into())
+                    .map(Into::into)
+            })
+            .context("--price")?,
+        paths: paths(args)?,
+        open_for_s: args.open_for.saturating_mul(60),
+        upstream: args.upstream.clone(),
+        public_url: public_url.trim_end_matches('/').to_owned(),
+    })
+}
+
+fn paths(args: &GateArgs) -> anyhow::Result<Paths> {
+    ensure!(args.pass.is_empty() || args.open_for > 0, "--pass needs an --open-for above zero");
+    let mut paths = Paths::default();
+    for (flag, rules, is_pass) in
+        [("--price-at", &args.price_at, false), ("--pass", &args.pass, true)]
+    {
+        for rule in rules {
+            let mut add = || {
+                let (prefix, price) =
+                    rule.rsplit_once('=').context("write PREFIX=PRICE, such as `/chat=400sat`")?;
+                let tariff = match price {
+                    _ if is_pass => Tariff::Pass(FinePrice::read(price)?),
+                    "free" => Tariff::Free,
+                    _ => Tariff::Each(FinePrice::read(price)?),
+                };
+                anyhow::Ok(paths.add(prefix, tariff)?)
+            };
+            add().with_context(|| format!("{flag} {rule}"))?;
+        }
+    }
+    Ok(paths)
+}
+
+pub(super) async fn open_gate(
+    opened: &OpenedShop,
+    args: GateArgs,
+    config: GateSetup,
+) -> anyhow::Result<(TcpListener, Router, Option<Vouchers>)> {
+    let OpenedShop { shop, store, .. } = opened;
+    ensure!(
+        args.upstream.scheme_str() == Some("http"),
+        "--upstream must start with http://, because the gate expects the service on this machine"
+    );
+    ensure!(
+        shop.has_lightning() || args.vouchers.chain.is_some(),
+        "programs pay by Lightning or with vouchers, but this shop has no Lightning node: add --chain"
+    );
+    let listener = listen(args.listen, "the paywall", "choose another address with --listen");
+    let listener = listener.await?;
+    let vouchers =
+        args.vouchers.open(&args.directory, store.clone(), opened.node.as_ref(), shop).await?;
+    let upstream = warpline_http::shown(&args.upstream.to_string());
+    anstream::println!("gate   {} sells {upstream} for {}", config.public_url, config.price);
+    let attached = vouchers.clone().map(|vouchers| Arc::new(vouchers) as _);
+    Ok((listener, gate::routes_with(shop.clone(), config, attached), vouchers))
+}
