@@ -15,6 +15,7 @@ mod health;
 pub(crate) mod keys;
 mod links;
 pub(crate) mod payment_links;
+mod paywall;
 pub(crate) mod preferences;
 mod receiving;
 mod refusals;
@@ -89,6 +90,7 @@ struct Inner {
     /// The journal's newest rate, with its Unix time.
     noted_rate: Mutex<Option<(u64, Rate)>>,
     refusals: refusals::Refusals,
+    paywalls: Mutex<Vec<std::sync::Weak<dyn crate::AttachedPayments>>>,
     preferences: Mutex<Arc<Preferences>>,
 }
 
@@ -168,6 +170,7 @@ impl Shop {
             markets: Mutex::default(),
             noted_rate: Mutex::default(),
             refusals: Mutex::default(),
+            paywalls: Mutex::default(),
             preferences,
         };
         let shop = Self { inner: Arc::new(inner) };

@@ -38,6 +38,7 @@ impl Shop {
             health.problems.extend(lightning.problem());
             health.warnings.extend(lightning.warnings());
         }
+        health.warnings.extend(self.paywall_warnings());
         health
     }
 

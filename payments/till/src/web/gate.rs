@@ -135,6 +135,9 @@ pub fn routes_with(
             );
         }
     }
+    if let Some(attached) = &attached {
+        shop.watch_paywall(attached);
+    }
     let service = Service::new(&config.upstream.to_string(), &config.public_url);
     let gate = Arc::new(Gate {
         shop,

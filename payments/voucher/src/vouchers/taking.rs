@@ -208,6 +208,7 @@ impl Vouchers {
         let bill = Bill {
             url: cost.url.clone(),
             bitcoin: Some(cost.clone()),
+            value: Some(cost.price),
             issued: Vec::new(),
             first: None,
         };

@@ -25,6 +25,18 @@ pub trait AttachedPayments: Send + Sync + 'static {
         true
     }
 
+    /// Whether bills need a recent [`value`](Bill::value), also without a price in bitcoin.
+    #[doc(hidden)]
+    fn needs_value(&self) -> bool {
+        false
+    }
+
+    /// What the shop's owner should attend to.
+    #[doc(hidden)]
+    fn warning(&self) -> Option<String> {
+        None
+    }
+
     /// Like [`ask`](Self::ask), but for bitcoin and stablecoins. `None` if nothing on the bill is
     /// accepted.
     #[doc(hidden)]
@@ -96,6 +108,8 @@ pub enum Authorisation {
 pub struct Bill {
     pub url: String,
     pub bitcoin: Option<Cost>,
+    /// What the price is worth in bitcoin, perhaps at an old rate. It compares tokens with gas.
+    pub value: Option<Msat>,
     /// The price in each stablecoin.
     pub issued: Vec<IssuedCost>,
     /// The token that the payer wants to see first.

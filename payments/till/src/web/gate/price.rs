@@ -1,11 +1,11 @@
 //! What a request to the paywall (`Gate`) costs in bitcoin and in each stablecoin (`issued`), and
 //! what its invoice costs.
 
-use std::time::Duration;
+use std::{future::poll_fn, task::Poll, time::Duration};
 
 use axum::http::Uri;
 use rust_decimal::{Decimal, RoundingStrategy::ToPositiveInfinity, prelude::ToPrimitive as _};
-use warpline_money::{Msat, Price, Unit, internal::FinePrice};
+use warpline_money::{Msat, Price, Rate, Unit, internal::FinePrice};
 
 use super::Gate;
 use crate::{Bill, Cost, CreateError, Shop, sponsor::Sponsor, store::StoreError};
@@ -22,16 +22,28 @@ const RATE_TIMEOUT: Duration = Duration::from_secs(1);
 async fn in_bitcoin(shop: Shop, price: FinePrice) -> Option<Msat> {
     match (price.whole(), price.unit) {
         (None, Unit::Currency(currency)) => {
-            let bitcoin = price
-                .amount
-                .checked_div(shop.market_rate(currency).await.ok()?.rate.per_bitcoin)?;
-            bitcoin
-                .checked_mul(Decimal::from(100_000_000_000_u64))?
-                .ceil()
-                .to_u64()
-                .map(|it| Msat::new(it.max(1)))
+            at_rate(price, shop.market_rate(currency).await.ok()?.rate)
         }
         (whole, _) => shop.in_bitcoin(whole?).await.ok().map(|(amount, _)| amount),
+    }
+}
+
+fn at_rate(price: FinePrice, rate: Rate) -> Option<Msat> {
+    let bitcoin = price.amount.checked_div(rate.per_bitcoin)?;
+    let msat = bitcoin.checked_mul(Decimal::from(100_000_000_000_u64))?.ceil().to_u64()?;
+    Some(Msat::new(msat.max(1)))
+}
+
+/// Waits for a conversion for at most [`RATE_TIMEOUT`]. The conversion outlives the timeout, so a
+/// rate lookup that fails later still shows in the shop's health status.
+async fn soon(convert: impl Future<Output = Option<Msat>> + Send + 'static) -> Option<Msat> {
+    let mut convert = Box::pin(convert);
+    // The rate is almost always cached, and then needs no task.
+    match poll_fn(|context| Poll::Ready(convert.as_mut().poll(context))).await {
+        Poll::Ready(amount) => amount,
+        Poll::Pending => {
+            tokio::time::timeout(RATE_TIMEOUT, tokio::spawn(convert)).await.ok()?.ok()?
+        }
     }
 }
 
@@ -52,16 +64,16 @@ impl Gate {
         let is_own =
             self.shop.config().issued.iter().any(|it| price.unit == Unit::Currency(it.currency));
         let convert = in_bitcoin(self.shop.clone(), price);
-        let bitcoin = match (is_own, takes_bitcoin) {
+        let needs_rate = takes_bitcoin || self.attached.as_ref().is_some_and(|it| it.needs_value());
+        let bitcoin = match (is_own, needs_rate) {
             (false, _) => convert.await,
-            // The spawned task outlives the timeout, so a rate lookup that fails later still shows
-            // in the shop's health status.
-            (true, true) => tokio::time::timeout(RATE_TIMEOUT, tokio::spawn(convert))
-                .await
-                .ok()
-                .and_then(|it| it.ok()?),
+            (true, true) => soon(convert).await,
             (true, false) => None,
         };
+        let value = bitcoin.or_else(|| match price.unit {
+            Unit::Currency(currency) => at_rate(price, self.shop.last_rate(currency)?),
+            _ => None,
+        });
         let issued = match self.shop.sponsor().is_some_and(Sponsor::has_budget) {
             true => self.shop.issued().costs(price, bitcoin, RATE_TOLERANCE_PERCENT).await?,
             false => Vec::new(),
@@ -75,7 +87,7 @@ impl Gate {
         });
         let first = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
             .find(|(name, _)| name == ASSET);
-        Ok(Bill { url, bitcoin, issued, first: first.and_then(|(_, it)| it.parse().ok()) })
+        Ok(Bill { url, bitcoin, value, issued, first: first.and_then(|(_, it)| it.parse().ok()) })
     }
 
     /// An invoice cannot have a sub-cent price. So such a price is rounded to satoshis with
