@@ -114,6 +114,10 @@ impl Chain {
         &self.key
     }
 
+    pub(crate) const fn node(&self) -> &ChainNode {
+        &self.node
+    }
+
     /// The coins of the account that pays for transactions, in wei.
     ///
     /// # Errors

@@ -68,6 +68,7 @@ struct Inner {
     offer: SellerTerms,
     claims: PathBuf,
     channels: Mutex<HashMap<B256, Channel>>,
+    checks: taking::Checks,
 }
 
 impl fmt::Debug for Vouchers {
@@ -126,9 +127,9 @@ impl Vouchers {
             has_exact: sponsor.has_budget(),
             has_channels: chain.has_channels,
         };
-        Ok(Self {
-            inner: Arc::new(Inner { chain, store, clock, sponsor, offer, claims, channels }),
-        })
+        let checks = taking::Checks::new(&chain, &clock);
+        let inner = Inner { chain, store, clock, sponsor, offer, claims, channels, checks };
+        Ok(Self { inner: Arc::new(inner) })
     }
 
     async fn fetch_states(

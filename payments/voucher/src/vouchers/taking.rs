@@ -30,6 +30,15 @@ use crate::{
     offers::{ChannelState, Extra, Prices, SellerTerms},
 };
 
+/// What the seller checks a payment against, apart from its channel.
+pub(super) struct Checks;
+
+impl Checks {
+    pub(super) const fn new(_: &crate::Chain, _: &warpline_till::Clock) -> Self {
+        Self
+    }
+}
+
 enum Outcome {
     Accepted(Box<Accepted>),
     Refunded(HeaderMap),
