@@ -1,6 +1,7 @@
 // Pays in issued money with the official clients: node stablecoin.test.mjs GATE NODE TOKEN KEY KEY_WITH_COINS
 
 import assert from "node:assert/strict";
+import { setTimeout } from "node:timers/promises";
 import { x402Facilitator } from "@x402/core/facilitator";
 import { toClientEvmSigner, toFacilitatorEvmSigner } from "@x402/evm";
 import { BatchSettlementEvmScheme } from "@x402/evm/batch-settlement/client";
@@ -77,5 +78,7 @@ for (const [client, units] of [[exact, PRICE], [vouchers, 100n * PRICE]]) {
 const [pay, abi] = [wrapFetchWithPayment(fetch, vouchers), [{ type: "function", name: "freeze", inputs: [{ type: "address" }], outputs: [] }]];
 await buy(pay, "/forecast");
 await chain.waitForTransactionReceipt({ hash: await chain.writeContract({ address: token, abi, functionName: "freeze", args: [account.address] }) });
+// The gate knows of a freeze one second after its block.
+await setTimeout(1_100);
 assert.match(await (await pay(`${gate}/forecast`)).text(), /has frozen/);
 assert.equal(await chain.getBalance(account), 0n);

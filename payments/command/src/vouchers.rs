@@ -4,7 +4,7 @@
 //! paywall (*gate*) collects vouchers, and later *claims* their money on the chain. The *sponsor*
 //! submits payers' signed transfers, and pays the gas. *Issued money* is a stablecoin.
 
-use std::path::Path;
+use std::{num::NonZeroU8, path::Path};
 
 use alloy_primitives::{Address, utils::format_ether};
 use anyhow::{Context as _, ensure};
@@ -34,6 +34,10 @@ pub(crate) struct VoucherArgs {
     /// of that chain].
     #[arg(long, value_name = "ADDRESS", requires = "chain")]
     receiver: Option<Address>,
+    /// Refuse a deposit or a signed transfer whose gas costs more than this share of it, from 1 to 100. 10 suits most
+    /// sellers [default: take any amount].
+    #[arg(long, value_name = "PERCENT", requires = "chain", value_parser = clap::value_parser!(u8).range(1..=100))]
+    max_gas_percent: Option<u8>,
 }
 
 impl VoucherArgs {
@@ -83,10 +87,13 @@ impl VoucherArgs {
             chain.sponsor(store.clone(), Clock::system(), settings.fee_budget())
         });
         let config = config(&chain, self.receiver, directory);
-        Ok(Some(
+        let vouchers =
             Vouchers::open_with(config, store, chain, Clock::system(), sponsor, takes_bitcoin)
-                .await?,
-        ))
+                .await?;
+        if let Some(percent) = self.max_gas_percent.and_then(NonZeroU8::new) {
+            vouchers.limit_gas(percent).await.context("--max-gas-percent")?;
+        }
+        Ok(Some(vouchers))
     }
 }
 

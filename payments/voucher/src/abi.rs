@@ -5,8 +5,8 @@
 
 use std::borrow::Cow;
 
-use alloy_primitives::{B256, U256};
-use alloy_sol_types::{Eip712Domain, SolStruct as _, sol};
+use alloy_primitives::{B256, U256, keccak256};
+use alloy_sol_types::{Eip712Domain, SolStruct, sol};
 use warpline_contracts::CHANNELS_ADDRESS;
 
 sol! {
@@ -131,9 +131,23 @@ pub fn domain(chain_id: u64) -> Eip712Domain {
     }
 }
 
+/// The hash of a [`domain`], which would otherwise be computed twice for each voucher.
+#[derive(Clone, Copy)]
+pub(crate) struct Separator(B256);
+
+impl Separator {
+    pub(crate) fn new(chain_id: u64) -> Self {
+        Self(domain(chain_id).separator())
+    }
+
+    pub(crate) fn signing_hash(self, message: &impl SolStruct) -> B256 {
+        keccak256([&[0x19, 1], self.0.as_slice(), message.eip712_hash_struct().as_slice()].concat())
+    }
+}
+
 impl ChannelConfig {
     /// What identifies the channel on the chain `chain_id`.
     pub fn id(&self, chain_id: u64) -> B256 {
-        self.eip712_signing_hash(&domain(chain_id))
+        Separator::new(chain_id).signing_hash(self)
     }
 }

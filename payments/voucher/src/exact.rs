@@ -13,6 +13,7 @@ use warpline_till::{
 };
 
 use crate::{
+    margin::Expense,
     message::{Envelope, Exact, PaymentError, Transfer},
     offers::{Extra, Prices},
 };
@@ -70,6 +71,7 @@ pub(crate) async fn reserve(
         }
         match reserved.settle(Purpose { document: "paywall".to_owned(), income }).await {
             Ok(transaction) => {
+                prices.note_gas(&[Expense::Transfer], token, value);
                 Ok(prices.offer.receipt(from, Some((transaction, value)), Extra::default()))
             }
             Err(cause) => Err(prices.refuse(PaymentError::Transfer(cause), None)),

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A [voucher](abi::Voucher) is a signature over the total that the payer owes. The paywall checks it without asking
-//! the chain, and answers when it is on the disk. [`Vouchers`] does that for the *gate*, the paywall's reverse proxy in
+//! the chain, and answers when its charge is on the disk. [`Vouchers`] does that for the *gate*, the paywall's reverse proxy in
 //! a merchant's server (a *shop*). The messages and contracts are those of x402 (scheme `batch-settlement`), so its
 //! clients work unchanged. A shop with a budget for its payers' gas also takes the scheme `exact`, and stablecoins.
 //!
@@ -19,8 +19,10 @@ mod chain;
 mod channel;
 mod claims;
 mod exact;
+mod margin;
 mod message;
 mod offers;
+mod parties;
 mod vouchers;
 
 pub use chain::{Chain, ChainError};

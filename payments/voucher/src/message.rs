@@ -8,14 +8,13 @@
 use std::{fmt::Display, str::FromStr};
 
 use alloy_primitives::{Address, B256, Bytes, Signature, U256};
-use alloy_sol_types::SolStruct as _;
 use axum::http::{HeaderMap, HeaderName};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Deserializer, de::Error as _};
 use warpline_limits::JsonLimit;
 use warpline_till::sponsor::Declined;
 
-use crate::abi::{ChannelConfig, Voucher, domain};
+use crate::abi::{ChannelConfig, Separator, Voucher};
 
 /// The header of a request that contains a payment.
 pub(crate) const PAYMENT: HeaderName = HeaderName::from_static("payment-signature");
@@ -35,6 +34,8 @@ pub(crate) enum PaymentError {
     Price,
     /// The deposit does not cover the voucher.
     NotCovered,
+    /// The deposit is below this amount, so its gas would take too much of it.
+    SmallDeposit(u128),
     /// The chain refuses the deposit.
     Deposit(Declined),
     /// The stablecoin's issuer blocks the transfer.
@@ -56,6 +57,7 @@ impl PaymentError {
     pub(crate) fn text(self) -> String {
         match self {
             Self::Deposit(cause) | Self::Blocked(cause) | Self::Transfer(cause) | Self::Refund(cause) => return cause.to_string(),
+            Self::SmallDeposit(least) => return format!("This deposit does not cover its network fee. Deposit the offer's `minDeposit`, or at least {least} units. In x402's client, raise `depositPolicy.depositMultiplier`."),
             Self::Payload => "The header `Payment-Signature` is no payment of x402, version 2.",
             Self::Config | Self::Terms => "The gate does not offer this token, receiver and amount now. The headers say how to pay.",
             Self::Unavailable => "The seller cannot check or store this payment now. Try again later.",
@@ -72,6 +74,7 @@ impl PaymentError {
             Self::WrongTotal => "invalid_batch_settlement_evm_cumulative_amount_mismatch",
             Self::Price => "invalid_batch_settlement_evm_charge_exceeds_signed_cumulative",
             Self::NotCovered => "invalid_batch_settlement_evm_cumulative_exceeds_balance",
+            Self::SmallDeposit(_) => "invalid_batch_settlement_evm_deposit_below_min_deposit",
             Self::Terms => "invalid_payment_requirements",
             Self::Transfer(Declined::Signature) => "invalid_exact_evm_signature",
             Self::Transfer(Declined::Used) => "invalid_exact_evm_nonce_already_used",
@@ -204,29 +207,57 @@ impl Payment {
     }
 
     pub(crate) fn read(header: &[u8]) -> Result<Self, PaymentError> {
-        let json = STANDARD.decode(header).ok();
-        let json = json.filter(|json| JsonLimit::PAYMENT.check(json).is_ok());
-        let payment = json.and_then(|json| {
-            serde_json::from_slice(&json)
-                .map(Self::Voucher)
-                .or_else(|_| serde_json::from_slice(&json).map(Self::Exact))
-                .ok()
-        });
-        payment.ok_or(PaymentError::Payload)
+        Self::parse(&decode(header)?)
+    }
+
+    /// The signed transfer in a header, or `None` for a voucher. This leaves a voucher unparsed,
+    /// because the paywall asks before it takes each one.
+    pub(crate) fn read_exact(header: &[u8]) -> Result<Option<Envelope<Exact>>, PaymentError> {
+        let json = decode(header)?;
+        if names_channel(&json) {
+            return Ok(None);
+        }
+        Ok(if let Self::Exact(it) = Self::parse(&json)? { Some(*it) } else { None })
+    }
+
+    fn parse(json: &str) -> Result<Self, PaymentError> {
+        JsonLimit::PAYMENT.check(json.as_bytes()).map_err(|_| PaymentError::Payload)?;
+        match serde_json::from_str(json) {
+            Ok(voucher) => Ok(Self::Voucher(voucher)),
+            // A transfer that passed as a voucher would escape the lock on its identifier.
+            Err(_) if names_channel(json) => Err(PaymentError::Payload),
+            Err(_) => {
+                serde_json::from_str(json).map(Self::Exact).map_err(|_| PaymentError::Payload)
+            }
+        }
+    }
+
+    /// Whether the seller must send a transaction for this payment.
+    pub(crate) fn needs_gas(&self) -> bool {
+        !matches!(self, Self::Voucher(it) if matches!(it.payload.kind, PayloadKind::Voucher))
     }
 }
 
+fn decode(header: &[u8]) -> Result<String, PaymentError> {
+    let json = STANDARD.decode(header).ok().and_then(|it| String::from_utf8(it).ok());
+    json.ok_or(PaymentError::Payload)
+}
+
+fn names_channel(json: &str) -> bool {
+    json.contains("\"channelConfig\":")
+}
+
 impl SignedVoucher {
-    /// Whether `signer` has signed this voucher for the chain `chain_id`.
+    /// Whether `signer` has signed this voucher in `domain`.
     ///
     /// The contract accepts only signatures with 65 bytes, 27 or 28 as the last, and the smaller of two
     /// possible values for `s`.
-    pub(crate) fn is_signed_by(&self, signer: Address, chain_id: u64) -> bool {
+    pub(crate) fn is_signed_by(&self, signer: Address, domain: Separator) -> bool {
         let [.., 27 | 28] = &self.signature[..] else { return false };
         let Ok(signature) = Signature::from_raw(&self.signature) else { return false };
         let voucher =
             Voucher { channelId: self.channel_id, maxClaimableAmount: self.max_claimable_amount };
-        let hash = voucher.eip712_signing_hash(&domain(chain_id));
+        let hash = domain.signing_hash(&voucher);
         let found = alloy_consensus::crypto::secp256k1::recover_signer(&signature, hash);
         signer != Address::ZERO && found.is_ok_and(|found| found == signer)
     }

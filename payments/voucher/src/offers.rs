@@ -3,15 +3,24 @@
 //! An offer asks for a *voucher* (a signature over the total owed in a payment channel), or in the scheme `exact` for
 //! one signed token transfer.
 
-use alloy_primitives::{Address, B256};
+use std::sync::Arc;
+
+use alloy_primitives::{Address, B256, U256};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Serialize, Serializer, ser::SerializeMap as _};
 use serde_json::json;
 use warpline_contracts::SAT_ADDRESS;
+use warpline_money::Msat;
 use warpline_till::{Bill, IssuedCost, Unpaid, sponsor::Declined};
 
-use crate::{abi::ChannelConfig, chain::OnChainState, channel::Channel, message::PaymentError};
+use crate::{
+    abi::ChannelConfig,
+    chain::OnChainState,
+    channel::Channel,
+    margin::{Expense, Margin},
+    message::PaymentError,
+};
 
 const PAYMENT_REQUIRED: HeaderName = HeaderName::from_static("payment-required");
 const PAYMENT_RESPONSE: HeaderName = HeaderName::from_static("payment-response");
@@ -41,13 +50,16 @@ pub(crate) struct SellerTerms {
 #[derive(Clone)]
 pub(crate) struct Prices {
     pub(crate) offer: SellerTerms,
+    margin: Arc<Margin>,
     url: String,
+    /// What the price is worth in bitcoin.
+    value: Option<Msat>,
     /// The price in each accepted token, the preferred one first.
     pub(crate) costs: Vec<IssuedCost>,
 }
 
 impl Prices {
-    pub(crate) fn new(offer: SellerTerms, bill: &Bill) -> Self {
+    pub(crate) fn new(offer: SellerTerms, margin: &Arc<Margin>, bill: &Bill) -> Self {
         let bitcoin =
             bill.bitcoin.as_ref().zip(offer.receiver).map(|(cost, receiver)| IssuedCost {
                 chain_id: offer.chain_id,
@@ -63,7 +75,7 @@ impl Prices {
                 .chain(bill.issued.iter().filter(|it| it.chain_id == offer.chain_id).cloned()),
         );
         costs.sort_by_key(|it| Some(it.token) != bill.first);
-        Self { offer, url: bill.url.clone(), costs }
+        Self { offer, margin: Arc::clone(margin), url: bill.url.clone(), value: bill.value, costs }
     }
 
     pub(crate) fn cost(&self, token: Address, receiver: Address) -> Option<&IssuedCost> {
@@ -78,7 +90,34 @@ impl Prices {
     }
 
     pub(crate) fn has_exact(&self, cost: &IssuedCost) -> bool {
-        self.offer.has_exact && (cost.token != SAT_ADDRESS || cost.price >= MIN_EXACT_MSAT)
+        self.offer.has_exact
+            && (cost.token != SAT_ADDRESS || cost.price >= MIN_EXACT_MSAT)
+            && self.least(cost, &[Expense::Transfer]).is_some_and(|it| cost.price >= it)
+    }
+
+    pub(crate) fn has_offer(&self) -> bool {
+        self.costs.iter().any(|it| self.offer.has_channels || self.has_exact(it))
+    }
+
+    /// The smallest deposit that the seller takes. `None` if that needs a missing exchange rate.
+    pub(crate) fn least_deposit(&self, cost: &IssuedCost) -> Option<u128> {
+        self.least(cost, &[Expense::Deposit, Expense::Claim])
+    }
+
+    fn least(&self, cost: &IssuedCost, expenses: &[Expense]) -> Option<u128> {
+        let Some(least) = self.margin.least(expenses) else { return Some(0) };
+        let units = U256::from(least.get()) * U256::from(cost.price);
+        Some(units.div_ceil(U256::from(self.value?.get().max(1))).saturating_to())
+    }
+
+    /// Notes that the seller has paid `expenses` for a payer who brings `units` of `token`.
+    pub(crate) fn note_gas(&self, expenses: &[Expense], token: Address, units: u128) {
+        if let Some((cost, value)) = self.costs.iter().find(|it| it.token == token).zip(self.value)
+        {
+            let income =
+                U256::from(units) * U256::from(value.get()) / U256::from(cost.price.max(1));
+            self.margin.note(expenses, Msat::new(income.saturating_to()));
+        }
     }
 
     pub(crate) fn refuse(
@@ -134,8 +173,10 @@ impl Prices {
             let extra = &mut vouchers["extra"];
             extra["receiverAuthorizer"] = json!(self.offer.authorizer);
             extra["withdrawDelay"] = self.offer.delay_s.into();
-            extra["minDeposit"] =
-                cost.price.saturating_mul(REQUESTS_PER_DEPOSIT).to_string().into();
+            // The gas price can rise by a quarter before the deposit arrives.
+            let least = self.least_deposit(cost).map_or(0, |it| it.saturating_add(it / 4));
+            let recommended = cost.price.saturating_mul(REQUESTS_PER_DEPOSIT);
+            extra["minDeposit"] = recommended.max(least).to_string().into();
             if let Some((channel, id)) = channel {
                 let state = ChannelState { id, on_chain: channel.on_chain, total: channel.total() };
                 extra["channelState"] = json!(state);

@@ -4,38 +4,50 @@
 //! authorised payment whose final amount the paywall sets after the request. The *sponsor* is the seller's account that
 //! pays the gas for payers.
 
+use std::{num::NonZeroU8, sync::Arc};
+
 use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_sol_types::{SolCall, SolValue as _};
 use axum::http::HeaderMap;
-use tokio::task::spawn_blocking;
 use warpline_contracts::{CHANNELS_ADDRESS, COLLECTOR_ADDRESS, SAT_ADDRESS};
 use warpline_till::{
-    AttachedPayments, Authorisation, Bill, Cost, Held, Hold, Later, Meter, Taken, Unpaid,
+    AttachedPayments, Authorisation, Bill, Clock, Cost, Held, Hold, Later, Meter, Taken, Unpaid,
     sponsor::{Declined, Purpose},
     store::StoreError,
 };
 
 use super::{Inner, Vouchers};
 use crate::{
-    ChainError,
+    Chain, ChainError,
     abi::{
         ChannelConfig,
         Channels::{claimCall, depositCall, multicallCall, refundCall},
+        Separator,
     },
     channel::{Channel, RejectedVoucher},
     claims, exact,
+    margin::{Expense, Margin},
     message::{
         Deposit, Envelope, PAYMENT, Payload, PayloadKind, Payment, PaymentError, SignedVoucher,
     },
     offers::{ChannelState, Extra, Prices, SellerTerms},
+    parties::Parties,
 };
 
 /// What the seller checks a payment against, apart from its channel.
-pub(super) struct Checks;
+pub(super) struct Checks {
+    domain: Separator,
+    margin: Arc<Margin>,
+    parties: Parties,
+}
 
 impl Checks {
-    pub(super) const fn new(_: &crate::Chain, _: &warpline_till::Clock) -> Self {
-        Self
+    pub(super) fn new(chain: &Chain, clock: &Clock) -> Self {
+        Self {
+            domain: Separator::new(chain.id()),
+            margin: Margin::new(chain.node().clone(), clock.clone()),
+            parties: Parties::default(),
+        }
     }
 }
 
@@ -101,14 +113,16 @@ impl Drop for Accepted {
 
 impl AttachedPayments for Vouchers {
     fn ask(&self, cost: &Cost) -> HeaderMap {
+        self.inner.checks.margin.refresh_soon();
         self.bitcoin_prices(cost).payment_required(None, None)
     }
 
     fn take<'a>(&'a self, headers: &mut HeaderMap, cost: &'a Cost) -> Later<'a, Option<Taken>> {
         let payment = Payment::take(headers);
         Box::pin(async move {
-            let prices = self.bitcoin_prices(cost);
-            Some(match self.process(payment?, &prices).await {
+            let (payment, prices) = (payment?, self.bitcoin_prices(cost));
+            self.prepare(&payment).await;
+            Some(match self.process(payment, &prices).await {
                 Ok(Outcome::Accepted(mut it)) => match it.charge(it.ceiling).await {
                     Ok(()) => Taken::Paid {
                         receipt: it.receipt(it.ceiling),
@@ -128,18 +142,29 @@ impl AttachedPayments for Vouchers {
         self.inner.offer.receiver.is_some()
     }
 
+    fn needs_value(&self) -> bool {
+        self.inner.checks.margin.has_limit()
+    }
+
+    fn warning(&self) -> Option<String> {
+        self.inner.checks.margin.warning()
+    }
+
     fn offer(&self, bill: &Bill) -> Option<HeaderMap> {
-        Some(Prices::new(self.inner.offer, bill))
-            .filter(|it| !it.costs.is_empty())
-            .map(|it| it.payment_required(None, None))
+        let (prices, margin) = (self.prices(bill), &self.inner.checks.margin);
+        margin.refresh_soon();
+        if !prices.costs.is_empty() && !prices.has_offer() && margin.has_limit() {
+            margin.note_unsold();
+        }
+        prices.has_offer().then(|| prices.payment_required(None, None))
     }
 
     fn identify(&self, headers: &HeaderMap) -> Option<Authorisation> {
         let header = headers.get(PAYMENT)?.to_str().ok()?;
-        Some(match Payment::read(header.as_bytes()).ok()? {
-            Payment::Voucher(_) => Authorisation::Voucher,
-            Payment::Exact(it) => Authorisation::Transfer {
-                id: self.inner.sponsor.id_of(&exact::transfer(*it)?),
+        Some(match Payment::read_exact(header.as_bytes()).ok()? {
+            None => Authorisation::Voucher,
+            Some(it) => Authorisation::Transfer {
+                id: self.inner.sponsor.id_of(&exact::transfer(it)?),
                 header: header.to_owned(),
             },
         })
@@ -151,7 +176,7 @@ impl AttachedPayments for Vouchers {
         bill: &'a Bill,
     ) -> Later<'a, Result<HeaderMap, Unpaid>> {
         Box::pin(async move {
-            let prices = Prices::new(self.inner.offer, bill);
+            let prices = self.prices(bill);
             let hold = async {
                 let Payment::Exact(payment) = Payment::read(header.as_bytes())? else {
                     return Err(PaymentError::Payload);
@@ -168,12 +193,13 @@ impl AttachedPayments for Vouchers {
     }
 
     fn refuse_used(&self, bill: &Bill) -> Unpaid {
-        Prices::new(self.inner.offer, bill).refuse(PaymentError::Transfer(Declined::Used), None)
+        self.prices(bill).refuse(PaymentError::Transfer(Declined::Used), None)
     }
 
     fn hold<'a>(&'a self, headers: &'a mut HeaderMap, bill: &'a Bill) -> Later<'a, Option<Held>> {
         Box::pin(async move {
-            let (payment, prices) = (Payment::take(headers)?, Prices::new(self.inner.offer, bill));
+            let (payment, prices) = (Payment::take(headers)?, self.prices(bill));
+            self.prepare(&payment).await;
             if let Ok(Payment::Exact(payment)) = payment {
                 let held = exact::hold(&self.inner.sponsor, &prices, *payment).await;
                 return Some(
@@ -213,6 +239,31 @@ impl From<ChainError> for PaymentError {
 }
 
 impl Vouchers {
+    /// Refuses deposits and signed transfers whose gas costs more than `percent` of their amount.
+    ///
+    /// # Errors
+    /// Fails if the node does not tell the gas price.
+    ///
+    /// # Panics
+    /// Panics if a limit is set already.
+    #[doc(hidden)]
+    pub async fn limit_gas(&self, percent: NonZeroU8) -> Result<(), ChainError> {
+        Ok(self.inner.checks.margin.limit(percent).await?)
+    }
+
+    /// Reads the gas price if `payment` needs a transaction.
+    async fn prepare(&self, payment: &Result<Payment, PaymentError>) {
+        if payment.as_ref().is_ok_and(Payment::needs_gas)
+            && let Err(error) = self.inner.checks.margin.refresh().await
+        {
+            tracing::warn!(%error, "cannot read the gas price, so the last one counts");
+        }
+    }
+
+    fn prices(&self, bill: &Bill) -> Prices {
+        Prices::new(self.inner.offer, &self.inner.checks.margin, bill)
+    }
+
     fn bitcoin_prices(&self, cost: &Cost) -> Prices {
         let bill = Bill {
             url: cost.url.clone(),
@@ -221,7 +272,11 @@ impl Vouchers {
             issued: Vec::new(),
             first: None,
         };
-        Prices::new(SellerTerms { has_exact: false, ..self.inner.offer }, &bill)
+        Prices::new(
+            SellerTerms { has_exact: false, ..self.inner.offer },
+            &self.inner.checks.margin,
+            &bill,
+        )
     }
 
     async fn process(
@@ -253,29 +308,28 @@ impl Vouchers {
         prices: &Prices,
     ) -> Result<Outcome, PaymentError> {
         let Payload { channel_config: config, voucher, kind } = payload;
-        let SellerTerms { chain_id, .. } = self.inner.offer;
+        let Inner { chain, clock, checks: Checks { domain, parties, .. }, .. } = &*self.inner;
         let cost = prices
             .of_channel(&config)
-            .filter(|_| config.id(chain_id) == voucher.channel_id)
+            .filter(|_| domain.signing_hash(&config) == voucher.channel_id)
             .ok_or(PaymentError::Config)?;
-        if !voucher.is_signed_by(config.payerAuthorizer, chain_id) {
+        if !voucher.is_signed_by(config.payerAuthorizer, *domain) {
             return Err(PaymentError::Signature);
         }
         let deposit = match kind {
-            PayloadKind::Refund { amount } => return self.refund(config, voucher, amount).await,
+            PayloadKind::Refund { amount } => {
+                return self.refund(config, voucher, amount, prices).await;
+            }
             _ if accepted.amount < cost.least => return Err(PaymentError::Price),
             PayloadKind::Voucher => None,
             PayloadKind::Deposit { deposit } => Some(deposit),
         };
         if config.token != SAT_ADDRESS {
-            let (chain, config) = (self.inner.chain.clone(), config.clone());
-            let checked = spawn_blocking(move || chain.check_parties(&config))
-                .await
-                .expect("it does not panic");
+            let checked = parties.check(chain, &config, clock.steady()).await;
             checked.map_err(|it| PaymentError::Blocked(it.into()))?;
         }
         match deposit {
-            Some(deposit) => self.deposit(config, voucher, &deposit, accepted.amount).await,
+            Some(deposit) => self.deposit(config, voucher, &deposit, accepted.amount, prices).await,
             None => self.accept(config, voucher, accepted.amount, None).await,
         }
     }
@@ -348,6 +402,7 @@ impl Vouchers {
         voucher: SignedVoucher,
         deposit: &Deposit,
         amount: u128,
+        prices: &Prices,
     ) -> Result<Outcome, PaymentError> {
         let id = voucher.channel_id;
         self.refresh_channel(&config, id).await?;
@@ -361,6 +416,11 @@ impl Vouchers {
         if total > covered.saturating_add(deposit.amount) {
             return Err(PaymentError::NotCovered);
         }
+        let least = prices.of_channel(&config).and_then(|it| prices.least_deposit(it));
+        let least = least.ok_or(PaymentError::Unavailable)?;
+        if deposit.amount < least {
+            return Err(PaymentError::SmallDeposit(least));
+        }
         let authorization = &deposit.authorization.erc3009_authorization;
         let times = [authorization.valid_after, authorization.valid_before].map(U256::from);
         let data = (times[0], times[1], authorization.salt, authorization.signature.clone());
@@ -371,7 +431,10 @@ impl Vouchers {
             collectorData: data.abi_encode_params().into(),
         };
         let deposit = match self.send_sponsored(call).await {
-            Ok(transaction) => Some((transaction, deposit.amount)),
+            Ok(transaction) => {
+                prices.note_gas(&[Expense::Deposit], config.token, deposit.amount);
+                Some((transaction, deposit.amount))
+            }
             // A client that follows a redirect brings its deposit a second time.
             Err(Declined::Used) if total <= covered => None,
             Err(cause) => return Err(PaymentError::Deposit(cause)),
@@ -386,6 +449,7 @@ impl Vouchers {
         config: ChannelConfig,
         voucher: SignedVoucher,
         wanted: Option<u128>,
+        prices: &Prices,
     ) -> Result<Outcome, PaymentError> {
         let id = voucher.channel_id;
         self.refresh_channel(&config, id).await?;
@@ -416,6 +480,7 @@ impl Vouchers {
             channel.pending_refund -= amount;
         }
         let transaction = sent.map_err(PaymentError::Refund)?;
+        prices.note_gas(&[Expense::Deposit, Expense::Refund], config.token, channel.charged);
         refreshed?;
         drop(self.save(id, channel));
         let state = ChannelState { id, on_chain: channel.on_chain, total: channel.total() };

@@ -65,7 +65,7 @@ impl Node {
         serde_json::from_value::<U256>(answer).unwrap().to()
     }
 
-    fn ask(&self, method: &str, params: Value) -> Value {
+    pub(crate) fn ask(&self, method: &str, params: Value) -> Value {
         self.dev.ask(method, &params)
     }
 }

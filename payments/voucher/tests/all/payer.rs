@@ -67,7 +67,7 @@ impl Payer {
             chain_id: self.chain_id,
             verifying_contract: SAT_ADDRESS,
         };
-        let (salt, end) = (U256::from(amount), U256::MAX);
+        let (salt, end) = (U256::from(amount), U256::from(u64::MAX));
         let transfer = ReceiveWithAuthorization {
             from: self.key.address,
             to: COLLECTOR_ADDRESS,
@@ -99,6 +99,17 @@ impl Payer {
 
     pub(crate) fn pay_with(&self, total: u64, price: u64, signature: &[u8]) -> HeaderMap {
         self.message("voucher", total, price, signature)
+    }
+
+    /// The headers of a request that brings a deposit, and pays `price` with a voucher over `total`.
+    pub(crate) fn pay_and_deposit(&self, total: u64, price: u64, amount: u64) -> HeaderMap {
+        let data = self.signed_deposit(amount).collectorData;
+        let (_, end, salt, signature) =
+            <(U256, U256, U256, Bytes)>::abi_decode_params(&data).unwrap();
+        let signed = json!({ "validAfter": "0", "validBefore": end.to_string(), "salt": salt, "signature": signature });
+        let mut message = read(&self.message("deposit", total, price, &self.sign(total)), PAYMENT);
+        message["payload"]["deposit"] = json!({ "amount": amount.to_string(), "authorization": { "erc3009Authorization": signed } });
+        HeaderMap::from_iter([(PAYMENT, STANDARD.encode(message.to_string()).parse().unwrap())])
     }
 
     /// The headers of a request for the rest of the deposit, after payments of `total`.

@@ -24,10 +24,10 @@ async fn gate(world: &World) -> String {
         "/broken" => (StatusCode::INTERNAL_SERVER_ERROR, "out of order"),
         _ => (StatusCode::OK, "the forecast"),
     };
-    gate_for(world, &serve!(Router::new().fallback(answer))).await
+    gate_for(world, &serve!(Router::new().fallback(answer))).await.0
 }
 
-pub(crate) async fn gate_for(world: &World, service: &str) -> String {
+pub(crate) async fn gate_for(world: &World, service: &str) -> (String, Shop) {
     let upstream = service.parse().unwrap();
     let config = ShopConfig::new(Network::Regtest, "");
     let rates = Rates::fixed(Decimal::from(50_000));
@@ -38,7 +38,7 @@ pub(crate) async fn gate_for(world: &World, service: &str) -> String {
         upstream,
         public_url: String::new(),
     };
-    serve!(gate::routes(shop, config, Some(Arc::new(world.vouchers.clone()))))
+    (serve!(gate::routes(shop.clone(), config, Some(Arc::new(world.vouchers.clone())))), shop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -56,7 +56,8 @@ impl Market {
     async fn new() -> Self {
         let (world, service) =
             (World::new().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
-        let gate = gate_for(&world, &format!("http://{}", service.local_addr().unwrap())).await;
+        let (gate, _) =
+            gate_for(&world, &format!("http://{}", service.local_addr().unwrap())).await;
         Self { world, gate: gate.replace("http://", ""), service }
     }
 
