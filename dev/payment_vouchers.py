@@ -1,4 +1,4 @@
-"""Buys from `warpline till gate` with vouchers over HTTP, on the peg chain. For `dev/measure-payments`.
+"""Buys from `warpline till gate` with vouchers over HTTP, on the peg chain. For `dev/measure-payments` and `dev/measure-gate`.
 
 `warpline dev` signs all vouchers before the clock starts, because payers have processors of their own.
 """
@@ -11,7 +11,7 @@ import statistics
 import time
 from typing import Any
 
-from harness.net import free_port, is_listening
+from harness.net import Rpc, free_port, is_listening
 from harness.till import use_loopback
 from harness.waiting import CallError, until
 from payment_world import CHAIN_ID, PAYER, World
@@ -58,22 +58,26 @@ def typed(domain: tuple[str, str], kind: str, fields: str, *values: object) -> l
     return [PAYER, document]
 
 
-def view(world: World, contract: str, function: str, *values: int | str) -> str:
-    selector = world.wallet("web3_sha3", "0x" + function.encode().hex())[:10]
-    return str(world.peg("eth_call", {"to": contract, "data": selector + words(*values)}, "latest"))
+def calldata(node: Rpc, function: str, *values: int | str) -> str:
+    return str(node("web3_sha3", "0x" + function.encode().hex())[:10]) + words(*values)
 
 
-def sign(world: World, offer: Any, salt: int, count: int) -> list[bytes]:
+def view(chain: Rpc, contract: str, function: str, *values: int | str) -> str:
+    return str(chain("eth_call", {"to": contract, "data": calldata(chain, function, *values)}, "latest"))
+
+
+def sign(chain: Rpc, wallet: Rpc, offer: Any, salt: int, count: int) -> list[bytes]:
     """The headers of all payments of a channel. The first one brings the deposit."""
-    config = {"payer": PAYER, "payerAuthorizer": PAYER, "receiver": SELLER}
-    config |= {"receiverAuthorizer": offer["receiverAuthorizer"], "token": TOKEN}
-    config |= {"withdrawDelay": offer["withdrawDelay"], "salt": "0x" + words(salt)}
+    extra, token = offer["extra"], offer["asset"]
+    config = {"payer": PAYER, "payerAuthorizer": PAYER, "receiver": offer["payTo"]}
+    config |= {"receiverAuthorizer": extra["receiverAuthorizer"], "token": token}
+    config |= {"withdrawDelay": extra["withdrawDelay"], "salt": "0x" + words(salt)}
     channel = view(
-        world, CHANNELS, "getChannelId((address,address,address,address,address,uint40,bytes32))", *config.values()
+        chain, CHANNELS, "getChannelId((address,address,address,address,address,uint40,bytes32))", *config.values()
     )
-    totals = [str(PRICE * (number + 1)) for number in range(count)]
+    totals = [str(int(offer["amount"]) * (number + 1)) for number in range(count)]
     domain, fields = ("x402 Batch Settlement", CHANNELS), "bytes32 channelId,uint128 maxClaimableAmount"
-    signatures = world.wallet.call_all([("eth_signTypedData_v4", typed(domain, "Voucher", fields, channel, it)) for it in totals])
+    signatures = wallet.call_all([("eth_signTypedData_v4", typed(domain, "Voucher", fields, channel, it)) for it in totals])
     payloads: list[dict[str, object]] = [
         {
             "type": "voucher",
@@ -82,22 +86,22 @@ def sign(world: World, offer: Any, salt: int, count: int) -> list[bytes]:
         }
         for total, it in zip(totals, signatures, strict=True)
     ]
-    end, nonce = str(int(time.time()) + 600), world.wallet("web3_sha3", "0x" + words(channel, 0))
+    end, nonce = str(int(time.time()) + 600), wallet("web3_sha3", "0x" + words(channel, 0))
     fields = "address from,address to,uint256 value,uint256 validAfter,uint256 validBefore,bytes32 nonce"
     permission = typed(
-        (offer["name"], TOKEN), "ReceiveWithAuthorization", fields, PAYER, COLLECTOR, totals[-1], "0", end, nonce
+        (extra["name"], token), "ReceiveWithAuthorization", fields, PAYER, COLLECTOR, totals[-1], "0", end, nonce
     )
     signed = {
         "validAfter": "0",
         "validBefore": end,
         "salt": "0x0",
-        "signature": world.wallet("eth_signTypedData_v4", *permission),
+        "signature": wallet("eth_signTypedData_v4", *permission),
     }
     payloads[0] |= {
         "type": "deposit",
         "deposit": {"amount": totals[-1], "authorization": {"erc3009Authorization": signed}},
     }
-    messages = [{"x402Version": 2, "accepted": {"amount": str(PRICE)}, "payload": it} for it in payloads]
+    messages = [{"x402Version": 2, "accepted": offer, "payload": it} for it in payloads]
     return [
         b"payment-signature: %s\r\n" % base64.b64encode(json.dumps(it, separators=(",", ":")).encode())
         for it in messages
@@ -113,13 +117,13 @@ async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
         writer.close()
 
 
-async def buy(port: int, headers: list[bytes], status: bytes = b"200") -> list[tuple[float, bytes]]:
+async def buy(port: int, headers: list[bytes], status: bytes = b"200", path: bytes = b"/item") -> list[tuple[float, bytes]]:
     """Sends one request after the other. Returns the seconds and the head of each answer."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     answers = []
     for header in headers:
         begun = time.monotonic()
-        writer.write(b"GET /item HTTP/1.1\r\nhost: 127.0.0.1\r\n%s\r\n" % header)
+        writer.write(b"GET %s HTTP/1.1\r\nhost: 127.0.0.1\r\n%s\r\n" % (path, header))
         head = await reader.readuntil(b"\r\n\r\n")
         if head.split(maxsplit=2)[1] != status:
             raise CallError(f"the gate answers: {head.decode()}")
@@ -145,11 +149,11 @@ async def measure_vouchers(world: World, each: int) -> VoucherFigures:
     port = start_gate(world, f"http://127.0.0.1:{service.sockets[0].getsockname()[1]}")
     async with asyncio.timeout(600):
         [(_, head)] = await buy(port, [b""], b"402")
-        offer = json.loads(base64.b64decode(head.split(b"payment-required: ")[1].split()[0]))["accepts"][0]["extra"]
-        gas_account, total = offer["receiverAuthorizer"], PAYERS * (1 + each) + ALONE
+        offer = json.loads(base64.b64decode(head.split(b"payment-required: ")[1].split()[0]))["accepts"][0]
+        gas_account, total = offer["extra"]["receiverAuthorizer"], PAYERS * (1 + each) + ALONE
         world.send(gas_account, 100_000)
         world.send(TOKEN, total, 100_000)
-        channels = [sign(world, offer, salt, 1 + each + (0 if salt else ALONE)) for salt in range(PAYERS)]
+        channels = [sign(world.peg, world.wallet, offer, salt, 1 + each + (0 if salt else ALONE)) for salt in range(PAYERS)]
 
         funds = [world.balance_sat(gas_account)]
         await asyncio.gather(*(buy(port, it[:1]) for it in channels))
@@ -161,7 +165,7 @@ async def measure_vouchers(world: World, each: int) -> VoucherFigures:
 
     processes.run(f"till claim --chain {world.peg.url}")
     funds.append(world.balance_sat(gas_account))
-    if (found := int(view(world, TOKEN, "balanceOf(address)", SELLER), 16)) != total * PRICE:
+    if (found := int(view(world.peg, TOKEN, "balanceOf(address)", SELLER), 16)) != total * PRICE:
         raise CallError(f"the seller has {found} thousandths of a satoshi after {total} vouchers")
     processes.stop("gate")
     service.close()

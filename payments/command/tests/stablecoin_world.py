@@ -66,6 +66,7 @@ class World:
         for account in SELLER, *CHANNELS:
             self.call("allow(address)", account)
         self.service = MockServer(Service)
+        self.upstream, self.options = self.service.server_port, []
         self.till("init", self.folder, "--network", "regtest", "--currency", "EUR", "--chain", self.chain)
         configure(self.folder, f'[[chain.tokens]]\naddress = "{self.token}"\ncurrency = "EUR"\nreceiver = "{SELLER}"\n')
         use_loopback(self.folder, free_port(), self.api, f"http://127.0.0.1:{self.service.server_port}/rate")
@@ -80,8 +81,8 @@ class World:
     def restart(self):
         if self.process:
             kill(self.process)
-        places = ["--upstream", f"http://127.0.0.1:{self.service.server_port}", "--listen", f"127.0.0.1:{self.gate}", "--chain", self.chain]
-        self.process = self.machine.spawn("gate", [self.program, "till", "gate", self.folder, "--price", "0.50 EUR", *places])
+        places = ["--upstream", f"http://127.0.0.1:{self.upstream}", "--listen", f"127.0.0.1:{self.gate}", "--chain", self.chain]
+        self.process = self.machine.spawn("gate", [self.program, "till", "gate", self.folder, "--price", "0.50 EUR", *places, *self.options])
         self.read_offers()
         self.exact_offer(self.token)
 
