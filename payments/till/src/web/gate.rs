@@ -106,6 +106,7 @@ struct Gate {
     /// Ensures that the task that finishes interrupted sales is spawned only once.
     finisher: Once,
     pass_key: OnceCell<[u8; 32]>,
+    bills: price::RecentBills,
 }
 
 /// The routes of a gate in front of a service.
@@ -148,6 +149,7 @@ pub fn routes_with(
         optional_invoices: RateLimiter::new(MAX_OPTIONAL_INVOICES_PER_S),
         finisher: Once::new(),
         pass_key: OnceCell::new(),
+        bills: price::RecentBills::default(),
     });
     gate.start_finisher();
     Router::new().fallback(handle).with_state(gate)

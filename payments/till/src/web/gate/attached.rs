@@ -105,6 +105,7 @@ pub enum Authorisation {
 
 /// What a request costs in each token.
 #[doc(hidden)]
+#[derive(Clone)]
 pub struct Bill {
     pub url: String,
     pub bitcoin: Option<Cost>,

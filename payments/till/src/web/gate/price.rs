@@ -1,9 +1,14 @@
 //! What a request to the paywall (`Gate`) costs in bitcoin and in each stablecoin (`issued`), and
 //! what its invoice costs.
 
-use std::{future::poll_fn, task::Poll, time::Duration};
+use std::{
+    future::poll_fn,
+    task::Poll,
+    time::{Duration, Instant},
+};
 
 use axum::http::Uri;
+use parking_lot::Mutex;
 use rust_decimal::{Decimal, RoundingStrategy::ToPositiveInfinity, prelude::ToPrimitive as _};
 use warpline_money::{Msat, Price, Rate, Unit, internal::FinePrice};
 
@@ -17,6 +22,13 @@ const RATE_TOLERANCE_PERCENT: u64 = 2;
 const ASSET: &str = "till-asset";
 /// How long a request waits for a rate, if a stablecoin can pay without one.
 const RATE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a bill serves vouchers.
+const RECENT: Duration = Duration::from_secs(1);
+
+/// The newest bill for each of the gate's prices.
+#[derive(Default)]
+pub(super) struct RecentBills(Mutex<Vec<(FinePrice, Instant, Bill)>>);
 
 /// Converts a price. A sub-cent price is rounded up to millisatoshis, not to satoshis.
 async fn in_bitcoin(shop: Shop, price: FinePrice) -> Option<Msat> {
@@ -56,8 +68,7 @@ impl Gate {
     /// The prices for a payment in the request's headers. If an exchange rate is unavailable, only
     /// the prices that depend on it are left out.
     pub(super) async fn bill(&self, uri: &Uri) -> Result<Bill, StoreError> {
-        let (price, url) =
-            (self.price(uri.path()), format!("{}{}", self.config.public_url, uri.path()));
+        let price = self.price(uri.path());
         let takes_bitcoin = self.attached.as_ref().is_some_and(|it| it.takes_bitcoin());
         // Whether the shop takes a stablecoin in the price's own currency, which needs no exchange
         // rate.
@@ -81,13 +92,32 @@ impl Gate {
         let percent =
             if matches!(price.unit, Unit::Currency(_)) { RATE_TOLERANCE_PERCENT } else { 0 };
         let bitcoin = bitcoin.filter(|_| takes_bitcoin).map(|price| Cost {
-            url: url.clone(),
+            url: String::new(),
             price,
             least: price.minus(Msat::new(price.get() / 100 * percent)),
         });
+        let bill = Bill { url: String::new(), bitcoin, value, issued, first: None };
+        let mut recent = self.bills.0.lock();
+        recent.retain(|(it, ..)| *it != price);
+        recent.push((price, Instant::now(), bill.clone()));
+        Ok(self.address(bill, uri))
+    }
+
+    /// The last [`bill`](Self::bill) for the same price, if it is recent. It saves each voucher the
+    /// rate and a query for each token. No offer is newer, because each comes from a new bill.
+    pub(super) fn recent_bill(&self, uri: &Uri) -> Option<Bill> {
+        let (price, recent) = (self.price(uri.path()), self.bills.0.lock());
+        let (.., bill) = recent.iter().find(|(it, at, _)| *it == price && at.elapsed() < RECENT)?;
+        Some(self.address(bill.clone(), uri))
+    }
+
+    /// Adds the parts of a bill that depend on the request.
+    fn address(&self, bill: Bill, uri: &Uri) -> Bill {
+        let url = format!("{}{}", self.config.public_url, uri.path());
         let first = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
             .find(|(name, _)| name == ASSET);
-        Ok(Bill { url, bitcoin, value, issued, first: first.and_then(|(_, it)| it.parse().ok()) })
+        let bitcoin = bill.bitcoin.map(|it| Cost { url: url.clone(), ..it });
+        Bill { url, bitcoin, first: first.and_then(|(_, it)| it.parse().ok()), ..bill }
     }
 
     /// An invoice cannot have a sub-cent price. So such a price is rounded to satoshis with

@@ -184,7 +184,11 @@ impl Sale {
         if let Some(sold) = ledger.response_head(self.id)? {
             return self.repeat(sold, request).await;
         }
-        match (ledger.uncertain(self.id)?, &self.payment) {
+        let is_voucher = matches!(self.payment, SalePayment::Attached(Authorisation::Voucher));
+        // The identifier of a voucher covers the method, and only actions become uncertain.
+        let uncertain =
+            if is_voucher && !self.is_action { None } else { ledger.uncertain(self.id)? };
+        match (uncertain, &self.payment) {
             (
                 Some(denied @ Uncertain { outcome: Some((false, _)), .. }),
                 SalePayment::Attached(Authorisation::Voucher),
@@ -211,7 +215,11 @@ impl Sale {
                 })))
             }
             (.., Some(attached)) => {
-                let bill = self.gate.bill(&request.uri().clone()).await?;
+                let uri = request.uri().clone();
+                let bill = match self.gate.recent_bill(&uri).filter(|_| is_voucher) {
+                    Some(bill) => bill,
+                    None => self.gate.bill(&uri).await?,
+                };
                 attached.hold(request.headers_mut(), &bill).await
             }
             (.., None) => None,
@@ -327,6 +335,7 @@ impl Sale {
             let settled = hold.settle(used).await;
             return Ok(settled.map_or_else(refuse, |receipt| (receipt, response).into_response()));
         }
+        spool.check_room()?;
         let mut sold = StoredResponse::new(self.request, &response, &spool);
         let tail = matches!(sold.extent, BodyState::Stored { .. }).then(|| spool.tail.clone());
         let settled = match hold.charge {

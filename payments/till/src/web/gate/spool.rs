@@ -152,7 +152,7 @@ impl Spool {
             source: Some(std::mem::take(response.body_mut())),
             rows: 0,
             tail: Vec::new(),
-            room_bytes: (fits && shop.ledger().has_room_for_responses(room)?).then_some(max_bytes),
+            room_bytes: fits.then_some(max_bytes),
             disposable_at: disposable_at.filter(|_| headers::is_no_store(response.headers())),
             buyer: None,
             has_lost_bytes: false,
@@ -199,12 +199,27 @@ impl Spool {
             .filter(|_| !self.is_disposable());
         let is_streaming = self.buyer.is_some() && self.shape.can_be_stream();
         let row_bytes = if is_streaming { STREAM_ROW_BYTES } else { ROW_BYTES };
+        if self.tail.len() > row_bytes {
+            self.check_room()?;
+        }
         while self.room_bytes.is_some() && self.tail.len() > row_bytes {
             self.rows += 1;
             let rest = self.tail.split_off(row_bytes);
             let (place, number, row) =
                 (self.place, self.rows, std::mem::replace(&mut self.tail, rest));
             self.shop.store().write(move |it| responses::put_row(it, place, number, &row)).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives up the copy if its room is full, unless rows are stored already. Call it before you
+    /// store the response. Most small reads are never stored, and so need no such query.
+    pub(super) fn check_room(&mut self) -> Result<(), StoreError> {
+        if self.rows == 0
+            && self.room_bytes.is_some()
+            && !self.shop.ledger().has_room_for_responses(self.place.0)?
+        {
+            self.room_bytes = None;
         }
         Ok(())
     }
