@@ -61,6 +61,7 @@ fn run(command: Command) -> anyhow::Result<u8> {
         Command::Confidential(command) => warpline_peg_command::confidential::run(&command),
         #[cfg(feature = "payments")]
         Command::Till(command) => {
+            shared::serve::avoid_huge_pages();
             warpline_coin::chosen_gas_cap().map_err(anyhow::Error::msg)?;
             command.run().map(|()| warpline_terminal::SUCCESS)
         }
