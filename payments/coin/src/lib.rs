@@ -4,6 +4,8 @@
 //!
 //! The methods of [`ChainNode`] block until the node answers. Do not call them on an async executor's thread.
 //!
+//! Our programs send through the outbox of their account (`outbox.rs`), which owns nonces, fees and finality.
+//!
 //! A payment takes its gas limit from the node's estimate. Reserves for later payments come from a `GasBudget`
 //! (`gas.rs`), which has a separate value for Amsterdam.
 //!
@@ -19,17 +21,20 @@ pub mod gas;
 pub mod issued;
 mod node;
 #[doc(hidden)]
+pub mod outbox;
+#[doc(hidden)]
 pub mod peg;
 mod replacing;
 mod safeguards;
+mod sending;
 mod stored;
 
 pub use accounts::{Accounts, Addresses, address};
+#[doc(hidden)]
+pub use {finality::Tips, replacing::Bid};
 pub use node::{Block, ChainNode, ChainNodeError, Receipt, SignedTransaction};
 pub use safeguards::{USUAL_CAP, chosen_gas_cap};
 pub use stored::Fate;
-#[doc(hidden)]
-pub use {finality::Tips, replacing::Bid};
 
 use alloy_primitives::U256;
 use bitcoin::Amount;

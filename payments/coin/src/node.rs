@@ -4,29 +4,28 @@
 //! the chain's bitcoin has signed it.
 
 use std::{
+    collections::HashMap,
     fmt,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     thread::sleep,
     time::{Duration, Instant},
 };
 
-use alloy_consensus::TxEip1559;
-use alloy_eips::eip2718::Encodable2718 as _;
-use alloy_primitives::{Address, B256, Bytes, TxKind, U64, U128, U256};
+use alloy_primitives::{Address, B256, Bytes, U64, U128, U256};
 use alloy_sol_types::SolCall;
 use bitcoin::Amount;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use warpline_http::{Answer, Failure, Rpc, Settings, compat, shown};
-use warpline_primitives::Key;
 
 use crate::{
-    safeguards::{CertificateSupport, MAX_GAS_PRICE_ENV, USUAL_CAP, chosen_gas_cap},
-    satoshis, wei,
+    outbox::Account,
+    safeguards::{CertificateSupport, USUAL_CAP, chosen_gas_cap},
+    satoshis,
 };
 
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
@@ -39,8 +38,8 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub struct ChainNode {
     rpc: Rpc,
     url: Arc<str>,
-    /// Held from reading the pending nonce until the broadcast, so that two transactions cannot get the same nonce.
-    nonce_lock: Arc<Mutex<()>>,
+    /// What the senders of each account share.
+    pub(crate) accounts: Arc<Mutex<HashMap<Address, Weak<Account>>>>,
     /// Set once the node has refused `eth_getHeaderAndWithdrawals`, but has returned the whole blocks.
     needs_full_blocks: Arc<AtomicBool>,
     certificate_support: Arc<CertificateSupport>,
@@ -152,7 +151,7 @@ impl ChainNode {
         Self {
             rpc: Rpc::new(url, settings),
             url: url.into(),
-            nonce_lock: Arc::default(),
+            accounts: Arc::default(),
             needs_full_blocks: Arc::default(),
             certificate_support: Arc::default(),
         }
@@ -222,6 +221,24 @@ impl ChainNode {
             self.ask_all("eth_getBlockByNumber", blocks.iter().map(|it| json!([it, false])))?;
         self.needs_full_blocks.fetch_or(is_unsupported, Ordering::Relaxed);
         Ok(full_blocks)
+    }
+
+    /// Calls a method that not all nodes have. `None` if the node lacks it, or answers null.
+    pub(crate) fn ask_if_offered<T: DeserializeOwned>(
+        &self,
+        method: &'static str,
+        params: Value,
+    ) -> Result<Option<T>, ChainNodeError> {
+        let answer = match self.send_batch(method, [params]) {
+            Ok(mut answers) => answers.pop().ok_or(ChainNodeError::Format(method))?,
+            // Some proxies refuse an unknown method with a status.
+            Err(Failure::Status { status: ..429, .. }) => return Ok(None),
+            Err(failure) => return Err(self.connection_error(compat::error(failure))),
+        };
+        match self.parse_response(method, answer) {
+            Err(ChainNodeError::Refused { .. }) => Ok(None),
+            found => found,
+        }
     }
 
     fn send_batch(
@@ -396,62 +413,6 @@ impl ChainNode {
         self.ask("eth_gasPrice", json!([]))
     }
 
-    /// Sends coins to another account of the chain. Returns the hash of the transaction.
-    ///
-    /// # Errors
-    /// Fails if the node does not answer or refuses the transaction.
-    pub fn pay(&self, key: &Key, to: Address, amount: Amount) -> Result<B256, ChainNodeError> {
-        self.send(key, to, wei(amount), Bytes::new())
-    }
-
-    /// Sends a transaction from the account of `key`, and returns its hash. Nothing is sent if the
-    /// transaction would fail.
-    ///
-    /// It offers at most `WARPLINE_MAX_GAS_PRICE` wei for each unit of gas, if that environment variable is set.
-    /// On a sidechain of version 3, the default is 50,000,000.
-    ///
-    /// # Errors
-    /// Fails if the node does not answer or refuses the transaction.
-    pub fn send(
-        &self,
-        key: &Key,
-        to: Address,
-        value: U256,
-        input: Bytes,
-    ) -> Result<B256, ChainNodeError> {
-        self.send_after(key, to, value, input, |_| Ok::<_, ChainNodeError>(()))
-    }
-
-    /// Sends a transaction like [`send`](Self::send), but first lets `persist` store it. With that record,
-    /// [`submit`](Self::submit) can repeat exactly this transaction after a crash.
-    ///
-    /// # Errors
-    /// Fails if `persist` does, or if the node does not answer or refuses the transaction.
-    pub fn send_after<E: From<ChainNodeError>>(
-        &self,
-        key: &Key,
-        to: Address,
-        value: U256,
-        input: Bytes,
-        persist: impl FnOnce(&SignedTransaction) -> Result<(), E>,
-    ) -> Result<B256, E> {
-        self.send_to(key, TxKind::Call(to), value, input, persist)
-    }
-
-    /// Sends the creation `code` of a contract. Returns the transaction, and the contract's address.
-    #[doc(hidden)]
-    pub fn create(&self, key: &Key, code: Bytes) -> Result<(B256, Address), ChainNodeError> {
-        let mut nonce = 0;
-        let record_nonce = |it: &SignedTransaction| {
-            nonce = it.nonce;
-            Ok::<_, ChainNodeError>(())
-        };
-        Ok((
-            self.send_to(key, TxKind::Create, U256::ZERO, code, record_nonce)?,
-            key.address.create(nonce),
-        ))
-    }
-
     /// Estimates the gas of a call.
     #[doc(hidden)]
     pub fn estimate(&self, call: &Value) -> Result<U64, ChainNodeError> {
@@ -468,50 +429,6 @@ impl ChainNode {
         }
     }
 
-    fn send_to<E: From<ChainNodeError>>(
-        &self,
-        key: &Key,
-        to: TxKind,
-        value: U256,
-        input: Bytes,
-        persist: impl FnOnce(&SignedTransaction) -> Result<(), E>,
-    ) -> Result<B256, E> {
-        let call = json!({ "from": key.address, "to": to, "value": value, "input": input });
-        let gas = self.estimate(&call)?;
-        let chain_id = self.chain_id()?;
-        let tip = self.ask::<U128>("eth_maxPriorityFeePerGas", json!([]))?.to::<u128>();
-        let base_fee = self.latest()?.base_fee_per_gas.to::<u128>();
-        let uncapped_price = base_fee.saturating_mul(2).saturating_add(tip);
-        let price = self.cap_gas_price(uncapped_price)?;
-        let _nonce_guard = self.nonce_lock.lock();
-        let nonce = self.transactions_of(key.address, "pending")?;
-        let transaction = key.sign(TxEip1559 {
-            chain_id,
-            nonce,
-            // The state can change before the transaction runs.
-            gas_limit: gas.to::<u64>().saturating_mul(5) / 4,
-            max_fee_per_gas: price,
-            max_priority_fee_per_gas: tip.min(price),
-            to,
-            value,
-            access_list: Default::default(),
-            input,
-        });
-        let encoded = transaction.inner().encoded_2718().into();
-        let signed = SignedTransaction { encoded, hash: *transaction.inner().hash(), nonce };
-        // Persist before the broadcast. Otherwise a sender that crashes in between would pay again with a new nonce.
-        persist(&signed)?;
-        let mut sent = self.submit(&signed);
-        if let Err(ChainNodeError::Refused { message, .. }) = &mut sent
-            && price < uncapped_price
-        {
-            *message += &format!(
-                ". The chain asks {uncapped_price} wei for each unit of gas, and your cap is {price}: wait, or raise {MAX_GAS_PRICE_ENV}"
-            );
-        }
-        Ok(sent?)
-    }
-
     /// Sends a signed transaction. Waits up to ten seconds for room in a full mempool.
     ///
     /// # Errors
@@ -519,20 +436,17 @@ impl ChainNode {
     pub fn submit(&self, transaction: &SignedTransaction) -> Result<B256, ChainNodeError> {
         const MAX_RETRIES: u32 = 40;
         const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-        /// Geth's messages for a full mempool. These errors have no code of their own.
-        const MEMPOOL_FULL: [&str; 2] = ["txpool is full", "account limit exceeded"];
-        let send = || self.ask("eth_sendRawTransaction", json!([transaction.encoded]));
         for _ in 0..MAX_RETRIES {
-            match send() {
-                Err(ChainNodeError::Refused { message, .. })
-                    if MEMPOOL_FULL.iter().any(|it| message.contains(it)) =>
-                {
-                    sleep(RETRY_INTERVAL)
-                }
+            match self.broadcast(transaction) {
+                Err(error) if is_mempool_full(&error) => sleep(RETRY_INTERVAL),
                 sent => return sent,
             }
         }
-        send()
+        self.broadcast(transaction)
+    }
+
+    pub(crate) fn broadcast(&self, signed: &SignedTransaction) -> Result<B256, ChainNodeError> {
+        self.ask("eth_sendRawTransaction", json!([signed.encoded]))
     }
 
     /// The number of transactions that an account has sent, according to the block `at`, for example `latest`.
@@ -584,6 +498,12 @@ impl ChainNode {
     pub fn has_succeeded(&self, transaction: B256) -> Result<Option<bool>, ChainNodeError> {
         Ok(self.receipt(transaction)?.map(|receipt| receipt.has_succeeded()))
     }
+}
+
+pub(crate) fn is_mempool_full(error: &ChainNodeError) -> bool {
+    /// Geth's messages. These errors have no code of their own.
+    const MESSAGES: [&str; 2] = ["txpool is full", "account limit exceeded"];
+    matches!(error, ChainNodeError::Refused { message, .. } if MESSAGES.iter().any(|it| message.contains(it)))
 }
 
 #[cfg(test)]

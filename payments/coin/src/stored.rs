@@ -1,7 +1,9 @@
 //! Transactions that their sender stores before the broadcast. After a crash, the sender repeats the same
 //! transaction, so the chain executes it at most once.
 
-use alloy_consensus::{Transaction as _, TxEip1559, TxEnvelope};
+use alloy_consensus::{
+    Transaction as _, TxEip1559, TxEnvelope, transaction::SignerRecoverable as _,
+};
 use alloy_eips::eip2718::{Decodable2718 as _, Encodable2718 as _};
 use alloy_primitives::{Address, TxKind, U64, U256};
 use serde_json::json;
@@ -25,8 +27,43 @@ pub enum Fate {
 impl SignedTransaction {
     /// The highest fee that the transaction can cost, in wei; `None` if it is damaged.
     pub fn max_fee(&self) -> Option<U256> {
-        let transaction = TxEnvelope::decode_2718(&mut &self.encoded[..]).ok()?;
-        Some(U256::from(transaction.gas_limit()) * U256::from(transaction.max_fee_per_gas()))
+        self.fields().map(|it| U256::from(it.gas_limit) * U256::from(it.max_fee_per_gas))
+    }
+
+    pub(crate) fn sign(key: &Key, transaction: TxEip1559) -> Self {
+        let (nonce, signed) = (transaction.nonce, key.sign(transaction));
+        Self { encoded: signed.inner().encoded_2718().into(), hash: *signed.inner().hash(), nonce }
+    }
+
+    fn envelope(&self) -> Option<TxEnvelope> {
+        TxEnvelope::decode_2718(&mut &self.encoded[..]).ok()
+    }
+
+    /// The fields that a transaction of any type shares with those of EIP-1559; `None` if it is damaged.
+    pub(crate) fn fields(&self) -> Option<TxEip1559> {
+        self.envelope().map(|it| TxEip1559 {
+            chain_id: it.chain_id().unwrap_or_default(),
+            nonce: it.nonce(),
+            gas_limit: it.gas_limit(),
+            max_fee_per_gas: it.max_fee_per_gas(),
+            max_priority_fee_per_gas: it.priority_fee_or_price(),
+            to: it.kind(),
+            value: it.value(),
+            access_list: it.access_list().cloned().unwrap_or_default(),
+            input: it.input().clone(),
+        })
+    }
+
+    pub(crate) fn is_eip1559(&self) -> bool {
+        self.envelope().is_some_and(|it| it.is_eip1559())
+    }
+
+    /// Whether `account` has signed the transaction, and the hash and the nonce belong to it.
+    pub(crate) fn is_signed_by(&self, account: Address) -> bool {
+        self.envelope().is_some_and(|it| {
+            (*it.tx_hash(), it.nonce()) == (self.hash, self.nonce)
+                && it.recover_signer().is_ok_and(|signer| signer == account)
+        })
     }
 }
 
@@ -87,7 +124,7 @@ impl ChainNode {
             return Ok(None);
         }
         let nonce = self.nonce_at(key.address, at)?;
-        let signed = key.sign(TxEip1559 {
+        let sweep = TxEip1559 {
             chain_id,
             nonce,
             gas_limit: gas.to(),
@@ -96,12 +133,11 @@ impl ChainNode {
             to: TxKind::Call(to),
             value,
             ..TxEip1559::default()
-        });
-        let (encoded, hash) = (signed.inner().encoded_2718().into(), *signed.inner().hash());
-        Ok(Some((SignedTransaction { encoded, hash, nonce }, value)))
+        };
+        Ok(Some((SignedTransaction::sign(key, sweep), value)))
     }
 
-    fn nonce_at(&self, account: Address, at: &Block) -> Result<u64, ChainNodeError> {
+    pub(crate) fn nonce_at(&self, account: Address, at: &Block) -> Result<u64, ChainNodeError> {
         let params = json!([account, { "blockHash": at.hash }]);
         Ok(self.ask::<U64>("eth_getTransactionCount", params)?.to())
     }

@@ -1,0 +1,75 @@
+//! Sends single transactions, which the caller follows itself. They take their nonces from the account's outbox.
+
+use alloy_primitives::{Address, B256, Bytes, U256};
+use bitcoin::Amount;
+use warpline_primitives::Key;
+
+use crate::{
+    ChainNode, ChainNodeError, SignedTransaction,
+    outbox::{Call, Calls},
+    wei,
+};
+
+impl ChainNode {
+    /// Sends coins to another account of the chain. Returns the hash of the transaction.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer or refuses the transaction.
+    pub fn pay(&self, key: &Key, to: Address, amount: Amount) -> Result<B256, ChainNodeError> {
+        self.send(key, to, wei(amount), Bytes::new())
+    }
+
+    /// Sends a transaction from the account of `key`, and returns its hash. Nothing is sent if the
+    /// transaction would fail. The fee is never raised afterwards.
+    ///
+    /// It offers at most `WARPLINE_MAX_GAS_PRICE` wei for each unit of gas, if that environment variable is set.
+    /// On a sidechain of version 3, the default is 50,000,000.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer or refuses the transaction.
+    pub fn send(
+        &self,
+        key: &Key,
+        to: Address,
+        value: U256,
+        input: Bytes,
+    ) -> Result<B256, ChainNodeError> {
+        self.send_once(key, Call::new(to, value, input), |_| Ok(()))
+    }
+
+    /// Sends a transaction like [`send`](Self::send), but first lets `persist` store it. With that record,
+    /// [`submit`](Self::submit) can repeat exactly this transaction after a crash.
+    ///
+    /// # Errors
+    /// Fails if `persist` does, or if the node does not answer or refuses the transaction.
+    pub fn send_after<E: From<ChainNodeError>>(
+        &self,
+        key: &Key,
+        to: Address,
+        value: U256,
+        input: Bytes,
+        persist: impl FnOnce(&SignedTransaction) -> Result<(), E>,
+    ) -> Result<B256, E> {
+        self.send_once(key, Call::new(to, value, input), persist)
+    }
+
+    /// Sends the creation `code` of a contract. Returns the transaction, and the contract's address.
+    #[doc(hidden)]
+    pub fn create(&self, key: &Key, code: Bytes) -> Result<(B256, Address), ChainNodeError> {
+        let (call, mut nonce) = (Call::new(None::<Address>, U256::ZERO, code), 0);
+        let record_nonce = |it: &SignedTransaction| {
+            nonce = it.nonce;
+            Ok::<_, ChainNodeError>(())
+        };
+        Ok((self.send_once(key, call, record_nonce)?, key.address.create(nonce)))
+    }
+
+    fn send_once<E: From<ChainNodeError>>(
+        &self,
+        key: &Key,
+        call: Call,
+        persist: impl FnOnce(&SignedTransaction) -> Result<(), E>,
+    ) -> Result<B256, E> {
+        Calls::in_memory(self.clone(), *key).outbox().send(call, |it| persist(&it.signed))
+    }
+}
