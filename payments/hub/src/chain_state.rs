@@ -14,7 +14,7 @@ use warpline_coin::Tips;
 
 use crate::{
     Receive as IncomingSwap, ReceiveState, Send as OutgoingSwap, SendState,
-    receive::{Duty, Facts, MIN_HTLC_BLOCKS_LEFT},
+    receive::{Duty, Facts},
     send::SendDuty,
     swap::Lock,
 };
@@ -54,10 +54,8 @@ impl ChainState {
     pub(crate) fn incoming_action(&self, receive: &IncomingSwap) -> Option<Duty> {
         match (receive.duty(&self.incoming_facts(receive))?, &receive.state) {
             (_, ReceiveState::Locked(_, terms)) if self.has_unfinalized_change(terms.id()) => None,
-            // Do not resend a dropped lock transaction if the Lightning HTLC is close to its expiry. The receiver could
-            // claim the coins after the Lightning payer was refunded.
             (Duty::Lock(_), ReceiveState::Locked(held, _))
-                if self.tips.is_paused || held.until < self.height + MIN_HTLC_BLOCKS_LEFT / 2 =>
+                if self.tips.is_paused || !held.allows_lock(self.height) =>
             {
                 None
             }

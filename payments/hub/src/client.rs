@@ -8,6 +8,7 @@
 
 mod claims;
 mod orders;
+mod plans;
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,13 +20,14 @@ use bitcoin::{
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{task::spawn_blocking, time::sleep};
-use warpline_coin::{ChainNode, ChainNodeError};
+use warpline_coin::{ChainNode, ChainNodeError, outbox::Calls};
 use warpline_http::{Client, Failure, Request, Settings, compat, shown};
 use warpline_lightning::ldk_node::lightning_invoice::Bolt11Invoice;
 use warpline_money::{Account, Msat};
 use warpline_primitives::Key;
 use warpline_till::{
-    Description, Lightning, LightningError, LightningRequest, LightningWish, Requested, Shop, http,
+    Clock, Description, Lightning, LightningError, LightningRequest, LightningWish, Requested,
+    Shop, http, intents,
     store::{Store, StoreError},
 };
 
@@ -43,6 +45,7 @@ const MAX_BASE_FEE: Msat = Msat::from_sat(100);
 /// The delay before the next long poll, if the hub has returned only known locks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const OUTBOX_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why a hub cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -105,6 +108,8 @@ struct Inner {
     info: Mutex<Option<Info>>,
     /// The error of the last poll.
     failure: Mutex<Option<String>>,
+    /// The locks, claims and refunds that are not final.
+    calls: Calls,
     claims: Claims,
     orders: Orders,
 }
@@ -127,12 +132,15 @@ impl HubClient {
         let mut engine = HmacEngine::<sha256::Hash>::new(key.secret().as_slice());
         engine.input(b"preimages");
         let secret = Hmac::from_engine(engine).to_byte_array();
+        let calls = intents::calls(&store, Clock::system(), (node.clone(), key), Some("swaps"))
+            .taking_over(swap::is_swap);
         let inner = Inner {
             url: url.trim_end_matches('/').to_owned(),
             client: Client::new(Settings { retries: 3, ..http::settings(true) }),
             network,
-            claims: Claims::open(node.clone(), key, store.clone())?,
-            orders: Orders::open(store)?,
+            claims: Claims::open(node.clone(), key, calls.clone(), store.clone())?,
+            orders: Orders::open(node.clone(), key, store)?,
+            calls,
             node,
             key,
             secret,
@@ -171,6 +179,18 @@ impl HubClient {
             () = poll_locks => {}
             () = self.inner.claims.run(&shop) => {}
             () = self.follow_orders(&shop) => {}
+            () = self.tend_outbox() => {}
+        }
+    }
+
+    async fn tend_outbox(&self) {
+        loop {
+            let calls = self.inner.calls.clone();
+            // The outbox reports a failure that lasts as a concern.
+            if let Ok(Err(error)) = spawn_blocking(move || calls.poll()).await {
+                tracing::debug!(%error, "transactions wait");
+            }
+            sleep(OUTBOX_INTERVAL).await;
         }
     }
 
@@ -224,6 +244,8 @@ impl HubClient {
         let fee = info.fee(amount).plus(first_fee);
         let max_fee = MAX_BASE_FEE.plus(Msat::new(amount.get() / MAX_FEE_DIVISOR));
         if fee > max_fee || fee >= amount {
+            // The cached fees may be those of a spike that is over.
+            *self.inner.info.lock() = None;
             return Err(HubClientError::Fee { fee });
         }
         let (share, salt) = (amount.minus(fee), B256::new(rand::random()));
@@ -311,6 +333,10 @@ impl Lightning for HubClient {
     fn problem(&self) -> Option<String> {
         let failure = self.inner.failure.lock().clone()?;
         Some(format!("The shop takes no Lightning payments, because {failure}."))
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.inner.claims.warning().into_iter().collect()
     }
 
     fn expires_at(&self, request: &LightningRequest) -> Option<u64> {

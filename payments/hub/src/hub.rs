@@ -6,12 +6,12 @@
 //! One thread owns all payments. It takes changes from the Lightning node and from shops, writes them to the
 //! disk together, and then acts on the chain and on Lightning.
 
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 use alloy_primitives::{Address, B256};
 use bitcoin::hashes::{Hash as _, sha256};
 use tokio::{runtime::Handle, sync::watch};
-use warpline_coin::{ChainNode, ChainNodeError};
+use warpline_coin::{ChainNode, ChainNodeError, outbox::Concerns};
 use warpline_contracts::SWAP_ADDRESS;
 use warpline_lightning::{
     HeldPayment, LightningNode, News,
@@ -23,7 +23,8 @@ use warpline_lightning::{
 use warpline_money::Msat;
 use warpline_primitives::Key;
 use warpline_till::{
-    Attempt, Description, Lightning as _, LightningError, LightningPayment, LightningWish,
+    Attempt, Clock, Description, Lightning as _, LightningError, LightningPayment, LightningWish,
+    intents,
     store::{Store, StoreError},
 };
 
@@ -34,7 +35,7 @@ use crate::{
     receive::{FINAL_CLTV_DELTA, Held},
     send::{LOCK_S, MIN_LOCK_S},
     swap,
-    worker::{Job, Worker},
+    worker::{Failures, Job, Worker},
 };
 
 /// The most open invoices of all shops.
@@ -94,6 +95,8 @@ pub struct Hub {
     jobs: mpsc::Sender<Job>,
     /// Changes when the hub locks coins.
     locked: watch::Receiver<()>,
+    outbox: Concerns,
+    failures: Failures,
 }
 
 impl Hub {
@@ -110,19 +113,32 @@ impl Hub {
         store: Store,
     ) -> Result<Self, HubError> {
         node.require(SWAP_ADDRESS)?;
-        let HubConfig { key, max, .. } = config;
         let chain_id = node.chain_id()?;
+        let calls = intents::calls(&store, Clock::system(), (node.clone(), config.key), None);
+        let outbox = calls.concerns().clone();
         let swaps = SwapStore::open(store)?;
         let (jobs, job_queue) = mpsc::channel();
         let (notify, locked) = watch::channel(());
-        let worker = Worker::new(swaps, lightning.clone(), node.clone(), key, max, notify);
+        let worker = Worker::new(swaps, lightning.clone(), node.clone(), calls, config, notify);
+        let failures = Arc::clone(&worker.failures);
         // LDK Node needs a runtime around some of its calls.
         let runtime = Handle::current();
         std::thread::spawn(move || {
             let _context = runtime.enter();
             worker.run(&job_queue);
         });
-        Ok(Self { config, chain_id, lightning, node, jobs, locked })
+        Ok(Self { config, chain_id, lightning, node, jobs, locked, outbox, failures })
+    }
+
+    /// Sentences about the transactions that are stuck or near their deadline, and about the swaps whose last step has
+    /// failed. It asks no node, and does not block.
+    #[doc(hidden)]
+    pub fn concerns(&self) -> Vec<String> {
+        let mut concerns = self.outbox.list();
+        let failures = self.failures.lock();
+        let failure = |(hash, error)| format!("A step of a swap has failed: {hash}: {error}");
+        concerns.extend(failures.iter().min().map(failure));
+        concerns
     }
 
     /// The hub's terms now.

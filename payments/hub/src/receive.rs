@@ -20,7 +20,7 @@ pub(crate) const FINAL_CLTV_DELTA: u16 = 144;
 pub(crate) const MIN_HTLC_BLOCKS_LEFT: u32 = 72;
 
 // The on-chain HTLC must time out before the Lightning HTLC, at 600 seconds a block. Otherwise, the shop could claim
-// the coins after the payer was refunded. The hub resends a dropped lock transaction while half of
+// the coins after the payer was refunded. The hub repeats a lock transaction while half of
 // `MIN_HTLC_BLOCKS_LEFT` remain, so that half must suffice.
 const _: () = assert!(LOCK_S < MIN_HTLC_BLOCKS_LEFT as u64 / 2 * 600);
 
@@ -72,6 +72,14 @@ pub struct Held {
     pub amount: Msat,
     /// The block height at which LDK fails the HTLC back.
     pub until: u32,
+}
+
+impl Held {
+    /// Whether a lock may still get into a block at this bitcoin height. After a later one, the receiver could claim
+    /// the coins when the Lightning payer has been refunded.
+    pub(crate) const fn allows_lock(&self, height: u32) -> bool {
+        self.until >= height.saturating_add(MIN_HTLC_BLOCKS_LEFT / 2)
+    }
 }
 
 /// The state of both chains, as the input of a decision.

@@ -4,7 +4,7 @@ use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use alloy_sol_types::{SolCall, SolValue, sol};
 use bitcoin::hashes::{Hash as _, sha256};
 use serde::{Deserialize, Serialize};
-use warpline_coin::{ChainNode, ChainNodeError, WEI_PER_SAT, gas::GasBudget};
+use warpline_coin::{ChainNode, ChainNodeError, WEI_PER_SAT, gas::GasBudget, outbox::Call};
 use warpline_contracts::SWAP_ADDRESS;
 use warpline_money::Msat;
 use warpline_primitives::Key;
@@ -103,44 +103,42 @@ pub(crate) fn states(
     Ok(found.into_iter().map(state).collect())
 }
 
-/// Locks coins of the account of `key`, which must be the payer.
-pub(crate) fn send_lock(node: &ChainNode, key: &Key, terms: &Terms) -> Result<(), ChainNodeError> {
-    let Terms { hash, claimant, amount, tip, deadline, .. } = *terms;
-    let call = lockCall { hash, claimant, deadline, tip }.abi_encode();
-    send(node, key, amount + tip, call)
+impl Terms {
+    /// The call with which the payer locks the coins.
+    pub(crate) fn lock_call(&self) -> Call {
+        let Self { hash, claimant, amount, tip, deadline, .. } = *self;
+        let input = lockCall { hash, claimant, deadline, tip }.abi_encode();
+        Call::new(SWAP_ADDRESS, amount + tip, input)
+    }
+
+    pub(crate) fn claim_call(&self, preimage: B256) -> Call {
+        let input = claimCall { preimage, terms: self.clone() }.abi_encode();
+        Call::new(SWAP_ADDRESS, U256::ZERO, input)
+    }
+
+    /// The call that returns the coins to the payer. Before the deadline, `key` must be that of the claimant.
+    pub(crate) fn refund_call(&self, node: &ChainNode, key: &Key) -> Result<Call, ChainNodeError> {
+        let signature = match key.address == self.claimant {
+            true => {
+                let chain_id = U256::from(node.chain_id()?);
+                let digest = keccak256((chain_id, SWAP_ADDRESS, self.id()).abi_encode());
+                Bytes::from(key.sign_hash(digest).as_bytes())
+            }
+            false => Bytes::new(),
+        };
+        let input = refundCall { terms: self.clone(), signature }.abi_encode();
+        Ok(Call::new(SWAP_ADDRESS, U256::ZERO, input))
+    }
 }
 
-/// Sends a claim from the account of `key`.
-pub(crate) fn send_claim(
-    node: &ChainNode,
-    key: &Key,
-    terms: &Terms,
-    preimage: [u8; 32],
-) -> Result<(), ChainNodeError> {
-    let call = claimCall { preimage: preimage.into(), terms: terms.clone() }.abi_encode();
-    send(node, key, U256::ZERO, call)
+/// Whether `call` goes to the contract. Its senders read the result from the contract's state.
+pub(crate) fn is_swap(call: &Call) -> bool {
+    call.to == SWAP_ADDRESS.into()
 }
 
-/// Returns the coins to the payer. Before the deadline, `key` must be that of the claimant.
-pub(crate) fn send_refund(
-    node: &ChainNode,
-    key: &Key,
-    terms: &Terms,
-) -> Result<(), ChainNodeError> {
-    let signature = match key.address == terms.claimant {
-        true => {
-            let chain_id = U256::from(node.chain_id()?);
-            let digest = keccak256((chain_id, SWAP_ADDRESS, terms.id()).abi_encode());
-            Bytes::from(key.sign_hash(digest).as_bytes())
-        }
-        false => Bytes::new(),
-    };
-    let call = refundCall { terms: terms.clone(), signature }.abi_encode();
-    send(node, key, U256::ZERO, call)
-}
-
-fn send(node: &ChainNode, key: &Key, value: U256, call: Vec<u8>) -> Result<(), ChainNodeError> {
-    node.send(key, SWAP_ADDRESS, value, call.into()).map(|_| ())
+/// The payment hash for which `call` locks coins.
+pub(crate) fn locked_by(call: &Call) -> Option<B256> {
+    lockCall::abi_decode(&call.input).ok().filter(|_| is_swap(call)).map(|it| it.hash)
 }
 
 /// What a lock costs the swap service. It uses about 46,000 gas, and creates a storage slot, which costs more since the

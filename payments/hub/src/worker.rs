@@ -5,21 +5,29 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::mpsc::{Receiver, RecvTimeoutError},
+    sync::{
+        Arc,
+        mpsc::{Receiver, RecvTimeoutError},
+    },
     time::{Duration, Instant},
 };
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use bitcoin::hashes::{Hash as _, sha256};
+use parking_lot::Mutex;
 use tokio::sync::watch;
-use warpline_coin::{Block, ChainNode, ChainNodeError};
+use warpline_coin::{
+    Block, ChainNode, ChainNodeError,
+    outbox::{Call, Calls, OutboxError},
+};
 use warpline_lightning::{LightningNode, SendLimits};
 use warpline_money::Msat;
 use warpline_primitives::Key;
-use warpline_till::{Lightning as _, Order, store::StoreError};
+use warpline_till::{Lightning as _, Order, intents::cause, store::StoreError};
 
 use crate::{
-    Hub, HubError, Receive as IncomingSwap, ReceiveState, Send as OutgoingSwap, SendState,
+    Hub, HubConfig, HubError, Receive as IncomingSwap, ReceiveState, Send as OutgoingSwap,
+    SendState,
     book::SwapStore,
     chain_state::ChainState,
     hub::record_outcome,
@@ -36,9 +44,10 @@ pub(crate) type Job = Box<dyn FnOnce(&mut SwapStore) -> Reply + Send>;
 /// The time between two polls of the chain while payments are in flight.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
-/// The hub repeats an action after this time, in case a transaction was dropped.
+/// The hub repeats an action after this time, in case it has ended without effect.
 const RESEND_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const OUTBOX_INTERVAL: Duration = Duration::from_millis(500);
 /// The most jobs in one group commit.
 const MAX_JOBS_PER_COMMIT: usize = 1_000;
 /// Expired invoices are kept for this time in seconds, because a payment can be in flight.
@@ -51,11 +60,19 @@ enum Task {
     Send(SendDuty),
 }
 
+/// The errors of the swaps whose last action has failed, by payment hash.
+pub(crate) type Failures = Arc<Mutex<HashMap<B256, String>>>;
+
 pub(crate) struct Worker {
     swaps: SwapStore,
     lightning: LightningNode,
     node: ChainNode,
     key: Key,
+    calls: Calls,
+    /// Whether the outbox had calls at `tended_at`.
+    has_calls: bool,
+    tended_at: Option<Instant>,
+    pub(crate) failures: Failures,
     /// The limit for all open payments to one account.
     max_per_account: Msat,
     locked: watch::Sender<()>,
@@ -72,16 +89,27 @@ impl Worker {
         swaps: SwapStore,
         lightning: LightningNode,
         node: ChainNode,
-        key: Key,
-        max_per_account: Msat,
+        calls: Calls,
+        HubConfig { key, max, .. }: HubConfig,
         locked: watch::Sender<()>,
     ) -> Self {
+        // A plain payment to the receiver of a swap is the gas for its first claim.
+        let locking = swaps.receives.values().filter(|it| it.lock().is_some());
+        let receivers: HashSet<_> = locking.map(|it| it.account).collect();
+        let calls = calls.taking_over(move |call| {
+            let is_gas = call.to.to().is_some_and(|it| receivers.contains(it));
+            swap::is_swap(call) || is_gas && call.input.is_empty()
+        });
         Self {
             swaps,
             lightning,
             node,
             key,
-            max_per_account,
+            calls,
+            has_calls: true,
+            tended_at: None,
+            failures: Failures::default(),
+            max_per_account: max,
             locked,
             last_actions: HashMap::new(),
             unsent: HashSet::new(),
@@ -96,6 +124,7 @@ impl Worker {
             let wait = match self.is_busy() {
                 true if was_failing => RETRY_INTERVAL,
                 true => POLL_INTERVAL,
+                false if self.has_calls => OUTBOX_INTERVAL,
                 false => CLEANUP_INTERVAL,
             };
             let first = match jobs.recv_timeout(wait) {
@@ -133,11 +162,20 @@ impl Worker {
 
     /// Reads the chain, advances the swaps, stores them, and performs their actions.
     fn poll(&mut self) -> Result<(), HubError> {
+        if self.tended_at.is_none_or(|it| it.elapsed() >= OUTBOX_INTERVAL) {
+            self.tended_at = Some(Instant::now());
+            match self.tend_outbox() {
+                // The swaps go on, because a preimage must reach Lightning in time.
+                Err(OutboxError::Node(error)) => tracing::debug!(%error, "transactions wait"),
+                tended => tended.map_err(cause::<HubError>)?,
+            }
+        }
         if self.cleaned_at.elapsed() >= CLEANUP_INTERVAL {
             self.cleaned_at = Instant::now();
             self.remove_expired()?;
         }
         if !self.is_busy() {
+            self.failures.lock().clear();
             return Ok(());
         }
         let tips = self.node.tips()?;
@@ -176,7 +214,35 @@ impl Worker {
                 });
             }
         }
+        // A failure ends when its swap needs no action any more.
+        let has_action = |hash: &B256| {
+            self.swaps.receives.get(hash).is_some_and(|it| chain.incoming_action(it).is_some())
+                || self.swaps.sends.get(hash).is_some_and(|it| chain.outgoing_action(it).is_some())
+        };
+        self.failures.lock().retain(|hash, _| has_action(hash));
         Ok(self.swaps.save()?)
+    }
+
+    /// Cancels the locks that must not reach a block any more, and then lets the outbox push the other calls.
+    fn tend_outbox(&mut self) -> Result<(), OutboxError> {
+        let pending = self.calls.pending()?;
+        self.has_calls = !pending.is_empty();
+        for (id, call) in pending {
+            let Some(hash) = swap::locked_by(&call) else { continue };
+            let height = self.lightning.ldk().status().current_best_block.height;
+            let is_wanted = self.swaps.receives.get(&hash).is_some_and(
+                |it| matches!(&it.state, ReceiveState::Locked(held, _) if held.allows_lock(height)),
+            );
+            if !is_wanted {
+                self.calls.cancel(id)?;
+            }
+        }
+        self.calls.poll()
+    }
+
+    /// Hands a call to the outbox, unless it has the call already. `deadline` is in Unix seconds.
+    fn send(&self, call: Call, deadline: Option<u64>) -> Result<(), HubError> {
+        self.calls.ensure(call, deadline).map(drop).map_err(cause)
     }
 
     /// The states of all locks after a block.
@@ -272,9 +338,13 @@ impl Worker {
             return;
         }
         let delay = match action(self) {
-            Ok(()) => RESEND_INTERVAL,
+            Ok(()) => {
+                self.failures.lock().remove(&hash);
+                RESEND_INTERVAL
+            }
             Err(error) => {
                 tracing::warn!(%error, payment = %hash, "the hub tries again");
+                self.failures.lock().insert(hash, error.to_string());
                 RETRY_INTERVAL
             }
         };
@@ -285,14 +355,17 @@ impl Worker {
         match action {
             Duty::Lock(terms) => {
                 // A new shop has no coins to pay for its first claim.
-                if !swap::can_claim(&self.node, receive.account)? {
-                    let coins = swap::claim_cost(&self.node)?;
-                    self.node.send(&self.key, receive.account, coins, Bytes::new())?;
+                let (lock, to) = (terms.lock_call(), receive.account.into());
+                let pending = self.calls.pending().map_err(cause::<HubError>)?;
+                if pending.iter().all(|(_, it)| it.to != to && *it != lock)
+                    && !swap::can_claim(&self.node, receive.account)?
+                {
+                    self.send(Call::new(to, swap::claim_cost(&self.node)?, Bytes::new()), None)?;
                 }
-                swap::send_lock(&self.node, &self.key, &terms)?;
+                self.send(lock, Some(terms.deadline_s()))?;
                 self.locked.send_replace(());
             }
-            Duty::Refund(terms) => swap::send_refund(&self.node, &self.key, &terms)?,
+            Duty::Refund(terms) => self.send(terms.refund_call(&self.node, &self.key)?, None)?,
             Duty::Take(preimage, amount) => self.lightning.take(preimage.0, amount)?,
             Duty::GiveBack => {
                 self.lightning.give_back(sha256::Hash::from_byte_array(receive.hash.0))?;
@@ -319,9 +392,9 @@ impl Worker {
                 record_outcome(&mut self.swaps, terms.hash, &attempt);
             }
             SendDuty::Claim(preimage) => {
-                swap::send_claim(&self.node, &self.key, terms, preimage.0)?;
+                self.send(terms.claim_call(preimage), Some(terms.deadline_s()))?;
             }
-            SendDuty::Refund => swap::send_refund(&self.node, &self.key, terms)?,
+            SendDuty::Refund => self.send(terms.refund_call(&self.node, &self.key)?, None)?,
         }
         Ok(())
     }

@@ -49,6 +49,8 @@ mod clock;
 mod destination;
 pub mod http;
 mod id;
+#[doc(hidden)]
+pub mod intents;
 mod ledger;
 mod options;
 mod policy;

@@ -21,6 +21,7 @@
 
 mod age;
 mod copy;
+mod outboxes;
 mod verified;
 mod version;
 
@@ -31,9 +32,11 @@ use std::{
     thread,
 };
 
+use parking_lot::Mutex;
 use redb::{Key, ReadTransaction, ReadableDatabase, ReadableTable, Table, WriteTransaction};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::{oneshot, watch};
+use warpline_coin::outbox::Concerns;
 use warpline_format::Newer;
 
 pub use self::{
@@ -161,6 +164,7 @@ pub struct Store {
     /// Closed when the writer ends.
     ended: watch::Receiver<()>,
     damage_signal: verified::DamageSignal,
+    outboxes: Arc<Mutex<Vec<Concerns>>>,
 }
 
 impl Store {
@@ -182,7 +186,14 @@ impl Store {
             drop(writer);
             drop(running);
         });
-        let store = Self { database, path: path.into(), jobs, ended, damage_signal };
+        let store = Self {
+            database,
+            path: path.into(),
+            jobs,
+            ended,
+            damage_signal,
+            outboxes: Arc::default(),
+        };
         let file = Arc::clone(&store.path);
         let age = store.write_blocking(move |transaction| age::increment(transaction, &file))?;
         // Only after the commit: a sidecar that is ahead after a crash would reject this database.

@@ -17,11 +17,12 @@ use tokio::{
     task::spawn_blocking,
     time::{sleep, timeout},
 };
-use warpline_coin::ChainNode;
+use warpline_coin::{ChainNode, outbox::Calls};
 use warpline_money::Msat;
 use warpline_primitives::Key;
 use warpline_till::{
     LightningPayment, Shop,
+    intents::cause,
     store::{self, Store, StoreError},
 };
 
@@ -40,7 +41,7 @@ pub(crate) const MAX_AT_RISK: Msat = Msat::from_sat(1_000_000);
 /// The poll interval while claims are open.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// A claim is sent again after this time.
+/// A claim is sent again after this time, if its transaction has ended without effect.
 const RESEND_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -95,6 +96,7 @@ impl Claim {
 pub(super) struct Claims {
     node: ChainNode,
     key: Key,
+    calls: Calls,
     store: Store,
     open: Mutex<HashMap<B256, OpenClaim>>,
     wakeup: Notify,
@@ -106,10 +108,17 @@ struct OpenClaim {
     /// Whether the claim is on the disk. Only then, the preimage may be revealed.
     is_revealed: bool,
     resend_at: Instant,
+    /// Why the outbox did not get the claim at the last attempt.
+    failure: Option<String>,
 }
 
 impl Claims {
-    pub(super) fn open(node: ChainNode, key: Key, store: Store) -> Result<Self, StoreError> {
+    pub(super) fn open(
+        node: ChainNode,
+        key: Key,
+        calls: Calls,
+        store: Store,
+    ) -> Result<Self, StoreError> {
         store.write_blocking(|transaction| {
             transaction.open_table(CLAIMS)?;
             Ok(())
@@ -118,10 +127,11 @@ impl Claims {
         for entry in store.read()?.open_table(CLAIMS)?.iter()? {
             let (hash, claim) = entry?;
             let claim = store::decode(claim.value(), "claims")?;
-            let claim = OpenClaim { claim, is_revealed: true, resend_at: Instant::now() };
+            let claim =
+                OpenClaim { claim, is_revealed: true, resend_at: Instant::now(), failure: None };
             open.insert(hash.value().into(), claim);
         }
-        Ok(Self { node, key, store, open: Mutex::new(open), wakeup: Notify::new() })
+        Ok(Self { node, key, calls, store, open: Mutex::new(open), wakeup: Notify::new() })
     }
 
     /// Adds a claim. Returns whether it is new.
@@ -130,10 +140,26 @@ impl Claims {
         let hash = claim.terms.hash;
         let is_new = !open.contains_key(&hash);
         if is_new {
-            open.insert(hash, OpenClaim { claim, is_revealed: false, resend_at: Instant::now() });
+            open.insert(
+                hash,
+                OpenClaim { claim, is_revealed: false, resend_at: Instant::now(), failure: None },
+            );
             self.wakeup.notify_one();
         }
         is_new
+    }
+
+    /// Names a claim that the outbox lacks. The outbox reports those that it has.
+    pub(super) fn warning(&self) -> Option<String> {
+        let open = self.open.lock();
+        let failure = open.values().filter_map(|it| it.failure.as_ref()).min()?;
+        Some(format!("The shop cannot claim the coins of a Lightning payment: {failure}"))
+    }
+
+    fn set_failure(&self, hash: B256, failure: Option<String>) {
+        if let Some(open) = self.open.lock().get_mut(&hash) {
+            open.failure = failure;
+        }
     }
 
     /// Claims coins, and reports them to `shop`, until the task is cancelled.
@@ -167,7 +193,7 @@ impl Claims {
         let value = |it: &OpenClaim| it.claim.terms.value();
         let mut at_risk: Msat = open.iter().filter(|it| it.is_revealed).map(value).sum();
         let mut due = Vec::new();
-        for (OpenClaim { claim, is_revealed, resend_at }, lock) in open.into_iter().zip(locks) {
+        for (OpenClaim { claim, is_revealed, resend_at, .. }, lock) in open.into_iter().zip(locks) {
             let hash = claim.terms.payment_hash();
             // A claim that misses the deadline reveals the preimage without getting the coins. So a new claim is
             // checked against the current time. After the reveal, only a finalized block ends the claim.
@@ -200,16 +226,22 @@ impl Claims {
 
     /// Stores claims, and then sends them. In the other order, a crash could leave a received
     /// payment unbooked.
-    async fn claim(&self, due: Vec<(Claim, bool)>) -> Result<(), HubClientError> {
+    async fn claim(&self, mut due: Vec<(Claim, bool)>) -> Result<(), HubClientError> {
         if due.is_empty() {
             return Ok(());
         }
         let (node, key) = (self.node.clone(), self.key);
         // Check the balance without `eth_estimateGas`, which would reveal the preimage.
-        if !run_blocking(move || Ok(swap::can_claim(&node, key.address)?)).await? {
+        // A revealed claim has nothing to hide, and the outbox fits its fee to the balance.
+        if due.iter().any(|(_, is_revealed)| !is_revealed)
+            && !run_blocking(move || Ok(swap::can_claim(&node, key.address)?)).await?
+        {
             tracing::warn!(account = %key.address, "the account has no coins to pay for a claim");
+            for (claim, _) in due.extract_if(.., |(_, is_revealed)| !*is_revealed) {
+                let failure = format!("send coins for gas to its account {}", key.address);
+                self.set_failure(claim.terms.hash, Some(failure));
+            }
             sleep(RETRY_INTERVAL).await;
-            return Ok(());
         }
         let new: Vec<Claim> = due
             .iter()
@@ -224,12 +256,16 @@ impl Claims {
             self.store.write(write).await?;
         }
         for (claim, _) in due {
-            let (node, hash) = (self.node.clone(), claim.terms.hash);
+            let (calls, hash) = (self.calls.clone(), claim.terms.hash);
             if let Some(open) = self.open.lock().get_mut(&hash) {
                 (open.is_revealed, open.resend_at) = (true, Instant::now() + RESEND_INTERVAL);
             }
-            let Claim { terms, preimage, .. } = claim;
-            run_blocking(move || Ok(swap::send_claim(&node, &key, &terms, preimage.0)?)).await?;
+            let (call, deadline) =
+                (claim.terms.claim_call(claim.preimage), claim.terms.deadline_s());
+            let sent =
+                run_blocking(move || calls.ensure(call, Some(deadline)).map_err(cause)).await;
+            self.set_failure(hash, sent.as_ref().err().map(ToString::to_string));
+            sent?;
         }
         Ok(())
     }

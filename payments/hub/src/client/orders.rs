@@ -8,96 +8,57 @@
 //! order twice.
 
 use std::{
-    collections::HashSet,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use alloy_primitives::{Address, Bytes, U256};
 use bitcoin::hashes::{Hash as _, sha256};
 use parking_lot::Mutex;
-use redb::{ReadableTable as _, TableDefinition};
-use serde::{Deserialize, Serialize};
 use tokio::{task::spawn_blocking, time::sleep};
-use warpline_coin::{ChainNodeError, SignedTransaction};
+use warpline_coin::{
+    ChainNode, ChainNodeError, Fate,
+    outbox::{Call, Depth, Intent, Outbox, OutboxError},
+};
 use warpline_lightning::{ldk_node::lightning_invoice::Bolt11Invoice, resolve_coded};
 use warpline_money::Msat;
+use warpline_primitives::Key;
 use warpline_till::{
     Attempt, Balance, Later, Order, Outcome, Problem, Shop, Wallet,
-    store::{self, Store, StoreError},
+    intents::cause,
+    store::{Store, StoreError},
 };
 
-use super::{HubClient, HubClientError, Inner};
+use super::{
+    HubClient, HubClientError, Inner,
+    plans::{Plan, Plans},
+};
 use crate::{
     api,
     send::{LOCK_S, SHORT_LOCK_S},
     swap::{self, Lock, Terms, in_msat, in_wei},
 };
 
-const TABLE_NAME: &str = "orders by the hub";
-/// How the shop pays its orders.
-const PLANS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(TABLE_NAME);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BALANCE_REFRESH_INTERVAL: Duration = Duration::from_secs(2);
-/// The time after which a transaction without a block is sent again.
+/// The time after which the shop repeats a step of a swap that has had no effect.
 const RESEND_INTERVAL: Duration = Duration::from_secs(10);
 /// The error with which older hubs reject a longer timelock.
 const ONLY_SHORT_LOCKS: &str = "must be locked for 48 hours";
 
-/// How the shop pays an order.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Plan {
-    /// The hub pays the Lightning invoice, and gets locked coins.
-    Hub(api::Order),
-    /// A transaction pays an account on the chain.
-    Direct(SignedTransaction),
-}
-
 /// The orders of a shop.
 pub(super) struct Orders {
-    store: Store,
-    /// The orders in flight.
-    open: Mutex<HashSet<sha256::Hash>>,
+    plans: Arc<Plans>,
+    /// Follows the direct payments.
+    outbox: Outbox,
     balance: Mutex<Balance>,
 }
 
 impl Orders {
-    pub(super) fn open(store: Store) -> Result<Self, StoreError> {
-        store.write_blocking(|transaction| {
-            transaction.open_table(PLANS)?;
-            Ok(())
-        })?;
-        Ok(Self { store, open: Mutex::default(), balance: Mutex::default() })
-    }
-
-    fn plan(&self, id: sha256::Hash) -> Result<Option<Plan>, StoreError> {
-        store::get(&self.store.read()?.open_table(PLANS)?, TABLE_NAME, id.to_byte_array())
-    }
-
-    /// Whether another order has this transaction.
-    fn contains_transaction(&self, transaction: &SignedTransaction) -> Result<bool, StoreError> {
-        for entry in self.store.read()?.open_table(PLANS)?.iter()? {
-            if let Ok(Plan::Direct(known)) = store::decode(entry?.1.value(), TABLE_NAME)
-                && known.hash == transaction.hash
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Stores a plan durably, or removes it.
-    fn set(&self, id: sha256::Hash, plan: Option<Plan>) -> Result<(), StoreError> {
-        self.store.write_blocking(move |transaction| {
-            let mut table = transaction.open_table(PLANS)?;
-            match plan {
-                Some(plan) => store::put(&mut table, TABLE_NAME, id.to_byte_array(), &plan),
-                None => {
-                    table.remove(id.to_byte_array())?;
-                    Ok(())
-                }
-            }
-        })
+    pub(super) fn open(node: ChainNode, key: Key, store: Store) -> Result<Self, StoreError> {
+        let plans = Arc::new(Plans::open(store)?);
+        let outbox = Outbox::new(node, key, Arc::clone(&plans) as _);
+        Ok(Self { plans, outbox, balance: Mutex::default() })
     }
 }
 
@@ -110,7 +71,7 @@ impl HubClient {
                 refreshed_at = Some(Instant::now());
                 self.refresh().await;
             }
-            let open: Vec<_> = self.inner.orders.open.lock().iter().copied().collect();
+            let open: Vec<_> = self.inner.orders.plans.open.lock().keys().copied().collect();
             let should_resend = !open.is_empty() && sent_at.elapsed() >= RESEND_INTERVAL;
             if should_resend {
                 sent_at = Instant::now();
@@ -124,7 +85,7 @@ impl HubClient {
                             tracing::error!(%error, order = %id, "cannot record a payment");
                             continue;
                         }
-                        self.inner.orders.open.lock().remove(&id);
+                        self.inner.orders.plans.open.lock().remove(&id);
                     }
                     Ok(Ok(Attempt::Pending)) => {}
                     Ok(Err(error)) => tracing::warn!(%error, order = %id, "a payment waits"),
@@ -161,7 +122,7 @@ impl HubClient {
 
     /// Starts to pay an order. The shop has sent nothing for it before.
     fn start(&self, order: &Order, max_fee: Msat) -> Result<Attempt, HubClientError> {
-        let Inner { node, key, orders, .. } = &*self.inner;
+        let Inner { node, key, calls, orders, .. } = &*self.inner;
         let failed = |problem: String| Ok(Attempt::Ended(Outcome::Failed { problem }));
         if let Ok(to) = order.request.parse::<Address>() {
             if warpline_coin::issued::tag(to).is_some() {
@@ -171,19 +132,15 @@ impl HubClient {
             if fee > max_fee {
                 return failed(format!("The chain asks for a fee of {fee}."));
             }
-            let persist = |transaction: &SignedTransaction| {
-                // If the mempool has dropped the transaction of an order with the same receiver and amount, this one
-                // gets the same nonce and hash, and one receipt would end both orders. So rebroadcast it for the other
-                // order. A retry of this order then gets the next nonce.
-                if orders.contains_transaction(transaction)? {
-                    node.submit(transaction)?;
-                    let message = "an equal payment goes first".to_owned();
-                    return Err(HubClientError::Refused(message));
+            let persist = |intent: Intent| {
+                // A node that lags could name a used nonce, and one receipt would end two orders.
+                if orders.plans.contains(&intent.signed)? {
+                    return Err(HubClientError::Refused("an equal payment goes first".to_owned()));
                 }
-                orders.set(order.id, Some(Plan::Direct(transaction.clone())))?;
-                Ok::<_, HubClientError>(())
+                Ok(orders.plans.set(order.id, Some(Plan::Payment(intent)))?)
             };
-            let sent = node.send_after(key, to, in_wei(order.amount), Bytes::new(), persist);
+            let sent =
+                orders.outbox.send(Call::new(to, in_wei(order.amount), Bytes::new()), persist);
             return match sent {
                 Err(HubClientError::Chain(ChainNodeError::Refused {
                     method: "eth_estimateGas",
@@ -218,53 +175,39 @@ impl HubClient {
             Err(HubClientError::Refused(problem)) => return failed(problem),
             answer => answer?,
         }
-        orders.set(order.id, Some(Plan::Hub(swap_request.clone())))?;
-        match swap::send_lock(node, key, &swap_request.terms) {
+        orders.plans.set(order.id, Some(Plan::Hub(swap_request.clone())))?;
+        match calls.ensure(swap_request.terms.lock_call(), None) {
             // Nothing was sent.
-            Err(ChainNodeError::Refused { method: "eth_estimateGas", message, .. }) => {
-                orders.set(order.id, None)?;
+            Err(OutboxError::Node(ChainNodeError::Refused {
+                method: "eth_estimateGas",
+                message,
+                ..
+            })) => {
+                orders.plans.set(order.id, None)?;
                 failed(message)
             }
-            sent => {
-                sent?;
-                Ok(Attempt::Pending)
-            }
+            sent => sent.map(|_| Attempt::Pending).map_err(cause),
         }
     }
 
-    /// Checks the status of an order. With `should_resend`, an unconfirmed transaction is sent again.
+    /// Checks the status of an order. With `should_resend`, a swap repeats a step that has had no effect.
     fn poll_order(&self, id: sha256::Hash, should_resend: bool) -> Result<Attempt, HubClientError> {
-        let Inner { node, key, orders, .. } = &*self.inner;
-        match orders.plan(id)? {
-            None => Ok(Attempt::Pending),
-            Some(Plan::Direct(transaction)) => {
-                // Read the nonce before the receipt. In the other order, a transaction that is
-                // mined in between would count as replaced, and be paid again.
-                let next_nonce = node.transactions_of(key.address, node.settled_tag()?)?;
-                let Some(receipt) = node.receipt(transaction.hash)? else {
-                    if next_nonce > transaction.nonce {
-                        // Another transaction has used its nonce.
-                        let problem = "The payment was not sent. Try again.".to_owned();
-                        return Ok(Attempt::Ended(Outcome::Failed { problem }));
-                    }
-                    if should_resend {
-                        node.submit(&transaction)?;
-                    }
-                    return Ok(Attempt::Pending);
-                };
-                if next_nonce <= transaction.nonce {
-                    return Ok(Attempt::Pending);
-                }
-                Ok(Attempt::Ended(match receipt.has_succeeded() {
-                    true => {
-                        let fee = in_msat(receipt.fee());
-                        Outcome::Paid { fee, preimage: transaction.hash.0 }
-                    }
-                    false => Outcome::Failed { problem: "The account refuses coins.".to_owned() },
-                }))
-            }
-            Some(Plan::Hub(swap_request)) => self.poll_swap(&swap_request, should_resend),
+        let Orders { plans, outbox, .. } = &self.inner.orders;
+        if let Some(Plan::Hub(swap_request)) = plans.plan(id)? {
+            return self.poll_swap(&swap_request, should_resend);
         }
+        let failed =
+            |problem: &str| Attempt::Ended(Outcome::Failed { problem: problem.to_owned() });
+        let fate = outbox.wait(id.to_byte_array().into(), Depth::Settled, Duration::ZERO);
+        Ok(match fate.map_err(cause::<HubClientError>)? {
+            Fate::Included(receipt) if receipt.has_succeeded() => {
+                let (fee, preimage) = (in_msat(receipt.fee()), receipt.transaction_hash.0);
+                Attempt::Ended(Outcome::Paid { fee, preimage })
+            }
+            Fate::Included(_) => failed("The account refuses coins."),
+            Fate::Replaced => failed("The payment was not sent. Try again."),
+            Fate::Pending | Fate::Refused(_) => Attempt::Pending,
+        })
     }
 
     fn poll_swap(
@@ -272,7 +215,7 @@ impl HubClient {
         swap_request: &api::Order,
         should_resend: bool,
     ) -> Result<Attempt, HubClientError> {
-        let Inner { node, key, .. } = &*self.inner;
+        let Inner { node, key, calls, .. } = &*self.inner;
         let terms = &swap_request.terms;
         let block = node.newest()?;
         let has_timed_out = block.timestamp.to::<u64>() >= terms.deadline_s();
@@ -291,12 +234,24 @@ impl HubClient {
             Lock::Refunded => failed(),
             Lock::Unknown if has_timed_out => failed(),
             Lock::Locked if has_timed_out && should_resend => {
-                swap::send_refund(node, key, terms)?;
+                calls
+                    .ensure(terms.refund_call(node, key)?, None)
+                    .map_err(cause::<HubClientError>)?;
                 Attempt::Pending
             }
             Lock::Unknown if should_resend => {
-                self.post::<()>("/v1/send", swap_request)?;
-                swap::send_lock(node, key, terms)?;
+                let (lock, answer) = (terms.lock_call(), self.post::<()>("/v1/send", swap_request));
+                match answer {
+                    Ok(()) => calls.ensure(lock, None).map(drop),
+                    // The hub would not pay, and the coins would stay locked until the deadline.
+                    Err(HubClientError::Refused(_)) => calls.pending().and_then(|pending| {
+                        let mut locks = pending.iter().filter(|(_, it)| *it == lock);
+                        locks.try_for_each(|(id, _)| calls.cancel(*id))
+                    }),
+                    Err(_) => Ok(()),
+                }
+                .map_err(cause::<HubClientError>)?;
+                answer?;
                 Attempt::Pending
             }
             _ => Attempt::Pending,
@@ -351,7 +306,7 @@ impl Wallet for HubClient {
         let (client, order) = (self.clone(), order.clone());
         Box::pin(async move {
             let id = order.id;
-            let pay = move || match client.inner.orders.plan(order.id)? {
+            let pay = move || match client.inner.orders.plans.plan(order.id)? {
                 Some(_) => client.poll_order(order.id, false),
                 // The plan is stored before anything is sent, so nothing was sent.
                 None => client.start(&order, max_fee),
@@ -363,7 +318,7 @@ impl Wallet for HubClient {
                 Ok(Err(error)) => tracing::warn!(%error, order = %id, "a payment waits"),
                 Err(panic) => tracing::error!(%panic, order = %id, "a payment waits"),
             }
-            self.inner.orders.open.lock().insert(id);
+            self.inner.orders.plans.open.lock().insert(id, max_fee);
             Attempt::Pending
         })
     }

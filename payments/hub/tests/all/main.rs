@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a failure ends the test")]
 
 mod contract;
+mod fees;
 mod interface;
 mod orders;
 mod simulation;

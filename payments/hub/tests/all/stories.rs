@@ -45,7 +45,7 @@ async fn a_shop_without_channels_or_coins_pays_and_is_paid_by_lightning() {
     let text = Bolt11InvoiceDescription::Direct(text);
     let customer = world.network.customer().ldk();
     let invoice = customer.bolt11_payment().receive(10_000_000, &text, 3_600).unwrap();
-    let end = pay(&world, &invoice.to_string()).await;
+    let end = pay(&world, &invoice.to_string(), None).await;
     let Outcome::Paid { fee, preimage } = end else { panic!("{end:?}") };
     assert!((Msat::from_sat(40)..Msat::from_sat(50)).contains(&fee), "{fee}");
     assert_eq!(sha256::Hash::hash(&preimage), *invoice.payment_hash());
@@ -62,7 +62,7 @@ async fn a_shop_without_channels_or_coins_pays_and_is_paid_by_lightning() {
         .amount_milli_satoshis(5_000_000)
         .build_signed(|message| Secp256k1::new().sign_ecdsa_recoverable(message, &secret))
         .unwrap();
-    let end = pay(&world, &nowhere.to_string()).await;
+    let end = pay(&world, &nowhere.to_string(), None).await;
     assert!(end.is_failure(), "{end:?}");
     let left = world.coins(world.account).await;
     let sent = coins.minus(left);
@@ -136,15 +136,15 @@ async fn the_hub_pays_over_a_route_with_long_delays() {
         }
     };
     let end = tokio::select! {
-        end = pay(&world, &invoice) => end,
+        end = pay(&world, &invoice, None) => end,
         end = take => end,
     };
     assert!(matches!(end, Outcome::Paid { preimage: it, .. } if it == preimage), "{end:?}");
 }
 
 /// Pays an invoice with the shop's coins, and waits for the end.
-async fn pay(world: &World, invoice: &str) -> Outcome {
-    let order = world.client.resolve(invoice, None).await.unwrap();
+pub(crate) async fn pay(world: &World, to: &str, amount: Option<Msat>) -> Outcome {
+    let order = world.client.resolve(to, amount).await.unwrap();
     let max_fee = Msat::from_sat(100);
     let mut attempt = world.client.pay(&order, max_fee, true).await;
     loop {

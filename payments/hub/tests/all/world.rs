@@ -55,6 +55,7 @@ pub(crate) fn key(byte: u8) -> Key {
 pub(crate) struct World {
     pub(crate) shop: Shop,
     pub(crate) client: HubClient,
+    pub(crate) hub: Hub,
     pub(crate) routes: axum::Router,
     pub(crate) node: ChainNode,
     pub(crate) network: LocalNetwork,
@@ -74,11 +75,16 @@ impl World {
     }
 
     pub(crate) async fn with_genesis(edit: fn(&mut serde_json::Value)) -> Self {
+        let (stop, node, _) = start_edited_chain(edit).await;
+        Self::on(node, Some(stop)).await
+    }
+
+    /// `stop` ends the chain.
+    pub(crate) async fn on(node: ChainNode, stop: Option<oneshot::Sender<()>>) -> Self {
         warpline_testkit::set_deadline();
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         let network = LocalNetwork::start(path).await.unwrap();
-        let (stop, node, _) = start_edited_chain(edit).await;
         let store = Store::open(&path.join("hub.redb")).unwrap();
         let lightning = start_lightning(path, &network, store.clone()).await;
         let (hub_node, opened) = (node.clone(), lightning.clone());
@@ -86,7 +92,7 @@ impl World {
         let hub = run(move || Hub::open(config, opened, hub_node, store).unwrap()).await;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let (worker, routes) = (hub.clone(), routes(hub));
+        let (worker, routes) = (hub.clone(), routes(hub.clone()));
         let server = axum::serve(listener, routes.clone());
 
         let store = open_store(path).unwrap();
@@ -117,6 +123,7 @@ impl World {
         Self {
             shop,
             client,
+            hub,
             routes,
             node,
             network,
@@ -124,7 +131,7 @@ impl World {
             ahead,
             lightning,
             tasks,
-            stop: Some(stop),
+            stop,
             _directory: directory,
         }
     }
@@ -171,7 +178,7 @@ impl Drop for World {
         self.tasks.iter().for_each(JoinHandle::abort);
         // This fails only if the node has stopped already.
         let _ = self.lightning.ldk().stop();
-        let _ = self.stop.take().unwrap().send(());
+        let _ = self.stop.take().map(|it| it.send(()));
     }
 }
 

@@ -34,6 +34,7 @@ impl Shop {
             )
         }));
         health.warnings.extend(self.sponsor().and_then(crate::sponsor::Sponsor::warning));
+        health.warnings.extend(self.store().outbox_concerns());
         if let Some(lightning) = self.lightning() {
             health.problems.extend(lightning.problem());
             health.warnings.extend(lightning.warnings());
