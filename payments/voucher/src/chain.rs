@@ -3,23 +3,28 @@
 //! The paywall is paid through one-way payment channels. A *claim* redeems payers' signed totals in the contract, and
 //! `settle` then transfers the tokens to the seller. A payer can withdraw the unclaimed rest after a delay.
 
-use std::time::{Duration, Instant};
+use std::{io, time::Duration};
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_sol_types::{SolCall, sol};
 use serde::{Deserialize, Serialize};
 use warpline_coin::{
-    Bid, ChainNode, ChainNodeError, Receipt, SignedTransaction, gas::GasBudget,
+    ChainNode, ChainNodeError, Fate, Receipt,
+    gas::GasBudget,
     issued::IssuedMoney::transferCall,
+    outbox::{Call, Calls, Depth, OutboxError},
 };
 use warpline_contracts::{CHANNELS_ADDRESS, SAT_ADDRESS};
 use warpline_money::Msat;
 use warpline_primitives::Key;
-use warpline_till::{Clock, sponsor::Sponsor, store::Store};
+use warpline_till::{Clock, intents, sponsor::Sponsor, store::Store};
 
 use crate::abi::{
     ChannelConfig,
-    Channels::{channelsCall, multicallCall, pendingWithdrawalsCall, refundNonceCall, settleCall},
+    Channels::{
+        channelsCall, claimWithSignatureCall, multicallCall, pendingWithdrawalsCall,
+        refundNonceCall, settleCall,
+    },
 };
 
 sol! {
@@ -28,8 +33,6 @@ sol! {
 
 /// How long a transaction can wait for its block.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often a pending transaction is considered for a fee bump.
-const FEE_BUMP_INTERVAL: Duration = Duration::from_secs(3);
 /// The most channels in one contract call.
 pub(crate) const MAX_CHANNELS_PER_CALL: usize = 100;
 
@@ -41,6 +44,7 @@ pub struct Chain {
     node: ChainNode,
     id: u64,
     key: Key,
+    calls: Calls,
     pub(crate) has_channels: bool,
 }
 
@@ -59,6 +63,30 @@ pub enum ChainError {
     /// The transaction is in a block, but has changed nothing.
     #[error("the transaction {0} has failed")]
     Failed(B256),
+}
+
+/// Why a transaction has no receipt of success.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SendError {
+    #[error(transparent)]
+    Chain(ChainError),
+    #[error(transparent)]
+    Store(io::Error),
+}
+
+impl From<ChainNodeError> for SendError {
+    fn from(error: ChainNodeError) -> Self {
+        Self::Chain(error.into())
+    }
+}
+
+impl From<OutboxError> for SendError {
+    fn from(error: OutboxError) -> Self {
+        match error {
+            OutboxError::Node(error) => error.into(),
+            OutboxError::Store(fault) => Self::Store(io::Error::other(fault)),
+        }
+    }
 }
 
 /// What the chain knows about a channel. Amounts are in the token's smallest unit.
@@ -94,14 +122,47 @@ impl Chain {
         for address in [CHANNELS_ADDRESS, SAT_ADDRESS] {
             node.require(address)?;
         }
-        Ok(Self { node, id, key, has_channels: true })
+        Ok(Self::new(node, id, key, true))
     }
 
     /// Connects to a chain without the channel contracts. The paywall then accepts only signed
     /// transfers.
     #[doc(hidden)]
     pub fn without_channels(node: ChainNode, key: Key) -> Result<Self, ChainError> {
-        Ok(Self { id: node.chain_id()?, node, key, has_channels: false })
+        let id = node.chain_id()?;
+        Ok(Self::new(node, id, key, false))
+    }
+
+    fn new(node: ChainNode, id: u64, key: Key, has_channels: bool) -> Self {
+        let calls = Calls::in_memory(node.clone(), key).taking_over(is_claim);
+        Self { node, id, key, calls, has_channels }
+    }
+
+    /// Keeps the pending claims in a shop's database, and books their fees there.
+    pub(crate) fn with_store(self, store: &Store, clock: Clock) -> Self {
+        let calls = intents::calls(store, clock, (self.node.clone(), self.key), Some("vouchers"));
+        Self { calls: calls.taking_over(is_claim), ..self }
+    }
+
+    /// Raises the fees of pending claims, and ends the final ones. Returns whether some are left.
+    pub(crate) fn poll(&self) -> Result<bool, OutboxError> {
+        self.calls.poll()?;
+        Ok(!self.calls.pending()?.is_empty())
+    }
+
+    /// Waits for the pending claims of an earlier attempt. A second claim of the same vouchers would only cost gas.
+    pub(crate) fn await_claims(&self, deadline: Option<u64>) -> Result<Vec<Receipt>, SendError> {
+        let mut receipts = Vec::new();
+        for (_, call) in self.calls.pending()?.into_iter().filter(|(_, it)| is_claim(it)) {
+            match self.execute(call, deadline) {
+                // The next claim can take the nonce of a refused one.
+                Err(SendError::Chain(
+                    ChainError::Failed(_) | ChainError::Node(ChainNodeError::Refused { .. }),
+                )) => {}
+                receipt => receipts.push(receipt?),
+            }
+        }
+        Ok(receipts)
     }
 
     /// The chain id.
@@ -182,11 +243,11 @@ impl Chain {
         &self,
         receiver: Address,
         token: Address,
-    ) -> Result<Option<Receipt>, ChainError> {
+    ) -> Result<Option<Receipt>, SendError> {
         let at = self.node.newest()?.hash;
         let totals = self.node.view(CHANNELS_ADDRESS, &receiversCall { receiver, token }, at)?;
         (totals.claimed > totals.settled)
-            .then(|| self.send(&settleCall { receiver, token }))
+            .then(|| self.send(&settleCall { receiver, token }, None))
             .transpose()
     }
 
@@ -206,41 +267,40 @@ impl Chain {
     }
 
     /// Calls a function of the contract in a transaction, and waits until it is in a block. It sends
-    /// nothing if the call would fail.
-    pub(crate) fn send(&self, call: &impl SolCall) -> Result<Receipt, ChainError> {
-        let input = Bytes::from(call.abi_encode());
-        let (mut attempts, start) = (Vec::new(), Instant::now());
-        let record = |it: &SignedTransaction| {
-            attempts.push(it.clone());
-            Ok::<_, ChainNodeError>(())
-        };
-        let mut newest =
-            self.node.send_after(&self.key, CHANNELS_ADDRESS, U256::ZERO, input, record)?;
-
-        while start.elapsed() < CONFIRMATION_TIMEOUT {
-            for attempt in &attempts {
-                match self.node.wait(
-                    attempt.hash,
-                    if attempt.hash == newest { FEE_BUMP_INTERVAL } else { Duration::ZERO },
-                )? {
-                    Some(receipt) if receipt.has_succeeded() => return Ok(receipt),
-                    Some(_) => return Err(ChainError::Failed(attempt.hash)),
-                    None => {}
-                }
-            }
-            // Bump the fee to the current price, because a stuck claim blocks all later nonces of
-            // the account.
-            let limit = self.node.funds(self.key.address)?;
-            if let Bid::Higher(new) =
-                self.node.outbid(&self.key, &attempts[attempts.len() - 1], limit)?
-                && let Ok(hash) = self.node.submit(&new)
-            {
-                newest = hash;
-                attempts.push(new);
-            }
-        }
-        Err(ChainError::Waiting(newest))
+    /// nothing if the call would fail. `deadline` is in Unix seconds.
+    pub(crate) fn send(
+        &self,
+        call: &impl SolCall,
+        deadline: Option<u64>,
+    ) -> Result<Receipt, SendError> {
+        self.execute(Call::new(CHANNELS_ADDRESS, U256::ZERO, call.abi_encode()), deadline)
     }
+
+    fn execute(&self, call: Call, deadline: Option<u64>) -> Result<Receipt, SendError> {
+        let id = self.calls.ensure(call, deadline)?;
+        Err(SendError::Chain(match self.calls.wait(id, Depth::Settled, CONFIRMATION_TIMEOUT)? {
+            Fate::Included(receipt) if receipt.has_succeeded() => return Ok(receipt),
+            Fate::Included(receipt) => ChainError::Failed(receipt.transaction_hash),
+            Fate::Replaced => ChainError::Failed(id),
+            Fate::Pending => ChainError::Waiting(id),
+            Fate::Refused(message) => {
+                let (method, reason) = ("eth_sendRawTransaction", Bytes::new());
+                ChainNodeError::Refused { method, message, reason }.into()
+            }
+        }))
+    }
+}
+
+/// Whether `call` claims or settles, and does nothing else. The calls that the shop sends for payers do more.
+fn is_claim(call: &Call) -> bool {
+    let is_part = |input: &Bytes| {
+        [claimWithSignatureCall::SELECTOR, settleCall::SELECTOR]
+            .iter()
+            .any(|it| input.starts_with(it))
+    };
+    let parts = multicallCall::abi_decode(&call.input).map(|it| it.data);
+    call.to == CHANNELS_ADDRESS.into()
+        && parts.map_or(is_part(&call.input), |it| it.iter().all(is_part))
 }
 
 fn decode<C: SolCall>(answer: &Bytes) -> Result<C::Return, ChainError> {

@@ -28,7 +28,7 @@ use crate::{
         Channels::{claimWithSignatureCall, multicallCall, settleCall},
         ClaimBatch, ClaimEntry, ClaimedVoucher, VoucherClaim, domain,
     },
-    chain::{MAX_CHANNELS_PER_CALL, OnChainState},
+    chain::{MAX_CHANNELS_PER_CALL, OnChainState, SendError},
     channel::Channel,
 };
 
@@ -67,6 +67,15 @@ pub enum ClaimsError {
     /// The chain refuses the claims.
     #[error(transparent)]
     Chain(#[from] ChainError),
+}
+
+impl From<SendError> for ClaimsError {
+    fn from(error: SendError) -> Self {
+        match error {
+            SendError::Chain(error) => error.into(),
+            SendError::Store(error) => error.into(),
+        }
+    }
 }
 
 impl Claims {
@@ -144,11 +153,22 @@ impl Claims {
             let owed = |claim: &VoucherClaim, state: &OnChainState| {
                 claim.totalClaimed.min(state.balance).saturating_sub(state.claimed)
             };
-            let states = chain.channel_states(&ids)?;
-            let mut states = claims.iter().zip(&states);
-            if !states.any(|(claim, state)| is_due(owed(claim, state), state.leaving)) {
-                continue;
-            }
+            // The deadline of the call, if it is due: the time at which the first payer can withdraw.
+            let due = || {
+                let states = chain.channel_states(&ids)?;
+                let states = || claims.iter().zip(&states);
+                let deadlines =
+                    states().filter(|(claim, it)| it.leaving > 0 && owed(claim, it) > 0);
+                let deadlines = deadlines.map(|(claim, state)| {
+                    state.leaving_since.saturating_add(claim.voucher.channel.withdrawDelay.to())
+                });
+                let is_due = states().any(|(claim, it)| is_due(owed(claim, it), it.leaving));
+                Ok::<_, ChainError>(is_due.then(|| deadlines.min()))
+            };
+            let Some(deadline) = due()? else { continue };
+            let earlier = chain.await_claims(deadline)?;
+            let is_done = !earlier.is_empty() && due()?.is_none();
+            receipts.extend(earlier);
             let accounts =
                 claims.iter().map(|it| (it.voucher.channel.receiver, it.voucher.channel.token));
             let (bitcoin, stablecoins): (BTreeSet<_>, _) =
@@ -156,9 +176,10 @@ impl Claims {
             let settles = bitcoin
                 .into_iter()
                 .map(|(receiver, token)| settleCall { receiver, token }.abi_encode().into());
-            receipts.push(chain.send(&multicallCall {
-                data: [encoded.clone()].into_iter().chain(settles).collect(),
-            })?);
+            let data = [encoded.clone()].into_iter().chain(settles).collect();
+            if !is_done {
+                receipts.push(chain.send(&multicallCall { data }, deadline)?);
+            }
             // Stablecoins settle in a transaction of their own. Their issuer can block the
             // transfer, and a revert must not undo the claim: the payers could then withdraw.
             for (receiver, token) in stablecoins {

@@ -12,7 +12,6 @@ use alloy_primitives::{Address, B256};
 use parking_lot::Mutex;
 use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use tokio::task::spawn_blocking;
-use warpline_coin::Receipt;
 use warpline_till::{
     Clock, Later, journal,
     sponsor::Sponsor,
@@ -118,6 +117,7 @@ impl Vouchers {
             entries.collect::<Result<HashMap<_, _>, StoreError>>()
         });
         let channels = Mutex::new(read.await?);
+        let chain = chain.with_store(&store, clock.clone());
         let (chain_id, authorizer) = (chain.id(), chain.key().address);
         let offer = SellerTerms {
             chain_id,
@@ -158,11 +158,6 @@ impl Vouchers {
             let channel = channel.clone();
             drop(self.inner.store.write(move |it| book_claims(it, id, &channel)));
         }
-    }
-
-    fn book_gas(&self, receipt: Receipt) {
-        let now = self.inner.clock.now();
-        drop(self.inner.store.write(move |it| journal::record_gas(it, &receipt, "vouchers", now)));
     }
 }
 

@@ -15,10 +15,12 @@ use tokio::task::spawn_blocking;
 use warpline_money::Msat;
 
 use super::{Inner, Vouchers};
-use crate::{Chain, ChainError, Claims, ClaimsError, channel::Channel};
+use crate::{Chain, ChainError, Claims, ClaimsError, chain::SendError, channel::Channel};
 
 /// How often the file with claims is written.
 const EXPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the outbox is polled while it has calls, and otherwise.
+const OUTBOX_INTERVALS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
 /// The chain is polled this many times within one withdrawal delay.
 const POLLS_PER_DELAY: u64 = 24;
 /// Vouchers are claimed at this age, so that one transaction covers many.
@@ -73,7 +75,19 @@ impl Vouchers {
     /// Claims vouchers: after a day, and before a payer can withdraw the deposit. It also writes the file
     /// for watchtowers every minute, and when the task is cancelled. It never returns.
     pub async fn run(&self) {
-        let ((), ()) = tokio::join!(self.claim_loop(), self.inner.sponsor.run());
+        let ((), (), ()) =
+            tokio::join!(self.claim_loop(), self.outbox_loop(), self.inner.sponsor.run());
+    }
+
+    /// Follows the claims for which no call waits: after a timeout, or after a restart.
+    async fn outbox_loop(&self) {
+        loop {
+            let chain = self.inner.chain.clone();
+            // The outbox reports a failure that lasts as a concern.
+            let polled = spawn_blocking(move || chain.poll()).await;
+            let is_idle = matches!(polled, Ok(Ok(false)));
+            tokio::time::sleep(OUTBOX_INTERVALS[usize::from(is_idle)]).await;
+        }
     }
 
     async fn claim_loop(&self) {
@@ -134,11 +148,7 @@ impl Vouchers {
             let settled = spawn_blocking(move || chain.settle(receiver, token))
                 .await
                 .expect("it does not panic");
-            sent.extend(
-                settled
-                    .transpose()
-                    .map(|it| it.inspect(|it| self.book_gas(*it)).map(|it| it.transaction_hash)),
-            );
+            sent.extend(settled.transpose().map(|it| it.map(|it| it.transaction_hash)));
         }
         Ok(sent.into_iter().collect::<Result<_, _>>()?)
     }
@@ -204,6 +214,10 @@ impl Vouchers {
         }
         claimed.transactions = self.send(Claims::sign(&due, chain.id(), chain.key()), ids).await?;
         claimed.transactions.extend(self.settle(|_| true).await?);
+        // This books the fees of the claims that a killed process has sent.
+        let chain = chain.clone();
+        let polled = spawn_blocking(move || chain.poll()).await.expect("it does not panic");
+        polled.map_err(SendError::from)?;
         // Writes are ordered, so this empty one waits until all earlier ones are durable.
         store.write(|_| Ok(())).await.map_err(std::io::Error::other)?;
         Ok(claimed)
@@ -213,9 +227,8 @@ impl Vouchers {
     async fn send(&self, claims: Claims, ids: Vec<B256>) -> Result<Vec<B256>, ClaimsError> {
         let chain = self.inner.chain.clone();
         let sent = spawn_blocking(move || claims.send(&chain)).await.expect("it does not panic")?;
-        for &receipt in &sent {
+        for receipt in &sent {
             tracing::info!(transaction = %receipt.transaction_hash, "claimed vouchers");
-            self.book_gas(receipt);
         }
         if !sent.is_empty() {
             self.refresh_channels(ids).await?;
