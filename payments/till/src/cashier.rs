@@ -275,7 +275,8 @@ impl Cashier {
     /// Pays the transfers whose destination is known, until the task is cancelled. After a restart,
     /// it finds out what has become of the payments that were under way.
     pub async fn run(&self) {
-        let ((), ()) = tokio::join!(self.pay_active(), self.watch_attempts());
+        let ((), (), ()) =
+            tokio::join!(self.pay_active(), self.watch_attempts(), self.tend_coins());
     }
 
     /// Runs one task at a time for each transfer that is under way.

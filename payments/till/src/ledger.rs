@@ -59,7 +59,7 @@ pub(crate) use self::{
     audit::Cause,
     idempotency::KeyStatus,
     record::Now,
-    transfers::{Outgoing, TransferOptions, pulls::PullTerms},
+    transfers::{Outgoing, OutgoingIntents, TransferOptions, pulls::PullTerms},
 };
 use crate::{
     Clock, InvoiceId, Record, TransferId,
@@ -89,6 +89,10 @@ impl Ledger {
             new_deliveries: Notify::new(),
             transfers: Notify::new(),
         }
+    }
+
+    pub(crate) const fn clock(&self) -> &Clock {
+        &self.clock
     }
 
     pub(crate) fn height(&self) -> u32 {

@@ -4,7 +4,7 @@
 //! simulated ──▶ stored, with its highest fee taken from the budget ──▶ sent ──▶ final: booked, and the rest returned
 //! ```
 //!
-//! [`Sponsor::run`] raises a fee that has become too low, and finishes the stored transactions after a crash.
+//! The account's outbox raises a fee that has become too low. [`Sponsor::run`] finishes the stored transactions after a crash.
 
 mod declined;
 mod entries;
@@ -20,23 +20,22 @@ use alloy_primitives::{Address, B256, Bytes, U64, U256, keccak256};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::Semaphore;
-use warpline_coin::{Bid, ChainNode, Fate, SignedTransaction, gas::GasBudget};
+use warpline_coin::{
+    ChainNode, Fate,
+    gas::GasBudget,
+    outbox::{self, Outbox},
+};
 use warpline_money::Msat;
 use warpline_primitives::Key;
 
-use self::entries::Entry;
-pub(crate) use self::entries::remove as forget;
+use self::entries::{Entry, Intents};
+pub(crate) use self::entries::{has_pending, remove as forget};
 pub use self::{
     declined::Declined,
     entries::Purpose,
     transfer::{Reserved, SignedTransfer},
 };
-use crate::{
-    Clock,
-    ledger::journal::{in_msat, in_wei},
-    store::Store,
-    waiting::blocking,
-};
+use crate::{Clock, intents::cause, ledger::journal::in_msat, store::Store, waiting::blocking};
 
 /// A mempool takes 64 transactions of one sender. The other slots are for the shop's payouts, and
 /// for its claims, which redeem what payers owe in payment channels.
@@ -67,8 +66,8 @@ struct Inner {
     open: Mutex<BTreeMap<B256, Option<SignedTransfer>>>,
     /// The reason and the gas of the last call that the shop could not afford.
     shortage: Mutex<Option<(String, u64)>>,
-    /// The fee that a waiting transaction needs, if the shop cannot pay it.
-    unaffordable: Mutex<Option<Msat>>,
+    intents: Arc<Intents>,
+    outbox: Outbox,
 }
 
 /// A guard that gives one request exclusive use of a contract call.
@@ -94,6 +93,16 @@ impl Sponsor {
         key: Key,
         budget: Option<Msat>,
     ) -> Self {
+        let index = Mutex::default();
+        let intents = Arc::new(Intents {
+            store: store.clone(),
+            clock: clock.clone(),
+            chain_id,
+            budget,
+            index,
+        });
+        let outbox = Outbox::new(node.clone(), key, Arc::clone(&intents) as _);
+        store.watch(outbox.concerns());
         Self(Arc::new(Inner {
             store,
             clock,
@@ -104,7 +113,8 @@ impl Sponsor {
             queue: Arc::new(Semaphore::new(MAX_PENDING)),
             open: Mutex::default(),
             shortage: Mutex::default(),
-            unaffordable: Mutex::default(),
+            intents,
+            outbox,
         }))
     }
 
@@ -123,8 +133,7 @@ impl Sponsor {
     }
 
     pub(crate) fn warning(&self) -> Option<String> {
-        let stuck = self.0.unaffordable.lock().map(|fee| format!("a waiting transfer needs a fee of up to {fee}, and holds up all others. Raise `daily_fee_budget_sat` or WARPLINE_MAX_GAS_PRICE, or send coins to {}", self.account()));
-        let cause = stuck.or_else(|| self.0.shortage.lock().clone().map(|(cause, _)| cause))?;
+        let (cause, _) = self.0.shortage.lock().clone()?;
         Some(format!("The shop cannot pay the fees of its payers: {cause}"))
     }
 
@@ -156,23 +165,28 @@ impl Sponsor {
     }
 
     fn process_pending(&self) -> Result<(), Declined> {
-        let (now, mut unaffordable) = (self.0.clock.now(), None);
-        for (id, mut entry) in entries::of_chain(&self.0.store, self.0.chain_id)? {
-            // A later nonce waits for an earlier one, so the budget goes to the earliest first.
-            if !entry.is_done && entry.is_late(now) && unaffordable.is_none() {
-                unaffordable = self.bump_fee(id, &mut entry)?;
-                *self.0.unaffordable.lock() = unaffordable;
-            }
+        let (now, entries) =
+            (self.0.clock.now(), entries::of_chain(&self.0.store, self.0.chain_id)?);
+        // Another sponsor on the same database may have left an entry.
+        entries
+            .iter()
+            .filter(|(_, it)| !it.is_done)
+            .for_each(|(id, _)| self.0.intents.add_to_index(*id));
+        self.0.outbox.tend().map_err(cause::<Declined>)?;
+        for (id, entry) in entries {
             if self.0.open.lock().contains_key(&id) {
                 continue;
             }
             if !entry.is_done {
-                self.finalize(id, &entry)?;
+                match self.finalize(id, &entry) {
+                    // The outbox reports a refused transaction, and repeats it.
+                    Ok(_) | Err(Declined::Pending) => {}
+                    Err(error) => return Err(error),
+                }
             } else if entry.is_old(now) {
                 self.0.store.write_blocking(move |it| entries::remove(it, id))?;
             }
         }
-        *self.0.unaffordable.lock() = unaffordable;
         let refused = self.0.shortage.lock().as_ref().map(|(_, gas)| *gas);
         refused.map_or(Ok(()), |gas| self.check_affordable(gas))
     }
@@ -221,48 +235,24 @@ impl Sponsor {
 
     /// Books a stored transaction if it is final. Returns whether it is.
     fn finalize(&self, id: B256, entry: &Entry) -> Result<bool, Declined> {
-        let Inner { store, clock, node, key, .. } = &*self.0;
-        let receipt = match node.fate_of_any(
-            key.address,
-            &entry.signed,
-            &entry.replacements,
-            &node.newest()?,
-        )? {
+        let Inner { store, clock, node, outbox, .. } = &*self.0;
+        outbox.tend_if_due().map_err(cause::<Declined>)?;
+        let fate = outbox.fate(id, &node.newest()?).map_err(cause::<Declined>)?;
+        let Some(fate) = fate else { return Ok(true) };
+        let receipt = match fate {
             Fate::Included(receipt) => Some(receipt),
             Fate::Replaced => None,
             Fate::Pending => return Ok(false),
             // Another node may still mine the transaction, so its fee stays reserved until its
             // nonce is used.
             Fate::Refused(message) => {
-                tracing::warn!(message, "the chain's node refuses the transaction of a payer");
+                tracing::debug!(message, "the chain's node refuses the transaction of a payer");
                 return Err(Declined::Pending);
             }
         };
-        let (hash, now) = (entry.newest().hash, clock.now());
+        let (hash, now) = (entry.intent.signed.hash, clock.now());
         store.write_blocking(move |it| entries::finalize(it, id, hash, receipt, now))?;
         Ok(true)
-    }
-
-    /// Stores a replacement at the current gas price, which [`finalize`](Self::finalize)
-    /// broadcasts. Returns the needed fee if the shop cannot afford it.
-    fn bump_fee(&self, id: B256, entry: &mut Entry) -> Result<Option<Msat>, Declined> {
-        let Inner { store, clock, node, key, budget, .. } = &*self.0;
-        let (hash, budget, now) = (entry.newest().hash, *budget, clock.now());
-        let spent = entries::spent(store, now, Some(entry))?;
-        let limit =
-            budget.map_or(U256::MAX, |it| in_wei(it.minus(spent))).min(node.funds(key.address)?);
-        match node.outbid(key, entry.newest(), limit)? {
-            Bid::Enough => {}
-            Bid::TooDear(fee) => return Ok(Some(in_msat(fee))),
-            Bid::Higher(new) => {
-                if let Some(stored) = store
-                    .write_blocking(move |it| entries::replace(it, id, hash, new, budget, now))?
-                {
-                    *entry = stored;
-                }
-            }
-        }
-        Ok(None)
     }
 }
 
@@ -299,25 +289,26 @@ impl Call {
             let stored = self.stored().map_err(|_| Declined::Pending)?;
             entry = stored.ok_or_else(|| self.simulate().err().unwrap_or(Declined::Unavailable))?;
         }
-        if entry.is_done { Ok(entry.signed.hash) } else { Err(Declined::Pending) }
+        if entry.is_done { Ok(entry.intent.signed.hash) } else { Err(Declined::Pending) }
     }
 
     fn start(&self, purpose: Purpose) -> Result<Entry, Declined> {
-        let Inner { store, clock, node, chain_id, key, budget, .. } = &*self.sponsor.0;
+        let Inner { store, clock, chain_id, budget, intents, outbox, .. } = &*self.sponsor.0;
         self.simulate()?;
         let mut persisted = None;
-        let persist = |signed: &SignedTransaction| {
-            let entry =
-                Entry::new(*chain_id, signed.clone(), keccak256(&self.input), purpose, clock.now());
+        let persist = |intent| {
+            let entry = Entry::new(*chain_id, intent, keccak256(&self.input), purpose, clock.now());
             let (id, budget) = (self.id, *budget);
             persisted = Some(
                 store
                     .write_blocking(move |it| entries::insert(it, id, entry, budget))?
                     .ok_or(Declined::Fees)?,
             );
+            intents.add_to_index(id);
             Ok(())
         };
-        let failure = node.send_after(key, self.to, U256::ZERO, self.input.clone(), persist).err();
+        let call = outbox::Call::new(self.to, U256::ZERO, self.input.clone());
+        let failure = outbox.send(call, persist).err();
         // Once the entry is stored, a failed broadcast proves nothing: only the chain shows whether
         // the transaction has left.
         persisted.ok_or_else(|| failure.unwrap_or(Declined::Unavailable))

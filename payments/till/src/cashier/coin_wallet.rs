@@ -9,8 +9,8 @@
 //! tokens of vouchers ──┴─▶ first account ──┴─▶ the peg's contract ──▶ the merchant's wallet
 //! ```
 //!
-//! A transfer becomes `Sending` in the same database transaction that stores its signed transaction. The wallet
-//! never signs another one for that transfer. So a crash cannot pay twice.
+//! A transfer becomes `Sending` in the same database transaction that stores its signed transaction. Only the
+//! account's outbox signs another one for that transfer, under the same nonce. So a crash cannot pay twice.
 
 mod funds;
 mod payment;
@@ -18,14 +18,21 @@ mod peg;
 
 use std::{sync::Arc, time::Duration};
 
-use alloy_primitives::{Address, B256};
+use alloy_primitives::{Address, B256, Bytes};
 use tokio::sync::Mutex;
-use warpline_coin::{Accounts, ChainNode, ChainNodeError};
+use warpline_coin::{
+    Accounts, ChainNode, ChainNodeError, Fate,
+    outbox::{Call, Calls, Depth, Outbox},
+};
 use warpline_money::Msat;
 
 use crate::{
     BitcoinNodeError, BitcoinSource, EsploraError, Shop, SourceError, Sources,
-    receive::coins::WatchError, store::StoreError, waiting::blocking,
+    intents::{self, cause},
+    ledger::OutgoingIntents,
+    receive::coins::WatchError,
+    store::StoreError,
+    waiting::blocking,
 };
 
 /// How long the wallet waits for a block.
@@ -41,6 +48,10 @@ pub struct CoinWallet {
     accounts: Arc<Accounts>,
     /// The shop's account with BIP 32 index 0.
     account: Address,
+    /// Follows the transfers.
+    outbox: Outbox,
+    /// The account's other calls in the shop's database, also those of the shop's other parts.
+    calls: Calls,
     token: Address,
     bitcoin: Option<Sources>,
     /// Held from the balance check until inclusion, so that two payments cannot spend the same
@@ -131,9 +142,23 @@ impl CoinWallet {
         token: Address,
         bitcoin: Option<BitcoinSource>,
     ) -> Self {
-        let (account, accounts) = (accounts.key(0).address, Arc::new(accounts));
-        let bitcoin = bitcoin.map(Sources::from);
-        Self { shop, node, accounts, account, token, bitcoin, spending: Arc::default() }
+        let (key, accounts, store) = (accounts.key(0), Arc::new(accounts), shop.store());
+        let outbox = Outbox::new(node.clone(), key, Arc::new(OutgoingIntents(store.clone())));
+        let clock = shop.ledger().clock().clone();
+        let calls = intents::calls(store, clock, (node.clone(), key), Some("vouchers"))
+            .taking_over(move |call| funds::is_unwrapping(call, token));
+        let (account, bitcoin) = (key.address, bitcoin.map(Sources::from));
+        Self {
+            shop,
+            node,
+            accounts,
+            account,
+            outbox,
+            calls,
+            token,
+            bitcoin,
+            spending: Arc::default(),
+        }
     }
 
     /// Lets withdrawals see the bitcoin network through `sources`.
@@ -145,6 +170,32 @@ impl CoinWallet {
     /// The shop's first account, which collects the coins and pays the gas.
     pub const fn account(&self) -> Address {
         self.account
+    }
+
+    /// Books the calls that are final, and lets the outbox push all other transactions of the first account.
+    pub(super) async fn poll_calls(&self) -> Result<(), CoinError> {
+        let calls = self.calls.clone();
+        blocking(move || calls.poll().map_err(cause)).await
+    }
+
+    /// Sends a call unless it is pending, and waits until it has ended. Its fee is booked under `document`.
+    fn execute(&self, call: Call, document: &str) -> Result<(), CoinError> {
+        let calls = self.calls_of(document);
+        let id = calls.ensure(call, None).map_err(cause::<CoinError>)?;
+        match ended(
+            calls.wait(id, Depth::Settled, CONFIRMATION_TIMEOUT).map_err(cause::<CoinError>)?,
+            id,
+        )? {
+            Fate::Replaced => {
+                Err(CoinError::WrongState("another transaction took the nonce: try again"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn calls_of(&self, document: &str) -> Calls {
+        let (clock, key) = (self.shop.ledger().clock().clone(), self.accounts.key(0));
+        intents::calls(self.shop.store(), clock, (self.node.clone(), key), Some(document))
     }
 
     /// Runs `work` on a blocking thread, if the node has the shop's chain.
@@ -161,5 +212,17 @@ impl CoinWallet {
             }
         })
         .await
+    }
+}
+
+/// Fails unless the intent `id` has ended.
+fn ended(fate: Fate, id: B256) -> Result<Fate, CoinError> {
+    match fate {
+        Fate::Pending => Err(CoinError::Pending(id)),
+        Fate::Refused(message) => {
+            let (method, reason) = ("eth_sendRawTransaction", Bytes::new());
+            Err(ChainNodeError::Refused { method, message, reason }.into())
+        }
+        fate => Ok(fate),
     }
 }

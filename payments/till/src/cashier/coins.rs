@@ -20,6 +20,18 @@ impl Cashier {
         Self { coins: Some(coins), ..self }
     }
 
+    /// Follows the calls of the shop's account for which no command waits, such as those of a killed one.
+    pub(super) async fn tend_coins(&self) {
+        let Some(coins) = &self.coins else { return };
+        loop {
+            // The outbox reports a failure that lasts as a concern.
+            if let Err(error) = coins.poll_calls().await {
+                tracing::debug!(%error, "transactions wait");
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
     /// The amount of a payment with coins, and a fee that suffices; `None` if `to` needs another wallet.
     pub(super) async fn quote_coins(
         &self,

@@ -31,7 +31,7 @@ pub(crate) use self::{
     kind::Withdrawal,
     lists::{attach_payment, index, planned_withdrawal},
     options::TransferOptions,
-    outgoing::Outgoing,
+    outgoing::{Outgoing, OutgoingIntents},
     proof::{Proof, Rail, sent},
 };
 use super::{

@@ -1,13 +1,20 @@
 //! Stores the transactions that the shop relays for payers, and how much of its daily gas budget is
 //! spent. Both change in one database transaction.
 
+use std::collections::BTreeSet;
+
 use alloy_primitives::{B256, U256};
+use parking_lot::Mutex;
 use redb::{ReadableTable as _, TableDefinition, TableError, WriteTransaction};
 use serde::{Deserialize, Serialize};
-use warpline_coin::{Receipt, SignedTransaction};
+use warpline_coin::{
+    Receipt,
+    outbox::{Intent, IntentStore, StoreFault},
+};
 use warpline_money::Msat;
 
 use crate::{
+    Clock,
     ledger::journal,
     store::{self, Store, StoreError},
 };
@@ -45,10 +52,8 @@ impl Purpose {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Entry {
     chain_id: u64,
-    pub(super) signed: SignedTransaction,
-    /// Later versions of it with higher fees, the newest last.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) replacements: Vec<SignedTransaction>,
+    #[serde(flatten)]
+    pub(super) intent: Intent,
     /// The hash of the calldata.
     pub(super) input: B256,
     purpose: Purpose,
@@ -63,34 +68,16 @@ pub(super) struct Entry {
 impl Entry {
     pub(super) const fn new(
         chain_id: u64,
-        signed: SignedTransaction,
+        intent: Intent,
         input: B256,
         purpose: Purpose,
         at: u64,
     ) -> Self {
-        Self {
-            chain_id,
-            signed,
-            replacements: Vec::new(),
-            input,
-            purpose,
-            at,
-            day: 0,
-            is_done: false,
-        }
+        Self { chain_id, intent, input, purpose, at, day: 0, is_done: false }
     }
 
     pub(super) const fn is_old(&self, now: u64) -> bool {
         now.abs_diff(self.at) > DAY_S
-    }
-
-    /// Whether it has been pending long enough to consider a fee bump.
-    pub(super) const fn is_late(&self, now: u64) -> bool {
-        now.abs_diff(self.at) >= 2
-    }
-
-    pub(super) fn newest(&self) -> &SignedTransaction {
-        self.replacements.last().unwrap_or(&self.signed)
     }
 
     /// What the entry has taken from the budget of `day`, in millisatoshis.
@@ -99,7 +86,7 @@ impl Entry {
     }
 
     fn max_fee(&self) -> u64 {
-        rounded_up(self.newest().max_fee().unwrap_or(U256::MAX))
+        rounded_up(self.intent.newest().max_fee().unwrap_or(U256::MAX))
     }
 }
 
@@ -142,7 +129,7 @@ pub(super) fn of_chain(store: &Store, chain_id: u64) -> Result<Vec<(B256, Entry)
         found.push((id.value().into(), store::decode::<Entry>(entry.value(), NAME)?));
     }
     found.retain(|(_, it)| it.chain_id == chain_id);
-    found.sort_by_key(|(_, it)| it.signed.nonce);
+    found.sort_by_key(|(_, it)| it.intent.signed.nonce);
     Ok(found)
 }
 
@@ -166,24 +153,70 @@ pub(super) fn insert(
     Ok(Some(entry))
 }
 
-/// Adds a version to the entry whose newest transaction is `hash`, if the budget allows that.
-pub(super) fn replace(
-    transaction: &WriteTransaction,
-    id: B256,
-    hash: B256,
-    new: SignedTransaction,
-    budget: Option<Msat>,
-    now: u64,
-) -> Result<Option<Entry>, StoreError> {
-    let entry: Option<Entry> = store::get(&transaction.open_table(ENTRIES)?, NAME, id.0)?;
-    let Some(mut entry) = entry.filter(|it| !it.is_done && it.newest().hash == hash) else {
-        return Ok(None);
-    };
-    entry.replacements.push(new);
-    insert(transaction, id, Entry { at: now, ..entry }, budget)
+/// Whether the books lack the fee of a transaction on this chain.
+pub(crate) fn has_pending(store: &Store, chain_id: u64) -> Result<bool, StoreError> {
+    Ok(of_chain(store, chain_id)?.iter().any(|(_, it)| !it.is_done))
 }
 
-/// Books the entry whose newest transaction is `hash`. It is idempotent. `receipt` is `None` if
+/// The entries of a chain, as the outbox sees them.
+pub(super) struct Intents {
+    pub(super) store: Store,
+    pub(super) clock: Clock,
+    pub(super) chain_id: u64,
+    pub(super) budget: Option<Msat>,
+    /// Contains all entries that are not done; `None` until the first read. The table also has a day of done ones.
+    pub(super) index: Mutex<Option<BTreeSet<B256>>>,
+}
+
+impl Intents {
+    pub(super) fn add_to_index(&self, id: B256) {
+        if let Some(index) = &mut *self.index.lock() {
+            index.insert(id);
+        }
+    }
+}
+
+impl IntentStore for Intents {
+    fn pending(&self, _: u64) -> Result<Vec<(B256, Intent)>, StoreFault> {
+        let (mut index, mut pending) = (self.index.lock(), Vec::new());
+        if let Some(ids) = &*index {
+            for &id in ids {
+                pending.extend(get(&self.store, id)?.map(|it| (id, it)));
+            }
+        } else {
+            pending = of_chain(&self.store, self.chain_id)?;
+        }
+        pending.retain(|(_, it)| !it.is_done);
+        *index = Some(pending.iter().map(|(id, _)| *id).collect());
+        Ok(pending.into_iter().map(|(id, it)| (id, it.intent)).collect())
+    }
+
+    fn get(&self, id: B256) -> Result<Option<Intent>, StoreFault> {
+        Ok(get(&self.store, id)?.map(|it| it.intent))
+    }
+
+    fn replace(&self, id: B256, intent: Intent) -> Result<bool, StoreFault> {
+        let (budget, at) = (self.budget, self.clock.now());
+        Ok(self.store.write_blocking(move |transaction| {
+            let entry: Option<Entry> = store::get(&transaction.open_table(ENTRIES)?, NAME, id.0)?;
+            let Some(entry) = entry.filter(|it| !it.is_done && intent.follows(&it.intent)) else {
+                return Ok(false);
+            };
+            Ok(insert(transaction, id, Entry { intent, at, ..entry }, budget)?.is_some())
+        })?)
+    }
+
+    fn budget(&self, id: B256) -> Result<U256, StoreFault> {
+        let spent = spent(&self.store, self.clock.now(), get(&self.store, id)?.as_ref())?;
+        Ok(self.budget.map_or(U256::MAX, |it| journal::in_wei(it.minus(spent))))
+    }
+
+    fn remedy(&self) -> &'static str {
+        "Raise `daily_fee_budget_sat`"
+    }
+}
+
+/// Books the entry whose first transaction is `hash`. It is idempotent. `receipt` is `None` if
 /// another transaction has used the nonce.
 pub(super) fn finalize(
     transaction: &WriteTransaction,
@@ -193,7 +226,7 @@ pub(super) fn finalize(
     now: u64,
 ) -> Result<(), StoreError> {
     let entry: Option<Entry> = store::get(&transaction.open_table(ENTRIES)?, NAME, id.0)?;
-    let Some(entry) = entry.filter(|it| !it.is_done && it.newest().hash == hash) else {
+    let Some(entry) = entry.filter(|it| !it.is_done && it.intent.signed.hash == hash) else {
         return Ok(());
     };
     let mut table = transaction.open_table(SPENT)?;
@@ -209,16 +242,10 @@ pub(super) fn finalize(
         return remove(transaction, id);
     }
     entry.purpose.book(transaction, id, now)?;
-    let included = entry
-        .replacements
-        .into_iter()
-        .find(|it| receipt.is_some_and(|receipt| receipt.transaction_hash == it.hash));
-    let done = Entry {
-        signed: included.unwrap_or(entry.signed),
-        replacements: Vec::new(),
-        is_done: true,
-        ..entry
-    };
+    let included = receipt.map(|it| it.transaction_hash);
+    let included = entry.intent.versions().find(|it| Some(it.hash) == included);
+    let intent = included.unwrap_or(&entry.intent.signed).clone().into();
+    let done = Entry { intent, is_done: true, ..entry };
     store::put(&mut transaction.open_table(ENTRIES)?, NAME, id.0, &done)
 }
 

@@ -1,6 +1,7 @@
 //! A shop without Lightning sends its coins, withdraws them, and claims vouchers.
 
 mod old_folder;
+mod outbox;
 mod world;
 
 use std::fs;

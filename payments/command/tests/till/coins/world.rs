@@ -21,6 +21,7 @@ use tokio::task::block_in_place;
 use warpline_coin::{Accounts, ChainNode, WEI_PER_SAT};
 use warpline_contracts::PEG;
 use warpline_harness::{Service, free_port, serve, wait_for, wait_until};
+use warpline_primitives::Key;
 use warpline_regtest::{DevNode, Regtest};
 use warpline_till::CoinWallet;
 
@@ -143,9 +144,14 @@ impl World {
 
     /// Kills a command at its first transaction.
     pub(super) fn kill(&self, line: &str, fault: Fault) {
+        self.kill_when(fault, || self.start(line));
+    }
+
+    /// Kills the program that `start` returns at its next transaction.
+    pub(super) fn kill_when(&self, fault: Fault, start: impl FnOnce() -> Service) {
         self.proxy.lock().unwrap().fault = fault;
-        let command = self.start(line);
-        wait_until(line, || self.proxy.lock().unwrap().fault == Fault::Struck);
+        let command = start();
+        wait_until("a transaction", || self.proxy.lock().unwrap().fault == Fault::Struck);
         drop(command);
         self.proxy.lock().unwrap().fault = Fault::None;
     }
@@ -168,8 +174,12 @@ impl World {
     }
 
     pub(super) fn account(&self, index: u32) -> Address {
+        self.key(index).address
+    }
+
+    pub(super) fn key(&self, index: u32) -> Key {
         let words = fs::read_to_string(self.path().join("till/words")).unwrap();
-        Accounts::new(&words.parse::<bip39::Mnemonic>().unwrap().to_seed("")).key(index).address
+        Accounts::new(&words.parse::<bip39::Mnemonic>().unwrap().to_seed("")).key(index)
     }
 
     pub(super) fn sat(&self, account: Address) -> Decimal {

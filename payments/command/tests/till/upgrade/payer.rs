@@ -91,6 +91,22 @@ impl Payer {
 
     /// Pays for the channel's request with this `number`. The gate must know all earlier ones.
     pub(crate) fn buy(&self, gate: &mut Service, number: u64) {
+        let answer = self.request(&gate.announced("gate"), "voucher", number, PRICE_MSAT);
+        assert!(answer.unwrap().headers().contains_key("payment-response"));
+    }
+
+    /// Asks the gate at `url` for the rest of the deposit, after `number` requests. The answer may be lost.
+    pub(crate) fn leave(&self, url: &str, number: u64) {
+        drop(self.request(url, "refund", number, 0));
+    }
+
+    fn request(
+        &self,
+        url: &str,
+        kind: &str,
+        number: u64,
+        price_msat: u64,
+    ) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
         let (config, total) = (self.channel.get().unwrap(), number * PRICE_MSAT);
         let voucher = Voucher { channelId: config.id(CHAIN_ID), maxClaimableAmount: total.into() };
         let voucher = json!({
@@ -102,18 +118,28 @@ impl Payer {
         config["withdrawDelay"] = DELAY_S.into();
         let payment = json!({
             "x402Version": 2,
-            "accepted": { "scheme": "batch-settlement", "amount": PRICE_MSAT.to_string() },
-            "payload": { "type": "voucher", "channelConfig": config, "voucher": voucher },
+            "accepted": { "scheme": "batch-settlement", "amount": price_msat.to_string() },
+            "payload": { "type": kind, "channelConfig": config, "voucher": voucher },
         });
-        let request = ureq::get(format!("{}/blocks/tip/height", gate.announced("gate")));
-        let answer =
-            request.header("payment-signature", STANDARD.encode(payment.to_string())).call();
-        assert!(answer.unwrap().headers().contains_key("payment-response"));
+        let request = ureq::get(format!("{url}/blocks/tip/height"));
+        request.header("payment-signature", STANDARD.encode(payment.to_string())).call()
+    }
+
+    pub(crate) const fn address(&self) -> Address {
+        self.key.address
     }
 
     /// The tokens that claims have sent to the seller.
     pub(crate) fn seller_msat(&self) -> u64 {
-        let data = Bytes::from(balanceOfCall { account: self.seller }.abi_encode());
+        self.msat(self.seller)
+    }
+
+    pub(crate) fn own_msat(&self) -> u64 {
+        self.msat(self.key.address)
+    }
+
+    fn msat(&self, account: Address) -> u64 {
+        let data = Bytes::from(balanceOfCall { account }.abi_encode());
         let call = json!([{ "to": SAT_ADDRESS, "data": data }, "latest"]);
         serde_json::from_value::<U256>(self.chain.ask("eth_call", &call)).unwrap().to()
     }

@@ -6,19 +6,21 @@
 
 use std::time::Instant;
 
-use alloy_primitives::U256;
+use alloy_primitives::{Address, U256};
 use alloy_sol_types::{SolCall as _, sol};
 use tokio::time::sleep;
-use warpline_coin::{Block, ChainNodeError, gas::GasBudget};
+use warpline_coin::{Block, ChainNodeError, gas::GasBudget, outbox::Call};
 use warpline_money::Msat;
 
 use super::{CONFIRMATION_TIMEOUT, CoinError, CoinWallet, POLL_INTERVAL};
 use crate::{
+    intents::cause,
     ledger::{
-        journal::{self, Kind, Line, in_msat},
+        journal::{Kind, Line, in_msat},
         transfers,
     },
     receive::coins::Watcher,
+    sponsor,
 };
 
 sol! {
@@ -28,6 +30,11 @@ sol! {
 
 /// Upper bound on the gas that turns tokens into coins.
 const UNWRAP_GAS: GasBudget = GasBudget::new(60_000, 80_000);
+
+/// Whether `call` turns tokens of the contract `token` into coins.
+pub(super) fn is_unwrapping(call: &Call, token: Address) -> bool {
+    call.to == token.into() && call.input.starts_with(&withdrawCall::SELECTOR)
+}
 
 impl CoinWallet {
     fn watcher(&self) -> Watcher<'_> {
@@ -105,12 +112,17 @@ impl CoinWallet {
         if tokens <= self.cost(self.node.gas(UNWRAP_GAS)?)? {
             return Ok(());
         }
-        let input = withdrawCall { amount: U256::from(tokens.get()) }.abi_encode().into();
-        let sent = self.node.send(&self.accounts.key(0), self.token, U256::ZERO, input)?;
-        let receipt =
-            self.node.wait(sent, CONFIRMATION_TIMEOUT)?.ok_or(CoinError::Pending(sent))?;
-        let (store, now) = (self.shop.store(), self.shop.now().time);
-        Ok(store.write_blocking(move |it| journal::record_gas(it, &receipt, "vouchers", now))?)
+        let input = withdrawCall { amount: U256::from(tokens.get()) }.abi_encode();
+        self.execute(Call::new(self.token, U256::ZERO, input), "vouchers")
+    }
+
+    /// Whether the books have the fees of all calls of the first account.
+    async fn has_booked_calls(&self) -> Result<bool, CoinError> {
+        self.on_chain(|it| {
+            let is_sponsoring = sponsor::has_pending(it.shop.store(), it.node.chain_id()?)?;
+            Ok(!is_sponsoring && it.calls.pending().map_err(cause::<CoinError>)?.is_empty())
+        })
+        .await
     }
 
     /// Books the difference between the shop's coins and its books, and returns it in
@@ -120,11 +132,13 @@ impl CoinWallet {
     /// # Errors
     /// The errors of [`total`](Self::total).
     pub async fn reconcile(&self) -> Result<i128, CoinError> {
+        self.poll_calls().await?;
         let expected = || self.shop.journal()?.balance(warpline_money::internal::Account::Coins);
         let (booked, block) = (expected()?, self.newest().await?);
         let difference = i128::from(self.total_at(block).await?.get()) - booked;
         let is_idle = self.watcher().agrees_with(block).await?
             && transfers::active(&self.shop.store().read()?)?.iter().all(|it| it.is_peg_out())
+            && self.has_booked_calls().await?
             && expected()? == booked;
         let amount = Msat::new(u64::try_from(difference.unsigned_abs()).unwrap_or(u64::MAX));
         if !is_idle || amount < Msat::from_sat(1) {

@@ -9,12 +9,15 @@ use std::time::{Duration, Instant};
 use alloy_primitives::{Address, B256, Bytes, U256};
 use redb::WriteTransaction;
 use tokio::time::sleep;
-use warpline_coin::{Bid, Fate, Receipt, SignedTransaction};
+use warpline_coin::{
+    Fate, Receipt,
+    outbox::{Call, Depth, Intent},
+};
 use warpline_money::{Msat, TransferStep};
 
 use super::{CONFIRMATION_TIMEOUT, CoinError, CoinWallet, POLL_INTERVAL};
 use crate::{
-    Transfer, TransferId,
+    Transfer, TransferId, intents,
     ledger::{Cause, Outgoing, journal, transfers},
 };
 
@@ -96,9 +99,14 @@ impl CoinWallet {
         }
         self.on_chain(move |it| {
             let sent = it.start(&transfer, to, Bytes::new(), 0)?;
-            Ok(it.node.wait(sent, CONFIRMATION_TIMEOUT).map(drop)?)
+            it.wait(sent).map(drop)
         })
         .await
+    }
+
+    /// Waits for the transaction that [`start`](Self::start) has sent.
+    pub(super) fn wait(&self, sent: B256) -> Result<Fate, CoinError> {
+        self.outbox.wait(sent, Depth::Settled, CONFIRMATION_TIMEOUT).map_err(intents::cause)
     }
 
     /// Signs, stores and sends the transaction of an allowed transfer.
@@ -113,15 +121,15 @@ impl CoinWallet {
         if funds <= value {
             return Err(CoinError::TooLittle(journal::in_msat(funds)));
         }
-        let store = |signed: &SignedTransaction| {
-            let fee = signed.max_fee().unwrap_or(U256::MAX);
+        let store = |intent: Intent| {
+            let fee = intent.signed.max_fee().unwrap_or(U256::MAX);
             if fee > funds - value {
                 return Err(CoinError::TooLittle(journal::in_msat(funds)));
             }
             if fee > journal::in_wei(transfer.max_fee) && !transfer.is_peg_out() {
                 return Err(CoinError::Fee(journal::in_msat(fee)));
             }
-            let (outgoing, transfer) = (Outgoing::new(signed, bitcoin_height), transfer.clone());
+            let (outgoing, transfer) = (Outgoing::new(intent, bitcoin_height), transfer.clone());
             let now = self.shop.now().time;
             match self.shop.store().write_blocking(move |it| outgoing.start(it, &transfer, now))? {
                 true => Ok(()),
@@ -130,7 +138,7 @@ impl CoinWallet {
                 }
             }
         };
-        let sent = self.node.send_after(&self.accounts.key(0), to, value, input, store);
+        let sent = self.outbox.send(Call::new(to, value, input), store);
         self.shop.ledger().transfer_changed(transfer.id);
         sent
     }
@@ -159,6 +167,8 @@ impl CoinWallet {
         let count = |tag: &'static str| {
             self.on_chain(move |it| Ok(it.node.transactions_of(it.account, tag)?))
         };
+        // The first poll repeats the transactions that the node lacks, and the last one books the fees.
+        self.poll_calls().await?;
         let (sent, start) = (count("pending").await?, Instant::now());
         while count("finalized").await? < sent {
             if start.elapsed() > CONFIRMATION_TIMEOUT {
@@ -167,7 +177,9 @@ impl CoinWallet {
                 ));
             }
             sleep(POLL_INTERVAL).await;
+            self.poll_calls().await?;
         }
+        self.poll_calls().await?;
         self.refresh().await
     }
 
@@ -192,27 +204,12 @@ impl CoinWallet {
     /// Does [`poll_transfer`](Self::poll_transfer). The caller holds the transfer's lock.
     pub(super) fn advance(&self, id: TransferId, cause: Cause) -> Result<Duration, CoinError> {
         let Some((transfer, old)) = self.in_flight(id)? else { return Ok(Duration::ZERO) };
+        self.outbox.tend_if_due().map_err(intents::cause::<CoinError>)?;
         let (block, at) = (self.node.newest()?, self.shop.now().time);
         let mut progress =
             Progress { outgoing: old.clone(), gas: Vec::new(), bookings: Vec::new(), end: None };
-        let tx_status =
-            self.node.fate_of_any(self.account, &old.signed, &old.replacements, &block)?;
-        // A withdrawal takes all coins, so none are left for a higher fee.
-        if matches!(tx_status, Fate::Pending | Fate::Refused(_)) && !transfer.is_peg_out() {
-            let spare =
-                self.node.funds(self.account)?.saturating_sub(journal::in_wei(transfer.amount));
-            let (newest, limit) = (
-                old.replacements.last().unwrap_or(&old.signed),
-                spare.min(journal::in_wei(transfer.max_fee)),
-            );
-            if let Bid::Higher(new) = self.node.outbid(&self.accounts.key(0), newest, limit)? {
-                progress.outgoing.replacements.push(new);
-            }
-        }
-        match tx_status {
-            // Store the replacement first, and let the next poll broadcast it. After a crash, an
-            // unknown replacement would look like a failed payment.
-            _ if progress.outgoing != old => {}
+        let fate = self.outbox.fate(old.id(), &block).map_err(intents::cause::<CoinError>)?;
+        match fate.unwrap_or(Fate::Pending) {
             Fate::Pending => return Ok(POLL_INTERVAL),
             Fate::Refused(message) => {
                 tracing::warn!(transfer = %id, reason = message, "the chain's node refuses a transaction");
@@ -227,7 +224,7 @@ impl CoinWallet {
             }
             Fate::Included(receipt) if transfer.is_peg_out() => {
                 progress.gas.push(receipt);
-                self.poll_peg_request(&transfer, &block, &mut progress)?;
+                self.poll_peg_request(&transfer, receipt.transaction_hash, &block, &mut progress)?;
             }
             Fate::Included(receipt) => {
                 let (order, fee) = (old.order(), journal::in_msat(receipt.fee()));
@@ -246,7 +243,7 @@ impl CoinWallet {
             }
             for (kind, amount) in bookings {
                 let line = journal::Line { kind, amount, at, document: id.to_string() };
-                line.record(transaction, outgoing.signed.hash)?;
+                line.record(transaction, outgoing.id())?;
             }
             if let Some(end) = end {
                 transfers::step_by(transaction, id, at, end, cause)?;

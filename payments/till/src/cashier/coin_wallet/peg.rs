@@ -15,14 +15,15 @@ use alloy_sol_types::SolCall as _;
 use bitcoin::{BlockHash, Txid, constants::genesis_block, hashes::Hash as _};
 use serde_json::{Value, json};
 use warpline_coin::{
-    Block, ChainNodeError, Fate, SignedTransaction,
+    Block, ChainNodeError,
+    outbox::Call,
     peg::{State, cancelCall, requestsFromCall, withdrawCall},
 };
 use warpline_money::{Msat, TransferState};
 
-use super::{CONFIRMATION_TIMEOUT, CoinError, CoinWallet, payment::Progress};
+use super::{CoinError, CoinWallet, ended, payment::Progress};
 use crate::{
-    PegRequest, Sources, Transfer, TransferId,
+    PegRequest, Sources, Transfer, TransferId, intents,
     ledger::{Cause, Outgoing, journal::Kind, transfers},
 };
 
@@ -93,7 +94,7 @@ impl CoinWallet {
             let input = withdrawCall { script, maxFee: max_fee_sat }.abi_encode().into();
             let transfer = Transfer { amount, max_fee, ..plan };
             let sent = it.start(&transfer, Self::PEG, input, it.bitcoin_height()?)?;
-            it.node.wait(sent, CONFIRMATION_TIMEOUT)?.ok_or(CoinError::Pending(sent))
+            ended(it.wait(sent)?, sent)
         })
         .await?;
         self.poll_transfer(id).await.map(drop)
@@ -110,11 +111,16 @@ impl CoinWallet {
             let _guard = guard;
             it.advance(id, Cause::default())?;
             if let Some((_, outgoing)) = it.in_flight(id)? {
-                let sent = it.send_cancel(outgoing)?;
-                it.node.wait(sent, CONFIRMATION_TIMEOUT)?.ok_or(CoinError::Pending(sent))?;
+                let request = outgoing.request.ok_or(CoinError::Pending(outgoing.id()))?;
+                if request.is_accepted {
+                    return Err(CoinError::WrongState(TOO_LATE));
+                }
+                let input = cancelCall { id: U256::from(request.number) }.abi_encode();
+                it.execute(Call::new(Self::PEG, U256::ZERO, input), &id.to_string())?;
                 it.advance(id, cause)?;
-                if it.in_flight(id)?.is_some_and(|(_, it)| it.cancel.is_some()) {
-                    return Err(CoinError::Pending(sent));
+                let request = it.in_flight(id)?.and_then(|(_, it)| it.request);
+                if request.is_some_and(|it| !it.is_accepted) {
+                    return Err(CoinError::WrongState("no final block has the cancellation yet"));
                 }
             }
             match it.shop.transfer(id)?.is_some_and(|it| it.state.is_promised()) {
@@ -125,32 +131,17 @@ impl CoinWallet {
         .await
     }
 
-    fn send_cancel(&self, outgoing: Outgoing) -> Result<B256, CoinError> {
-        let request = outgoing.request.ok_or(CoinError::Pending(outgoing.signed.hash))?;
-        if request.is_accepted {
-            return Err(CoinError::WrongState(TOO_LATE));
-        }
-        if let Some(cancel) = &outgoing.cancel {
-            return Ok(cancel.hash);
-        }
-        let input = cancelCall { id: U256::from(request.number) }.abi_encode().into();
-        let store = |signed: &SignedTransaction| {
-            let outgoing = Outgoing { cancel: Some(signed.clone()), ..outgoing };
-            Ok(self.shop.store().write_blocking(move |it| outgoing.put(it))?)
-        };
-        self.node.send_after(&self.accounts.key(0), Self::PEG, U256::ZERO, input, store)
-    }
-
-    /// Reads the state of a request whose transaction has succeeded.
+    /// Reads the state of a request whose transaction `sent` has succeeded.
     pub(super) fn poll_peg_request(
         &self,
         transfer: &Transfer,
+        sent: B256,
         block: &Block,
         progress: &mut Progress,
     ) -> Result<(), CoinError> {
         const RECEIPT: &str = "eth_getTransactionReceipt";
         let outgoing = &mut progress.outgoing;
-        let receipt: Value = self.node.ask(RECEIPT, json!([outgoing.signed.hash]))?;
+        let receipt: Value = self.node.ask(RECEIPT, json!([sent]))?;
         let id = warpline_coin::peg::request_in(&receipt, Self::PEG);
         let id = id.ok_or(ChainNodeError::Format(RECEIPT))?;
         let call = requestsFromCall { id, count: U256::from(1) };
@@ -160,11 +151,8 @@ impl CoinWallet {
             Some(PegRequest { number: id.saturating_to(), is_accepted: state == State::Accepted });
         progress.bookings.push((Kind::Withdrawal, transfer.amount));
         if let Some(cancel) = outgoing.cancel.take() {
-            match self.node.fate(self.account, &cancel, block)? {
-                Fate::Pending => outgoing.cancel = Some(cancel),
-                Fate::Included(receipt) => progress.gas.push(receipt),
-                Fate::Refused(_) | Fate::Replaced => {}
-            }
+            let calls = self.calls_of(&transfer.id.to_string());
+            calls.adopt(cancel).and_then(|()| calls.poll()).map_err(intents::cause::<CoinError>)?;
         }
         if state == State::Cancelled {
             progress

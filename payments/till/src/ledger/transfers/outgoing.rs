@@ -1,14 +1,18 @@
 //! Stores the signed sidechain transactions of outgoing payments and withdrawals (peg-outs).
 
+use alloy_primitives::{B256, U256};
 use bitcoin::hashes::{Hash as _, sha256};
 use redb::{ReadableTable as _, TableDefinition, TableError, WriteTransaction};
 use serde::{Deserialize, Serialize};
-use warpline_coin::SignedTransaction;
+use warpline_coin::{
+    SignedTransaction,
+    outbox::{Intent, IntentStore, StoreFault},
+};
 use warpline_money::{TransferState, TransferStep};
 
 use crate::{
     Transfer,
-    ledger::transfers,
+    ledger::{journal, transfers},
     store::{self, Store, StoreError},
 };
 
@@ -30,25 +34,29 @@ pub struct PegRequest {
 /// The transaction of a transfer. The last three fields belong to withdrawals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outgoing {
-    pub(crate) signed: SignedTransaction,
-    /// Later versions of a payment with higher fees, the newest last.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) replacements: Vec<SignedTransaction>,
+    #[serde(flatten)]
+    pub(crate) intent: Intent,
     pub(crate) request: Option<PegRequest>,
-    /// The pending transaction that cancels the peg-out request.
+    /// A pending cancellation of the request, as releases up to 0.3.0 store it. The outbox takes it over.
     pub(crate) cancel: Option<SignedTransaction>,
     /// The bitcoin height up to which the shop has searched for the peg-out's payment.
     pub(crate) searched: u32,
 }
 
 impl Outgoing {
-    pub(crate) fn new(signed: &SignedTransaction, searched: u32) -> Self {
-        Self {
-            signed: signed.clone(),
-            replacements: Vec::new(),
-            request: None,
-            cancel: None,
-            searched,
+    pub(crate) const fn new(intent: Intent, searched: u32) -> Self {
+        Self { intent, request: None, cancel: None, searched }
+    }
+
+    /// The hash of the first version, which identifies the intent.
+    pub(crate) const fn id(&self) -> B256 {
+        self.intent.signed.hash
+    }
+
+    fn read(store: &Store, id: [u8; 32]) -> Result<Option<Self>, StoreError> {
+        match store.read()?.open_table(OUTGOING) {
+            Err(TableError::TableDoesNotExist(_)) => Ok(None),
+            table => store::get(&table?, NAME, id),
         }
     }
 
@@ -57,10 +65,7 @@ impl Outgoing {
         let TransferState::Sending { order, request, .. } = &transfer.state else {
             return Ok(None);
         };
-        let found: Option<Self> = match store.read()?.open_table(OUTGOING) {
-            Err(TableError::TableDoesNotExist(_)) => None,
-            table => store::get(&table?, NAME, order.to_byte_array())?,
-        };
+        let found = Self::read(store, order.to_byte_array())?;
         // Compare the request too: a customer could use a transaction's hash as the payment hash of
         // a Lightning invoice.
         Ok(found.filter(|it| it.name() == *request))
@@ -68,11 +73,11 @@ impl Outgoing {
 
     /// The transaction hash as text: the `request` of the transfer's `Sending` state.
     fn name(&self) -> String {
-        self.signed.hash.to_string()
+        self.id().to_string()
     }
 
     pub(crate) fn order(&self) -> sha256::Hash {
-        sha256::Hash::from_byte_array(self.signed.hash.0)
+        sha256::Hash::from_byte_array(self.id().0)
     }
 
     /// Makes this the transaction of an allowed transfer. Returns `false` if the transaction must not leave.
@@ -82,9 +87,8 @@ impl Outgoing {
         transfer: &Transfer,
         at: u64,
     ) -> Result<bool, StoreError> {
-        // Two equal payments get the same nonce, and so the same transaction, if the first has not
-        // reached the node. One transaction must not settle both.
-        let is_used = transaction.open_table(OUTGOING)?.get(self.signed.hash.0)?.is_some();
+        // A node that lags could name a used nonce. One transaction must not settle two equal payments.
+        let is_used = transaction.open_table(OUTGOING)?.get(self.id().0)?.is_some();
         let stored = transfers::get_in(transaction, transfer.id)?;
         if is_used || stored.is_none_or(|it| it.state != transfer.state) {
             return Ok(false);
@@ -97,7 +101,54 @@ impl Outgoing {
         Ok(transfers::step(transaction, transfer.id, at, send)?.is_some())
     }
 
+    /// Keeps the stored versions, because the outbox may have added one since this value was read.
     pub(crate) fn put(&self, transaction: &WriteTransaction) -> Result<(), StoreError> {
-        store::put(&mut transaction.open_table(OUTGOING)?, NAME, self.signed.hash.0, self)
+        let mut table = transaction.open_table(OUTGOING)?;
+        let stored: Option<Self> = store::get(&table, NAME, self.id().0)?;
+        let intent = stored.map_or_else(|| self.intent.clone(), |it| it.intent);
+        store::put(&mut table, NAME, self.id().0, &Self { intent, ..self.clone() })
+    }
+}
+
+/// The transfers' transactions, as the outbox sees them.
+pub(crate) struct OutgoingIntents(pub(crate) Store);
+
+impl OutgoingIntents {
+    fn active(&self) -> Result<Vec<(Transfer, Outgoing)>, StoreError> {
+        let mut found = Vec::new();
+        for transfer in transfers::active(&self.0.read()?)? {
+            found.extend(Outgoing::of(&self.0, &transfer)?.map(|it| (transfer, it)));
+        }
+        Ok(found)
+    }
+}
+
+impl IntentStore for OutgoingIntents {
+    fn pending(&self, _: u64) -> Result<Vec<(B256, Intent)>, StoreFault> {
+        Ok(self.active()?.into_iter().map(|(_, it)| (it.id(), it.intent)).collect())
+    }
+
+    fn get(&self, id: B256) -> Result<Option<Intent>, StoreFault> {
+        Ok(Outgoing::read(&self.0, id.0)?.map(|it| it.intent))
+    }
+
+    fn replace(&self, id: B256, intent: Intent) -> Result<bool, StoreFault> {
+        Ok(self.0.write_blocking(move |transaction| {
+            let mut table = transaction.open_table(OUTGOING)?;
+            let stored: Option<Outgoing> = store::get(&table, NAME, id.0)?;
+            let Some(stored) = stored.filter(|it| intent.follows(&it.intent)) else {
+                return Ok(false);
+            };
+            store::put(&mut table, NAME, id.0, &Outgoing { intent, ..stored }).map(|()| true)
+        })?)
+    }
+
+    fn budget(&self, id: B256) -> Result<U256, StoreFault> {
+        Ok(match self.active()?.into_iter().find(|(_, it)| it.id() == id) {
+            // The highest fee of a withdrawal is that of the operators.
+            Some((transfer, _)) if transfer.is_peg_out() => U256::MAX,
+            Some((transfer, _)) => journal::in_wei(transfer.max_fee),
+            None => U256::ZERO,
+        })
     }
 }
