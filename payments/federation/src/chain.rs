@@ -8,7 +8,9 @@ pub(crate) mod contract;
 pub(crate) mod source;
 
 use std::{
+    collections::HashMap,
     ops::{Deref, RangeInclusive},
+    sync::Arc,
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -16,16 +18,21 @@ use std::{
 use alloy_primitives::{Address, B256, Bytes, U64, U256};
 use alloy_sol_types::{SolCall as _, SolEvent as _, SolInterface as _};
 use bitcoin::Amount;
+use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use warpline_chain::PEG_ADDRESS;
-use warpline_coin::{Block, wei};
+use warpline_coin::{
+    Block,
+    outbox::{Call, Calls, OutboxError},
+    wei,
+};
 use warpline_peg::Anchor;
 use warpline_primitives::Key;
 
 use crate::certificate::Certificate;
 use crate::chain::{
-    contract::{Accepted, Errors, cancelCall, withdrawCall},
+    contract::{Accepted, Errors, acceptCall, cancelCall, withdrawCall},
     source::{Candidate, ChainBlock, ChainSource},
 };
 
@@ -37,7 +44,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A connection to a node of the chain that also knows its peg. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct ChainNode(warpline_coin::ChainNode);
+pub struct ChainNode(
+    warpline_coin::ChainNode,
+    /// The pending acceptances of each operator's account.
+    Arc<Mutex<HashMap<Address, Calls>>>,
+);
 
 impl Deref for ChainNode {
     type Target = warpline_coin::ChainNode;
@@ -50,7 +61,33 @@ impl Deref for ChainNode {
 impl ChainNode {
     /// A node with JSON-RPC over HTTP at `url`.
     pub fn new(url: &str) -> Self {
-        Self(warpline_coin::ChainNode::new(url))
+        Self(warpline_coin::ChainNode::new(url), Arc::default())
+    }
+
+    fn acceptances(&self, key: &Key) -> Calls {
+        let new =
+            || Calls::in_memory(self.0.clone(), *key).taking_over(|it| accepted_by(it).is_some());
+        self.1.lock().entry(key.address).or_insert_with(new).clone()
+    }
+
+    /// The call of [`withdraw`](Self::withdraw).
+    #[doc(hidden)]
+    pub fn withdrawal(to: &bitcoin::Address, amount: Amount, max_fee: Amount) -> Call {
+        let script = to.script_pubkey().into_bytes().into();
+        let input = withdrawCall { script, maxFee: max_fee.to_sat() }.abi_encode();
+        Call::new(PEG_ADDRESS, wei(amount), input)
+    }
+
+    /// The call of [`cancel`](Self::cancel).
+    #[doc(hidden)]
+    pub fn cancellation(request: u64) -> Call {
+        Call::new(PEG_ADDRESS, U256::ZERO, cancelCall { id: U256::from(request) }.abi_encode())
+    }
+
+    /// Gives an error of the peg's contract a message that tells the user what to do.
+    #[doc(hidden)]
+    pub fn explain(error: ChainNodeError) -> ChainNodeError {
+        decode_revert(error)
     }
 
     /// Asks for a payment of `amount` to a bitcoin address, less a fee of at most `max_fee`. Returns the hash
@@ -65,9 +102,8 @@ impl ChainNode {
         amount: Amount,
         max_fee: Amount,
     ) -> Result<B256, ChainNodeError> {
-        let script = to.script_pubkey().into_bytes().into();
-        let input = withdrawCall { script, maxFee: max_fee.to_sat() }.abi_encode();
-        self.send(key, PEG_ADDRESS, wei(amount), input.into()).map_err(decode_revert)
+        let Call { value, input, .. } = Self::withdrawal(to, amount, max_fee);
+        self.send(key, PEG_ADDRESS, value, input).map_err(decode_revert)
     }
 
     /// Takes back a request that the operators have not accepted. Returns the hash of the transaction.
@@ -75,8 +111,8 @@ impl ChainNode {
     /// # Errors
     /// Fails if the node does not answer, or if the request is not open.
     pub fn cancel(&self, key: &Key, request: u64) -> Result<B256, ChainNodeError> {
-        let input = cancelCall { id: U256::from(request) }.abi_encode();
-        self.send(key, PEG_ADDRESS, U256::ZERO, input.into()).map_err(decode_revert)
+        self.send(key, PEG_ADDRESS, U256::ZERO, Self::cancellation(request).input)
+            .map_err(decode_revert)
     }
 
     /// The number of the request that a transaction has made; `None` if it has made none.
@@ -157,7 +193,15 @@ impl ChainSource for ChainNode {
     }
 
     fn transact(&self, key: &Key, input: Bytes) -> Result<B256, ChainNodeError> {
-        self.send(key, PEG_ADDRESS, U256::ZERO, input)
+        let (calls, call) = (self.acceptances(key), Call::new(PEG_ADDRESS, U256::ZERO, input));
+        // A copy with other signatures would queue behind the pending acceptance, and fail.
+        let (ids, pending) = (accepted_by(&call), calls.pending().map_err(of_node)?);
+        let same = pending.into_iter().find(|(_, it)| ids.is_some() && accepted_by(it) == ids);
+        same.map_or_else(|| calls.send(call).map_err(of_node), |(id, _)| Ok(id))
+    }
+
+    fn tend(&self, key: &Key) -> Result<(), ChainNodeError> {
+        self.acceptances(key).poll().map_err(of_node)
     }
 
     fn accounts(
@@ -172,6 +216,26 @@ impl ChainSource for ChainNode {
 
     fn balance(&self, account: Address) -> Result<Amount, ChainNodeError> {
         self.0.balance(account)
+    }
+}
+
+/// The requests that `call` accepts; `None` for another call.
+fn accepted_by(call: &Call) -> Option<Vec<u64>> {
+    acceptCall::abi_decode(&call.input)
+        .ok()
+        .filter(|_| call.to == PEG_ADDRESS.into())
+        .map(|it| it.ids)
+}
+
+fn of_node(error: OutboxError) -> ChainNodeError {
+    match error {
+        OutboxError::Node(error) => error,
+        // Acceptances are in memory, so this is the store of another sender on the same connection.
+        OutboxError::Store(fault) => ChainNodeError::Refused {
+            method: "eth_sendRawTransaction",
+            message: fault.to_string(),
+            reason: Bytes::new(),
+        },
     }
 }
 
