@@ -24,14 +24,13 @@ mod node;
 pub mod outbox;
 #[doc(hidden)]
 pub mod peg;
-mod replacing;
 mod safeguards;
 mod sending;
 mod stored;
 
 pub use accounts::{Accounts, Addresses, address};
 #[doc(hidden)]
-pub use {finality::Tips, replacing::Bid};
+pub use finality::Tips;
 pub use node::{Block, ChainNode, ChainNodeError, Receipt, SignedTransaction};
 pub use safeguards::{USUAL_CAP, chosen_gas_cap};
 pub use stored::Fate;

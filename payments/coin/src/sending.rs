@@ -53,17 +53,6 @@ impl ChainNode {
         self.send_once(key, Call::new(to, value, input), persist)
     }
 
-    /// Sends the creation `code` of a contract. Returns the transaction, and the contract's address.
-    #[doc(hidden)]
-    pub fn create(&self, key: &Key, code: Bytes) -> Result<(B256, Address), ChainNodeError> {
-        let (call, mut nonce) = (Call::new(None::<Address>, U256::ZERO, code), 0);
-        let record_nonce = |it: &SignedTransaction| {
-            nonce = it.nonce;
-            Ok::<_, ChainNodeError>(())
-        };
-        Ok((self.send_once(key, call, record_nonce)?, key.address.create(nonce)))
-    }
-
     fn send_once<E: From<ChainNodeError>>(
         &self,
         key: &Key,

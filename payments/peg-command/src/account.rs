@@ -13,7 +13,7 @@ use clap::Args;
 use warpline_coin::peg::{
     Request, State, lengthsCall, operatorsCall, requestsFromCall, thresholdCall,
 };
-use warpline_coin::satoshis;
+use warpline_coin::{outbox::Call, satoshis};
 use warpline_federation::{ChainNode, ChainNodeError, PEG_ADDRESS};
 use warpline_http::shown;
 use warpline_terminal::Printer;
@@ -21,7 +21,7 @@ use warpline_terminal::Printer;
 use super::{
     advice::{note, quoted, url_argument, warn},
     key::{Accounts, read_key},
-    progress::{await_pending, await_success, warn_if_syncing},
+    progress::{Sent, await_pending, warn_if_syncing},
 };
 
 /// How many of the chain's newest peg-out requests the commands search for the user's own.
@@ -108,7 +108,7 @@ pub(super) fn move_coins(args: &AccountArgs) -> anyhow::Result<()> {
         return balance(args);
     }
     ensure!(!value.is_zero(), "the former account {from} has no coins to move");
-    await_success(&node, node.send(former, to, value, Bytes::new())?)?;
+    Sent::new(&node, former, Call::new(to, value, Bytes::new()), Into::into)?.succeed()?;
     let sat = satoshis(value).to_sat();
     Ok(Printer::new(true).line(format_args!("moved {sat} satoshis from {from} to {to}"))?)
 }

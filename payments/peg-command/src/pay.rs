@@ -18,7 +18,12 @@ use anyhow::{Context as _, bail, ensure};
 use bitcoin::Amount;
 use clap::Args;
 use serde::Deserialize;
-use warpline_coin::{WEI_PER_SAT, gas::GasBudget, wei};
+use warpline_coin::{
+    Receipt, WEI_PER_SAT,
+    gas::GasBudget,
+    outbox::{Call, Depth},
+    wei,
+};
 use warpline_contracts::SWAP_ADDRESS;
 use warpline_federation::{ChainNode, Description};
 use warpline_http::{Client, Request, Settings};
@@ -37,7 +42,7 @@ use super::{
     },
     advice::{note, warn},
     options::amount,
-    progress::{INCLUSION_TIMEOUT, POLL_INTERVAL, await_pending, await_success, explain},
+    progress::{INCLUSION_TIMEOUT, POLL_INTERVAL, Sent, await_pending, explain},
 };
 
 /// How many blocks with transactions of the account are searched for a duplicate payment, and for a
@@ -144,14 +149,10 @@ impl Payment<'_> {
     fn to_account(&self, to: Address, requested: Option<U256>) -> anyhow::Result<u8> {
         let value = self.value(requested)?;
         ensure!(to != self.key.address, "{to} is your own account");
-        let report = |hash: B256| {
-            let sat = in_satoshis(value);
-            // The payment is sent, so an error of the node counts as "not final" (`Some(None)`), and not as a failed
-            // payment.
-            let receipt = self
-                .args
-                .final_within
-                .map(|it| self.node.wait(hash, Duration::from_secs(it)).ok().flatten());
+        // The payment is sent, so an error of the node counts as "not final" (`Some(None)`), and not as a failed payment.
+        let report_with = |hash: B256, receipt: Option<Option<Receipt>>| {
+            let (sat, hash) =
+                (in_satoshis(value), receipt.flatten().map_or(hash, |it| it.transaction_hash));
             ensure!(
                 receipt.flatten().is_none_or(|it| it.has_succeeded()),
                 "the transaction {hash} has failed"
@@ -160,6 +161,10 @@ impl Payment<'_> {
             let (state, status) = if is_paid { ("paid", SUCCESS) } else { ("not final:", FAILURE) };
             Printer::new(true).line(format_args!("{state} {sat} satoshis to {to}: {hash}"))?;
             Ok(status)
+        };
+        let final_within = self.args.final_within.map(Duration::from_secs);
+        let report = |hash| {
+            report_with(hash, final_within.map(|it| self.node.wait(hash, it).ok().flatten()))
         };
         let tips = self.node.tips()?;
         let now = tips.finalized.timestamp.to::<u64>();
@@ -194,13 +199,10 @@ impl Payment<'_> {
             ),
             _ => {
                 self.check_funds(value, payment_gas_limit(&self.node, to)?)?;
-                report(match self.args.final_within {
-                    Some(_) => self
-                        .node
-                        .send(&self.key, to, value, Bytes::new())
-                        .map_err(|it| explain(it, None))?,
-                    None => self.send(to, value, Bytes::new())?,
-                })
+                let sent = self.send(to, value, Bytes::new())?;
+                let Some(timeout) = final_within else { return report(sent.succeed()?) };
+                let receipt = sent.wait(Depth::Settled, timeout).ok().flatten();
+                report_with(sent.newest(), Some(receipt))
             }
         }
     }
@@ -251,7 +253,7 @@ impl Payment<'_> {
         // Order before locking: if the hub refused afterwards, the coins would stay locked until
         // the deadline.
         hub.order(&invoice.bolt11, &swap.terms).context("nothing was sent")?;
-        self.send(SWAP_ADDRESS, swap.terms.amount, swap.lock.clone())?;
+        self.send(SWAP_ADDRESS, swap.terms.amount, swap.lock.clone())?.succeed()?;
         Ok(swap)
     }
 
@@ -266,7 +268,7 @@ impl Payment<'_> {
                     bail!("the payment has failed, and the coins are in your account again")
                 }
                 State::Locked if left_s.is_zero() => {
-                    self.send(SWAP_ADDRESS, U256::ZERO, swap.refund.clone())?;
+                    self.send(SWAP_ADDRESS, U256::ZERO, swap.refund.clone())?.succeed()?;
                 }
                 _ => ensure!(
                     start.elapsed() < INCLUSION_TIMEOUT,
@@ -315,10 +317,8 @@ impl Payment<'_> {
         Ok(())
     }
 
-    fn send(&self, to: Address, value: U256, input: Bytes) -> anyhow::Result<B256> {
-        let sent = self.node.send(&self.key, to, value, input).map_err(|it| explain(it, None))?;
-        await_success(&self.node, sent)?;
-        Ok(sent)
+    fn send(&self, to: Address, value: U256, input: Bytes) -> anyhow::Result<Sent> {
+        Sent::new(&self.node, &self.key, Call::new(to, value, input), |it| explain(it, None))
     }
 }
 

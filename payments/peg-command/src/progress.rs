@@ -1,4 +1,4 @@
-//! Waits for the inclusion and the finality of a user's transactions.
+//! Sends a user's transactions through the account's outbox, and waits for their inclusion and finality.
 
 use std::{
     thread::sleep,
@@ -6,9 +6,13 @@ use std::{
 };
 
 use alloy_primitives::B256;
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::{Value, json};
-use warpline_coin::{ChainNode, ChainNodeError, WEI_PER_SAT};
+use warpline_coin::{
+    ChainNode, ChainNodeError, Fate, Receipt, WEI_PER_SAT,
+    outbox::{Call, Calls, Depth, OutboxError},
+};
+use warpline_primitives::Key;
 
 use super::{
     advice::{note, warn},
@@ -71,17 +75,92 @@ pub(super) fn await_pending(node: &ChainNode, accounts: &Accounts) -> anyhow::Re
     Ok(has_waited)
 }
 
-/// Waits for the receipt of a sent transaction, and prints its fee. Fails if the transaction has
-/// reverted.
-pub(super) fn await_success(node: &ChainNode, transaction: B256) -> anyhow::Result<()> {
+/// A transaction of the command. Its fee follows the chain's while the command waits for it.
+pub(super) struct Sent {
+    node: ChainNode,
+    calls: Calls,
+    /// The hash of the first version.
+    pub(super) first: B256,
+}
+
+impl Sent {
+    /// Sends `call`. `explain` words the node's error.
+    pub(super) fn new(
+        node: &ChainNode,
+        key: &Key,
+        call: Call,
+        explain: impl FnOnce(ChainNodeError) -> anyhow::Error,
+    ) -> anyhow::Result<Self> {
+        let calls = Calls::in_memory(node.clone(), *key);
+        match calls.send(call) {
+            Ok(first) => Ok(Self { node: node.clone(), calls, first }),
+            Err(OutboxError::Node(error)) => Err(explain(error)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The receipt of the version that a block has at `depth`; `None` after `timeout`.
+    pub(super) fn wait(&self, depth: Depth, timeout: Duration) -> anyhow::Result<Option<Receipt>> {
+        let start = Instant::now();
+        loop {
+            match self.calls.wait(self.first, depth, timeout.saturating_sub(start.elapsed()))? {
+                Fate::Included(receipt) => return Ok(Some(receipt)),
+                Fate::Replaced => {
+                    bail!("another transaction of the account has taken the nonce")
+                }
+                _ if start.elapsed() >= timeout => return Ok(None),
+                // Another node may still have a transaction that this one refuses.
+                Fate::Pending | Fate::Refused(_) => sleep(POLL_INTERVAL),
+            }
+        }
+    }
+
+    /// The hash of the version that the node should have.
+    pub(super) fn newest(&self) -> B256 {
+        self.calls.newest(self.first).unwrap_or(self.first)
+    }
+
+    /// Does [`await_success`], and returns the hash of the included version.
+    pub(super) fn succeed(&self) -> anyhow::Result<B256> {
+        announce(self.first);
+        let not_included = || not_included(self.newest());
+        let included = self.wait(Depth::Included, INCLUSION_TIMEOUT).with_context(not_included)?;
+        let included = included.with_context(|| {
+            [not_included()]
+                .into_iter()
+                .chain(self.calls.concerns().list())
+                .collect::<Vec<_>>()
+                .join(". ")
+        })?;
+        let hash = included.transaction_hash;
+        if hash != self.first {
+            note(format_args!("the fees have changed, so the transaction {hash} has replaced it"));
+        }
+        await_receipt(&self.node, hash).map(|()| hash)
+    }
+}
+
+fn announce(transaction: B256) {
     note(format_args!(
         "the transaction {transaction} is sent, and stays valid if you interrupt the command"
     ));
-    let not_included = || {
-        format!(
-            "no block has the transaction {transaction} yet: look for it before you repeat the command"
-        )
-    };
+}
+
+fn not_included(transaction: B256) -> String {
+    format!(
+        "no block has the transaction {transaction} yet: look for it before you repeat the command"
+    )
+}
+
+/// Waits for the receipt of a transaction that another program has sent, and prints its fee. Fails if the transaction
+/// has reverted.
+pub(super) fn await_success(node: &ChainNode, transaction: B256) -> anyhow::Result<()> {
+    announce(transaction);
+    await_receipt(node, transaction)
+}
+
+fn await_receipt(node: &ChainNode, transaction: B256) -> anyhow::Result<()> {
+    let not_included = || not_included(transaction);
     let start = Instant::now();
     let receipt = loop {
         let included = node.receipt(transaction).with_context(not_included)?;

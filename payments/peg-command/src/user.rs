@@ -6,12 +6,12 @@
 
 use std::path::PathBuf;
 
-use alloy_primitives::{B256, Bytes};
+use alloy_primitives::Bytes;
 use anyhow::{Context as _, ensure};
 use bitcoin::{Address, Amount, address::NetworkUnchecked};
 use clap::Args;
 use warpline_coin::peg::{Request, State};
-use warpline_coin::{gas::GasBudget, satoshis, wei};
+use warpline_coin::{gas::GasBudget, outbox::Call, satoshis, wei};
 use warpline_federation::{ChainNode, Description, Peers, Quote};
 use warpline_peg::Limits;
 use warpline_primitives::Key;
@@ -23,7 +23,7 @@ use super::{
     key::Accounts,
     operators::{Status, check_started},
     options::{amount, payee},
-    progress::{await_pending, await_success, explain},
+    progress::{Sent, await_pending, explain},
 };
 
 /// Upper bounds for the gas limits of a request and of its cancellation.
@@ -79,8 +79,7 @@ pub(super) fn withdraw(args: &WithdrawArgs) -> anyhow::Result<()> {
         WithdrawAmount::All => max_amount(args, &accounts, &node)?,
     };
     check_limits(args, amount, &peg)?;
-    let sent = send_request(args, amount, &to, &accounts, &node)?;
-    await_success(&node, sent)?;
+    let sent = send_request(args, amount, &to, &accounts, &node)?.succeed()?;
     let unknown =
         || format!("the transaction {sent} has made the request, but its number is unknown");
     let id = node.request_of(sent).with_context(unknown)?.with_context(unknown)?;
@@ -205,7 +204,7 @@ fn send_request(
     to: &Address,
     accounts: &Accounts,
     node: &ChainNode,
-) -> anyhow::Result<B256> {
+) -> anyhow::Result<Sent> {
     let (value, gas) = (wei(amount), gas_cost(node, node.gas(WITHDRAW_GAS.plus(CANCEL_GAS))?)?);
     let needed = value.saturating_add(gas);
     let mut funded = Vec::new();
@@ -226,8 +225,8 @@ fn send_request(
             &format!(", or first join the coins of the key's two accounts with `{command}`");
     }
     ensure!(funds > value, shortage);
-    let sent = node.withdraw(key, to, amount, args.max_fee);
-    let sent = sent.map_err(|error| explain(error, (funds < needed).then_some(shortage)))?;
+    let explain = |error| explain(ChainNode::explain(error), (funds < needed).then_some(shortage));
+    let sent = Sent::new(node, key, ChainNode::withdrawal(to, amount, args.max_fee), explain)?;
     if funds < needed {
         warn(format_args!("{} may need more coins for gas to cancel the request", key.address));
     }
@@ -268,13 +267,14 @@ fn send_cancellation(node: &ChainNode, key: &Key, wallet: &Key, id: u64) -> anyh
         && sender != wallet.address
         && node.funds(wallet.address)? >= gas.saturating_add(gas)
     {
-        await_success(node, node.send(wallet, sender, gas, Bytes::new())?)?;
+        Sent::new(node, wallet, Call::new(sender, gas, Bytes::new()), Into::into)?.succeed()?;
         lacks_gas = false;
     }
     let sat = satoshis(gas).to_sat().saturating_add(1);
     let shortage = lacks_gas
         .then(|| format!("{sender} has no coins left for gas: send {sat} satoshis to it first"));
-    await_success(node, node.cancel(key, id).map_err(|error| explain(error, shortage))?)
+    let explain = |error| explain(ChainNode::explain(error), shortage);
+    Sent::new(node, key, ChainNode::cancellation(id), explain)?.succeed().map(drop)
 }
 
 #[derive(Args, Debug)]

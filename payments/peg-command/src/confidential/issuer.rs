@@ -3,12 +3,14 @@
 //! The issuer of a stablecoin controls its *pool*, the contract that holds the tokens in encrypted balances. The pool's
 //! *auditor* has a key that decrypts all payments.
 
-use alloy_primitives::{Address, B256, Bytes, FixedBytes, aliases::U48};
+use alloy_primitives::{Address, B256, Bytes, FixedBytes, TxKind, U256, aliases::U48};
 use alloy_sol_types::{SolCall as _, SolValue as _, sol};
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use serde_json::json;
-use warpline_coin::{ChainNode, confidential::Contract, issued::IssuedMoney::allowCall};
+use warpline_coin::{
+    ChainNode, confidential::Contract, issued::IssuedMoney::allowCall, outbox::Call,
+};
 use warpline_contracts::{CONFIDENTIAL_MONEY, CONFIDENTIAL_MONEY_V2};
 
 use super::{
@@ -19,7 +21,7 @@ use crate::{
     account::AccountArgs,
     advice::{note, warn},
     pay::destination::account,
-    progress::await_success,
+    progress::Sent,
 };
 
 sol! {
@@ -98,9 +100,14 @@ pub(super) fn deploy(args: &CreateArgs, version: u8) -> anyhow::Result<String> {
         &CONFIDENTIAL_MONEY_V2
     };
     let arguments = (token, auditor, if is_issuer { limits } else { [0; 2] }).abi_encode_params();
-    let (tx_hash, pool) =
-        node.create(&key, [&contract.bytecode[..], &arguments].concat().into()).map_err(explain)?;
-    await_success(&node, tx_hash)?;
+    let code = [&contract.bytecode[..], &arguments].concat();
+    let tx_hash =
+        Sent::new(&node, &key, Call::new(TxKind::Create, U256::ZERO, code), explain)?.succeed()?;
+    let receipt: serde_json::Value = node.ask("eth_getTransactionReceipt", json!([tx_hash]))?;
+    let pool: Address =
+        serde_json::from_value(receipt["contractAddress"].clone()).with_context(|| {
+            format!("the transaction {tx_hash} has created the pool, but its address is unknown")
+        })?;
     let allow = allowCall { account: pool };
     if is_issuer {
         transact(&node, &key, token, &allow).with_context(|| {

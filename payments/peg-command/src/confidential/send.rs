@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use warpline_coin::{
     ChainNode, ChainNodeError,
     confidential::{Pool, domain, sign_call},
+    outbox::Call,
 };
 use warpline_http::{Client, Request, Settings};
 use warpline_primitives::Key;
@@ -20,7 +21,7 @@ use warpline_primitives::Key;
 use crate::{
     account::AccountArgs,
     key::{Accounts, read_key},
-    progress::{self, INCLUSION_TIMEOUT, await_pending, await_success, warn_if_syncing},
+    progress::{self, INCLUSION_TIMEOUT, Sent, await_pending, await_success, warn_if_syncing},
 };
 
 sol! {
@@ -85,8 +86,7 @@ pub(super) fn transact(
     to: Address,
     call: &impl SolCall,
 ) -> anyhow::Result<B256> {
-    let tx_hash = node.send(key, to, U256::ZERO, call.abi_encode().into()).map_err(explain)?;
-    await_success(node, tx_hash).map(|()| tx_hash)
+    Sent::new(node, key, Call::new(to, U256::ZERO, call.abi_encode()), explain)?.succeed()
 }
 
 /// Signs a call of the pool, and waits until the sponsor at `url` has sent it with success.

@@ -5,7 +5,7 @@
 //! It stores nothing. The pool's nonces keep a repeated call from running twice.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     net::SocketAddr,
     path::PathBuf,
     sync::Arc,
@@ -13,11 +13,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use alloy_consensus::{Transaction as _, TxEnvelope};
-use alloy_eips::Decodable2718 as _;
-use alloy_primitives::{Address, B256, U64, U256};
+use alloy_primitives::{Address, B256, U256};
 use alloy_sol_types::SolCall as _;
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use axum::{
     Json, Router,
     extract::{DefaultBodyLimit, State},
@@ -30,8 +28,9 @@ use clap::Args;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use warpline_coin::{
-    Bid, ChainNode, ChainNodeError, Fate, SignedTransaction,
+    ChainNode, ChainNodeError, Fate,
     confidential::{Contract::executeCall, Pool},
+    outbox::{Call, Calls, Depth, Intent, OutboxError},
 };
 use warpline_primitives::Key;
 use warpline_server::Responses;
@@ -47,7 +46,7 @@ use crate::{
     advice::{note, warn},
     key::{Accounts, read_key},
     pay::destination::account,
-    progress::{INCLUSION_TIMEOUT, POLL_INTERVAL},
+    progress::POLL_INTERVAL,
 };
 
 /// The highest gas limit of one call. Without a bound, a contract wallet could burn any amount in its check of the signature.
@@ -76,14 +75,15 @@ pub struct SponsorArgs {
 struct Sponsor {
     pool: Pool,
     key: Key,
+    calls: Calls,
     file: PathBuf,
     /// The last readable content of that file.
     allowlist: Mutex<Vec<Address>>,
     calls_per_day: usize,
     /// When each account's transactions of the last day were sent.
     send_times: Mutex<HashMap<Address, Vec<Instant>>>,
-    /// The accounts with a call in progress, and its start. A second copy of a call would revert, and still cost gas.
-    in_flight: Mutex<HashMap<Address, Instant>>,
+    /// The accounts with a call in progress. A second copy of a call would revert, and still cost gas.
+    in_flight: Mutex<HashSet<Address>>,
 }
 
 pub(super) fn serve(args: &SponsorArgs) -> anyhow::Result<()> {
@@ -91,7 +91,12 @@ pub(super) fn serve(args: &SponsorArgs) -> anyhow::Result<()> {
         (Accounts::of(&read_key(&args.account.key)?).wallet, ChainNode::new(&args.account.rpc));
     let (pool, _) = open_pool(&node, args.pool)?;
     require_version_2(&pool)?;
+    let address = pool.address;
+    let calls = Calls::in_memory(node, key).taking_over(move |call| {
+        call.to == address.into() && call.input.starts_with(&executeCall::SELECTOR)
+    });
     let sponsor = Sponsor {
+        calls,
         pool,
         key,
         file: args.file.clone(),
@@ -102,7 +107,15 @@ pub(super) fn serve(args: &SponsorArgs) -> anyhow::Result<()> {
     };
     sponsor.check_health()?;
     let sponsor = Arc::new(sponsor);
-    Arc::clone(&sponsor).resume().context("cannot read the sponsor's pending transactions")?;
+    let calls = sponsor.calls.clone();
+    calls.pending().context("cannot read the sponsor's pending transactions")?;
+    thread::spawn(move || {
+        loop {
+            // The health check reports a failure that lasts.
+            drop(calls.poll_if_due());
+            sleep(POLL_INTERVAL);
+        }
+    });
     let submit = |State(sponsor), Json(call): Json<SignedCall>| {
         respond(sponsor, StatusCode::UNPROCESSABLE_ENTITY, move |it| {
             Ok(json!({ "transaction": it.submit(&call)? }))
@@ -154,7 +167,11 @@ async fn respond(
         Err(error) => {
             // The causes can quote the list or the node's address, so they stay in the log.
             warn(format_args!("{error:#}"));
-            let (status, text) = match error.downcast_ref() {
+            let of_outbox = match error.downcast_ref() {
+                Some(OutboxError::Node(error)) => Some(error),
+                _ => None,
+            };
+            let (status, text) = match of_outbox.or_else(|| error.downcast_ref()) {
                 Some(ChainNodeError::Connection { .. }) => (
                     StatusCode::SERVICE_UNAVAILABLE,
                     "the sponsor's node does not answer".to_owned(),
@@ -173,39 +190,15 @@ impl Sponsor {
         Ok(())
     }
 
-    /// Takes over the transactions that an earlier process has left in the mempool.
-    fn resume(self: Arc<Self>) -> anyhow::Result<()> {
-        let (node, sender, mut pending) = (&self.pool.node, self.key.address, Vec::new());
-        for nonce in
-            node.transactions_of(sender, "latest")?..node.transactions_of(sender, "pending")?
-        {
-            let found: Value =
-                node.ask("eth_getTransactionBySenderAndNonce", json!([sender, U64::from(nonce)]))?;
-            let hash = serde_json::from_value(found["hash"].clone())?;
-            pending.push(SignedTransaction {
-                encoded: node.ask("eth_getRawTransactionByHash", json!([hash]))?,
-                hash,
-                nonce,
-            });
-        }
-        self.in_flight.lock().insert(sender, Instant::now());
-        thread::spawn(move || {
-            pending.iter().filter_map(|it| self.await_inclusion(it).err()).for_each(warn);
-            self.in_flight.lock().remove(&sender);
-        });
-        Ok(())
-    }
-
     fn check_health(&self) -> anyhow::Result<()> {
         let (node, sender) = (&self.pool.node, self.key.address);
         ensure!(
             node.funds(sender)? >= node.gas_price()?.saturating_mul(U256::from(2 * MAX_GAS)),
             "the sponsor's account {sender} needs more coins for gas"
         );
-        ensure!(
-            self.in_flight.lock().values().all(|it| it.elapsed() < INCLUSION_TIMEOUT),
-            "a transaction of the sponsor gets into no block"
-        );
+        if let Some(concern) = self.calls.concerns().list().pop() {
+            return Err(anyhow!(concern).context("a transaction of the sponsor gets into no block"));
+        }
         self.reload()
     }
 
@@ -231,17 +224,13 @@ impl Sponsor {
         };
         self.reload().unwrap_or_else(|it| warn(format_args!("{it:#}")));
         ensure!(self.allowlist.lock().contains(&owner), "{owner} is not on this sponsor's list");
-        {
-            let mut in_flight = self.in_flight.lock();
-            ensure!(!in_flight.contains_key(&owner), "your last call still waits for a block");
-            in_flight.insert(owner, Instant::now());
-        }
-        let included = self.send(owner, call).and_then(|it| self.await_inclusion(&it));
+        ensure!(self.in_flight.lock().insert(owner), "your last call still waits for a block");
+        let included = self.send(owner, call).and_then(|it| self.await_inclusion(it));
         self.in_flight.lock().remove(&owner);
         included.inspect(|it| note(format_args!("sent a call of {owner}: {it}")))
     }
 
-    fn send(&self, owner: Address, call: &SignedCall) -> anyhow::Result<SignedTransaction> {
+    fn send(&self, owner: Address, call: &SignedCall) -> anyhow::Result<B256> {
         let mut send_times = self.send_times.lock();
         let times = send_times.entry(owner).or_default();
         times.retain(|it| it.elapsed() < DAY);
@@ -250,55 +239,33 @@ impl Sponsor {
             "this sponsor sends {} calls of an account in 24 hours: try again later",
             self.calls_per_day
         );
-        let mut signed = None;
-        let check_and_record = |it: &SignedTransaction| {
-            let gas_limit = TxEnvelope::decode_2718_exact(&it.encoded)?.gas_limit();
-            ensure!(gas_limit <= MAX_GAS, "this sponsor pays at most {MAX_GAS} gas for a call");
-            signed = Some(it.clone());
+        let check = |it: &Intent| {
+            let is_small = it.gas_limit().is_some_and(|it| it <= MAX_GAS);
+            ensure!(is_small, "this sponsor pays at most {MAX_GAS} gas for a call");
             Ok(())
         };
-        if let Err(error) = self.pool.node.send_after(
-            &self.key,
-            call.pool,
-            U256::ZERO,
-            call.input.clone(),
-            check_and_record,
-        ) {
+        let call = Call::new(call.pool, U256::ZERO, call.input.clone());
+        let id = self.calls.ensure_if(call, None, check).map_err(|error| {
             match error.downcast_ref() {
-                // The node may have the transaction although its answer is lost. So track it as sent: without fee
-                // bumps, it could block all later nonces.
-                Some(ChainNodeError::Connection { .. }) if signed.is_some() => {}
-                Some(_) => {
-                    return Err(error.context(
-                        "the sponsor's node refuses the transaction: the sponsor may lack coins",
-                    ));
-                }
-                None => return Err(error),
+                Some(ChainNodeError::Refused { .. }) => error.context(
+                    "the sponsor's node refuses the transaction: the sponsor may lack coins",
+                ),
+                _ => error,
             }
-        }
+        })?;
         times.push(Instant::now());
-        signed.context("no transaction was signed")
+        Ok(id)
     }
 
-    /// Bumps the fee when the gas price rises, because an underpriced transaction would block all later ones.
-    fn await_inclusion(&self, first: &SignedTransaction) -> anyhow::Result<B256> {
-        let (node, mut replacements) = (&self.pool.node, Vec::new());
+    fn await_inclusion(&self, id: B256) -> anyhow::Result<B256> {
         loop {
-            match node
-                .latest()
-                .and_then(|at| node.fate_of_any(self.key.address, first, &replacements, &at))
-            {
+            match self.calls.wait(id, Depth::Included, POLL_INTERVAL) {
                 Ok(Fate::Included(receipt)) => return Ok(receipt.transaction_hash),
                 Ok(Fate::Replaced) => {
                     bail!("another transaction of the sponsor's key has taken the nonce: try again")
                 }
                 // The health check reports a failure that lasts.
                 _ => sleep(POLL_INTERVAL),
-            }
-            if let Ok(Bid::Higher(next)) =
-                node.outbid(&self.key, replacements.last().unwrap_or(first), U256::MAX)
-            {
-                replacements.push(next);
             }
         }
     }

@@ -19,13 +19,13 @@ use axum::{
 use bitcoin::{Address, Amount, Network, script::Builder};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use warpline_coin::ChainNode;
+use warpline_coin::{ChainNode, outbox::Calls};
 use warpline_primitives::Key;
 
 use super::{
     chain::address,
     lightning::Peer,
-    market::{PRICE, confirm},
+    market::{PRICE, pay},
     network::Bitcoin,
     parts::Parts,
     tills::Shop,
@@ -46,6 +46,7 @@ pub(super) struct Faucet {
     pub(super) bitcoin: Arc<Bitcoin>,
     pub(super) node: ChainNode,
     pub(super) key: Key,
+    pub(super) outbox: Calls,
     pub(super) shop: Shop,
     pub(super) peer: Peer,
 }
@@ -108,7 +109,7 @@ fn read(name: &str, body: &[u8]) -> anyhow::Result<FaucetRequest> {
 
 impl Faucet {
     fn grant(&self, request: FaucetRequest) -> anyhow::Result<Value> {
-        let Self { parts, bitcoin, node, key, shop, peer } = self;
+        let Self { parts, bitcoin, node, key, outbox, shop, peer } = self;
         let invoiced = |sat: Option<u64>| within(sat.unwrap_or(USUAL_INVOICE_SAT), INVOICE_SAT);
         Ok(match request {
             FaucetRequest::Address {} => {
@@ -128,9 +129,7 @@ impl Faucet {
                     node.balance(key.address)? >= amount + KEPT,
                     "the faucet has too few coins left: deposit test bitcoin instead"
                 );
-                let hash = node.pay(key, account, amount)?;
-                confirm(parts, node, hash)?;
-                json!({ "transaction": hash })
+                json!({ "transaction": pay(parts, outbox, account, amount)? })
             }
             FaucetRequest::Invoice { amount_sat } => shop.invoice(invoiced(amount_sat)?)?,
             FaucetRequest::Lightning { amount_sat } => {

@@ -6,10 +6,14 @@ use alloy_consensus::TxEip1559;
 use alloy_eips::eip2718::Encodable2718 as _;
 use alloy_primitives::{Address, B256, Bytes, TxKind, U256, aliases::U192};
 use alloy_sol_types::{SolCall, SolValue as _, sol};
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use bitcoin::Amount;
 use serde_json::json;
-use warpline_coin::{ChainNode, wei};
+use warpline_coin::{
+    ChainNode, Fate,
+    outbox::{Call, Calls, Depth},
+    wei,
+};
 use warpline_peg_command::test_accounts;
 use warpline_primitives::Key;
 use warpline_solidity::{Artifact, PRICE_FEED, TOKEN};
@@ -102,10 +106,16 @@ impl Market {
         sent?.into_iter().try_for_each(|hash| confirm(parts, node, hash))
     }
 
-    /// Reports the price again, and waits for the block.
-    pub(super) fn report(&self, parts: &Parts, node: &ChainNode) -> anyhow::Result<()> {
-        let (_, value, input) = self.price();
-        confirm(parts, node, node.send(&self.owner, self.feed, value, input.into())?)
+    /// The outbox of the owner's account.
+    pub(super) fn outbox(&self, node: &ChainNode) -> Calls {
+        let feed = self.feed.into();
+        Calls::in_memory(node.clone(), self.owner).taking_over(move |call| call.to == feed)
+    }
+
+    /// Reports the price again, unless the last report still waits, and waits for the block.
+    pub(super) fn report(&self, parts: &Parts, outbox: &Calls) -> anyhow::Result<()> {
+        let (to, value, input) = self.price();
+        await_call(parts, outbox, outbox.ensure(Call::new(to, value, input), None)?).map(drop)
     }
 
     fn price(&self) -> Step {
@@ -113,8 +123,30 @@ impl Market {
     }
 }
 
+/// Pays coins, and returns the hash of the transaction once a final block has it.
+pub(super) fn pay(
+    parts: &Parts,
+    outbox: &Calls,
+    to: Address,
+    amount: Amount,
+) -> anyhow::Result<B256> {
+    await_call(parts, outbox, outbox.send(Call::new(to, wei(amount), Bytes::new()))?)
+}
+
+fn await_call(parts: &Parts, outbox: &Calls, id: B256) -> anyhow::Result<B256> {
+    let receipt = parts.wait("a transaction", || {
+        match outbox.wait(id, Depth::Settled, Duration::ZERO)? {
+            Fate::Included(receipt) => Ok(Some(receipt)),
+            Fate::Replaced => Ok(None),
+            Fate::Pending | Fate::Refused(_) => bail!("no final block has it"),
+        }
+    })?;
+    let hash = receipt.filter(|it| it.has_succeeded()).map(|it| it.transaction_hash);
+    hash.with_context(|| format!("the transaction {id} has failed"))
+}
+
 /// Waits until a final block has the transaction, and checks its success.
-pub(super) fn confirm(parts: &Parts, node: &ChainNode, hash: B256) -> anyhow::Result<()> {
+fn confirm(parts: &Parts, node: &ChainNode, hash: B256) -> anyhow::Result<()> {
     let receipt = parts.wait("a transaction", || {
         node.wait(hash, Duration::ZERO)?.context("no final block has it")
     })?;

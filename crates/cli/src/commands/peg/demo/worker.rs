@@ -24,7 +24,7 @@ use super::{
     faucet::{self, Faucet},
     folder::{self, SUMMARY},
     lightning::Peer,
-    market::{Market, REPORT_EVERY, confirm},
+    market::{Market, REPORT_EVERY, pay},
     network::Bitcoin,
     parts::Parts,
     ports::{Ports, Server},
@@ -138,29 +138,37 @@ impl Demo<'_> {
             });
             self.start_hub().inspect_err(|error| parts.fail(error))
         })?;
+        let outbox = market.outbox(&node);
         match euros.filter(|_| is_new) {
             Some(euros) => {
                 market.open(parts, &node, hub.account, euros.steps(parts)?)?;
                 euros.register(parts, node.url())?;
             }
-            None => market.report(parts, &node)?,
+            None => market.report(parts, &outbox)?,
         }
         let shop = Shop::start(parts, ports, bitcoin, euros.map(Euros::settings))?;
         if is_new {
-            confirm(
-                parts,
-                &node,
-                node.pay(&key, parts.announced("shop", "fees")?.parse()?, SHOP_FEES)?,
-            )?;
+            pay(parts, &outbox, parts.announced("shop", "fees")?.parse()?, SHOP_FEES)?;
         }
         let summary = self.summary(&market, euros, &shop);
         let (own, bitcoin) = (Arc::clone(parts), Arc::clone(bitcoin));
-        slot.get_or_init(|| Faucet { parts: own, bitcoin, node: node.clone(), key, shop, peer });
+        slot.get_or_init(|| Faucet {
+            parts: own,
+            bitcoin,
+            node: node.clone(),
+            key,
+            outbox: outbox.clone(),
+            shop,
+            peer,
+        });
         folder::complete(&parts.folder, args.bitcoind.is_some(), &summary)?;
         self.announce(&summary)?;
         loop {
             parts.pause(REPORT_EVERY)?;
-            market.report(parts, &node)?;
+            // Gas can cost more than the cap for a while. The market then refuses loans, and the other parts go on.
+            if let Err(error) = market.report(parts, &outbox) {
+                tracing::warn!("the price feed waits: {error:#}");
+            }
         }
     }
 
