@@ -108,7 +108,8 @@ async fn locks_claims_and_payments_follow_the_fee_under_their_nonces() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_is_a_concern_near_its_deadline_and_is_cancelled_before_the_payer_gets_a_refund() {
+async fn a_lock_is_a_concern_near_its_deadline_and_is_cancelled_when_its_payment_runs_out_of_time()
+{
     let (chain, world) = Chain::start().await;
     let record = world.invoice("50000 sat").await;
     let (customer, bolt11) = (world.network.customer().clone(), &record.requests[0].bolt11);
@@ -123,7 +124,8 @@ async fn a_lock_is_a_concern_near_its_deadline_and_is_cancelled_before_the_payer
     chain.mine(USUAL_FEE);
     until("a concern", || world.hub.concerns().concat().contains("must be final within")).await;
 
-    world.network.bitcoin.mine(80);
+    // The payer hides the route with up to 432 further blocks.
+    world.network.bitcoin.mine(80 + 432);
     until("the cancellation", || chain.mempool().iter().any(|it| it["to"] == it["from"])).await;
     chain.mine(USUAL_FEE);
     until("the end of the concern", || world.hub.concerns().is_empty()).await;

@@ -2,10 +2,13 @@
 
 use std::fs;
 
-use alloy_primitives::{Address, B256, Bytes, U256};
+use alloy_primitives::{Address, B256, Bytes, TxKind, U256};
 use alloy_sol_types::{SolCall, SolValue as _, sol};
 use serde_json::Value;
-use warpline_coin::ChainNode;
+use warpline_coin::{
+    ChainNode,
+    outbox::{Call, Calls},
+};
 use warpline_primitives::Key;
 use warpline_testkit::wait_for;
 
@@ -34,9 +37,10 @@ impl Sender {
     }
 
     pub(super) fn deploy(&self, code: Bytes) -> Address {
-        let (sent, address) = self.0.create(&self.1, code).unwrap();
-        self.confirm(sent);
-        address
+        let nonce = self.0.transactions_of(self.1.address, "pending").unwrap();
+        let creation = Call::new(TxKind::Create, U256::ZERO, code);
+        self.confirm(Calls::in_memory(self.0.clone(), self.1).send(creation).unwrap());
+        self.1.address.create(nonce)
     }
 
     pub(super) fn send(&self, to: Address, call: &impl SolCall) {
