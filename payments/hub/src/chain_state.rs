@@ -43,16 +43,13 @@ impl ChainState {
 
     /// Uses a preimage from the latest block, because the payer's Lightning HTLC can expire before
     /// the claim is finalized.
-    pub(crate) fn incoming_facts(&self, receive: &IncomingSwap) -> Facts {
-        let facts = self.finalized(receive.lock());
-        match receive.lock().and_then(|id| self.latest.get(&id)) {
-            Some(&lock @ Lock::Claimed(_)) => Facts { lock, ..facts },
-            _ => facts,
-        }
-    }
-
     pub(crate) fn incoming_action(&self, receive: &IncomingSwap) -> Option<Duty> {
-        match (receive.duty(&self.incoming_facts(receive))?, &receive.state) {
+        if let ReceiveState::Locked(held, terms) = &receive.state
+            && let Some(Lock::Claimed(preimage)) = self.latest.get(&terms.id())
+        {
+            return Some(Duty::Take(preimage.into(), held.amount));
+        }
+        match (receive.duty(&self.finalized(receive.lock()))?, &receive.state) {
             (_, ReceiveState::Locked(_, terms)) if self.has_unfinalized_change(terms.id()) => None,
             (Duty::Lock(_), ReceiveState::Locked(held, _))
                 if self.tips.is_paused || !held.allows_lock(self.height) =>
@@ -131,18 +128,14 @@ mod tests {
             expires_at: 0,
             state: ReceiveState::Locked(held, TERMS),
         };
-        let next = |states| {
-            receive.next(
-                &chain(states, 2 * LOCK_S, true).incoming_facts(&receive),
-                &Offer { hub: Address::ZERO, max: zero },
-            )
-        };
         for finalized in [Lock::Unknown, Lock::Locked] {
+            let paused = |latest| chain([finalized, latest], 2 * LOCK_S, true);
             assert_eq!(
-                next([finalized, Lock::Claimed([7; 32])]),
-                Some(ReceiveState::Taking(held, [7; 32].into()))
+                paused(Lock::Claimed([7; 32])).incoming_action(&receive),
+                Some(Duty::Take([7; 32].into(), zero))
             );
-            assert_eq!(next([finalized, Lock::Refunded]), None);
+            let facts = paused(Lock::Refunded).finalized(receive.lock());
+            assert_eq!(receive.next(&facts, &Offer { hub: Address::ZERO, max: zero }), None);
         }
         let locks = |(is_paused, height)| {
             ChainState { height, ..chain([Lock::Unknown; 2], 0, is_paused) }

@@ -188,7 +188,8 @@ impl Hub {
             }
             News::Received(LightningPayment { payment_hash, amount, .. }) => {
                 tracing::info!(payment = %payment_hash, %amount, "received");
-                self.update(move |swaps| swaps.receives.remove(&swap_key(payment_hash))).await
+                // The worker ends the swap when its claim is final.
+                Ok(())
             }
             News::Ended { order, outcome } => {
                 self.update(move |swaps| {

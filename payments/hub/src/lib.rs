@@ -20,6 +20,7 @@ mod hub;
 mod receive;
 mod send;
 mod server;
+mod settlement;
 mod swap;
 mod worker;
 

@@ -33,6 +33,7 @@ use crate::{
     hub::record_outcome,
     receive::{Duty, Offer},
     send::SendDuty,
+    settlement,
     swap::{self, Lock},
 };
 
@@ -278,14 +279,17 @@ impl Worker {
                 .saturating_sub(kept);
         }
         for receive in receives {
-            let facts = chain.incoming_facts(receive);
-            if receive.is_over(facts.height) {
+            let facts = chain.finalized(receive.lock());
+            let is_settled = settlement::is_settled(&self.lightning, &receive.hash);
+            if settlement::is_over(receive, facts.height, is_settled) {
                 self.swaps.receives.remove(&receive.hash);
                 continue;
             }
             let left = self.max_per_account.minus(self.in_flight(receive.account));
             let offer = Offer { hub: self.key.address, max: left.min(swap::in_msat(free)) };
-            let Some(state) = receive.next(&facts, &offer) else { continue };
+            let Some(state) = settlement::next(receive, &facts, &offer, is_settled) else {
+                continue;
+            };
             if let ReceiveState::Locked(_, terms) = &state {
                 free = free.saturating_sub(terms.amount);
             }
