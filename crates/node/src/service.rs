@@ -3,6 +3,7 @@
 //! A chain with a peg is a Bitcoin sidechain, whose credits are the withdrawals that mint the coins of peg-ins. A
 //! `Concern` is a reason why `/ready` fails.
 
+mod late_blocks;
 mod peg;
 mod servers;
 pub(crate) mod start;
@@ -284,6 +285,7 @@ pub async fn run_with(
     let (stop, stopped) = watch::channel(false);
     let sync = sync_blocks(&config, (&peers, awaits_peers), &sequencer, stopped);
     let mines = config.sequencer.as_ref().is_some_and(|it| it.mining != Mining::Manual);
+    let chooses_its_head = matches!(peers.role, Role::Follower | Role::Sequencer);
     let agree = async {
         match agreement {
             Some(agreement) => agreement.await,
@@ -301,6 +303,7 @@ pub async fn run_with(
         _ = servers::maintain(&sequencer) => {}
         _ = sequencer.prewarm(), if has_real_pool => {}
         _ = peg::watch(&sequencer, &reader, connections, mines), if checks_peg => {}
+        _ = late_blocks::watch(&sequencer), if checks_peg && chooses_its_head => {}
         ended = agree => agreed = ended,
     }
     if let Err(error) = &agreed {
