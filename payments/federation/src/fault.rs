@@ -169,6 +169,12 @@ pub enum ChainFault {
         "a block has the withdrawal {0}, which a user has published on Bitcoin, but that block is not final yet"
     )]
     NotFinal(B256),
+    /// The block with this number has transactions, and has reached the node hours after its time.
+    #[error(
+        "block {0} has appeared hours late, and the operators refuse it. The sequencer removes it by itself, \
+         unless it is a cluster or an older release: see docs/sidechain/repair.md"
+    )]
+    Late(u64),
 }
 
 impl From<Uncertified> for ChainFault {

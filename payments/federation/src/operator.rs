@@ -14,6 +14,7 @@ pub(crate) mod countersigning;
 pub(crate) mod deposits;
 mod direct_payments;
 pub(crate) mod gossip;
+pub(crate) mod lateness;
 mod outcomes;
 mod pricing;
 pub(crate) mod replacement;

@@ -26,6 +26,7 @@ mod oracle;
 mod recovery;
 mod replacement;
 mod signers;
+mod stalls;
 mod users;
 mod world;
 

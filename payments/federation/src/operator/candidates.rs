@@ -12,6 +12,7 @@ use bitcoin::{BlockHash, hashes::Hash as _};
 use warpline_chain::split_signature;
 use warpline_peg::Anchor;
 
+use super::lateness::Objection;
 use crate::{
     certificate::{Certificates, Decision, Validators},
     chain::source::Candidate,
@@ -35,12 +36,13 @@ pub(super) struct Candidates<'a> {
     pub(super) newest: Candidate,
     /// The operator's clock, in seconds since 1970.
     pub(super) time: u64,
+    pub(super) objection: Option<Objection>,
     pub(super) reorg: OnceCell<Option<Reorg>>,
 }
 
 impl Candidates<'_> {
-    /// Checks that the node's candidate descends from all finalized blocks, and that its timestamp
-    /// is close to the operator's clock.
+    /// Checks that the node's candidate descends from all finalized blocks and from no refused one,
+    /// and that its timestamp is close to the operator's clock.
     pub(super) fn check(&self, it: &Candidate) -> Result<(), OperatorFailure> {
         let (decided, anchored) =
             (self.certificates.finalized(), self.nodes.bitcoin.history().last_anchor());
@@ -50,6 +52,11 @@ impl Candidates<'_> {
             .find(|due| due.block >= it.finalized.block && *due != it.finalized)
         {
             return Err(ChainFault::Behind(missing).into());
+        }
+        if let Some(late) =
+            self.objection.filter(|late| late.is_firm && late.block <= it.candidate.block)
+        {
+            return Err(ChainFault::Late(late.block).into());
         }
         let age_s = self.time.saturating_sub(it.timestamp);
         match it.timestamp.saturating_sub(self.time) {
@@ -61,12 +68,13 @@ impl Candidates<'_> {
         }
     }
 
-    /// Whether `decision` finalizes the valid candidate `it`, and either advances finality or
-    /// changes the epoch.
+    /// Whether `decision` finalizes the valid candidate `it`, and advances finality, changes the
+    /// epoch, or repeats the last decision because of a late block.
     fn is_valid_for(&self, decision: &Decision, it: &Candidate) -> bool {
         let decided = self.certificates.finalized();
+        let is_repetition = self.objection.is_some() && decided == Some(it.candidate);
         decision.finalized == it.candidate
-            && (decision.has_change() || it.candidate.block > decided.map_or(0, |it| it.block))
+            && (decision.has_change() || is_repetition || it.candidate.block > decided.map_or(0, |it| it.block))
             && self.check(it).is_ok()
             // A node that has the last decided block is on this peg's chain. For any other node,
             // check the chain id, the genesis block and the contract.
@@ -155,12 +163,19 @@ impl Candidates<'_> {
 
 impl DecisionSource for Candidates<'_> {
     fn proposal(&self) -> Option<Decision> {
+        let it = match self.objection {
+            Some(Objection { is_firm: true, is_due: false, .. }) => return None,
+            Some(Objection { is_firm: true, .. }) => {
+                self.nodes.chain.candidate(Some(self.newest.finalized.block)).ok()?
+            }
+            _ => self.newest,
+        };
         let decision = Decision {
-            finalized: self.newest.candidate,
-            validators: self.successors(&self.newest.candidate).ok()?,
+            finalized: it.candidate,
+            validators: self.successors(&it.candidate).ok()?,
             reorg: self.reorg().clone(),
         };
-        self.is_valid_for(&decision, &self.newest).then_some(decision)
+        self.is_valid_for(&decision, &it).then_some(decision)
     }
 
     fn approves(&self, decision: &Decision) -> bool {

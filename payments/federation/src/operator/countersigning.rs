@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use super::{
     candidates::Candidates,
     gossip::{FULL_SYNC_INTERVAL, Mailbox},
+    lateness::{Poll, Watch},
 };
 use crate::{
     Operator, Peers,
@@ -60,6 +61,7 @@ pub(crate) struct Countersigner {
     /// lock during calls to the node.
     pub(super) members: Mutex<Vec<VoterStatus>>,
     pub(crate) mailbox: Arc<Mailbox>,
+    watch: Mutex<Watch>,
     /// Why no block becomes final.
     stalled: Mutex<Option<String>>,
 }
@@ -75,6 +77,7 @@ impl Countersigner {
             sent_height: AtomicU64::new(0),
             synced_at: Mutex::default(),
             members: Mutex::default(),
+            watch: Mutex::default(),
             stalled: Mutex::default(),
         }
     }
@@ -188,11 +191,23 @@ impl Operator {
         let polled = self.sync_all_certificates(voter, now).and_then(|()| self.poll_node(voter));
         let certificates = voter.certificates().clone();
         let rank = certificates.rank();
-        let source = polled.as_ref().ok().map(|it| Candidates {
+        let polled = polled.and_then(|newest| {
+            let poll = Poll {
+                newest,
+                now,
+                time,
+                height: rank.height,
+                has_quorum: voter.absent(now).len() < certificates.validators().blocking_minority(),
+                reads_bitcoin: self.bitcoin.progress().failure.is_none(),
+            };
+            Ok((newest, self.countersigner.watch.lock().observe(&*self.chain, poll)?))
+        });
+        let source = polled.as_ref().ok().map(|&(newest, objection)| Candidates {
             nodes: self.nodes(),
             certificates,
-            newest: *it,
+            newest,
             time,
+            objection,
             reorg: Default::default(),
         });
         voter.step(&source, now);
@@ -203,7 +218,7 @@ impl Operator {
         if let Some(source) = &source {
             source.check(&source.newest)?;
         }
-        polled
+        polled.map(|(newest, _)| newest)
     }
 
     /// Periodically exchanges all certificates with the node, which resolves conflicting decisions

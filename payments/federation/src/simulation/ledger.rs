@@ -267,6 +267,7 @@ impl Block {
         }
         let ids = receipts.iter().flat_map(|it| it.transaction.id.to_be_bytes());
         header.transactions_root = keccak256(ids.collect::<Vec<_>>());
+        header.gas_used = receipts.len() as u64;
         header.logs_bloom = logs_bloom(receipts.iter().flat_map(|it| &it.logs));
         let is_same =
             upgrade.is_none() && change.is_none() && receipts.iter().all(|it| it.logs.is_empty());
