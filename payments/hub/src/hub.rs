@@ -38,6 +38,8 @@ use crate::{
     worker::{Failures, Job, Worker},
 };
 
+pub(crate) mod health;
+
 /// The most open invoices of all shops.
 const MAX_OPEN_SWAPS: usize = 20_000;
 /// The most open invoices of one account.

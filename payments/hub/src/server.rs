@@ -1,24 +1,40 @@
 //! The HTTP server of a hub, which swaps Lightning payments and sidechain coins for merchants' servers (*shops*).
 
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
 use alloy_primitives::Address;
 use axum::{
     Json, Router,
     body::Bytes,
     extract::{FromRequest as _, Path, Request, State},
-    http::StatusCode,
+    http::{StatusCode, header::CONTENT_TYPE},
     middleware::{Next, from_fn},
     response::{IntoResponse, Response},
     routing::{get, post},
 };
+use tokio::sync::Mutex;
 use warpline_limits::JsonLimit;
 
 use crate::{
     Hub, HubError, Promise, Wish,
     api::{Bolt11, Info, Order, Refusal},
+    hub::health::Report,
 };
 
+/// Requests share a report for this time, so that anonymous clients cannot load the chain's node.
+const REPORT_LIFETIME: Duration = Duration::from_secs(1);
+
 /// The routes for shops. They need no authentication, because the hub pays only against an HTLC.
+///
+/// `GET /ready` has the status 503 and the reasons while the hub has a problem. `GET /metrics` is for Prometheus.
 pub fn routes(hub: Hub) -> Router {
+    let monitoring = Router::new()
+        .route("/ready", get(ready))
+        .route("/metrics", get(metrics))
+        .with_state(Monitor { hub: hub.clone(), last: Arc::default() });
     Router::new()
         .route("/v1", get(info))
         .route("/v1/receive", post(receive))
@@ -26,6 +42,45 @@ pub fn routes(hub: Hub) -> Router {
         .route("/v1/send", post(send))
         .layer(from_fn(limit_values))
         .with_state(hub)
+        .merge(monitoring)
+}
+
+/// A report, and the time at which it was complete.
+type DatedReport = (Instant, Arc<Report>);
+
+#[derive(Clone)]
+struct Monitor {
+    hub: Hub,
+    last: Arc<Mutex<Option<DatedReport>>>,
+}
+
+impl Monitor {
+    /// `None` if the hub stops.
+    async fn report(self) -> Option<Arc<Report>> {
+        let mut last = self.last.lock_owned().await;
+        // The task keeps the lock if the client disconnects. Otherwise each new request would ask the node again.
+        let task = tokio::spawn(async move {
+            if let Some((_, report)) = last.as_ref().filter(|it| it.0.elapsed() < REPORT_LIFETIME) {
+                return Arc::clone(report);
+            }
+            let report = Arc::new(self.hub.report().await);
+            Arc::clone(&last.insert((Instant::now(), report)).1)
+        });
+        task.await.ok()
+    }
+}
+
+async fn ready(State(monitor): State<Monitor>) -> Result<(StatusCode, String), StatusCode> {
+    let report = monitor.report().await.ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+    Ok(match &report.concerns[..] {
+        [] => (StatusCode::OK, "ready\n".to_owned()),
+        all => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {}\n", all.join("; "))),
+    })
+}
+
+async fn metrics(State(monitor): State<Monitor>) -> Result<Response, StatusCode> {
+    let report = monitor.report().await.ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+    Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4")], report.metrics()).into_response())
 }
 
 /// Refuses a body with too many JSON values before a route parses it.

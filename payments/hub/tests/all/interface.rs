@@ -21,7 +21,14 @@ async fn a_hub_keeps_its_interface() {
     let promise = Promise { terms: terms.clone(), salt, amount, share };
 
     let mut interface = Interface::default();
-    let mut unused = interface.add_routes("route", &World::new().await.routes);
+    let world = World::new().await;
+    let mut unused = interface.add_routes("route", &world.routes);
+    let metrics = world.page("/metrics").await.1;
+    let names =
+        metrics.lines().filter(|it| !it.starts_with('#')).filter_map(|it| it.split(' ').next());
+    // This metric exists only while the hub holds a payment.
+    interface.add("GET /metrics", names.chain(["warpline_hub_htlc_blocks_left"]));
+    unused.retain(|it| it != "GET /metrics" && it != "GET /ready");
     for (route, request, answer) in [
         ("GET /v1", json!(null), json!(info)),
         ("POST /v1/receive", json!(params), json!(Bolt11 { bolt11: String::new() })),

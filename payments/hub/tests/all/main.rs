@@ -5,6 +5,7 @@
 mod contract;
 mod fees;
 mod interface;
+mod monitoring;
 mod orders;
 mod simulation;
 mod stories;

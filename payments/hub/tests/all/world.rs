@@ -57,6 +57,7 @@ pub(crate) struct World {
     pub(crate) client: HubClient,
     pub(crate) hub: Hub,
     pub(crate) routes: axum::Router,
+    url: String,
     pub(crate) node: ChainNode,
     pub(crate) network: LocalNetwork,
     /// The shop's own account on the chain.
@@ -125,6 +126,7 @@ impl World {
             client,
             hub,
             routes,
+            url,
             node,
             network,
             account: own.address,
@@ -157,6 +159,20 @@ impl World {
         until("paid", || status() == Status::Settled).await;
     }
 
+    /// The status and the text of one of the hub's pages.
+    pub(crate) async fn page(&self, path: &str) -> (u16, String) {
+        let request = warpline_http::Request::get(&self.url).path(path);
+        let settings =
+            warpline_http::Settings { retries: 0, ..warpline_http::Settings::within(TIMEOUT) };
+        let answer =
+            run(move || warpline_http::Client::new(settings).send(&request).unwrap()).await;
+        (answer.status, answer.text().to_string())
+    }
+
+    pub(crate) fn stop_chain(&mut self) {
+        self.stop = None;
+    }
+
     pub(crate) fn advance(&self, seconds: u64) {
         self.ahead.fetch_add(seconds, Ordering::Relaxed);
     }
@@ -178,7 +194,7 @@ impl Drop for World {
         self.tasks.iter().for_each(JoinHandle::abort);
         // This fails only if the node has stopped already.
         let _ = self.lightning.ldk().stop();
-        let _ = self.stop.take().map(|it| it.send(()));
+        self.stop_chain();
     }
 }
 
