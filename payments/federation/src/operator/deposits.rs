@@ -14,7 +14,7 @@ use std::{
 
 use bitcoin::{Address, OutPoint, TxOut};
 use serde::{Deserialize, Serialize};
-use warpline_peg::{PegIn, RECLAIM_BLOCKS, Refusal, Terms};
+use warpline_peg::{PegIn, RECLAIM_BLOCKS, Terms};
 
 use crate::{
     HandoverError, Notice, Operator, OperatorError,
@@ -72,11 +72,8 @@ impl Operator {
             let Some((output, _)) = found else {
                 return Err(OperatorFailure::NotPaid { payment, address });
             };
-            self.check_size(peg_in.insert(PegIn {
-                outpoint: payment,
-                value: output.value,
-                terms,
-            }))?;
+            let found = peg_in.insert(PegIn { outpoint: payment, value: output.value, terms });
+            found.check_size(&self.limits)?;
         }
         self.addresses.add(&[Line::Address { entry: self.entry(terms, paid.is_some()), paid }])?;
         if !self.addresses.contains(&terms) {
@@ -149,7 +146,7 @@ impl Operator {
             let history = self.bitcoin.history();
             history.waiting(history.next_height().saturating_sub(RECLAIM_BLOCKS.into()))
         };
-        let seen = seen.iter().filter(|it| self.check_size(it).is_ok());
+        let seen = seen.iter().filter(|it| it.check_size(&self.limits).is_ok());
         seen.map(|it| (it.outpoint, it.terms)).chain(self.addresses.paid()).collect()
     }
 
@@ -200,7 +197,7 @@ impl Operator {
         for (&(outpoint, terms), found) in payments.iter().zip(found) {
             let Some((output, confirmations)) = found else { continue };
             if (confirmations < RECLAIM_BLOCKS.into() || terms == Terms::treasury())
-                && self.check_size(&PegIn { outpoint, value: output.value, terms }).is_ok()
+                && (PegIn { outpoint, value: output.value, terms }).check_size(&self.limits).is_ok()
                 && self.pays(&output, &terms)
             {
                 lines.push(Line::Address { entry: self.entry(terms, true), paid: Some(outpoint) });
@@ -215,13 +212,6 @@ impl Operator {
     fn pays(&self, output: &TxOut, terms: &Terms) -> bool {
         let peg = self.bitcoin.present_peg();
         peg.generations().any(|it| it.address(terms).script_pubkey() == output.script_pubkey)
-    }
-
-    fn check_size(&self, peg_in: &PegIn) -> Result<(), Refusal> {
-        let (min, max, found) = (self.limits.min_peg_in, self.limits.max_peg_in, peg_in.value);
-        // A direct payment to the treasury's address has no refund path, so it has no upper limit.
-        let fits = found >= min && (found <= max || peg_in.terms == Terms::treasury());
-        fits.then_some(()).ok_or(Refusal::Size { peg_in: peg_in.outpoint, min, max, found })
     }
 
     fn entry(&self, terms: Terms, is_used: bool) -> Entry {

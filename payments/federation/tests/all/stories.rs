@@ -191,3 +191,20 @@ async fn no_sweep_takes_the_treasury_of_another_peg_with_the_same_keys() {
     assert!(world.sweep(0).await, "a direct payment goes into the reserve");
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reported_refill_may_exceed_the_largest_deposit() {
+    let world = World::new(1, 1).await;
+    for (recipient, is_taken) in [(Terms::RESERVE, true), ([9; 20], false)] {
+        let terms = Terms { recipient, owner: public(50) };
+        let paid =
+            OutPoint::new(world.bitcoin.pay(&world.peg.address(&terms), sat(120_000_000)), 0);
+        world.bitcoin.mine(1);
+        let operator = Arc::clone(&world.operators[0]);
+        let answer = world.run(move || operator.notice(&Notice { terms, paid: Some(paid) })).await;
+        assert_eq!(answer.is_ok(), is_taken, "{answer:?}");
+        assert_eq!(world.sweep(0).await, is_taken);
+        world.bitcoin.mine(1);
+    }
+    world.stop().await;
+}
