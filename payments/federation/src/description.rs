@@ -6,6 +6,7 @@
 //! sidechain mints for deposits.
 
 mod binding;
+mod caps;
 mod file;
 mod sequencers;
 #[cfg(test)]
@@ -50,6 +51,7 @@ pub struct Description {
     /// In ascending order of their first blocks.
     sequencers: Vec<SequencerEpoch>,
     replacements: Vec<Replacement>,
+    caps: Option<caps::Caps>,
 }
 
 /// The hard fork of a chain that started with version 1.
@@ -191,6 +193,7 @@ impl From<PegConfig> for Description {
             upgrade: None,
             sequencers: Vec::new(),
             replacements,
+            caps: None,
         }
     }
 }

@@ -148,7 +148,7 @@ fn register_address(
             Err(error) => complain(&anyhow!(error)),
         }
     }
-    check_state(args, &statuses)?;
+    check_state(args, peg, &statuses)?;
     // Derive the address locally. A malicious operator could answer with its own.
     let address = present_peg(peg, &urls, &statuses)?.address(&terms);
     let answers = Peers::new(urls.clone()).deposit_address(&Notice { terms, paid: args.paid });
@@ -186,7 +186,7 @@ fn register_address(
 }
 
 /// Fails if the peg takes no deposits, and prints the deposit limits.
-fn check_state(args: &AddressArgs, statuses: &[Status]) -> anyhow::Result<()> {
+fn check_state(args: &AddressArgs, peg: &Description, statuses: &[Status]) -> anyhow::Result<()> {
     // Use the status of an operator that signs, if there is one. One operator with a broken node does not stop the peg.
     let status = statuses.iter().min_by_key(|it| match (&it.not_signing, it.custody) {
         (None, Some(_)) => 0,
@@ -211,8 +211,11 @@ fn check_state(args: &AddressArgs, statuses: &[Status]) -> anyhow::Result<()> {
     if statuses.iter().all(|it| it.custody.is_none()) {
         warn("these operators run an older program, which cannot confirm your emergency keys");
     }
-    let Limits { min_peg_in, max_peg_in, max_treasury, .. } = Limits::default();
+    let Limits { min_peg_in, max_peg_in, max_treasury, .. } = peg.limits();
     let [min, max, max_treasury_sat] = [min_peg_in, max_peg_in, max_treasury].map(|it| it.to_sat());
+    // The operators may have changed the limits since the user has got the file.
+    let (max, max_treasury_sat) =
+        status.limits.map_or((max, max_treasury_sat), |it| (it.max_peg_in, it.max_treasury));
     note(format_args!("a deposit must have at least {min} and at most {max} satoshis"));
     if let Some(current_min_sat) =
         status.quote.as_ref().map(|it| it.min_deposit_sat).filter(|it| *it > min)

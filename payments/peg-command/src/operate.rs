@@ -23,7 +23,6 @@ use warpline_federation::{
     AddressBook, ChainNode, Description, DescriptionError, Follower, Operator, OwnNode, Peers,
     Rounds, WriteOff,
 };
-use warpline_peg::Limits;
 use warpline_server::Responses;
 use warpline_terminal::{Printer, duration, lock_folder, logs, signals};
 
@@ -210,7 +209,7 @@ impl<'a> Signer<'a> {
             Arc::clone(&bitcoin),
             ChainNode::new(rpc),
             addresses,
-            Limits::default(),
+            self.peg.limits(),
         );
         let mut operator =
             operator.with_record(&record)?.with_votes(&votes)?.with_own_node(own_node);

@@ -40,6 +40,14 @@ pub(super) struct Status {
     pub(super) operators: Option<Group>,
     /// How often the operator set has changed.
     pub(super) handovers: Option<u32>,
+    pub(super) limits: Option<Caps>,
+}
+
+/// The largest deposit and the largest treasury, in satoshis.
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(super) struct Caps {
+    pub(super) max_peg_in: u64,
+    pub(super) max_treasury: u64,
 }
 
 impl Status {

@@ -8,7 +8,9 @@ use bitcoin::Network;
 use serde::{Deserialize, Serialize};
 use warpline_peg::Group;
 
-use super::{Description, DescriptionError, Replacement, SequencerEpoch, Upgrade, require};
+use super::{
+    Description, DescriptionError, Replacement, SequencerEpoch, Upgrade, caps::Caps, require,
+};
 use crate::config::{FirstTreasury, PegConfig};
 
 /// The newest format of the file.
@@ -66,6 +68,8 @@ struct RawDescription {
     operators: Group,
     /// The multisig that can spend the peg's bitcoin after a timelock.
     emergency: Group,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limits: Option<Caps>,
     /// The hard fork from version 1 of the peg contract to version 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     upgrade: Option<Upgrade>,
@@ -95,6 +99,7 @@ impl From<Description> for RawDescription {
             upgrade,
             sequencers,
             replacements,
+            caps,
         } = description;
         Self {
             // Version 1 omits this key, because release 420feae rejects it.
@@ -106,6 +111,7 @@ impl From<Description> for RawDescription {
             confirmations: config.confirmations,
             operators: config.operators,
             emergency: config.emergency,
+            limits: caps,
             upgrade,
             makers: sequencers,
             replaced: replacements,
@@ -125,6 +131,7 @@ impl TryFrom<RawDescription> for Description {
         require((1..=VERSION).contains(&version), "version", "must be 1, 2 or 3")?;
         require(version > 1 || file.upgrade.is_none(), "upgrade", "needs `version = 2`")?;
         require(version > 2 || file.salt.is_none(), "salt", "needs `version = 3`")?;
+        file.limits.map_or(Ok(()), Caps::check)?;
         let is_ordered = file.makers.is_sorted_by(|a, b| a.from < b.from);
         require(is_ordered, "makers", "must be in ascending order of `from`")?;
         let mut entries = file.replaced.clone();
@@ -139,7 +146,7 @@ impl TryFrom<RawDescription> for Description {
             Some(Upgrade { block, genesis }) => base.with_upgrade(block, genesis)?,
             None => base,
         };
-        let description = Self { version, salt: file.salt, ..description };
+        let description = Self { version, salt: file.salt, caps: file.limits, ..description };
         let description = match file.confidential_time {
             Some(time) => description.with_confidential_time(time)?,
             None => description,
@@ -168,6 +175,7 @@ impl<'de> Deserialize<'de> for PegConfig {
         for (key, is_absent) in [
             ("makers", all.sequencers.is_empty()),
             ("upgrade", all.upgrade.is_none()),
+            ("limits", all.caps.is_none()),
             ("chain_id", all.chain_id.is_none()),
             ("version = 3", !all.is_countersigned()),
             ("credits", all.replacements.iter().all(|it| it.credits.is_none())),
