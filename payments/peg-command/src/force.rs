@@ -22,7 +22,6 @@ use serde_json::json;
 use warpline_chain::{OperatorChange, PEG_ADDRESS};
 use warpline_coin::{satoshis, wei};
 use warpline_federation::{ChainNode, Description, ForcedRequest};
-use warpline_peg::Limits;
 use warpline_primitives::Key;
 use warpline_terminal::Printer;
 
@@ -172,6 +171,13 @@ fn sign(
         args.bitcoin.refuse_later_treasuries(to, peg, &args.file)?;
     }
     let (sender, request) = request(args, to, &Accounts::of(key), &node)?;
+    let min_daily_limit = peg.limits().max_peg_in;
+    if args.amount > min_daily_limit {
+        warn(format_args!(
+            "a request above {} satoshis can exceed the daily limit, and then waits",
+            min_daily_limit.to_sat()
+        ));
+    }
     let signed = request.sign(&sender, node.chain_id()?, peg.custody_id());
     let (script, hash) =
         signed.context("the amount or --max-fee is too large for a published request")?;
@@ -192,13 +198,6 @@ fn request(
         "the amount must be at least {} satoshis with this --max-fee",
         minimum.to_sat()
     );
-    let min_daily_limit = Limits::default().max_peg_in;
-    if args.amount > min_daily_limit {
-        warn(format_args!(
-            "a request above {} satoshis can exceed the daily limit, and then waits",
-            min_daily_limit.to_sat()
-        ));
-    }
     ensure!(
         !node.has_amsterdam()?,
         "nothing was published: the chain has the fork Amsterdam, under which the fixed gas of a request on Bitcoin is too \

@@ -13,7 +13,6 @@ use clap::Args;
 use warpline_coin::peg::{Request, State};
 use warpline_coin::{gas::GasBudget, outbox::Call, satoshis, wei};
 use warpline_federation::{ChainNode, Description, Peers, Quote};
-use warpline_peg::Limits;
 use warpline_primitives::Key;
 use warpline_terminal::Printer;
 
@@ -152,7 +151,7 @@ fn report(args: &WithdrawArgs, to: &Address, amount: Amount, id: u64) -> anyhow:
 
 /// Refuses a request that the operators cannot accept, and warns if it must wait.
 fn check_limits(args: &WithdrawArgs, amount: Amount, peg: &Description) -> anyhow::Result<()> {
-    let (limits, sat) = (Limits::default(), amount.to_sat());
+    let (limits, sat) = (peg.limits(), amount.to_sat());
     let (mut treasury, mut quote) = (None, None);
     if let Some(url) = &args.operator {
         let status =
