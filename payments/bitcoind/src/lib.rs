@@ -119,7 +119,12 @@ impl BitcoinNode {
         let settings = Settings { max_bytes: MAX_RESPONSE_BYTES, batch: MAX_BATCH, ..defaults };
         let hour = Duration::from_secs(3_600);
         let long_timeout_rpc = Settings { timeout: hour, deadline: hour, ..settings };
-        let rpc = |settings| Rpc::new(url, settings).always_batch();
+        // Bitcoin Core 32 serves 16 connections at once, and counts idle ones. A URL with TLS is that of a
+        // proxy, where a new connection would cost a handshake.
+        let reuse = if url.starts_with("https:") { "keep-alive" } else { "close" };
+        let rpc = |settings| {
+            Rpc::new(url, settings).always_batch().header(Header::new("connection", reuse))
+        };
         Self { rpc: rpc(settings), long_timeout_rpc: Arc::new(rpc(long_timeout_rpc)), login }
     }
 
@@ -295,4 +300,34 @@ fn parse_response<T: DeserializeOwned>(
     let refused = |Fault { code, message, .. }| BitcoinNodeError::Refused { method, code, message };
     serde_json::from_str(response.map_err(refused)?.get())
         .map_err(|_| BitcoinNodeError::Format(method))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::{BufRead as _, BufReader, Read as _, Write as _},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_call_leaves_no_connection_open() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let node =
+            BitcoinNode::new(&format!("http://{}", listener.local_addr().unwrap()), "a", "b");
+        let caller = node.clone();
+        let call = std::thread::spawn(move || caller.call::<u32>("getblockcount", json!([])));
+        let (mut stream, _) = listener.accept().unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        let mut reader = BufReader::new(stream.try_clone().unwrap());
+        reader.by_ref().lines().find(|line| line.as_ref().unwrap().is_empty());
+        let request: Value =
+            serde_json::Deserializer::from_reader(&mut reader).into_iter().next().unwrap().unwrap();
+        let body = json!([{ "id": request[0]["id"], "result": 7 }]).to_string();
+        write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+        assert_eq!(call.join().unwrap().unwrap(), 7);
+        assert_eq!(reader.read(&mut [0]).unwrap(), 0, "the client closes the connection");
+        drop(node);
+    }
 }
