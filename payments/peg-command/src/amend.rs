@@ -17,6 +17,7 @@ use warpline_terminal::Printer;
 
 use super::{
     advice::note,
+    key::public::public_key,
     options::BitcoinArgs,
     setup::{rewrite, warn_of_unsigned_blocks},
 };
@@ -43,7 +44,7 @@ pub struct UpgradeArgs {
     #[arg(long, value_name = "N")]
     block: Option<u64>,
     /// The public keys that may sign blocks from then on, from `warpline peg key`. Recommended.
-    #[arg(long, value_name = "KEY,...", value_delimiter = ',')]
+    #[arg(long, value_name = "KEY,...", value_delimiter = ',', value_parser = public_key)]
     makers: Vec<XOnlyPublicKey>,
     /// The version to move to. In version 3, the operators make blocks final. That step needs no hard fork.
     #[arg(long, value_name = "2|3", default_value_t = 2, value_parser = clap::value_parser!(u32).range(2..=3))]
@@ -108,7 +109,7 @@ pub struct MakersArgs {
     #[arg(long, value_name = "N")]
     block: u64,
     /// All public keys that may sign blocks from then on. They replace the former ones.
-    #[arg(long, value_name = "KEY,...", value_delimiter = ',', required = true)]
+    #[arg(long, value_name = "KEY,...", value_delimiter = ',', value_parser = public_key, required = true)]
     makers: Vec<XOnlyPublicKey>,
 }
 

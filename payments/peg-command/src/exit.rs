@@ -15,9 +15,8 @@ use warpline_peg::{Group, Peg, PegIn, Terms, Unsigned};
 use warpline_terminal::Printer;
 
 use super::{
-    key::{Accounts, read_key},
+    key::{Accounts, public::public_key, read_key},
     options::{BitcoinArgs, payee},
-    replace::public_key,
 };
 
 /// The options of `reclaim` and `emergency`.

@@ -9,6 +9,7 @@
 
 mod keystore;
 mod password;
+pub(super) mod public;
 mod replace;
 
 use std::{
@@ -53,6 +54,9 @@ pub struct KeyArgs {
     /// that `WARPLINE_NEW_PASSWORD_FILE` names.
     #[arg(long, conflicts_with = "encrypt")]
     change_password: bool,
+    /// Print only the public key with its checksum (Bech32m). Publish this form for `peg init`, `replace` and `makers`.
+    #[arg(long)]
+    checked: bool,
 }
 
 /// The content of a key file.
@@ -93,8 +97,18 @@ pub(super) fn key(args: &KeyArgs) -> anyhow::Result<()> {
     let key = if is_new { create(args)? } else { update(args)? };
     let (Accounts { wallet, former }, file) = (Accounts::of(&key), quoted(args.file.display()));
     let printer = Printer::new(true);
-    printer.line(format_args!("public key: {}", key.x_only_public_key().0))?;
-    printer.line(format_args!("account:    {}", wallet.address))?;
+    let (plain, _) = key.x_only_public_key();
+    if args.checked {
+        printer.line(public::checked(&plain))?;
+    } else {
+        printer.line(format_args!("public key: {plain}"))?;
+        printer.line(format_args!("account:    {}", wallet.address))?;
+        // Scripts search the standard output for `0x`, which the checked form can contain.
+        note(format_args!(
+            "for a peg, publish the key with its checksum: {}",
+            public::checked(&plain)
+        ));
+    }
     if let Some(former) = former {
         warn(format_args!(
             "this key also opens the former account {}, which wallets do not show. An operator pays its gas \

@@ -6,7 +6,7 @@
 //!
 //! | Modules | Content |
 //! |---|---|
-//! | `setup`, `amend`, `weakness` | create and change `peg.toml`, and warn of weak settings |
+//! | `setup`, `verify`, `amend`, `weakness` | create, check and change `peg.toml`, and warn of weak settings |
 //! | `operate`, `replace` | run an operator, and vote for a handover |
 //! | `key`, `address`, `account`, `pay`, `user` | a user's keys, deposits, payments and withdrawals |
 //! | `force`, `exit`, `payout` | forced withdrawals, refunds, and payouts of the treasury |
@@ -36,6 +36,7 @@ mod progress;
 mod replace;
 mod setup;
 mod user;
+mod verify;
 mod weakness;
 
 use clap::Subcommand;
@@ -55,6 +56,8 @@ pub enum PegCommand {
     Key(key::KeyArgs),
     /// Describe a new two-way peg, and print the multisig address of its treasury.
     Init(setup::InitArgs),
+    /// Check that the description names your key, before anybody pays the treasury.
+    Verify(verify::VerifyArgs),
     /// Record the first payment to the multisig treasury in the description.
     Start(setup::StartArgs),
     /// Print the genesis file of a sidechain with this peg.
@@ -106,6 +109,7 @@ pub fn run(command: &PegCommand) -> anyhow::Result<u8> {
         PegCommand::Key(args) => key::key(args)?,
         PegCommand::Init(args) => setup::init(args)?,
         PegCommand::Create(args) => setup::create(args)?,
+        PegCommand::Verify(args) => verify::verify(args)?,
         PegCommand::Start(args) => setup::start(args)?,
         PegCommand::Genesis(args) => setup::genesis(args)?,
         PegCommand::Upgrade(args) => amend::upgrade(args)?,

@@ -18,7 +18,7 @@ use warpline_terminal::Printer;
 
 use super::{
     advice::{note, url_argument, warn},
-    key::read_key,
+    key::{public::public_key, read_key},
     operators::Status,
     weakness::operator_warnings,
 };
@@ -50,10 +50,6 @@ pub struct ReplaceArgs {
     /// The address of your own operator.
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8650")]
     operator: String,
-}
-
-pub(super) fn public_key(text: &str) -> Result<XOnlyPublicKey, &'static str> {
-    text.trim().parse().map_err(|_| "expected a public key, as `warpline peg key` prints it")
 }
 
 fn peer(text: &str) -> Result<String, &'static str> {

@@ -17,7 +17,11 @@ use warpline_federation::{Description, FirstTreasury, PegConfig};
 use warpline_peg::Group;
 use warpline_terminal::{Printer, write_new};
 
-use super::{advice::warn, options::BitcoinArgs};
+use super::{
+    advice::{note, quoted, warn},
+    key::public::TypedKey,
+    options::BitcoinArgs,
+};
 
 /// The options that `peg init` and `peg create` share.
 #[derive(Args, Clone, Debug)]
@@ -28,16 +32,16 @@ struct Custody {
     /// The bitcoin network: `bitcoin`, `signet`, `testnet4` or `regtest`.
     #[arg(long)]
     network: Network,
-    /// The public keys of the operators.
+    /// The public keys of the operators, best from `warpline peg key --checked`.
     #[arg(long, value_name = "KEY,...", value_delimiter = ',', required = true)]
-    operators: Vec<XOnlyPublicKey>,
+    operators: Vec<TypedKey>,
     /// The threshold of the multisig: how many operators must sign. Recommended: three of four.
     #[arg(long, value_name = "N")]
     threshold: usize,
     /// The public keys that can pay out the treasury after 90 days without a sweep. They should belong to
     /// other people.
     #[arg(long, value_name = "KEY,...", value_delimiter = ',', required = true)]
-    emergency: Vec<XOnlyPublicKey>,
+    emergency: Vec<TypedKey>,
     /// How many emergency keys must sign.
     #[arg(long, value_name = "N", default_value_t = 1)]
     emergency_threshold: usize,
@@ -52,7 +56,7 @@ pub struct InitArgs {
     custody: Custody,
     /// The public keys with which the sequencer signs blocks, from `warpline peg key`. Name a spare one too.
     #[arg(long, value_name = "KEY,...", value_delimiter = ',', required = true)]
-    makers: Vec<XOnlyPublicKey>,
+    makers: Vec<TypedKey>,
     /// The chain id. Choose one that no other chain uses.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 63))]
     chain_id: u64,
@@ -68,7 +72,7 @@ pub struct CreateArgs {
     /// The public keys that may sign blocks, from `warpline peg key`. Recommended: nodes then take no other
     /// blocks.
     #[arg(long, value_name = "KEY,...", value_delimiter = ',')]
-    makers: Vec<XOnlyPublicKey>,
+    makers: Vec<TypedKey>,
     /// The chain id. Choose one that no other chain uses. Commands then refuse chains with another id.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 63))]
     chain_id: Option<u64>,
@@ -96,9 +100,9 @@ pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
     let config = PegConfig {
         network: custody.network,
         confirmations: custody.confirmations,
-        operators: Group::new(custody.threshold, custody.operators.clone())
+        operators: Group::new(custody.threshold, keys(&custody.operators))
             .context("--operators")?,
-        emergency: Group::new(custody.emergency_threshold, custody.emergency.clone())
+        emergency: Group::new(custody.emergency_threshold, keys(&custody.emergency))
             .context("--emergency")?,
         replaced: Vec::new(),
         treasury: None,
@@ -108,7 +112,7 @@ pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
         description = description.with_chain_id(chain_id);
     }
     if !args.makers.is_empty() {
-        description = description.with_makers(1, args.makers.clone())?;
+        description = description.with_makers(1, keys(&args.makers))?;
     }
     if args.rules == Some(3) {
         description = description.with_version_3(Some(rand::random::<[u8; 32]>().into()))?;
@@ -126,10 +130,10 @@ pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
         Some(it) => warn(format_args!(
             "{it}. For final blocks, use `warpline peg init`, which has --rules 3"
         )),
-        None => super::weakness::quorum_warning(&description.operators)
-            .into_iter()
-            .for_each(super::advice::note),
+        None => super::weakness::quorum_warning(&description.operators).into_iter().for_each(note),
     }
+    args.chain_id.and_then(super::weakness::chain_id_warning).into_iter().for_each(warn);
+    ask_for_verification(args);
     let printer = Printer::new(true);
     let (file, address) = (custody.file.display(), description.peg().treasury_address());
     let min = smallest_reserve(&description).to_sat();
@@ -139,6 +143,26 @@ pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
     Ok(printer.line(format_args!(
         "Then run: warpline peg start {file} TRANSACTION:OUTPUT --bitcoin URL"
     ))?)
+}
+
+fn keys(typed: &[TypedKey]) -> Vec<XOnlyPublicKey> {
+    typed.iter().map(|it| it.key).collect()
+}
+
+/// Nobody can sign with a wrong key, and the first payment fixes the keys.
+fn ask_for_verification(CreateArgs { custody, makers, .. }: &CreateArgs) {
+    let all = custody.operators.iter().chain(&custody.emergency).chain(makers);
+    let plain = all.filter(|it| !it.has_checksum).count();
+    if plain > 0 {
+        warn(format_args!(
+            "keys without a checksum: {plain}. A wrong digit can lock the treasury. `warpline peg key FILE \
+             --checked` prints a safer form"
+        ));
+    }
+    note(format_args!(
+        "before the first payment, let the holder of each key run `warpline peg verify {} --key FILE`",
+        quoted(custody.file.display())
+    ));
 }
 
 pub(super) fn warn_of_unsigned_blocks() {
@@ -241,6 +265,7 @@ pub(super) fn genesis(args: &GenesisArgs) -> anyhow::Result<()> {
         described_id == chain_id,
         "--chain-id {chain_id}: {file} names the chain id {described_id}"
     );
+    super::weakness::chain_id_warning(chain_id).into_iter().for_each(warn);
     if description.version() > 1 && description.treasury.is_none() {
         warn(
             "after `peg start`, this command prints another genesis file, which also names the first \

@@ -49,6 +49,29 @@ pub(super) fn operator_warnings(
     all.into_iter().flatten()
 }
 
+/// The warning for the id of a well-known chain. A transaction is valid on each chain with its id (EIP-155).
+pub(super) fn chain_id_warning(chain_id: u64) -> Option<String> {
+    let owner = match chain_id {
+        1 => "Ethereum",
+        10 => "OP Mainnet",
+        30 => "Rootstock",
+        56 => "BNB Smart Chain",
+        61 => "Ethereum Classic",
+        100 => "Gnosis",
+        137 => "Polygon",
+        8_453 => "Base",
+        42_161 => "Arbitrum One",
+        43_114 => "Avalanche",
+        17_000 | 560_048 | 11_155_111 => "a test network of Ethereum",
+        1_337 | 31_337 => "development chains",
+        _ => return None,
+    };
+    Some(format!(
+        "the chain id {chain_id} belongs to {owner}, so anybody can repeat a user's transaction on the other \
+         chain. Choose an unused id before the chain starts"
+    ))
+}
+
 /// The warning for a peg without final blocks.
 pub(super) fn finality_warning(peg: &Description) -> Option<String> {
     (peg.version() < 3).then(|| {

@@ -80,6 +80,8 @@ mod peg_shop;
 mod peg_trust;
 #[cfg(feature = "peg")]
 mod peg_user;
+#[cfg(feature = "peg")]
+mod peg_verify;
 mod predict;
 #[cfg(feature = "rpc")]
 mod profile;

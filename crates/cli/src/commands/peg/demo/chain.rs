@@ -28,7 +28,7 @@ const DEPOSIT: Amount = Amount::ONE_BTC;
 /// Makes the keys, the description, the first treasury and the genesis file.
 pub(super) fn create(parts: &Parts, bitcoin: &Bitcoin) -> anyhow::Result<()> {
     let key =
-        |name: &str| word_after(&parts.run(&format!("peg key keys/{name}.key"))?, "public key:");
+        |name: &str| word_after(&parts.run(&format!("peg key keys/{name}.key --checked"))?, "");
     let operators = [key("operator-1")?, key("operator-2")?, key("operator-3")?].join(",");
     let (emergency, sequencer) = (key("emergency")?, key("maker")?);
     key("faucet")?;
