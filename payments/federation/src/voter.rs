@@ -93,6 +93,11 @@ impl Voter {
         self.consensus.is_some()
     }
 
+    /// The highest block number that a ballot of the next height names.
+    pub(crate) fn highest_proposed(&self) -> u64 {
+        self.ballots.values.values().map(|it| it.finalized.block).max().unwrap_or(0)
+    }
+
     pub(crate) fn gossip(&self) -> Gossip {
         Gossip {
             from: self.own,

@@ -140,12 +140,15 @@ impl Operator {
             );
             let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
             let polled = self.countersign(start.elapsed(), time);
-            let (absent, is_voting) = {
+            let (absent, is_voting, proposed) = {
                 let voter = voter.lock();
-                (voter.absent(start.elapsed()), voter.is_voting())
+                (voter.absent(start.elapsed()), voter.is_voting(), voter.highest_proposed())
             };
+            // A node that gets no blocks has nothing to finalize, but the peers' ballots show what it lacks.
+            let is_idle =
+                |it: &Candidate| it.candidate == it.finalized && proposed <= it.candidate.block;
             if let Ok(it) = &polled
-                && (it.candidate == it.finalized || it.finalized.block != last_finalized)
+                && (is_idle(it) || it.finalized.block != last_finalized)
             {
                 last_finalized = it.finalized.block;
                 progressed_at = Instant::now();
@@ -154,6 +157,9 @@ impl Operator {
                 let absent: Vec<_> = absent.iter().map(ToString::to_string).collect();
                 let cause = match polled {
                     Err(error) => error.to_string(),
+                    Ok(it) if proposed > it.candidate.block => {
+                        format!("the node lacks block {proposed}: let it --follow the sequencer")
+                    }
                     Ok(_) if absent.is_empty() => {
                         "no quorum has the same block: check each operator's node and clock"
                             .to_owned()

@@ -14,16 +14,23 @@ use warpline_peg_command::{OperateArgs, Signer};
 use super::{NodeArgs, announce, with_file};
 use crate::shared::{datadir::TREASURY_HISTORY, serve::serve_beside};
 
-struct Own(ChainReader);
+struct Own {
+    reader: ChainReader,
+    /// Whether the node makes blocks, or gets them from another one.
+    gets_blocks: bool,
+}
 
 impl OwnNode for Own {
     fn candidate(&self) -> Option<serde_json::Value> {
-        self.0.view().candidate()
+        self.reader.view().candidate()
     }
 
     fn problem(&self) -> Option<String> {
-        match self.0.health().condition() {
-            Condition::Ready => None,
+        match self.reader.health().condition() {
+            Condition::Ready if self.gets_blocks => None,
+            Condition::Ready => Some(
+                "it gets no blocks: add --follow with the sequencer's URL after `--`".to_owned(),
+            ),
             Condition::NotReady(reason) | Condition::Retired(reason) | Condition::Unfit(reason) => {
                 Some(reason)
             }
@@ -54,7 +61,11 @@ pub(crate) fn run(args: &OperateArgs) -> anyhow::Result<u8> {
     let (mut chain, follow, peers) = node.open()?;
     signer.move_history(&directory.join(TREASURY_HISTORY))?;
     let bitcoin = node.bind_peg(&mut chain, &peers)?.context("the node needs the peg's options")?;
-    let own: Arc<dyn OwnNode> = Arc::new(Own(chain.reader().clone()));
+    let gets_blocks = node.mining.mine.is_some()
+        || node.authrpc.is_enabled()
+        || node.is_in_cluster()
+        || follow.is_some();
+    let own: Arc<dyn OwnNode> = Arc::new(Own { reader: chain.reader().clone(), gets_blocks });
     let rpc = format!("http://{}", SocketAddr::new(host, http.port));
     let operator = signer.open(bitcoin, &rpc, Some(&own))?;
     let config = node.service(&chain, follow)?;

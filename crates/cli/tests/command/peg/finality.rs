@@ -1,6 +1,6 @@
 //! Version 3 of a peg: a sequencer, and operators that each run with their node in one process.
 
-use std::fs;
+use std::{ffi::OsString, fs};
 
 use bitcoin::Amount;
 use serde_json::{Value, json};
@@ -15,6 +15,8 @@ struct Peg {
     /// The ports of the nodes of `a`, `b` and the sequencer.
     nodes: [u16; 3],
     operators: [u16; 2],
+    /// The environment of the servers.
+    variables: Vec<(&'static str, OsString)>,
 }
 
 fn url(port: u16) -> String {
@@ -28,11 +30,14 @@ impl Peg {
             world,
             nodes: [(); 3].map(|()| free_port()),
             operators: [(); 2].map(|()| free_port()),
+            variables: Vec::new(),
         }
     }
 
     fn start(&self, line: &str, label: &str) -> Server {
-        Server::start(self.world.command(&self.world.program, line), label)
+        let mut command = self.world.command(&self.world.program, line);
+        command.envs(self.variables.clone());
+        Server::start(command, label)
     }
 
     fn sequencer(&self, more: &str) -> Server {
@@ -231,4 +236,78 @@ async fn a_moved_peg_outlasts_a_deep_reorganisation_and_sweeps_nothing_into_a_st
     for line in [peg.operate_line(0), world.operate_line("a", &url(peg.nodes[0]))] {
         assert!(world.refusal(&line).contains("has used version 3"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs libfaketime"]
+async fn the_chain_continues_without_a_block_that_appears_hours_late() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut peg = Peg::new(World::new(folder.path()).await, World::start_peg_of);
+    let mut libraries = fs::read_dir("/usr/lib")
+        .unwrap()
+        .map(|it| it.unwrap().path().join("faketime/libfaketimeMT.so.1"));
+    let clock = folder.path().join("clock");
+    fs::write(&clock, "+0h").unwrap();
+    peg.variables = vec![
+        ("LD_PRELOAD", libraries.find(|it| it.exists()).expect("libfaketime").into()),
+        ("FAKETIME_TIMESTAMP_FILE", clock.clone().into()),
+        ("FAKETIME_CACHE_DURATION", "1".into()),
+        ("DONT_FAKE_MONOTONIC", "1".into()),
+    ];
+    let (sequencer, operators) = (peg.sequencer("--peg.alone"), [0, 1].map(|at| peg.operator(at)));
+    let (world, shop) = (&peg.world, format!("0x{}", "7".repeat(40)));
+    peg.deposit(&operators[0]);
+    peg.await_coins(&world.account(), 1);
+    sequencer.await_final();
+    drop(sequencer);
+
+    // No follower knows this port.
+    let hidden = peg.sequencer(&format!("--peg.alone --http.port {}", free_port()));
+    let pay = format!(
+        "peg pay peg.toml {shop} 400000 --key user.key --final-within 1 --rpc {}",
+        hidden.url
+    );
+    world.refusal(&pay);
+    assert_eq!(hidden.balance_sat(&shop), 400_000);
+    let late = ChainNode::new(&hidden.url).latest().unwrap();
+    drop(hidden);
+    fs::write(clock.with_extension("new"), "+3h").unwrap();
+    fs::rename(clock.with_extension("new"), clock).unwrap();
+    for operator in &operators {
+        let age_s = || {
+            let voters = world.status(operator)["voters"].take();
+            voters
+                .as_array()
+                .unwrap()
+                .iter()
+                .filter_map(|it| it["last_vote_age_s"].as_u64())
+                .max()
+                .unwrap()
+        };
+        let before = age_s();
+        wait_until("a poll with the new time", || age_s() > before + 3);
+    }
+
+    let _sequencer = peg.sequencer("--peg.alone");
+    let nodes = peg.nodes.map(|it| ChainNode::new(&url(it)));
+    wait_until("later final blocks", || {
+        world.bitcoin.mine(1);
+        nodes.iter().all(|node| node.newest().is_ok_and(|it| it.number >= late.number))
+    });
+    for node in nodes {
+        assert_ne!(node.block(late.number.to()).unwrap().unwrap().hash, late.hash);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_whose_node_gets_no_blocks_is_not_ready() {
+    let folder = tempfile::tempdir().unwrap();
+    let peg = Peg::new(World::new(folder.path()).await, World::start_peg_of);
+    peg.world.write("peg.toml", &(peg.world.read("peg.toml") + "[limits]\nmax_peg_in = 300_000\n"));
+    let operator = peg.start(peg.operate_line(0).split(" --follow").next().unwrap(), "operator:");
+    let status = wait_for("the advice", || {
+        Some(peg.world.status(&operator))
+            .filter(|it| it["stalled"].as_str().is_some_and(|it| it.contains("add --follow")))
+    });
+    assert_eq!(status["limits"]["max_peg_in"], 300_000);
 }
