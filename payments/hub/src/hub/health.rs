@@ -193,7 +193,7 @@ mod tests {
             assert_eq!(found.len(), expected.iter().len(), "{found:?}");
             assert!(expected.is_none_or(|it| found[0].contains(it)), "{found:?}");
             let metrics = Report { concerns: found, chain, swaps, bitcoin_block: 100 }.metrics();
-            assert_eq!(metrics.contains("warpline_hub_is_ready 1"), expected.is_none());
+            assert_eq!(metrics.contains("\nwarpline_hub_is_ready 1\n"), expected.is_none());
             assert_eq!(metrics.contains("warpline_hub_coins_sat"), chain.is_some());
         }
     }
