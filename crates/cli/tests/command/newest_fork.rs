@@ -94,7 +94,7 @@ const WITHOUT_BLOCKS: [(&str, &str); 6] = [
     ("cluster", "keys init add remove handover status recover"),
     (
         "peg",
-        "demo key init create start genesis upgrade makers replaced operate replace address balance pay move withdraw \
+        "demo key init verify create start genesis upgrade makers replaced operate replace address balance pay move withdraw \
          force cancel status audit reclaim emergency payout descriptor",
     ),
     (
