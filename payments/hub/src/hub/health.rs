@@ -66,6 +66,10 @@ impl Hub {
             tracing::warn!(problem, "the hub is not ready");
             "the Lightning node may lack bitcoin blocks: see the hub's log".to_owned()
         }));
+        concerns.extend(self.concerns().first().map(|concern| {
+            tracing::warn!(concern, "the hub is not ready");
+            "a swap is stuck or near its deadline: see the hub's log".to_owned()
+        }));
         Report { concerns, chain, swaps, bitcoin_block }
     }
 }
