@@ -101,13 +101,13 @@ pub(super) fn key(args: &KeyArgs) -> anyhow::Result<()> {
     if args.checked {
         printer.line(public::checked(&plain))?;
     } else {
-        printer.line(format_args!("public key: {plain}"))?;
-        printer.line(format_args!("account:    {}", wallet.address))?;
         // Scripts search the standard output for `0x`, which the checked form can contain.
         note(format_args!(
             "for a peg, publish the key with its checksum: {}",
             public::checked(&plain)
         ));
+        printer.line(format_args!("public key: {plain}"))?;
+        printer.line(format_args!("account:    {}", wallet.address))?;
     }
     if let Some(former) = former {
         warn(format_args!(
