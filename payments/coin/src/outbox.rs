@@ -129,7 +129,7 @@ impl Account {
 }
 
 impl Drop for Account {
-    /// Nobody updates the concerns any more.
+    /// Clears the concerns, which no sender updates any more.
     fn drop(&mut self) {
         self.concerns.update(std::iter::empty(), None, None);
     }

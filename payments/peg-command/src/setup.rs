@@ -149,7 +149,7 @@ fn keys(typed: &[TypedKey]) -> Vec<XOnlyPublicKey> {
     typed.iter().map(|it| it.key).collect()
 }
 
-/// Nobody can sign with a wrong key, and the first payment fixes the keys.
+/// No holder can sign with a wrong key, and the first payment fixes the keys.
 fn ask_for_verification(CreateArgs { custody, makers, .. }: &CreateArgs) {
     let all = custody.operators.iter().chain(&custody.emergency).chain(makers);
     let plain = all.filter(|it| !it.has_checksum).count();

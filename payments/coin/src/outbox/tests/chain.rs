@@ -40,7 +40,7 @@ pub(super) struct Chain {
     pub(super) mempool: BTreeMap<u64, SignedTransaction>,
     /// By nonce.
     pub(super) executed: Vec<Executed>,
-    /// The requests until one is lost, and whether the node executes that one.
+    /// The requests until one is lost, and whether the node executes the lost request.
     pub(super) loss: Option<(u64, bool)>,
     pub(super) requests: u64,
     /// All transactions that the node has ever got.
