@@ -3,8 +3,9 @@
 use alloy_consensus::TxEip1559;
 use alloy_primitives::{U128, U256};
 use serde_json::json;
+use warpline_primitives::Key;
 
-use crate::{ChainNode, ChainNodeError};
+use crate::{ChainNode, ChainNodeError, SignedTransaction};
 
 /// The node's prices for a unit of gas, in wei.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +24,28 @@ impl ChainNode {
         let Market { base_fee, tip } = self.market()?;
         let price = self.gas_price()?.saturating_to::<u128>().max(base_fee);
         Ok(Prices { price, tip, cap: self.cap_gas_price(u128::MAX)? })
+    }
+
+    /// Signs a replacement for a transaction of [`sign_sweep`](Self::sign_sweep), which takes its higher fee from the
+    /// moved coins. `None` if the fee suffices, or if the cap or the coins allow no higher one. Nothing is sent.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer.
+    #[doc(hidden)]
+    pub fn raise_sweep(
+        &self,
+        key: &Key,
+        sweep: &SignedTransaction,
+    ) -> Result<Option<SignedTransaction>, ChainNodeError> {
+        let prices = self.prices()?;
+        let Some(old) = sweep.fields().filter(|it| !prices.are_met_by(it)) else { return Ok(None) };
+        let least = prices.least(Some(&old));
+        let price = least.saturating_add(prices.price.saturating_sub(prices.tip)).min(prices.cap);
+        let balance = old.value.saturating_add(fee_at(&old, old.max_fee_per_gas));
+        let value = balance.saturating_sub(fee_at(&old, price));
+        let new =
+            TxEip1559 { max_fee_per_gas: price, max_priority_fee_per_gas: price, value, ..old };
+        Ok((price >= least && !value.is_zero()).then(|| SignedTransaction::sign(key, new)))
     }
 }
 

@@ -15,7 +15,7 @@ use redb::{TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use warpline_coin::{
-    Accounts, Addresses, Block, ChainNode, ChainNodeError, Fate, SignedTransaction,
+    Accounts, Addresses, Block, ChainNode, ChainNodeError, Fate, SignedTransaction, outbox::Intent,
 };
 use warpline_money::{Msat, Payment, PaymentSource, PaymentState};
 
@@ -72,6 +72,41 @@ struct Watched {
     /// The signed sweep, stored before its broadcast. Format version 1 has only the hash.
     #[serde(default)]
     sweep: Option<SignedTransaction>,
+    /// Later versions of the sweep with higher fees, the newest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    replacements: Vec<SignedTransaction>,
+}
+
+impl Watched {
+    const fn new(account: Account, recorded: U256, since: u64) -> Self {
+        Self { account, recorded, since, moved: None, sweep: None, replacements: Vec::new() }
+    }
+
+    fn newest_sweep(&self) -> Option<&SignedTransaction> {
+        self.replacements.last().or(self.sweep.as_ref())
+    }
+
+    /// The status of the sweep as of `block`. `first` is the hash of its first version.
+    fn fate(&self, node: &ChainNode, first: B256, block: &Block) -> Result<Fate, ChainNodeError> {
+        let Some(newest) = self.newest_sweep() else {
+            return Ok(node.receipt(first)?.map_or(Fate::Refused(String::new()), Fate::Included));
+        };
+        let fate = node.fate(self.account.address, newest, block)?;
+        if fate == Fate::Replaced {
+            for earlier in self.sweep.iter().chain(&self.replacements).rev().skip(1) {
+                if let Some(receipt) = node.receipt(earlier.hash)? {
+                    return Ok(Fate::Included(receipt));
+                }
+            }
+        }
+        Ok(fate)
+    }
+
+    /// The wei that the replacement with this hash moves.
+    fn moved_by(&self, hash: B256) -> Option<U256> {
+        let replacement = self.replacements.iter().find(|it| it.hash == hash)?;
+        Some(Intent::from(replacement.clone()).call()?.value)
+    }
 }
 
 type Key = (u64, u128);
@@ -91,7 +126,7 @@ pub(crate) fn watch_account(
     record: &Record,
 ) -> Result<(), StoreError> {
     let Some(account) = record.account else { return Ok(()) };
-    let watched = Watched { account, recorded: U256::ZERO, since: 0, moved: None, sweep: None };
+    let watched = Watched::new(account, U256::ZERO, 0);
     let key = (record.invoice.terms.last_second(), record.id.0);
     store::put(&mut transaction.open_table(WATCHED)?, NAME, key, &watched)
 }
@@ -156,9 +191,7 @@ impl<'a> Watcher<'a> {
         let funds = query_node(move || node.funds_of(&addresses, block.hash)).await?;
         for (&(key, account), &recorded) in accounts.iter().zip(&funds) {
             if !recorded.is_zero() && !known.contains_key(&key) {
-                let since = block.number.to();
-                let watched = Watched { account, recorded, since, moved: None, sweep: None };
-                self.write(key, Some(watched)).await?;
+                self.write(key, Some(Watched::new(account, recorded, block.number.to()))).await?;
             }
         }
         Ok(funds.into_iter().sum())
@@ -226,10 +259,8 @@ impl<'a> Watcher<'a> {
                     query_node(move || first_above(&node, account, above, since, newest)).await?;
                 watched = self.record(key, watched, first).await?;
             }
-            if is_full_scan
-                && watched.moved.is_none()
-                && (sweeps_all || key.0 < self.ledger.now().time)
-            {
+            let is_due = sweeps_all || key.0 < self.ledger.now().time || watched.moved.is_some();
+            if is_full_scan && is_due {
                 let min_wei = fee * U256::from(if sweeps_all { 1 } else { MAX_FEE_DIVISOR });
                 self.sweep_or_forget(key, watched, (block, funds), min_wei).await?;
             }
@@ -283,8 +314,8 @@ impl<'a> Watcher<'a> {
         Ok(watched)
     }
 
-    /// Sweeps an invoice's account if its balance exceeds `min_wei`. Otherwise stops watching it a
-    /// week after the expiry.
+    /// Sweeps an invoice's account, or raises the fee of its sweep, if the balance exceeds `min_wei`.
+    /// Otherwise stops watching it a week after the expiry.
     async fn sweep_or_forget(
         &self,
         key: Key,
@@ -292,10 +323,19 @@ impl<'a> Watcher<'a> {
         (block, funds): (Block, U256),
         min_wei: U256,
     ) -> Result<(), WatchError> {
+        let (node, from) = (self.node.clone(), self.accounts.key(old.account.index));
         // There are fewer coins than before if the owner has moved some with another wallet.
         let mut watched = Watched { recorded: funds, ..old.clone() };
-        if funds > min_wei {
-            let (node, from) = (self.node.clone(), self.accounts.key(old.account.index));
+        if old.moved.is_some() {
+            let Some(sweep) = old.newest_sweep().filter(|_| funds > min_wei).cloned() else {
+                return Ok(());
+            };
+            watched.recorded = old.recorded;
+            watched.replacements.extend(query_node(move || node.raise_sweep(&from, &sweep)).await?);
+            if watched.replacements.is_empty() {
+                return Ok(());
+            }
+        } else if funds > min_wei {
             let (to, chain_id) = (self.accounts.key(0).address, old.account.chain_id);
             let signed = query_node(move || node.sign_sweep(&from, to, chain_id, &block)).await?;
             watched.moved = signed.as_ref().map(|(sweep, moved)| (sweep.hash, *moved));
@@ -308,13 +348,15 @@ impl<'a> Watcher<'a> {
         if watched != old {
             self.write(key, Some(watched.clone())).await?;
         }
-        if let Some(sweep) = watched.sweep {
+        if let Some(sweep) = watched.newest_sweep().cloned() {
             let node = self.node.clone();
             match blocking(move || node.submit(&sweep)).await {
                 // One rejected sweep must not stop the poll of the other accounts.
-                Err(error @ ChainNodeError::Refused { .. }) => {
+                Err(error @ ChainNodeError::Refused { .. }) if watched != old => {
                     tracing::warn!(%error, account = %old.account.address, "coins stay in an invoice's account");
                 }
+                // A node also refuses a replacement that it has already.
+                Err(ChainNodeError::Refused { .. }) => {}
                 sent => _ = sent?,
             }
         }
@@ -331,23 +373,19 @@ impl<'a> Watcher<'a> {
         is_late: bool,
     ) -> Result<Watched, WatchError> {
         let Some((hash, moved)) = watched.moved else { return Ok(watched) };
-        let (node, sweep, from) =
-            (self.node.clone(), watched.sweep.clone(), watched.account.address);
-        let fate = query_node(move || match sweep {
-            Some(sweep) => node.fate(from, &sweep, &block),
-            None => Ok(node.receipt(hash)?.map_or(Fate::Refused(String::new()), Fate::Included)),
-        });
-        let receipt = match fate.await? {
+        let (node, sent) = (self.node.clone(), watched.clone());
+        let receipt = match query_node(move || sent.fate(&node, hash, &block)).await? {
             Fate::Included(receipt) if receipt.block_number <= block.number => Some(receipt),
             Fate::Replaced | Fate::Refused(_) if is_late => None,
             _ => return Ok(watched),
         };
         if let Some(receipt) = receipt {
+            let moved = watched.moved_by(receipt.transaction_hash).unwrap_or(moved);
             let left = receipt.fee() + if receipt.has_succeeded() { moved } else { U256::ZERO };
             watched.recorded = watched.recorded.saturating_sub(left);
             watched.since = receipt.block_number.to();
         }
-        (watched.moved, watched.sweep) = (None, None);
+        watched = Watched::new(watched.account, watched.recorded, watched.since);
         let now = self.ledger.now().time;
         let settle = move |transaction: &WriteTransaction| {
             if let Some(receipt) = &receipt {

@@ -46,6 +46,23 @@ async fn the_pending_transactions_of_release_0_3_0_are_taken_over() {
     Trial::new(0, true).await.run();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sweep_of_an_invoice_follows_the_fee() {
+    let mut trial = Trial::new(0, false).await;
+    let shop = trial.world.serve();
+    trial.world.sell(50_000);
+    drop(shop);
+    trial.disturb(
+        |world, _| world.kill("withdraw", Fault::LoseAnswer),
+        |world| drop(world.says("withdraw", "Request 0 waits")),
+    );
+    let (world, node) = (&trial.world, ChainNode::new(trial.world.payer.chain.url()));
+    assert_eq!(node.transactions_of(world.account(1), "pending").unwrap(), 1);
+    assert_eq!(world.sat(world.account(1)), Decimal::ZERO);
+    assert!(!world.till("books").contains("difference"));
+    world.assert_books_agree();
+}
+
 struct Trial {
     world: World,
     random: B256,
