@@ -200,8 +200,12 @@ impl ChainSource for ChainNode {
         same.map_or_else(|| calls.send(call).map_err(of_node), |(id, _)| Ok(id))
     }
 
-    fn tend(&self, key: &Key) -> Result<(), ChainNodeError> {
-        self.acceptances(key).poll().map_err(of_node)
+    fn tend(&self, key: &Key) -> Vec<String> {
+        let calls = self.acceptances(key);
+        if let Err(error) = calls.poll_if_due() {
+            tracing::debug!(%error, "transactions wait");
+        }
+        calls.concerns().list()
     }
 
     fn accounts(

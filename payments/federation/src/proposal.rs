@@ -53,7 +53,7 @@ impl Operator {
         &self,
         peers: &dyn Signers,
     ) -> Result<Option<B256>, OperatorFailure> {
-        self.chain.tend(&self.account)?;
+        self.chain.tend(&self.account);
         let at = self.newest()?;
         let (position, ids) = {
             let mut requests = self.proposer.requests.lock();

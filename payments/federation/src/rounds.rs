@@ -88,6 +88,8 @@ impl Operator {
                     self.take_turn(&self.with_voted_peers(peers).for_turn(rounds.turn), rounds);
                 }
             }
+            let stuck = self.chain.tend(&self.account);
+            *self.proposer.stuck.lock() = stuck;
             thread::sleep(POLL_INTERVAL);
         }
     }

@@ -184,9 +184,11 @@ async fn metrics(State(state): State<ServerState>) -> Result<Response, ApiError>
 }
 
 async fn ready(State(state): State<ServerState>) -> Result<(StatusCode, String), ApiError> {
-    let reason = match timeout(READY_TIMEOUT, state.status()).await {
+    let reason = match timeout(READY_TIMEOUT, state.clone().status()).await {
         Ok(status) => status.map(|it| {
-            it.stalled.iter().chain(&it.not_signing).cloned().reduce(|a, b| format!("{a}; {b}"))
+            let stuck = state.operator.proposer.stuck.lock();
+            let reasons = it.stalled.iter().chain(&it.not_signing).chain(&*stuck);
+            reasons.cloned().reduce(|a, b| format!("{a}; {b}"))
         })?,
         Err(_) => Some("the operator still reads blocks, or one of its nodes hangs".to_owned()),
     };

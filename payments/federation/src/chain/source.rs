@@ -116,9 +116,10 @@ pub(crate) trait ChainSource: fmt::Debug + Send + Sync {
     /// Sends a transaction to the contract, and returns its hash.
     fn transact(&self, key: &Key, input: Bytes) -> Result<B256, ChainNodeError>;
 
-    /// Repeats the lost transactions of the account of `key`, and raises the fees that have become too low.
-    fn tend(&self, _: &Key) -> Result<(), ChainNodeError> {
-        Ok(())
+    /// Repeats the lost transactions of the account of `key`, and raises the fees that have become too low. Returns
+    /// the concerns of its outbox, which include a failure that lasts.
+    fn tend(&self, _: &Key) -> Vec<String> {
+        Vec::new()
     }
 
     /// The nonce and the wei of each account after `at`.

@@ -36,6 +36,8 @@ const MAX_IGNORED: u32 = 3;
 pub(crate) struct ProposerState {
     pub(crate) requests: Mutex<RequestIndex>,
     pub(crate) sent: Mutex<Option<SentAcceptance>>,
+    /// Why its pending acceptances get into no final block.
+    pub(crate) stuck: Mutex<Vec<String>>,
     /// The peers with which the operator works.
     pub(crate) peers: Mutex<Option<Peers>>,
     /// The number of consecutive turns in which a proposal has failed, and the last reason.

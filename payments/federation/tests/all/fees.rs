@@ -17,7 +17,7 @@ use crate::world::{CONFIRMATIONS, World, account, key, public, sat};
 /// The script `OP_2`, which needs no signature. The miner has `OP_1`.
 const ANYONE: [u8; 1] = [0x52];
 
-fn wallet() -> Address {
+pub(crate) fn wallet() -> Address {
     Address::p2wsh(Script::from_bytes(&ANYONE), Network::Regtest)
 }
 
@@ -25,7 +25,7 @@ const fn rate(sat_per_vb: u32) -> FeeRate {
     FeeRate::from_sat_per_vb_u32(sat_per_vb)
 }
 
-async fn fund(world: &World) {
+pub(crate) async fn fund(world: &World) {
     world.peg_in(account(61).address, sat(2_000_000)).await;
     world.bitcoin.mine(1);
     assert!(world.sweep(0).await);

@@ -4,6 +4,7 @@
 
 mod fees;
 mod interface;
+mod outbox;
 mod reorganisations;
 mod stories;
 mod turns;
