@@ -1,20 +1,28 @@
 //! The fee of the chain overtakes each transaction of the hub and of the shop.
 
-use std::{collections::HashSet, time::Duration};
+use std::{collections::HashSet, convert::Infallible, sync::Arc, time::Duration};
 
-use alloy_primitives::{Address, U64, U256};
+use alloy_primitives::{Address, U64, U256, keccak256};
+use axum::{Router, http::StatusCode, routing::post};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use tokio::{task::block_in_place, time::sleep};
+use tokio::{
+    sync::{Notify, watch},
+    task::block_in_place,
+    time::sleep,
+};
 use warpline_coin::ChainNode;
 use warpline_contracts::{SWAP, SWAP_ADDRESS};
+use warpline_http::{Client, Request, Settings};
 use warpline_lightning::ldk_node::lightning_invoice::{Bolt11InvoiceDescription, Description};
 use warpline_money::Msat;
 use warpline_regtest::DevNode;
+use warpline_testkit::harness::serve;
 use warpline_till::Outcome;
 
 use crate::{
-    stories::pay,
-    world::{CHAIN, HUB, World, key, run, until},
+    stories::{nowhere, pay},
+    world::{CHAIN, HUB, TIMEOUT, World, key, run, until},
 };
 
 const USUAL_FEE: u64 = 500_000;
@@ -85,9 +93,70 @@ impl Chain {
     }
 }
 
+/// Stands between one run of the hub and the chain. After it has lost a message, it answers nothing more.
+struct Link {
+    node: String,
+    seed: u64,
+    /// The transactions that any run has sent.
+    seen: Arc<Mutex<HashSet<String>>>,
+    /// Set by the loss: whether the mempool loses its transactions too.
+    cut: watch::Sender<Option<bool>>,
+}
+
+impl Link {
+    fn answer(&self, body: &str) -> Result<String, StatusCode> {
+        let forward =
+            || Client::new(Settings::within(TIMEOUT)).send(&Request::post(&self.node, body));
+        let request: Value = serde_json::from_str(body).unwrap();
+        let mut seen = self.seen.lock();
+        if self.cut.borrow().is_none()
+            && request["method"] == "eth_sendRawTransaction"
+            && seen.insert(request["params"].to_string())
+        {
+            let [passes, arrives, drops, ..] = keccak256(format!("{} {}", self.seed, seen.len())).0;
+            if passes % 4 != 0 {
+                (arrives % 2 == 0).then(forward);
+                self.cut.send_replace(Some(drops % 3 == 0));
+            }
+        }
+        drop(seen);
+        match *self.cut.borrow() {
+            None => Ok(forward().unwrap().text().to_string()),
+            Some(_) => Err(StatusCode::FORBIDDEN),
+        }
+    }
+}
+
+/// Kills the hub at most of its transactions, and starts it again. `started` gets a message after the first start.
+async fn kill_hub(chain: &Chain, world: &World, seed: u64, started: &Notify) -> Infallible {
+    let seen = Arc::default();
+    loop {
+        let (cut, mut is_cut) = watch::channel(None);
+        let link =
+            Arc::new(Link { node: chain.0.url().to_owned(), seed, seen: Arc::clone(&seen), cut });
+        let answer = async move |body: String| block_in_place(|| link.answer(&body));
+        world.start_hub(ChainNode::new(&serve!(Router::new().route("/", post(answer))))).await;
+        started.notify_one();
+        if *is_cut.wait_for(Option::is_some).await.unwrap() == Some(true) {
+            chain.ask("anvil_dropAllTransactions", json!([]));
+        }
+    }
+}
+
+/// `WARPLINE_OUTBOX_SEEDS` sets the number of seeds.
 #[tokio::test(flavor = "multi_thread")]
-async fn locks_claims_and_payments_follow_the_fee_under_their_nonces() {
-    let (chain, world) = Chain::start().await;
+async fn each_transaction_of_a_swap_takes_effect_once_through_spikes_and_kills() {
+    for seed in 0..std::env::var("WARPLINE_OUTBOX_SEEDS").map_or(1, |it| it.parse().unwrap()) {
+        println!("seed {seed}");
+        let ((chain, world), started) = (Chain::start().await, Notify::new());
+        tokio::select! {
+            never = kill_hub(&chain, &world, seed, &started) => match never {},
+            () = async { started.notified().await; swap_and_pay(&chain, &world).await } => {}
+        }
+    }
+}
+
+async fn swap_and_pay(chain: &Chain, world: &World) {
     let record = world.invoice("50000 sat").await;
     let receive = async {
         world.network.pay(&record.requests[0].bolt11).await.unwrap();
@@ -97,14 +166,18 @@ async fn locks_claims_and_payments_follow_the_fee_under_their_nonces() {
 
     let text = Bolt11InvoiceDescription::Direct(Description::new("tea".to_owned()).unwrap());
     let invoice = world.network.customer().ldk().bolt11_payment().receive(10_000_000, &text, 3_600);
-    let end = chain.overtaking(pay(&world, &invoice.unwrap().to_string(), None)).await;
+    let end = chain.overtaking(pay(world, &invoice.unwrap().to_string(), None)).await;
     assert!(matches!(end, Outcome::Paid { .. }), "{end:?}");
 
+    let end = chain.overtaking(pay(world, &nowhere(), None)).await;
+    assert!(end.is_failure(), "{end:?}");
+
     let (ana, amount) = (key(83).address, Msat::from_sat(5_000));
-    let end = chain.overtaking(pay(&world, &ana.to_string(), Some(amount))).await;
+    let end = chain.overtaking(pay(world, &ana.to_string(), Some(amount))).await;
     assert!(matches!(end, Outcome::Paid { .. }), "{end:?}");
-    assert_eq!(world.coins(ana).await, amount);
-    assert_eq!([key(HUB).address, world.account].map(|it| chain.count(it)), [2, 3]);
+    assert_eq!([world.coins(ana).await, world.coins(SWAP_ADDRESS).await], [amount, Msat::ZERO]);
+    // The hub locks, claims and refunds. The shop claims, locks twice, and pays.
+    assert_eq!([key(HUB).address, world.account].map(|it| chain.count(it)), [3, 4]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -116,18 +189,18 @@ async fn a_lock_is_a_concern_near_its_deadline_and_is_cancelled_when_its_payment
     let invoice = bolt11.parse().unwrap();
     run(move || customer.ldk().bolt11_payment().send(&invoice, None).unwrap()).await;
     until("the lock", || !chain.mempool().is_empty()).await;
-    assert_eq!(world.hub.concerns(), [""; 0]);
+    assert_eq!(world.hub().concerns(), [""; 0]);
 
     // The block has no room for the lock.
     chain.ask("evm_setBlockGasLimit", json!([U64::from(30_000)]));
     chain.ask("evm_increaseTime", json!([10_000]));
     chain.mine(USUAL_FEE);
-    until("a concern", || world.hub.concerns().concat().contains("must be final within")).await;
+    until("a concern", || world.hub().concerns().concat().contains("must be final within")).await;
 
     // The payer hides the route with up to 432 further blocks.
     world.network.bitcoin.mine(80 + 432);
     until("the cancellation", || chain.mempool().iter().any(|it| it["to"] == it["from"])).await;
     chain.mine(USUAL_FEE);
-    until("the end of the concern", || world.hub.concerns().is_empty()).await;
+    until("the end of the concern", || world.hub().concerns().is_empty()).await;
     assert_eq!((chain.count(key(HUB).address), world.coins(SWAP_ADDRESS).await), (1, Msat::ZERO));
 }

@@ -22,7 +22,7 @@ async fn a_hub_keeps_its_interface() {
 
     let mut interface = Interface::default();
     let world = World::new().await;
-    let mut unused = interface.add_routes("route", &world.routes);
+    let mut unused = interface.add_routes("route", &warpline_hub::routes(world.hub()));
     let metrics = world.page("/metrics").await.1;
     let names =
         metrics.lines().filter(|it| !it.starts_with('#')).filter_map(|it| it.split(' ').next());

@@ -50,19 +50,8 @@ async fn a_shop_without_channels_or_coins_pays_and_is_paid_by_lightning() {
     assert!((Msat::from_sat(40)..Msat::from_sat(50)).contains(&fee), "{fee}");
     assert_eq!(sha256::Hash::hash(&preimage), *invoice.payment_hash());
 
-    // No node has a way to this receiver, so the coins return at once.
-    let secret = SecretKey::from_slice(&[7; 32]).unwrap();
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
-    let nowhere = InvoiceBuilder::new(Currency::Regtest)
-        .invoice_description(text)
-        .payment_hash(sha256::Hash::hash(b"unknown"))
-        .payment_secret(PaymentSecret([1; 32]))
-        .duration_since_epoch(now)
-        .min_final_cltv_expiry_delta(18)
-        .amount_milli_satoshis(5_000_000)
-        .build_signed(|message| Secp256k1::new().sign_ecdsa_recoverable(message, &secret))
-        .unwrap();
-    let end = pay(&world, &nowhere.to_string(), None).await;
+    // The coins return at once.
+    let end = pay(&world, &nowhere(), None).await;
     assert!(end.is_failure(), "{end:?}");
     let left = world.coins(world.account).await;
     let sent = coins.minus(left);
@@ -140,6 +129,22 @@ async fn the_hub_pays_over_a_route_with_long_delays() {
         end = take => end,
     };
     assert!(matches!(end, Outcome::Paid { preimage: it, .. } if it == preimage), "{end:?}");
+}
+
+/// An invoice of a receiver to which no node has a way.
+pub(crate) fn nowhere() -> String {
+    let secret = SecretKey::from_slice(&[7; 32]).unwrap();
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
+    InvoiceBuilder::new(Currency::Regtest)
+        .description("tea".to_owned())
+        .payment_hash(sha256::Hash::hash(b"unknown"))
+        .payment_secret(PaymentSecret([1; 32]))
+        .duration_since_epoch(now)
+        .min_final_cltv_expiry_delta(18)
+        .amount_milli_satoshis(5_000_000)
+        .build_signed(|message| Secp256k1::new().sign_ecdsa_recoverable(message, &secret))
+        .unwrap()
+        .to_string()
 }
 
 /// Pays an invoice with the shop's coins, and waits for the end.

@@ -1,7 +1,7 @@
 //! A shop without a Lightning node, its hub, and a customer with a Lightning wallet.
 
 use std::{
-    net::{Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr, TcpListener},
     path::Path,
     sync::{
         Arc,
@@ -15,9 +15,10 @@ use bitcoin::{
     Amount, Network,
     key::{Keypair, Secp256k1},
 };
+use parking_lot::Mutex;
 use rust_decimal::Decimal;
 use tempfile::TempDir;
-use tokio::{net::TcpListener, sync::oneshot, task::JoinHandle};
+use tokio::{runtime::Runtime, sync::oneshot, task::JoinHandle};
 use warpline_coin::{Accounts, ChainNode};
 use warpline_engine::EngineConfig;
 use warpline_federation::PegConfig;
@@ -55,8 +56,9 @@ pub(crate) fn key(byte: u8) -> Key {
 pub(crate) struct World {
     pub(crate) shop: Shop,
     pub(crate) client: HubClient,
-    pub(crate) hub: Hub,
-    pub(crate) routes: axum::Router,
+    hub: Mutex<Option<RunningHub>>,
+    hub_store: Store,
+    listener: TcpListener,
     url: String,
     pub(crate) node: ChainNode,
     pub(crate) network: LocalNetwork,
@@ -68,6 +70,18 @@ pub(crate) struct World {
     tasks: Vec<JoinHandle<()>>,
     stop: Option<oneshot::Sender<()>>,
     _directory: TempDir,
+}
+
+/// A runtime of its own lets a kill end the hub's connections too.
+struct RunningHub {
+    hub: Hub,
+    runtime: Option<Runtime>,
+}
+
+impl Drop for RunningHub {
+    fn drop(&mut self) {
+        self.runtime.take().unwrap().shutdown_background();
+    }
 }
 
 impl World {
@@ -86,15 +100,11 @@ impl World {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         let network = LocalNetwork::start(path).await.unwrap();
-        let store = Store::open(&path.join("hub.redb")).unwrap();
-        let lightning = start_lightning(path, &network, store.clone()).await;
-        let (hub_node, opened) = (node.clone(), lightning.clone());
-        let config = HubConfig { key: key(HUB), fee_ppm: 4_000, max: Msat::from_sat(1_000_000) };
-        let hub = run(move || Hub::open(config, opened, hub_node, store).unwrap()).await;
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let hub_store = Store::open(&path.join("hub.redb")).unwrap();
+        let lightning = start_lightning(path, &network, hub_store.clone()).await;
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let (worker, routes) = (hub.clone(), routes(hub.clone()));
-        let server = axum::serve(listener, routes.clone());
 
         let store = open_store(path).unwrap();
         let accounts = Accounts::new(&[6; 64]);
@@ -115,17 +125,16 @@ impl World {
         let (reporter, reported) = (client.clone(), shop.clone());
         let cashier = Cashier::new(shop.clone(), Some(Arc::new(client.clone())));
         let tasks = vec![
-            tokio::spawn(async move { worker.run().await }),
-            tokio::spawn(async move { server.await.unwrap() }),
             tokio::spawn(async move { reporter.report_to(reported).await }),
             tokio::spawn(async move { cashier.run().await }),
             tokio::spawn(watch_coins(shop.clone(), node.clone(), accounts)),
         ];
-        Self {
+        let world = Self {
             shop,
             client,
-            hub,
-            routes,
+            hub: Mutex::default(),
+            hub_store,
+            listener,
             url,
             node,
             network,
@@ -135,7 +144,28 @@ impl World {
             tasks,
             stop,
             _directory: directory,
-        }
+        };
+        world.start_hub(world.node.clone()).await;
+        world
+    }
+
+    /// Kills the hub if it runs, and starts it with the same database. Its Lightning node keeps running.
+    pub(crate) async fn start_hub(&self, node: ChainNode) {
+        *self.hub.lock() = None;
+        let (lightning, store) = (self.lightning.clone(), self.hub_store.clone());
+        let config = HubConfig { key: key(HUB), fee_ppm: 4_000, max: Msat::from_sat(1_000_000) };
+        let hub = run(move || Hub::open(config, lightning, node, store).unwrap()).await;
+        let (served, listener) = (hub.clone(), self.listener.try_clone().unwrap());
+        let runtime = Runtime::new().unwrap();
+        runtime.spawn(async move {
+            let listener = tokio::net::TcpListener::from_std(listener).unwrap();
+            tokio::join!(served.run(), axum::serve(listener, routes(served.clone())).into_future())
+        });
+        *self.hub.lock() = Some(RunningHub { hub, runtime: Some(runtime) });
+    }
+
+    pub(crate) fn hub(&self) -> Hub {
+        self.hub.lock().as_ref().unwrap().hub.clone()
     }
 
     /// Makes an invoice that can be paid by Lightning.
@@ -192,6 +222,7 @@ impl World {
 impl Drop for World {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
+        *self.hub.lock() = None;
         // This fails only if the node has stopped already.
         let _ = self.lightning.ldk().stop();
         self.stop_chain();
