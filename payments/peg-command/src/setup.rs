@@ -155,8 +155,8 @@ fn ask_for_verification(CreateArgs { custody, makers, .. }: &CreateArgs) {
     let plain = all.filter(|it| !it.has_checksum).count();
     if plain > 0 {
         warn(format_args!(
-            "keys without a checksum: {plain}. A wrong digit can lock the treasury. `warpline peg key FILE \
-             --checked` prints a safer form"
+            "keys without a checksum: {plain}. A wrong digit can lock the treasury, and the content of a key \
+             file would publish its secret. `warpline peg key FILE --checked` prints a safer form"
         ));
     }
     note(format_args!(

@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 
 use anyhow::{bail, ensure};
-use bitcoin::{XOnlyPublicKey, key::Keypair};
+use bitcoin::{Amount, XOnlyPublicKey, key::Keypair};
 use clap::Args;
 use warpline_federation::Description;
 use warpline_terminal::Printer;
@@ -51,6 +51,10 @@ pub(super) fn verify(args: &VerifyArgs) -> anyhow::Result<()> {
         printer.line(format_args!("chain id: {chain_id}"))?;
     }
     printer.line(format_args!("confirmations: {}", peg.confirmations))?;
+    let [deposit, treasury] =
+        [peg.limits().max_peg_in, peg.limits().max_treasury].map(Amount::to_sat);
+    printer
+        .line(format_args!("limits: {deposit} satoshis for a deposit, and {treasury} in all"))?;
     for (role, keys) in roles.iter().filter(|(_, keys)| !keys.is_empty()) {
         printer.line(format_args!("{role}:"))?;
         for key in *keys {
@@ -62,9 +66,7 @@ pub(super) fn verify(args: &VerifyArgs) -> anyhow::Result<()> {
     printer.line(format_args!("first treasury: {}", peg.peg().treasury_address()))?;
     let chain_id = peg.chain_id().and_then(chain_id_warning);
     peg_warnings(&peg).chain(finality_warning(&peg)).chain(chain_id).for_each(warn);
-    note(
-        "check your role, and compare the treasury's address with the other holders over a second channel",
-    );
+    note("check your role, and compare these lines with the other holders over a second channel");
     Ok(())
 }
 
@@ -73,8 +75,8 @@ fn check_named(key: &Keypair, named: &[XOnlyPublicKey]) -> anyhow::Result<()> {
     let (public, _) = key.x_only_public_key();
     ensure!(
         named.iter().all(|it| it.serialize() != key.secret_bytes()),
-        "the description contains this SECRET key, so each reader has it. Pay nothing. Make a new key, move \
-         all money away from this one, and describe the peg again"
+        "the description contains the content of this file. If that is your SECRET key, each reader has it: pay \
+         nothing, make a new key, move all money away from this one, and describe the peg again"
     );
     if let Some(typo) = named.iter().find(|it| **it != public && is_similar(it, &public)) {
         bail!(

@@ -52,6 +52,7 @@ fn a_checked_key_survives_no_typing_error() {
     assert!(
         shown.contains(&format!("emergency keys, of which 1 must sign:\n  {checked}  yours: b\n"))
     );
+    assert!(shown.contains("limits: 100000000 satoshis for a deposit, and 1000000000 in all"));
     assert_eq!(shown.matches("yours").count(), 1);
     assert_eq!(after(&shown, "treasury:"), after(&stdout(&created), "treasury:"));
 }

@@ -2,7 +2,7 @@
 //! the peg's bitcoin. They are the signers' policy and no rule of the chain, so they can change.
 
 use bitcoin::Amount;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use warpline_peg::Limits;
 
 use super::{Description, DescriptionError, require};
@@ -11,8 +11,16 @@ use super::{Description, DescriptionError, require};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Caps {
+    #[serde(default, deserialize_with = "satoshis")]
     max_peg_in: Option<u64>,
+    #[serde(default, deserialize_with = "satoshis")]
     max_treasury: Option<u64>,
+}
+
+fn satoshis<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    Option::deserialize(from).map_err(|_| {
+        D::Error::custom("expected whole satoshis, such as 100_000_000 for one bitcoin")
+    })
 }
 
 impl Caps {
@@ -35,8 +43,8 @@ impl Caps {
         require(
             (min_peg_in..=max_treasury).contains(&max_peg_in),
             "limits.max_peg_in",
-            "is in satoshis, and must be between the smallest deposit and `max_treasury`. Their defaults \
-             are 1 and 10 bitcoin",
+            "must be between 20,000 satoshis and `max_treasury`. Its default is 100,000,000, and that of \
+             `max_treasury` is 1,000,000,000",
         )
     }
 }
@@ -65,6 +73,7 @@ mod tests {
             ("max_treasury = 900_000", Err("limits.max_peg_in")),
             ("max_peg_in = 2", Err("limits.max_peg_in")),
             ("max_treasury = 9_000_000_000_000_000", Err("limits.max_treasury")),
+            ("max_peg_in = 0.01", Err("whole satoshis")),
             ("outflow_percent = 50", Err("unknown field")),
         ] {
             match (toml::from_str::<Description>(&text(table)), expected) {

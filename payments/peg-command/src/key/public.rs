@@ -24,8 +24,11 @@ impl FromStr for TypedKey {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let text = text.trim();
-        if !text.to_ascii_lowercase().starts_with(PREFIX.as_str()) {
+        let text = &text.trim().to_ascii_lowercase();
+        if text.contains(char::is_whitespace) {
+            return Err("a key has no spaces or line breaks: separate keys with commas");
+        }
+        if !text.starts_with(PREFIX.as_str()) {
             let key = text.parse().map(|key| Self { key, has_checksum: false });
             return key.map_err(|_| "expected a public key, as `warpline peg key` prints it");
         }
@@ -33,7 +36,7 @@ impl FromStr for TypedKey {
         let bytes = decoded.map(|it| Vec::from_iter(it.byte_iter())).unwrap_or_default();
         // Encoding the key again also checks the prefix and the padding.
         let key = XOnlyPublicKey::from_slice(&bytes).ok();
-        key.filter(|it| checked(it).eq_ignore_ascii_case(text))
+        key.filter(|it| checked(it) == *text)
             .map(|key| Self { key, has_checksum: true })
             .ok_or("the checksum is wrong, so a character is wrong or missing: copy the key again")
     }
@@ -60,9 +63,12 @@ mod tests {
     fn both_forms_give_the_same_key() {
         let key = PLAIN.parse().unwrap();
         assert_eq!(checked(&key), CHECKED);
-        for (text, has_checksum) in
-            [(PLAIN, false), (CHECKED, true), (&CHECKED.to_uppercase(), true)]
-        {
+        for (text, has_checksum) in [
+            (PLAIN, false),
+            (CHECKED, true),
+            (&CHECKED.to_uppercase(), true),
+            (&CHECKED.replacen('p', "P", 1), true),
+        ] {
             assert_eq!(text.parse(), Ok(TypedKey { key, has_checksum }));
         }
     }
