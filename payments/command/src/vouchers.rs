@@ -36,8 +36,13 @@ pub(crate) struct VoucherArgs {
     receiver: Option<Address>,
     /// Refuse a deposit or a signed transfer whose gas costs more than this share of it, from 1 to 100. 10 suits most
     /// sellers [default: take any amount].
-    #[arg(long, value_name = "PERCENT", requires = "chain", value_parser = clap::value_parser!(u8).range(1..=100))]
-    max_gas_percent: Option<u8>,
+    #[arg(long, value_name = "PERCENT", requires = "chain", value_parser = percent)]
+    max_gas_percent: Option<NonZeroU8>,
+}
+
+fn percent(text: &str) -> Result<NonZeroU8, &'static str> {
+    let number: Option<NonZeroU8> = text.strip_suffix('%').unwrap_or(text).trim().parse().ok();
+    number.filter(|it| it.get() <= 100).ok_or("expected a whole number from 1 to 100")
 }
 
 impl VoucherArgs {
@@ -90,7 +95,7 @@ impl VoucherArgs {
         let vouchers =
             Vouchers::open_with(config, store, chain, Clock::system(), sponsor, takes_bitcoin)
                 .await?;
-        if let Some(percent) = self.max_gas_percent.and_then(NonZeroU8::new) {
+        if let Some(percent) = self.max_gas_percent {
             vouchers.limit_gas(percent).await.context("--max-gas-percent")?;
         }
         Ok(Some(vouchers))

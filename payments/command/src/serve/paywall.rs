@@ -84,7 +84,7 @@ fn paths(args: &GateArgs) -> anyhow::Result<Paths> {
                     rule.rsplit_once('=').context("write PREFIX=PRICE, such as `/chat=400sat`")?;
                 let tariff = match price {
                     _ if is_pass => Tariff::Pass(FinePrice::read(price)?),
-                    "free" => Tariff::Free,
+                    _ if price.eq_ignore_ascii_case("free") => Tariff::Free,
                     _ => Tariff::Each(FinePrice::read(price)?),
                 };
                 anyhow::Ok(paths.add(prefix, tariff)?)
@@ -115,6 +115,9 @@ pub(super) async fn open_gate(
         args.vouchers.open(&args.directory, store.clone(), opened.node.as_ref(), shop).await?;
     let upstream = warpline_http::shown(&args.upstream.to_string());
     anstream::println!("gate   {} sells {upstream} for {}", config.public_url, config.price);
+    for (kind, rules) in [("price", &args.price_at), ("pass", &args.pass)] {
+        rules.iter().for_each(|rule| anstream::println!("{kind:6} {rule}"));
+    }
     let attached = vouchers.clone().map(|vouchers| Arc::new(vouchers) as _);
     Ok((listener, gate::routes_with(shop.clone(), config, attached), vouchers))
 }

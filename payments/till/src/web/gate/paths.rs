@@ -37,7 +37,7 @@ struct Rule {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrefixError {
     #[error(
-        "a prefix is a path such as `/films/*`, without `..`, `//`, `;`, `?` or `#`. A `*` stands for one whole segment"
+        "a prefix is a path such as `/films/*`, without spaces, `..`, `//` or any of `;?#=,{{}}`. A `*` stands for one whole segment, in place of `:id`. Give each prefix its own flag"
     )]
     Form,
     #[error("this prefix has a price already")]
@@ -76,7 +76,9 @@ impl Paths {
         let parts = segments(prefix).map_err(|Ambiguous| PrefixError::Form)?;
         let segments =
             Vec::from_iter(parts.into_iter().map(|it| (*it != *b"*").then(|| it.into_owned())));
-        if segments.iter().flatten().flatten().any(|it| b"*;?#".contains(it)) {
+        // These are typing errors, or the patterns of routers. A real path can have them percent-encoded.
+        let is_mistaken = prefix.contains([' ', '=', ',', '{', '}']) || prefix.contains("/:");
+        if is_mistaken || segments.iter().flatten().flatten().any(|it| b"*;?#".contains(it)) {
             return Err(PrefixError::Form);
         }
         let folded = |all: &[Option<Vec<u8>>]| {
@@ -180,7 +182,9 @@ mod tests {
         for path in spellings.split(' ') {
             assert_eq!(paths.find(path), Err(Ambiguous), "{path}");
         }
-        for prefix in ["", "chat", "/a*", "/a?b", "/a/../b"] {
+        for prefix in
+            ["", "chat", "/a*", "/a?b", "/a/../b", "/a ", "/a/:id", "/a/{id}", "/a=5sat,/b"]
+        {
             assert_eq!(paths.add(prefix, chat), Err(PrefixError::Form), "{prefix}");
         }
         assert_eq!(paths.add("/Chat", chat), Err(PrefixError::Repeated));
