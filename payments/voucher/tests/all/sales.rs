@@ -6,9 +6,10 @@ use axum::{Router, http::StatusCode};
 use bitcoin::Network;
 use rust_decimal::Decimal;
 use warpline_harness::serve;
+use warpline_money::internal::FinePrice;
 use warpline_till::{
     Clock, Rates, Shop, ShopConfig,
-    gate::{self, GateConfig},
+    gate::{self, GateSetup, Paths, Tariff},
 };
 use warpline_voucher::abi::Channels::{finalizeWithdrawCall, initiateWithdrawCall};
 
@@ -32,13 +33,10 @@ pub(crate) async fn gate_for(world: &World, service: &str) -> (String, Shop) {
     let config = ShopConfig::new(Network::Regtest, "");
     let rates = Rates::fixed(Decimal::from(50_000));
     let shop = Shop::open(config, world.store.clone(), Clock::system(), rates, None).await.unwrap();
-    let config = GateConfig {
-        price: "5 sat".parse().unwrap(),
-        open_for_s: 60,
-        upstream,
-        public_url: String::new(),
-    };
-    (serve!(gate::routes(shop.clone(), config, Some(Arc::new(world.vouchers.clone())))), shop)
+    let (price, mut paths) = (FinePrice::read("5 sat").unwrap(), Paths::default());
+    paths.add("/pass", Tariff::Pass(price)).unwrap();
+    let config = GateSetup { price, paths, open_for_s: 60, upstream, public_url: String::new() };
+    (serve!(gate::routes_with(shop.clone(), config, Some(Arc::new(world.vouchers.clone())))), shop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -24,6 +24,7 @@ struct Market {
     world: World,
     gate: String,
     service: TcpListener,
+    path: &'static str,
 }
 
 /// Both connections of one sale.
@@ -58,13 +59,16 @@ impl Market {
             (World::new().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
         let (gate, _) =
             gate_for(&world, &format!("http://{}", service.local_addr().unwrap())).await;
-        Self { world, gate: gate.replace("http://", ""), service }
+        Self { world, gate: gate.replace("http://", ""), service, path: "/chat" }
     }
 
     async fn order(&self, payer: &Payer) -> TcpStream {
         let payment = payer.pay(PRICE, PRICE)[PAYMENT].to_str().unwrap().to_owned();
         let mut buyer = TcpStream::connect(&self.gate).await.unwrap();
-        let request = format!("POST /chat HTTP/1.1\r\n{PAYMENT}: {payment}\r\n\r\n");
+        let request = format!(
+            "POST {} HTTP/1.1\r\naccept-encoding: br, gzip;q=0.5\r\n{PAYMENT}: {payment}\r\n\r\n",
+            self.path
+        );
         buyer.write_all(request.as_bytes()).await.unwrap();
         buyer
     }
@@ -74,7 +78,8 @@ impl Market {
         let payer = self.world.payer(salt, 10 * PRICE);
         let mut buyer = self.order(&payer).await;
         let (mut service, _) = self.service.accept().await.unwrap();
-        assert!(read_until(&mut service, "\r\n\r\n").await.contains("te: trailers"));
+        let request = read_until(&mut service, "\r\n\r\n").await;
+        assert!(request.contains("te: trailers") && request.contains("accept-encoding: gzip\r\n"));
         let head = format!(
             "HTTP/1.1 200 OK\r\nconnection: close\r\ntransfer-encoding: chunked\r\n{}\r\n",
             headers.concat()
@@ -134,13 +139,30 @@ async fn a_stream_costs_its_last_report() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_report_lowers_the_price_of_a_pass() {
+    let market = Market { path: "/pass", ..Market::new().await };
+    let payer = market.world.payer(0, 10 * PRICE);
+    let mut buyer = market.order(&payer).await;
+    let (mut service, _) = market.service.accept().await.unwrap();
+    read_until(&mut service, "\r\n\r\n").await;
+    let body = report(12);
+    let head = format!(
+        "{EVENTS}settlement-overrides: {{\"amount\": 40}}\r\ncontent-length: {}",
+        body.len()
+    );
+    service.write_all(format!("HTTP/1.1 200 OK\r\n{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+    assert!(read_until(&mut buyer, &body).await.contains("set-cookie"));
+    assert_eq!(total(&market.world.vouchers, &payer).await, PRICE);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_stop_reaches_a_service_that_wants_no_copy() {
     let market = Market::new().await;
     let cases: [(&[&str], &str, u64); 4] = [
         (&[EVENTS, NO_STORE], &report(12), 12),
         (&[EVENTS, NO_STORE, ANNOUNCED], TOKEN, 0),
         (&[EVENTS, NO_STORE], TOKEN, PRICE),
-        (&[EVENTS, NO_STORE, ANNOUNCED, "content-encoding: gzip\r\n"], TOKEN, PRICE),
+        (&[EVENTS, NO_STORE, ANNOUNCED, "content-encoding: br\r\n"], TOKEN, PRICE),
     ];
     for (salt, (headers, data, cost)) in (0..).zip(cases) {
         let mut sale = market.begin(salt, headers).await;

@@ -3,7 +3,7 @@
 use axum::http::{
     HeaderMap, HeaderName, HeaderValue,
     header::{
-        ACCEPT, ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS,
+        ACCEPT, ACCEPT_ENCODING, ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS,
         ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, CACHE_CONTROL, CONNECTION,
         CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, LAST_MODIFIED, TRAILER, VARY,
     },
@@ -59,12 +59,24 @@ fn items(headers: &HeaderMap, name: &HeaderName) -> Vec<String> {
         .collect()
 }
 
+/// The quality value of an item in a list header (RFC 9110, 12.4.2).
+fn weight(item: &str) -> f32 {
+    item.split(';').find_map(|it| it.trim().strip_prefix("q=")?.parse().ok()).unwrap_or(1.0)
+}
+
+/// Lets the service use no compression but gzip, in which the gate can read reports.
+pub(super) fn accept_only_gzip(headers: &mut HeaderMap) {
+    if headers.contains_key(ACCEPT_ENCODING) {
+        let is_gzip = |it: &String| it.split([';', ' ']).next() == Some("gzip") && weight(it) > 0.0;
+        let has_gzip = items(headers, &ACCEPT_ENCODING).iter().any(is_gzip);
+        let coding = if has_gzip { "gzip" } else { "identity" };
+        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(coding));
+    }
+}
+
 /// Whether a request looks like a browser navigation: it prefers HTML, and no script has sent it
 /// (Fetch Metadata).
 pub(super) fn is_navigation(headers: &HeaderMap) -> bool {
-    let weight = |item: &str| {
-        item.split(';').find_map(|it| it.trim().strip_prefix("q=")?.parse().ok()).unwrap_or(1.0_f32)
-    };
     // Of equal items, `min_by` takes the first.
     let first = items(headers, &ACCEPT)
         .into_iter()

@@ -33,10 +33,11 @@ use self::stream::Unfinished;
 use super::{
     Gate, GateError,
     attached::Charge,
-    mpp, refuse,
+    headers, mpp, refuse,
     service::ServiceError,
     sold::StoredResponse,
     spool::{self, BodyState, Spool},
+    usage::Usage,
 };
 use crate::{
     Authorisation, Held, Hold, InvoiceId, Later, Unpaid,
@@ -131,6 +132,9 @@ impl Gate {
         let Some(hash) = hash else {
             return (StatusCode::BAD_REQUEST, "The request has broken off.\n").into_response();
         };
+        if matches!(payment, SalePayment::Attached(Authorisation::Voucher)) {
+            headers::accept_only_gzip(request.headers_mut());
+        }
         let id = match &payment {
             SalePayment::Attached(Authorisation::Transfer { id, .. }) => *id,
             // The request's hash suffices, because the channel rejects a reused voucher.
@@ -264,14 +268,14 @@ impl Sale {
             let (mut response, usage) =
                 gate.service.sell(request, token, ceiling, is_covered).await?;
             let spool = if usage.most > 0 {
+                // A pass also pays for later requests, so a report about the first one lowers nothing.
+                let usage = if scope.is_some() { Usage::fixed(ceiling) } else { usage };
                 let can_lower = is_metered && scope.is_none();
                 Some(Spool::read(&gate.shop, &mut response, room, usage, can_lower).await?)
             } else {
                 None
             };
-            if let Some(scope) = scope
-                && spool.as_ref().is_some_and(|it| it.usage.price() > 0)
-            {
+            if let Some(scope) = scope.filter(|_| spool.is_some()) {
                 response.headers_mut().append(SET_COOKIE, gate.token_for(scope).await?);
             }
             Ok::<_, GateError>((response, spool))

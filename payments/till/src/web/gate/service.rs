@@ -24,7 +24,7 @@ use url::{Position, Url};
 
 use super::{
     headers,
-    usage::{OVERRIDES, Usage},
+    usage::{EventReader, OVERRIDES, Usage},
 };
 
 /// The maximum number of redirects that one payment covers.
@@ -49,7 +49,7 @@ pub(super) enum ServiceError {
     #[error("the address of the service is invalid: {0}")]
     Address(#[from] axum::http::uri::InvalidUri),
     #[error(
-        "the service sends `Settlement-Overrides: {0:?}`, but `amount` must be a whole number up to {1}, or a percentage"
+        "the service sends `Settlement-Overrides: {0:?}`, but it must be JSON such as {{\"amount\": \"25%\"}}, with up to 100% or a whole number up to {1}"
     )]
     Overrides(String, u128),
     #[error("the answer of the service has broken off")]
@@ -120,17 +120,23 @@ impl Service {
             (302 | 303, Some(_), Some(headers)) => {
                 response = self.follow_redirects(response, headers, is_covered).await
             }
-            (400.., ..) | (_, Some(_), _) => return Ok((response, Usage::free())),
+            (400.., ..) | (_, Some(_), _) => return Ok((response, Usage::fixed(0))),
             _ => {}
         }
         let has_events = headers::has_events(response.headers());
-        // The gate cannot read compressed events. If it waited for their reports, a buyer could ask
-        // for compression, disconnect before the end, and pay nothing.
-        let is_opaque = has_events && response.headers().contains_key(CONTENT_ENCODING);
+        let coding = response.headers().get(CONTENT_ENCODING).map(HeaderValue::as_bytes);
+        let events = has_events.then(|| EventReader::new(coding)).flatten();
+        // If the gate waited for reports that it cannot read, a buyer could disconnect before the
+        // end, and pay nothing.
+        let is_opaque = has_events && events.is_none();
+        if is_opaque {
+            tracing::warn!(
+                "the gate reads no reports in these events: compress them with gzip, or not at all"
+            );
+        }
         let is_announced = UpstreamInfo::of(&response).announces_report && !is_opaque;
         let header = overrides.as_ref().map(HeaderValue::as_bytes);
-        let usage = Usage::new(ceiling, header, is_announced, has_events && !is_opaque)?;
-        Ok((response, usage))
+        Ok((response, Usage::new(ceiling, header, is_announced, events)?))
     }
 
     /// Follows the redirects after an unsafe request such as `POST`. The client cannot, because

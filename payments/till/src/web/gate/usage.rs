@@ -4,7 +4,10 @@
 //! in a server-sent event of that name. It states the total so far, and the last one counts. The
 //! *ceiling* is the amount that the buyer has authorised.
 
+use std::io::{self, Write};
+
 use axum::http::HeaderMap;
+use flate2::write::MultiGzDecoder;
 use rust_decimal::{Decimal, prelude::ToPrimitive as _};
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -28,22 +31,23 @@ pub(super) enum End {
 
 /// What one response has used, in the token's smallest unit.
 pub(super) struct Usage {
-    ceiling: u128,
+    /// `None` if reports do not count.
+    ceiling: Option<u128>,
     /// The highest charge, which the receipt in the response's head names.
     pub(super) most: u128,
     reported: Option<u128>,
     /// Whether the service has promised a report, in the header `Trailer`.
     is_announced: bool,
-    events: Option<Events>,
+    events: Option<EventReader>,
     watcher: Option<watch::Sender<Option<u128>>>,
 }
 
 impl Usage {
-    /// A response that costs nothing.
-    pub(super) const fn free() -> Self {
+    /// A response that costs `price`, whatever it reports.
+    pub(super) const fn fixed(price: u128) -> Self {
         Self {
-            ceiling: 0,
-            most: 0,
+            ceiling: None,
+            most: price,
             reported: None,
             is_announced: false,
             events: None,
@@ -57,20 +61,18 @@ impl Usage {
         ceiling: u128,
         header: Option<&[u8]>,
         is_announced: bool,
-        has_events: bool,
+        events: Option<EventReader>,
     ) -> Result<Self, ServiceError> {
         let first = header.map(|it| read(it, ceiling)).transpose()?;
         let (most, reported) =
             if is_announced { (ceiling, first) } else { (first.unwrap_or(ceiling), None) };
-        let events = has_events.then(Events::default);
-        Ok(Self { ceiling, most, reported, is_announced, events, watcher: None })
+        Ok(Self { ceiling: Some(ceiling), most, reported, is_announced, events, watcher: None })
     }
 
-    pub(super) fn read_data(&mut self, mut data: &[u8]) -> Result<(), ServiceError> {
-        while let Some(report) = self.events.as_mut().and_then(|it| it.next_report(&mut data)) {
-            self.report(&report)?;
-        }
-        Ok(())
+    pub(super) fn read_data(&mut self, data: &[u8]) -> Result<(), ServiceError> {
+        let Some(events) = &mut self.events else { return Ok(()) };
+        let reports = events.reports_in(data).map_err(|_| ServiceError::Broken)?;
+        reports.iter().try_for_each(|it| self.report(it))
     }
 
     pub(super) fn read_trailers(&mut self, trailers: &HeaderMap) -> Result<(), ServiceError> {
@@ -78,7 +80,8 @@ impl Usage {
     }
 
     fn report(&mut self, report: &[u8]) -> Result<(), ServiceError> {
-        self.reported = Some(read(report, self.ceiling)?.min(self.most));
+        let Some(ceiling) = self.ceiling else { return Ok(()) };
+        self.reported = Some(read(report, ceiling)?.min(self.most));
         if let Some(watcher) = &self.watcher {
             watcher.send_replace(self.reported);
         }
@@ -103,6 +106,11 @@ impl Usage {
 
     /// The final charge. `None` if a body without reports has broken off.
     pub(super) fn due(&self, end: End) -> Option<u128> {
+        if end == End::Whole && self.is_announced && self.reported.is_none() {
+            tracing::warn!(
+                "the service has announced a report and sent none, so the stream costs its ceiling"
+            );
+        }
         match end {
             End::Whole => Some(self.price()),
             End::Broken => self.metered(),
@@ -112,34 +120,70 @@ impl Usage {
     }
 }
 
+/// Reads the events of a body in its content coding.
+pub(super) enum EventReader {
+    Plain(Events),
+    Gzip(Box<MultiGzDecoder<Events>>),
+}
+
+impl EventReader {
+    /// `None` if the gate cannot decode this `Content-Encoding`.
+    pub(super) fn new(coding: Option<&[u8]>) -> Option<Self> {
+        match coding.map(<[u8]>::to_ascii_lowercase).as_deref() {
+            None | Some(b"identity") => Some(Self::Plain(Events::default())),
+            Some(b"gzip") => Some(Self::Gzip(Box::new(MultiGzDecoder::new(Events::default())))),
+            Some(_) => None,
+        }
+    }
+
+    /// The reports that end in the next bytes of the body. Fails if the compression is damaged.
+    fn reports_in(&mut self, data: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+        let events = match self {
+            Self::Plain(events) => events.write_all(data).map(|()| events)?,
+            Self::Gzip(decoder) => {
+                decoder.write_all(data)?;
+                decoder.flush()?;
+                decoder.get_mut()
+            }
+        };
+        Ok(std::mem::take(&mut events.reports))
+    }
+}
+
 /// Finds reports among server-sent events (HTML, 9.2.6), wherever the chunks end.
 #[derive(Default)]
-struct Events {
+pub(super) struct Events {
+    reports: Vec<Vec<u8>>,
     line: Vec<u8>,
     data: Vec<u8>,
     is_report: bool,
     follows_carriage_return: bool,
 }
 
-impl Events {
-    /// Consumes `bytes` up to the end of the next report, and returns its data.
-    fn next_report(&mut self, bytes: &mut &[u8]) -> Option<Vec<u8>> {
-        while let Some(byte) = bytes.split_off_first().copied() {
+impl Write for Events {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        for &byte in bytes {
             let was_return = std::mem::replace(&mut self.follows_carriage_return, byte == b'\r');
             match byte {
                 b'\n' if was_return => {}
                 b'\r' | b'\n' if !self.line.is_empty() => self.end_line(),
                 b'\r' | b'\n' if std::mem::take(&mut self.is_report) => {
-                    return Some(std::mem::take(&mut self.data));
+                    self.reports.push(std::mem::take(&mut self.data));
                 }
                 b'\r' | b'\n' => self.data.clear(),
                 _ if self.line.len() < MAX_REPORT_BYTES => self.line.push(byte),
                 _ => {}
             }
         }
-        None
+        Ok(bytes.len())
     }
 
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Events {
     fn end_line(&mut self) {
         if let Some(name) = self.line.strip_prefix(b"event:") {
             self.is_report = name.trim_ascii().eq_ignore_ascii_case(OVERRIDES.as_bytes());
@@ -184,6 +228,8 @@ fn amount(report: &[u8], ceiling: u128) -> Option<u128> {
 
 #[cfg(test)]
 mod tests {
+    use flate2::{Compression, write::GzEncoder};
+
     use super::*;
 
     #[test]
@@ -217,10 +263,17 @@ mod tests {
             ("event: NAME\nevent: other\ndata: SEVEN\n\n", None),
         ] {
             let text = events.replace("NAME", OVERRIDES).replace("SEVEN", "{\"amount\": 7}");
-            for size in 1..=text.len() {
-                let mut usage = Usage::new(10, None, false, true).unwrap();
-                text.as_bytes().chunks(size).for_each(|it| usage.read_data(it).unwrap());
-                assert_eq!(usage.metered(), expected, "{events:?} in chunks of {size}");
+            let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
+            gzip.write_all(text.as_bytes()).and_then(|()| gzip.flush()).unwrap();
+            let (open, ended) = (gzip.get_ref().clone(), gzip.finish().unwrap());
+            for (coding, body) in [("identity", text.into_bytes()), ("gzip", open), ("gzip", ended)]
+            {
+                for size in 1..=body.len() {
+                    let reader = EventReader::new(Some(coding.as_bytes()));
+                    let mut usage = Usage::new(10, None, false, reader).unwrap();
+                    body.chunks(size).for_each(|it| usage.read_data(it).unwrap());
+                    assert_eq!(usage.metered(), expected, "{events:?} in chunks of {size}");
+                }
             }
         }
     }
