@@ -26,6 +26,8 @@ PAYERS = 50
 PRICE = 1_000
 # Vouchers of the first channel, one after the other on an idle gate.
 ALONE = 100
+# A node takes so many calls in one request.
+MAX_BATCH = 1_000
 
 
 @dataclasses.dataclass
@@ -77,7 +79,8 @@ def sign(chain: Rpc, wallet: Rpc, offer: Any, salt: int, count: int) -> list[byt
     )
     totals = [str(int(offer["amount"]) * (number + 1)) for number in range(count)]
     domain, fields = ("x402 Batch Settlement", CHANNELS), "bytes32 channelId,uint128 maxClaimableAmount"
-    signatures = wallet.call_all([("eth_signTypedData_v4", typed(domain, "Voucher", fields, channel, it)) for it in totals])
+    calls = [("eth_signTypedData_v4", typed(domain, "Voucher", fields, channel, it)) for it in totals]
+    signatures = [it for at in range(0, count, MAX_BATCH) for it in wallet.call_all(calls[at : at + MAX_BATCH])]
     payloads: list[dict[str, object]] = [
         {
             "type": "voucher",
