@@ -292,7 +292,7 @@ impl Chain {
 }
 
 /// Whether `call` claims or settles, and does nothing else. The calls that the shop sends for payers do more.
-fn is_claim(call: &Call) -> bool {
+pub fn is_claim(call: &Call) -> bool {
     let is_part = |input: &Bytes| {
         [claimWithSignatureCall::SELECTOR, settleCall::SELECTOR]
             .iter()

@@ -25,6 +25,8 @@ mod offers;
 mod parties;
 mod vouchers;
 
+#[doc(hidden)]
+pub use chain::is_claim;
 pub use chain::{Chain, ChainError};
 pub use claims::{Claims, ClaimsError};
 pub use vouchers::{Claimed, Vouchers, VouchersConfig, VouchersError};

@@ -167,6 +167,16 @@ impl CoinWallet {
         Self { bitcoin: sources, ..self }
     }
 
+    /// Also takes the calls over that `is_own` accepts, as [`Calls::taking_over`] does. With too low a fee, they would
+    /// hold up each payment.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn taking_over(self, is_own: fn(&Call) -> bool) -> Self {
+        let token = self.token;
+        let calls = self.calls.taking_over(move |it| funds::is_unwrapping(it, token) || is_own(it));
+        Self { calls, ..self }
+    }
+
     /// The shop's first account, which collects the coins and pays the gas.
     pub const fn account(&self) -> Address {
         self.account

@@ -47,6 +47,19 @@ async fn the_pending_transactions_of_release_0_3_0_are_taken_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stuck_claim_of_release_0_3_0_holds_up_no_payment() {
+    let mut trial = Trial::new(0, true).await;
+    trial.fund();
+    trial.world.payer.buy(&mut gate(&trial.world), 1);
+    let claim = format!("claim --chain {}", trial.world.url);
+    trial.disturb(
+        |world, fault| world.kill(&claim, fault),
+        |world| drop(world.till(&format!("send 5000 sat {ANA} --yes"))),
+    );
+    assert_eq!((trial.world.sat(ANA), trial.world.payer.seller_msat()), (5_000.into(), PRICE_MSAT));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_sweep_of_an_invoice_follows_the_fee() {
     let mut trial = Trial::new(0, false).await;
     let shop = trial.world.serve();
@@ -98,11 +111,14 @@ impl Trial {
         Self { world, random: keccak256(seed.to_be_bytes()), is_old, promises }
     }
 
-    fn run(mut self) {
+    fn fund(&self) {
         let account = self.world.account(0);
         self.world.payer.deposit(&account.to_string());
         self.ask("anvil_setBalance", json!([account, U256::from(100_000 * WEI_PER_SAT)]));
+    }
 
+    fn run(mut self) {
+        self.fund();
         let send = format!("send 5000 sat {ANA} --yes");
         self.disturb(|world, fault| world.kill(&send, fault), |it| drop(it.till(&send)));
         assert_eq!(self.world.sat(ANA), 5_000.into());

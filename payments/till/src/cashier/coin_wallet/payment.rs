@@ -173,7 +173,7 @@ impl CoinWallet {
         while count("finalized").await? < sent {
             if start.elapsed() > CONFIRMATION_TIMEOUT {
                 return Err(CoinError::WrongState(
-                    "an earlier transaction of the shop waits for a block",
+                    "an earlier transaction of the shop waits for a block. If the paywall has sent it, start `till gate`",
                 ));
             }
             sleep(POLL_INTERVAL).await;

@@ -123,6 +123,8 @@ impl CoinWallet {
                     return Err(CoinError::WrongState("no final block has the cancellation yet"));
                 }
             }
+            // This books the fee of a cancellation that a killed command has sent.
+            it.calls.poll().map_err(intents::cause::<CoinError>)?;
             match it.shop.transfer(id)?.is_some_and(|it| it.state.is_promised()) {
                 true => Err(CoinError::WrongState(TOO_LATE)),
                 false => Ok(()),
