@@ -30,6 +30,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{Arc, mpsc},
     thread,
+    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
@@ -49,6 +50,10 @@ pub const FILE: &str = "till.redb";
 
 /// The maximum number of changes in one transaction. Later ones wait for the next.
 const MAX_GROUP: usize = 1_024;
+/// If the last two transactions had so many changes, the next one waits for more, so that it ends about
+/// [`BUSY_COMMIT`] after its first. On a fast disk, small commits would take a fifth of a busy paywall's processor time.
+const BUSY_CHANGES: usize = 16;
+const BUSY_COMMIT: Duration = Duration::from_millis(5);
 
 /// The maximum number of bytes of the file that stay in memory. With redb's default of 1 GiB, one
 /// pass over all invoices would keep the whole file there.
@@ -290,10 +295,15 @@ impl Store {
 }
 
 fn write_groups(database: &redb::Database, jobs: &mpsc::Receiver<Job>) {
+    let (mut sizes, mut commit_time) = ([0; 2], Duration::ZERO);
     while let Ok(first) = jobs.recv() {
+        if (BUSY_CHANGES..MAX_GROUP).contains(&(sizes[0] + sizes[1])) {
+            thread::sleep(BUSY_COMMIT.saturating_sub(commit_time));
+        }
         let group = std::iter::once(first).chain(jobs.try_iter()).take(MAX_GROUP);
-        let mut replies = Vec::new();
+        let (start, mut replies) = (Instant::now(), Vec::new());
         let written = write_group(database, group, &mut replies);
+        (sizes, commit_time) = ([sizes[1], replies.len()], start.elapsed());
         // Reply only after the commit: a caller may acknowledge a payment or broadcast a transaction.
         replies.into_iter().for_each(|reply| reply(written.clone()));
         // redb accepts no changes after a failure of the disk until it is opened again.

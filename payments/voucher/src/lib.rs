@@ -23,6 +23,7 @@ mod margin;
 mod message;
 mod offers;
 mod parties;
+mod signers;
 mod vouchers;
 
 #[doc(hidden)]

@@ -14,7 +14,10 @@ use serde::{Deserialize, Deserializer, de::Error as _};
 use warpline_limits::JsonLimit;
 use warpline_till::sponsor::Declined;
 
-use crate::abi::{ChannelConfig, Separator, Voucher};
+use crate::{
+    abi::{ChannelConfig, Separator, Voucher},
+    signers::Signers,
+};
 
 /// The header of a request that contains a payment.
 pub(crate) const PAYMENT: HeaderName = HeaderName::from_static("payment-signature");
@@ -252,13 +255,19 @@ impl SignedVoucher {
     ///
     /// The contract accepts only signatures with 65 bytes, 27 or 28 as the last, and the smaller of two
     /// possible values for `s`.
-    pub(crate) fn is_signed_by(&self, signer: Address, domain: Separator) -> bool {
+    pub(crate) async fn is_signed_by(
+        &self,
+        signer: Address,
+        domain: Separator,
+        signers: &Signers,
+    ) -> bool {
         let [.., 27 | 28] = &self.signature[..] else { return false };
         let Ok(signature) = Signature::from_raw(&self.signature) else { return false };
         let voucher =
             Voucher { channelId: self.channel_id, maxClaimableAmount: self.max_claimable_amount };
-        let hash = domain.signing_hash(&voucher);
-        let found = alloy_consensus::crypto::secp256k1::recover_signer(&signature, hash);
-        signer != Address::ZERO && found.is_ok_and(|found| found == signer)
+        signer != Address::ZERO
+            && signature.normalize_s().is_none()
+            && signers.recover(self.channel_id, signature, domain.signing_hash(&voucher)).await
+                == Some(signer)
     }
 }

@@ -142,7 +142,8 @@ impl Vouchers {
 
     /// Writes a channel. Changes reach the disk in the order of the calls, also if the future is dropped.
     fn save(&self, id: B256, channel: &Channel) -> Later<'static, Result<(), StoreError>> {
-        let entry = serde_json::to_vec(channel).map_err(damaged);
+        let mut entry = Vec::with_capacity(1_024);
+        let entry = serde_json::to_writer(&mut entry, channel).map(|()| entry).map_err(damaged);
         Box::pin(self.inner.store.write(move |transaction| {
             transaction.open_table(CHANNELS)?.insert(id.0, entry?.as_slice())?;
             Ok(())

@@ -32,6 +32,7 @@ use crate::{
     },
     offers::{ChannelState, Extra, Prices, SellerTerms},
     parties::Parties,
+    signers::Signers,
 };
 
 /// What the seller checks a payment against, apart from its channel.
@@ -39,6 +40,7 @@ pub(super) struct Checks {
     domain: Separator,
     margin: Arc<Margin>,
     parties: Parties,
+    signers: Signers,
 }
 
 impl Checks {
@@ -47,6 +49,7 @@ impl Checks {
             domain: Separator::new(chain.id()),
             margin: Margin::new(chain.node().clone(), clock.clone()),
             parties: Parties::default(),
+            signers: Signers::default(),
         }
     }
 }
@@ -308,12 +311,13 @@ impl Vouchers {
         prices: &Prices,
     ) -> Result<Outcome, PaymentError> {
         let Payload { channel_config: config, voucher, kind } = payload;
-        let Inner { chain, clock, checks: Checks { domain, parties, .. }, .. } = &*self.inner;
+        let Inner { chain, clock, checks: Checks { domain, parties, signers, .. }, .. } =
+            &*self.inner;
         let cost = prices
             .of_channel(&config)
             .filter(|_| domain.signing_hash(&config) == voucher.channel_id)
             .ok_or(PaymentError::Config)?;
-        if !voucher.is_signed_by(config.payerAuthorizer, *domain) {
+        if !voucher.is_signed_by(config.payerAuthorizer, *domain, signers).await {
             return Err(PaymentError::Signature);
         }
         let deposit = match kind {
