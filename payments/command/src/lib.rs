@@ -294,7 +294,11 @@ fn exit_on_ldk_panic() {
 }
 
 fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Runtime::new()?;
+    // Idle threads take turns, so the shop's polls would keep all threads of a burst alive, each with its memory.
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .thread_keep_alive(std::time::Duration::from_millis(500))
+        .build()?;
     let result = runtime.block_on(wakeups::preserve(async {
         tokio::select! {
             result = command => result,

@@ -37,7 +37,7 @@ const MAX_MEDIA_BYTES: usize = 16 << 10;
 /// a power of two.
 const ROW_BYTES: usize = 255 << 10;
 /// Thousands of streams can be open, and each has a row in memory.
-const STREAM_ROW_BYTES: usize = 15 << 10;
+const STREAM_ROW_BYTES: usize = 7 << 10;
 /// A body without a length that ends within this time is a document. The gate keeps it despite
 /// `no-store`, and waits for it if the charge could not be lowered after a failure.
 const DOCUMENT_TIME: Duration = Duration::from_secs(2);
