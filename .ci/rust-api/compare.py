@@ -15,7 +15,7 @@ ADVICE = {
     "broken": "Restore broken items. A listed item cannot be hidden.",
     "closed": "Mark closed types #[non_exhaustive], or #[doc(hidden)] if users do not need them.",
     "added": "Record added items with `.ci/api --update`, or mark them #[doc(hidden)].",
-    "exposed": "A public item fixes the version of each outside crate that it names. Wrap the type (ADR 0087).",
+    "exposed": "A public item fixes the version of each outside crate that it names. Wrap the type (docs/design/compatibility.md).",
     "recipe": "A recipe in ARCHITECTURE.md must link to types that can grow.",
 }
 

@@ -16,7 +16,7 @@
 //! [`Replica`].
 //!
 //! The crate gives the node an `Agreement`. The sequencer then hands each new block to the cluster, and gets all
-//! blocks back in the order of the Raft log (ADR 0042).
+//! blocks back in the order of the Raft log (`docs/design/node.md#the-cluster`).
 //!
 //! | Modules | Task |
 //! |---|---|

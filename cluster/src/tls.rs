@@ -54,7 +54,7 @@ pub enum KeysError {
     Make(#[from] rcgen::Error),
 }
 
-/// The cause of a [`KeysError`], without the types of other crates (ADR 0087).
+/// The cause of a [`KeysError`], without the types of other crates (`docs/design/compatibility.md#a-new-revm-or-ldk`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KeysErrorKind {

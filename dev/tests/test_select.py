@@ -32,7 +32,7 @@ class Selection(unittest.TestCase):
 
     def test_pages_and_measuring_scripts_compile_nothing(self):
         self.assertEqual(self.select().steps, set())
-        pages = "CHANGELOG.md", "docs/README.md", "docs/adr/README.md", "crates/solidity/contracts/README.md"
+        pages = "CHANGELOG.md", "docs/README.md", "docs/design/engine.md", "crates/solidity/contracts/README.md"
         self.assertEqual(self.select(*pages).steps, {"clients", "pages"})
         self.assertEqual(self.select("dev/measure-shop").steps, {"clients", "tools", "pages", "scripts"})
 

@@ -82,7 +82,7 @@ pub enum AnswersError {
     },
 }
 
-/// The cause of an [`AnswersError`], without the types of other crates (ADR 0087).
+/// The cause of an [`AnswersError`], without the types of other crates (`docs/design/compatibility.md#a-new-revm-or-ldk`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AnswersErrorKind {

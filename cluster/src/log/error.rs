@@ -22,7 +22,7 @@ pub enum LogError {
     Damaged(#[from] postcard::Error),
 }
 
-/// The cause of a [`LogError`], without the types of other crates (ADR 0087).
+/// The cause of a [`LogError`], without the types of other crates (`docs/design/compatibility.md#a-new-revm-or-ldk`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LogErrorKind {

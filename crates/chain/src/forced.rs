@@ -1,4 +1,4 @@
-//! Transactions that users have published on Bitcoin, so that no sequencer can leave them out (ADR 0065).
+//! Transactions that users have published on Bitcoin, so that no sequencer can leave them out (`docs/design/peg.md#forced-withdrawals`).
 
 use alloy_consensus::{Transaction as _, transaction::Recovered};
 use alloy_primitives::U256;

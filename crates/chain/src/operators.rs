@@ -1,4 +1,4 @@
-//! A change of a peg's operators, as blocks carry it (ADR 0064).
+//! A change of a peg's operators, as blocks carry it (`docs/design/peg.md#handovers`).
 //!
 //! A handover on Bitcoin gives one credit of the amount 0 to each new operator. Its `validator_index` has the
 //! generation and the threshold. At the end of that block, the peg's contract stores the new operators.

@@ -41,7 +41,7 @@ pub trait PegRules: fmt::Debug + Send + Sync {
     /// The block that the newest sweep anchors; `None` before the first sweep.
     fn last_anchor(&self) -> Option<BlockNumHash>;
 
-    /// Whether the operators make blocks final by certificates (ADR 0073).
+    /// Whether the operators make blocks final by certificates (`docs/design/finality.md#the-protocol`).
     fn is_countersigned(&self) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! Verifies zero-knowledge proofs about encrypted amounts, and adds such amounts (ADR 0078).
+//! Verifies zero-knowledge proofs about encrypted amounts, and adds such amounts (`docs/design/tokens.md#confidential-payments`).
 //!
 //! The engine runs [`precompile`]. Keys and provers are in `warpline-confidential`, which also has the tests of this crate.
 

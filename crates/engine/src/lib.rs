@@ -56,7 +56,7 @@
 //! # Parallel execution
 //!
 //! The algorithm is optimistic concurrency control on a multi-version memory, as in Block-STM
-//! (ADR 0001):
+//! (`docs/design/engine.md#speculation-and-the-commit`):
 //!
 //! 1. Workers take transactions in block order and execute them speculatively. The memory keeps the
 //!    writes of each transaction as a *version*. A transaction reads the newest lower version of a
@@ -64,7 +64,7 @@
 //! 2. One worker at a time holds the *commit role* and commits transactions in block order. It
 //!    compares a transaction's read set with the final values. If they differ, it executes the
 //!    transaction again, on final values. It corrects a balance or a nonce in place only if the
-//!    outcome does not depend on it (ADR 0016, ADR 0080).
+//!    outcome does not depend on it (`docs/design/engine.md`).
 //! 3. The differences between the last versions and the parent state are the result.
 //!
 //! # Invariants
@@ -78,14 +78,14 @@
 //!    role can take it. The holder never waits for another transaction.
 //! 4. **Bounded waste.** A transaction is executed speculatively at most 16 times, and once on final
 //!    values. Executions that only read ahead come on top. All discarded executions together use at
-//!    most the block's gas for each two workers, plus one instruction for each worker (ADR 0079).
+//!    most the block's gas for each two workers, plus one instruction for each worker (`docs/design/engine.md#bounded-speculation`).
 //! 5. **Errors keep their kind.** A failed read of the state never makes a block invalid. Panics and
 //!    broken invariants are reported as engine bugs. The engine is usable after any error.
 //! 6. **No hidden inputs.** `BlockVm` is a pure function of its arguments. Between blocks, the engine
 //!    keeps only threads, allocations and analysed code by hash.
 //! 7. **No crafted collisions.** Locations are found by a keyed hash and compared in full.
 //! 8. **Canonical diffs.** Two diffs are equal if and only if they describe the same changes
-//!    (ADR 0005).
+//!    (`docs/design/engine.md#state-diffs`).
 //!
 //! # Changing the scheduler
 //!

@@ -1,4 +1,4 @@
-//! Refuses input that would take too much memory. `docs/limits.md` lists all limits.
+//! Refuses input that would take too much memory. `docs/limits.md` lists the limits.
 //!
 //! ```
 //! use warpline_limits::{FileLimit, JsonLimit};

@@ -1,4 +1,4 @@
-//! The sync status of a node: which blocks it has, and whether it may lack newer ones (ADR 0085).
+//! The sync status of a node: which blocks it has, and whether it may lack newer ones (`docs/design/node.md#what-a-node-knows`).
 //! JSON-RPC, the mempool, history expiry and the health checks use it.
 
 use std::{fmt, ops::RangeInclusive};

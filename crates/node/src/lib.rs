@@ -30,10 +30,11 @@
 //! 2. A JSON-RPC call reads from one [`ChainView`], an immutable snapshot of the database and of
 //!    the newest blocks in memory.
 //! 3. A sequencer or follower appends each new head to the write-ahead log before readers see it. A
-//!    background thread commits blocks in batches, and a start replays the log (ADR 0031, ADR
-//!    0071). With a consensus client, the log has each payload and each fork choice (ADR 0088).
-//! 4. One [`peg::Guard`] checks each change of a sidechain, wherever the block comes from (ADR
-//!    0051). The node has no Bitcoin client: it asks a
+//!    background thread commits blocks in batches, and a start replays the log
+//!    (`docs/design/storage.md#writing-in-batches`). With a consensus client,
+//!    the log has each payload and each fork choice (`docs/design/node.md#the-block-tree`).
+//! 4. One [`peg::Guard`] checks each change of a sidechain, wherever the block comes from
+//!    (`docs/design/peg.md#the-peg-is-a-consensus-rule`). The node has no Bitcoin client: it asks a
 //!    [`CreditSource`](warpline_chain::CreditSource).
 //! 5. Development settings that change execution are `DevRules`, and are stored with the genesis
 //!    block. [`DevOptions`] change only the node.

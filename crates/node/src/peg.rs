@@ -1,4 +1,4 @@
-//! The consensus rules of a Bitcoin sidechain's two-way peg (ADR 0051).
+//! The consensus rules of a Bitcoin sidechain's two-way peg (`docs/design/peg.md#the-peg-is-a-consensus-rule`).
 //!
 //! A chain has a peg if its genesis block has code at [`PEG_ADDRESS`](warpline_chain::PEG_ADDRESS).
 //! [`Chain`](crate::Chain) then asks a [`Guard`] before it imports, reverts or builds any block. A

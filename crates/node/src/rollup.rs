@@ -1,4 +1,4 @@
-//! Lets a development node be an OP Stack rollup (ADR 0061).
+//! Lets a development node be an OP Stack rollup (`docs/design/node.md#deposits`).
 //!
 //! The chain, the mempool and the database know only Ethereum's transactions and receipts. So a
 //! deposit transaction is wrapped in an Ethereum envelope ([`warpline_op::envelope`]), and three

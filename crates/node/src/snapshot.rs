@@ -1,6 +1,6 @@
 //! Snapshot files: the state after one block, from which a new node starts without executing earlier blocks.
 //!
-//! [`load`] trusts nothing in a file. One block hash proves all of it (ADR 0067):
+//! [`load`] trusts nothing in a file. One block hash proves all of it (`docs/design/storage.md#snapshots`):
 //!
 //! ```text
 //! anchor on Bitcoin, or the operator ─▶ block hash ─▶ parent hashes ─▶ 256 earlier blocks, with their receipts

@@ -1,4 +1,4 @@
-//! A deposit in the envelope of EIP-1559, for a node that knows only Ethereum's transactions (ADR 0061).
+//! A deposit in the envelope of EIP-1559, for a node that knows only Ethereum's transactions (`docs/design/node.md#deposits`).
 //!
 //! | Field of the envelope | Content |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Finds the variables and source lines that keep a contract's users from running in parallel (ADR 0081).
+//! Finds the variables and source lines that keep a contract's users from running in parallel (`docs/design/analysis.md#the-profile`).
 //!
 //! ```text
 //! a node's blocks ── recording ─┬─ load ──────────────┬─ causes ── summary

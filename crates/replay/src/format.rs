@@ -86,8 +86,8 @@ pub(crate) fn decode(
 
 /// The problem of an input that is well-formed, but cannot be used.
 ///
-/// [`InputProblem`] is exhaustive and released, so it cannot get a variant for this cause (ADR
-/// 0070). `Unreadable` carries the message, although no I/O has failed.
+/// [`InputProblem`] is exhaustive and released, so it cannot get a variant for this cause
+/// (`docs/design/compatibility.md#frozen-types`). `Unreadable` carries the message, although no I/O has failed.
 pub(crate) fn unusable(reason: impl Into<String>) -> InputProblem {
     InputProblem::Unreadable(io::Error::other(reason.into()))
 }

@@ -32,7 +32,7 @@
 //!
 //! All requests for the witnesses and traces of blocks go through `StateClient` (`remote/state.rs`).
 //! `pipeline.rs` overlaps sender recovery, execution and roots, for `replay --whole` and for the node
-//! (ADR 0072).
+//! (`docs/design/validation.md#the-pipeline`).
 
 mod any_block;
 mod block;

@@ -7,11 +7,11 @@
 //! [`NodeSource`](warpline_trie::NodeSource) for tries.
 //!
 //! This crate knows neither execution nor consensus rules. It stores one flat state by hashed keys,
-//! and the previous value of each change (ADR 0023).
+//! and the previous value of each change (`docs/design/storage.md#state-and-history`).
 //!
 //! | Modules | Task |
 //! |---|---|
-//! | `store` | the key-value store: write batches, segment files, the write-ahead log, and the compaction of the LSM tree (ADR 0071) |
+//! | `store` | the key-value store: write batches, segment files, the write-ahead log, and the compaction of the LSM tree (`docs/design/storage.md#segment-files-and-one-lsm-tree`) |
 //! | `tables`, `codec`, `packed`, `frame` | keys, encodings and compression |
 //! | `view`, `block`, `state`, `nodes`, `past` | reads of blocks, states and tries |
 //! | `write` | appends, reverts, pruning, and the import of a state snapshot |

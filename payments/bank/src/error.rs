@@ -59,7 +59,7 @@ pub enum ReadError {
     },
 }
 
-/// The cause of a [`ReadError`], without the types of other crates (ADR 0087).
+/// The cause of a [`ReadError`], without the types of other crates (`docs/design/compatibility.md#a-new-revm-or-ldk`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReadErrorKind {

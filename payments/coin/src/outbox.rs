@@ -1,4 +1,4 @@
-//! The outbox of an account: it signs the account's transactions, and follows them until they are final (ADR 0091).
+//! The outbox of an account: it signs the account's transactions, and follows them until they are final (`docs/design/money.md#the-outbox`).
 //!
 //! ```text
 //! call ──▶ signed and stored ──▶ broadcast ──▶ in a block ──▶ final: the sender books it, and forgets it

@@ -1,4 +1,4 @@
-//! Encrypted amounts with zero-knowledge proofs, for `ConfidentialMoney.sol` (ADR 0078).
+//! Encrypted amounts with zero-knowledge proofs, for `ConfidentialMoney.sol` (`docs/design/tokens.md#confidential-payments`).
 //!
 //! Amounts are under twisted ElGamal, whose ciphertexts can be added. [`precompile`] checks and adds them for the
 //! contract. A [`ViewKey`] reads them, and makes proofs. All proofs are those of `solana-zk-sdk`.

@@ -1,5 +1,5 @@
 //! The Tendermint messages that finalize blocks: decided values, signed ballots and commit
-//! certificates (ADR 0073).
+//! certificates (`docs/design/finality.md#the-protocol`).
 //!
 //! `peg.toml` names the first validators. A decision can carry a *change*: a new validator set or a
 //! deep Bitcoin reorg. Each change starts an *epoch*. So a verifier needs only `peg.toml`, each

@@ -212,7 +212,7 @@ impl Description {
         Self { version: 2, ..config.into() }
     }
 
-    /// Lets the operators countersign blocks (ADR 0073), and gives sweeps the rules of ADR 0074.
+    /// Lets the operators countersign blocks (`docs/design/finality.md#the-protocol`), and gives sweeps the rules of `docs/design/peg.md`.
     ///
     /// A new peg needs a random `salt`, so that it shares no address with another one. A running peg keeps its addresses.
     ///

@@ -1,5 +1,5 @@
 //! Forced withdrawals: requests that users publish on Bitcoin, so that the sequencer cannot censor
-//! them (ADR 0065).
+//! them (`docs/design/peg.md#forced-withdrawals`).
 //!
 //! ```text
 //! output 0   OP_RETURN   mark (4) | nonce (4) | amount (4) | highest fee (3) | gas price (1) | signature (64)

@@ -17,14 +17,14 @@
 //! # Rules
 //!
 //! - **The node enforces the peg, but has no Bitcoin client.** [`Follower`] implements
-//!   [`warpline_chain::CreditSource`] and [`warpline_chain::PegRules`] for it (ADR 0051). This
+//!   [`warpline_chain::CreditSource`] and [`warpline_chain::PegRules`] for it (`docs/design/peg.md#the-peg-is-a-consensus-rule`). This
 //!   crate knows neither the node's internals nor the command line.
-//! - **Signers verify the chain again** before each signature (ADR 0052).
-//! - **The operators finalize blocks** with Tendermint, from version 3 of a peg on (ADR 0073).
+//! - **Signers verify the chain again** before each signature (`docs/design/peg.md#signers-verify-the-chain`).
+//! - **The operators finalize blocks** with Tendermint, from version 3 of a peg on (`docs/design/finality.md#the-protocol`).
 //! - **Bitcoin alone says who the operators are.** A handover reaches the contract as credits of
-//!   zero (ADR 0064). Use [`Follower::present_peg`], because the description has only the first
+//!   zero (`docs/design/peg.md#handovers`). Use [`Follower::present_peg`], because the description has only the first
 //!   operators.
-//! - **A forced withdrawal has a deadline** in bitcoin blocks (ADR 0065).
+//! - **A forced withdrawal has a deadline** in bitcoin blocks (`docs/design/peg.md#forced-withdrawals`).
 //! - **A peer's refusal has a code**, so that a proposer can adapt its plan.
 //! - **The contract is declared elsewhere:** its ABI in `warpline_coin::peg`, and its slots in
 //!   `warpline_chain::peg_contract`.

@@ -354,7 +354,7 @@ impl Operator {
             }
         };
         // Pin the block on disk before signing. Otherwise, a restarted operator could sign a
-        // conflicting acceptance on another branch (ADR 0052).
+        // conflicting acceptance on another branch (`docs/design/peg.md#signers-verify-the-chain`).
         self.verifier.commit(self.nodes(), &verified)?;
         Ok((digest, Bytes::from(self.account.sign_hash(digest).as_bytes())))
     }

@@ -1,4 +1,4 @@
-//! Verifies a node's chain against Bitcoin before each signature (ADR 0052).
+//! Verifies a node's chain against Bitcoin before each signature (`docs/design/peg.md#signers-verify-the-chain`).
 //!
 //! | The chain must contain | For how long |
 //! |---|---|
@@ -453,7 +453,7 @@ impl Verifier {
 }
 
 /// Checks that the chain has not missed the deadline of a forced withdrawal, which a user has
-/// published on Bitcoin (ADR 0065).
+/// published on Bitcoin (`docs/design/peg.md#forced-withdrawals`).
 fn check_overdue(
     nodes: Nodes<'_>,
     at: &Checkpoint,

@@ -1,4 +1,4 @@
-//! An operator's Tendermint voter, which finalizes blocks (ADR 0073). It uses no socket, disk or
+//! An operator's Tendermint voter, which finalizes blocks (`docs/design/finality.md#the-protocol`). It uses no socket, disk or
 //! clock. A *ballot* is a signed proposal, prevote or precommit.
 //!
 //! Operators send each other their whole state, so a lost message needs no special repair. The same state is on the disk.

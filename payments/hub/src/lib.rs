@@ -10,7 +10,7 @@
 //!
 //! A *lock* is an HTLC in the contract `Swap.sol`. Each step of a swap is a pure function of its
 //! stored state and the state of both chains (`receive`, `send`). The hub stores a decision before
-//! it acts, and each action is idempotent, so a restart can repeat it (`worker`, ADR 0041).
+//! it acts, and each action is idempotent, so a restart can repeat it (`worker`, `docs/design/finality.md#swaps`).
 
 mod api;
 mod book;

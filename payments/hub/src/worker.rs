@@ -193,7 +193,7 @@ impl Worker {
         let chain = ChainState { tips, locks, latest, height };
         self.decide_receives(&receives, &chain)?;
         self.decide_sends(&sends, &chain);
-        // Store the decisions before acting (ADR 0041). Otherwise, a restart could lock coins for
+        // Store the decisions before acting (`docs/design/finality.md#swaps`). Otherwise, a restart could lock coins for
         // one payment twice, with different deadlines.
         self.swaps.save()?;
 

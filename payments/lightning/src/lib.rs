@@ -17,7 +17,7 @@
 //!
 //! - LDK reaches its chain source through a proxy on loopback (`relay`). LDK fixes its server and
 //!   password at the start, so only the proxy can renew a cookie, retry, or fail over.
-//! - No backup contains a channel, because broadcasting a revoked state loses its funds (ADR 0059).
+//! - No backup contains a channel, because broadcasting a revoked state loses its funds (`docs/design/shop.md#backups`).
 //! - An event is acknowledged to LDK only after the shop has stored it.
 
 mod capacity;

@@ -1,5 +1,5 @@
 //! `warpline peg force`: publishes a withdrawal request on Bitcoin, where the sequencer cannot
-//! censor it (ADR 0065).
+//! censor it (`docs/design/peg.md#forced-withdrawals`).
 //!
 //! The request is a signed sidechain transaction in an `OP_RETURN` output. The user first funds an address of their own
 //! key, and that *payment* covers the bitcoin fee. The *description* is the peg's configuration, `peg.toml`, and the

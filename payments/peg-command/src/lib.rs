@@ -14,7 +14,7 @@
 //! | `page` | the wallet page |
 //! | `confidential` | confidential payments |
 //!
-//! The wallet page holds no user's key, and shares `pay` with `warpline peg pay` (ADR 0066).
+//! The wallet page holds no user's key, and shares `pay` with `warpline peg pay` (`docs/design/peg.md#the-wallet-page`).
 #![doc(hidden)] // Only the program uses these names, so they are not part of the Rust API.
 
 mod account;

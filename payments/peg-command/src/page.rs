@@ -1,4 +1,4 @@
-//! The wallet page that `warpline peg operate --page` serves (docs/sidechain/wallet-page.md, ADR 0066).
+//! The wallet page that `warpline peg operate --page` serves (docs/sidechain/wallet-page.md, `docs/design/peg.md#the-wallet-page`).
 //!
 //! An *operator* is a signer of the peg's multisig. A *hub* is a service that pays Lightning invoices for the chain's
 //! coins, by submarine swaps. The *relay* is the page's JSON-RPC proxy to a node.

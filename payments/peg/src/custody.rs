@@ -198,7 +198,7 @@ pub struct Peg {
     /// The generation of each known peg-in that former operators hold.
     pub(crate) peg_in_generations: HashMap<OutPoint, u32>,
     /// Whether the peg uses version 3 of the sweep rules: sweeps are TRUC transactions, and may
-    /// skip peg-outs (ADR 0074).
+    /// skip peg-outs (`docs/design/peg.md`).
     pub(crate) has_version_3: bool,
     /// The unpaid peg-outs, with their positions in the sidechain's payment queue.
     pub(crate) queue: Arc<[(u64, PegOut)]>,
@@ -218,7 +218,7 @@ impl Peg {
         )
     }
 
-    /// A new peg with the rules of version 3 (ADR 0074). Pegs with different salts share no address.
+    /// A new peg with the rules of version 3 (`docs/design/peg.md`). Pegs with different salts share no address.
     ///
     /// The salt tweaks the internal key, whose private key stays unknown (BIP 341).
     #[doc(hidden)]

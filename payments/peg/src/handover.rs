@@ -1,4 +1,4 @@
-//! Handovers: sweeps that move the treasury to other operators (ADR 0064).
+//! Handovers: sweeps that move the treasury to other operators (`docs/design/peg.md#handovers`).
 //!
 //! ```text
 //! input 0   treasury of the old operators     output 0    treasury of the new operators

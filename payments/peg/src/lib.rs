@@ -16,7 +16,7 @@
 //! transactions, and [`Policy`] has the rules by which an operator decides whether to sign.
 //!
 //! Each sweep spends the treasury output of the previous one. So Bitcoin confirms only one sweep
-//! with a given number, and pays each peg-out once (ADR 0039).
+//! with a given number, and pays each peg-out once (`docs/design/peg.md#the-treasury`).
 //!
 //! | Modules | Content |
 //! |---|---|

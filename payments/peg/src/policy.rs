@@ -17,7 +17,7 @@
 //! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
 //! UTXO, and pays withdrawals from it. An *empty* sweep only commits to a sidechain block, the
 //! *anchor*. An *acceptance* is the operators' sidechain transaction that irrevocably queues
-//! withdrawal requests for payment. "Version 3" is a version of the peg's rules (ADR 0074).
+//! withdrawal requests for payment. "Version 3" is a version of the peg's rules (`docs/design/peg.md`).
 
 #![deny(clippy::arithmetic_side_effects)]
 

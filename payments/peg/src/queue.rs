@@ -1,4 +1,4 @@
-//! Which accepted peg-outs a sweep pays, from version 3 of a peg on (ADR 0074).
+//! Which accepted peg-outs a sweep pays, from version 3 of a peg on (`docs/design/peg.md`).
 //!
 //! A sweep skips peg-outs that cannot afford their fee share, and a later sweep pays them. Its
 //! anchor (the `OP_RETURN` output) then lists the paid queue positions: the first in 8 bytes, and a

@@ -21,9 +21,9 @@
 //!    person leads to that state. An approval covers one destination.
 //! 7. An invoice's transfers are held while its final payments do not cover them
 //!    ([`transfers::cover`]).
-//! 8. A paid remittance commits with the transfer that forwards or refunds it (ADR 0044).
-//! 9. A payment whose outcome has no proof is recorded in [`uncertain`] (ADR 0083).
-//! 10. The audit log and the journal are append-only (ADR 0045, ADR 0090).
+//! 8. A paid remittance commits with the transfer that forwards or refunds it (`docs/design/money.md#remittances`).
+//! 9. A payment whose outcome has no proof is recorded in [`uncertain`] (`docs/design/money.md#uncertain-payments`).
+//! 10. The audit log and the journal are append-only (`docs/design/money.md`).
 //!
 //! [`invariants`] asserts the rules that a single write can break.
 

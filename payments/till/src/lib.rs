@@ -31,16 +31,16 @@
 //! - **Watchers only report.** `receive/bitcoin/rules.rs` applies the same rules to all bitcoin
 //!   sources.
 //! - **Only the cashier sends refunds and payouts,** from the Lightning wallet or the shop's
-//!   sidechain account. The payers' pages have no access to it (ADR 0037).
+//!   sidechain account. The payers' pages have no access to it (`docs/design/money.md#the-cashier`).
 //! - **A guard precedes each back-office page.** A new page joins the routes of its role in
-//!   `web/office.rs` (ADR 0063).
+//!   `web/office.rs` (`docs/design/shop.md#the-back-office`).
 //! - **Everything that needs the owner** joins the list in `shop/concerns.rs`.
 //! - **The first timely payment of an invoice without an amount becomes its price**
 //!   (`ledger/top_up.rs`).
 //! - **The indexes follow from the records.** No key depends on the clock or the chain tip
 //!   (`ledger/index.rs`).
 //! - **Exports read only the [`journal`].** Its stablecoins follow from the chain's logs, and their sum must equal the
-//!   balance on the chain (ADR 0046).
+//!   balance on the chain (`docs/design/tokens.md#stablecoins`).
 //! - **Errors for payers have codes** (`problem.rs`), which the pages translate.
 
 mod books;

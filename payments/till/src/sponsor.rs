@@ -1,4 +1,4 @@
-//! Sends the transactions that payers have signed, and pays their fees within a daily budget (ADR 0077).
+//! Sends the transactions that payers have signed, and pays their fees within a daily budget (`docs/design/paywall.md#sponsored-fees`).
 //!
 //! ```text
 //! simulated ──▶ stored, with its highest fee taken from the budget ──▶ sent ──▶ final: booked, and the rest returned

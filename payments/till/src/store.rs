@@ -12,12 +12,12 @@
 //!    [`StoreError::Aborted`].
 //! 4. After a failed commit or a panic in a change, the writer stops until the file is reopened.
 //! 5. Pages are checked against checksums when they are read from the file. After a mismatch, all
-//!    new transactions fail (ADR 0082).
+//!    new transactions fail (`docs/design/shop.md#the-database`).
 //! 6. A database that is older than its sidecar file `till.age` does not open, because a revoked
 //!    channel state can lose the channel's funds. For the same reason, no backup contains channels
-//!    (ADR 0059).
+//!    (`docs/design/shop.md#backups`).
 //! 7. A file with a newer format is rejected. An older format is migrated before the first change
-//!    runs (ADR 0048).
+//!    runs (`docs/design/compatibility.md#stored-formats`).
 
 mod age;
 mod copy;
@@ -330,7 +330,7 @@ fn write_group(
         }
     };
     // With a one-phase commit, recovery would mistake corruption in the last commit for a torn
-    // write, and silently roll it back (ADR 0082).
+    // write, and silently roll it back (`docs/design/shop.md#the-database`).
     transaction.set_two_phase_commit(true);
     for job in group {
         match job(Ok(&transaction)) {

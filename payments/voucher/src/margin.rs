@@ -1,4 +1,4 @@
-//! Compares the gas that the seller pays for its payers with the money that they bring (ADR 0092).
+//! Compares the gas that the seller pays for its payers with the money that they bring (`docs/design/paywall.md`).
 //!
 //! The seller sends each deposit, refund and signed transfer, and later claims each channel. All
 //! fees here are estimates from the chain's present gas price.

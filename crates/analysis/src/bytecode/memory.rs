@@ -7,7 +7,7 @@
 //! There is one exception, and it is the only unproven assumption of the analysis. Solidity
 //! reserves the first 128 bytes of memory, hashes the keys of mappings there, and never lets a
 //! pointer refer to them. If code begins like Solidity's but breaks this rule, the analysis
-//! predicts wrong slots. See ADR 0018.
+//! predicts wrong slots. See `docs/design/analysis.md#bytecode`.
 
 use smallvec::SmallVec;
 

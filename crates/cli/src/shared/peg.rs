@@ -88,7 +88,7 @@ impl PegArgs {
         follower.update().context("--peg.bitcoin")
     }
 
-    /// The first block whose anchor proves that the operators have verified it (ADR 0052).
+    /// The first block whose anchor proves that the operators have verified it (`docs/design/peg.md#signers-verify-the-chain`).
     pub(crate) fn anchors_from(&self) -> anyhow::Result<Option<u64>> {
         let description = self.peg_config.as_deref().map(Description::read).transpose()?;
         Ok(description.filter(|it| it.version() > 1).map(|it| it.upgrade_block().unwrap_or(0)))

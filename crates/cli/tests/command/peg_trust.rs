@@ -1,4 +1,4 @@
-//! The table "Who can take or freeze the money" of `docs/bitcoin.md`, with one test for each row.
+//! The cases of the table "Who can take or freeze the money" in `docs/bitcoin.md`, for a larger group.
 //!
 //! The peg has version 3. Five operators hold the bitcoin, and three must sign. Bitcoin Core judges the transactions.
 

@@ -1,5 +1,5 @@
 //! Stores the quorum certificates of a sidechain's operators, and publishes the block that they
-//! finalize (ADR 0073).
+//! finalize (`docs/design/finality.md#the-protocol`).
 //!
 //! The operators are the signers of the multisig of the two-way peg, and `peg.toml` is their shared configuration. The
 //! peg's state in the database also has the certificates and the final block. But writing that state waits until all

@@ -1,4 +1,4 @@
-//! Enforces forced withdrawals (ADR 0065) in the blocks that a chain imports and builds. These are
+//! Enforces forced withdrawals (`docs/design/peg.md#forced-withdrawals`) in the blocks that a chain imports and builds. These are
 //! transactions that users publish on Bitcoin, and that the sequencer must include by a deadline.
 //!
 //! A deadline is a bitcoin block. Each sidechain block refers to the bitcoin block `up_to`, up to which it has minted

@@ -1,4 +1,4 @@
-//! The blocks above the database, on all branches (ADR 0088). This module does no I/O.
+//! The blocks above the database, on all branches (`docs/design/node.md#the-block-tree`). This module does no I/O.
 
 mod orphans;
 #[cfg(test)]

@@ -139,7 +139,7 @@ impl Writer {
         let (logging, is_deferred) = (state.logging, state.view.synced().is_some());
         drop(state);
         // The log comes before the view. Otherwise a crash could lose a block whose receipts
-        // clients have seen (ADR 0031).
+        // clients have seen (`docs/design/storage.md#writing-in-batches`).
         if is_logged && logging.is_in_database() {
             let append = || shared.database.log_record(&LogRecord::of(&block.stored())?);
             shared.health.watch_write(Concern::BlockLog, MAX_LOG_TIME, append)?;

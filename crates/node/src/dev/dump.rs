@@ -6,7 +6,7 @@
 //!             └────────────── LoadedFile: the JSON of its blocks and unknown members ────────┘
 //! ```
 //!
-//! The node does not execute loaded blocks, and writes them back as they came. ADR 0060 has the reasons.
+//! The node does not execute loaded blocks, and writes them back as they came. `docs/design/node.md#loaded-blocks` has the reasons.
 
 mod accounts;
 mod blocks;

@@ -54,7 +54,7 @@ pub(crate) async fn gossip(reader: &ChainReader, peer: Connection) {
     let mut has_failed = false;
     for round in 0_u64.. {
         let (reader, peer) = (reader.clone(), Connection::clone(&peer));
-        // Equal heights can hide that two nodes disagree about a change of operators (ADR 0084).
+        // Equal heights can hide that two nodes disagree about a change of operators (`docs/design/finality.md`).
         let compares_all = has_failed || round.is_multiple_of(FULL_SYNC_ROUNDS);
         let result = spawn_blocking(move || exchange(&reader, &peer, compares_all)).await;
         let error = result.unwrap_or_else(|error| Err(error.into())).err();

@@ -1,4 +1,4 @@
-//! The rule for forced withdrawals: transactions that users publish on Bitcoin (ADR 0065).
+//! The rule for forced withdrawals: transactions that users publish on Bitcoin (`docs/design/peg.md#forced-withdrawals`).
 //!
 //! A request is one such peg-out transaction, and its deadline is a bitcoin block. Each sidechain block refers to
 //! (names) the bitcoin block up to which it has minted (credited) peg-ins. That reference must not reach the deadline

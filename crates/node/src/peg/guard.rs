@@ -282,7 +282,7 @@ impl Guard {
     }
 
     /// Checks that the indexes of `credits` continue those of the branch. A repeat would mint
-    /// unbacked coins, and a gap would lose a peg-in (ADR 0051). This check needs no bitcoin node.
+    /// unbacked coins, and a gap would lose a peg-in (`docs/design/peg.md#the-peg-is-a-consensus-rule`). This check needs no bitcoin node.
     pub(crate) fn check_indexes(
         &self,
         chain: &impl Blocks,
@@ -479,7 +479,7 @@ impl Guard {
             && let Some((height, block)) = rules.decided()
         {
             // A certificate that changes the operators can supersede others without a greater
-            // height (ADR 0084).
+            // height (`docs/design/finality.md`).
             let has_changed = self.last_seen_certified.replace(block.hash) != Some(block.hash);
             if has_changed || height != known.height {
                 (known.height, known.certificates) = (height, Some(rules.certificates(0)));

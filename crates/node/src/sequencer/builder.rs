@@ -305,7 +305,7 @@ impl Builder {
     }
 
     /// The credits of the next block. There are none while a forced withdrawal is at its deadline
-    /// (ADR 0065).
+    /// (`docs/design/peg.md#forced-withdrawals`).
     fn next_credits(&self) -> Credits {
         let offered = self.offered_credits();
         match self.chain.inclusion_list(offered.up_to).map(|list| list.stays_at) {
@@ -332,7 +332,7 @@ impl Builder {
     }
 
     /// Whether the head is not final, and needs a fresh child. Operators vote for no block that is
-    /// older than five minutes (ADR 0084).
+    /// older than five minutes (`docs/design/finality.md`).
     fn is_head_stale(&self) -> bool {
         const REFRESH_S: u64 = 120;
         let (head, record) = (&self.head().header, self.chain.peg().map(crate::peg::Guard::record));

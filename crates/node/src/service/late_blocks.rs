@@ -1,5 +1,5 @@
 //! Removes the blocks of a Bitcoin sidechain that its operators refuse because they have appeared
-//! hours late (ADR 0084).
+//! hours late (`docs/design/finality.md`).
 //!
 //! The operators say so with a *repetition*: a certificate that names the final block again, and
 //! changes nothing else. The sequencer then continues from that block. Followers revert too, because

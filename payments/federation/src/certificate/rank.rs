@@ -1,4 +1,4 @@
-//! Which of two certificates is the later one (ADR 0084).
+//! Which of two certificates is the later one (`docs/design/finality.md`).
 //!
 //! An operator can equivocate after a restore from a backup, or if its key runs twice. One height
 //! can then have two decisions. If only one has a *change* (a new validator set or a Bitcoin

@@ -3,7 +3,7 @@
 //!
 //! A deposit is credited after a *sweep*, the bitcoin transaction in which the operators collect
 //! it. After a deep Bitcoin reorg, finalized sidechain blocks can have credits whose sweep is gone.
-//! Such a credit stays as an *advance*: it is deducted from the account's next deposits (ADR 0074).
+//! Such a credit stays as an *advance*: it is deducted from the account's next deposits (`docs/design/peg.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -266,7 +266,7 @@ impl Operator {
     }
 
     /// Fsyncs new ballots, and only then publishes the voter's state. A ballot that is sent but
-    /// lost in a crash would let the operator equivocate (ADR 0073).
+    /// lost in a crash would let the operator equivocate (`docs/design/finality.md#the-protocol`).
     fn publish(&self, voter: &mut Voter) -> Result<(), OperatorFailure> {
         let gossip = voter.gossip();
         *self.countersigner.members.lock() = voter.members();

@@ -1,4 +1,4 @@
-//! Finds blocks that reach an operator hours late, so that none of them becomes final (ADR 0084).
+//! Finds blocks that reach an operator hours late, so that none of them becomes final (`docs/design/finality.md`).
 //!
 //! Deadlines in contracts follow the time of blocks. If a sequencer stalls right after a block with
 //! the claim of a swap, that claim stays valid for ever, while the hub's Lightning HTLC expires.

@@ -1,5 +1,5 @@
 //! An operator's part in a handover: the transaction that moves the treasury to a new operator set
-//! (ADR 0064).
+//! (`docs/design/peg.md#handovers`).
 //!
 //! The operator's administrator votes for a new set. The operator then proposes and signs this
 //! handover, and no other.

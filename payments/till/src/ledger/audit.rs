@@ -3,7 +3,7 @@
 //!
 //! Each entry is a line of JSON, written in the same transaction as its event. A [`Seal`] is the
 //! head of a hash chain over all earlier entries. The machine's owner can rewrite the log, but it
-//! then contradicts the seals that auditors have kept (ADR 0045).
+//! then contradicts the seals that auditors have kept (`docs/design/money.md#the-audit-log`).
 
 mod check;
 mod export;

@@ -1,5 +1,5 @@
 //! Delays the expiry of an invoice until each of its watchers has polled after the expiry time.
-//! Otherwise an outage would expire an invoice that was paid in time (ADR 0058).
+//! Otherwise an outage would expire an invoice that was paid in time (`docs/design/shop.md#finding-payments`).
 //!
 //! A watcher is the task that detects the payments of one method. Bitcoin addresses have their own
 //! list in [`record`], because Esplora and Electrum servers are polled one address at a time.

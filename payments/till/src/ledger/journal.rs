@@ -1,4 +1,4 @@
-//! The journal: each movement of money, written once in the transaction of its cause (ADR 0090).
+//! The journal: each movement of money, written once in the transaction of its cause (`docs/design/money.md#the-journal`).
 //!
 //! No entry ever changes. A later entry reverses it, values it, or says which sale it completes. The public functions
 //! book the movements on a sidechain that follow from no invoice.

@@ -1,4 +1,4 @@
-//! Payments whose outcome the shop cannot prove, in or out, for every payment method (ADR 0083).
+//! Payments whose outcome the shop cannot prove, in or out, for every payment method (`docs/design/money.md#uncertain-payments`).
 //!
 //! A concern is an alert for the shop's owner. The gate is the shop's HTTP 402 paywall proxy.
 //!

@@ -1,4 +1,4 @@
-//! A file for redb that verifies each page when it is read (ADR 0082).
+//! A file for redb that verifies each page when it is read (`docs/design/shop.md#the-database`).
 //!
 //! redb stores checksums of all pages, but verifies them only when it opens a file. This backend
 //! records a CRC-32 of each page that is written or first read, and checks later reads against it.

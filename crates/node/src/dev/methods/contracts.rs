@@ -61,7 +61,7 @@ struct Observed {
 }
 
 impl Observed {
-    /// Corrects the prediction of the static analysis with the observed conflicts (ADR 0075).
+    /// Corrects the prediction of the static analysis with the observed conflicts (`docs/design/analysis.md#causes-come-from-executions`).
     const fn correct(self, predicted: Relation) -> Relation {
         match predicted {
             _ if self.users >= MIN_USERS && self.waiting * 2 > self.users => Relation::Always,

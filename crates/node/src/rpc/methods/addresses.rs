@@ -1,4 +1,4 @@
-//! Searches for the transactions of an address, with an index that grows on demand (ADR 0062).
+//! Searches for the transactions of an address, with an index that grows on demand (`docs/design/node.md#the-index-of-addresses`).
 //!
 //! A search first indexes the blocks of its range that the index lacks. It does so in steps, and
 //! the index keeps each step, even if the search times out. The sequencer's thread never touches

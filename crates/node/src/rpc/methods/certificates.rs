@@ -1,4 +1,4 @@
-//! The methods with which the operators of a Bitcoin sidechain make blocks final (ADR 0073).
+//! The methods with which the operators of a Bitcoin sidechain make blocks final (`docs/design/finality.md#the-protocol`).
 //!
 //! The operators are the multisig signers of the peg, the bridge to Bitcoin. They vote on blocks in
 //! a BFT consensus, and a certificate is the precommits of a quorum for one block. A height counts

@@ -3,7 +3,7 @@
 //!
 //! Such a node cannot tell a pruned transaction from one that never existed. `null` would invite a
 //! payer to pay again. So the answer is an error, unless the transaction was submitted recently, or
-//! the upstream node rules out the pruned blocks (ADR 0085).
+//! the upstream node rules out the pruned blocks (`docs/design/node.md#what-a-node-knows`).
 
 use std::{
     mem,

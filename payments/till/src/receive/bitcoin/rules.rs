@@ -3,7 +3,7 @@
 //! - A payment that spends an input of an earlier one replaces it (RBF), and inherits its time. So
 //!   a payer can bump the fee after the expiry, and the amount never counts twice.
 //! - If the address was not polled since the expiry, the arrival time of a payment is unknown. It
-//!   counts as timely, unless a node knows the time or more than a day has passed (ADR 0058).
+//!   counts as timely, unless a node knows the time or more than a day has passed (`docs/design/shop.md#finding-payments`).
 
 use std::collections::BTreeMap;
 

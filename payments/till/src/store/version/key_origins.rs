@@ -1,5 +1,5 @@
 //! The migration to version 5, which pins each API key to the generation (API version) of the
-//! release that made it (ADR 0068).
+//! release that made it (`docs/design/shop.md#generations`).
 //!
 //! Release 420feae has generation 1. A "later" program is one with generation 2.
 //!

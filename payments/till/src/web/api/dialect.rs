@@ -1,5 +1,5 @@
 //! Translates between a key's API version (generation) and the newest one, which the handlers
-//! implement (ADR 0068).
+//! implement (`docs/design/shop.md#generations`).
 //!
 //! A request is translated step by step from its key's generation to the newest, and the response
 //! is translated back. The hash stored with an `Idempotency-Key` is that of the untranslated body,

@@ -1,4 +1,4 @@
-//! Sells one request for one authorisation, in a task that outlives the buyer's connection (ADR 0083).
+//! Sells one request for one authorisation, in a task that outlives the buyer's connection (`docs/design/money.md#uncertain-payments`).
 //!
 //! ```text
 //! payment held ──▶ action noted ──▶ service asked ──▶ answer stored ──▶ payment settled ──▶ answer sent
@@ -260,7 +260,7 @@ impl Sale {
             Uncertain::new(Subject::Sale { id, request, transfer }, evidence, gate.shop.now().time)
         });
         let ask = async {
-            // Write-ahead: after a crash, this record keeps the action from running twice (ADR 0083).
+            // Write-ahead: after a crash, this record keeps the action from running twice (`docs/design/money.md#uncertain-payments`).
             if let Some(action) = action.clone() {
                 gate.shop.store().write(move |it| action.put(it)).await?;
             }

@@ -1,4 +1,4 @@
-//! Ends a sale whose body follows its head, and charges a stream by what it has used (ADR 0092).
+//! Ends a sale whose body follows its head, and charges a stream by what it has used (`docs/design/paywall.md`).
 //!
 //! ```text
 //! ceiling held ──▶ head sent ──▶ each report charged ──▶ last charge stored ──▶ rest released ──▶ body ended
