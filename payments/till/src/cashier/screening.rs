@@ -134,10 +134,13 @@ impl Cashier {
         is_refused: bool,
     ) -> Result<Transfer, CashierError> {
         let (now, cause) = (self.shop.now().time, cause(name, reason, by));
-        if let Some(transfer) = self.shop.transfer(id)?
-            && Outgoing::of(self.shop.store(), &transfer)?.is_some()
-        {
-            return self.cancel_coins(&transfer, cause).await;
+        if let Some(transfer) = self.shop.transfer(id)? {
+            // A block may have taken the cancellation of a killed command. The shop then has its coins again.
+            let is_taken_back =
+                transfer.is_peg_out() && matches!(transfer.state, TransferState::Failed { .. });
+            if is_taken_back || Outgoing::of(self.shop.store(), &transfer)?.is_some() {
+                return self.cancel_coins(&transfer, cause).await;
+            }
         }
         if let Some(cancelled) = self.end_uncertain(id, false, &cause).await? {
             return Ok(cancelled);

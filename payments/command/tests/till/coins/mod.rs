@@ -79,7 +79,9 @@ async fn under_amsterdam_a_shop_collects_pays_a_new_account_and_withdraws() {
     assert_eq!(world.sat(ANA), 10_000.into());
     drop(shop);
     let id = word_after(&world.says("withdraw", "Request 0 waits"), "--cancel ");
-    world.till(&format!("transfers --cancel {id}"));
+    for _ in 0..2 {
+        world.says(&format!("transfers --cancel {id}"), "has its coins again");
+    }
     assert!(world.sat(world.account(0)) > 159_900.into());
     assert_eq!(world.booked("customers"), (-170_000).into());
     world.assert_books_agree();
