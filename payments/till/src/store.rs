@@ -50,8 +50,8 @@ pub const FILE: &str = "till.redb";
 
 /// The maximum number of changes in one transaction. Later ones wait for the next.
 const MAX_GROUP: usize = 1_024;
-/// If the last two transactions had so many changes, the next one waits for more, so that it ends about
-/// [`BUSY_COMMIT`] after its first. On a fast disk, small commits would take a fifth of a busy paywall's processor time.
+/// The writer is busy if its last two transactions had at least this many changes. It then stretches each commit to
+/// [`BUSY_COMMIT`], to gather more changes. On a fast disk, small commits would take a fifth of a paywall's processor time.
 const BUSY_CHANGES: usize = 16;
 const BUSY_COMMIT: Duration = Duration::from_millis(5);
 
