@@ -1,11 +1,9 @@
-//! Selects the open peg-out requests that the operators accept for payment.
+//! Selects the open [peg-out](crate::PegOut) requests that the operators accept for payment.
 //!
-//! Users request peg-outs in a sidechain contract. An *acceptance* moves requests into the payment
-//! queue, after which their senders cannot cancel them. A *sweep* is the bitcoin transaction that
-//! collects deposits into the *treasury*, the operators' UTXO, and pays withdrawals from it.
+//! Users request peg-outs in a sidechain contract, and cannot cancel a request once it is accepted.
 //!
-//! The requests of one acceptance must cover the whole fee of a sweep, because an earlier sweep may
-//! already have paid the rest of the queue.
+//! The requests of one acceptance must cover the whole fee of a [sweep](crate::Sweep), because an
+//! earlier sweep may already have paid the rest of the queue.
 
 #![deny(clippy::arithmetic_side_effects)]
 

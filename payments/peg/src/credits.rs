@@ -1,9 +1,4 @@
-//! Derives the sidechain's credits (minted coins) from a confirmed sweep transaction.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Its second output, the *anchor*, is an `OP_RETURN` that
-//! commits to a sidechain block. The *reserve* is the treasury's surplus over what the sidechain
-//! owes. A *handover* moves the treasury to a new operator set.
+//! Derives the sidechain's [credits](crate::Credit) from a confirmed [sweep](crate::Sweep).
 
 use std::collections::HashSet;
 
@@ -15,7 +10,8 @@ use crate::{
     sweep::{Anchor, BuildError, FeeSplit, Treasury, sum},
 };
 
-/// Bitcoin that an account on the chain receives.
+/// The coins that the chain mints for a [peg-in](crate::PegIn), once its [sweep](crate::Sweep) has
+/// enough confirmations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Credit {
     /// The peg-in.

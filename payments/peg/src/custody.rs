@@ -2,10 +2,6 @@
 //!
 //! All outputs are taproot outputs with two leaves. Their internal key is a point without a known
 //! private key (BIP 341), so a leaf is the only way to spend them.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. The *reserve* is the treasury's surplus over what the
-//! sidechain owes. A *handover* moves the treasury to a new operator set.
 
 use std::{
     collections::HashMap,
@@ -147,7 +143,7 @@ impl fmt::Display for Group {
     }
 }
 
-/// The terms of a peg-in. They determine its address.
+/// The recipient and the refund key of a [peg-in](crate::PegIn). They determine its address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Terms {
     /// The account on the chain that receives the bitcoin, or [`RESERVE`](Self::RESERVE).
@@ -168,7 +164,10 @@ impl Terms {
     }
 }
 
-/// A payment from the chain to a bitcoin address.
+/// A withdrawal: a payment from the chain to a bitcoin address.
+///
+/// The *queue* holds the peg-outs that the operators have accepted for payment, and a *position* is
+/// an index in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PegOut {
     /// The script of the address.

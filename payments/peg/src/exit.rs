@@ -1,8 +1,5 @@
-//! Transactions that recover bitcoin without the sidechain: timelocked refunds of peg-ins, and
-//! payouts of the treasury.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block.
+//! Transactions that recover bitcoin without the sidechain: timelocked refunds of
+//! [peg-ins](crate::PegIn), and payouts of the [treasury](crate::Treasury).
 
 use bitcoin::{
     Amount, FeeRate, OutPoint, ScriptBuf, Sequence, TxOut,

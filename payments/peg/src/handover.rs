@@ -1,4 +1,4 @@
-//! Handovers: sweeps that move the treasury to other operators (`docs/design/peg.md#handovers`).
+//! Builds and verifies [handovers](crate::Handover) (`docs/design/peg.md#handovers`).
 //!
 //! ```text
 //! input 0   treasury of the old operators     output 0    treasury of the new operators
@@ -6,11 +6,8 @@
 //!                                             output 2…   the key of each new operator
 //! ```
 //!
-//! The transaction names the whole new group, so each node learns it from Bitcoin alone.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. The *anchor* is its `OP_RETURN` output, which commits to a
-//! sidechain block. A *generation* numbers the operator sets, and the *tag* identifies the peg.
+//! The transaction names the whole new group and its [generation](crate::Peg::generation), so each
+//! node learns them from Bitcoin alone. The *tag* identifies the peg.
 
 #![deny(clippy::arithmetic_side_effects)]
 
@@ -42,7 +39,9 @@ use crate::{
 /// weeks for the payment, and a day for its sweep.
 pub const FORMER_BLOCKS: u32 = 2_160;
 
-/// The plan of a handover. Operators exchange it, and each builds the same transaction from it.
+/// A [`Sweep`] that moves the [`Treasury`] to other operators.
+///
+/// This type is its plan. Operators exchange it, and each builds the same transaction from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -252,9 +251,8 @@ impl Peg {
 impl Policy<'_> {
     /// Checks a handover, and returns the transaction to sign.
     ///
-    /// The reserve (the treasury's surplus over what the sidechain owes) pays the cost, with at
-    /// most half of its value. The caller must check that this operator has voted for the new
-    /// operator set.
+    /// The reserve pays the cost, with at most half of its value. The caller must check that this
+    /// operator has voted for the new operator set.
     ///
     /// # Errors
     /// Fails with the first broken rule.

@@ -1,14 +1,14 @@
 //! Bitcoin for a Warpline chain, held by several operators.
 //!
-//! On the chain, a coin stands for bitcoin that the operators hold in one output, the *treasury*:
+//! On the chain, a coin stands for bitcoin that the operators hold in the [`Treasury`]:
 //!
-//! 1. A user pays to an address that names an account on the chain. This is a *peg-in*.
-//! 2. The operators spend the peg-in and the treasury together, in a *sweep*. Its second output names a
-//!    block of the chain, so the chain's history is on Bitcoin.
+//! 1. A user pays to an address that names an account on the chain. This makes a [`PegIn`].
+//! 2. The operators spend the peg-in and the treasury together, in a [`Sweep`]. Its second output
+//!    names an [`Anchor`], so the chain's history is on Bitcoin.
 //! 3. The chain credits the account. [`Peg::settle`] computes the credits from the sweep alone, so all
 //!    nodes agree.
-//! 4. The user gives the coin back on the chain, and a later sweep pays bitcoin to any address. This is
-//!    a *peg-out*.
+//! 4. The user gives the coin back on the chain, and a later sweep pays a [`PegOut`] to any bitcoin
+//!    address.
 //!
 //! A [`Handover`] moves the treasury to other operators.
 //!

@@ -1,10 +1,4 @@
-//! Chooses the peg-ins and the fee rate of the next sweep.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Its peg-ins and peg-outs are the *payers* of its fee. An
-//! *empty* sweep only commits to a sidechain block, the *anchor*, and restarts the timelock of the
-//! emergency keys. A sweep is *urgent* when that timelock nears its expiry. A *refill* is a peg-in
-//! that funds fees and mints no coins.
+//! Chooses the [peg-ins](crate::PegIn) and the fee rate of the next [sweep](crate::Sweep).
 
 #![deny(clippy::arithmetic_side_effects)]
 

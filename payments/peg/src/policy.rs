@@ -1,5 +1,4 @@
-//! The fee policy: limits on each payer's share of a sweep's fee. The *reserve* is the part of the
-//! treasury that the chain does not owe.
+//! The fee policy: limits on each payer's share of the fee of a [sweep](crate::Sweep).
 //!
 //! Each payer has a bound, whatever the proposer or a receiver does:
 //!
@@ -13,11 +12,7 @@
 //! | the reserve, for the child of a replaced sweep, from version 3 on | the child's fee; at most a tenth |
 //!
 //! The bounds follow from block heights, so operators agree on them without stored state.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. An *empty* sweep only commits to a sidechain block, the
-//! *anchor*. An *acceptance* is the operators' sidechain transaction that irrevocably queues
-//! withdrawal requests for payment. "Version 3" is a version of the peg's rules (`docs/design/peg.md`).
+//! `docs/design/peg.md` describes the versions of a peg.
 
 #![deny(clippy::arithmetic_side_effects)]
 

@@ -1,13 +1,10 @@
-//! Which accepted peg-outs a sweep pays, from version 3 of a peg on (`docs/design/peg.md`).
+//! Which accepted [peg-outs](crate::PegOut) a [sweep](crate::Sweep) pays, from version 3 of a peg
+//! on (`docs/design/peg.md`).
 //!
-//! A sweep skips peg-outs that cannot afford their fee share, and a later sweep pays them. Its
-//! anchor (the `OP_RETURN` output) then lists the paid queue positions: the first in 8 bytes, and a
-//! 128-bit bitmap that starts there, both big-endian. A sweep without a bitmap pays the oldest
-//! unpaid peg-outs.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. The *queue* holds the peg-outs that the operators have
-//! accepted for payment. The *reserve* is the treasury's surplus over what the sidechain owes.
+//! A sweep skips peg-outs that cannot afford their fee share, and a later sweep pays them. The
+//! output with its [anchor](crate::Anchor) then lists the paid queue positions: the first in 8
+//! bytes, and a 128-bit bitmap that starts there, both big-endian. A sweep without a bitmap pays
+//! the oldest unpaid peg-outs.
 
 use bitcoin::{FeeRate, Transaction, Weight};
 

@@ -1,12 +1,7 @@
-//! The rules by which an operator decides whether to sign a sweep.
+//! The rules by which an operator decides whether to sign a [sweep](crate::Sweep).
 //!
 //! Each operator collects the facts from its own nodes, and believes nothing that another operator says.
 //! So fewer operators than the threshold cannot take bitcoin, whatever they propose.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block. The
-//! *reserve* is the treasury's surplus over what the sidechain owes. A *refill* is a peg-in to the
-//! reserve. A peg-in's *terms* are its recipient and its refund key.
 
 #![deny(clippy::arithmetic_side_effects)]
 

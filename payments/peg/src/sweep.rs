@@ -1,4 +1,4 @@
-//! Sweeps: transactions that take in peg-ins, and pay peg-outs.
+//! Builds the transaction of a [sweep](crate::Sweep).
 //!
 //! ```text
 //! input 0   treasury of sweep n-1           output 0   treasury of sweep n
@@ -8,10 +8,6 @@
 //!
 //! Each sweep spends the treasury of the previous one. So bitcoin itself ensures that only one sweep has
 //! a given number, and that each peg-out is paid once.
-//!
-//! The *treasury* is the operators' UTXO that backs the sidechain. The *reserve* is the treasury's
-//! surplus over what the sidechain owes. The *anchor* is an `OP_RETURN` that commits to a sidechain
-//! block. A *handover* moves the treasury to a new operator set.
 
 use std::collections::HashSet;
 
@@ -42,7 +38,10 @@ const _: () = assert!(
     "`Anchor::read` expects a one-byte push opcode"
 );
 
-/// The output that holds all bitcoin of the chain, after a sweep.
+/// The operators' multisig UTXO that holds all bitcoin of the chain. Each [`Sweep`] spends it, and
+/// creates the next one.
+///
+/// The *reserve* is the part of the treasury that the chain does not owe. It pays fees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Treasury {
     /// The number of the sweep; 0 for the operators' first payment.
@@ -64,7 +63,9 @@ impl Treasury {
     }
 }
 
-/// An output that waits for a sweep.
+/// A deposit: an output that pays to the address of some [`Terms`], and waits for a [`Sweep`].
+///
+/// A *refill* is a peg-in to the reserve of the [`Treasury`]. It mints no coins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PegIn {
     /// The output.
@@ -76,7 +77,9 @@ pub struct PegIn {
     pub terms: Terms,
 }
 
-/// A sidechain block to which a sweep commits in an `OP_RETURN` output.
+/// The sidechain block to which a [`Sweep`] commits in its second output, an `OP_RETURN`.
+///
+/// The type also identifies any other sidechain block by its number and hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Anchor {
     /// The number of the block.
@@ -87,7 +90,7 @@ pub struct Anchor {
 }
 
 impl Anchor {
-    /// The block that a sweep names; `None` if the second output of `transaction` is no anchor.
+    /// The block that a sweep names; `None` if the second output of `transaction` names none.
     pub fn of(transaction: &Transaction) -> Option<Self> {
         Self::read(&transaction.output.get(1)?.script_pubkey).map(|(anchor, ..)| anchor)
     }
@@ -114,7 +117,13 @@ impl Anchor {
     }
 }
 
-/// The plan of a sweep. Operators exchange it, and each builds the same transaction from it.
+/// A bitcoin transaction that spends the [`Treasury`], takes in [`PegIn`]s, pays [`PegOut`]s and
+/// commits to an [`Anchor`].
+///
+/// This type is its *plan*. Operators exchange it, and each builds the same transaction from it.
+///
+/// An *empty* sweep has no peg-ins or peg-outs. It only commits to its anchor, and restarts the
+/// timelock of the emergency keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sweep {
     /// The treasury to spend.
