@@ -6,8 +6,7 @@
 //! the same order, so their sync cannot pass an evicted address back and forth.
 //!
 //! The book is an append-only journal with an index as its cache. An address derives from its
-//! *terms*: the sidechain recipient and the refund key. A *sweep* is the bitcoin transaction that
-//! collects deposits into the *treasury*, the operators' UTXO, and pays withdrawals from it.
+//! [terms](warpline_peg::Terms).
 
 mod entry;
 mod index;

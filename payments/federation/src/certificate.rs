@@ -1,9 +1,9 @@
 //! The Tendermint messages that finalize blocks: decided values, signed ballots and commit
 //! certificates (`docs/design/finality.md#the-protocol`).
 //!
-//! `peg.toml` names the first validators. A decision can carry a *change*: a new validator set or a
-//! deep Bitcoin reorg. Each change starts an *epoch*. So a verifier needs only `peg.toml`, each
-//! certificate with a change, and the last one.
+//! `peg.toml` names the first validators, and only a [decision](crate::certificate::Decision) with
+//! a change replaces them. So a verifier needs only `peg.toml`, each certificate with a change, and
+//! the last one.
 
 mod rank;
 
@@ -52,6 +52,9 @@ impl Validators {
 }
 
 /// A value of the consensus.
+///
+/// It can carry a *change*: a new validator set or a deep Bitcoin reorg. Each change starts an
+/// *epoch*, whose number is the count of earlier changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Decision {
@@ -98,7 +101,9 @@ pub(crate) enum Step {
     Precommit,
 }
 
-/// A proposal or a vote at one height.
+/// An operator's proposal, prevote or precommit at one height.
+///
+/// A *polka* is a quorum of prevotes for one value in one round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Ballot {

@@ -1,8 +1,4 @@
 //! A JSON-RPC client for a sidechain node and its peg contract.
-//!
-//! A *request* asks the contract for a withdrawal to Bitcoin. An *acceptance* is the operators'
-//! sidechain transaction that irrevocably queues withdrawal requests for payment. An `Anchor` is a
-//! sidechain block's number and hash.
 
 pub(crate) mod contract;
 pub(crate) mod source;

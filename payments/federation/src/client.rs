@@ -1,8 +1,4 @@
 //! The requests that users send to operators, and their responses.
-//!
-//! A deposit is *swept* once the operators have spent it into their shared UTXO. A *handover* is
-//! the bitcoin transaction that moves this UTXO to a new operator set. The *description* is the
-//! peg's configuration, `peg.toml`.
 
 use alloy_primitives::B256;
 use bitcoin::{Txid, key::Keypair};

@@ -1,8 +1,5 @@
-//! The description of a peg that all operators and nodes share.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. *Credits* are the coins that the sidechain mints for
-//! deposits.
+//! The part of a peg's [description](crate::Description) that names its keys and its first
+//! [treasury](warpline_peg::Treasury).
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,5 @@
-//! Proof of reserves: the coins of a chain, compared with the bitcoin in its treasury.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. *Credits* are the coins that the sidechain mints for
-//! deposits. They are *wrong* if they differ from the deposits on Bitcoin. An *acceptance* is the
-//! operators' sidechain transaction that irrevocably queues withdrawal requests for payment.
+//! Proof of reserves: the coins of a chain, compared with the bitcoin in its
+//! [treasury](warpline_peg::Treasury).
 
 use std::str::FromStr;
 
@@ -12,7 +8,10 @@ use warpline_peg::{Anchor, Treasury};
 
 use crate::fault::ChainFault;
 
-/// The reserves and liabilities of a peg after a block of its chain.
+/// The proof of reserves: the [treasury](warpline_peg::Treasury), compared with what the chain owes
+/// after one of its blocks.
+///
+/// Credits are *wrong* if they differ from the deposits on Bitcoin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Cover {
@@ -53,9 +52,8 @@ impl Cover {
         if held < owed { Err(ChainFault::Uncovered { owed, held }) } else { Ok(()) }
     }
 
-    /// Checks for invalid minting, whatever the treasury holds. The treasury has a surplus for
-    /// fees, the *reserve*. With only a solvency check, a sequencer could mint and withdraw that
-    /// surplus.
+    /// Checks for invalid minting, whatever the treasury holds. With only a solvency check, a
+    /// sequencer could mint and withdraw the reserve.
     pub(crate) fn check_coins(&self) -> Result<(), ChainFault> {
         let Self { minted, unbacked, accepted, .. } = *self;
         match self.wrong_block {

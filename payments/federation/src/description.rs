@@ -1,9 +1,7 @@
-//! The configuration of a peg (`peg.toml`): custody, sequencer keys, and the contract's version.
-//! *Maker* in a public name or in the file means sequencer.
+//! Builds and validates the [description](crate::Description) of a peg: custody, sequencer keys,
+//! and the contract's version. *Maker* in a public name or in the file means sequencer.
 //!
-//! *Custody* is the keys that hold the bitcoin, and the *treasury* is their UTXO. Operators
-//! *countersign* blocks by finalizing them with Tendermint. *Credits* are the coins that the
-//! sidechain mints for deposits.
+//! *Custody* is the keys that hold the bitcoin.
 
 mod binding;
 mod caps;

@@ -1,8 +1,4 @@
 //! Why an operator does not sign.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. A *handover* moves the treasury to a new operator set.
-//! *Newcomers* are the keys that only the new set has.
 
 use std::io;
 

@@ -1,10 +1,4 @@
 //! The faults that the verification of a chain can find. Each message says how to recover.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block.
-//! *Credits* are the coins that the sidechain mints for deposits. An *acceptance* is the operators'
-//! sidechain transaction that irrevocably queues withdrawal requests for payment. The *description*
-//! is the peg's configuration, `peg.toml`.
 
 use std::{io, path::PathBuf};
 

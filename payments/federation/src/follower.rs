@@ -1,9 +1,5 @@
-//! Reads the bitcoin blocks into the history of the treasury.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. The *history* is the local index of these transactions. A
-//! *handover* moves the treasury to a new operator set. The *description* is the peg's
-//! configuration, `peg.toml`.
+//! Reads the bitcoin blocks into the [history](crate::history::History) of the
+//! [treasury](warpline_peg::Treasury).
 
 mod peg_rules;
 pub(crate) mod replaced;

@@ -1,15 +1,14 @@
-//! Forced withdrawals: requests that users publish on Bitcoin, so that the sequencer cannot censor
-//! them (`docs/design/peg.md#forced-withdrawals`).
+//! Encodes and decodes [forced withdrawals](crate::ForcedRequest)
+//! (`docs/design/peg.md#forced-withdrawals`).
 //!
 //! ```text
 //! output 0   OP_RETURN   mark (4) | nonce (4) | amount (4) | highest fee (3) | gas price (1) | signature (64)
 //! output 1   the script that receives the withdrawal
 //! ```
 //!
-//! These outputs determine a transaction (EIP-1559) that calls `withdraw`. Numbers are big-endian, amounts are
-//! in satoshis, and the signature has the form of EIP-2098. The mark is the start of the peg's custody id.
-//!
-//! The *custody id* is a hash that identifies the peg by its network, initial keys and first UTXO.
+//! These outputs determine a transaction (EIP-1559) that calls `withdraw`. Numbers are big-endian,
+//! amounts are in satoshis, and the signature has the form of EIP-2098. The mark is the start of
+//! the peg's [custody id](crate::Description::custody_id).
 
 use std::sync::OnceLock;
 
@@ -32,7 +31,10 @@ const MAX_SCRIPT_BYTES: usize = 34;
 /// The largest base-2 exponent of the gas price in wei. A higher price would exceed all bitcoin.
 const MAX_PRICE_BITS: u8 = 96;
 
-/// A request for a withdrawal, before its signature.
+/// A forced withdrawal: a request that its sender publishes on Bitcoin, so that the sequencer
+/// cannot censor it.
+///
+/// This type is the request before its signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ForcedRequest {

@@ -1,11 +1,7 @@
-//! An index of the treasury's transactions on Bitcoin, and of the credits (minted coins) that
-//! follow from them.
+//! Indexes the transactions of the [treasury](warpline_peg::Treasury) on Bitcoin, and the
+//! [credits](warpline_peg::Credit) that follow from them.
 //!
-//! Each sidechain header *names* the bitcoin block `up_to` which it has credited deposits. Each
-//! sweep *anchors* a sidechain block in an `OP_RETURN` output.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. A *handover* moves the treasury to a new operator set.
+//! Each sidechain header names the bitcoin block `up_to` which it has credited deposits.
 
 pub(crate) mod check;
 pub(crate) mod credits;
@@ -41,7 +37,8 @@ use crate::{
     paid::PaidPositions,
 };
 
-/// The bitcoin blocks since the first treasury, and all sweeps in them.
+/// The local index of the bitcoin blocks since the first treasury, with their sweeps, credits and
+/// forced withdrawals.
 #[derive(Debug)]
 pub(crate) struct History {
     first: FirstTreasury,

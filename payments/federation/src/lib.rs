@@ -8,8 +8,9 @@
 //!                         └── plans and signatures ──▶ other operators
 //! ```
 //!
-//! - A [`Follower`] reads the bitcoin blocks, and knows every sweep of the treasury. For the chain's node it is
-//!   the [source of credits](warpline_chain::CreditSource).
+//! - A [`Follower`] reads the bitcoin blocks, and knows every [sweep](warpline_peg::Sweep) of the
+//!   [treasury](warpline_peg::Treasury). For the chain's node it is the
+//!   [source of credits](warpline_chain::CreditSource).
 //! - An [`Operator`] checks the plans of the others with its own two nodes. [`warpline_peg::judge`] has the rules.
 //! - [`verify_chain`] compares the coins of a chain with the treasury, as an operator does before each signature.
 //! - A [`Description`] with its [`PegConfig`] describes the peg. All nodes and operators need the same description.
@@ -21,9 +22,9 @@
 //!   crate knows neither the node's internals nor the command line.
 //! - **Signers verify the chain again** before each signature (`docs/design/peg.md#signers-verify-the-chain`).
 //! - **The operators finalize blocks** with Tendermint, from version 3 of a peg on (`docs/design/finality.md#the-protocol`).
-//! - **Bitcoin alone says who the operators are.** A handover reaches the contract as credits of
-//!   zero (`docs/design/peg.md#handovers`). Use [`Follower::present_peg`], because the description has only the first
-//!   operators.
+//! - **Bitcoin alone says who the operators are.** A [handover](warpline_peg::Handover) reaches the
+//!   contract as [credits](warpline_peg::Credit) of zero (`docs/design/peg.md#handovers`). Use
+//!   [`Follower::present_peg`], because the description has only the first operators.
 //! - **A forced withdrawal has a deadline** in bitcoin blocks (`docs/design/peg.md#forced-withdrawals`).
 //! - **A peer's refusal has a code**, so that a proposer can adapt its plan.
 //! - **The contract is declared elsewhere:** its ABI in `warpline_coin::peg`, and its slots in
@@ -40,12 +41,6 @@
 //! | `voter`, `certificate` | finality |
 //! | `server`, `peers`, `client`, `peer_error` | the HTTP API |
 //! | `simulation`, `model` | tests: a seeded simulation with the node's guard, and model checking |
-//!
-//! # Terms
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. *Credits* are the coins that the sidechain mints for
-//! deposits. A *handover* moves the treasury to a new operator set.
 
 mod addresses;
 mod bitcoin_source;

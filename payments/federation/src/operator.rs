@@ -1,12 +1,6 @@
-//! An operator: one signer of the treasury's multisig. It validates each proposal against its own
+//! The state of an [operator](crate::Operator), and its checks before a signature. It validates
+//! each proposed [sweep](warpline_peg::Sweep) and [acceptance](crate::Acceptance) against its own
 //! bitcoin node and sidechain node.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block. An
-//! *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal requests
-//! for payment. The *reserve* is the treasury's surplus over what the sidechain owes. The *policy*
-//! is the fee and amount rules for signing. To *pin* a block is to record that the operator signs
-//! only on branches that contain it.
 
 pub(crate) mod accounts;
 mod candidates;
@@ -65,7 +59,8 @@ const OUTFLOW_BLOCKS: u32 = 144;
 /// blocks than this.
 const MAX_LAG_BLOCKS: u32 = 6;
 
-/// An operator with its key and its own two nodes.
+/// One signer of the multisig that holds the [treasury](warpline_peg::Treasury), with its key and
+/// its own two nodes.
 #[derive(Debug)]
 pub struct Operator {
     pub(crate) key: Keypair,

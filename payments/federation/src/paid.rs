@@ -1,7 +1,6 @@
-//! The positions in the queue of accepted peg-outs that sweeps have paid.
+//! The positions in the queue of accepted peg-outs that [sweeps](warpline_peg::Sweep) have paid.
 //!
-//! A *sweep* is the operators' bitcoin transaction that pays a batch of peg-outs. It may skip those
-//! that offer too little fee.
+//! A sweep may skip peg-outs that offer too little fee.
 
 use warpline_peg::MAX_PEG_OUTS;
 

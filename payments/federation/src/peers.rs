@@ -4,10 +4,8 @@
 //! responses. The abandoned threads end at their timeout, and a peer with several of them gets no
 //! new request.
 //!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. An *acceptance* is the operators' sidechain transaction that
-//! irrevocably queues withdrawal requests for payment. A *handover* moves the treasury to a new
-//! operator set. A *round* asks all peers to sign one such proposal.
+//! A *round* asks all peers to sign one [sweep](warpline_peg::Sweep),
+//! [acceptance](crate::Acceptance) or [handover](warpline_peg::Handover).
 
 use std::{
     fmt,
@@ -39,7 +37,10 @@ const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// A peer gets no new request while this many abandoned ones are open.
 const MAX_ABANDONED: usize = 4;
 
-/// A proposal to accept requests for peg-outs.
+/// The operators' signed sidechain transaction that moves withdrawal requests into the queue of
+/// [peg-outs](warpline_peg::PegOut). Their senders can then no longer cancel them.
+///
+/// This type is the proposal that the operators sign.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acceptance {
     /// The position of the first one in the queue.

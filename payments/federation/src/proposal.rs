@@ -1,10 +1,8 @@
-//! Proposes acceptances and sweeps, and collects the signatures of the operators.
+//! Proposes [acceptances](crate::Acceptance) and [sweeps](warpline_peg::Sweep), and collects the
+//! signatures of the operators.
 //!
-//! An *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal
-//! requests for payment. A *sweep* is the bitcoin transaction that collects deposits into the
-//! *treasury*, the operators' UTXO, and pays withdrawals from it. A *plan* is the content of a
-//! proposed sweep. After a change of the operator set (a *handover*), the *former* operators must
-//! still sign for deposits to their addresses.
+//! After a [handover](warpline_peg::Handover), the former operators must still sign for deposits to
+//! their addresses.
 
 use std::{
     cmp::Reverse,

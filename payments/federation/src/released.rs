@@ -3,11 +3,6 @@
 //! Callers match all variants, so a cause without its own variant travels inside `File`, as the
 //! payload of an `io::Error`. Internally, the crate uses `OperatorFailure` and `FollowFailure`,
 //! which have a variant for each cause. A public function converts them when it returns.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. The *history* is the local index of sweeps. *Credits* are
-//! the coins that the sidechain mints for deposits. The *description* is the peg's configuration,
-//! `peg.toml`.
 
 use std::io;
 

@@ -1,9 +1,6 @@
-//! An operator's main loop. Operators propose in round-robin time slots, called *turns*.
-//!
-//! An *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal
-//! requests for payment. A *sweep* is the bitcoin transaction that collects deposits into the
-//! *treasury*, the operators' UTXO, and pays withdrawals from it. A *handover* moves the treasury
-//! to a new operator set.
+//! An operator's main loop. In its [turn](crate::Rounds), the operator proposes
+//! [acceptances](crate::Acceptance), [sweeps](warpline_peg::Sweep) and
+//! [handovers](warpline_peg::Handover).
 
 use std::{
     fmt::Display,
@@ -29,6 +26,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const CENSORED: &str = "the sequencer leaves out its acceptance: repair the sequencer, or appoint another one with `warpline peg makers`";
 
 /// When an operator proposes acceptances and sweeps.
+///
+/// A *turn* is the time slot in which one operator proposes. The operators take turns in
+/// round-robin order.
 #[derive(Clone, Copy, Debug)]
 pub struct Rounds {
     /// How long one operator proposes before it is the turn of the next.

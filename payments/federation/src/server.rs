@@ -16,11 +16,7 @@
 //! | `POST /handovers` | operators | a signature |
 //! | `POST /vote` | the operator's own key | nothing |
 //!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. An *acceptance* is the operators' sidechain transaction that
-//! irrevocably queues withdrawal requests for payment. A *handover* moves the treasury to a new
-//! operator set. `/vote` tells an operator which set its administrator wants. *Ballots* are
-//! Tendermint proposals and votes.
+//! `/vote` takes the [vote](crate::Vote) of the operator's administrator.
 
 mod metrics;
 

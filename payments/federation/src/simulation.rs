@@ -8,10 +8,7 @@
 //!
 //! The model has no Raft, no gas and no forged state. A new leader is a follower that restarts as the sequencer.
 //!
-//! The *guard* enforces the peg's rules in a sidechain node. A *sweep* is the bitcoin transaction
-//! that collects deposits into the *treasury*, the operators' UTXO, and pays withdrawals from it.
-//! *Credits* are the coins that the sidechain mints for deposits. A *procedure* is a manual repair,
-//! and the `work` counters show that a run has exercised a feature.
+//! The `work` counters show that a run has exercised a feature.
 
 mod bitcoin_network;
 mod censorship;

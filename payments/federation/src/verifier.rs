@@ -7,15 +7,10 @@
 //! | the anchor of a sweep in the mempool | while the sweep is there |
 //! | the block of the last signature | [`PIN_BLOCKS`] bitcoin blocks |
 //!
-//! The first row alone keeps a withdrawal from being paid twice, and it needs no file. An *anchor*
-//! is the sidechain block to which a sweep commits, and an *acceptance* is the transaction that
-//! makes withdrawals irrevocable.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. *Credits* are the coins that the sidechain mints for
-//! deposits. The *record* is the verifier's file. A *checkpoint* is a verified block with running
-//! totals of credits, and a *walk* extends the checkpoints. A *write-off* is the operators'
-//! decision to back wrongly minted coins with their own bitcoin.
+//! The first row alone keeps a withdrawal from being paid twice, and it needs no file: Bitcoin has
+//! the [anchor](warpline_peg::Anchor) of each [sweep](warpline_peg::Sweep). The
+//! [record](crate::verifier::record::Record) keeps the blocks that the operator has pinned, such as
+//! that of an [acceptance](crate::Acceptance).
 
 mod checkpoint;
 pub(crate) mod identity;

@@ -1,5 +1,5 @@
-//! The format versions of a peg's files: the *description* (`peg.toml`), the *history* (the index
-//! of its bitcoin transactions) and the journal of deposit addresses.
+//! The format versions of a peg's files: the [description](crate::Description), the
+//! [history](crate::history::History) and the journal of deposit addresses.
 //!
 //! The description names its version with the key `version`. In the other files, any line can have
 //! this member. Version 1 is never written: release 420feae refuses a description with the key, and

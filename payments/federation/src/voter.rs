@@ -1,5 +1,5 @@
-//! An operator's Tendermint voter, which finalizes blocks (`docs/design/finality.md#the-protocol`). It uses no socket, disk or
-//! clock. A *ballot* is a signed proposal, prevote or precommit.
+//! An operator's Tendermint voter, which finalizes blocks (`docs/design/finality.md#the-protocol`).
+//! It uses no socket, disk or clock.
 //!
 //! Operators send each other their whole state, so a lost message needs no special repair. The same state is on the disk.
 //! The caller must store it before it shows any part to a peer or a node.

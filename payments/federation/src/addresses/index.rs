@@ -1,9 +1,8 @@
 //! A redb index of the deposit addresses. It is a cache of the journal, so that a start replays
 //! only the journal's tail.
 //!
-//! The journal is the append-only file of registered addresses. An address derives from its *terms*
-//! and an operator set (`Peg`). Each insert or update gets the next *change number*, by which peers
-//! page through the index.
+//! An address derives from its [terms](warpline_peg::Terms) and an operator set. Each insert or
+//! update gets the next *change number*, by which peers page through the index.
 
 use std::{collections::BTreeMap, error::Error, path::Path};
 

@@ -1,9 +1,8 @@
 //! Which of two certificates is the later one (`docs/design/finality.md`).
 //!
 //! An operator can equivocate after a restore from a backup, or if its key runs twice. One height
-//! can then have two decisions. If only one has a *change* (a new validator set or a Bitcoin
-//! reorg), an order by height would never reunite the two sides. So the *epoch* counts first: the
-//! number of earlier changes, which each vote signs.
+//! can then have two [decisions](crate::certificate::Decision). If only one has a change, an order
+//! by height would never reunite the two sides. So the epoch, which each vote signs, counts first.
 
 /// The sort key of a commit certificate. The derived `Ord` depends on the order of the fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

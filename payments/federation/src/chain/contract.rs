@@ -2,9 +2,6 @@
 //!
 //! An operator's key also signs transactions. So an operator computes each digest itself, and never signs a hash
 //! that a node has given to it.
-//!
-//! An *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal
-//! requests for payment.
 
 use alloy_primitives::{B256, keccak256};
 use alloy_sol_types::SolValue as _;

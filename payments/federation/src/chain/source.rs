@@ -1,8 +1,4 @@
 //! The sidechain node as a trait. Its responses are untrusted until the verifier has checked them.
-//!
-//! An `Anchor` is a sidechain block's number and hash. *Credits* are the coins that the sidechain
-//! mints for deposits. A peg-out request is *accepted* once the operators have put it into the peg
-//! contract's payment queue. A *position* is an index in that queue.
 
 use std::{fmt, ops::RangeInclusive};
 
@@ -24,7 +20,8 @@ use crate::{
     paid::PaidPositions,
 };
 
-/// A node's candidate for the next finalized block, and its current finalized block.
+/// A node's candidate for the next finalized block, which is its newest stored block, and its
+/// current finalized block.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Candidate {

@@ -1,4 +1,4 @@
-//! Checks that a sidechain belongs to a *description*: the peg's configuration in `peg.toml`.
+//! Checks that a sidechain belongs to a [description](crate::Description).
 
 use alloy_primitives::{B256, U256};
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,6 @@
-//! The table `[limits]` of `peg.toml`: the largest deposit and the largest *treasury*, the UTXO with
-//! the peg's bitcoin. They are the signers' policy and no rule of the chain, so they can change.
+//! The table `[limits]` of `peg.toml`: the largest deposit and the largest
+//! [treasury](warpline_peg::Treasury). They are the signers' policy and no rule of the chain, so
+//! they can change.
 
 use bitcoin::Amount;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};

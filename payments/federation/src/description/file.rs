@@ -1,5 +1,4 @@
-//! Reads and writes `peg.toml`, the configuration (*description*) that all nodes and operators of a
-//! peg share.
+//! Reads and writes a [description](crate::Description) as `peg.toml`.
 
 use std::{io, path::Path};
 

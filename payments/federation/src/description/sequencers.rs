@@ -2,7 +2,7 @@
 //! are postponed.
 //!
 //! An entry names the keys that must sign from a block number on. It is *missed* if the previous
-//! keys have kept signing after that number. `Description` is the parsed file.
+//! keys have kept signing after that number.
 
 use bitcoin::XOnlyPublicKey;
 use warpline_chain::{BlockSignature, split_signature};

@@ -1,13 +1,8 @@
-//! Implements the traits through which a sidechain node gets deposits, anchors and forced
-//! withdrawals from Bitcoin.
+//! Implements the traits through which a sidechain node gets [credits](warpline_peg::Credit),
+//! [anchors](warpline_peg::Anchor) and [forced withdrawals](crate::ForcedRequest) from Bitcoin.
 //!
 //! A header's `parent_beacon_block_root` holds `up_to`: the bitcoin block up to which deposits are
 //! credited.
-//!
-//! *Credits* are the coins that the sidechain mints for deposits. An *anchor* is a sidechain block
-//! to which a bitcoin transaction of the operators commits. A *forced withdrawal* is a request
-//! published on Bitcoin, which the sidechain must include by a deadline. The *history* is the local
-//! index of all three.
 
 use alloy_consensus::Header;
 use alloy_eips::BlockNumHash;

@@ -1,9 +1,7 @@
-//! Finds reorged bitcoin blocks that the sidechain references. Each sidechain header *names* the
-//! bitcoin block `up_to` which it has credited deposits.
+//! Finds reorged bitcoin blocks that the sidechain's headers name as `up_to`.
 //!
-//! *Credits* are the coins that the sidechain mints for deposits. An entry `[[replaced]]` in
-//! `peg.toml` (the *description*) maps a reorged block to a height on Bitcoin's new branch, so that
-//! the sidechain can continue.
+//! The sidechain can continue once the [description](crate::Description) has a
+//! [replacement](crate::Replacement) for each such block.
 
 use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::B256;

@@ -1,8 +1,4 @@
-//! What Bitcoin says about the treasury, for audits.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block.
-//! *Credits* are the coins that the sidechain mints for deposits.
+//! What Bitcoin says about the [treasury](warpline_peg::Treasury), for audits.
 
 use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::B256;

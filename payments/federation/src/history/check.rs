@@ -1,12 +1,8 @@
-//! Validates the stored history of the treasury against the bitcoin node.
+//! Validates the stored [history](crate::history::History) of the
+//! [treasury](warpline_peg::Treasury) against the bitcoin node.
 //!
 //! A history may be a copy from another computer, and a pruned node lacks the old blocks. Headers and the UTXO
 //! set then prove the block hashes and the current treasury. They do not prove the credits of pruned blocks.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. The *history* is the local index of sweeps. *Credits* are
-//! the coins that the sidechain mints for deposits. The *description* (`peg.toml`) names the first
-//! treasury.
 
 use std::{io, path::PathBuf, sync::Arc};
 

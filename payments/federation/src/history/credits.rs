@@ -1,9 +1,9 @@
-//! The credits of the sidechain: deposits that it mints as EIP-4895 withdrawals, in the order of
+//! The [credits](warpline_peg::Credit) of the sidechain as EIP-4895 withdrawals, in the order of
 //! their indexes.
 //!
-//! A deposit is credited after a *sweep*, the bitcoin transaction in which the operators collect
-//! it. After a deep Bitcoin reorg, finalized sidechain blocks can have credits whose sweep is gone.
-//! Such a credit stays as an *advance*: it is deducted from the account's next deposits (`docs/design/peg.md`).
+//! A deposit is credited after its [sweep](warpline_peg::Sweep). After a deep Bitcoin reorg,
+//! finalized sidechain blocks can have credits whose sweep is gone. Such a credit stays as an
+//! *advance*: it is deducted from the account's next deposits (`docs/design/peg.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,9 +36,9 @@ pub(super) struct CreditLedger {
     pub(super) stale: BTreeMap<B256, (u32, u64)>,
     /// What each account has got beyond its deposits, in gwei.
     advances: BTreeMap<Address, u64>,
-    /// The changes of the operator set (*handovers*) that the sidechain has applied from stale
-    /// blocks. A handover is encoded as one credit of zero for each new operator. The pairs are its
-    /// `validator_index`, which identifies the handover, and the operator's account.
+    /// The handovers that the sidechain has applied from stale blocks. A handover is encoded as one
+    /// credit of zero for each new operator. The pairs are its `validator_index`, which identifies
+    /// the handover, and the operator's account.
     applied_operators: BTreeSet<(u64, Address)>,
 }
 

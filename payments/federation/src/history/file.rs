@@ -1,10 +1,7 @@
-//! The file with the history of the treasury.
+//! The file with the [history](crate::history::History) of the [treasury](warpline_peg::Treasury).
 //!
 //! The file has a line for each bitcoin block. A line replaces all earlier ones for its height and above, so a
 //! reorganisation needs no deletion, and a copy of the file is usable at any moment.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block.
 
 use std::{
     fs::{File, OpenOptions},

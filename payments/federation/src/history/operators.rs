@@ -1,8 +1,5 @@
-//! The operator sets that have held the treasury. Each *handover* transaction starts a new
-//! *generation*.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. A `Peg` has the keys and scripts of one generation.
+//! The operator sets that have held the [treasury](warpline_peg::Treasury). Each
+//! [handover](warpline_peg::Handover) starts a new [generation](warpline_peg::Peg::generation).
 
 use std::sync::Arc;
 

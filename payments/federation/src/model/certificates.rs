@@ -1,11 +1,8 @@
-//! A model of finality certificates under validator changes (*handovers*), Bitcoin reorgs, restored
-//! backups, a key in two processes, and a new sequencer.
+//! A model of finality certificates under handovers, Bitcoin reorgs, restored backups, a key in two
+//! processes, and a new sequencer.
 //!
 //! One step stands for a whole height of Tendermint: a quorum precommits a decision, and one member learns the certificate. The
 //! others stay locked on it, unless they lose their disks. Each handover replaces the lowest key by the next one.
-//!
-//! A decision *has a change* if it applies a handover or a reorg, and the *epoch* counts earlier
-//! changes. A `Rank` orders certificates by epoch, change and height.
 
 mod tests;
 

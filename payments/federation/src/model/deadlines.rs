@@ -1,10 +1,10 @@
 //! A model of a submarine swap. The hub's HTLC on the sidechain expires by block time, and the
 //! incoming Lightning HTLC expires later, by real time. Times are in hours.
 //!
-//! The *hub* is the swap provider. The shop's *claim* spends the sidechain HTLC and reveals the
-//! preimage, which the hub needs before the Lightning HTLC expires. The sequencer, the hub and a
-//! quorum of operators each have their own view of the chain. A *decision* finalizes the operators'
-//! view, and finality can pause at any moment.
+//! The shop's *claim* spends the sidechain HTLC and reveals the preimage, which the hub needs
+//! before the Lightning HTLC expires. The sequencer, the hub and a quorum of operators each have
+//! their own view of the chain. A decision finalizes the operators' view, and finality can pause at
+//! any moment.
 
 use stateright::{Model, Property};
 

@@ -1,8 +1,7 @@
 //! The status of an account's deposits, for the wallet page.
 //!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. After enough confirmations, the sidechain *credits* each
-//! swept deposit: it mints the coins.
+//! A deposit gets its [credit](warpline_peg::Credit) once its [sweep](warpline_peg::Sweep) has
+//! enough confirmations.
 
 use alloy_primitives::Address;
 use bitcoin::{OutPoint, Script};

@@ -1,9 +1,8 @@
 //! Proposes and validates the values of the finality consensus, from an operator's bitcoin node and
 //! sidechain node.
 //!
-//! A value (`Decision`) finalizes a *candidate*: a block that the sidechain node has stored. It can
-//! also record a new validator set (a *handover*) or a deep Bitcoin reorg, each of which starts a
-//! new *epoch*. An `Anchor` is a sidechain block's number and hash.
+//! Each value is a [decision](crate::certificate::Decision) that finalizes a
+//! [candidate](crate::chain::source::Candidate).
 
 use std::cell::OnceCell;
 

@@ -1,8 +1,6 @@
 //! Runs an operator's finality [`Voter`], and connects it to the disk, the nodes and the peers.
 //!
-//! To *countersign* is to finalize sidechain blocks with Tendermint. A *ballot* is a signed
-//! proposal or vote, and a *certificate* is a quorum of precommits. The node's *candidate* is its
-//! newest stored block. A certificate's *rank* orders it among others.
+//! To *countersign* is to finalize sidechain blocks with Tendermint.
 
 use std::{
     io,

@@ -1,11 +1,8 @@
 //! How an operator learns of deposits: from users, from its peers, and from earlier bitcoin blocks.
 //!
 //! Operators pull [`Page`]s from each other. A peer cannot forge an address, because each operator
-//! derives it from its terms (recipient and refund key). A payment counts only if the operator's
-//! own bitcoin node shows it. This module opens no connection, and has no thread or clock.
-//!
-//! A *notice* is a user's registration of a deposit address. A *sweep* is the bitcoin transaction
-//! that collects deposits into the *treasury*, the operators' UTXO, and pays withdrawals from it.
+//! derives it from its [terms](warpline_peg::Terms). A payment counts only if the operator's own
+//! bitcoin node shows it. This module opens no connection, and has no thread or clock.
 
 use std::{
     collections::{BTreeMap, HashSet},

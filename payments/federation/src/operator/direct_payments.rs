@@ -1,9 +1,9 @@
-//! Distinguishes a direct payment to the treasury's address from the treasury UTXO of another peg
-//! with the same keys. A sweep must not spend the latter.
+//! Distinguishes a direct payment to the address of the [treasury](warpline_peg::Treasury) from the
+//! treasury UTXO of another peg with the same keys. A [sweep](warpline_peg::Sweep) must not spend
+//! the latter.
 //!
-//! A *sweep* is the operators' bitcoin transaction that collects deposits. Its output 0 is the new
-//! *treasury*, which holds all of a peg's bitcoin. Its output 1 is an `OP_RETURN` (the `Anchor`),
-//! by which it is recognised.
+//! A sweep has its new treasury in output 0, and is recognised by the
+//! [anchor](warpline_peg::Anchor) in output 1.
 
 use bitcoin::OutPoint;
 use warpline_peg::{Anchor, Coin};

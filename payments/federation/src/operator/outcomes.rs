@@ -1,9 +1,4 @@
 //! Explains the outcome of a withdrawal request or a deposit to its user.
-//!
-//! An *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal
-//! requests for payment. A *sweep* is the bitcoin transaction that collects deposits into the
-//! *treasury*, the operators' UTXO, and pays withdrawals from it. A deposit's *terms* are its
-//! recipient and its refund key. An `Anchor` is a sidechain block's number and hash.
 
 use alloy_primitives::{B256, U256, keccak256};
 use bitcoin::OutPoint;

@@ -1,9 +1,4 @@
-//! Applies the peg's fee policy to what an operator's own nodes say.
-//!
-//! The *policy* decides which fees and amounts an operator signs. A *sweep* is the bitcoin
-//! transaction that collects deposits into the *treasury*, the operators' UTXO, and pays
-//! withdrawals from it. An *acceptance* is the operators' sidechain transaction that irrevocably
-//! queues withdrawal requests for payment.
+//! Applies the peg's fee [policy](warpline_peg::Policy) to what an operator's own nodes say.
 
 use warpline_peg::{PegOut, Policy, Unconfirmed};
 

@@ -1,12 +1,7 @@
-//! An operator's part in a handover: the transaction that moves the treasury to a new operator set
-//! (`docs/design/peg.md#handovers`).
+//! An operator's part in a [handover](warpline_peg::Handover) (`docs/design/peg.md#handovers`).
 //!
 //! The operator's administrator votes for a new set. The operator then proposes and signs this
 //! handover, and no other.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block.
-//! *Newcomers* are the keys that only the new set has, and *consents* are their signatures.
 
 use std::{
     io,

@@ -1,12 +1,10 @@
-//! A proposer's cache of the open peg-out requests. Operators propose in round-robin time slots,
-//! called *turns*.
+//! A proposer's cache of the open peg-out requests, which it keeps between its
+//! [turns](crate::Rounds).
 //!
 //! A request never changes; it only closes. So a turn reads the new requests and those that it wants to
 //! propose, however many others wait. Signers do not use this index.
 //!
-//! An *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal
-//! requests for payment. A *page* is a run of `PAGE_SIZE` request ids. An `Anchor` is a sidechain
-//! block's number and hash.
+//! A *page* is a run of `PAGE_SIZE` request ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,8 +40,8 @@ pub(crate) struct ProposerState {
     pub(crate) peers: Mutex<Option<Peers>>,
     /// The number of consecutive turns in which a proposal has failed, and the last reason.
     pub(crate) failures: Mutex<(u64, Option<String>)>,
-    /// For transactions that pay the operators' own address: whether each is a *sweep*, which
-    /// creates the main UTXO of this or another peg, rather than a plain payment.
+    /// For transactions that pay the operators' own address: whether each is a sweep of this or
+    /// another peg, rather than a plain payment.
     pub(crate) is_sweep: Mutex<BTreeMap<Txid, bool>>,
 }
 

@@ -1,11 +1,5 @@
 //! The body of `GET /status`. It is also available while a node is down or the chain is invalid: a
 //! figure that the operator cannot read is `None`. Amounts are in satoshis.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block. An
-//! *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal requests
-//! for payment. A *handover* moves the treasury to a new operator set. The *description* is the
-//! peg's configuration, `peg.toml`.
 
 use alloy_primitives::{Address, B256};
 use bitcoin::{Amount, Network, XOnlyPublicKey};

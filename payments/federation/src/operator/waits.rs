@@ -1,9 +1,7 @@
 //! Why a withdrawal or a deposit is pending, and the current fees and limits.
 //!
-//! A withdrawal *request* is open until it is cancelled, or the operators *accept* it into the
-//! payment queue. A *sweep* is the bitcoin transaction that collects deposits into the *treasury*,
-//! the operators' UTXO, and pays withdrawals from it. A *lone* payment bears the whole fee of a
-//! sweep. A *turn* is one operator's time slot as the proposer.
+//! A withdrawal request is open until it is cancelled, or an [acceptance](crate::Acceptance)
+//! includes it. A *lone* payment bears the whole fee of a [sweep](warpline_peg::Sweep).
 
 use std::fmt;
 

@@ -1,9 +1,4 @@
 //! An operator's status in the text format of Prometheus.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block. A
-//! *turn* is an operator's time slot as the proposer. *Voters* are the validators of the finality
-//! consensus.
 
 use crate::{
     operator::{gossip::FaultKind, status::Status},

@@ -2,9 +2,7 @@
 //!
 //! The model runs no scripts. Only the operators' program spends the outputs of the peg here.
 //!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Any transaction whose inputs the model tracks counts as a
-//! sweep.
+//! Any transaction whose inputs the model tracks counts as a sweep.
 
 use std::{collections::BTreeMap, sync::Arc};
 

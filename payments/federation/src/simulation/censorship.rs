@@ -1,8 +1,7 @@
 //! Simulates forced withdrawals: a user publishes requests on Bitcoin among invalid ones, and a
 //! sequencer ignores them.
 //!
-//! The checks here belong to the test oracle, and call no code of the peg. A *sweep* is a bitcoin
-//! transaction of the operators (*signers*). Each sweep *anchors* (commits to) a sidechain block.
+//! The checks here belong to the test oracle, and call no code of the peg.
 
 use std::sync::Arc;
 

@@ -1,9 +1,4 @@
 //! Fault injection: misconfigurations, crashes, partitions, Bitcoin reorgs and fee spikes.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. *Credits* are the coins that the sidechain mints for
-//! deposits. The *description* is the peg's configuration, `peg.toml`. The *peg's options* are the
-//! flags that give a node this file and a bitcoin node.
 
 use std::{array, sync::Arc};
 

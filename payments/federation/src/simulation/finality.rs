@@ -1,8 +1,5 @@
 //! Simulates the Tendermint finality of a version 3 peg: votes, commit certificates, the limit on
-//! disk losses, and manual repairs (*procedures*).
-//!
-//! To *countersign* is to vote on blocks. A node's *guard* enforces the peg's rules, and tracks its
-//! final block.
+//! disk losses, and manual repairs. Each node's guard tracks its final block.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,9 +1,4 @@
 //! A hostile sequencer. It has the sequencers' keys, every old message, and the key of one operator.
-//!
-//! *Credits* are the coins that the sidechain mints for deposits. An *acceptance* is the operators'
-//! sidechain transaction that irrevocably queues withdrawal requests for payment. A *sweep* is the
-//! bitcoin transaction that collects deposits into the *treasury*, the operators' UTXO, and pays
-//! withdrawals from it. A node's *guard* enforces the peg's rules.
 
 use std::sync::Arc;
 

@@ -2,9 +2,7 @@
 //!
 //! A block is executed once, by its sequencer. All nodes share the result.
 //!
-//! *Credits* are the coins that the sidechain mints for deposits. They are encoded as EIP-4895
-//! withdrawals. An *acceptance* is the operators' sidechain transaction that irrevocably queues
-//! withdrawal requests for payment.
+//! Credits are encoded as EIP-4895 withdrawals.
 
 use std::{collections::BTreeMap, convert::Infallible, fmt, iter, sync::Arc};
 

@@ -1,10 +1,7 @@
 //! A node of the chain: the production [`Guard`] and [`Follower`] over a disk in memory.
 //!
-//! The guard enforces the peg's rules on blocks, and stores its state in a `Record`. The `Follower`
-//! indexes Bitcoin, and is the *source* of *credits*: the coins minted for deposits. A *sweep* is a
-//! bitcoin transaction of the operators. Each sweep *anchors* (commits to) a sidechain block. The
-//! *description* is the peg's configuration, `peg.toml`. The *peg's options* are the flags that
-//! give a node this file and a bitcoin node.
+//! The guard stores its state in a `Record`, and the `Follower` is its source of credits. The
+//! *peg's options* are the flags that give a node `peg.toml` and a bitcoin node.
 
 use std::sync::Arc;
 

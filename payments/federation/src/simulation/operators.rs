@@ -1,9 +1,4 @@
 //! The production [`Operator`] with a disk in memory, its node of the chain, and its peers.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. An *acceptance* is the operators' sidechain transaction that
-//! irrevocably queues withdrawal requests for payment. A *handover* moves the treasury to a new
-//! operator set. An `Anchor` is a sidechain block's number and hash.
 
 use std::{cell::RefCell, ops::RangeInclusive, sync::Arc};
 

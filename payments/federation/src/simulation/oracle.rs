@@ -1,9 +1,4 @@
 //! Checks a run by bitcoin transactions, balances and logs alone. It calls no code of the peg.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block.
-//! *Credits* are the coins that the sidechain mints for deposits. A *handover* moves the treasury
-//! to a new operator set. An *election* records the votes for such a set.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,10 +1,7 @@
 //! The manual repairs after the faults end: the procedures of `docs/sidechain/repair-version-2.md`,
 //! each after its symptom. Only [`Procedure::ImportLastCopy`] is impossible in practice.
 //!
-//! An *anchor* is a sidechain block to which a bitcoin transaction of the operators commits. An
-//! *acceptance* is the operators' sidechain transaction that irrevocably queues withdrawal requests
-//! for payment. A *handover* changes the operator set. The *description* is the peg's
-//! configuration, `peg.toml`. A *folder* is a data directory.
+//! A *folder* is a data directory.
 
 use std::sync::Arc;
 
@@ -26,6 +23,7 @@ const REPAIR_INTERVAL_STEPS: u32 = 5;
 /// The steps within which everything must be paid.
 const DEADLINE_STEPS: u32 = 80;
 
+/// A manual repair.
 #[derive(Clone, Copy, Debug)]
 enum Procedure {
     /// `warpline peg replaced` adds the reorged bitcoin blocks to the description, and all programs

@@ -1,7 +1,4 @@
 //! Simulates votes for new operator sets, and records them for the oracle.
-//!
-//! A *handover* is the bitcoin transaction that moves the *treasury*, the operators' UTXO, to the
-//! new set. The *oracle* checks a run's invariants.
 
 use std::collections::BTreeSet;
 

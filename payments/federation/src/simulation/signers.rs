@@ -1,11 +1,6 @@
 //! One operator against a node that invents credits, goes back or lies. Each test scripts one kind of fault.
 //!
-//! *Credits* are the coins that the sidechain mints for deposits. A *sweep* is the bitcoin
-//! transaction that collects deposits into the *treasury*, the operators' UTXO, and pays
-//! withdrawals from it. Each sweep *anchors* (commits to) a sidechain block. An *acceptance* is the
-//! operators' sidechain transaction that irrevocably queues withdrawal requests for payment. A
-//! *write-off* is the operators' decision to back wrongly minted coins themselves. A *wiped* signer
-//! has lost its disk, and `cover` is its proof of reserves.
+//! A *wiped* signer has lost its disk.
 
 mod fixture;
 

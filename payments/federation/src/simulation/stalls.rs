@@ -1,7 +1,7 @@
 //! The production operators meet a sequencer that stalls for hours after a block with a payment.
 //!
-//! A *repetition* is their certificate that names the final block again. A real node then removes
-//! the later blocks, which [`World::obey_repetition`] imitates.
+//! They certify a repetition of the last decision. A real node then removes the later blocks, which
+//! [`World::obey_repetition`] imitates.
 
 use std::sync::Arc;
 

@@ -1,11 +1,6 @@
 //! Four machines, and what their programs do in one step.
 //!
 //! Each machine has a bitcoin node and a node of the chain. Each also has an operator, of which the last may join later.
-//!
-//! The *oracle* checks the invariants. The *description* is the peg's configuration, `peg.toml`. A
-//! *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. Each sweep *anchors* (commits to) a sidechain block. A
-//! *turn* is an operator's time slot as the proposer.
 
 use std::{
     array,

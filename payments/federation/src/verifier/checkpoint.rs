@@ -1,9 +1,8 @@
-//! The running totals of a sidechain's credits (minted deposits), and their verification from block
-//! to block.
+//! The running totals of a sidechain's [credits](warpline_peg::Credit), and their verification from
+//! block to block.
 //!
-//! Credits are encoded as EIP-4895 withdrawals. A credit is *backed* if the *history*, the local
-//! index of Bitcoin, has its deposit. An *anchor* is a sidechain block to which a bitcoin
-//! transaction of the operators commits.
+//! Credits are encoded as EIP-4895 withdrawals. A credit is *backed* if the
+//! [history](crate::history::History) has its deposit.
 
 use alloy_consensus::proofs::calculate_withdrawals_root;
 use alloy_eips::eip4895::Withdrawal;

@@ -1,5 +1,4 @@
-//! Checks that a node's chain belongs to the *description* of the peg, its configuration in
-//! `peg.toml`. An `Anchor` is a sidechain block's number and hash.
+//! Checks that a node's chain belongs to the [description](crate::Description) of the peg.
 
 use alloy_primitives::{B256, U256};
 use warpline_chain::{PegError, PeggedChain};

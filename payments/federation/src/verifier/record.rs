@@ -1,10 +1,9 @@
-//! The verifier's persistent state (`signer.json`).
+//! Stores the verifier's [record](crate::verifier::record::Record).
 //!
-//! Each bitcoin transaction of the operators *anchors* (commits to) a sidechain block, which must
-//! descend from the previous anchor. That rule needs no file, so a lost record cannot cause a
-//! double payment. The record saves a long verification. Until the next anchor, it also keeps the
-//! operator from following a reorg of an *acceptance*: the transaction that makes withdrawals
-//! irrevocable.
+//! Each [anchor](warpline_peg::Anchor) must descend from the previous one. That rule needs no file,
+//! so a lost record cannot cause a double payment. The record saves a long verification. Until the
+//! next anchor, it also keeps the operator from following a reorg of an
+//! [acceptance](crate::Acceptance).
 
 use std::{
     io::{self, Write as _},
@@ -21,6 +20,7 @@ use crate::{fault::ChainFault, verifier::checkpoint::Checkpoint};
 
 const VERSION: u32 = 1;
 
+/// The verifier's persistent state, in `signer.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) held: PinnedBlocks,
@@ -28,7 +28,8 @@ pub(crate) struct Record {
     pub(crate) checkpoints: Vec<Checkpoint>,
 }
 
-/// The blocks that a chain must contain, or the operator does not sign on it.
+/// The blocks that the operator has *pinned*: a chain must contain them, or the operator does not
+/// sign on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PinnedBlocks {
     /// The newest block that contains an acceptance, or that Bitcoin has anchored.

@@ -1,9 +1,5 @@
-//! Verifies a sidechain's headers in batches, and keeps checkpoints. An *anchor* is a block to
-//! which a bitcoin transaction of the operators commits.
-//!
-//! *Credits* are the coins that the sidechain mints for deposits. A *checkpoint* is a verified
-//! block with their running totals. The *history* is the local index of Bitcoin. An *acceptance* is
-//! the operators' sidechain transaction that irrevocably queues withdrawal requests for payment.
+//! Verifies a sidechain's headers in batches. Each such *walk* extends the
+//! [checkpoints](crate::verifier::checkpoint::Checkpoint).
 
 use std::collections::BTreeMap;
 

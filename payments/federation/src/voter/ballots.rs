@@ -79,8 +79,8 @@ impl Ballots {
     }
 
     /// Keeps what a lagging or restored peer needs: the rounds around `round`, and each operator's
-    /// last round and lock. It also keeps each *polka* (a quorum of prevotes for one value) that
-    /// justifies a lock, a proposal or `valid`, which is Tendermint's `validRound`.
+    /// last round and lock. It also keeps each polka that justifies a lock, a proposal or `valid`,
+    /// which is Tendermint's `validRound`.
     pub(super) fn prune(&mut self, round: u32, valid: Option<u32>, validators: &Validators) {
         let last_and_lock: BTreeMap<_, _> = validators
             .keys()

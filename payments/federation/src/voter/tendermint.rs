@@ -1,8 +1,5 @@
 //! One height of Tendermint (Buchman, Kwon and Milosevic, 2018). The driver of the Malachite
 //! library has the rules, and this file adds the timers.
-//!
-//! A *ballot* is a proposal, prevote or precommit. A *polka* is a quorum of prevotes for one value
-//! in one round.
 
 use std::{collections::BTreeSet, time::Duration};
 

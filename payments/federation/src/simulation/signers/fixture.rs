@@ -1,9 +1,4 @@
 //! A peg with one operator, whose node shows whatever a test wants.
-//!
-//! A *sweep* is the bitcoin transaction that collects deposits into the *treasury*, the operators'
-//! UTXO, and pays withdrawals from it. *Credits* are the coins that the sidechain mints for
-//! deposits. An *acceptance* is the operators' sidechain transaction that irrevocably queues
-//! withdrawal requests for payment. The *description* is the peg's configuration, `peg.toml`.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
