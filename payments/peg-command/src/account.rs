@@ -1,7 +1,6 @@
 //! The coins of a key on the chain: `warpline peg balance` and `warpline peg move`.
 //!
-//! A key with an odd y coordinate has a second, *former* account: that of the negated secret (see `key`). Wallets do
-//! not show it, so `move` sends its coins to the main account. An *operator* is a signer of the peg's multisig.
+//! Wallets do not show a key's [former account](crate::key::Accounts), so `move` sends its coins to the main account.
 
 pub(crate) mod history;
 

@@ -1,8 +1,5 @@
-//! `warpline peg address`. It prints an address only if an operator of the same peg watches it.
-//!
-//! The *operators* hold the peg's bitcoin in one multisig UTXO, the *treasury*. Its surplus, the *reserve*, pays fees.
-//! A *sweep* is their transaction that moves deposits into the treasury, and a *handover* moves it to a new operator
-//! set. The *description* is the peg's public configuration, `peg.toml`.
+//! `warpline peg address`. It prints a deposit address only if an [operator](warpline_federation::Operator) of the same
+//! peg watches it.
 
 use std::path::PathBuf;
 

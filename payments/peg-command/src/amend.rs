@@ -1,9 +1,9 @@
-//! `warpline peg upgrade`, `makers` and `replaced`: changes to the `peg.toml` of a running chain.
-//! *Maker* in a flag means sequencer.
+//! `warpline peg upgrade`, `makers` and `replaced`: changes to the [description](warpline_federation::Description) of a
+//! running chain.
 //!
-//! That file is the peg's *description*, which all nodes share. Version 2 of its rules adds signed blocks. In version
-//! 3, the *operators*, who hold the peg's bitcoin, also sign blocks to make them final. `replaced` records the bitcoin
-//! blocks that the chain references, but that a reorg has removed.
+//! Version 2 of the peg's rules adds signed blocks, and `makers` changes the sequencers that sign them. In version 3,
+//! the operators also sign blocks to make them final. `replaced` records the bitcoin blocks that the chain references,
+//! but that a reorg has removed.
 
 use std::path::{Path, PathBuf};
 

@@ -1,8 +1,5 @@
-//! `warpline peg audit`: compares the treasury with the liabilities, and lists them at the last anchor or the last final block.
-//!
-//! The *treasury* is the multisig UTXO with the peg's bitcoin. Each *sweep*, a transaction that renews it, commits to a
-//! sidechain block: the *anchor*. A *credit* mints the coins for a deposit. The *description* is the peg's
-//! configuration, `peg.toml`.
+//! `warpline peg audit`: compares the [treasury](warpline_peg::Treasury) with the liabilities, and lists them at the
+//! last [anchor](warpline_peg::Anchor) or the last final block.
 //!
 //! The command trusts the bitcoin node, but not the chain's node. It executes all blocks up to the
 //! audited one itself, which also finds the accounts that only contracts have paid. A state

@@ -1,7 +1,4 @@
 //! `warpline confidential`: stablecoin payments with encrypted amounts (docs/confidential.md).
-//!
-//! A *pool* is the contract that holds the tokens and the encrypted balances. A *view key* decrypts the amounts of one
-//! account, and the key of the pool's *auditor* decrypts all payments.
 
 mod audit;
 mod issuer;

@@ -1,8 +1,8 @@
 //! `warpline peg reclaim`, and the options that it shares with `warpline peg emergency`.
 //!
-//! `reclaim` takes a deposit back through its timelocked refund path, if the *operators* (the signers of the peg's
-//! multisig) have not swept it into their UTXO, the *treasury*. A *handover* changes the operator set, and so the
-//! deposit addresses. Each set is a *generation*. The *description* is the peg's configuration, `peg.toml`.
+//! `reclaim` takes a deposit back through its timelocked refund path, if no [sweep](warpline_peg::Sweep) has taken it
+//! in. A [handover](warpline_peg::Handover) changes the operator set, and so the deposit addresses. Each set is a
+//! *generation*.
 
 use std::path::PathBuf;
 

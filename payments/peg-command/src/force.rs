@@ -2,8 +2,7 @@
 //! censor it (`docs/design/peg.md#forced-withdrawals`).
 //!
 //! The request is a signed sidechain transaction in an `OP_RETURN` output. The user first funds an address of their own
-//! key, and that *payment* covers the bitcoin fee. The *description* is the peg's configuration, `peg.toml`, and the
-//! *operators* are the signers of its multisig.
+//! key, and that payment covers the bitcoin fee.
 
 use std::path::PathBuf;
 

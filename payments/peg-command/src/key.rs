@@ -1,9 +1,4 @@
-//! Key files, and the accounts that a key controls.
-//!
-//! Bitcoin's x-only public keys drop the parity of y (BIP 340), but Ethereum's addresses depend on it. So a secret with
-//! an odd y controls two accounts: the one that wallets show, and the *former* account of the negated secret. An older
-//! release (commit 420feae) printed the former account, and the peg's contract identifies the multisig's signers by it.
-//! New keys have an even y, and one account.
+//! Key files, and the [`Accounts`] that a key controls.
 //!
 //! A file holds its key as plain text, or as an encrypted keystore.
 
@@ -73,6 +68,11 @@ struct UnlockedKey {
 }
 
 /// The accounts of a key.
+///
+/// Bitcoin's x-only public keys drop the parity of y (BIP 340), but Ethereum's addresses depend on it. So a secret with
+/// an odd y controls two accounts: the one that wallets show, and the *former* account of the negated secret. An older
+/// release (commit 420feae) printed the former account, and the peg's contract identifies the operators by it. New keys
+/// have an even y, and one account.
 pub(super) struct Accounts {
     /// The account that Ethereum wallets show.
     pub(super) wallet: Key,

@@ -1,8 +1,7 @@
 //! The commands `warpline peg` and `warpline confidential`, for a sidechain whose coin is bitcoin.
 //!
-//! The *operators* hold the bitcoin in one multisig UTXO, the *treasury*. A *sweep* is their transaction that renews
-//! it, takes in deposits and pays withdrawals. A *handover* moves it to a new operator set. The *description* is the
-//! shared configuration, `peg.toml`.
+//! The commands read the peg from its [description](warpline_federation::Description). [`warpline_peg`] explains how
+//! the operators hold the bitcoin.
 //!
 //! | Modules | Content |
 //! |---|---|

@@ -1,8 +1,7 @@
-//! `warpline peg operate`: opens an operator's files, and runs its signer and its HTTP server.
+//! `warpline peg operate`: opens the files of an [operator](warpline_federation::Operator), and runs its signer and its
+//! HTTP server.
 //!
-//! An *operator* is one signer of the *treasury*, the multisig UTXO with the peg's bitcoin. Operators take turns to
-//! propose *sweeps*, which take in deposits and pay withdrawals. A *handover* changes the operator set. The `Follower`
-//! scans Bitcoin for all of these, and caches them in the *history* file. The *description* is `peg.toml`.
+//! The operator's [follower](warpline_federation::Follower) caches what it finds on Bitcoin in the history file.
 
 use std::{
     ffi::OsString,

@@ -1,7 +1,5 @@
-//! Compares the status of an operator with the user's description of the peg.
-//!
-//! An *operator* is one signer of the *treasury*, the multisig UTXO with the peg's bitcoin. The *description* is the
-//! peg's configuration, `peg.toml`.
+//! Compares the status of an [operator](warpline_federation::Operator) with the user's
+//! [description](warpline_federation::Description) of the peg.
 
 use alloy_primitives::B256;
 use anyhow::{Context as _, ensure};

@@ -1,7 +1,4 @@
 //! Options and values that several commands of the peg read.
-//!
-//! The *treasury* is the multisig UTXO with the peg's bitcoin, and a *sweep* is a transaction that renews it. A
-//! *handover* is a sweep to a new set of signers (*operators*), and so to a new address.
 
 use std::path::Path;
 

@@ -1,8 +1,5 @@
 //! The wallet page that `warpline peg operate --page` serves (docs/sidechain/wallet-page.md, `docs/design/peg.md#the-wallet-page`).
 //!
-//! An *operator* is a signer of the peg's multisig. A *hub* is a service that pays Lightning invoices for the chain's
-//! coins, by submarine swaps. The *relay* is the page's JSON-RPC proxy to a node.
-//!
 //! The page's scripts hold no key: a browser wallet signs. The operator answers their requests, and
 //! connects only to the servers that its own flags name. A semaphore bounds the work that visitors
 //! can cause, so that the operator keeps signing.

@@ -1,8 +1,7 @@
 //! `warpline peg pay`. It first searches the chain for a duplicate, because a payment cannot be
 //! undone.
 //!
-//! A Lightning invoice is paid by a submarine swap with a *hub*. The payer sends the hub an *order* with the invoice,
-//! and funds an HTLC on the chain (a *lock*).
+//! A Lightning invoice is paid through a hub, by a submarine [`swap`].
 
 pub(crate) mod destination;
 pub(crate) mod swap;

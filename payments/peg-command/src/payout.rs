@@ -1,8 +1,8 @@
-//! Pays out the treasury without the chain: with Warpline's signatures, or as PSBTs for another signer.
+//! Pays out the [treasury](warpline_peg::Treasury) without the chain: with Warpline's signatures, or as PSBTs for
+//! another signer.
 //!
-//! The *treasury* is the multisig UTXO with all bitcoin of the peg. Its signers, the *operators*, renew it with each
-//! *sweep*. Separate *emergency keys* can spend it after a relative timelock. A *direct* (stray) payment is another
-//! UTXO at the same address. The *description* is the peg's configuration, `peg.toml`.
+//! The [signers](warpline_peg::Signers) are the operators, or the emergency keys after their relative timelock. A
+//! direct (stray) payment to the treasury's address is a separate UTXO, which `--direct` spends.
 
 mod payments;
 

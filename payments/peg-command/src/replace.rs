@@ -1,7 +1,5 @@
-//! `warpline peg replace`: tells the user's own operator to vote for a new operator set.
-//!
-//! An *operator* is the server of one signer of the *treasury*, the multisig UTXO with the peg's bitcoin. With enough
-//! votes, a *handover* transaction moves the treasury to the new set. The *description* is `peg.toml`.
+//! `warpline peg replace`: tells the user's own [operator](warpline_federation::Operator) to vote for a
+//! [handover](warpline_peg::Handover) to a new operator set.
 
 use std::{
     path::PathBuf,

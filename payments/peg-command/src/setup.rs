@@ -1,8 +1,7 @@
-//! `warpline peg init`, `create`, `start` and `genesis`: create `peg.toml`, the description that
-//! all operators and nodes share.
+//! `warpline peg init`, `create`, `start` and `genesis`: create the [description](warpline_federation::Description) of
+//! a peg, and the genesis file of its chain.
 //!
-//! The *operators* hold the peg's bitcoin in one multisig UTXO, the *treasury*, which each *sweep* transaction renews.
-//! Its first funding is the *reserve*, which pays fees. *Maker* in a flag means sequencer.
+//! The first payment to the [treasury](warpline_peg::Treasury) funds the reserve. *Maker* in a flag means sequencer.
 
 use std::{
     fs,

@@ -1,8 +1,7 @@
 //! Requests for withdrawals: `warpline peg withdraw`, `cancel` and `status`.
 //!
-//! A request waits in the peg's contract until the *operators* *accept* it: they commit to pay it from the *treasury*,
-//! their multisig UTXO. Until then, the sender can cancel it. A key can have two accounts (see `key`). The
-//! *description* is the peg's configuration, `peg.toml`.
+//! A request waits in the peg's contract until the operators accept it. Until then, the sender can cancel it. A key can
+//! have two [accounts](crate::key::Accounts).
 
 use std::path::PathBuf;
 

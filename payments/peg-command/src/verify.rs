@@ -1,7 +1,7 @@
 //! `warpline peg verify`: shows the holder of a key what `peg.toml` says, and whether it names that key.
 //!
-//! The *treasury* is the multisig UTXO with the peg's bitcoin. Its first payment fixes the keys, so a wrong one must be
-//! found before. The command needs no network, because an emergency key may be on an offline machine.
+//! The first payment to the [treasury](warpline_peg::Treasury) fixes the keys, so a wrong one must be found before. The
+//! command needs no network, because an emergency key may be on an offline machine.
 
 use std::path::PathBuf;
 

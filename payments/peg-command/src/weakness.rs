@@ -1,7 +1,6 @@
-//! Settings of a peg with which few keys can take or freeze the bitcoin.
+//! Settings of a [peg](warpline_peg::Peg) with which few keys can take or freeze the bitcoin.
 //!
-//! The *operators* hold the bitcoin in a multisig UTXO, the *treasury*, and from version 3 on also finalize blocks. The
-//! *emergency keys* can spend it if no transaction of the operators (a *sweep*) has renewed it for 90 days.
+//! From version 3 on, the operators' keys also finalize blocks.
 
 use bitcoin::Network;
 use warpline_federation::{Description, PegConfig};

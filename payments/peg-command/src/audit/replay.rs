@@ -1,7 +1,7 @@
 //! Executes a chain from its genesis block, and counts the coins that it mints and burns.
 //!
-//! A *credit* is an EIP-4895 withdrawal that mints the coins for a bitcoin deposit. The *anchored* block is the target
-//! of the replay, whose hash the peg's signers have published on Bitcoin or finalized.
+//! Each [credit](warpline_peg::Credit) appears in its block as an EIP-4895 withdrawal. The replay ends at the audited
+//! block, whose hash the operators have published on Bitcoin or finalized.
 //!
 //! The state stays in memory with plain addresses. Its root is computed only at both ends: the hash of the
 //! last block covers all blocks before it, and its state root covers all accounts.

@@ -1,7 +1,4 @@
-//! The result of an audit. `docs/engine/json.md` describes the fields.
-//!
-//! The audit is a proof of reserves. The *treasury* is the multisig UTXO with the peg's bitcoin, and a *sweep* is a
-//! transaction that renews it, takes in deposits and pays withdrawals.
+//! The result of an audit of the [treasury](warpline_peg::Treasury). `docs/engine/json.md` describes the fields.
 
 use alloy_primitives::B256;
 use bitcoin::{Network, OutPoint};

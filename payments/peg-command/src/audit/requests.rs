@@ -1,7 +1,6 @@
 //! Reads withdrawal requests from the storage of the peg's contract. All its versions share this layout.
 //!
-//! A request is *accepted* once the peg's signers have agreed on the chain to pay it. Its id then enters the array at
-//! `QUEUE`, which packs four ids into a slot.
+//! When the operators accept a request, its id enters the array at `QUEUE`, which packs four ids into a slot.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,4 @@
-//! What the treasury owes each address at the anchored block.
-//!
-//! The *treasury* is the multisig UTXO with the peg's bitcoin. A *sweep* is a transaction that renews it, takes in
-//! deposits, pays the *accepted* (approved) withdrawals, and *anchors* a sidechain block by committing to its hash. A
-//! *credit* mints the coins for a swept deposit.
+//! What the [treasury](warpline_peg::Treasury) owes each address at the audited block.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,4 @@
-//! Prints the peg's proof of reserves as text.
-//!
-//! The *treasury* is the multisig UTXO with the peg's bitcoin. A *sweep* is a transaction that renews it, and commits
-//! to a sidechain block, the *anchor*. A *credit* mints the coins for a deposit.
+//! Prints the proof of reserves for a [treasury](warpline_peg::Treasury) as text.
 
 use std::io;
 

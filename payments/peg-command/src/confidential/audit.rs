@@ -1,7 +1,6 @@
-//! `warpline confidential audit`: the auditor's report.
+//! `warpline confidential audit`: the report of the auditor of a [pool](warpline_coin::confidential::Pool).
 //!
-//! A *pool* is a contract that holds a stablecoin in encrypted balances. Each payment is also encrypted for the
-//! auditor's key, so the auditor can recompute all balances from the events.
+//! Each payment is also encrypted for the auditor's key, so the auditor can recompute all balances from the events.
 
 use std::{collections::BTreeMap, io, path::PathBuf};
 

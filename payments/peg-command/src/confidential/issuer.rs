@@ -1,7 +1,5 @@
-//! The issuer's commands: `deploy`, `create` and `set-auditor`.
-//!
-//! The issuer of a stablecoin controls its *pool*, the contract that holds the tokens in encrypted balances. The pool's
-//! *auditor* has a key that decrypts all payments.
+//! The commands with which a stablecoin's issuer controls its [pool](warpline_coin::confidential::Pool): `deploy`,
+//! `create` and `set-auditor`.
 
 use alloy_primitives::{Address, B256, Bytes, FixedBytes, TxKind, U256, aliases::U48};
 use alloy_sol_types::{SolCall as _, SolValue as _, sol};

@@ -1,7 +1,5 @@
-//! `warpline confidential pay-list`. Each payment carries a tag, a keyed hash of the run's name. The tags
-//! on the chain tell which rows are paid, so the command is idempotent and keeps no file.
-//!
-//! A *run* is one batch of payments with encrypted amounts, such as the salaries of a month.
+//! `warpline confidential pay-list`. Each payment of a [`PaymentRun`] carries a tag, a keyed hash of the run's name.
+//! The tags on the chain tell which rows are paid, so the command is idempotent and keeps no file.
 
 mod spellings;
 
@@ -44,6 +42,7 @@ pub struct ListArgs {
     wallet: WalletArgs,
 }
 
+/// One batch of payments with encrypted amounts, such as the salaries of a month.
 struct PaymentRun {
     wallet: Wallet,
     tag: B256,

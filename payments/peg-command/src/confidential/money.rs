@@ -1,4 +1,4 @@
-//! The token of a confidential pool (a contract with encrypted balances), and its amounts as people write them.
+//! The token of a confidential [pool](warpline_coin::confidential::Pool), and its amounts as people write them.
 
 use alloy_primitives::{Address, U256, utils::format_units};
 use alloy_sol_types::sol;

@@ -1,7 +1,5 @@
-//! Gets a call into a block: by the account's own transaction, or through a sponsor.
-//!
-//! The calls are for a *pool*, a contract that holds a stablecoin in encrypted balances. A *sponsor* is a relayer: it
-//! passes a user's signed call to the pool's `execute`, and pays the gas.
+//! Gets a call of a [pool](warpline_coin::confidential::Pool) into a block: by the account's own transaction, or
+//! through a sponsor (`warpline confidential sponsor`).
 
 use std::time::{Duration, SystemTime};
 

@@ -1,6 +1,4 @@
-//! `warpline confidential sponsor`: a server that sends the signed calls of listed accounts, and pays their gas.
-//!
-//! The calls are meta-transactions for a *pool*, a contract that holds a stablecoin in encrypted balances.
+//! `warpline confidential sponsor`: runs a [`Sponsor`] for the listed accounts.
 //!
 //! It stores nothing. The pool's nonces keep a repeated call from running twice.
 
@@ -72,6 +70,7 @@ pub struct SponsorArgs {
     account: AccountArgs,
 }
 
+/// A relayer of meta-transactions: it passes a user's signed call to `execute` of the [`Pool`], and pays the gas.
 struct Sponsor {
     pool: Pool,
     key: Key,

@@ -1,8 +1,8 @@
-//! An account in a pool. It registers its view key and collects its pending payments on demand.
+//! An account in a [pool](warpline_coin::confidential::Pool). It registers its
+//! [view key](warpline_coin::confidential::ViewKey) and collects its pending payments on demand.
 //!
-//! A *pool* is a contract that holds a stablecoin in encrypted balances. The *view key* decrypts an account's amounts,
-//! and is derived from a signature of the account. A *holding* is the account's encrypted state. Incoming payments are
-//! *pending* until `collect` adds them to the spendable balance.
+//! The view key is derived from a signature of the account. Incoming payments are *pending* until `collect` adds them
+//! to the spendable balance.
 
 use std::path::PathBuf;
 

@@ -1,8 +1,7 @@
 //! The JSON endpoints of the wallet page. They are no public API: the page and the routes change
 //! together.
 //!
-//! The server, which a signer of the peg (an *operator*) runs, does the work that needs cryptography or a parser, so
-//! the scripts need no library.
+//! The operator's server does the work that needs cryptography or a parser, so the scripts need no library.
 
 use std::{fmt::Write as _, sync::Arc};
 

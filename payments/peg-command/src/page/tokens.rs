@@ -1,4 +1,4 @@
-//! An account's latest transfers of an ERC-20 token or in the confidential pool, a contract with encrypted balances.
+//! An account's latest transfers of an ERC-20 token or in the confidential [pool](warpline_coin::confidential::Pool).
 //! Only the browser decrypts confidential amounts.
 
 use std::{ops::RangeInclusive, sync::Arc};

@@ -1,4 +1,4 @@
-//! Pays a Lightning invoice with coins, through a swap service, the *hub* (docs/shop/hub-api.md).
+//! Pays a Lightning invoice with coins, through a hub (docs/shop/hub-api.md).
 //!
 //! This is a submarine swap. The payer locks coins in an HTLC under the invoice's payment hash, and
 //! the hub claims them with the preimage. The lock's transaction contains all terms, so a refund
