@@ -1,9 +1,8 @@
-//! Administrative requests that need the database or the Lightning node of a shop or a hub.
+//! Administrative requests that need the database or the Lightning node of a shop or a
+//! [hub](warpline_hub::Hub).
 //!
 //! A running server locks its database, so the command sends the request to it. Otherwise, the
 //! command opens the database itself.
-//!
-//! A *hub* is a server that swaps Lightning payments for sidechain coins on behalf of shops.
 
 use std::{
     net::Ipv4Addr,

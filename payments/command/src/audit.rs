@@ -1,7 +1,4 @@
-//! `till audit`: the audit log for authorities.
-//!
-//! The log is a hash chain. A *seal* is its number of entries together with the hash after the last
-//! one.
+//! `till audit`: the audit log for authorities, and its [seal](warpline_till::Seal).
 
 use std::path::PathBuf;
 

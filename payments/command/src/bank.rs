@@ -1,7 +1,7 @@
 //! Payments to bank accounts: files for a bank, and its statements.
 //!
-//! The payments come from a CSV file (a *list*), or are the remittances of a running shop. A
-//! *partner* is the company that pays those remittances out from its bank account.
+//! The payments come from a [list](warpline_bank::PaymentList) in a CSV file, or are the
+//! remittances of a running shop, which its [partner](warpline_till::Partner) pays out.
 
 mod list;
 mod payouts;

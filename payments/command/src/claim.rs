@@ -2,10 +2,9 @@
 //!
 //! A running shop locks its database, so it claims on the command's behalf.
 //!
-//! A *voucher* is a payer's signature over the total owed from a payment channel (x402). *Claiming*
-//! submits it to the channel contract, which must happen before the payer withdraws the deposit.
-//! The paywall (gate) exports its claims to `claims.json`, so that another machine can act as a
-//! watchtower.
+//! The shop must claim its [vouchers](warpline_voucher::Vouchers) before the payer withdraws the
+//! deposit. The paywall exports its [claims](warpline_voucher::Claims) to `claims.json`, so that
+//! another machine can act as a watchtower.
 
 use std::{
     path::{Path, PathBuf},

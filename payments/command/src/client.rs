@@ -1,7 +1,6 @@
 //! Commands that talk to a running shop.
 //!
-//! An API key's *generation* is the API version to which it is pinned. Early releases are named by
-//! their commit hash.
+//! The comments name early releases by their commit hash.
 
 use std::{
     io::{self, Write as _},

@@ -1,7 +1,4 @@
-//! `till hub`: runs a hub for other shops.
-//!
-//! A *hub* is a Lightning node that takes and makes payments for shops without channels. It
-//! exchanges these payments for the coins of a sidechain, by submarine swaps.
+//! `till hub`: runs a [hub](warpline_hub::Hub) for other shops.
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 

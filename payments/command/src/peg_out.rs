@@ -1,8 +1,8 @@
 //! The peg-out of `till withdraw`: exchanges the shop's sidechain coins for bitcoin.
 //!
-//! The *peg* is the bridge between the sidechain and bitcoin. The shop sends a *request* with its
-//! coins to the peg's contract. The federation *accepts* the request, and then pays it on Bitcoin.
-//! Until it is accepted, the shop can cancel it.
+//! The shop sends a [request](warpline_till::PegRequest) with its coins to the peg's contract. The
+//! operators accept the request, and then pay it on Bitcoin. Until it is accepted, the shop can
+//! cancel it.
 
 use alloy_primitives::Bytes;
 use anyhow::{Context as _, bail, ensure};

@@ -1,8 +1,7 @@
 //! `till report`: the events and balances of a stablecoin, for its regulator.
 //!
-//! `IssuedMoney` is the token's ERC-20 contract, which keeps a numbered list of its holders. A
-//! *sub-address* is an alias of a holder with a tag, such as one for each invoice. The contract
-//! forwards its payments to the holder.
+//! The token's ERC-20 contract, `IssuedMoney`, keeps a numbered list of its holders. A payment to a
+//! sub-address reaches the account of its holder.
 
 use std::{collections::BTreeSet, io};
 

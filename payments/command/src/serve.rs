@@ -1,9 +1,7 @@
-//! `till serve`: runs a shop.
+//! `till serve`: runs a [shop](warpline_till::Shop), with its [cashier](warpline_till::Cashier) and
+//! its paywall.
 //!
-//! The *gate* is the paywall, and *vouchers* are the payment channel signatures that it takes.
-//! *Coins* are the native currency of a sidechain, and *issued* money is a stablecoin. A *hub*
-//! swaps Lightning payments for coins, in place of the shop's own Lightning node. The *cashier*
-//! sends all outgoing payments.
+//! A [hub](warpline_hub::Hub) can take the place of the shop's own Lightning node.
 
 pub(crate) mod node;
 mod paywall;

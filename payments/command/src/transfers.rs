@@ -1,7 +1,7 @@
 //! Commands that send and receive money.
 //!
-//! A *transfer* is any outgoing payment. The *policy* is the merchant's AML screening, which can
-//! allow, hold or refuse it.
+//! The merchant's [policy](warpline_till::Policy) can allow, hold or refuse each
+//! [transfer](warpline_till::Transfer).
 
 use std::{
     io::{IsTerminal as _, Write as _},

@@ -1,8 +1,7 @@
-//! Vouchers, with which programs pay on a Warpline chain.
+//! Sets up the [vouchers](warpline_voucher::Vouchers) with which programs pay on a Warpline chain.
 //!
-//! A *voucher* is a payer's signature over the total owed from a payment channel (x402). The
-//! paywall (*gate*) collects vouchers, and later *claims* their money on the chain. The *sponsor*
-//! submits payers' signed transfers, and pays the gas. *Issued money* is a stablecoin.
+//! The paywall collects vouchers, and later claims their money on the chain. Signed transfers go through the shop's
+//! [sponsor](warpline_till::sponsor::Sponsor).
 
 use std::{num::NonZeroU8, path::Path};
 

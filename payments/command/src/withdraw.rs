@@ -6,9 +6,8 @@
 //!  outputs of a lost node ── collect ──┘
 //! ```
 //!
-//! *Coins* are the native currency of a sidechain, and the *peg* is its bridge to bitcoin. The
-//! *policy* is the merchant's AML screening. `Recovery` scans for the outputs of a node whose
-//! database was lost, and its `is_due(u32::MAX)` tells whether any further scan is scheduled.
+//! `Recovery` scans for the outputs of a node whose database was lost, and its `is_due(u32::MAX)` tells whether any
+//! further scan is scheduled.
 
 mod channels;
 

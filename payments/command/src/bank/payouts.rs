@@ -1,7 +1,6 @@
 //! Gives the files of a partner's bank to a running shop, and prints what has become of its remittances.
 //!
-//! A *partner* is the company that pays the shop's remittances out to bank accounts. The files are
-//! ISO 20022 statements and status reports.
+//! The files are ISO 20022 statements and status reports for the account of the [partner](warpline_till::Partner).
 
 use std::{
     collections::BTreeSet,

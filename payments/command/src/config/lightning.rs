@@ -1,7 +1,5 @@
-//! The settings for Lightning.
-//!
-//! A *provider* is a Lightning service provider (LSP), which opens just-in-time channels to the
-//! shop (LSPS2).
+//! The settings for Lightning, and for the shop's [provider](warpline_lightning::Provider) of
+//! channels.
 
 use std::{net::SocketAddr, path::Path};
 
