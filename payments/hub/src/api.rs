@@ -1,7 +1,4 @@
-//! The JSON messages between shops and hubs.
-//!
-//! A *hub* swaps Lightning payments for the coins of a sidechain, and a *shop* is a merchant's payment server. A *lock*
-//! is an HTLC on the sidechain, and a *claim* redeems it with the preimage.
+//! The JSON messages between a [shop](warpline_till::Shop) and a [hub](crate::Hub).
 
 use alloy_primitives::{Address, B256};
 use serde::{Deserialize, Serialize};

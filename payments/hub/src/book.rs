@@ -1,7 +1,4 @@
-//! The open swaps of a hub, in memory and on the disk.
-//!
-//! A *hub* is a submarine swap service. `receives` turn a Lightning payment into sidechain coins, and `sends` do the
-//! reverse.
+//! The open swaps of a hub, in memory and on the disk: its [receives](crate::Receive) and its [sends](crate::Send).
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,9 +1,6 @@
 //! Chooses the block and the clock for each decision of the hub. Finality can stall while timelocks
 //! keep running.
 //!
-//! The *hub* is a submarine swap service, and a *lock* is an HTLC on the sidechain. An *incoming* swap turns a
-//! Lightning payment into coins, and an *outgoing* one does the reverse.
-//!
 //! The hub releases funds only on the basis of a finalized block. It takes a preimage from any
 //! block, and measures the remaining time by the latest clock.
 

@@ -1,7 +1,6 @@
 //! The shop's side of the swaps: Lightning payments that arrive as coins of the chain.
 //!
-//! The *shop* is a merchant's payment server, and the *hub* is the swap service. The hub announces each on-chain HTLC
-//! (a *lock*) in a `Promise`. A `share` is the shop's net amount, after the hub's fee.
+//! The [hub](crate::Hub) announces each [lock](crate::Lock) in a [`Promise`].
 //!
 //! The shop reveals a preimage only for an HTLC that its own node of the chain has seen. It stores
 //! the claim first, so it completes the payment after a crash.

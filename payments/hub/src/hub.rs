@@ -1,7 +1,4 @@
-//! The hub: a Lightning node with an account on the chain.
-//!
-//! It runs submarine swaps for merchants' servers (*shops*). A *receive* turns a Lightning payment into coins, and a
-//! *send* or *order* does the reverse. A *lock* is an HTLC on the chain.
+//! The [`Hub`], with its settings and its answers to the requests of shops.
 //!
 //! One thread owns all payments. It takes changes from the Lightning node and from shops, writes them to the
 //! disk together, and then acts on the chain and on Lightning.
@@ -87,7 +84,8 @@ pub enum HubError {
     },
 }
 
-/// A running hub. Cheap to clone.
+/// A Lightning node with an account on a sidechain. It takes and makes Lightning payments for shops, and exchanges them
+/// for coins by submarine swaps. Cheap to clone.
 #[derive(Clone)]
 pub struct Hub {
     config: HubConfig,

@@ -8,9 +8,9 @@
 //!         the hub gets the payer's money only with the preimage with which the shop takes the coins
 //! ```
 //!
-//! A *lock* is an HTLC in the contract `Swap.sol`. Each step of a swap is a pure function of its
-//! stored state and the state of both chains (`receive`, `send`). The hub stores a decision before
-//! it acts, and each action is idempotent, so a restart can repeat it (`worker`, `docs/design/finality.md#swaps`).
+//! The coins of a swap wait in a [`Lock`]. Each step of a swap is a pure function of its stored state and the state of
+//! both chains (`receive`, `send`). The hub stores a decision before it acts, and each action is idempotent, so a
+//! restart can repeat it (`worker`, `docs/design/finality.md#swaps`).
 
 mod api;
 mod book;

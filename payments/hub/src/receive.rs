@@ -1,6 +1,4 @@
-//! A reverse submarine swap, as the hub sees it: a Lightning payment becomes coins on the chain.
-//!
-//! The *hub* is the swap service, and the *shop* is its customer who gets the coins. A *lock* is the on-chain HTLC.
+//! The steps of a [`Receive`], as the [hub](crate::Hub) sees them.
 //!
 //! [`Receive::next`] decides from stored state and facts alone. The hub writes its decision to the disk, and
 //! then does what [`Receive::duty`] says, as often as needed. So a crash at any moment changes nothing.
@@ -24,7 +22,7 @@ pub(crate) const MIN_HTLC_BLOCKS_LEFT: u32 = 72;
 // `MIN_HTLC_BLOCKS_LEFT` remain, so that half must suffice.
 const _: () = assert!(LOCK_S < MIN_HTLC_BLOCKS_LEFT as u64 / 2 * 600);
 
-/// A payment by Lightning to an account on the chain.
+/// An incoming swap, or reverse submarine swap: a Lightning payment becomes coins for an account on the chain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receive {
     /// The payment hash.

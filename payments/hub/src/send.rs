@@ -1,6 +1,4 @@
-//! A submarine swap, as the hub sees it: coins on the chain become a Lightning payment.
-//!
-//! The *hub* is the swap service, and *shops* are its customers. A *lock* is the payer's on-chain HTLC.
+//! The steps of a [send](crate::Send), as the [hub](crate::Hub) sees them.
 //!
 //! As with [`Receive`](crate::Receive), the hub stores each decision before it acts.
 
@@ -33,7 +31,7 @@ const LOCK_FUNDING_TIMEOUT_S: u64 = 600;
 // The hub must be able to pay each swap that it accepts, also with the short timelock.
 const _: () = assert!(LATEST_START_S < MIN_LOCK_S && MIN_LOCK_S < SHORT_LOCK_S);
 
-/// A payment from an account on the chain to a Lightning invoice.
+/// An outgoing swap, or submarine swap: the coins of an account on the chain pay a Lightning invoice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Send {
     /// The locked coins. Their hash is the payment hash of the invoice.

@@ -1,4 +1,4 @@
-//! The HTTP server of a hub, which swaps Lightning payments and sidechain coins for merchants' servers (*shops*).
+//! The HTTP server of a [hub](crate::Hub).
 
 use std::{
     sync::Arc,

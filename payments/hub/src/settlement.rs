@@ -1,8 +1,8 @@
 //! Keeps an incoming swap open until the shop's claim is final.
 //!
-//! The *hub* settles the payer's Lightning HTLC with a preimage from any block. But the operators
-//! discard a block that reaches them hours late (`docs/design/finality.md`), and the claim's deadline may have passed
-//! by then. The hub then has both the payment and the coins, so it locks the coins for the shop again.
+//! The [hub](crate::Hub) settles the payer's Lightning HTLC with a preimage from any block. But the operators discard a
+//! block that reaches them hours late (`docs/design/finality.md`), and the claim's deadline may have passed by then.
+//! The hub then has both the payment and the coins, so it locks the coins for the shop again.
 
 use alloy_primitives::B256;
 use warpline_lightning::{

@@ -1,4 +1,4 @@
-//! Bindings for `Swap.sol`, whose locks are on-chain HTLCs.
+//! Bindings for `Swap.sol`, the contract that holds each [`Lock`].
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use alloy_sol_types::{SolCall, SolValue, sol};
@@ -33,7 +33,7 @@ sol! {
     function statesOf(bytes32[] ids) returns (bytes32[] found);
 }
 
-/// Locked coins according to the chain.
+/// The state of a *lock*: an HTLC on the sidechain, in the contract `Swap.sol`. A claim redeems it with the preimage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lock {
     /// The chain knows no such lock.

@@ -1,7 +1,5 @@
-//! The thread that owns the payments of a hub.
-//!
-//! A *hub* is a submarine swap service. A *receive* turns a Lightning payment into sidechain coins for a merchant (a
-//! *shop*), and a *send* does the reverse. A *lock* is an HTLC on the sidechain.
+//! The thread that owns the payments of a [hub](crate::Hub): its [receives](crate::Receive) and its
+//! [sends](crate::Send).
 
 use std::{
     collections::{HashMap, HashSet},

@@ -1,7 +1,7 @@
-//! Claims the on-chain HTLCs that a hub funds for the shop.
+//! Claims the [locks](crate::Lock) that a [hub](crate::Hub) funds for the shop.
 //!
-//! The *hub* is a swap service. It holds a customer's Lightning payment, and funds an HTLC (a *lock*) for the
-//! merchant's server, the *shop*. The shop's claim reveals the preimage with which the hub settles that payment.
+//! The hub holds a customer's Lightning payment meanwhile. The shop's claim reveals the preimage with which the hub
+//! settles that payment.
 
 use std::{
     collections::HashMap,

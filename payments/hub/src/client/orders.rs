@@ -1,8 +1,5 @@
-//! Outgoing payments of the shop: to Lightning invoices through the hub, and directly to accounts
-//! on the chain.
-//!
-//! An *order* is one outgoing payment. The *hub* is a submarine swap service, which pays an invoice in return for an
-//! on-chain HTLC (a *lock*).
+//! Pays the shop's [orders](warpline_till::Order): to Lightning invoices through the [hub](crate::Hub), and directly to
+//! accounts on the chain.
 //!
 //! The shop stores the transaction or the swap before it sends anything. So a restart cannot pay an
 //! order twice.

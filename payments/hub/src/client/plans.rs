@@ -1,4 +1,4 @@
-//! Stores how the shop pays each *order*, which is one outgoing payment.
+//! Stores how the shop pays each [order](warpline_till::Order).
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,7 +1,6 @@
-//! The answers of `GET /ready` and `GET /metrics`.
+//! The answers of a [hub](crate::Hub) to `GET /ready` and `GET /metrics`.
 //!
-//! A *hub* is a submarine swap service. An *incoming* swap turns a Lightning payment into sidechain coins, and an
-//! *outgoing* one does the reverse. Each part of a report has a timeout, so a node that hangs becomes a concern.
+//! Each part of a report has a timeout, so a node that hangs becomes a concern.
 
 use std::{fmt::Display, time::Duration};
 
