@@ -1,4 +1,4 @@
-//! A Lightning node for a merchant's payment server (a *shop*), on LDK Node.
+//! A Lightning node for a [shop](warpline_till::Shop), on LDK Node.
 //!
 //! The node keeps its data in the database of the shop. So a copy of that file cannot contain a
 //! payment without the channel that received it.

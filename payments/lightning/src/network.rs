@@ -1,7 +1,5 @@
 //! A small Lightning network on this machine, for demonstrations and tests.
 //!
-//! The *provider* is an LSP (LSPS2), and the *shop* is the merchant's node.
-//!
 //! ```text
 //!  customer ═══ channel ═══ provider ─ ─ opens a channel when the first payment comes ─ ─ shop
 //! ```

@@ -1,6 +1,4 @@
-//! Starts a node, and reports its payments to the shop.
-//!
-//! The *shop* is the merchant's payment server. An *order* is one of its outgoing payments, and a *provider* is an LSP.
+//! Starts a node, and reports its payments to the [shop](warpline_till::Shop).
 
 use std::{
     collections::{HashMap, HashSet},

@@ -27,8 +27,8 @@ pub enum Backend {
     Esplora(String),
 }
 
-/// A provider that opens a channel when the first payment arrives (LSPS2). Without channels, a node
-/// can receive nothing.
+/// A Lightning service provider (LSP), which opens a channel when the first payment arrives
+/// (LSPS2). Without channels, a node can receive nothing.
 #[derive(Clone, Debug)]
 pub struct Provider {
     /// The node of the provider.

@@ -1,8 +1,8 @@
-//! A reverse proxy on loopback between LDK and its chain source.
+//! The [`Relay`] between LDK and its chain source.
 //!
-//! LDK Node fixes its server and its password when it is built. Behind this proxy, the *relay*, the cookie of Bitcoin
-//! Core can change, and another server can take over. A random password keeps other programs on the machine away from
-//! the bitcoin node.
+//! LDK Node fixes its server and its password when it is built. Behind the relay, the cookie of Bitcoin Core can
+//! change, and another server can take over. A random password keeps other programs on the machine away from the
+//! bitcoin node.
 
 mod electrum;
 
@@ -35,7 +35,7 @@ pub(crate) const USER: &str = "ldk";
 /// Answers a request for a path. Only a POST request has a body.
 type Forward = dyn Fn(&str, Option<&[u8]>) -> Result<Response, SourceError> + Send + Sync;
 
-/// A running relay. It stops when it is dropped.
+/// A reverse proxy on loopback between LDK and its chain source. It stops when it is dropped.
 pub(crate) struct Relay {
     pub(crate) port: u16,
     pub(crate) password: String,

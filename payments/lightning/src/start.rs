@@ -1,6 +1,4 @@
-//! Builds LDK's node from the options, and starts it.
-//!
-//! The *relay* is a loopback proxy between LDK and its chain source, which adds failover. A *provider* is an LSP.
+//! Builds LDK's node from the options, and starts it with its [relay](crate::relay::Relay).
 
 use std::{
     collections::HashMap,

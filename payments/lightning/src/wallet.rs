@@ -1,7 +1,6 @@
 //! Outgoing Lightning payments. Each [`Order`] is paid at most once.
 //!
-//! An *order* is the request to pay one BOLT 11 invoice or BOLT 12 offer. `is_new` says that LDK has certainly not seen
-//! it before.
+//! The node pays BOLT 11 invoices and BOLT 12 offers. `is_new` says that LDK has certainly not seen the order before.
 
 use std::{
     str::FromStr as _,

@@ -1,5 +1,5 @@
-//! An invoice of the NWC wallet that is not known to be paid. "The list" is the result of
-//! `list_transactions`, and a "lookup" is a call of `lookup_invoice`.
+//! An invoice of the NWC wallet that is not known to be paid. [`reconciling`](super::reconciling) explains the list and
+//! the lookups that can prove its payment.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -1,8 +1,4 @@
-//! Outgoing payments through the NWC wallet. The shop sends `pay_invoice` once, and afterwards only
-//! polls the status.
-//!
-//! An `Order` is one outgoing payment. `NoProof` is a result without a preimage, and a `Claim` is what the wallet
-//! reports without proving it.
+//! Pays each [`Order`] through the NWC wallet. The shop sends `pay_invoice` once, and afterwards only polls the status.
 
 use bitcoin::{
     hashes::{Hash as _, sha256},

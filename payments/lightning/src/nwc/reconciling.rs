@@ -5,7 +5,7 @@
 //!
 //! - `lookup_invoice` without a `state` proves nothing. LNbits gives each failed invoice a `settled_at`, and Minibits
 //!   gives one to every invoice. The `list_transactions` of these wallets (the *list*) has only paid invoices. The shop
-//!   checks that with a *probe*: an invoice that nobody pays.
+//!   checks that with a [`Probe`].
 //! - A list can lack a payment that a lookup finds. So an invoice also gets a lookup before it expires.
 
 use std::collections::{BTreeMap, BTreeSet};

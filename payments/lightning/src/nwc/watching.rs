@@ -1,8 +1,8 @@
 //! Sends the queries of [`reconciling`](super::reconciling) to the NWC wallet, and books the proven
 //! payments.
 //!
-//! NWC is Nostr Wallet Connect (NIP-47). The *shop*, the merchant's server, lets an invoice expire only after the
-//! wallet was checked past its deadline. A *doubt* is a possible payment that the merchant must review.
+//! The [shop](warpline_till::Shop) lets an invoice expire only after the wallet was checked past its deadline. A
+//! *doubt* is a possible payment that the merchant must review.
 
 use std::{
     collections::BTreeMap,
