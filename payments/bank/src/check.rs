@@ -1,8 +1,8 @@
 //! Bank reconciliation: matches statements and status reports with the payments of `pain.001`
 //! orders.
 //!
-//! A *booking* is a debit or credit in a bank's file, and a *sighting* is its appearance in one file, which is kept to
-//! detect duplicates. An *allocation* splits a booking among the payments.
+//! An [`Allocation`] splits each [booking](crate::read::Booking) among the payments, and its
+//! [sightings](crate::Sighting) are kept to detect duplicates.
 //!
 //! A payment that is wrongly reported as unpaid gets paid twice. So each match gives a booking or a
 //! [`Note`], whether it is by the payment's id, by its order's id, or only by the amount.

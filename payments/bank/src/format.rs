@@ -1,6 +1,6 @@
 //! The elements of `camt.052`, `camt.053` and `camt.054` that matter here, in all versions.
 //!
-//! The fields have the names of ISO 20022's XML tags. An *order* is the payer's `pain.001` message.
+//! The fields have the names of ISO 20022's XML tags.
 
 use jiff::civil::Date;
 use serde::Deserialize;

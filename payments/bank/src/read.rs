@@ -1,7 +1,4 @@
 //! The bookings in statements, reports and notifications of banks.
-//!
-//! An *entry* (`Ntry`) is split into *movements*: one for each itemised payment, and one for the remainder. An *order*
-//! is the payer's `pain.001` message.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +49,9 @@ pub struct BankStatement {
 /// An amount without a sign, in any currency.
 pub(crate) type Money = (Decimal, Currency);
 
-/// A movement, with all details that can identify its payments.
+/// A debit or credit in a bank's file: a [`Movement`], with all details that can identify its payments.
+///
+/// An entry (`Ntry`) is split into bookings: one for each itemised payment, and one for the remainder.
 #[derive(Clone, Debug)]
 pub(crate) struct Booking {
     pub(crate) movement: Movement,

@@ -1,6 +1,4 @@
-//! Counts a booking once, although several files show it.
-//!
-//! A *booking* is a debit or credit on a bank account, and an *order* is a `pain.001` batch of payments.
+//! Counts a [booking](crate::read::Booking) once, although several files show it.
 //!
 //! Files of one kind give a booking the same reference. So two references in statements are two bookings.
 //! Between kinds, references differ or are missing: a statement has the sum of an order, and a notification

@@ -1,7 +1,4 @@
 //! The input and the result of a bank reconciliation.
-//!
-//! An *order* is a `pain.001` message with payments (*transfers*). A *movement* or *booking* is a debit or credit in
-//! the bank's files, and a *sighting* is its appearance in one file.
 
 use jiff::civil::Date;
 use rust_decimal::Decimal;

@@ -1,8 +1,4 @@
-//! Finds the payments to which a booking or a status belongs.
-//!
-//! An order is a `pain.001` message, and a block is one `PmtInf` in it. A list is the user's table of payments, from
-//! which an order is written. A statement's entry is split into bookings: one for each itemised payment, and one for
-//! the remainder, whose `siblings` are the ids of those payments.
+//! Finds the payments to which a [booking](crate::read::Booking) or a [status](crate::status::Status) belongs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,5 @@
-//! The state of one payment during a bank reconciliation.
-//!
-//! An *order* is the `pain.001` message with the payment, and a *status* comes from a `pain.002` report. A *sighting*
-//! is a debit or credit (a *booking*) as one file shows it.
+//! The state of one payment during a bank reconciliation: its [statuses](crate::status::Status), and the
+//! [sightings](crate::Sighting) of its bookings.
 
 use rust_decimal::Decimal;
 

@@ -1,5 +1,5 @@
-//! Finds misdirected payments: compares the creditor accounts in an entry of a bank statement (a *booking*) with those
-//! that the payer has ordered. `Allocation::known` has the payments that were matched with the entry.
+//! Finds misdirected payments: compares the creditor accounts in a [booking](crate::read::Booking) with those that the
+//! payer has ordered. `Allocation::known` has the payments that were matched with the booking.
 
 use std::collections::{BTreeMap, BTreeSet};
 
