@@ -1,7 +1,4 @@
-//! A client of `ConfidentialMoney.sol`, a pool that holds a stablecoin in encrypted balances.
-//!
-//! A *view key* decrypts an account's amounts, and cannot spend. Each payment is also encrypted for the key of the
-//! pool's *auditor*. A *holding* is an account's public view key with its encrypted available and pending balances.
+//! A client of a confidential [`Pool`].
 
 use std::ops::RangeInclusive;
 
@@ -128,7 +125,10 @@ pub fn parse_secret(text: &str) -> Result<B512, &'static str> {
     )
 }
 
-/// A deployed pool, with its immutable parameters.
+/// A deployed `ConfidentialMoney.sol`, which holds a stablecoin in encrypted balances, with its immutable parameters.
+///
+/// A [`ViewKey`] decrypts the amounts of one account. Each payment is also encrypted for the key of the pool's
+/// *auditor*, who can therefore decrypt all payments.
 #[derive(Clone, Debug)]
 pub struct Pool {
     pub node: ChainNode,

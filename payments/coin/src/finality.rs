@@ -1,8 +1,7 @@
 //! The finalized and the latest block. A payment counts only once it is finalized, but the latest block can
 //! already reveal the preimage of an HTLC or pass its timeout.
 //!
-//! The sequencer makes blocks. A block is finalized by a certificate: the signatures of a quorum of the *operators*,
-//! who hold the sidechain's bitcoin.
+//! The sequencer makes blocks, and the operators' certificates finalize them.
 
 use std::time::UNIX_EPOCH;
 

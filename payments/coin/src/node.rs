@@ -1,7 +1,6 @@
 //! A connection to a node of the chain.
 //!
-//! A sidechain *of version 3* has finality certificates: a block is final once a quorum of the federation that holds
-//! the chain's bitcoin has signed it.
+//! From version 3 of its peg on, a sidechain's block is final only with the operators' certificate.
 
 use std::{
     collections::HashMap,

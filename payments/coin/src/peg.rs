@@ -1,8 +1,7 @@
 //! The ABI of `Peg.sol`.
 //!
-//! The contract queues peg-out requests. The *operators*, who hold the chain's bitcoin in a multisig, sign to *accept*
-//! requests, and then pay them on Bitcoin in that order. A `position` is an index into this queue of accepted requests.
-//! Amounts and fees are satoshis.
+//! The contract queues peg-out requests. The operators accept requests, and then pay them on Bitcoin in that order. A
+//! `position` is an index into this queue of accepted requests. Amounts and fees are satoshis.
 
 use alloy_primitives::{Address, U256};
 use serde_json::Value;

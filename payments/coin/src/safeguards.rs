@@ -1,7 +1,6 @@
 //! A sender's safeguards against the sequencer: a cap on the gas price, and the detection of finality certificates.
 //!
-//! Under version 3 of the peg's rules, a block is final once a quorum of the *operators*, who hold the chain's bitcoin,
-//! has signed it. Their signatures are the certificate.
+//! Under version 3 of the peg's rules, a block is final only with the operators' certificate.
 
 use std::{
     env,
