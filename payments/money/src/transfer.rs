@@ -1,7 +1,4 @@
 //! Money that the shop sends: refunds and payments.
-//!
-//! The *shop* is the merchant's payment server. Its *policy* is the merchant's program for AML screening. A *partner*
-//! is a third party that pays to bank accounts for the shop.
 
 use bitcoin::hashes::sha256;
 use serde::{Deserialize, Serialize};
