@@ -1,4 +1,6 @@
-//! The demo's peg, made with the commands of `docs/sidechain/running.md`: one node, and three operators of which two sign.
+//! The demo's peg, made with the commands of `warpline peg`: three operators, of which two must sign.
+//!
+//! They all use the sequencer's node. In a real peg, each operator runs its own (`docs/sidechain/running.md`).
 
 use std::{fs, time::Duration};
 
