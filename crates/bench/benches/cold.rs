@@ -6,6 +6,7 @@
 //!
 //! The database has the state of the block, and as many other accounts with a slot each as given. Before
 //! each execution, the system drops its file cache. Only root can make it do so, and only on Linux.
+//! A run takes two minutes.
 
 #![expect(clippy::print_stdout, reason = "benchmarks print their results")]
 

@@ -10,6 +10,8 @@
 //!
 //! The benchmark first builds all blocks in memory. Then it imports them, and waits until they are on
 //! the disk. At last it imports some of them again, and waits for the disk after each one.
+//!
+//! The default state of a million accounts exceeds the caches. `--blocks 64` gives a shorter run.
 
 #![expect(
     clippy::print_stdout,

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Each round executes a block sequentially and then in parallel. The ratios are medians over the rounds. The
-//! columns of a row take turns, so that a busy moment of the machine affects both.
+//! columns of a row take turns, so that a busy moment of the machine affects both. A run takes four minutes.
 
 #![expect(clippy::print_stdout, reason = "benchmarks print their results")]
 

@@ -7,7 +7,7 @@
 //! The trie is on a database in memory. Each block is applied to a trie that was just opened
 //! (*cold*), and to one that has prefetched the block's keys (*warm*), on one thread and on all
 //! threads. The time includes applying the block and committing the trie, which computes the root
-//! and the list of nodes to write.
+//! and the list of nodes to write. With the default of a million accounts, a run takes a minute.
 
 mod listing;
 

@@ -4,6 +4,9 @@
 The services are the chain source, four sources of rates and the web shop that gets the webhooks. Debian's Electrum
 pays each second sale by Lightning, over a slow connection. The others are paid on chain. No invoice is asked for twice. At
 the end, the books must agree with Bitcoin Core and with Electrum's side of the channel.
+
+`.ci/run tools build` installs Electrum, and makes target/debug/warpline and target/electrumx. `dev/install-bitcoind` prints
+the path of Bitcoin Core. 200 sales take about ten minutes.
 """
 
 import argparse

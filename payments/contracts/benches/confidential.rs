@@ -1,4 +1,6 @@
 //! A block of 200 confidential payments to one shop, and the time that the precompile's gas buys.
+//!
+//! `cargo bench -p warpline-contracts` takes a minute.
 
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark may panic and print")]
 

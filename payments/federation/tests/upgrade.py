@@ -2,7 +2,7 @@
 """Upgrades a peg of version 3 from RELEASE to WARPLINE, one process at a time, and accounts for each satoshi.
 
 The sequencer goes first. After each step, each pair of operators must make a payment final, and a deposit and a withdrawal
-must complete. Two handovers happen while old and new operators are mixed.
+must complete. Two handovers happen while old and new operators are mixed. Both programs need the feature `peg`.
 """
 
 import argparse

@@ -1,5 +1,7 @@
 //! Lightning payments per second: of a shop with invoices and notifications, and of its Lightning
 //! node alone. The payer, the provider and the shop share the processors.
+//!
+//! `cargo bench -p warpline-lightning` takes half a minute.
 
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark may panic and print")]
 

@@ -1,4 +1,6 @@
 //! The time to judge, sign and settle a sweep of 200 peg-ins and 500 peg-outs with five operators.
+//!
+//! `cargo bench -p warpline-peg` takes two seconds.
 
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark may panic and print")]
 

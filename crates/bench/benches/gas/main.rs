@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Each row is a block with one transaction, which repeats a piece of work until its gas is used. The slowest row bounds
-//! the time of a block. Without `--bench`, each row runs briefly, as a test.
+//! the time of a block. Without `--bench`, each row runs briefly, as a test. A measurement takes less than a minute.
 
 #![expect(clippy::print_stdout, reason = "benchmarks print their results")]
 

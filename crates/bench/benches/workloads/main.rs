@@ -1,4 +1,5 @@
 //! Measures the workloads of `warpline bench`. Run it with `cargo bench -p warpline-bench`.
+//! The blocks are small, and a run takes half a minute.
 
 use std::sync::{Mutex, PoisonError};
 

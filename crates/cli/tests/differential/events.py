@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
 """Compares the filters, subscriptions and blobs of anvil and Warpline across reverts, resets, loads and forks.
 
-    events.py ANVIL WARPLINE 0..20
+The script needs libfaketime.
 """
 
+import argparse
 import hashlib
 import json
 import socket
-import sys
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
@@ -109,6 +109,11 @@ def compare(programs, seed, folder, stack):
 
 
 if __name__ == "__main__":
-    for seed in seeds(sys.argv[3]):
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("anvil", type=Path)
+    parser.add_argument("warpline", type=Path)
+    parser.add_argument("seeds", type=seeds, help="N, or FIRST..END without END, such as 0..20")
+    arguments = parser.parse_args()
+    for seed in arguments.seeds:
         with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
-            compare([Path(it).resolve() for it in sys.argv[1:3]], seed, Path(name), stack)
+            compare([arguments.anvil.resolve(), arguments.warpline.resolve()], seed, Path(name), stack)

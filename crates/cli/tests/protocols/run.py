@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 """Profiles 15 workloads on protocols from npm, and follows each kind of advice. Needs `dev/install-tools`.
 
-    run.py WARPLINE [WORKLOAD...]
+A whole run with a release build takes three minutes.
 """
 
+import argparse
 import json
 import os
 import shutil
@@ -62,12 +63,17 @@ def check(program, name):
 
 
 def main():
-    program, failed = Path(sys.argv[1]).resolve(), []
+    names = [*WORKLOADS, "remedies"]
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("warpline", type=Path)
+    parser.add_argument("workloads", metavar="WORKLOAD", nargs="*", default=names, help=f"{', '.join(names)} (default: all)")
+    arguments = parser.parse_args()
+    program, failed = arguments.warpline.resolve(), []
     shutil.copytree(HERE, CACHE, dirs_exist_ok=True)
     os.chdir(CACHE)
     subprocess.run(["npm", "install", "--silent", "--ignore-scripts", "--legacy-peer-deps"], check=True)
     subprocess.run([TOOLS / "node_modules/.bin/forge", "build", "--build-info", "--ast", "--use", TOOLS / "solc"], check=True)
-    for name in sys.argv[2:] or [*WORKLOADS, "remedies"]:
+    for name in arguments.workloads:
         print(f"=== {name}", flush=True)
         try:
             if name == "remedies":
