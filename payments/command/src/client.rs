@@ -1,6 +1,6 @@
 //! Commands that talk to a running shop.
 //!
-//! The comments name early releases by their commit hash.
+//! The help and the messages name early releases by their commit hash.
 
 use std::{
     io::{self, Write as _},
