@@ -10,9 +10,15 @@ use std::{
     time::{Duration, Instant},
 };
 
+use alloy_consensus::{Signed, TxEip1559};
+use alloy_primitives::{Address, Signature, TxKind, U256, keccak256};
 use serde_json::json;
 use tempfile::TempDir;
-use warpline_testkit::harness::Process;
+use warpline_chain::new_genesis::{self, GAS_LIMIT, PRESENT_FORK};
+use warpline_engine::{Budget, EngineConfig};
+use warpline_node::{BlockAttributes, Chain, ChainOptions, ChainSource, Publish, encode_block};
+use warpline_storage::Database;
+use warpline_testkit::{Key, harness::Process};
 
 #[cfg(feature = "rpc")]
 use crate::replay_json;
@@ -21,6 +27,54 @@ use crate::{node::Node, stderr, stdout, warpline};
 /// The directory with a chain from Homestead to the second blob parameter fork.
 pub(crate) fn rpc_compat() -> PathBuf {
     warpline_testkit::shared_data("rpc-compat")
+}
+
+/// The number of the last block of [`generated`].
+pub(crate) const HEAD: u64 = 12;
+
+/// A directory with a small chain of the present fork, in `genesis.json` and `chain.rlp`.
+///
+/// The transactions carry 48 KiB that cannot be compressed, so that tests can fill a disk or a pipe.
+pub(crate) fn generated() -> TempDir {
+    warpline_testkit::set_deadline();
+    let (key, contract) = (Key::new(1), Address::repeat_byte(0xcc));
+    let mut alloc = new_genesis::contracts([]);
+    alloc.insert(key.address.to_string(), json!({ "balance": "0xffffffffffffffff" }));
+    // Stores the number of the block, and emits a log.
+    alloc.insert(contract.to_string(), json!({ "balance": "0x0", "code": "0x435f555f5fa0" }));
+    let config = new_genesis::config(1337, PRESENT_FORK);
+    let genesis = new_genesis::file(config, GAS_LIMIT, 7, alloc).to_string();
+    let first = ChainSource::Json(genesis.clone().into_bytes()).genesis_block().unwrap();
+    let (database, engine) = (Database::in_memory(&first).unwrap(), EngineConfig::with_threads(1));
+    let mut chain = Chain::in_database(database, engine, ChainOptions::default()).unwrap();
+    let call = |nonce: u64| {
+        let noise = (0..32).flat_map(|word| keccak256((32 * nonce + word).to_be_bytes()).0);
+        let transaction = TxEip1559 {
+            chain_id: 1337,
+            nonce,
+            gas_limit: 100_000,
+            max_fee_per_gas: 100,
+            max_priority_fee_per_gas: 2,
+            to: TxKind::Call(contract),
+            value: U256::ONE,
+            input: noise.collect::<Vec<_>>().into(),
+            ..TxEip1559::default()
+        };
+        key.sign(Signed::new_unhashed(transaction, Signature::test_signature()).into())
+    };
+    let mut blocks = Vec::new();
+    for parent in 0..HEAD {
+        let timestamp = 12 * (parent + 1);
+        let attributes = BlockAttributes { timestamp, gas_limit: GAS_LIMIT, ..Default::default() };
+        let calls = (0..4).map(|index| call(4 * parent + index)).collect();
+        let new = chain.build(attributes, calls, Budget::default(), Publish::Always).unwrap();
+        assert!(new.skipped.is_empty(), "{:?}", new.skipped);
+        blocks.extend(encode_block(&new.block));
+    }
+    let folder = TempDir::new().unwrap();
+    fs::write(folder.path().join("genesis.json"), genesis).unwrap();
+    fs::write(folder.path().join("chain.rlp"), blocks).unwrap();
+    folder
 }
 
 /// A directory with a database that contains only the genesis block.
@@ -132,10 +186,10 @@ fn an_error_in_the_configuration_names_the_file_and_the_key() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn damage_is_reported() {
-    let folder = rpc_compat();
-    let data = initialised(&folder);
+    let generated = generated();
+    let folder = generated.path();
+    let data = initialised(folder);
     run(data.path(), &["import", folder.join("chain.rlp").to_str().unwrap()]);
     let mut segments = fs::read_dir(data.path().join("warpline.db/blocks")).unwrap();
     let path = segments.next().unwrap().unwrap().path();
@@ -193,13 +247,13 @@ impl Dice {
 /// After each kill, `db check` finds no damage, and the import continues to the same final
 /// database. `WARPLINE_KILLS` sets the number of kills.
 #[test]
-#[ignore = "needs shared data"]
 fn an_import_survives_being_killed() {
-    let folder = rpc_compat();
+    let generated = generated();
+    let folder = generated.path();
     let file = folder.join("chain.rlp");
     let kills = std::env::var("WARPLINE_KILLS").ok().and_then(|kills| kills.parse().ok());
     let kills: u32 = kills.unwrap_or(8);
-    let whole = initialised(&folder);
+    let whole = initialised(folder);
     let start = Instant::now();
     run(whole.path(), &["import", file.to_str().unwrap()]);
     let takes = u64::try_from(start.elapsed().as_micros()).unwrap();
@@ -209,14 +263,15 @@ fn an_import_survives_being_killed() {
     let export: Vec<_> = ["db", "export"].into_iter().chain(tables.split_whitespace()).collect();
     let expected = run(whole.path(), &export);
     // Short imports write all blocks at once. With parts of the chain, some end in the middle.
-    let parts = ["18", "36", "54"].map(|last| {
-        let part = whole.path().join(last);
-        run(whole.path(), &["export", part.to_str().unwrap(), "--last", last]);
+    let parts = [HEAD / 3, 2 * HEAD / 3, HEAD].map(|last| {
+        let last = last.to_string();
+        let part = whole.path().join(&last);
+        run(whole.path(), &["export", part.to_str().unwrap(), "--last", &last]);
         part
     });
 
     let mut dice = Dice(1);
-    let mut data = initialised(&folder);
+    let mut data = initialised(folder);
     let (mut interrupted, mut resumed) = (0, 0);
     for kill in 0..kills {
         let part = &parts[usize::try_from(dice.below(3)).unwrap()];
@@ -231,13 +286,13 @@ fn an_import_survives_being_killed() {
         let checked = run(data.path(), &["db", "check"]);
         assert!(checked.contains("no damage"), "kill {kill}: {checked}");
         let stats = run(data.path(), &["db", "stats"]);
-        let at = |number: u32| stats.contains(&format!("blocks 0 to {number},"));
-        interrupted += u32::from((1..54).any(at));
-        if at(54) || kill + 1 == kills {
+        let at = |number: u64| stats.contains(&format!("blocks 0 to {number},"));
+        interrupted += u32::from((1..HEAD).any(at));
+        if at(HEAD) || kill + 1 == kills {
             let last = run(data.path(), &["import", file.to_str().unwrap()]);
-            resumed += u32::from(!last.contains(" 54 blocks imported"));
+            resumed += u32::from(!last.contains(&format!(" {HEAD} blocks imported")));
             assert!(run(data.path(), &export) == expected, "kill {kill}");
-            data = initialised(&folder);
+            data = initialised(folder);
         }
     }
     println!("{kills} kills, {interrupted} in the middle of the chain, {resumed} imports resumed");
@@ -245,9 +300,9 @@ fn an_import_survives_being_killed() {
 
 #[test]
 #[cfg(unix)]
-#[ignore = "needs shared data"]
 fn a_node_imports_serves_and_stops_at_sigterm() {
-    let folder = rpc_compat();
+    let generated = generated();
+    let folder = generated.path();
     let data = tempfile::tempdir().unwrap();
     let (genesis, chain) = (folder.join("genesis.json"), folder.join("chain.rlp"));
     let config = data.path().join("node.toml");
@@ -256,7 +311,7 @@ fn a_node_imports_serves_and_stops_at_sigterm() {
     let files = ["--chain", genesis.to_str().unwrap(), "--import", chain.to_str().unwrap()];
     let mut node = Node::start(data.path(), &[&files[..], &["--config", config]].concat());
     warpline_testkit::wait_for("the end of the import", || {
-        (node.call("eth_blockNumber", &json!([]))["result"] == "0x36").then_some(())
+        (node.call("eth_blockNumber", &json!([]))["result"] == format!("{HEAD:#x}")).then_some(())
     });
     let block = node.call("debug_getRawHeader", &json!(["0x1"]));
     assert!(block["result"].is_string(), "{block}");
@@ -283,16 +338,14 @@ fn a_node_imports_serves_and_stops_at_sigterm() {
     node.child.stderr.take().unwrap().read_to_string(&mut logs).unwrap();
     assert!(logs.contains("stopped"), "{logs}");
     let checked = run(data.path(), &["db", "check"]);
-    assert!(checked.contains("no damage: 55 blocks"), "{checked}");
+    assert!(checked.contains(&format!("no damage: {} blocks", HEAD + 1)), "{checked}");
 }
 
 /// The node does not wait for the rest of an incomplete block.
 #[test]
 #[cfg(unix)]
-#[ignore = "needs shared data"]
 fn a_node_with_an_incomplete_block_stops_at_sigterm() {
-    let folder = rpc_compat();
-    let data = initialised(&folder);
+    let data = initialised(generated().path());
     let mut node = Node::start(data.path(), &["--import", "-"]);
     let begun = [0xfa, 0x10, 0, 0, 0];
     node.child.stdin.as_mut().unwrap().write_all(&begun).unwrap();
@@ -303,10 +356,8 @@ fn a_node_with_an_incomplete_block_stops_at_sigterm() {
 
 #[test]
 #[cfg(unix)]
-#[ignore = "needs shared data"]
 fn a_second_signal_stops_a_node_at_once() {
-    let folder = rpc_compat();
-    let data = initialised(&folder);
+    let data = initialised(generated().path());
     let mut node = Node::start(data.path(), &[]);
     // After the first signal, the server waits for the rest of this incomplete request.
     let mut client = TcpStream::connect(&node.http).unwrap();

@@ -3,7 +3,7 @@
 use std::{fs, io::Write as _, path::Path};
 
 use crate::{
-    chain::{initialised, rpc_compat, run},
+    chain::{generated, initialised, rpc_compat, run},
     output::limited,
     replay_json, stderr, stdout, warpline,
 };
@@ -12,19 +12,19 @@ use crate::{
 /// blocks are on disk.
 #[test]
 #[cfg(unix)]
-#[ignore = "needs shared data"]
 fn an_import_stopped_by_a_signal_keeps_complete_blocks() {
     use std::process::{Command, Stdio};
 
     use warpline_testkit::harness::Process;
 
-    let folder = rpc_compat();
+    let generated = generated();
+    let folder = generated.path();
     let chain = fs::read(folder.join("chain.rlp")).unwrap();
     // More than fits into a pipe: when the write returns, the import is running and handles
     // signals.
     let twice = [&chain[..], &chain].concat();
     for (signal, code, cut) in [("INT", 130, 1), ("TERM", 143, 0)] {
-        let data = initialised(&folder);
+        let data = initialised(folder);
         let mut child = Process::spawn(
             Command::new(crate::program())
                 .args(["import", "-", "--datadir"])
@@ -49,13 +49,13 @@ fn an_import_stopped_by_a_signal_keeps_complete_blocks() {
 
 #[test]
 #[cfg(unix)]
-#[ignore = "needs shared data"]
 fn blocks_lost_to_a_full_disk_are_not_reported_as_imported() {
-    let folder = rpc_compat();
+    let generated = generated();
+    let folder = generated.path();
     let file = folder.join("chain.rlp");
-    let data = initialised(&folder);
+    let data = initialised(folder);
     let arguments = ["import", file.to_str().unwrap(), "--datadir", "."];
-    // 32 KiB, more than the genesis block takes.
+    // 32 KiB, more than the genesis block takes and less than the other blocks.
     let assert = limited(64, &arguments, data.path()).code(2);
     let (said, complaint) = (stdout(&assert), stderr(&assert));
     assert!(!said.contains("imported"), "{said}");
@@ -95,10 +95,10 @@ fn captures_of_imported_blocks_can_be_replayed() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn an_unknown_parent_is_explained() {
-    let folder = rpc_compat();
-    let whole = initialised(&folder);
+    let generated = generated();
+    let folder = generated.path();
+    let whole = initialised(folder);
     run(whole.path(), &["import", folder.join("chain.rlp").to_str().unwrap()]);
     let other = tempfile::tempdir().unwrap();
     let genesis = other.path().join("genesis.json");
@@ -106,7 +106,7 @@ fn an_unknown_parent_is_explained() {
     let mut command = warpline();
     command.arg("init").arg("--chain").arg(&genesis).arg("--datadir").arg(other.path());
     command.assert().success();
-    let this = initialised(&folder);
+    let this = initialised(folder);
     let file = this.path().join("part.rlp");
     let file = file.to_str().unwrap();
     let import = |data: &Path| {

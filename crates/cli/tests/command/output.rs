@@ -6,17 +6,18 @@ use assert_cmd::assert::Assert;
 use tempfile::TempDir;
 
 use crate::{
-    chain::{initialised, rpc_compat, run},
+    chain::{HEAD, generated, initialised, run},
     inputs,
     sample::Sample,
     stderr, stdout, surface, warpline,
 };
 
 /// A directory with a database in `data` and a block in `block.json`.
-fn folder(chain: &Path) -> TempDir {
+fn folder() -> TempDir {
+    let chain = generated();
     let folder = inputs::folder(&[("block.json", &Sample::of_mainnet().snapshot())]);
-    let data = initialised(chain);
-    run(data.path(), &["import", chain.join("chain.rlp").to_str().unwrap()]);
+    let data = initialised(chain.path());
+    run(data.path(), &["import", chain.path().join("chain.rlp").to_str().unwrap()]);
     fs::rename(data.path(), folder.path().join("data")).unwrap();
     folder
 }
@@ -43,10 +44,8 @@ fn names(folder: &Path) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn an_input_is_not_overwritten() {
-    let chain = rpc_compat();
-    let folder = folder(&chain);
+    let folder = folder();
     let (database, block) = ("data/warpline.redb", "block.json");
     let mut table = Vec::new();
     for writer in WRITERS {
@@ -72,16 +71,14 @@ fn an_input_is_not_overwritten() {
         assert_eq!(length(), before, "{writer:?} {target}");
     }
     let checked = run(&folder.path().join("data"), &["db", "check"]);
-    assert!(checked.contains("no damage: 55 blocks"), "{checked}");
+    assert!(checked.contains(&format!("no damage: {} blocks", HEAD + 1)), "{checked}");
 }
 
 #[test]
 #[cfg(unix)]
-#[ignore = "needs shared data"]
 fn an_output_file_is_complete_and_has_the_usual_permissions() {
     use std::os::unix::fs::PermissionsExt as _;
-    let chain = rpc_compat();
-    let folder = folder(&chain);
+    let folder = folder();
     let path = |name: &str| folder.path().join(name);
     let mode = |name: &str| fs::metadata(path(name)).unwrap().permissions().mode() & 0o777;
     fs::write(path("usual"), "").unwrap();
@@ -104,10 +101,8 @@ fn an_output_file_is_complete_and_has_the_usual_permissions() {
 
 #[test]
 #[cfg(unix)]
-#[ignore = "needs shared data"]
 fn an_older_file_survives_a_full_disk() {
-    let chain = rpc_compat();
-    let folder = folder(&chain);
+    let folder = folder();
     fs::write(folder.path().join("older"), "older").unwrap();
     let before = names(folder.path());
     for writer in WRITERS {
@@ -145,10 +140,8 @@ fn an_older_file_survives_if_nothing_is_traced() {
 
 #[test]
 #[cfg(unix)]
-#[ignore = "needs shared data"]
 fn pipes_and_devices_are_written_to_directly() {
-    let chain = rpc_compat();
-    let folder = folder(&chain);
+    let folder = folder();
     let path = |name: &str| folder.path().join(name);
     for writer in WRITERS {
         write(&folder, writer, "expected").success();
@@ -173,14 +166,12 @@ fn pipes_and_devices_are_written_to_directly() {
         fs::remove_file(fifo).unwrap();
     }
     let said = stdout(&write(&folder, &["export", "--datadir", "data"], "new.rlp").success());
-    assert!(said.contains("54 blocks exported to new.rlp"), "{said}");
+    assert!(said.contains(&format!("{HEAD} blocks exported to new.rlp")), "{said}");
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn a_closed_pipe_is_no_error_for_an_export() {
-    let chain = rpc_compat();
-    let folder = folder(&chain);
+    let folder = folder();
     let data = folder.path().join("data");
     let data = ["--datadir", data.to_str().unwrap()];
     let mut commands = vec![vec!["export", "-"], vec!["db", "export"]];

@@ -9,7 +9,7 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    chain::{initialised, rpc_compat, run},
+    chain::{HEAD, generated, initialised, run},
     node::{Node, page},
 };
 
@@ -75,15 +75,16 @@ fn check_dashboard(dashboard: &Value, defined: &BTreeSet<String>) {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn a_node_serves_its_metrics_and_health() {
-    let folder = rpc_compat();
-    let data = initialised(&folder);
+    let generated = generated();
+    let folder = generated.path();
+    let data = initialised(folder);
     run(data.path(), &["import", folder.join("chain.rlp").to_str().unwrap()]);
     let mut node = Node::start(data.path(), &["--metrics", "127.0.0.1:0"]);
     let address = node.announced("metrics: http://");
     assert_eq!(page(&address, "/health"), "ok\n");
-    assert_eq!(page(&address, "/ready"), "ready: head 54\n");
+    assert_eq!(page(&address, "/ready"), format!("ready: head {HEAD}\n"));
     let metrics = page(&address, "/metrics");
-    assert!(metrics.lines().any(|line| line == "warpline_head_block 54"), "{metrics}");
+    let head = format!("warpline_head_block {HEAD}");
+    assert!(metrics.lines().any(|line| line == head), "{metrics}");
 }
