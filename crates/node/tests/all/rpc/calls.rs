@@ -6,7 +6,7 @@ use warpline_testkit::harness::Http;
 
 use super::{
     chain::Served,
-    node::{Node, config, conformance, fresh},
+    node::{Node, config, fresh, generated},
 };
 
 const SENDER: &str = "0x00000000000000000000000000000000000000a1";
@@ -138,9 +138,8 @@ fn simulated_blocks_have_withdrawals() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn simulated_blobs_need_no_fee_without_validation() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     let blob = format!("0x01{}", "00".repeat(31));
     let call = json!({ "from": POOR, "to": CONTRACT, "blobVersionedHashes": [blob] });
@@ -155,9 +154,8 @@ fn simulated_blobs_need_no_fee_without_validation() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn calls_see_only_the_hashes_of_ancestors() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     let hash = http.result("eth_getBlockByNumber", r#"["0x5"]"#)["hash"].take();
     let hash_of_5 = "0x60054060005260206000f3";
@@ -177,9 +175,8 @@ fn calls_see_only_the_hashes_of_ancestors() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn calls_accept_all_forms_of_block_ids() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     let block = http.result("eth_getBlockByNumber", r#"["0x7"]"#);
     let code = "0x4360005260206000f3";
@@ -294,9 +291,8 @@ fn the_number_of_simulated_blocks_is_limited() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn a_failing_system_contract_is_not_an_internal_error() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     let withdrawals = "0x00000961ef480eb55e80d19ad83579a64c007002";
     let invalid = json!([{ "blockStateCalls": [{

@@ -2,19 +2,30 @@
 
 use std::{fs, path::Path, sync::Arc};
 
-use alloy_consensus::BlockHeader as _;
-use alloy_primitives::Bloom;
-use warpline_chain::{ChainConfig, EthereumHardforks as _, Genesis};
-use warpline_engine::{Engine, EngineConfig, Ethereum, ExecuteOptions, Strategy};
+use alloy_consensus::{BlockHeader as _, Signed, TxEip1559, TxEip2930, TxLegacy};
+use alloy_primitives::{Bloom, Signature, TxKind, U256, bytes};
+use serde_json::json;
+use warpline_chain::{
+    ChainConfig, EthereumHardforks as _, Genesis,
+    new_genesis::{self, GAS_LIMIT, PRESENT_FORK},
+};
+use warpline_engine::{Budget, Engine, EngineConfig, Ethereum, ExecuteOptions, Strategy};
 use warpline_node::{
-    Chain, ChainOptions, ChainReader, IncomingBlock, Sequencer, SequencerConfig,
+    BlockAttributes, Chain, ChainOptions, ChainReader, IncomingBlock, Publish, Sequencer,
+    SequencerConfig,
     event::{self, EventSender},
 };
-use warpline_primitives::{CommitObserver, Receipt, RecoveredBlock};
+use warpline_primitives::{CommitObserver, Receipt, RecoveredBlock, Transaction};
 use warpline_replay::{ChainFile, TransactionRoots, decode_block, pre_byzantium_receipts};
 use warpline_storage::{Database, Durability, ExecutedBlock, GenesisBlock};
+use warpline_testkit::Key;
 
 use crate::disk::Disk;
+
+/// The number of the last block of [`Served::generated`].
+pub(crate) const HEAD: u64 = 24;
+/// A contract of [`Served::generated`]. It stores the number of the block, and emits a log.
+pub(crate) const PAYEE: &str = "0x00000000000000000000000000000000000000dd";
 
 /// A chain, and everything that a node needs to serve it.
 pub(crate) struct Served {
@@ -52,6 +63,66 @@ impl Served {
         let vm = Ethereum::new(Arc::clone(chain.rules_at_genesis()));
         let engine = Engine::new(vm, EngineConfig::with_threads(1)).unwrap();
         Self { reader, chain, engine, events: event::channel(64), sequencer: None }
+    }
+
+    /// Builds a small chain of the present fork, and starts a sequencer.
+    ///
+    /// Each block has four transactions with one log each. Three of them pay one wei to [`PAYEE`].
+    pub(crate) fn generated() -> Self {
+        let (key, code) = (Key::new(1), bytes!("435f555f5fa0"));
+        let mut alloc = new_genesis::contracts([]);
+        alloc.insert(key.address.to_string(), json!({ "balance": "0xffffffffffffffff" }));
+        alloc.insert(PAYEE.to_owned(), json!({ "balance": "0x0", "code": code }));
+        let config = new_genesis::config(1337, PRESENT_FORK);
+        let genesis = new_genesis::file(config, GAS_LIMIT, 7, alloc).to_string();
+        let served = Self::new(genesis.as_bytes());
+        let mut chain = served.open();
+        let (to, value) = (TxKind::Call(PAYEE.parse().unwrap()), U256::ONE);
+        let (chain_id, gas_limit, gas_price) = (1337, 100_000, 100);
+        let signature = Signature::test_signature();
+        for parent in 0..HEAD {
+            let nonce = 4 * parent;
+            let legacy = TxLegacy { nonce, gas_price, gas_limit, to, value, ..Default::default() };
+            let creation = TxLegacy {
+                chain_id: Some(chain_id),
+                nonce: nonce + 1,
+                to: TxKind::Create,
+                input: code.clone(),
+                ..legacy
+            };
+            let eip2930 = TxEip2930 {
+                chain_id,
+                nonce: nonce + 2,
+                gas_price,
+                gas_limit,
+                to,
+                value,
+                ..Default::default()
+            };
+            let eip1559 = TxEip1559 {
+                chain_id,
+                nonce: nonce + 3,
+                max_fee_per_gas: gas_price,
+                max_priority_fee_per_gas: 2,
+                gas_limit,
+                to,
+                value,
+                ..Default::default()
+            };
+            let transactions: [Transaction; 4] = [
+                Signed::new_unhashed(legacy, signature).into(),
+                Signed::new_unhashed(creation, signature).into(),
+                Signed::new_unhashed(eip2930, signature).into(),
+                Signed::new_unhashed(eip1559, signature).into(),
+            ];
+            let signed = transactions.into_iter().map(|it| key.sign(it)).collect();
+            let timestamp = 12 * (parent + 1);
+            let attributes =
+                BlockAttributes { timestamp, gas_limit: GAS_LIMIT, ..Default::default() };
+            let new = chain.build(attributes, signed, Budget::default(), Publish::Always).unwrap();
+            assert!(new.skipped.is_empty(), "{:?}", new.skipped);
+        }
+        served.sequenced(chain, SequencerConfig::default())
     }
 
     /// Imports the chain of the conformance tests.

@@ -82,6 +82,13 @@ pub(crate) fn conformance() -> &'static Node {
     NODE.get_or_init(|| Node::start(Served::conformance(&folder), &config()))
 }
 
+/// Returns the node with the chain of [`Served::generated`], which several tests share.
+pub(crate) fn generated() -> &'static Node {
+    static NODE: OnceLock<Node> = OnceLock::new();
+    warpline_testkit::set_deadline();
+    NODE.get_or_init(|| Node::start(Served::generated(), &config()))
+}
+
 /// Creates a chain with all forks up to Shanghai, a rich account and some contracts, for tests that
 /// add blocks.
 pub(crate) fn fresh() -> Served {

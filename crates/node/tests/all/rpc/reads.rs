@@ -4,32 +4,31 @@ use serde_json::{Value, json};
 use warpline_node::Finality;
 use warpline_testkit::harness::Http;
 
-use super::node::{Node, config, conformance, fresh};
-
-/// An account whose balance grows over the chain of the conformance tests.
-const PAYEE: &str = "0x7dcd17433742f4c0ca53122ab541d0ba67fc27df";
+use super::{
+    chain::{HEAD, PAYEE, Served},
+    node::{Node, config, conformance, fresh, generated},
+};
 
 #[test]
-#[ignore = "needs shared data"]
 fn the_state_after_any_block_can_be_read() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     let balance = |http: &mut Http, block: &str| {
         let balance = http.result("eth_getBalance", &format!(r#"["{PAYEE}",{block}]"#));
         u64::from_str_radix(&balance.as_str().unwrap()[2..], 16).unwrap()
     };
     let balances: Vec<_> =
-        (0..=54).map(|number| balance(&mut http, &format!("\"{number:#x}\""))).collect();
-    assert!(balances.is_sorted());
-    assert_eq!((balances[0], balances[54]), (0, 0x76));
+        (0..=HEAD).map(|number| balance(&mut http, &format!("\"{number:#x}\""))).collect();
+    assert_eq!(balances, (0..=HEAD).map(|number| 3 * number).collect::<Vec<_>>());
+    let head = balances.len() - 1;
     for (block, number) in [
         (r#""earliest""#, 0),
-        (r#""latest""#, 54),
-        (r#""pending""#, 54),
-        (r#""safe""#, 54),
-        (r#""finalized""#, 54),
+        (r#""latest""#, head),
+        (r#""pending""#, head),
+        (r#""safe""#, head),
+        (r#""finalized""#, head),
         (r#"{"blockNumber":"0x14"}"#, 20),
-        ("null", 54),
+        ("null", head),
     ] {
         assert_eq!(balance(&mut http, block), balances[number], "{block}");
     }
@@ -53,11 +52,10 @@ fn the_owner_of_the_chain_says_which_blocks_are_final() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn proofs_match_the_state_root_of_their_block() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
-    for number in [0, 1, 20, 53, 54] {
+    for number in [0, 1, 20, HEAD - 1, HEAD] {
         let block = http.result("eth_getBlockByNumber", &format!(r#"["{number:#x}"]"#));
         let params = format!(r#"["{PAYEE}",["0x0","0x{}"],"{number:#x}"]"#, "0".repeat(64));
         let proof = http.result("eth_getProof", &params);
@@ -72,40 +70,39 @@ fn proofs_match_the_state_root_of_their_block() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn missing_objects_are_null_or_an_error() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     let hash = format!("\"0x{}\"", "11".repeat(32));
-    assert_eq!(http.error("eth_getBalance", &format!(r#"["{PAYEE}","0x37"]"#)), -32000);
+    let next = format!("\"{:#x}\"", HEAD + 1);
+    assert_eq!(http.error("eth_getBalance", &format!(r#"["{PAYEE}",{next}]"#)), -32000);
     assert_eq!(http.error("eth_getBalance", &format!(r#"["{PAYEE}",{hash}]"#)), -32000);
     assert_eq!(http.error("eth_getLogs", &format!(r#"[{{"blockHash":{hash}}}]"#)), -32000);
-    assert_eq!(http.error("debug_getRawBlock", r#"["0x37"]"#), -32000);
+    assert_eq!(http.error("debug_getRawBlock", &format!("[{next}]")), -32000);
     assert_eq!(http.error("eth_getBlockAccessList", r#"["0x1"]"#), -32001);
     for (method, params) in [
-        ("eth_getBlockByNumber", r#"["0x37",false]"#.to_owned()),
+        ("eth_getBlockByNumber", format!("[{next},false]")),
         ("eth_getBlockByHash", format!("[{hash},false]")),
-        ("eth_getHeaderByNumber", r#"["0x37"]"#.to_owned()),
-        ("eth_getHeaderAndWithdrawals", r#"["0x37"]"#.to_owned()),
+        ("eth_getHeaderByNumber", format!("[{next}]")),
+        ("eth_getHeaderAndWithdrawals", format!("[{next}]")),
         ("eth_getBlockTransactionCountByHash", format!("[{hash}]")),
-        ("eth_getUncleCountByBlockNumber", r#"["0x37"]"#.to_owned()),
+        ("eth_getUncleCountByBlockNumber", format!("[{next}]")),
         ("eth_getUncleByBlockNumberAndIndex", r#"["0x1","0x0"]"#.to_owned()),
         ("eth_getTransactionByBlockNumberAndIndex", r#"["0x1","0x4"]"#.to_owned()),
         ("eth_getRawTransactionByHash", format!("[{hash}]")),
-        ("eth_getBlockReceipts", r#"["0x37"]"#.to_owned()),
-        ("eth_getBlockAccessList", r#"["0x37"]"#.to_owned()),
+        ("eth_getBlockReceipts", format!("[{next}]")),
+        ("eth_getBlockAccessList", format!("[{next}]")),
     ] {
         assert_eq!(http.result(method, &params), Value::Null, "{method}");
     }
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn a_header_equals_its_block_without_the_body() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
-    let mut block = http.result("eth_getBlockByNumber", r#"["0x2d"]"#);
-    let header = http.result("eth_getHeaderByNumber", r#"["0x2d"]"#);
+    let mut block = http.result("eth_getBlockByNumber", r#"["0x14"]"#);
+    let header = http.result("eth_getHeaderByNumber", r#"["0x14"]"#);
     assert_eq!(http.result("eth_getHeaderByHash", &json!([block["hash"]]).to_string()), header);
     for member in ["transactions", "uncles", "withdrawals", "size"] {
         assert!(block.as_object_mut().unwrap().remove(member).is_some(), "{member}");
@@ -114,9 +111,8 @@ fn a_header_equals_its_block_without_the_body() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn all_methods_return_the_same_transaction() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     let block = http.result("eth_getBlockByNumber", r#"["0x1",true]"#);
     for (index, transaction) in block["transactions"].as_array().unwrap().iter().enumerate() {
@@ -138,14 +134,13 @@ fn all_methods_return_the_same_transaction() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn params_may_be_null_but_not_invalid_or_too_many() {
-    let node = conformance();
+    let node = generated();
     let (mut http, mut ws) = (node.http(), node.ws());
     let without = r#"{"jsonrpc":"2.0","id":1,"method":"eth_chainId"}"#;
     let null = r#"{"jsonrpc":"2.0","id":1,"method":"eth_chainId","params": null }"#;
     for request in [without, null] {
-        let expected = json!({"jsonrpc": "2.0", "id": 1, "result": "0xc72dd9d5e883e"});
+        let expected = json!({"jsonrpc": "2.0", "id": 1, "result": "0x539"});
         assert_eq!(http.post(request).json(), expected);
         ws.send(request);
         assert_eq!(ws.receive(), expected);
@@ -163,9 +158,8 @@ fn params_may_be_null_but_not_invalid_or_too_many() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn unknown_methods_are_not_found() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     for method in ["eth_nonsense", "personal_sign", "", "eth_subscribe", "debug_traceCallMany"] {
         assert_eq!(http.error(method, "[]"), -32601, "{method}");
@@ -187,9 +181,8 @@ fn only_configured_namespaces_are_offered() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn the_node_describes_itself() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     assert_eq!(http.result("web3_clientVersion", "[]"), "warpline/test");
     let empty = "0xc5d2460186f7233c927e7db2dcc703c0e500b653ca82273b7bfad8045d85a470";
@@ -225,12 +218,10 @@ fn the_fee_history_covers_the_chain() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn log_queries_are_limited() {
-    let folder = warpline_testkit::shared_data("rpc-compat");
     let mut config = config();
     (config.rpc.max_logs_per_response, config.rpc.max_blocks_per_filter) = (70, 20);
-    let node = Node::start(super::chain::Served::conformance(&folder), &config);
+    let node = Node::start(Served::generated(), &config);
     let mut http = node.http();
     let range =
         |from: u64, to: u64| format!(r#"[{{"fromBlock":"{from:#x}","toBlock":"{to:#x}"}}]"#);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use warpline_primitives::Transaction;
 use warpline_testkit::harness::Http;
 
-use super::node::{Node, config, conformance, fresh};
+use super::node::{Node, config, conformance, fresh, generated};
 
 const CONTRACT: &str = "0x00000000000000000000000000000000000000cc";
 
@@ -95,9 +95,8 @@ fn all_methods_return_the_same_traces() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn a_call_can_be_traced_before_any_transaction() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     let number = (1..).find_map(|number| {
         let params = json!([format!("{number:#x}")]).to_string();
@@ -158,9 +157,8 @@ fn traced_calls_accept_overrides() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn flat_traces_contain_block_and_transaction() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     let tracing = json!({ "tracer": "flatCallTracer" });
     let block = http.result("eth_getBlockByNumber", r#"["0x1"]"#);
@@ -178,9 +176,8 @@ fn flat_traces_contain_block_and_transaction() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn invalid_traces_are_refused() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     let there_are = "there are callTracer, prestateTracer, 4byteTracer, flatCallTracer, erc7562Tracer, muxTracer and noopTracer";
     let hash = http.result("eth_getBlockByNumber", r#"["0x1"]"#)["transactions"][0].take();
@@ -235,9 +232,8 @@ fn invalid_traces_are_refused() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn tracing_has_a_time_limit() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     let hash = http.result("eth_getBlockByNumber", r#"["0x1"]"#)["transactions"][0].take();
     for (timeout, code) in [("0s", -32002), ("1ns", -32002), ("a while", -32602)] {

@@ -14,7 +14,7 @@ use warpline_testkit::{Key, harness::Http};
 
 use super::{
     chain::Served,
-    node::{Node, config, conformance},
+    node::{Node, config, conformance, generated},
 };
 
 /// Returns the input for the execution of block `number`, from the node's responses only.
@@ -74,9 +74,8 @@ fn a_witness_suffices_for_each_block() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn witnesses_are_available_by_number_and_hash() {
-    let node = conformance();
+    let node = generated();
     let mut http = node.http();
     let hash = http.result("eth_getBlockByNumber", r#"["0x2"]"#)["hash"].take();
     let by_number = http.result("debug_executionWitness", r#"["0x2"]"#);
