@@ -2,6 +2,8 @@
 
 mod falsified;
 
+use std::path::PathBuf;
+
 use alloy_eip7928::{AccountChanges, BlockAccessList};
 use alloy_primitives::{Address, U256};
 use warpline_engine::{
@@ -76,15 +78,25 @@ fn engine(input: &BlockInput) -> Engine {
 }
 
 fn samples(folder: &str) -> impl Iterator<Item = Sample> {
-    Captures::open([common::shared_data(folder)]).map(|captured| match captured.unwrap() {
+    read(common::shared_data(folder))
+}
+
+fn read(path: PathBuf) -> impl Iterator<Item = Sample> {
+    Captures::open([path]).map(|captured| match captured.unwrap() {
         Captured::Block(origin, capture) => Sample::new(*capture, origin),
         other => panic!("not a block: {other:?}"),
     })
 }
 
-/// A real block with witness and hundreds of transactions.
+/// One of the real blocks that are part of the program.
+fn embedded(number: u64) -> Sample {
+    let file = format!("{}/../replay-command/blocks/{number}.capture", env!("CARGO_MANIFEST_DIR"));
+    read(file.into()).next().unwrap()
+}
+
+/// A real block with 177 transactions, none of which uses a tenth of its gas.
 fn one() -> Sample {
-    samples("blocks/mainnet/witness").find(|sample| sample.output.receipts.len() > 100).unwrap()
+    embedded(12_522_062)
 }
 
 #[test]
@@ -139,14 +151,11 @@ fn each_part_needs_only_a_part_of_the_state() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn parts_that_do_not_belong_together_are_refused() {
     let sample = one();
     let parts = sample.parts(4);
     let [first, second, third, fourth] = &parts[..] else { panic!("{} parts", parts.len()) };
-    let other =
-        samples("blocks/mainnet/witness").find(|it| it.input.number() != sample.input.number());
-    let foreign = other.unwrap().parts(1).remove(0);
+    let foreign = embedded(25_134_887).parts(1).remove(0);
     let table = [
         (vec![], "expected a part that begins with transaction 0, found no more parts"),
         (vec![first, second, fourth], "found one that begins with"),
@@ -166,7 +175,6 @@ fn parts_that_do_not_belong_together_are_refused() {
 }
 
 #[test]
-#[ignore = "needs shared data"]
 fn parts_of_another_access_list_are_refused() {
     let sample = one();
     let longer = {
