@@ -10,8 +10,7 @@
 //! An invalid block changes nothing. Readers see the chain before or after a block, never in
 //! between. The database gets new blocks later, many at a time: see [`writer`].
 //!
-//! A chain with a peg is a Bitcoin sidechain. It never reverts an anchored block, which is one to which a transaction
-//! of the peg's multisig commits.
+//! A chain with a [peg](crate::peg::Guard) never reverts an anchored block.
 
 mod arrival;
 mod background;

@@ -1,8 +1,8 @@
 //! Whether a node can serve clients: the source of `/ready` and `eth_syncing`.
 //!
-//! Each component raises and clears its own [`Concern`], a failed readiness check, so no component hides the fault
-//! of another. A concern becomes active at its deadline. Readers compare that deadline with the clock, so a
-//! component that hangs need not report anything.
+//! Each component raises and clears its own [`Concern`], so no component hides the fault of another. A concern becomes
+//! active at its deadline. Readers compare that deadline with the clock, so a component that hangs need not report
+//! anything.
 
 use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 
@@ -68,7 +68,7 @@ pub enum Condition {
     Unfit(String),
 }
 
-/// An independent reason why a node is not ready.
+/// An independent reason why a node is not ready. An active one makes `/ready` fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Concern {

@@ -4,17 +4,11 @@
 //! [`Chain`](crate::Chain) then asks a [`Guard`] before it imports, reverts or builds any block. A
 //! sequencer first [catches up](catch_up) with its peers.
 //!
-//! - A *credit* mints the coins of a peg-in. Blocks carry credits as EIP-4895 withdrawals.
-//! - A block *names* the bitcoin block up to which it has credited, in `parent_beacon_block_root`.
-//! - A *sweep* is a bitcoin transaction of the operators' multisig. Its *anchor* commits to a
-//!   block.
-//! - An *acceptance* is the operators' decision on the chain to pay peg-outs.
-//! - The *description* is the file `peg.toml`.
+//! Blocks carry [credits](warpline_chain::Credits) as EIP-4895 withdrawals. A block *names* the
+//! bitcoin block up to which it has credited, in `parent_beacon_block_root`. `GLOSSARY.md` has the
+//! other terms of a sidechain.
 //!
 //! This module uses no file, socket or clock, so a simulation can run it over a chain in memory.
-//!
-//! The operators are the signers of the multisig that holds the pegged bitcoin. `peg.toml` is the configuration that
-//! they share with all nodes.
 
 mod forced;
 mod guard;

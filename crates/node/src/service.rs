@@ -1,7 +1,4 @@
 //! Runs a node: the servers, and the import of chain files, until it is told to stop.
-//!
-//! A chain with a peg is a Bitcoin sidechain, whose credits are the withdrawals that mint the coins of peg-ins. A
-//! `Concern` is a reason why `/ready` fails.
 
 mod late_blocks;
 mod peg;

@@ -7,8 +7,7 @@
 //!                                           └─▶ state root ─▶ accounts ─▶ slots and codes
 //! ```
 //!
-//! The trusted hash comes from the node's operator, or on a sidechain from an anchor: a commitment to the block in a
-//! bitcoin transaction of the peg's multisig.
+//! The trusted hash comes from the node's operator, or on a sidechain from an anchor.
 
 mod error;
 mod file;

@@ -3,8 +3,8 @@
 //! The engine executes a block while it chooses its transactions. So a new block becomes part of
 //! the chain without a second execution.
 //!
-//! To seal a block is to complete its header after the execution. On a Bitcoin sidechain (a chain with a peg), a block
-//! starts with the forced withdrawals: peg-out transactions that users have published on Bitcoin.
+//! To seal a block is to complete its header after the execution. On a Bitcoin sidechain, a block starts with the
+//! [forced withdrawals](warpline_chain::Forced).
 
 use std::sync::Arc;
 

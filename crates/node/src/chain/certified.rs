@@ -1,10 +1,9 @@
 //! Stores the quorum certificates of a sidechain's operators, and publishes the block that they
 //! finalize (`docs/design/finality.md#the-protocol`).
 //!
-//! The operators are the signers of the multisig of the two-way peg, and `peg.toml` is their shared configuration. The
-//! peg's state in the database also has the certificates and the final block. But writing that state waits until all
-//! earlier blocks are committed, which would stall a busy chain at each certificate. So the newest certificates go to
-//! the file `certificates` beside the database.
+//! The peg's state in the database also has the certificates and the final block. But writing that state waits until
+//! all earlier blocks are committed, which would stall a busy chain at each certificate. So the newest certificates go
+//! to the file `certificates` beside the database.
 
 use std::{io::Write as _, path::PathBuf, sync::Arc};
 

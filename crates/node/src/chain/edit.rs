@@ -1,5 +1,4 @@
-//! Edits, which are changes of the state without a transaction, and snapshots. Only development
-//! nodes need them.
+//! Applies [edits](Edit), and takes snapshots. Only development nodes need them.
 //!
 //! Readers see an edit at once, in the state after the head. The next block contains it:
 //!
@@ -18,7 +17,8 @@ use warpline_storage::{StorageError, StoredHeader};
 use super::{Chain, branch::Branch, layers::Layers, tree::BlockTree};
 use crate::peg::Refusal;
 
-/// A change of an account.
+/// A change of an account without a transaction, such as `anvil_setBalance`. It applies on top of
+/// the head, and the next block contains it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Edit {
     /// Sets the balance in wei.

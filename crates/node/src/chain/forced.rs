@@ -1,8 +1,7 @@
-//! Enforces forced withdrawals (`docs/design/peg.md#forced-withdrawals`) in the blocks that a chain imports and builds. These are
-//! transactions that users publish on Bitcoin, and that the sequencer must include by a deadline.
+//! Enforces forced withdrawals (`docs/design/peg.md#forced-withdrawals`) in the blocks that a chain imports and builds.
 //!
-//! A deadline is a bitcoin block. Each sidechain block refers to the bitcoin block `up_to`, up to which it has minted
-//! (credited) peg-ins. That reference must not reach the deadline of a withdrawal that could still execute.
+//! A block must not name a bitcoin block that reaches the [deadline](warpline_chain::Forced::deadline) of a withdrawal
+//! that could still execute.
 
 use alloy_consensus::{Header, Transaction as _, transaction::Recovered};
 use alloy_primitives::B256;

@@ -1,8 +1,6 @@
 //! Metrics of the import: blocks, work and time.
 //!
-//! The `PEG_` metrics describe the two-way peg of a Bitcoin sidechain. An anchor is a commitment to a block in a
-//! bitcoin transaction, a credit mints the coins of a peg-in, and an acceptance is the multisig signers' on-chain
-//! decision to pay peg-outs.
+//! The `PEG_` metrics describe the two-way peg of a Bitcoin sidechain.
 
 use std::time::Instant;
 

@@ -1,9 +1,6 @@
 //! Checks each change of a sidechain with the peg's [`Guard`], and persists the guard's [`Record`].
 //!
-//! The guard has the consensus rules of the two-way peg with Bitcoin, and the record is its state. Binding connects the
-//! guard to `peg.toml` and a bitcoin node. The operators are the signers of the peg's multisig. A credit mints the
-//! coins of a peg-in. An anchor is a commitment to a block in a sweep, a bitcoin transaction of that multisig. A
-//! certificate has the votes of a quorum of operators that finalize (countersign) a block.
+//! Binding connects the guard to `peg.toml` and a bitcoin node.
 
 use std::{io, sync::Arc};
 

@@ -7,8 +7,8 @@
 //! A block is part of the chain as soon as it is valid. The database gets it later, together with
 //! others.
 //!
-//! Layers are in-memory state diffs on top of the database, like Geth's diff layers. A development node also has edits,
-//! which are state changes without a transaction, and can be a fork that reads unchanged state from an upstream node.
+//! A view reads the [layers](super::layers::Layers) on top of the database. A development node also has
+//! [edits](crate::Edit), and can be a fork that reads unchanged state from an upstream node.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Instant};
 

@@ -1,7 +1,4 @@
 //! Snapshots of a development node. Test suites usually return to one after each test.
-//!
-//! An edit is a change of an account without a transaction, such as `anvil_setBalance`. It applies
-//! on top of the head, and becomes part of the next block.
 
 use std::{collections::BTreeMap, sync::Arc};
 

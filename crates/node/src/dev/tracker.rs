@@ -1,7 +1,5 @@
 //! Tracks the changes of the chain that snapshots and state dumps need. The sequencer owns the
 //! tracker, and calls it as its observer.
-//!
-//! An edit is a change of an account without a transaction, such as `anvil_setBalance`.
 
 use std::{any::Any, path::PathBuf, sync::Arc};
 

@@ -1,9 +1,8 @@
 //! Gossips the quorum certificates of a sidechain's operators with another node, in both
 //! directions.
 //!
-//! The operators sign for the sidechain's bitcoin multisig, and finalize (countersign) blocks by BFT consensus. Through
-//! gossip, a sequencer gets their certificates from its followers, and never has to reach an operator. Verifying
-//! certificates needs version 3 of `peg.toml`, the sidechain's shared configuration.
+//! Through gossip, a sequencer gets the certificates from its followers, and never has to reach an operator. Verifying
+//! certificates needs version 3 of `peg.toml`.
 
 use alloy_primitives::{B256, U64};
 use serde::{Deserialize, Serialize};

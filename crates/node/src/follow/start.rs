@@ -1,9 +1,7 @@
 //! Syncs a sequencer from its peers: before its first block, and whenever it lacks the last
 //! anchored block. [`catch_up`] decides, and this module polls and imports.
 //!
-//! On a Bitcoin sidechain (a chain with a peg), the anchor is the newest block that the signers of the peg's multisig
-//! have committed to. The rank (`Standing`) orders chains: by whether they have the anchor, then by their approved
-//! peg-outs, then by length. A claim is the rank that a peer reports, which only its blocks can prove.
+//! Each peer claims a [rank](crate::peg::Standing) for its chain.
 
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 

@@ -1,9 +1,7 @@
-//! The rule for forced withdrawals: transactions that users publish on Bitcoin (`docs/design/peg.md#forced-withdrawals`).
+//! The rule for [forced withdrawals](warpline_chain::Forced) (`docs/design/peg.md#forced-withdrawals`).
 //!
-//! A request is one such peg-out transaction, and its deadline is a bitcoin block. Each sidechain block refers to
-//! (names) the bitcoin block up to which it has minted (credited) peg-ins. That reference must not reach the deadline
-//! of a request that is executable on the parent's state. So a sequencer includes the request first, or it can never
-//! credit a peg-in again.
+//! The bitcoin block that a sidechain block names must not reach the deadline of a request that is executable on the
+//! parent's state. So a sequencer includes the request first, or it can never credit a peg-in again.
 
 use alloy_consensus::{Header, Transaction as _, transaction::Recovered};
 use alloy_primitives::{Address, B256};

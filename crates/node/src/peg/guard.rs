@@ -1,9 +1,6 @@
 //! Decides whether a node may import, revert or build a block of a Bitcoin sidechain.
 //!
-//! The operators are the signers of the peg's multisig, and the description is their shared file `peg.toml`. A credit
-//! is an EIP-4895 withdrawal that mints the coins of a peg-in. An anchor is a commitment to a block in a sweep, a
-//! bitcoin transaction of the multisig. An acceptance is the operators' on-chain decision to pay peg-outs. The source
-//! is the node's view of Bitcoin.
+//! The guard learns about Bitcoin from its [source](warpline_chain::CreditSource), and enforces these rules:
 //!
 //! 1. The credits of a block are those that Bitcoin shows, and their indexes continue those of its branch.
 //! 2. A block has the signature of a sequencer if, and only if, the description names sequencers for it.
@@ -11,8 +8,9 @@
 //! 4. The chain keeps each block that was anchored or contains an acceptance.
 //! 5. A new block descends from the last anchor.
 //!
-//! If the operators finalize (countersign) blocks with quorum certificates, their last certificate counts as an anchor,
-//! and an acceptance makes no block final. The module `forced` adds the deadlines of forced withdrawals.
+//! If the operators finalize (countersign) blocks with quorum certificates, rules 3 to 5 treat the last certified block
+//! like an anchored one, and an acceptance makes no block final. The module `forced` adds the deadlines of forced
+//! withdrawals.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,8 +1,6 @@
 //! Decides from which peer a sequencer catches up, and when it has caught up.
 //!
-//! On a Bitcoin sidechain, the best chain has the last anchor: the newest block that the signers of the peg's multisig
-//! have committed to. Next counts the number of withdrawals (peg-outs) that they have accepted for payment. A claim is
-//! the rank that a peer reports for its chain, which only an import of its blocks proves.
+//! The best chain has the highest [`Standing`]. A peer only claims its rank, until an import of its blocks proves it.
 
 use alloy_primitives::U256;
 
@@ -15,7 +13,8 @@ pub const QUEUE_SLOT: U256 = warpline_chain::peg_contract::QUEUE;
 /// beats one with a later final block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Standing {
-    /// Whether the chain contains the last anchor; true if there is none.
+    /// Whether the chain contains the [last anchored or certified block](crate::peg::Guard::last_anchor); true if there
+    /// is none.
     pub has_anchor: bool,
     /// The number of accepted withdrawals.
     pub accepted: u64,

@@ -1,8 +1,6 @@
 //! The persistent state of the guard, which enforces a Bitcoin sidechain's two-way peg, and its interface to the chain.
 //!
-//! The operators are the signers of the peg's multisig. A credit mints the coins of a peg-in, and credits have
-//! consecutive indexes. An anchor is a commitment to a block in a bitcoin transaction of the multisig. An acceptance is
-//! the operators' on-chain decision to pay peg-outs. They countersign a block with a quorum certificate.
+//! The [credits](warpline_chain::Credits) of a branch have consecutive indexes.
 
 use alloy_consensus::Header;
 use alloy_eips::{BlockNumHash, eip4895::Withdrawal};

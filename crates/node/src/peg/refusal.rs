@@ -1,9 +1,6 @@
 //! The errors of the rules of a Bitcoin sidechain's two-way peg.
 //!
-//! A credit mints the coins of a peg-in. An anchor is a block that the operators (the signers of the peg's multisig)
-//! have committed to, in a bitcoin transaction or a quorum certificate. The description is their shared file
-//! `peg.toml`. A forced withdrawal is a peg-out that a user publishes on Bitcoin, so that the sequencer must include
-//! it.
+//! The errors that name an anchor also apply to the [last certified block](crate::peg::Guard::last_anchor).
 
 use alloy_eips::BlockNumHash;
 use alloy_primitives::B256;

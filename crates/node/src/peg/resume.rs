@@ -1,9 +1,7 @@
 //! Decides whether a Bitcoin sidechain may start from a state snapshot, and derives the state of its peg (the `Record`)
 //! from Bitcoin.
 //!
-//! The snapshot's block must be anchored: a sweep, which is a bitcoin transaction of the operators' multisig, commits
-//! to its hash. A credit mints the coins of a peg-in. Each block names the bitcoin block up to which it has credited.
-//! The source is the node's view of Bitcoin.
+//! The snapshot's block must be anchored.
 
 use alloy_consensus::Header;
 use alloy_eips::BlockNumHash;

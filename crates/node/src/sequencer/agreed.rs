@@ -1,8 +1,8 @@
 //! The sequencer's part in a Raft cluster: it proposes blocks, and applies those that the cluster
 //! has committed.
 //!
-//! A capture is a file with a block and its pre-state, for `warpline replay`. On a Bitcoin sidechain, the rules of the
-//! two-way peg can also refuse a block, for example for wrong credits (minted peg-ins).
+//! On a Bitcoin sidechain, the rules of the two-way peg can refuse a block, for example for wrong
+//! [credits](warpline_chain::Credits).
 
 use std::{fs, io, path::PathBuf, sync::Arc, thread, time::Instant};
 

@@ -1,8 +1,7 @@
 //! Makes blocks on the thread that owns the chain.
 //!
-//! On a Bitcoin sidechain (a chain with a peg), blocks also carry credits, which mint the coins of peg-ins, and forced
-//! withdrawals, which are peg-outs that users have published on Bitcoin. The operators, who sign for the peg's
-//! multisig, can finalize (countersign) blocks by vote.
+//! On a Bitcoin sidechain, blocks also carry [credits](warpline_chain::Credits) and
+//! [forced withdrawals](warpline_chain::Forced).
 
 use std::{
     sync::{

@@ -1,8 +1,9 @@
-//! Watches the two-way peg of a running Bitcoin sidechain node: makes anchors final, and reports what keeps the chain
-//! from advancing.
+//! Watches the two-way peg of a running Bitcoin sidechain node: makes anchored and certified blocks final, and reports
+//! what keeps the chain from advancing.
 //!
-//! An anchor is a block that the signers of the peg's multisig have committed to, in a bitcoin transaction or a quorum
-//! certificate. A `Concern` is a reason why `/ready` fails.
+//! A certificate is not an anchor, but the chain must contain the
+//! [newest block that has either](crate::peg::Guard::last_anchor). The node raises a [`Concern`] while it lacks that
+//! block.
 
 use std::{
     collections::BTreeMap,
@@ -115,8 +116,8 @@ pub(super) async fn wait_for_bitcoin(sequencer: &Sequencer) -> Result<(), Stoppe
     Ok(())
 }
 
-/// Checks that the chain contains the last anchor, and restores that branch if a reorganisation has
-/// removed it.
+/// Checks that the chain contains the last anchored or certified block, and restores that branch if a reorganisation
+/// has removed it.
 fn check_anchored_branch(chain: &mut Chain) -> Result<(), Refusal> {
     if let Some(Err(Refusal::LacksAnchor(anchor))) = chain.peg().map(|it| it.check_chain(chain))
         && let Err(error) = chain.restore_left(anchor.hash)

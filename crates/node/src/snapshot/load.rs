@@ -1,7 +1,6 @@
 //! Verifies a snapshot, and writes it to a new database.
 //!
-//! A chain with a peg is a Bitcoin sidechain. Its operators sign for the peg's multisig, and anchor a block by
-//! committing to its hash in a bitcoin transaction. The guard checks the peg's rules.
+//! On a Bitcoin sidechain, the [guard](crate::peg::Guard) also checks the peg's rules.
 
 use std::{io::Read, iter, sync::Arc};
 

@@ -1,8 +1,8 @@
 //! Explains how a block runs on several cores, and what transactions do. The development node's
 //! block explorer shows the answers.
 //!
-//! A place is a storage slot, a balance or a nonce. A `HotSet` is a group of contended places that
-//! limit the speed-up together. An artefact is a Solidity compiler's output for a contract.
+//! A place is a storage slot, a balance or a nonce. An artefact is a Solidity compiler's output for
+//! a contract.
 
 use std::{
     collections::BTreeSet,

@@ -1,8 +1,7 @@
 //! The methods with which the operators of a Bitcoin sidechain make blocks final (`docs/design/finality.md#the-protocol`).
 //!
-//! The operators are the multisig signers of the peg, the bridge to Bitcoin. They vote on blocks in
-//! a BFT consensus, and a certificate is the precommits of a quorum for one block. A height counts
-//! these decisions, and is not a block number.
+//! The operators vote on blocks in a BFT consensus. The height of a certificate counts their decisions, and is not a
+//! block number.
 
 use serde_json::{Value, json};
 

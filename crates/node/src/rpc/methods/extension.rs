@@ -1,7 +1,6 @@
 //! The settings and the hook with which the development node adapts the methods.
 //!
-//! A dialect is the program whose defaults and messages the node imitates: Geth on a production
-//! node, and anvil or Hardhat on a development node.
+//! A production node has Geth's [dialect](crate::dialect::Dialect), and a development node that of anvil or Hardhat.
 
 use std::fmt::Debug;
 

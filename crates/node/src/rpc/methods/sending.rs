@@ -1,7 +1,7 @@
 //! Sends transactions to the mempool: `eth_sendRawTransaction` and `eth_sendRawTransactionSync`.
 //!
-//! An outcome is the sequencer's notice that a transaction was included or dropped. A follower node
-//! has no mempool, and forwards transactions to the upstream sequencer (`BlockMaker`).
+//! The sequencer reports the [outcome](crate::Outcome) of each transaction. A follower node has no
+//! mempool, and forwards transactions to the upstream sequencer (`BlockMaker`).
 
 use std::{sync::Arc, time::Duration};
 
