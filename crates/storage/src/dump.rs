@@ -1,8 +1,7 @@
 //! Lists, counts and measures the raw entries of all tables.
 //!
 //! The output shows logical tables. A block is stored as one record, but appears in `headers`, `bodies`, `senders`,
-//! `receipts` and `access_lists`. Large values (records) are in append-only segment files, and the LSM tree holds
-//! pointers to them. The output has the record in place of its pointer.
+//! `receipts` and `access_lists`. The output has each record in place of the LSM tree's pointer to it.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,4 @@
 //! Compresses the [frames](warpline_format::frame) of segment files.
-//!
-//! A frame is a byte string with a length, a kind and a checksum. Segment files are the append-only files with blocks
-//! and state history.
 
 use std::{borrow::Cow, cell::RefCell};
 

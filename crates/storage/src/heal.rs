@@ -1,6 +1,6 @@
 //! Replaces a damaged database by an empty one, and reads the blocks that its segment files still have.
 //!
-//! Segment files are the append-only files with the blocks. They can be read without the LSM tree.
+//! Segment files can be read without the LSM tree.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 

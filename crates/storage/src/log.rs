@@ -1,7 +1,6 @@
 //! The write-ahead log: a block is appended to the newest segment file before it is committed.
 //!
-//! Segment files are the append-only files that store the blocks permanently. So the commit only adds a pointer to the
-//! logged bytes.
+//! The block stays there permanently, so the commit only adds a pointer to the logged bytes.
 
 use std::path::Path;
 

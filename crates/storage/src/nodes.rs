@@ -5,8 +5,7 @@
 //! large trie have few leaves, so this saves most of the writing. A database from schema 1 also has
 //! nodes with few leaves. Each stays valid, and is removed when it loses a leaf.
 //!
-//! A group is a range of consecutive blocks for which only the trie after the last block is stored. The history of a
-//! node has one version (an undo record) per group that changed it:
+//! The history of a node has one version (an undo record) per [group](crate::past) that changed it:
 //!
 //! ```text
 //! (empty)               the node was not stored before the group

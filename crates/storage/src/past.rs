@@ -1,6 +1,6 @@
 //! Rebuilds the tries of historical states that the database does not store.
 //!
-//! The database stores one trie for a group of blocks:
+//! A *group* is a range of consecutive blocks for which only the trie after the last block is stored:
 //!
 //! ```text
 //! blocks        1 … 40   41 … 73   74 … 90

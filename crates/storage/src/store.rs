@@ -5,7 +5,7 @@
 //!                  or Memory   everything in redb
 //! ```
 //!
-//! A record is a large immutable value, such as a block. Segment files are append-only, and the tree points into them.
+//! The tree points to the [records](self::record) in the [segment files](self::segments).
 
 mod batch;
 mod compaction;

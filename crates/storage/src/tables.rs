@@ -14,8 +14,7 @@
 //! there is none, the current value is the right one. For trie nodes, block `n` must be the last one of
 //! a group: see [`crate::past`].
 //!
-//! A group is a range of consecutive blocks for which only the trie after the last block is stored. A record is a large
-//! value in an append-only segment file, to which the table points.
+//! For the records in the tables, see `store/record.rs`.
 
 use alloy_primitives::{Address, B256};
 use warpline_trie::{Nibbles, TrieKey};

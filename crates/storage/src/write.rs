@@ -1,7 +1,7 @@
 //! Writes blocks, with their states and indices.
 //!
-//! Consecutive blocks form a group, for which only the trie after the last block is stored. A Merkle proof for an
-//! earlier block of the group first undoes the later changes in that trie.
+//! The database stores one trie for each [group](crate::past) of blocks. A Merkle proof for an earlier block than the
+//! group's last first undoes the later changes in that trie.
 
 mod blocks;
 mod forked;

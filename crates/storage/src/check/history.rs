@@ -1,7 +1,7 @@
 //! Checks the history, and the state roots of old blocks.
 //!
-//! The history has the previous value of each account, slot and trie node that a block changed. A group is a range of
-//! consecutive blocks for which only the trie after the last block is stored.
+//! The history has the previous value of each account, slot and trie node that a block changed. Only the last block of
+//! a [group](crate::past) has a stored trie.
 
 use alloy_primitives::keccak256;
 use alloy_trie::{EMPTY_ROOT_HASH, Nibbles};

@@ -1,7 +1,7 @@
 //! A write batch: the changes of one commit. Until the commit, they stay in memory or in a temporary tree on disk (a
 //! [`Spill`]). Reads through the batch see them.
 //!
-//! A record is a large immutable value, which the commit moves to an append-only segment file.
+//! The commit moves each [`record`] to a segment file.
 
 use std::{iter, mem, sync::Arc};
 

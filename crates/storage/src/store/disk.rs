@@ -1,4 +1,4 @@
-//! The on-disk backend. Large immutable values (records) are in two streams of append-only segment files, and an LSM
+//! The on-disk backend. [Records](super::record) are in two streams of [segment files](super::segments), and an LSM
 //! tree has all other data.
 //!
 //! ```text

@@ -5,8 +5,8 @@
 //! value in the table   flags (1 byte) ++ the record, or its position and length as RLP
 //! ```
 //!
-//! Segment files are append-only. Together they form a stream, and a position is a byte offset in that stream. A record
-//! in such a file consists of frames: checksummed and possibly compressed byte strings.
+//! A position counts the bytes of a [stream of segment files](super::segments). A record in such a file consists of
+//! [frames](crate::frame).
 
 use std::{borrow::Cow, ops::Range, sync::Arc};
 

@@ -1,8 +1,7 @@
 //! Recovers blocks and the last head from a corrupt database. The LSM tree and the segment files
 //! are read independently, so either can be corrupt.
 //!
-//! Segment files are append-only, and hold one record per block. The sync marker is a small file that says how far they
-//! were fsynced.
+//! Segment files hold one record per block. The [sync marker](super::log) says how far they were fsynced.
 
 use std::{
     fs,

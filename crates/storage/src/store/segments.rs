@@ -1,4 +1,4 @@
-//! A stream of records in segment files. Only the newest file grows, and expiry deletes whole files.
+//! A stream of records in append-only segment files. Only the newest file grows, and expiry deletes whole files.
 //!
 //! Positions count from the first byte that the stream ever had. The name of a file has the position of its first
 //! byte, and no record spans two files.

@@ -1,7 +1,6 @@
-//! Writes the changed trie nodes and their history.
+//! Writes the changed trie nodes of a [group](crate::past) of blocks, and their history.
 //!
-//! A group is a range of blocks that share one stored trie. Only nodes with more than
-//! [`MAX_UNSTORED_LEAVES`] leaves below them are stored.
+//! Only nodes with more than [`MAX_UNSTORED_LEAVES`] leaves below them are stored.
 
 use std::collections::BTreeMap;
 

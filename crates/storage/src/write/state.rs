@@ -1,7 +1,7 @@
 //! Writes the changed accounts and slots, and their history.
 //!
-//! The history has the value of each key before each block that changed it. A group is a range of consecutive blocks
-//! for which only the trie after the last block is stored. A wipe deletes the whole storage of a destroyed contract.
+//! The history has the value of each key before each block that changed it. A wipe deletes the whole storage of a
+//! destroyed contract.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
