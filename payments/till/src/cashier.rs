@@ -1,8 +1,7 @@
 //! Sends refunds and payments. It may import every layer except the web layer.
 //!
-//! A transfer is any outgoing money. The policy, the merchant's AML screening service, must allow
-//! its destination first. An order is one payment attempt that the Lightning wallet gets for a
-//! transfer. Coins are the pegged bitcoin of a Warpline sidechain.
+//! The [policy](crate::Policy) must allow the destination of each [transfer](crate::Transfer)
+//! first.
 //!
 //! Within this crate, only this type has a [`Wallet`]. The pages for payers have a [`Shop`], with
 //! which a customer can name the destination of a refund that the merchant has made. So a mistake
@@ -42,7 +41,8 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 const DAY_S: u64 = 24 * 3_600;
 
-/// Sends the money of a shop. Cheap to clone.
+/// The part of a shop that sends its [transfers](crate::Transfer): the [`Shop`] together with its
+/// wallets. Cheap to clone.
 #[derive(Clone)]
 pub struct Cashier {
     shop: Shop,

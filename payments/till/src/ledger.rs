@@ -1,8 +1,7 @@
 //! The records of a shop, and the rules for changing them. It imports only the store and the helpers.
 //!
-//! A transfer is outgoing money. The cashier task sends it once the policy (the merchant's AML
-//! screening) allows it. A remittance is an invoice whose money the shop forwards to a third party.
-//! A watcher polls one payment method for incoming payments.
+//! The [cashier](crate::Cashier) sends a [transfer](crate::Transfer) once the [policy](crate::Policy) allows it.
+//! [Watchers](crate::receive) report the incoming payments.
 //!
 //! [`record`], [`transfers`], [`uncertain`], [`remittances`], [`audit`], [`webhooks`] and [`index`]
 //! import each other, because one transaction contains a change and all that follows from it. Other

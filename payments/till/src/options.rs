@@ -13,7 +13,7 @@ pub(crate) enum Method {
     /// A transaction on the bitcoin network.
     Bitcoin,
     Lightning,
-    /// The coins of a Warpline chain.
+    /// The native currency of a Warpline sidechain, which is backed by bitcoin.
     Coins,
     /// A stablecoin in a currency.
     Issued(Currency),

@@ -1,7 +1,7 @@
 //! AML screening: asks the merchant's policy whether a transfer may leave.
 //!
-//! The policy is a command or a server of the merchant. It can hang, crash or print nonsense. Each of
-//! these holds the payment, and nothing else waits for the answer.
+//! The [`Policy`] can hang, crash or print nonsense. Each of these holds the payment, and nothing
+//! else waits for the answer.
 
 use std::{fmt, io, path::PathBuf, process::Stdio, sync::Arc, time::Duration};
 
@@ -22,7 +22,8 @@ const MAX_RESPONSE_BYTES: u64 = 4_096;
 /// The longest reason in characters.
 const MAX_REASON: usize = 500;
 
-/// A command or a server that decides about payments. Cheap to clone.
+/// The merchant's program for AML screening: a command or a server that allows, holds or refuses
+/// each [transfer](crate::Transfer). Cheap to clone.
 #[derive(Clone)]
 pub struct Policy {
     ask: String,

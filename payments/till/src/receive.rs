@@ -1,7 +1,8 @@
 //! The payment methods: one module for each [`Method`](crate::options::Method).
 //!
-//! A method finds payments and reports them to the [ledger](crate::ledger). It imports nothing
-//! from the books, the shop or the layers above them. ARCHITECTURE.md has the recipe for a new one.
+//! A *watcher* is the task that polls one method for incoming payments. A method reports its
+//! payments to the [ledger](crate::ledger). It imports nothing from the books, the shop or the
+//! layers above them. ARCHITECTURE.md has the recipe for a new one.
 
 pub(crate) mod bitcoin;
 pub(crate) mod coins;

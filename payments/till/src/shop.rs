@@ -1,8 +1,7 @@
 //! Makes invoices, and records what happens to them.
 //!
 //! [`Shop`] owns the ledger and the settings, and lends them to the books and the payment methods.
-//! It imports neither the cashier (which sends money) nor the web layer. "Issued" money means
-//! stablecoins.
+//! It imports neither the [cashier](crate::Cashier) nor the web layer.
 
 mod alerts;
 pub(crate) mod attention;

@@ -49,7 +49,7 @@ const MAX_GAS: GasBudget = GasBudget::new(1_000_000, 2_000_000);
 /// part.
 const RESERVED_GAS: GasBudget = GasBudget::new(5_000_000, 7_000_000);
 
-/// The shop's account for fees. Cheap to clone.
+/// The shop's account that pays the gas of payers' transactions, within a daily budget. Cheap to clone.
 #[derive(Clone)]
 pub struct Sponsor(Arc<Inner>);
 

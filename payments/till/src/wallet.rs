@@ -104,7 +104,7 @@ pub struct Balance {
     pub sendable: Msat,
 }
 
-/// A payment that a wallet can make.
+/// A payment that a wallet can make: one attempt to pay a [transfer](crate::Transfer).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Order {
     /// What identifies the order: the payment hash of a Lightning invoice, or a random value for an

@@ -5,8 +5,6 @@
 //! - [`office`]: the merchant and the staff, with a login. It gets the cashier too.
 //! - [`gate`]: the visitors of a service behind the paywall.
 //!
-//! The cashier is the shop together with the wallets that send its money.
-//!
 //! Another audience gets a module beside them. This is the top layer: no other module imports it.
 
 pub mod api;

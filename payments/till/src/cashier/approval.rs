@@ -1,9 +1,8 @@
-//! Outgoing payments that wait for the merchant's approval: BTCPay Server's payouts with
-//! `"approved": false`, and claims, in which a customer names the destination of a refund.
+//! Outgoing payments that wait for the merchant's approval: BTCPay Server's payouts with `"approved": false`, and
+//! [claims of refunds](crate::ledger::transfers::pulls).
 //!
-//! Such a payment is [`Held`](TransferState::Held). Its approval leads to
-//! [`Named`](TransferState::Named), so the policy (the merchant's AML screening) still checks it.
-//! Each new claim on the same refund increments its `revision`.
+//! Such a payment is [`Held`](TransferState::Held). Its approval leads to [`Named`](TransferState::Named), so the
+//! [policy](crate::Policy) still checks it. Each new claim on the same refund increments its `revision`.
 
 use redb::WriteTransaction;
 use serde_json::json;

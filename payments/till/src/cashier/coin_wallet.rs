@@ -1,8 +1,7 @@
-//! Sends the shop's coins (pegged bitcoin on a Warpline sidechain) to other accounts, or pegs them
-//! out.
+//! Sends the shop's [coins](crate::options::Method::Coins) to other accounts, or pegs them out.
 //!
-//! Each invoice has its own deposit account. Vouchers, the signed updates of buyers' payment
-//! channels, are redeemed as ERC-20 tokens that wrap coins. The shop's first account collects both.
+//! Each invoice has its own deposit account. Vouchers are redeemed as ERC-20 tokens that wrap coins. The shop's first
+//! account collects both.
 //!
 //! ```text
 //! invoices' accounts ──┐                   ┌─▶ another account

@@ -1,5 +1,4 @@
-//! Routes outgoing transfers of coins (pegged bitcoin on the sidechain) to the [`CoinWallet`]. The
-//! cashier is the task that sends all of the shop's money.
+//! Routes outgoing transfers of [coins](crate::options::Method::Coins) to the [`CoinWallet`].
 
 use alloy_primitives::Address;
 use tokio::time::sleep;

@@ -1,9 +1,8 @@
 //! Tracks each outgoing Lightning payment until it resolves, and stores the wallet's evidence about
 //! an [uncertain](crate::ledger::uncertain) one.
 //!
-//! An order is one payment attempt of an outgoing transfer. A `Claim` is a result that the wallet
-//! reports without a proof, such as a success without a preimage. It leaves the payment uncertain
-//! until a proof arrives or the shop's owner records the outcome.
+//! A wallet's `Claim` about an [order](crate::Order), such as a success without a preimage, leaves the payment
+//! uncertain until a proof arrives or the shop's owner records the outcome.
 
 use alloy_primitives::Address;
 use redb::WriteTransaction;

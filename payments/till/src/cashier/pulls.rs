@@ -1,8 +1,8 @@
 //! Refunds that name no invoice: BTCPay Server's pull payments.
 //!
-//! A customer claims one by naming a destination on its page. No invoice limits the amount. So
-//! either the API key that creates it must have the right to send money, or the merchant must
-//! approve each claim.
+//! A customer [claims](crate::ledger::transfers::pulls) one on its page. No invoice limits the
+//! amount. So either the API key that creates it must have the right to send money, or the merchant
+//! must approve each claim.
 
 use redb::WriteTransaction;
 use serde_json::{Value, json};

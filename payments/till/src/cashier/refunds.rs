@@ -1,7 +1,8 @@
-//! Creates refunds of invoices. The customer later claims the money by naming a destination.
+//! Creates refunds of invoices. The customer later [claims](crate::ledger::transfers::pulls) the
+//! money.
 //!
-//! A refund's `amount` is what the customer gets. Its `share` is the part of the received satoshis
-//! that it uses up. The two differ if the refund is converted at a newer exchange rate.
+//! A refund's `amount` is what the customer gets. It differs from the refund's
+//! [share](crate::ledger::balance) if the refund is converted at a newer exchange rate.
 
 use redb::WriteTransaction;
 use rust_decimal::{Decimal, prelude::ToPrimitive as _};

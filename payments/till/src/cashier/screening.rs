@@ -1,8 +1,7 @@
 //! AML screening of outgoing transfers, and their manual release or cancellation.
 //!
-//! The policy is the merchant's screening service. It allows, holds or refuses each transfer once
-//! the destination is known, and a person decides about the held ones. Each decision is durable
-//! before it has an effect.
+//! The [policy](crate::Policy) decides about each transfer once the destination is known, and a person decides about
+//! the held ones. Each decision is durable before it has an effect.
 
 use bitcoin::Address;
 use redb::WriteTransaction;

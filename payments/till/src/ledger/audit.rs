@@ -1,9 +1,9 @@
-//! The audit log: each movement of money, and each decision by a person or by the policy (the
-//! merchant's AML screening).
+//! The audit log: each movement of money, and each decision by a person or by the
+//! [policy](crate::Policy).
 //!
-//! Each entry is a line of JSON, written in the same transaction as its event. A [`Seal`] is the
-//! head of a hash chain over all earlier entries. The machine's owner can rewrite the log, but it
-//! then contradicts the seals that auditors have kept (`docs/design/money.md#the-audit-log`).
+//! Each entry is a line of JSON, written in the same transaction as its event. A [`Seal`] covers
+//! all earlier entries. The machine's owner can rewrite the log, but it then contradicts the seals
+//! that auditors have kept (`docs/design/money.md#the-audit-log`).
 
 mod check;
 mod export;

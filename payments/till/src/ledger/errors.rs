@@ -1,6 +1,4 @@
 //! The errors of creating an invoice or a transfer. Several layers return them.
-//!
-//! "Issued money" means stablecoins. A confidential pool is a contract that hides their amounts.
 
 use std::fmt;
 

@@ -1,8 +1,8 @@
-//! Delays the expiry of an invoice until each of its watchers has polled after the expiry time.
+//! Delays the expiry of an invoice until each of its [watchers](crate::receive) has polled after the expiry time.
 //! Otherwise an outage would expire an invoice that was paid in time (`docs/design/shop.md#finding-payments`).
 //!
-//! A watcher is the task that detects the payments of one method. Bitcoin addresses have their own
-//! list in [`record`], because Esplora and Electrum servers are polled one address at a time.
+//! Bitcoin addresses have their own list in [`record`], because Esplora and Electrum servers are polled one address at
+//! a time.
 
 use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 

@@ -1,8 +1,4 @@
 //! Where a payer pays: what an invoice stores for each payment method, beside a bitcoin address.
-//!
-//! An offer here is a stablecoin ("issued money") payment option, not a BOLT 12 offer. A
-//! sub-address is a per-invoice alias that the token credits to the merchant's account. A
-//! confidential pool is a contract that hides the amounts of token transfers.
 
 use alloy_primitives::{Address, B256, U256};
 use bitcoin::hashes::sha256;
@@ -42,7 +38,7 @@ impl Account {
     }
 }
 
-/// How a payer can pay an invoice with stablecoins.
+/// How a payer can pay an invoice with one stablecoin. It has nothing to do with a BOLT 12 offer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IssuedOffer {
     /// The name that the issuer has chosen.
@@ -51,7 +47,8 @@ pub struct IssuedOffer {
     pub token: Address,
     /// The chain ID (EIP-155).
     pub chain_id: u64,
-    /// The sub-address of the merchant's account for this invoice. In a confidential pool, it is the account itself.
+    /// The invoice's sub-address: an alias whose payments the token credits to the merchant's account. In a
+    /// confidential pool, it is the account itself.
     pub address: Address,
     /// The price of the whole invoice.
     pub price: IssuedAmount,

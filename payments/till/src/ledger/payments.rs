@@ -1,7 +1,6 @@
 //! Payments in the format of BTCPay Server. The API, the notifications and the books share it.
 //!
-//! `Coins` are sidechain bitcoin, and `Issued` money is a stablecoin. A `Gone` payment was replaced
-//! or double-spent.
+//! A `Gone` payment was replaced or double-spent.
 
 use alloy_primitives::{Address, B256};
 use serde_json::{Value, json};

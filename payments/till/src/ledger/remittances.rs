@@ -1,9 +1,8 @@
 //! Money that customers send to others through the shop.
 //!
-//! A transfer is outgoing money. Its share is the part of the customer's payment that it uses up,
-//! including the shop's fees.
+//! The [share](crate::ledger::balance) of a [transfer](crate::Transfer) includes the shop's fees.
 //!
-//! A remittance is an invoice with a receiver:
+//! A [`Remittance`] takes these steps:
 //!
 //! ```text
 //!  quote ──▶ invoice ── paid in time ──▶ transfer to the receiver ──▶ arrived
@@ -51,7 +50,8 @@ pub struct RemittanceConfig {
     pub partners: Vec<Partner>,
 }
 
-/// What happens to the money of an invoice.
+/// A customer's payment of an invoice that the shop forwards to a third party: to a wallet, or
+/// through a [partner](crate::Partner) to a bank account.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Remittance {
     /// Opens the customer's page.

@@ -1,8 +1,6 @@
 //! Refunds and payments of a shop, in the database.
 //!
-//! A transfer is any outgoing money, a step is one of its state transitions, and an order is one
-//! payment attempt. The policy is the merchant's AML screening. A remittance forwards a customer's
-//! payment to a third party. A customer claims a refund by naming its destination.
+//! A step is one state transition of a [`Transfer`].
 //!
 //! Everything here is a record. The money itself is sent by the [`Cashier`](crate::Cashier).
 
@@ -60,7 +58,7 @@ const ORDERS: TableDefinition<'_, [u8; 32], u128> = TableDefinition::new("orders
 /// The fee for a payment is at most 1%, or this amount if that is more.
 const MIN_FEE_LIMIT: Msat = Msat::from_sat(10);
 
-/// Money that the shop sends.
+/// Money that the shop sends, such as a refund, a remittance or a payout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     /// The identifier.

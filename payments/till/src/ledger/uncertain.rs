@@ -1,6 +1,5 @@
-//! Payments whose outcome the shop cannot prove, in or out, for every payment method (`docs/design/money.md#uncertain-payments`).
-//!
-//! A concern is an alert for the shop's owner. The gate is the shop's HTTP 402 paywall proxy.
+//! Records [uncertain payments](Uncertain), in or out, for every payment method
+//! (`docs/design/money.md#uncertain-payments`).
 //!
 //! ```text
 //! a method lacks a proof ──▶ stored, and a concern ──▶ the method finds a proof: removed
@@ -31,6 +30,7 @@ pub(crate) const UNCERTAIN: TableDefinition<'_, [u8; 32], &[u8]> = TableDefiniti
 /// A payout that is in flight becomes uncertain after this many seconds.
 const STUCK_S: u64 = 3_600;
 
+/// A payment whose success or failure the shop cannot prove.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Uncertain {
     pub(crate) subject: Subject,

@@ -1,8 +1,8 @@
-//! Payments with coins, the native pegged bitcoin of a Warpline sidechain.
+//! Payments with [coins](crate::options::Method::Coins).
 //!
 //! Each invoice has its own account. After each final block, the shop compares the account's
-//! balance with the recorded one. So it also detects internal transfers, and needs no old blocks. A
-//! sweep is the transaction that later moves the balance to the shop's first account (index 0).
+//! balance with the recorded one. So it also detects internal transfers, and needs no old blocks.
+//! The shop later sweeps the balance to its first account (index 0).
 //!
 //! ```text
 //!  invoice's account ── after its payment ──▶ the shop's first account

@@ -1,11 +1,10 @@
-//! Payments with stablecoins ("issued money"): tokens of a contract like `IssuedMoney.sol`.
+//! Payments with [stablecoins](IssuedMoney): tokens of a contract like `IssuedMoney.sol`.
 //!
-//! The money goes to the merchant's own account, so the shop needs no key and sends no transaction.
-//! Each invoice has a sub-address: an alias that the token credits to that account. It contains the
-//! account's number and a tag, which is derived from the invoice's identifier.
+//! The money goes to the merchant's own account, so the shop needs no key and sends no transaction. Each invoice has a
+//! [sub-address](crate::IssuedOffer::address). It contains the account's number and a tag, which is derived from the
+//! invoice's identifier.
 //!
-//! A confidential pool is a contract with encrypted token balances, which the shop reads with a
-//! view key. An offer is an invoice's option to pay with one token.
+//! The shop reads a [confidential pool](crate::options::Method::Confidential) with a view key.
 //!
 //! The shop records everything that moves on the account, also what has nothing to do with invoices. So its books
 //! must have the same balance as the chain, and [`follow`] compares the two.
@@ -77,7 +76,8 @@ type Refund = (Key, [u8; 20], [u8; 16]);
 /// Maps an expected refund to the invoice for which the merchant last requested it.
 const REFUNDS: TableDefinition<'_, Refund, u128> = TableDefinition::new("refunds of issued money");
 
-/// A stablecoin that a shop accepts.
+/// A stablecoin that a shop accepts: ERC-20 tokens of an issuer that have the value of a currency. Commands and code
+/// call it issued money.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IssuedMoney {
     /// The address of the contract.

@@ -1,6 +1,4 @@
-//! The results of the watchers' polls, from which the shop's health follows.
-//!
-//! A watcher is the task that polls one payment method for incoming payments.
+//! The results of the [watchers'](crate::receive) polls, from which the shop's health follows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

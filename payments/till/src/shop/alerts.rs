@@ -1,7 +1,4 @@
 //! Tells the owner when a [concern](super::concerns) starts, and when it ends.
-//!
-//! A concern is a condition that needs attention, such as an outage or a held payout. Its subjects
-//! are the identifiers of the affected invoices or payouts.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

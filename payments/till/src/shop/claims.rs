@@ -1,7 +1,4 @@
-//! Records the results of outgoing payments, and customers' claims of refunds.
-//!
-//! A customer claims a refund by naming its destination. A transfer is any outgoing money, which
-//! the cashier task sends. A remittance is a customer's payment that the shop forwards.
+//! Records the results of outgoing payments, and customers' [claims of refunds](crate::ledger::transfers::pulls).
 
 use bitcoin::{Address, address::NetworkUnchecked, hashes::sha256};
 use redb::WriteTransaction;

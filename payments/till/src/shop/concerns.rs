@@ -1,5 +1,5 @@
-//! Concerns: the alerts that need the owner's attention. The dashboard, the API, the metrics and
-//! the e-mails all read this list.
+//! Lists the current [concerns](Concern). The dashboard, the API, the metrics and the e-mails all
+//! read this list.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ const WARNING: &str = "warning";
 const MONEY: &str = "money";
 const UPKEEP: &str = "upkeep";
 
-/// Something that the owner should attend to.
+/// An alert for the shop's owner, such as an outage or a held payout.
 #[derive(Clone, Debug)]
 pub(crate) struct Concern {
     pub(crate) kind: &'static str,

@@ -1,8 +1,7 @@
 //! Makes an invoice, with each payment method that the shop can offer now.
 //!
-//! `payout` is the merchant's watch-only bitcoin wallet, `coins` are sidechain bitcoin, and
-//! `issued` money and its `offers` are stablecoins. An invoice made from a quote is a remittance,
-//! whose money the shop forwards to a third party.
+//! `payout` is the merchant's [own wallet](crate::Payout). An invoice that is made from a quote has a
+//! [remittance](crate::Remittance).
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Keys of the private API, and what each of them allows.
 //!
-//! Each key is pinned to a generation, which is a version of the API.
+//! Each key is pinned to a [`Generation`].
 
 mod generation;
 

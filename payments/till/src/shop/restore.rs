@@ -1,11 +1,8 @@
 //! Makes the records of a backup safe to use.
 //!
-//! A transfer is outgoing money. The policy is the merchant's AML screening, which allows or holds
-//! each transfer.
-//!
-//! The shop kept running after the backup. So the restored shop skips the addresses that it may
-//! have handed out. It also holds all transfers of the backup's records for a person's decision,
-//! because they may have been paid already.
+//! The shop kept running after the backup. So the restored shop skips the addresses that it may have handed out. It
+//! also holds all [transfers](crate::Transfer) of the backup's records for a person's decision, because they may have
+//! been paid already.
 
 use redb::{ReadableTable as _, WriteTransaction};
 use serde_json::json;

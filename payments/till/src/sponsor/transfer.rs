@@ -1,5 +1,5 @@
 //! Relays token transfers that payers have signed (EIP-3009), for the checkout, the wallet page and
-//! the paywall. The sponsor is the shop's account that pays their gas.
+//! the paywall. The [sponsor](super::Sponsor) pays their gas.
 
 use alloy_primitives::{Address, B256, Bytes, Signature, U256, keccak256};
 use alloy_sol_types::{SolCall as _, SolEvent as _, SolValue as _, sol};

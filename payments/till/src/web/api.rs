@@ -2,7 +2,7 @@
 //!
 //! Existing client libraries work if their address is changed. `docs/shop/api.md` lists the requests.
 //!
-//! The router's state is the `Cashier`: the `Shop` together with the wallets that send its money.
+//! The router's state is the [cashier](crate::Cashier).
 
 mod audit;
 mod bank;

@@ -1,8 +1,7 @@
 //! Counts the shop's coins, collects them in its first account, and compares them with the books.
 //!
-//! Coins are the sidechain's native pegged bitcoin. Tokens wrap them like WETH, and come from
-//! payment channels. A sweep moves the coins of an invoice's deposit account to the first account
-//! (index 0).
+//! Tokens wrap [coins](crate::options::Method::Coins) like WETH, and come from payment channels. The shop sweeps the
+//! deposit account of each invoice to the first account (index 0).
 
 use std::time::Instant;
 

@@ -1,8 +1,7 @@
-//! Sends coins (pegged bitcoin) to sidechain accounts, and tracks the transaction of each outgoing
+//! Sends [coins](crate::options::Method::Coins) to sidechain accounts, and tracks the transaction of each outgoing
 //! transfer until it succeeds or fails.
 //!
-//! The shop's first account (BIP 32 index 0) signs. "Allowed" means that the transfer has passed
-//! AML screening. A withdrawal is a peg-out.
+//! The shop's first account (BIP 32 index 0) signs. "Allowed" means that the transfer has passed AML screening.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! Withdrawals (peg-outs), which turn the shop's sidechain coins into bitcoin.
 //!
-//! The shop locks coins in a request in the peg's contract. It can cancel until the operators, the
-//! peg's signers, accept the request and so commit to paying it on bitcoin.
+//! The shop locks coins in a request in the peg's contract. It can cancel until the operators accept the request and so
+//! commit to paying it on bitcoin.
 //!
 //! ```text
 //! signed ── in a block ─▶ open request ── operators ─▶ accepted ── in a bitcoin block ─▶ Sent

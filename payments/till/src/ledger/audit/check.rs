@@ -1,8 +1,8 @@
 //! Checks an exported audit log.
 //!
 //! An export has a line for each entry: the entry, or only its hash if the export's filter excludes
-//! it. The first and the last line are seals. A seal is the log's length and the head of its hash
-//! chain. A "noted" seal is one that an auditor has saved earlier.
+//! it. The first and the last line are [seals](crate::Seal). A "noted" seal is one that an auditor
+//! has saved earlier.
 
 use bitcoin::hashes::{Hash as _, sha256};
 use serde_json::Value;

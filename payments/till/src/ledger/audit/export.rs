@@ -1,7 +1,6 @@
 //! Parts of the audit log for customers and authorities.
 //!
-//! A seal is the log's length and the head of its hash chain. Auditors save seals to detect
-//! rewrites.
+//! Auditors save [seals](crate::Seal) to detect rewrites.
 
 use std::collections::BTreeSet;
 

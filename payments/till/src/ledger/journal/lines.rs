@@ -1,7 +1,6 @@
 //! Bookings on a Warpline chain that follow from no invoice's payment: gas, claimed vouchers and withdrawals.
 //!
-//! A voucher is a buyer's signed update of a payment channel, which the shop claims (redeems) on
-//! the sidechain. A withdrawal is a peg-out to the merchant's bitcoin wallet.
+//! The shop claims (redeems) vouchers on the sidechain, and withdraws to the merchant's bitcoin wallet.
 //!
 //! The key of a booking is its transaction or channel on the chain, so recording is idempotent.
 

@@ -4,9 +4,8 @@
 //!  remittance ──▶ order for the partner's bank (pain.001) ──▶ its statement (camt.053) ──▶ paid or returned
 //! ```
 //!
-//! A remittance is a customer's payment that the shop forwards. An order is a file with a batch of
-//! payouts, and each payout is in one order. The bank repeats the payout's identifier in its
-//! statements, so the shop can match their entries to payouts.
+//! An order is a `pain.001` file with a batch of payouts, and each payout is in one order. The bank repeats the
+//! payout's identifier in its statements, so the shop can match their entries to payouts.
 
 mod statement;
 

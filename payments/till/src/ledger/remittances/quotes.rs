@@ -1,8 +1,6 @@
-//! Quotes: what a remittance costs, and what arrives.
+//! Quotes: what a [remittance](crate::Remittance) costs, and what arrives.
 //!
-//! In a remittance, the shop forwards a customer's payment to a wallet, or through a licensed
-//! partner to a bank account. A `Split` divides the payment into the forwarded amount, the fee and
-//! the spread.
+//! A `Split` divides the customer's payment into the forwarded amount, the fee and the spread.
 //!
 //! Quotes are only in memory. After a restart of the shop, customers ask for new ones.
 

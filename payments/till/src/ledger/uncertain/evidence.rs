@@ -1,8 +1,7 @@
-//! What the shop knows about a payment whose outcome it cannot prove, and what it advises the
-//! owner.
+//! What the shop knows about an [uncertain payment](crate::ledger::uncertain::Uncertain), and what
+//! it advises the owner.
 //!
-//! The gate is the shop's HTTP 402 paywall in front of an upstream service. A relay is the Nostr
-//! relay of a remote wallet (NIP-47).
+//! A relay is the Nostr relay of a remote wallet (NIP-47).
 
 use serde::{Deserialize, Serialize};
 use warpline_money::MAX_FLIGHT_S;

@@ -1,7 +1,7 @@
-//! Resolves an uncertain payment by the owner's decision, and handles a proof that arrives later.
+//! Resolves an [uncertain payment](crate::ledger::uncertain::Uncertain) by the owner's decision, and handles a proof
+//! that arrives later.
 //!
-//! A payment is uncertain if the shop cannot prove its outcome. A `Sale` is a request through the
-//! paywall, a `Transfer` is outgoing money, and an order is one attempt to pay a transfer.
+//! A `Sale` is a request through the paywall.
 
 use bitcoin::hashes::{Hash as _, sha256};
 use redb::WriteTransaction;

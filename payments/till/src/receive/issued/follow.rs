@@ -1,4 +1,4 @@
-//! Indexes the stablecoin ("issued money") transfers of the merchant's accounts.
+//! Indexes the [stablecoin](crate::IssuedMoney) transfers of the merchant's accounts.
 //!
 //! A stored transfer is a movement. The tag of an incoming one identifies its invoice. Indexing
 //! starts once the account is on the issuer's allowlist:

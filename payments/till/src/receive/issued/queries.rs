@@ -1,7 +1,7 @@
 //! RPC queries for the merchant's stablecoin balance and transfers.
 //!
-//! The money is in a public token, or in a confidential pool: a contract with encrypted amounts,
-//! which the merchant's view key decrypts.
+//! The money is in a public token, or in a [confidential pool](crate::options::Method::Confidential), whose amounts the
+//! merchant's view key decrypts.
 
 use alloy_primitives::{Address, B256, U256};
 use rust_decimal::Decimal;

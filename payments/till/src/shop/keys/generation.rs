@@ -1,11 +1,11 @@
-//! API versions, called generations. Each key is pinned to one, and keeps its behaviour in later
-//! releases.
+//! The [generations](Generation) of the API. A key keeps its behaviour in later releases.
 
 use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-/// The API version of a key. `docs/design/shop.md#generations` explains how to add one.
+/// The version of the API to which a key is pinned. `docs/design/shop.md#generations` explains how
+/// to add one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "u8", try_from = "u8")]
 pub(crate) enum Generation {

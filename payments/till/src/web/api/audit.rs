@@ -1,7 +1,4 @@
-//! The audit log for people who check the shop.
-//!
-//! The log is a hash chain. A *seal* is its number of entries together with the hash after the last
-//! one.
+//! The audit log and its [seal](crate::Seal), for people who check the shop.
 
 use axum::{
     Extension, Json,

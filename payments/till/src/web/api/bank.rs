@@ -1,6 +1,4 @@
-//! Files for the banks of partners, and from them. BTCPay Server has no such requests.
-//!
-//! A *partner* is a company that pays the shop's remittances out to the receivers' bank accounts.
+//! Files for the banks of [partners](crate::Partner), and from them. BTCPay Server has no such requests.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! The books for accountants: a table, and files for accounting programs.
 //!
-//! *Issued money* is a stablecoin (ERC-20). Each one has a statement of its own.
+//! Each [stablecoin](crate::IssuedMoney) has a statement of its own.
 
 mod download;
 mod table;

@@ -1,4 +1,4 @@
-//! Translates between a key's API version (generation) and the newest one, which the handlers
+//! Translates between a key's [generation](crate::shop::keys::Generation) and the newest one, which the handlers
 //! implement (`docs/design/shop.md#generations`).
 //!
 //! A request is translated step by step from its key's generation to the newest, and the response

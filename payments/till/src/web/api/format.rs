@@ -1,7 +1,4 @@
-//! Invoices and payments in the format of BTCPay Server.
-//!
-//! A `Record` is a stored invoice. *Coins* are the native currency of a sidechain, and *issued*
-//! money is a stablecoin.
+//! [Invoices](crate::Record) and payments in the format of BTCPay Server.
 
 use rust_decimal::{Decimal, RoundingStrategy};
 use serde_json::{Value, json};

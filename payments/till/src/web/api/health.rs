@@ -1,6 +1,4 @@
 //! Tells monitors and plugins whether the shop sees its payments.
-//!
-//! A *concern* is an alert that needs the attention of the shop's owner.
 
 use axum::{Json, extract::State};
 use serde_json::{Value, json};

@@ -1,5 +1,5 @@
-//! Making, listing, changing and revoking API keys. A key's *generation* is the API version to
-//! which it is pinned.
+//! Making, listing, changing and revoking API keys. Each key has a
+//! [generation](crate::shop::keys::Generation).
 
 use axum::{
     Json,

@@ -1,8 +1,8 @@
 //! Payments to others, and decisions about all money that leaves. BTCPay Server calls them payouts.
 //!
-//! The code calls each of them a `Transfer`, and the `Cashier` sends it. A *pull payment* is a
-//! refund whose receiver claims it by naming a destination. A *held* payout waits for a person: for
-//! an approval, or for a release after AML screening has stopped it.
+//! The code calls each of them a [transfer](crate::Transfer), and the [cashier](crate::Cashier)
+//! sends it. A held payout waits for an approval, or for a release after AML screening has stopped
+//! it.
 
 use axum::{
     Json,

@@ -1,9 +1,9 @@
 //! Pull payments: BTCPay Server's name for refunds, with or without an invoice.
 //!
-//! The receiver *claims* a pull payment by naming a destination. There is one claim, for the whole
-//! amount, and its payout has the identifier of the pull payment. That identifier appears in the
-//! books, so it is no secret, and each request here needs an API key. The customer's link
-//! (`viewLink`) contains a separate secret.
+//! A pull payment has one [claim](crate::ledger::transfers::pulls), for the whole amount, and its
+//! payout has the identifier of the pull payment. That identifier appears in the books, so it is no
+//! secret, and each request here needs an API key. The customer's link (`viewLink`) contains a
+//! separate secret.
 
 use axum::{
     Json,

@@ -1,7 +1,4 @@
-//! Quotes for remittances. BTCPay Server has no such requests.
-//!
-//! In a remittance, a customer pays an invoice, and the shop forwards the money to a wallet or a
-//! bank account.
+//! Quotes for [remittances](crate::Remittance). BTCPay Server has no such requests.
 
 use axum::{
     Json,

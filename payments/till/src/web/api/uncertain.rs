@@ -1,7 +1,5 @@
-//! Lists uncertain payments, and records their outcomes. BTCPay Server has no such requests.
-//!
-//! A payment is *uncertain* if the shop can prove neither its success nor its failure. The owner
-//! then decides.
+//! Lists [uncertain payments](crate::ledger::uncertain::Uncertain), and records the outcomes that
+//! the owner decides. BTCPay Server has no such requests.
 
 use axum::{
     Json,

@@ -1,7 +1,4 @@
 //! The books and the audit log: files to download, and the newest entries of the log.
-//!
-//! The audit log is a hash chain. Its *seal* is the number of entries together with the hash after
-//! the last one.
 
 use axum::{
     http::header::{CONTENT_DISPOSITION, CONTENT_TYPE},

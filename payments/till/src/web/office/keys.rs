@@ -1,6 +1,5 @@
-//! The keys of the API: making one, choosing its generation, and revoking one.
-//!
-//! A key's *generation* is the API version to which it is pinned.
+//! The keys of the API: making one, choosing its [generation](crate::shop::keys::Generation), and
+//! revoking one.
 
 use axum::extract::Path;
 use maud::{Markup, html};

@@ -1,8 +1,8 @@
 //! Refunds and other payouts, and the decisions about those that wait.
 //!
-//! A `Transfer` is any outgoing payment, and the cashier is the part of the shop that sends it. A
-//! `Held` transfer waits for an approval, or for a release after AML screening. A `ByHand` transfer
-//! is paid outside the shop: from the merchant's own wallet, or by a partner's bank.
+//! A `Held` [transfer](crate::Transfer) waits for an approval, or for a release after AML
+//! screening. A `ByHand` transfer is paid outside the shop: from the merchant's own wallet, or by a
+//! partner's bank.
 
 use axum::extract::Path;
 use bitcoin::hashes::{Hash as _, sha256};

@@ -1,4 +1,4 @@
-//! Lists the payments whose success or failure the shop cannot prove, and lets the owner say what
+//! Lists the [uncertain payments](crate::ledger::uncertain::Uncertain), and lets the owner say what
 //! has happened.
 
 use maud::{Markup, html};

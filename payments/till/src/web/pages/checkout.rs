@@ -1,7 +1,4 @@
-//! The page of an invoice.
-//!
-//! A `Record` is a stored invoice. Its `offers` are its prices in stablecoins (*issued* money).
-//! *Coins* are the native currency of a sidechain.
+//! The page of an [invoice](crate::Record).
 
 use axum::{
     Extension, Json,

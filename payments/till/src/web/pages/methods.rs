@@ -1,8 +1,5 @@
-//! The payment methods of an open invoice: their tabs, and the QR code and copyable fields of the
-//! selected one.
-//!
-//! `Coins` are the native currency of a Warpline sidechain. An invoice's `offers` are its prices in
-//! stablecoins (*issued* money), and have nothing to do with BOLT 12.
+//! The [payment methods](crate::options::Method) of an open invoice: their tabs, and the QR code
+//! and copyable fields of the selected one.
 
 use maud::{Markup, html};
 use warpline_money::{Msat, Summary};

@@ -1,10 +1,9 @@
 //! The pages on which customers send money to others.
 //!
-//! One page accompanies a remittance: it shows the quote, then how to pay, and at last whether the money has
-//! arrived or comes back.
+//! One page accompanies a [remittance](crate::Remittance): it shows the quote, then how to pay, and at last whether the
+//! money has arrived or comes back.
 //!
-//! The customer pays an invoice, and the shop forwards the money in a `Transfer`. A bank account is
-//! paid by a *partner* company, and the transfer has the state `ByHand` meanwhile.
+//! While a [partner](crate::Partner) pays a bank account, the [transfer](crate::Transfer) has the state `ByHand`.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,5 @@
 //! Gasless payments: a payer who has stablecoins, but no native coins for gas, signs a transfer.
-//! The shop's *sponsor*, an account with a daily gas budget, submits it.
+//! The shop's [sponsor](crate::sponsor::Sponsor) submits it.
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use axum::{

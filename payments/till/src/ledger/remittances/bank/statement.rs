@@ -1,8 +1,7 @@
 //! Reconciles bank payouts with ISO 20022 statements and status reports.
 //!
-//! A partner is the licensed business that makes the payouts from its bank account. An order is a
-//! `pain.001` batch of payouts. A sighting is a statement entry matched to a payout, and `open` is
-//! the amount that the receiver still has to get.
+//! A [partner](crate::Partner) pays the [orders](super) from its bank account. A sighting is a statement entry matched
+//! to a payout, and `open` is the amount that the receiver still has to get.
 
 use redb::WriteTransaction;
 use rust_decimal::Decimal;

@@ -1,5 +1,5 @@
-//! Translates request bodies from version (*generation*) 1 of the API to version 2, and responses
-//! back. Generation 1 is the API of the release at commit 420feae.
+//! Translates request bodies from [generation](crate::shop::keys::Generation) 1 of the API to
+//! generation 2, and responses back. Generation 1 is the API of the release at commit 420feae.
 //!
 //! This generation ignores unknown fields. The options of later generations still apply: ignoring
 //! `"approved": false` would send a payment that the caller wants held.

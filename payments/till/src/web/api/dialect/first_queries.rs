@@ -1,6 +1,7 @@
-//! Translates query strings from version (*generation*) 1 of the API to version 2.
+//! Translates query strings from [generation](crate::shop::keys::Generation) 1 of the API to
+//! generation 2.
 //!
-//! Generation 1 is the API of the release at commit 420feae. It ignores unknown parameters.
+//! Generation 1 ignores unknown parameters.
 
 use crate::web::api::{error::ApiError, params::normalize_name, period::LAST_S};
 
