@@ -1,11 +1,10 @@
 //! Disturbed schedules and deliberate bugs, for tests. Requires the feature `testing`, which is not
 //! for production.
 //!
-//! [`Engine::perturbed`](crate::Engine::perturbed) returns an engine with disturbed *decision
-//! points*: places where the protocol allows several outcomes, for example which transaction a
-//! worker takes, and when it claims, publishes, suspects, waits or commits. The disturbance depends
-//! on the seed, the point, the transaction and the number of its earlier visits. So a seed causes
-//! similar disturbances with any number of threads, but it does not reproduce an exact schedule.
+//! [`Engine::perturbed`](crate::Engine::perturbed) returns an engine with disturbed decision points (`hooks.rs`). They
+//! decide, for example, which transaction a worker takes, and when it claims, publishes, suspects, waits or commits.
+//! The disturbance depends on the seed, the point, the transaction and the number of its earlier visits. So a seed
+//! causes similar disturbances with any number of threads, but it does not reproduce an exact schedule.
 //!
 //! - *Delays*: a spin, a yield or a short sleep, also while the memory is locked.
 //! - *Unlikely choices*: a worker refuses the commit role or gives it back, leaves a transaction to

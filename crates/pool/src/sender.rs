@@ -8,8 +8,8 @@
 //! ```
 //!
 //! The *run* starts at the account's nonce. It has no gap, and the account can pay the highest cost
-//! of all its transactions together. The others are *queued*. They join the run as soon as the gap
-//! is filled or the account receives funds.
+//! of all its transactions together. The queued transactions join the run as soon as the gap is
+//! filled or the account receives funds.
 
 use std::{collections::BTreeMap, sync::Arc};
 

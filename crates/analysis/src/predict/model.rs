@@ -1,8 +1,7 @@
 //! The memory of a predictor.
 //!
-//! Patterns are stored in *contexts*, which are properties that transactions share. A context
-//! counts how often it occurred, and how often its transactions read and wrote the location of each
-//! pattern.
+//! Each [context](super) counts how often it occurred, and how often its transactions read and
+//! wrote the location of each pattern.
 //!
 //! All counts fade with the number of learned blocks. So recent behaviour outweighs old behaviour,
 //! and contexts that no longer occur are forgotten. The number of contexts and patterns is limited;

@@ -1,8 +1,7 @@
 //! Block access lists (EIP-7928).
 //!
-//! A list contains every account and slot that the block accesses, with the changes by each step. A
-//! *step* is a position in the block: 0 is the step before the transactions, `i + 1` is transaction
-//! `i`, and the last one is the step after the transactions.
+//! A list contains every account and slot that the block accesses, with the changes by each step.
+//! The index of a step is its [version](super::position::Version).
 //!
 //! - **Build**: the commit passes the journal of each step to a [`ListBuilder`], in block order.
 //!   The result is canonical: all executions give the same bytes.
