@@ -10,9 +10,21 @@ use super::Cli;
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/commands.md");
 const INTRODUCTION: &str = "# Commands
 
-This page lists all commands and options of a build with `--features full`. `warpline COMMAND --help`
-has the details. `dev/update-interface` generates the page from the program.
+This page lists the commands of a build with `--features full`, and the options of the everyday ones.
+`warpline COMMAND --help` has the options of every command. `dev/update-interface` generates the page from the program.
 ";
+/// The page lists the options of these commands. It leaves those of the others to `--help`.
+const EVERYDAY: &[&str] = &[
+    "warpline replay",
+    "warpline report",
+    "warpline profile",
+    "warpline node",
+    "warpline dev",
+    "warpline load",
+    "warpline peg operate",
+    "warpline till init",
+    "warpline till gate",
+];
 
 /// The program and all its commands, each with its whole name. Parents come first.
 fn commands(is_wanted: fn(&Command) -> bool) -> Vec<(String, Command)> {
@@ -105,11 +117,26 @@ fn row(arg: &Arg) -> (String, String) {
     (format!("`{short}{arg}`"), text.join(" "))
 }
 
+/// The name of a command without a section, and the first sentence of its description.
+fn purpose(command: &Command) -> (String, String) {
+    let about = command.get_about().cloned().unwrap_or_default().to_string();
+    let first = about.split(". ").next().unwrap_or_default();
+    (format!("`{}`", command.get_name()), format!("{first}."))
+}
+
+/// Everyday commands and parents have sections. Any other command is a line in its parent's section.
+fn has_section(name: &str, command: &Command) -> bool {
+    EVERYDAY.contains(&name) || command.get_subcommands().any(|it| !it.is_hide_set())
+}
+
 /// The reference. An option that several commands share is described once.
 fn page() -> String {
     let mut lines = vec![INTRODUCTION.to_owned()];
     let mut described: Vec<(String, Vec<(String, String)>)> = Vec::new();
     for (name, command) in commands(|command| !command.is_hide_set()) {
+        if !has_section(&name, &command) {
+            continue;
+        }
         lines.push(format!("## {name}\n\n{}.\n", command.get_about().cloned().unwrap_or_default()));
         let shown = command.get_arguments().filter(|it| !it.is_hide_set() && it.get_id() != "help");
         let mut own: Vec<_> = shown.map(row).collect();
@@ -123,8 +150,16 @@ fn page() -> String {
                 shared.push((names.join(", "), link));
             }
         }
-        lines.extend(own.iter().chain(&shared).map(|(name, text)| format!("- {name}: {text}")));
-        if !own.is_empty() || !shared.is_empty() {
+        let rare: Vec<_> = command
+            .get_subcommands()
+            .filter(|it| {
+                !it.is_hide_set() && !has_section(&format!("{name} {}", it.get_name()), it)
+            })
+            .map(purpose)
+            .collect();
+        let rows = own.iter().chain(&shared).chain(&rare);
+        lines.extend(rows.map(|(name, text)| format!("- {name}: {text}")));
+        if !own.is_empty() || !shared.is_empty() || !rare.is_empty() {
             lines.push(String::new());
         }
         described.push((name, own));
@@ -144,6 +179,14 @@ fn the_manual_describes_the_program_and_its_interface() {
         found == expected,
         "docs/commands.md is outdated: run dev/update-interface\n{first:#?}"
     );
+}
+
+#[test]
+fn the_everyday_commands_exist() {
+    let found = commands(|command| !command.is_hide_set());
+    for everyday in EVERYDAY {
+        assert!(found.iter().any(|(name, _)| name == everyday), "{everyday} is no command");
+    }
 }
 
 /// clap checks this only in builds for debugging.
