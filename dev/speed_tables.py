@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import signal
 import subprocess
@@ -68,8 +69,10 @@ def speedup(ratios: list[float]) -> str:
 
 
 def reth(args: Namespace) -> Iterator[str]:
-    yield output(sys.executable, DEV / "beside-reth/measure", args.program, args.reth, *args.folders, "--runs", args.runs,
-                 "--seconds", args.seconds, "--work", args.work / "beside-reth", shows_progress=True).partition("\n\n")[2].strip()
+    tables = output(sys.executable, DEV / "beside-reth/measure", args.program, args.reth, *args.folders, "--runs", args.runs,
+                    "--seconds", args.seconds, "--work", args.work / "beside-reth", shows_progress=True).partition("\n\n")[2].strip()
+    # Several rows have the same blocks of a folder, so only the first row describes them.
+    yield re.sub(r"(`[^`]+/`): [^|]*[^| ]", lambda it: it[0] if tables.find(it[0]) == it.start() else it[1], tables)
 
 
 def total(blocks: list[Any], member: str) -> float:
