@@ -1,6 +1,6 @@
 //! Answers the requests that arrive at one address.
 
-use std::{collections::BTreeMap, pin::Pin, sync::Arc};
+use std::{collections::BTreeMap, pin::Pin, sync::Arc, time::Duration};
 
 use hyper::{
     body::Incoming,
@@ -42,6 +42,10 @@ use crate::{
 
 /// Responses and notifications that a WebSocket keeps for a client that reads slowly.
 const MAX_UNREAD_MESSAGES: u32 = 64;
+
+/// How long a WebSocket's client may stay silent. It gets a ping every 30 s, and then has a minute. With jsonrpsee's
+/// 40 s, a client that computes for ten seconds can lose its connection, and ethers then waits forever.
+const MAX_SILENCE: Duration = Duration::from_secs(90);
 
 /// The settings and routes that the development node adds to the servers.
 #[derive(Debug, Default)]
@@ -259,7 +263,7 @@ fn server_config(limits: &RpcLimits) -> ServerConfigBuilder {
         .max_subscriptions_per_connection(limits.max_subscriptions_per_connection)
         .set_batch_request_config(BatchRequestConfig::Limit(limits.max_batch))
         .set_message_buffer_capacity(MAX_UNREAD_MESSAGES)
-        .enable_ws_ping(PingConfig::default())
+        .enable_ws_ping(PingConfig::default().inactive_limit(MAX_SILENCE))
         .set_id_provider(RandomIds)
 }
 
