@@ -127,8 +127,8 @@ impl Operator {
     }
 
     /// Stores checkpoints of the verified chain, and the blocks that the chain must keep, in the
-    /// file at `path`. The file is created on demand. In version 3 of a peg, a file with the
-    /// extension `ballots` is beside it.
+    /// file at `path`. The file is created on demand. In version 3 of a peg, files with the
+    /// extensions `ballots` and `stall` can be beside it.
     ///
     /// # Errors
     /// Fails if the file is unreadable or damaged, has a newer format, or belongs to another peg.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Kills a sequencer right after the block with a shop's claim, which no other node has, and lets four hours pass.
 
-In the first round, the hub's Lightning HTLC expires meanwhile. In the second, the hub still settles it when the block appears.
+In the first round, the hub's Lightning HTLC expires meanwhile, and all operators restart. In the second, the hub still settles it when the block appears.
 The chain must continue without that block, and nobody may lose money. WARPLINE is a build with the feature `full`.
 The script needs Linux and libfaketime.
 """
@@ -80,6 +80,9 @@ def stall(world, sales, expires):
         sales.mine(10)
         concurrent.futures.wait([payment], timeout=3)
     time.sleep(2)
+    for name in OPERATORS if expires else ():
+        world.kill(name)
+        world.start(name)
     world.hides = False
     world.start(world.sequencer)
 

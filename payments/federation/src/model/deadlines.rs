@@ -40,7 +40,7 @@ struct Swap {
     stalls: bool,
     /// Whether it gives its blocks any earlier time.
     backdates: bool,
-    /// Whether the operators can be away for any time.
+    /// Whether the operators can be away for any time. Unlike real ones, they then forget all that they have seen.
     has_outages: bool,
     fault: Option<Fault>,
 }
@@ -226,7 +226,7 @@ fn no_stall_or_outage_costs_a_payment() {
     }
 }
 
-/// Operators that have just started cannot tell a stall from their own absence.
+/// Operators that have not seen a stall for long enough cannot tell it from their own absence.
 #[test]
 fn an_outage_of_the_operators_during_a_stall_can_cost_the_hub_a_payment() {
     assert_eq!(Swap { has_outages: true, ..STALLS }.violations(), [HUB_IS_PAID]);

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use super::{
     candidates::Candidates,
     gossip::{FULL_SYNC_INTERVAL, Mailbox},
-    lateness::{Poll, Watch},
+    lateness::{Objection, Poll, Watch},
 };
 use crate::{
     Operator, Peers,
@@ -36,6 +36,7 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const VOTING_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The operator is not ready if a block waits longer for its certificate.
 const FINALITY_TIMEOUT: Duration = Duration::from_secs(20);
+const STALL_EXTENSION: &str = "stall";
 
 /// A node in the operator's process.
 #[doc(hidden)]
@@ -59,7 +60,7 @@ pub(crate) struct Countersigner {
     /// lock during calls to the node.
     pub(super) members: Mutex<Vec<VoterStatus>>,
     pub(crate) mailbox: Arc<Mailbox>,
-    watch: Mutex<Watch>,
+    pub(crate) watch: Mutex<Watch>,
     /// Why no block becomes final.
     stalled: Mutex<Option<String>>,
 }
@@ -100,12 +101,14 @@ impl Operator {
         self
     }
 
-    /// Keeps the ballots and certificates in the file at `path`.
+    /// Keeps the ballots and certificates in the file at `path`, and what the operator has seen of
+    /// a stall beside it.
     pub(super) fn open_ballots(&mut self, path: &Path) -> io::Result<()> {
+        let peg = self.bitcoin.description().custody_id();
         self.countersigner.path = Some(path.to_owned());
-        let Some(stored) = read_record(path, self.bitcoin.description().custody_id())? else {
-            return Ok(());
-        };
+        let lack = read_record(&path.with_extension(STALL_EXTENSION), peg)?.flatten();
+        *self.countersigner.watch.get_mut() = Watch::resume(lack);
+        let Some(stored) = read_record(path, peg)? else { return Ok(()) };
         let invalid = |text| {
             io::Error::new(io::ErrorKind::InvalidData, format!("{}: {text}", path.display()))
         };
@@ -204,7 +207,7 @@ impl Operator {
                 has_quorum: voter.absent(now).len() < certificates.validators().blocking_minority(),
                 reads_bitcoin: self.bitcoin.progress().failure.is_none(),
             };
-            Ok((newest, self.countersigner.watch.lock().observe(&*self.chain, poll)?))
+            Ok((newest, self.watch_node(poll)?))
         });
         let source = polled.as_ref().ok().map(|&(newest, objection)| Candidates {
             nodes: self.nodes(),
@@ -223,6 +226,17 @@ impl Operator {
             source.check(&source.newest)?;
         }
         polled.map(|(newest, _)| newest)
+    }
+
+    fn watch_node(&self, poll: Poll) -> Result<Option<Objection>, OperatorFailure> {
+        let mut watch = self.countersigner.watch.lock();
+        let objection = watch.observe(&*self.chain, poll)?;
+        watch.store(|lack| {
+            let Some(path) = &self.countersigner.path else { return Ok(()) };
+            let peg = self.bitcoin.description().custody_id();
+            write_record(&path.with_extension(STALL_EXTENSION), peg, lack)
+        })?;
+        Ok(objection)
     }
 
     /// Periodically exchanges all certificates with the node, which resolves conflicting decisions

@@ -5,10 +5,11 @@
 //!
 //! A block is *late* if it has transactions, and the operator has watched its node lack the block
 //! for [`LATE_S`] after the block's time. An operator that was away has seen no such thing, so an
-//! outage of the operators discards no block.
+//! outage of the operators discards no block. What it has seen [stays true](Lack) after a restart.
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use warpline_coin::ChainNodeError;
 use warpline_peg::Anchor;
 
@@ -22,6 +23,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(300);
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The time that the sequencer gets to obey a repetition.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// How often an operator stores what its node lacks during a stall, in seconds.
+const STORE_INTERVAL_S: u64 = 300;
 /// The most headers in one request.
 const BATCH_BLOCKS: u64 = 128;
 
@@ -59,10 +62,24 @@ pub(super) struct Poll {
     pub(super) reads_bitcoin: bool,
 }
 
-/// What an operator has seen of its node. It is only in memory.
+/// A node's newest block after a watch of at least [`LATE_S`]. Any further block that was that old by then is late.
+///
+/// During a stall, the operator keeps it in `signer.stall`, because a stall is a likely reason for a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Lack {
+    newest: Anchor,
+    /// The time of that block, and the time of the poll, in Unix seconds.
+    timestamp: u64,
+    seen_at: u64,
+}
+
+/// What an operator has seen of its node.
 #[derive(Debug, Default)]
-pub(super) struct Watch {
+pub(crate) struct Watch {
     last: Option<Poll>,
+    lack: Option<Lack>,
+    /// What the next start finds.
+    pub(crate) stored: Option<Lack>,
     /// The start of the watch, in Unix seconds.
     since: u64,
     /// The monotonic time of the last poll that has continued the watch.
@@ -78,6 +95,28 @@ pub(super) struct Watch {
 }
 
 impl Watch {
+    pub(crate) fn resume(stored: Option<Lack>) -> Self {
+        Self { lack: stored, stored, ..Self::default() }
+    }
+
+    /// Passes the lack to `write` if the stored one is outdated. A working chain has none.
+    pub(super) fn store<E>(
+        &mut self,
+        write: impl FnOnce(&Option<Lack>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let lack = self.lack.filter(|it| is_late(it.timestamp, 0, it.seen_at));
+        let is_outdated = match (self.stored, lack) {
+            (Some(old), Some(new)) => old.seen_at.abs_diff(new.seen_at) >= STORE_INTERVAL_S,
+            (old, new) => old != new,
+        };
+        // The node has a late block by now, so only the stored lack lets the next start find it.
+        if is_outdated && self.late.is_none() {
+            write(&lack)?;
+            self.stored = lack;
+        }
+        Ok(())
+    }
+
     /// Judges the blocks that the node has added since the last poll.
     ///
     /// After an error, the operator must not vote for `poll.newest`. The next poll judges the same blocks.
@@ -92,7 +131,8 @@ impl Watch {
         } else if poll.reads_bitcoin {
             self.continued_at = now;
         }
-        // The second case follows the correction of a clock that was ahead.
+        // This, and the second case below, follow the correction of a clock that was ahead.
+        self.lack.take_if(|it| it.seen_at > time + MAX_PAUSE.as_secs());
         self.late.take_if(|(block, timestamp)| {
             block.block <= newest.finalized.block || !is_late(*timestamp, 0, time)
         });
@@ -103,15 +143,19 @@ impl Watch {
         if self.late.is_none() || last.height != poll.height || !poll.has_quorum {
             self.undecided_since = now;
         }
-        if last.newest.candidate != newest.candidate
+        if self.last.is_none_or(|it| it.newest.candidate != newest.candidate)
             && !self.late.map_or(Ok(false), |(block, _)| chain.contains(&block))?
         {
-            self.late = self.find_late(chain, &last, &newest)?;
+            self.late = self.find_late(chain, &newest)?;
             if let Some((Anchor { block, .. }, _)) = self.late {
                 tracing::warn!(block, "refusing a block that has appeared hours late");
             }
         }
         self.last = Some(poll);
+        if is_late(0, self.since, time) {
+            let (newest, timestamp) = (newest.candidate, newest.timestamp);
+            self.lack = Some(Lack { newest, timestamp, seen_at: time });
+        }
         Ok(self.late.map(|(Anchor { block, .. }, _)| Objection {
             block,
             is_firm: now.saturating_sub(self.undecided_since) < PATIENCE,
@@ -119,15 +163,15 @@ impl Watch {
         }))
     }
 
-    /// The first late block among those that the node has lacked at the `last` poll.
+    /// The first late block among those that the node has lacked.
     fn find_late(
         &mut self,
         chain: &dyn ChainSource,
-        last: &Poll,
         newest: &Candidate,
     ) -> Result<Option<(Anchor, u64)>, ChainNodeError> {
-        let (since, finalized) = (self.since, newest.finalized.block);
-        let is_old = |timestamp| is_late(timestamp, since, last.time);
+        let Some(lack) = self.lack else { return Ok(None) };
+        let finalized = newest.finalized.block;
+        let is_old = |timestamp| is_late(timestamp, 0, lack.seen_at);
         // The floor spares a working chain all requests, except one in each `LATE_S`.
         if is_old(self.floor.1) && self.floor.0 != finalized {
             let time = chain.block(finalized)?.map_or(0, |it| it.header.timestamp);
@@ -136,7 +180,7 @@ impl Watch {
         if !is_old(self.floor.1) {
             return Ok(None);
         }
-        let known = Some(last.newest.candidate).filter(|it| it.block > finalized);
+        let known = Some(lack.newest).filter(|it| it.block > finalized);
         let mut first = 1 + match known {
             Some(known) if chain.contains(&known)? => known.block,
             _ => finalized,

@@ -26,6 +26,7 @@ use crate::{
     error::OperatorFailure,
     history::BlockChanges,
     operator::deposits::Cursor,
+    operator::lateness::{Lack, Watch},
     peers::{OnResponse, SignedAcceptance, SignedSweep, Signers},
     verifier::record::Record,
     voter::Gossip,
@@ -165,6 +166,7 @@ pub(super) struct Folder {
     /// The administrator's choice of the next operator set.
     vote: Vote,
     ballots: Option<Gossip>,
+    pub(super) stall: Option<Lack>,
 }
 
 pub(super) struct Signer {
@@ -213,6 +215,7 @@ impl Signer {
                     .description()
                     .is_countersigned()
                     .then(|| it.countersigner.mailbox.state_after(0, false)),
+                stall: it.countersigner.watch.lock().stored,
                 vote: it.vote_store.vote.lock().clone(),
             };
         }
@@ -225,7 +228,7 @@ impl Signer {
 
     pub(super) fn start(&mut self, description: &Description) {
         self.stop();
-        let Folder { history, addresses, record, vote, ballots } = self.folder.clone();
+        let Folder { history, addresses, record, vote, ballots, stall } = self.folder.clone();
         if ballots.is_some() && !description.is_countersigned() {
             return;
         }
@@ -235,6 +238,7 @@ impl Signer {
         let operator =
             Operator::with_chain_source(self.key, follower, rpc, addresses, Limits::default());
         ballots.iter().for_each(|it| operator.resume_ballots(it).unwrap());
+        *operator.countersigner.watch.lock() = Watch::resume(stall);
         *operator.vote_store.vote.lock() = vote;
         self.operator = Some(Arc::new(operator.with_saved(record)));
     }

@@ -54,6 +54,13 @@ impl World {
         self.signers[at].start(&self.options.description);
     }
 
+    /// Restarts an operator without its file `signer.stall`.
+    fn make_forget(&mut self, at: usize) {
+        self.signers[at].stop();
+        self.signers[at].folder.stall = None;
+        self.restart_operator(at);
+    }
+
     fn height(&self) -> u64 {
         self.nodes[self.sequencer].countersigned().unwrap().certificates.read().height()
     }
@@ -123,25 +130,43 @@ fn an_outage_of_the_operators_discards_nothing() {
 }
 
 #[test]
-fn a_quorum_refuses_a_late_block_although_one_operator_has_restarted() {
+fn operators_that_have_seen_a_stall_refuse_its_block_after_an_outage() {
+    for (restarts, outage_s) in [(true, 0), (true, 5 * HOURS), (false, 5 * HOURS)] {
+        let mut world = World::working();
+        let hidden = world.hide_block(true);
+        world.stall(HOURS);
+        world.now += outage_s;
+        // The second restart finds nodes that have the late block already.
+        for _ in 0..2 {
+            (0..VALIDATORS).filter(|_| restarts).for_each(|at| world.restart_operator(at));
+            assert!(!world.finalizes_within(20), "a late block is final");
+        }
+        world.obey_repetition();
+        assert!(world.finalizes_within(5));
+        assert!(!world.head().contains(&hidden));
+    }
+}
+
+#[test]
+fn a_quorum_refuses_a_late_block_although_one_operator_has_forgotten_the_stall() {
     let mut world = World::working();
     world.hide_block(true);
     world.stall(HOURS);
-    world.restart_operator(0);
+    world.make_forget(0);
     world.await_repetition();
     assert!(!world.finalizes_within(40));
     // This is the manual's way to keep the late blocks.
-    world.restart_operator(1);
+    world.make_forget(1);
     assert!(world.finalizes_within(10));
 }
 
-/// An operator that has restarted votes like one of an older release.
+/// An operator that has forgotten the stall votes like one of an older release.
 #[test]
 fn an_operator_gives_way_if_no_quorum_refuses_the_block() {
     let mut world = World::working();
     let hidden = world.hide_block(true);
     world.stall(HOURS);
-    world.restart_operator(0);
+    world.make_forget(0);
     world.machines[1].is_partitioned = true;
     let height = world.height();
     assert!(!world.finalizes_within(20));
