@@ -68,7 +68,7 @@ const _: () = assert!(RETENTION_S >= idempotency::KEY_TTL_S);
 /// The maximum number of invoices that expire in one transaction.
 const MAX_WAKEUPS: usize = 1_000;
 
-/// A shop. Cheap to clone.
+/// A merchant's payment server: it makes invoices, watches for their payments, and sends transfers. Cheap to clone.
 #[derive(Clone)]
 pub struct Shop {
     inner: Arc<Inner>,

@@ -1,7 +1,7 @@
 //! A node of the chain, and the paywall's own account on it.
 //!
-//! The paywall is paid through one-way payment channels. A *claim* redeems payers' signed totals in the contract, and
-//! `settle` then transfers the tokens to the seller. A payer can withdraw the unclaimed rest after a delay.
+//! The paywall is paid through one-way payment channels. After a [claim](crate::Claims), the contract's
+//! `settle` transfers the tokens to the seller. A payer can withdraw the unclaimed rest after a delay.
 
 use std::{io, time::Duration};
 
@@ -89,7 +89,8 @@ impl From<OutboxError> for SendError {
     }
 }
 
-/// What the chain knows about a channel. Amounts are in the token's smallest unit.
+/// What the chain knows about a channel. Amounts are in the token's smallest unit. The order of the fields is part of
+/// the stored format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OnChainState {
     /// All deposits, less what the payer got back.

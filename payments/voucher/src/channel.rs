@@ -1,7 +1,6 @@
 //! What the seller knows about a channel, and the rules for new vouchers.
 //!
-//! In this one-way payment channel, a *voucher* is the payer's signature over the cumulative amount that it owes. The
-//! seller *claims* it on the chain.
+//! The channel goes one way: the payer signs [vouchers](crate::abi::Voucher), and the seller claims them on the chain.
 //!
 //! These totals keep their order:
 //!
@@ -23,7 +22,7 @@ use crate::{abi::ChannelConfig, chain::OnChainState};
 
 const ORDER_VIOLATION: &str = "expected claimed <= charged <= signed";
 
-/// A channel. Amounts are in the token's smallest unit.
+/// A channel. Amounts are in the token's smallest unit. The order of the fields is part of the [stored format](Self::encode).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Channel {
     pub(crate) config: ChannelConfig,
@@ -42,6 +41,9 @@ pub(crate) struct Channel {
     /// The part of the balance that an unconfirmed refund returns to the payer.
     #[serde(skip)]
     pub(crate) pending_refund: u128,
+    /// Whether the channel's identifier is known to fit this chain. The database may come from another one.
+    #[serde(skip)]
+    pub(crate) is_id_checked: bool,
     /// What the open requests can still cost.
     #[serde(skip)]
     held: u128,
@@ -73,6 +75,7 @@ impl Channel {
             seen_at,
             owed_since,
             pending_refund: 0,
+            is_id_checked: false,
             held: 0,
             quoted: None,
         }
@@ -177,10 +180,20 @@ impl Channel {
         self.charged.saturating_sub(self.on_chain.claimed)
     }
 
-    /// Decodes a stored channel. Totals out of order are corruption, which must not reach the
-    /// assertion in [`Self::check_invariants`].
+    /// The entry in the database. Each voucher rewrites it with its whole page, and a page has room for three times
+    /// as many entries in postcard as in JSON.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        postcard::to_extend(self, Vec::with_capacity(320)).expect("each sequence has a length")
+    }
+
+    /// Decodes a stored channel, which is JSON if a database before version 8 has it. Totals out of order are
+    /// corruption, which must not reach the assertion in [`Self::check_invariants`].
     pub(crate) fn decode(entry: &[u8]) -> serde_json::Result<Self> {
-        let channel: Self = serde_json::from_slice(entry)?;
+        // An entry in postcard starts with 20, the length of an address.
+        let channel: Self = match entry {
+            [b'{', ..] => serde_json::from_slice(entry)?,
+            _ => postcard::from_bytes(entry).map_err(serde::de::Error::custom)?,
+        };
         if !channel.is_ordered() {
             return Err(serde::de::Error::custom(format!("{ORDER_VIOLATION}: {channel:?}")));
         }
@@ -199,7 +212,7 @@ impl Channel {
 
 #[cfg(test)]
 mod tests {
-    use alloy_primitives::{Address, B256, Uint};
+    use alloy_primitives::{Address, B256, Uint, hex};
 
     use super::*;
 
@@ -240,7 +253,7 @@ mod tests {
         channel.hold(40, signature(1), 40).unwrap();
         channel.charge(3, 0);
         assert_eq!((channel.total(), channel.unclaimed(), channel.unused()), (40, 3, 60));
-        let stored = Channel::decode(&serde_json::to_vec(&channel).unwrap()).unwrap();
+        let stored = Channel::decode(&channel.encode()).unwrap();
         assert_eq!((stored.total(), stored.signed), (3, 40));
     }
 
@@ -311,8 +324,33 @@ mod tests {
     #[test]
     fn stored_totals_that_cross_are_damage() {
         for (charged, is_valid) in [(4, false), (5, true), (6, false)] {
-            let entry = serde_json::to_vec(&Channel { charged, ..channel(100, 5) }).unwrap();
-            assert_eq!(Channel::decode(&entry).is_ok(), is_valid, "{charged}");
+            let channel = Channel { charged, ..channel(100, 5) };
+            for entry in [channel.encode(), serde_json::to_vec(&channel).unwrap()] {
+                assert_eq!(Channel::decode(&entry).is_ok(), is_valid, "{charged}");
+            }
+        }
+    }
+
+    #[test]
+    fn both_stored_formats_keep_their_meaning() {
+        let [a, b, c, d, e] = ["a1", "b2", "c3", "d4", "e5"].map(|it| it.repeat(20));
+        let (salt, signature) = ("f6".repeat(32), "17".repeat(65));
+        let json = format!(
+            r#"{{"config":{{"payer":"0x{a}","payerAuthorizer":"0x{b}","receiver":"0x{c}","receiverAuthorizer":"0x{d}",
+            "token":"0x{e}","withdrawDelay":"0x384","salt":"0x{salt}"}},"charged":7,"signed":300,"signature":"0x{signature}",
+            "on_chain":{{"balance":340282366920938463463374607431768211455,"claimed":1,"leaving":2,"leaving_since":3,"refunds":4}},
+            "seen_at":5,"owed_since":6}}"#
+        );
+        let compact = hex::decode(format!(
+            "14{a}14{b}14{c}14{d}14{e}05000000038420{salt}07ac0241{signature}{}03010203040506",
+            "ff".repeat(18)
+        ))
+        .unwrap();
+        let channel = Channel::decode(json.as_bytes()).unwrap();
+        assert_eq!(channel.encode(), compact);
+        assert_eq!(Channel::decode(&compact).unwrap(), channel);
+        for length in 0..compact.len() {
+            assert!(Channel::decode(&compact[..length]).is_err(), "{length}");
         }
     }
 }

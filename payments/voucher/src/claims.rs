@@ -1,7 +1,5 @@
 //! Pre-signed claims, which any account can submit to the chain.
 //!
-//! A *claim* redeems the newest *voucher* of a payment channel: the payer's signature over the total that it owes.
-//!
 //! The seller exports them to a file periodically. A watchtower on another machine reads the file,
 //! and claims if a payer starts a withdrawal while the seller is offline. It needs coins for gas,
 //! but not the seller's key.
@@ -35,7 +33,7 @@ use crate::{
 /// The format version of the file. A file without the member `version` has version 1.
 const VERSION: u32 = 1;
 
-/// The claims of a seller.
+/// The claims of a seller. A *claim* redeems the newest [voucher](crate::abi::Voucher) of a channel on the chain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
     /// The chain on which they are valid.

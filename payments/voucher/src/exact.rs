@@ -1,7 +1,6 @@
 //! The scheme `exact` of x402: one signed transfer for each request.
 //!
-//! The `Sponsor` submits the payer's transfer, and pays its gas. A `Hold` is an authorised payment, which the paywall
-//! captures or releases after the request.
+//! The shop's sponsor submits the payer's transfer after the request, and pays its gas.
 
 use alloy_primitives::U256;
 use axum::http::HeaderMap;

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A [voucher](abi::Voucher) is a signature over the total that the payer owes. The paywall checks it without asking
-//! the chain, and answers when its charge is on the disk. [`Vouchers`] does that for the *gate*, the paywall's reverse proxy in
-//! a merchant's server (a *shop*). The messages and contracts are those of x402 (scheme `batch-settlement`), so its
+//! the chain, and answers when its charge is on the disk. [`Vouchers`] does that for a shop's
+//! [gate](warpline_till::gate). The messages and contracts are those of x402 (scheme `batch-settlement`), so its
 //! clients work unchanged. A shop with a budget for its payers' gas also takes the scheme `exact`, and stablecoins.
 //!
 //! A payer who leaves must wait before the deposit comes back. In this time, [`Claims`] take what is owed.

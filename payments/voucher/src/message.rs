@@ -1,7 +1,6 @@
 //! The messages of payers in x402, version 2.
 //!
-//! A payment is a *voucher* (a signature over the total owed in a payment channel), or in the scheme `exact` one signed
-//! token transfer (EIP-3009).
+//! A payment is a [`Voucher`], or in the scheme `exact` one signed token transfer (EIP-3009).
 //!
 //! Each message is JSON in base64, in a header of its own.
 
@@ -152,7 +151,7 @@ pub(crate) enum PayloadKind {
     /// Pays from the channel.
     Voucher,
     /// Deposits tokens, and then pays.
-    Deposit { deposit: Deposit },
+    Deposit { deposit: Box<Deposit> },
     /// Requests a refund of `amount`, or of the whole unused deposit. It buys nothing.
     Refund {
         #[serde(default, deserialize_with = "optional_number")]

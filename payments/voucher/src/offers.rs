@@ -1,7 +1,6 @@
 //! The seller's messages in x402, version 2: offers and receipts. Each is JSON in base64, in a header of its own.
 //!
-//! An offer asks for a *voucher* (a signature over the total owed in a payment channel), or in the scheme `exact` for
-//! one signed token transfer.
+//! An offer asks for a [voucher](crate::abi::Voucher), or in the scheme `exact` for one signed token transfer.
 
 use std::sync::Arc;
 

@@ -3,13 +3,14 @@
 
 use std::{
     collections::VecDeque,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use alloy_primitives::{Address, B256, Signature};
 use parking_lot::Mutex;
-use tokio::{sync::oneshot, time::timeout};
-use warpline_crypto::recover_signers;
+use tokio::{sync::oneshot, time::sleep};
+use warpline_crypto::{Simd, recover_signers};
 
 /// A batch of this size starts at once.
 const BATCH: usize = 16;
@@ -21,8 +22,8 @@ const BUSY_WITHIN: Duration = Duration::from_millis(16);
 
 type Waiting = Vec<((Signature, B256), oneshot::Sender<Option<Address>>)>;
 
-#[derive(Default)]
-pub(crate) struct Signers(Mutex<Queue>);
+#[derive(Clone, Default)]
+pub(crate) struct Signers(Arc<Mutex<Queue>>);
 
 #[derive(Default)]
 struct Queue {
@@ -48,6 +49,11 @@ impl Queue {
     }
 }
 
+/// With the other sets, libsecp256k1 recovers one signer after the other.
+fn gains_from_batches() -> bool {
+    !matches!(Simd::active(), Simd::Portable | Simd::Neon)
+}
+
 impl Signers {
     /// The signer of `hash`, for a voucher of `channel`; `None` if the signature is invalid.
     pub(crate) async fn recover(
@@ -56,37 +62,42 @@ impl Signers {
         signature: Signature,
         hash: B256,
     ) -> Option<Address> {
-        let (sender, mut signer) = oneshot::channel();
-        let (own, batch) = {
+        let (sender, signer) = oneshot::channel();
+        let batch = {
             let mut queue = self.0.lock();
-            let is_busy = queue.arrive(Instant::now(), channel);
+            let is_busy = queue.arrive(Instant::now(), channel) && gains_from_batches();
             queue.waiting.push(((signature, hash), sender));
-            (queue.batches, (!is_busy || queue.waiting.len() >= BATCH).then(|| queue.start_batch()))
+            if is_busy && queue.waiting.len() == 1 {
+                // The timer has its own task, because this caller can be cancelled.
+                tokio::spawn(self.clone().end_wait(queue.batches));
+            }
+            (!is_busy || queue.waiting.len() >= BATCH).then(|| queue.start_batch())
         };
-        // Each caller has its own timer, so a cancelled one holds up no other.
-        let batch = match batch {
-            Some(batch) => batch,
-            None => match timeout(MAX_WAIT, &mut signer).await {
-                Ok(signer) => return signer.ok()?,
-                Err(_) => {
-                    let mut queue = self.0.lock();
-                    if queue.batches == own { queue.start_batch() } else { Vec::new() }
-                }
-            },
-        };
-        let (signed, senders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-        for (sender, found) in senders.into_iter().zip(recover_signers(&signed)) {
-            // Sending fails only if that caller was cancelled.
-            _ = sender.send(found);
-        }
+        batch.into_iter().for_each(answer);
         signer.await.ok()?
+    }
+
+    /// Starts the batch with this `number` after [`MAX_WAIT`], unless it has started by then.
+    async fn end_wait(self, number: u64) {
+        sleep(MAX_WAIT).await;
+        let batch = {
+            let mut queue = self.0.lock();
+            (queue.batches == number).then(|| queue.start_batch())
+        };
+        batch.into_iter().for_each(answer);
+    }
+}
+
+fn answer(batch: Waiting) {
+    let (signed, senders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+    for (sender, found) in senders.into_iter().zip(recover_signers(&signed)) {
+        // Sending fails only if that caller was cancelled.
+        _ = sender.send(found);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use alloy_primitives::U256;
     use warpline_primitives::Key;
 
@@ -108,7 +119,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_caller_gets_its_own_signer_although_others_are_cancelled() {
-        let signers = Arc::new(Signers::default());
+        let signers = Signers::default();
         // Signatures count as recent until their time has come, so all of these wait.
         let later = Instant::now() + Duration::from_secs(3_600);
         signers.0.lock().arrivals.resize(BATCH * 4, (later, B256::ZERO));
@@ -118,7 +129,7 @@ mod tests {
                 0 => (Signature::new(U256::ZERO, U256::ONE, false), None),
                 _ => (key.sign_hash(hash), Some(key.address)),
             };
-            let signers = Arc::clone(&signers);
+            let signers = signers.clone();
             (tokio::spawn(async move { signers.recover(hash, signature, hash).await }), expected)
         }));
         tokio::task::yield_now().await;

@@ -1,7 +1,5 @@
-//! Takes vouchers for the paywall of a shop, and claims them.
-//!
-//! A *voucher* is a payer's signature over the total that it owes in a payment channel. A *claim* redeems it on the
-//! chain. To *book* is to record in the merchant's accounting journal.
+//! Takes [vouchers](crate::abi::Voucher) for the paywall of a shop, [claims](crate::Claims) them, and books the claims in
+//! the merchant's journal.
 
 mod claiming;
 mod taking;
@@ -142,10 +140,9 @@ impl Vouchers {
 
     /// Writes a channel. Changes reach the disk in the order of the calls, also if the future is dropped.
     fn save(&self, id: B256, channel: &Channel) -> Later<'static, Result<(), StoreError>> {
-        let mut entry = Vec::with_capacity(1_024);
-        let entry = serde_json::to_writer(&mut entry, channel).map(|()| entry).map_err(damaged);
+        let entry = channel.encode();
         Box::pin(self.inner.store.write(move |transaction| {
-            transaction.open_table(CHANNELS)?.insert(id.0, entry?.as_slice())?;
+            transaction.open_table(CHANNELS)?.insert(id.0, entry.as_slice())?;
             Ok(())
         }))
     }

@@ -57,7 +57,7 @@ use super::{
 /// and take a fee-bumped payment for a failed one.
 ///
 /// Version 8 has the journal, watched attempts, and keys of generation 4. An older program would move money without an
-/// entry. The shop fills the journal when it opens.
+/// entry. The shop fills the journal when it opens. A payment channel changes from JSON to postcard when it is next written.
 pub(super) const STEPS: &[Step<StoreError>] = &[
     age::change_type,
     |_| Ok(()),

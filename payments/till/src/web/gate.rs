@@ -14,9 +14,9 @@
 //! If the gate takes [`AttachedPayments`] too, the same response offers both. Such a payment is for
 //! a single request.
 //!
-//! The code calls the paywall the *gate*. An *attached* payment travels in the request's headers
-//! (x402): a signed token transfer, or a payment channel's voucher. MPP is the Machine Payments
-//! Protocol.
+//! The code calls the paywall the *gate*, and its upstream the *service*. An *attached* payment travels
+//! in the request's headers (x402): a signed token transfer, or a payment channel's voucher. MPP is the
+//! Machine Payments Protocol.
 
 pub(crate) mod attached;
 mod headers;

@@ -1,8 +1,7 @@
 //! Claims vouchers on the chain, and keeps the file for watchtowers up to date.
 //!
-//! A *voucher* is a payer's signature over the total that it owes in a payment channel. The seller must redeem
-//! (*claim*) it before the payer's delayed withdrawal completes. The file has pre-signed claims, which a watchtower
-//! sends if the seller is offline.
+//! The seller must claim a voucher before the payer's delayed withdrawal completes. The file has pre-signed
+//! [claims](crate::Claims), which a watchtower sends if the seller is offline.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

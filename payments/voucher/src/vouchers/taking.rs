@@ -1,8 +1,4 @@
-//! Processes the payment of an HTTP request: a voucher, a deposit, or a request for a refund.
-//!
-//! A *voucher* is a payer's signature over the total that it owes in a payment channel (x402). A `Hold` is an
-//! authorised payment whose final amount the paywall sets after the request. The *sponsor* is the seller's account that
-//! pays the gas for payers.
+//! Processes the payment of an HTTP request: a [voucher](crate::abi::Voucher), a deposit, or a request for a refund.
 
 use std::{num::NonZeroU8, sync::Arc};
 
@@ -69,9 +65,15 @@ struct Accepted {
     deposit: Option<(B256, u128)>,
     ceiling: u128,
     charged: u128,
+    /// Whether the voucher is above all earlier ones of its channel.
+    is_new: bool,
 }
 
 impl Meter for Accepted {
+    fn is_new(&self) -> bool {
+        self.is_new
+    }
+
     fn receipt(&self, used: u128) -> HeaderMap {
         // Clients ignore a receipt, and its deposit, unless the total is their own plus the charge.
         let state = ChannelState { total: self.before.total + used, ..self.before };
@@ -204,7 +206,7 @@ impl AttachedPayments for Vouchers {
             let (payment, prices) = (Payment::take(headers)?, self.prices(bill));
             self.prepare(&payment).await;
             if let Ok(Payment::Exact(payment)) = payment {
-                let held = exact::hold(&self.inner.sponsor, &prices, *payment).await;
+                let held = Box::pin(exact::hold(&self.inner.sponsor, &prices, *payment)).await;
                 return Some(
                     held.map_or_else(|it| Held::Refused(prices.refuse(it, None)), Held::Paid),
                 );
@@ -291,7 +293,7 @@ impl Vouchers {
             return Err(prices.refuse(PaymentError::Payload, None));
         };
         let id = payment.payload.voucher.channel_id;
-        self.take_payment(*payment, prices).await.map_err(|problem| {
+        self.take_payment(payment, prices).await.map_err(|problem| {
             // Only `WrongTotal` discloses the channel's state. It follows the signature check, so
             // only the payer can cause it.
             let mut channels = self.inner.channels.lock();
@@ -307,22 +309,23 @@ impl Vouchers {
 
     async fn take_payment(
         &self,
-        Envelope { accepted, payload }: Envelope<Payload>,
+        payment: Box<Envelope<Payload>>,
         prices: &Prices,
     ) -> Result<Outcome, PaymentError> {
+        let Envelope { accepted, payload } = *payment;
         let Payload { channel_config: config, voucher, kind } = payload;
         let Inner { chain, clock, checks: Checks { domain, parties, signers, .. }, .. } =
             &*self.inner;
         let cost = prices
             .of_channel(&config)
-            .filter(|_| domain.signing_hash(&config) == voucher.channel_id)
+            .filter(|_| self.has_id(&config, voucher.channel_id))
             .ok_or(PaymentError::Config)?;
         if !voucher.is_signed_by(config.payerAuthorizer, *domain, signers).await {
             return Err(PaymentError::Signature);
         }
         let deposit = match kind {
             PayloadKind::Refund { amount } => {
-                return self.refund(config, voucher, amount, prices).await;
+                return Box::pin(self.refund(config, voucher, amount, prices)).await;
             }
             _ if accepted.amount < cost.least => return Err(PaymentError::Price),
             PayloadKind::Voucher => None,
@@ -333,9 +336,23 @@ impl Vouchers {
             checked.map_err(|it| PaymentError::Blocked(it.into()))?;
         }
         match deposit {
-            Some(deposit) => self.deposit(config, voucher, &deposit, accepted.amount, prices).await,
+            Some(deposit) => {
+                Box::pin(self.deposit(config, voucher, &deposit, accepted.amount, prices)).await
+            }
             None => self.accept(config, voucher, accepted.amount, None).await,
         }
+    }
+
+    /// Whether `id` is the hash of `config` on this chain.
+    fn has_id(&self, config: &ChannelConfig, id: B256) -> bool {
+        let check = || self.inner.checks.domain.signing_hash(config) == id;
+        let mut channels = self.inner.channels.lock();
+        let Some(channel) = channels.get_mut(&id).filter(|it| it.config == *config) else {
+            drop(channels);
+            return check();
+        };
+        channel.is_id_checked = channel.is_id_checked || check();
+        channel.is_id_checked
     }
 
     async fn send_sponsored(&self, call: impl SolCall) -> Result<B256, Declined> {
@@ -363,11 +380,12 @@ impl Vouchers {
             if now.checked_sub(channel.seen_at).is_none_or(|age| age >= offer.delay_s / 2) {
                 return Err(RejectedVoucher::NotCovered);
             }
-            channel.hold(total, signature.clone(), amount).map(|()| channel.on_chain)
+            let is_new = total > channel.signed;
+            channel.hold(total, signature.clone(), amount).map(|()| (channel.on_chain, is_new))
         };
-        let on_chain = match hold() {
+        let (on_chain, is_new) = match hold() {
             Err(RejectedVoucher::NotCovered) => {
-                self.refresh_channel(&config, id).await?;
+                Box::pin(self.refresh_channel(&config, id)).await?;
                 hold()
             }
             held => held,
@@ -380,6 +398,7 @@ impl Vouchers {
             deposit,
             ceiling: amount,
             charged: 0,
+            is_new,
         })))
     }
 

@@ -8,7 +8,7 @@ use rust_decimal::Decimal;
 use warpline_harness::serve;
 use warpline_money::internal::FinePrice;
 use warpline_till::{
-    Clock, Rates, Shop, ShopConfig,
+    AttachedPayments as _, Clock, Rates, Shop, ShopConfig, Taken,
     gate::{self, GateSetup, Paths, Tariff},
 };
 use warpline_voucher::abi::Channels::{finalizeWithdrawCall, initiateWithdrawCall};
@@ -16,7 +16,7 @@ use warpline_voucher::abi::Channels::{finalizeWithdrawCall, initiateWithdrawCall
 use crate::{
     node::KEYS,
     payer::PAYMENT,
-    world::{DELAY_S, PRICE, RECEIVER, World},
+    world::{DELAY_S, PRICE, RECEIVER, World, cost},
 };
 
 /// Starts a gate in front of a service that answers each path but one.
@@ -67,6 +67,28 @@ async fn an_error_of_the_service_costs_nothing() {
     assert_eq!(request("broken").await, 500);
     assert_eq!(request("forecast").await, 200);
     assert_eq!(request("forecast").await, 402);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_download_is_free_also_if_its_voucher_could_pay_again() {
+    let world = World::new().await;
+    let download = async || rand::random::<u64>().to_string().repeat(2_000);
+    let (gate, _) = gate_for(&world, &serve!(Router::new().fallback(download))).await;
+    let payer = world.payer(0, 10 * PRICE);
+    let first = world.vouchers.take(&mut payer.pay(PRICE, PRICE), &cost()).await;
+    let Some(Taken::Paid { undo, .. }) = first else { panic!("the first voucher is refused") };
+    let payment = payer.pay(2 * PRICE, PRICE)[PAYMENT].to_str().unwrap().to_owned();
+    let request = async || {
+        let request = ureq::get(&gate).header(PAYMENT, &payment);
+        let read = move || request.call().unwrap().body_mut().read_to_string().unwrap();
+        tokio::task::spawn_blocking(read).await.unwrap()
+    };
+    let sold = request().await;
+    assert!(request().await == sold, "the repetition has another body");
+    // The total falls to the base of the download's voucher.
+    undo();
+    assert!(request().await == sold, "the voucher has bought a second download");
+    assert_eq!(world.pay(payer.pay(2 * PRICE, PRICE)).await, Ok(2 * PRICE));
 }
 
 #[tokio::test(flavor = "multi_thread")]

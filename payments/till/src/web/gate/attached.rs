@@ -1,7 +1,4 @@
-//! Payments that travel in the headers of a request, such as vouchers.
-//!
-//! A *voucher* is a signature over the total that a payer owes from a payment channel. The *gate*
-//! is the paywall, and the *service* is the HTTP server behind it.
+//! Payments that travel in the headers of a request to the [gate](super), such as x402's vouchers.
 
 use alloy_primitives::{Address, B256};
 use axum::http::HeaderMap;
@@ -149,6 +146,9 @@ pub(super) enum Charge {
 /// and so does a crash.
 #[doc(hidden)]
 pub trait Meter: Send + Sync {
+    /// Whether the payment has certainly never been held before. A crash may forget a hold that has charged nothing.
+    fn is_new(&self) -> bool;
+
     /// The headers that confirm a charge of `used`.
     fn receipt(&self, used: u128) -> HeaderMap;
 
@@ -178,6 +178,10 @@ impl Hold {
 
     pub(super) const fn is_metered(&self) -> bool {
         matches!(self.charge, Charge::Metered(_))
+    }
+
+    pub(super) fn is_new(&self) -> bool {
+        matches!(&self.charge, Charge::Metered(meter) if meter.is_new())
     }
 
     /// Charges `used`, and releases the rest.

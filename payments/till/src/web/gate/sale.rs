@@ -7,29 +7,25 @@
 //! A [stream] with a voucher is settled after its answer instead.
 //!
 //! An *action* is a request whose method is not safe (RFC 9110, 9.2.1). The gate never repeats one that may have happened.
-//!
-//! The *gate* is the paywall, and the *service* is its upstream. An *authorisation* is what pays: a
-//! signed token transfer, a payment channel's voucher, or a Lightning invoice of the Machine
-//! Payments Protocol (MPP). A `Hold` is an accepted payment whose final amount is still open. An
-//! `Uncertain` record marks an action until it is paid and answered. If that never happens, the
-//! shop's owner decides whether the service has acted.
+//! An [`Uncertain`] record marks it from before it is forwarded until it is paid and its response is complete. If that
+//! never happens, the shop's owner decides whether the service has acted.
 
+mod fingerprint;
 mod stream;
 
 use std::{sync::Arc, time::Duration};
 
-use alloy_primitives::{B256, Keccak256, keccak256};
+use alloy_primitives::{B256, keccak256};
 use axum::{
-    body::{Body, Bytes},
+    body::Body,
     extract::Request,
     http::{HeaderMap, StatusCode, header::SET_COOKIE},
     response::{IntoResponse as _, Response},
 };
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::sleep};
-use tokio_stream::StreamExt as _;
 
-use self::stream::Unfinished;
+use self::{fingerprint::Fingerprint, stream::Unfinished};
 use super::{
     Gate, GateError,
     attached::Charge,
@@ -52,8 +48,6 @@ use crate::{
 const LOCK_TIMEOUT: Duration = Duration::from_secs(75);
 /// How long a sale continues after its buyer has disconnected.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(600);
-/// The fingerprint of a request covers this many bytes of its body.
-const COMPARED_BYTES: usize = 64 << 10;
 /// Vouchers pay for thousands of safe requests a second. Up to this size, their response is stored
 /// only if the buyer has disconnected.
 const SMALL_BYTES: usize = 16 << 10;
@@ -63,7 +57,7 @@ const MAX_RETRIES: u8 = 3;
 const UNKNOWN: &str = "The service may have acted on this request, and its answer is lost. Ask the seller before you order it again.\n";
 const ACTED: &str = "The service has acted, and the gate keeps its answer until this payment is final. Send the same request again, and sign no other payment.";
 
-/// What pays for a request.
+/// The *authorisation* that pays for a request: a signed token transfer, a voucher, or a Lightning invoice.
 pub(super) enum SalePayment {
     Attached(Authorisation),
     /// A paid invoice of MPP, with its receipt.
@@ -72,10 +66,7 @@ pub(super) enum SalePayment {
 
 struct Sale {
     gate: Arc<Gate>,
-    /// The identifier of the payment authorisation.
-    id: B256,
-    /// The fingerprint of the request, which a retry must match.
-    request: B256,
+    request: Fingerprint,
     payment: SalePayment,
     is_action: bool,
     buyer: oneshot::Sender<Response>,
@@ -87,34 +78,6 @@ struct Sale {
     prepaid: Option<Uncertain>,
 }
 
-/// Hashes the parts that a retry must share with the first request. `None` if reading the body
-/// fails.
-async fn fingerprint(request: &mut Request) -> Option<B256> {
-    let (mut hasher, mut start) = (Keccak256::new(), Vec::new());
-    hasher.update(format!("{} {}\n", request.method(), request.uri()));
-    for name in ["payment-signature", "authorization", "cookie", "content-length"] {
-        request
-            .headers()
-            .get_all(name)
-            .iter()
-            .filter(|it| *it != "0")
-            .for_each(|it| hasher.update(it));
-        hasher.update("\n");
-    }
-    let mut body = std::mem::take(request.body_mut()).into_data_stream();
-    while start.len() < COMPARED_BYTES
-        && let Some(data) = body.next().await
-    {
-        start.extend_from_slice(&data.ok()?);
-    }
-    hasher.update(&start[..start.len().min(COMPARED_BYTES)]);
-    *request.body_mut() = match start.len() < COMPARED_BYTES {
-        true => start.into(),
-        false => Body::from_stream(tokio_stream::once(Ok(Bytes::from(start))).chain(body)),
-    };
-    Some(hasher.finalize())
-}
-
 impl Gate {
     /// Sells one request. With `hold`, the payment is already taken, and the gate cannot recognise
     /// a retry.
@@ -124,38 +87,30 @@ impl Gate {
         hold: Option<Hold>,
         mut request: Request,
     ) -> Response {
-        let hash = if hold.is_some() {
-            Some(B256::new(rand::random()))
-        } else {
-            fingerprint(&mut request).await
+        let fingerprint = match hold {
+            Some(_) => Some(Fingerprint::unique()),
+            None => Fingerprint::of(&mut request).await,
         };
-        let Some(hash) = hash else {
+        let Some(fingerprint) = fingerprint else {
             return (StatusCode::BAD_REQUEST, "The request has broken off.\n").into_response();
-        };
-        if matches!(payment, SalePayment::Attached(Authorisation::Voucher)) {
-            headers::accept_only_gzip(request.headers_mut());
-        }
-        let id = match &payment {
-            SalePayment::Attached(Authorisation::Transfer { id, .. }) => *id,
-            // The request's hash suffices, because the channel rejects a reused voucher.
-            SalePayment::Attached(Authorisation::Voucher) => hash,
-            SalePayment::Invoice(id, _) => keccak256(id.to_string()),
         };
         let busy = || {
             (StatusCode::SERVICE_UNAVAILABLE, "This sale has not ended. Send the same request again, and sign no other payment.\n").into_response()
         };
-        let Some(lock) = self.lock(id, LOCK_TIMEOUT).await else { return busy() };
         let ((buyer, response), is_action) = (oneshot::channel(), !request.method().is_safe());
         let sale = Sale {
             gate: Arc::clone(self),
-            id,
-            request: hash,
+            request: fingerprint,
             payment,
             is_action,
             buyer,
             unfinished: Mutex::default(),
             prepaid: None,
         };
+        if sale.is_voucher() {
+            headers::accept_only_gzip(request.headers_mut());
+        }
+        let Some(lock) = self.lock(sale.lock_key(), LOCK_TIMEOUT).await else { return busy() };
         tokio::spawn(async move {
             if let Err(error) = Box::pin(sale.run(hold, request)).await {
                 tracing::error!(%error, "cannot store a sale");
@@ -167,6 +122,29 @@ impl Gate {
 }
 
 impl Sale {
+    const fn is_voucher(&self) -> bool {
+        matches!(self.payment, SalePayment::Attached(Authorisation::Voucher))
+    }
+
+    /// The identifier of the authorisation.
+    fn id(&self) -> B256 {
+        match &self.payment {
+            SalePayment::Attached(Authorisation::Transfer { id, .. }) => *id,
+            // The request's hash suffices, because the channel rejects a reused voucher.
+            SalePayment::Attached(Authorisation::Voucher) => self.request.hash(),
+            SalePayment::Invoice(id, _) => keccak256(id.to_string()),
+        }
+    }
+
+    /// Only its own repetitions compete with a read that a voucher pays for, so its lock needs no
+    /// identifier.
+    fn lock_key(&self) -> B256 {
+        match self.is_voucher() && !self.is_action {
+            true => B256::right_padding_from(&self.request.short.to_be_bytes()),
+            false => self.id(),
+        }
+    }
+
     async fn run(mut self, hold: Option<Hold>, request: Request) -> Result<(), StoreError> {
         let response = self.handle(hold, request).await.into_response();
         // `send` consumes the sender, so a closed one takes its place. If the buyer has
@@ -176,7 +154,7 @@ impl Sale {
         if let Some(rest) = self.unfinished.get_mut().take() {
             Box::pin(self.finish(rest, has_head)).await?;
         }
-        if self.is_action { self.gate.report_unfinished(self.id).await } else { Ok(()) }
+        if self.is_action { self.gate.report_unfinished(self.id()).await } else { Ok(()) }
     }
 
     async fn handle(
@@ -184,55 +162,73 @@ impl Sale {
         hold: Option<Hold>,
         mut request: Request,
     ) -> Result<Response, GateError> {
+        let held = match hold {
+            Some(hold) => Some(Held::Paid(hold)),
+            // The channel knows that a new voucher is no repetition, which spares most reads the
+            // database. An action may be prepaid, so it must not hold its voucher yet.
+            None if self.is_voucher() && !self.is_action => Some(self.hold(&mut request).await?),
+            None => None,
+        };
+        match held {
+            Some(Held::Paid(hold)) if hold.is_new() => self.call_service(hold, request).await,
+            held => Box::pin(self.look_up(held, request)).await,
+        }
+    }
+
+    /// Handles a request that may have come before.
+    async fn look_up(
+        &mut self,
+        held: Option<Held>,
+        mut request: Request,
+    ) -> Result<Response, GateError> {
         let ledger = self.gate.shop.ledger();
-        if let Some(sold) = ledger.response_head(self.id)? {
+        if let Some(sold) = ledger.response_head(self.id())? {
+            drop(held);
             return self.repeat(sold, request).await;
         }
-        let is_voucher = matches!(self.payment, SalePayment::Attached(Authorisation::Voucher));
-        // The identifier of a voucher covers the method, and only actions become uncertain.
-        let uncertain =
-            if is_voucher && !self.is_action { None } else { ledger.uncertain(self.id)? };
-        match (uncertain, &self.payment) {
-            (
-                Some(denied @ Uncertain { outcome: Some((false, _)), .. }),
-                SalePayment::Attached(Authorisation::Voucher),
-            ) => {
+        match ledger.uncertain(self.id())? {
+            Some(denied @ Uncertain { outcome: Some((false, _)), .. }) if self.is_voucher() => {
                 request.headers_mut().remove("payment-signature");
                 self.prepaid = Some(denied);
                 let paid = Hold::new(None, u64::MAX.into(), async |_| Ok(HeaderMap::new()));
                 return self.call_service(paid, request).await;
             }
-            (None | Some(Uncertain { outcome: Some((false, _)), .. }), _) => {}
-            (Some(_), _) => return Ok((StatusCode::CONFLICT, UNKNOWN).into_response()),
+            None | Some(Uncertain { outcome: Some((false, _)), .. }) => {}
+            Some(_) => return Ok((StatusCode::CONFLICT, UNKNOWN).into_response()),
         }
-        let held = match (hold, &self.payment, &self.gate.attached) {
-            (Some(hold), ..) => Some(Held::Paid(hold)),
-            (_, SalePayment::Invoice(id, receipt), _) => {
+        let held = match (held, &self.payment) {
+            (Some(held), _) => held,
+            (_, SalePayment::Invoice(id, receipt)) => {
                 let (path, receipt) = (request.uri().path().to_owned(), receipt.clone());
                 if !self.gate.shop.get(*id)?.is_some_and(|it| {
                     mpp::is_unused(&it, ledger.now().time) && self.gate.grants_access(&it, &path)
                 }) {
                     return Ok(self.gate.refuse_mpp(&path).await);
                 }
-                Some(Held::Paid(Hold::new(None, u64::MAX.into(), async move |used| {
+                Held::Paid(Hold::new(None, u64::MAX.into(), async move |used| {
                     Ok(if used > 0 { receipt } else { HeaderMap::new() })
-                })))
+                }))
             }
-            (.., Some(attached)) => {
-                let uri = request.uri().clone();
-                let bill = match self.gate.recent_bill(&uri).filter(|_| is_voucher) {
-                    Some(bill) => bill,
-                    None => self.gate.bill(&uri).await?,
-                };
-                attached.hold(request.headers_mut(), &bill).await
-            }
-            (.., None) => None,
+            (_, SalePayment::Attached(_)) => self.hold(&mut request).await?,
         };
-        match held.ok_or(GateError::NoOffer)? {
+        match held {
             Held::Paid(hold) => self.call_service(hold, request).await,
             Held::Done(receipt) => Ok((receipt, "Done.\n").into_response()),
             Held::Refused(unpaid) => Ok(refuse(unpaid)),
         }
+    }
+
+    /// Takes the attached payment out of `request`, and holds it.
+    async fn hold(&self, request: &mut Request) -> Result<Held, GateError> {
+        let attached = self.gate.attached.as_ref().ok_or(GateError::NoOffer)?;
+        let bill = match self.gate.recent_bill(request.uri()).filter(|_| self.is_voucher()) {
+            Some(bill) => bill,
+            None => {
+                let uri = request.uri().clone();
+                Box::pin(self.gate.bill(&uri)).await?
+            }
+        };
+        attached.hold(request.headers_mut(), &bill).await.ok_or(GateError::NoOffer)
     }
 
     /// The header of a signed transfer, which is submitted after the service has responded. `None`
@@ -246,8 +242,8 @@ impl Sale {
     }
 
     async fn call_service(&mut self, hold: Hold, request: Request) -> Result<Response, GateError> {
-        let (gate, id, Hold { token, ceiling, .. }) = (Arc::clone(&self.gate), self.id, &hold);
-        let (token, ceiling, is_metered) = (*token, *ceiling, hold.is_metered());
+        let gate = Arc::clone(&self.gate);
+        let (token, ceiling, is_metered) = (hold.token, hold.ceiling, hold.is_metered());
         let path = request.uri().path().to_owned();
         let room = if self.is_action { Room::Actions } else { Room::Downloads };
         let scope = gate.config.paths.pass_scope(&path);
@@ -257,7 +253,8 @@ impl Sale {
                 self.transfer().map(str::to_owned),
             );
             let evidence = Evidence::Running { is_charged: transfer.is_none() && !is_metered };
-            Uncertain::new(Subject::Sale { id, request, transfer }, evidence, gate.shop.now().time)
+            let subject = Subject::Sale { id: self.id(), request, transfer };
+            Uncertain::new(subject, evidence, gate.shop.now().time)
         });
         let ask = async {
             // Write-ahead: after a crash, this record keeps the action from running twice (`docs/design/money.md#uncertain-payments`).
@@ -293,7 +290,7 @@ impl Sale {
                 if self.is_action
                     && !matches!(&error, GateError::Service(it) if it.is_unsent()) =>
             {
-                tracing::error!(%error, sale = %id, "an action has no answer");
+                tracing::error!(%error, sale = %self.id(), "an action has no answer");
                 ((StatusCode::BAD_GATEWAY, UNKNOWN).into_response(), true)
             }
             Err(error) => (error.into_response(), false),
@@ -302,7 +299,7 @@ impl Sale {
         // which the receipt reports.
         let settled = hold.settle(0).await;
         if let Some(action) = action {
-            let prepaid = self.prepaid.take();
+            let (id, prepaid) = (self.id(), self.prepaid.take());
             let evidence = Evidence::Interrupted {
                 is_charged: prepaid.is_some() || matches!(self.payment, SalePayment::Invoice(..)),
             };
@@ -324,23 +321,29 @@ impl Sale {
         &mut self,
         hold: Hold,
         response: Response,
+        spool: Spool,
+        has_pass: bool,
+    ) -> Result<Response, GateError> {
+        let is_small_read =
+            !self.is_action && spool.short_length().is_some_and(|it| it <= SMALL_BYTES);
+        if !is_small_read || has_pass || !self.is_voucher() || self.buyer.is_closed() {
+            return Box::pin(self.store_and_charge(hold, response, spool, has_pass)).await;
+        }
+        let settled = hold.settle(spool.usage.price());
+        let response = response.map(|_| Body::from(spool.tail));
+        Ok(settled.await.map_or_else(refuse, |receipt| (receipt, response).into_response()))
+    }
+
+    async fn store_and_charge(
+        &mut self,
+        hold: Hold,
+        response: Response,
         mut spool: Spool,
         has_pass: bool,
     ) -> Result<Response, GateError> {
         let used = spool.usage.price();
-        let is_small_read =
-            !self.is_action && spool.short_length().is_some_and(|it| it <= SMALL_BYTES);
-        if is_small_read
-            && !has_pass
-            && matches!(self.payment, SalePayment::Attached(Authorisation::Voucher))
-            && !self.buyer.is_closed()
-        {
-            let response = response.map(|_| Body::from(spool.tail));
-            let settled = hold.settle(used).await;
-            return Ok(settled.map_or_else(refuse, |receipt| (receipt, response).into_response()));
-        }
         spool.check_room()?;
-        let mut sold = StoredResponse::new(self.request, &response, &spool);
+        let mut sold = StoredResponse::new(self.request.hash(), &response, &spool);
         let tail = matches!(sold.extent, BodyState::Stored { .. }).then(|| spool.tail.clone());
         let settled = match hold.charge {
             Charge::Metered(meter) if spool.is_stream() && !has_pass => {
@@ -401,7 +404,7 @@ impl Sale {
         sold: &StoredResponse,
         last_row: Option<Vec<u8>>,
     ) -> Later<'static, Result<(), StoreError>> {
-        let (id, sold, now) = (self.id, sold.clone(), self.gate.shop.now());
+        let (id, sold, now) = (self.id(), sold.clone(), self.gate.shop.now());
         let invoice = if let SalePayment::Invoice(id, _) = self.payment { Some(id) } else { None };
         Box::pin(self.gate.shop.store().write(move |transaction| {
             if let (BodyState::Stored { rows }, Some(row)) = (sold.extent, last_row) {
@@ -419,7 +422,8 @@ impl Sale {
         request: Request,
     ) -> Result<Response, GateError> {
         let (gate, uri) = (Arc::clone(&self.gate), request.uri().clone());
-        match (self.transfer().zip(gate.attached.as_ref()), sold.request == self.request) {
+        let is_same = sold.request == self.request.hash();
+        match (self.transfer().zip(gate.attached.as_ref()), is_same) {
             (Some((_, attached)), false) => {
                 return Ok(refuse(attached.refuse_used(&gate.bill(&uri).await?)));
             }

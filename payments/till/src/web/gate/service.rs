@@ -118,7 +118,7 @@ impl Service {
             (response.status().as_u16(), UpstreamInfo::of(&response));
         match (status, redirect, of_action) {
             (302 | 303, Some(_), Some(headers)) => {
-                response = self.follow_redirects(response, headers, is_covered).await
+                response = Box::pin(self.follow_redirects(response, headers, is_covered)).await
             }
             (400.., ..) | (_, Some(_), _) => return Ok((response, Usage::fixed(0))),
             _ => {}

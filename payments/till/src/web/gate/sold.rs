@@ -1,11 +1,7 @@
 //! The stored record of a sale, and the task that finishes sales for which no request waits.
 //!
-//! An *action* is a request with an unsafe HTTP method. It counts as an
-//! [uncertain](crate::ledger::uncertain) payment from before it is forwarded until it is paid and
-//! its response is complete.
-//!
-//! A *sale* is one paid request to the paywall (`Gate`). Its key is the identifier of its payment,
-//! the *authorisation*. The response is stored, so that a retry gets it without a second payment.
+//! The key of a [sale](super::sale) is the identifier of its authorisation. The response is stored, so that a retry
+//! gets it without a second payment.
 
 use std::{sync::Weak, time::Duration};
 

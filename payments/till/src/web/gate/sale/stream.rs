@@ -130,7 +130,7 @@ impl Running<'_> {
         let saved = needs_record.then(|| self.sale.save(&self.sold, last_row));
         self.charged = needs_record.then_some(used);
         if let Err(unpaid) = self.meter.charge(used).await {
-            tracing::error!(sale = %self.sale.id, cause = unpaid.text, "cannot charge a stream");
+            tracing::error!(sale = %self.sale.id(), cause = unpaid.text, "cannot charge a stream");
         }
         match saved {
             Some(saved) => saved.await,
