@@ -4,4 +4,4 @@
 pub mod build_script;
 
 /// The version that users see. The command's test of `--version` compares it with the command's manifest.
-pub const VERSION: &str = "0.3.0";
+pub const VERSION: &str = "0.4.0";
