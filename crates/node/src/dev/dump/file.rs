@@ -147,7 +147,7 @@ impl Builder {
 
 fn preexisting_chain_error() -> io::Error {
     io::Error::other(
-        "an earlier process made a part of the chain in --datadir: remove --dump-state",
+        "an earlier process made a part of the chain in --datadir: remove --state or --dump-state",
     )
 }
 
