@@ -21,7 +21,8 @@ use serde_json::Value;
 use crate::warpline;
 
 /// The samples, oldest first.
-const SAMPLES: [&str; 4] = ["2a652f1/files", "420feae/files", "44ca2118/files", "4da4289e/files"];
+const SAMPLES: [&str; 5] =
+    ["2a652f1/files", "420feae/files", "44ca2118/files", "4da4289e/files", "4bf447b9/files"];
 
 /// Runs a command line in `folder`.
 fn run(folder: impl AsRef<Path>, line: &str) -> Assert {

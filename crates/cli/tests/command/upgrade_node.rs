@@ -12,8 +12,13 @@ use warpline_testkit::{harness::retry, sample};
 
 use crate::{dev::Dev, node::Node, stderr, stdout, warpline};
 
-pub(crate) const DATABASES: [&str; 4] =
-    ["2a652f1/database", "420feae/database", "44ca2118/database", "4da4289e/database"];
+pub(crate) const DATABASES: [&str; 5] = [
+    "2a652f1/database",
+    "420feae/database",
+    "44ca2118/database",
+    "4da4289e/database",
+    "4bf447b9/database",
+];
 
 /// Commands that read the chain in a database.
 const COMMANDS: [&str; 7] = [
@@ -142,6 +147,8 @@ fn old_databases_keep_their_contents_and_take_more_blocks() {
 fn old_backups_and_snapshots_give_the_same_chain() {
     assert_copies("44ca2118/copies", [2, 4]);
     assert_copies("4da4289e/copies", [5, 5]);
+    // `warpline.redb` says 5 for all later schemas too.
+    assert_copies("4bf447b9/copies", [5, 5]);
 }
 
 fn assert_copies(name: &str, schemas: [u32; 2]) {
@@ -211,7 +218,7 @@ fn each_command_refuses_a_newer_database() {
 
 #[test]
 fn a_killed_node_continues_after_its_block_log() {
-    for name in ["420feae/node", "44ca2118/node", "4da4289e/node"] {
+    for name in ["420feae/node", "44ca2118/node", "4da4289e/node", "4bf447b9/node"] {
         assert_export(sample(name).path());
         let sample = sample(name);
         let (folder, data) = (sample.path(), sample.path().join("data"));

@@ -40,6 +40,12 @@ async fn the_peg_of_44ca2118_keeps_its_handover_vote_and_acceptance() {
     resume(&world);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_peg_of_4bf447b9_keeps_its_handover_vote_and_acceptance() {
+    let folder = sample("4bf447b9/handover");
+    resume(&World::restore(folder.path()).await);
+}
+
 fn audit(world: &World, node: &Server) {
     world.peg(&format!("audit peg.toml --bitcoin {} --rpc {}", world.bitcoin_url(), node.url));
 }
