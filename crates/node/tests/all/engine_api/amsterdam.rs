@@ -29,6 +29,26 @@ fn a_block_has_the_chosen_slot_and_a_log_for_each_payment() {
     assert_eq!(bodies[0]["blockAccessList"], built["executionPayload"]["blockAccessList"]);
 }
 
+/// The schema of execution-apis gives them the type `hash32`.
+#[test]
+fn an_access_list_has_storage_keys_and_values_of_32_bytes() {
+    let mut node = Driven::new(AMSTERDAM);
+    let built = node.build(&json!(node.head()), 12);
+    follow(&mut node, &built);
+    let list = node.result("eth_getBlockAccessList", &json!(["0x1"]));
+    let all = |parents: &[Value], name: &str| -> Vec<Value> {
+        parents.iter().flat_map(|it| it[name].as_array().unwrap().clone()).collect()
+    };
+    let accounts = list.as_array().unwrap();
+    let (reads, slots) = (all(accounts, "storageReads"), all(accounts, "storageChanges"));
+    let changes = all(&slots, "changes");
+    assert!(!reads.is_empty() && !changes.is_empty(), "{list}");
+    let keys = slots.iter().map(|it| &it["key"]);
+    for word in reads.iter().chain(keys).chain(changes.iter().map(|it| &it["value"])) {
+        assert_eq!(word.as_str().unwrap().len(), 66, "{list}");
+    }
+}
+
 #[test]
 fn the_slot_number_is_required() {
     let mut node = Driven::new(AMSTERDAM);
