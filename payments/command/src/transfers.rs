@@ -311,7 +311,7 @@ pub struct TransfersArgs {
     #[arg(long, value_name = "ID")]
     paid: Option<String>,
     /// Cancel a refund that your customer has not taken, a payment that AML screening holds or your wallet calls failed, or a peg-out that the
-    /// peg's operators have not accepted.
+    /// peg's operators have not accepted. After eight days, this also cancels a payment that is in flight or unanswered.
     #[arg(long, value_name = "ID", conflicts_with = "paid")]
     cancel: Option<String>,
     /// With `--cancel`: the bank will not carry out its order for this payout. Ask your partner first. Otherwise,

@@ -180,7 +180,7 @@ pub(crate) fn ensure_independent(directory: &Path) -> anyhow::Result<()> {
     anyhow::ensure!(
         !log.exists(),
         "this machine belongs to a cluster: start it with `warpline node --cluster.listen`. If it has left the \
-         cluster for good, delete {}",
+         cluster for good, or you rewind the whole cluster (docs/node/running.md), delete {}",
         log.display()
     );
     Ok(())
