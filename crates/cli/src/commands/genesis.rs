@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use clap::{Args, value_parser};
 use serde_json::json;
 use warpline_chain::{
-    ChainSpec,
+    ChainSpec, EthereumHardfork, REQUEST_CONTRACTS,
     new_genesis::{self, DEPLOYER, DEPLOYER_CODE, GAS_LIMIT, PRESENT_FORK},
 };
 use warpline_terminal::SUCCESS;
@@ -38,11 +38,18 @@ pub(crate) struct GenesisArgs {
     /// The gas limit of a block.
     #[arg(long, value_name = "GAS", default_value_t = GAS_LIMIT, value_parser = value_parser!(u64).range(21_000..1 << 63))]
     gas_limit: u64,
+
+    /// Start with the rules and the system contracts of Amsterdam.
+    #[arg(long)]
+    amsterdam: bool,
 }
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &GenesisArgs) -> anyhow::Result<u8> {
-    let mut alloc = new_genesis::contracts([(DEPLOYER, &DEPLOYER_CODE)]);
+    let fork = if args.amsterdam { EthereumHardfork::Amsterdam } else { PRESENT_FORK };
+    let requests = REQUEST_CONTRACTS.iter().filter(|it| it.fork <= fork);
+    let requests = requests.map(|it| (it.address, it.code));
+    let mut alloc = new_genesis::contracts(requests.chain([(DEPLOYER, &DEPLOYER_CODE)]));
     for (address, balance) in &args.fund {
         let earlier = alloc.insert(address.to_string(), json!({ "balance": balance }));
         ensure!(
@@ -62,7 +69,7 @@ pub(crate) fn run(args: &GenesisArgs) -> anyhow::Result<u8> {
             ),
         );
     }
-    let mut config = new_genesis::config(args.chain_id, PRESENT_FORK);
+    let mut config = new_genesis::config(args.chain_id, fork);
     config["equalTimestamps"] = true.into();
     let file = new_genesis::file(config, args.gas_limit, INITIAL_BASE_FEE, alloc);
     writeln!(std::io::stdout(), "{file:#}")?;

@@ -4,7 +4,7 @@ use std::{cell::OnceCell, ffi::OsString, fmt, path::PathBuf};
 
 use alloy_primitives::B256;
 use anyhow::Context as _;
-use warpline_chain::{Genesis, GenesisError, GenesisForm, RequestContract};
+use warpline_chain::{EthereumHardfork, Genesis, GenesisError, GenesisForm, RequestContract};
 use warpline_limits::FileLimit;
 use warpline_node::{Adopted, ChainSource, OpenError};
 use warpline_primitives::StateSource as _;
@@ -56,9 +56,10 @@ impl ChainArg {
         }
         let genesis = definition.genesis().with_context(|| self.to_string())?;
         if let Some(RequestContract { fork, eip, address, .. }) = genesis.missing_contract() {
+            let flag = if *fork == EthereumHardfork::Amsterdam { " --amsterdam" } else { "" };
             anyhow::bail!(
                 "{self}: no block can follow this genesis, because {fork} needs the system contract of EIP-{eip}: \
-                 add its code to `alloc` at {address}, or write a new file with `warpline genesis`"
+                 add its code to `alloc` at {address}, or write a new file with `warpline genesis{flag}`"
             );
         }
         warn_of_unknown_fields(self, genesis.warnings());

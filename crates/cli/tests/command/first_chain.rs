@@ -55,6 +55,21 @@ fn a_new_chain_has_coins_contracts_and_present_rules() {
 }
 
 #[test]
+fn a_new_chain_can_start_with_amsterdam() {
+    let mut edited = genesis();
+    edited["config"]["amsterdamTime"] = 0.into();
+    let line = format!("genesis --chain-id 7001 --fund {ALICE}=1 --amsterdam");
+    let file = serde_json::from_str(&stdout(&run(folder(&[]).path(), &line).success())).unwrap();
+    let folder = folder(&[("genesis.json", &file), ("edited.json", &edited)]);
+    let refusal = stderr(&run(folder.path(), "init edited.json --datadir data").failure());
+    assert!(refusal.contains("`warpline genesis --amsterdam`"), "{refusal}");
+    let node = start(folder.path(), "data", &["--mine", "100ms"]);
+    wait_until("a block with an access list", || {
+        node.call("eth_getBlockAccessList", &json!(["0x1"]))["result"].is_array()
+    });
+}
+
+#[test]
 fn an_estimate_covers_a_later_timestamp() {
     // With a head in the future, the next block may also have an equal timestamp.
     for time in [0, u32::MAX] {
