@@ -117,8 +117,20 @@ impl Keys {
 
     pub(crate) async fn connect(&self, tcp: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(NAME).map_err(io::Error::other)?;
-        Ok(self.connector.connect(name, tcp).await?.into())
+        Ok(self.connector.connect(name, tcp).await.map_err(with_advice)?.into())
     }
+}
+
+/// Adds the usual cause to the error of a handshake.
+fn with_advice(error: io::Error) -> io::Error {
+    let advice = match error.get_ref().and_then(|it| it.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(_)) => {
+            "make the keys of all machines with one authority"
+        }
+        Some(rustls::Error::InvalidMessage(_)) => "use the address of --cluster.listen",
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("{error}: {advice}"))
 }
 
 fn configure(

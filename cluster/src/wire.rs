@@ -238,7 +238,8 @@ async fn receive_bytes(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<
     let length = stream.read_u32().await?;
     if length > MAX_BYTES {
         return Err(io::Error::other(
-            "the message is too large: the other side is no cluster member",
+            "the message is too large, so the other side needs keys or is no cluster member: check the keys, and \
+             use the address of --cluster.listen",
         ));
     }
     // Memory grows with what arrives, and not with what is announced.

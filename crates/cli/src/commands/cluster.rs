@@ -1,6 +1,6 @@
 //! `warpline cluster`: several machines that produce one chain.
 
-use std::path::PathBuf;
+use std::{io::Write as _, path::PathBuf};
 
 use anyhow::{Context as _, Error, bail};
 use clap::{Args, Subcommand};
@@ -10,7 +10,10 @@ use warpline_limits::FileLimit;
 use warpline_node::{Chain, ChainOptions};
 use warpline_terminal::{BAD, FAINT, GOOD, Printer, SUCCESS, Styled, Target, write_new};
 
-use crate::shared::datadir::{CLUSTER_LOG, DatadirArgs};
+use crate::shared::{
+    block_chain::warn,
+    datadir::{CLUSTER_LOG, DatadirArgs, logged, open_recovered},
+};
 
 /// If a majority lacks more blocks than this, `status` prints a warning.
 const MANY_BLOCKS: u64 = 8;
@@ -107,7 +110,7 @@ pub(crate) fn run(command: &ClusterCommand) -> anyhow::Result<u8> {
             machine.order(Order::Handover { member: member.clone() })?;
         }
         ClusterCommand::Status(args) => status(args)?,
-        ClusterCommand::Recover(args) => recover(args)?,
+        ClusterCommand::Recover(args) => return logged(|| recover(args)),
     }
     Ok(SUCCESS)
 }
@@ -125,23 +128,34 @@ impl MachineArgs {
 }
 
 fn keys(args: &KeysArgs) -> anyhow::Result<()> {
+    let name = args.authority.display();
     if !args.authority.exists() {
         write_new(&args.authority, &make_authority()?, true)?;
+        // A closed pipe must not stop the command.
+        let _ = writeln!(
+            std::io::stderr(),
+            "{name} is a new authority: these keys start a new cluster, and fit no existing one"
+        );
+    } else if Keys::read(&args.authority).is_ok() {
+        warn(
+            &name,
+            &"these are the keys of a machine, so its cluster will refuse the new keys: name the authority's file first",
+        );
     }
-    let authority = FileLimit::KEY.read_text(&args.authority);
-    let authority = authority.with_context(|| args.authority.display().to_string())?;
+    let authority = FileLimit::KEY.read_text(&args.authority).with_context(|| name.to_string())?;
     for machine in &args.machines {
         write_new(machine, &make_keys(&authority)?, true)?;
     }
     Ok(())
 }
 
-fn recover(args: &RecoverArgs) -> anyhow::Result<()> {
-    let log = args.datadir.directory()?.join(CLUSTER_LOG);
+fn recover(args: &RecoverArgs) -> anyhow::Result<u8> {
+    let directory = args.datadir.directory()?;
+    let log = directory.join(CLUSTER_LOG);
     if !log.exists() {
         bail!("{}: this machine belongs to no cluster", log.display());
     }
-    let database = args.datadir.open()?;
+    let database = open_recovered(&directory, args.datadir.options())?;
     let mut chain = Chain::in_database(database, EngineConfig::default(), ChainOptions::default())?;
     #[cfg(feature = "peg")]
     args.peg.bind_once(&mut chain)?;
@@ -150,7 +164,7 @@ fn recover(args: &RecoverArgs) -> anyhow::Result<()> {
     let printer = Printer::new(true);
     printer.line(format_args!("block {head} is the newest. Start the node: it goes on alone."))?;
     printer.line("Then add machines with empty databases. Never start the lost ones with their old databases.")?;
-    Ok(())
+    Ok(SUCCESS)
 }
 
 fn status(args: &StatusArgs) -> anyhow::Result<()> {

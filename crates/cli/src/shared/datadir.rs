@@ -12,7 +12,7 @@ use std::{
 use anyhow::Context as _;
 use clap::Args;
 use warpline_engine::EngineConfig;
-use warpline_node::{Chain, ChainOptions, History, has_log};
+use warpline_node::{Chain, ChainOptions, History, OpenError, has_log};
 use warpline_storage::{Database, DatabaseOptions, StorageError, View};
 
 pub(crate) use self::staging::Staging;
@@ -186,10 +186,15 @@ pub(crate) fn ensure_independent(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// As [`guarded`], for a command without a log of its own. It shows the progress of a migration.
+/// As [`guarded`], for a command without a log of its own. It shows the progress of a migration, and
+/// advises on a database that is in use.
 pub(crate) fn logged(command: impl FnOnce() -> anyhow::Result<u8>) -> anyhow::Result<u8> {
     warpline_terminal::logs::init_with("RUST_LOG", "warpline_storage=info", false)?;
-    guarded(command)
+    guarded(command).map_err(|error| match (error.downcast_ref(), error.downcast_ref()) {
+        (Some(OpenError::Storage(StorageError::InUse { .. })), _)
+        | (_, Some(StorageError::InUse { .. })) => anyhow::anyhow!("{error:#}: stop the node"),
+        _ => error,
+    })
 }
 
 /// Runs a command on a database and reports a panic as an error: redb panics on a damaged page.

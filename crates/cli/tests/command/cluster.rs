@@ -101,6 +101,27 @@ fn assert_has(node: &Node, receipt: &Value) {
 }
 
 #[test]
+fn mistakes_with_keys_and_addresses_get_advice() {
+    let cluster = Cluster::new(sample("420feae/node"));
+    let keys =
+        |files: &str| stderr(&run(cluster.path(), &format!("cluster keys {files}")).success());
+    assert!(keys("authority.pem 0.pem").contains("is a new authority"));
+    assert_eq!(keys("authority.pem 1.pem"), "");
+    assert!(keys("0.pem wrong.pem").contains("the keys of a machine"));
+    let node = cluster.start(0);
+    cluster.order(0, "status");
+    for (options, advice) in [
+        (ADDRESSES[0].to_owned(), "needs keys"),
+        (format!("{} --keys wrong.pem", ADDRESSES[0]), "with one authority"),
+        (format!("{} --keys 1.pem", node.http), "address of --cluster.listen"),
+    ] {
+        let said =
+            stderr(&run(cluster.path(), &format!("cluster status --at {options}")).failure());
+        assert!(said.contains(advice), "{said}");
+    }
+}
+
+#[test]
 fn an_operator_builds_changes_and_recovers_a_cluster() {
     let cluster = Cluster::new(sample("420feae/node"));
     let folder = cluster.path();
@@ -127,7 +148,10 @@ fn an_operator_builds_changes_and_recovers_a_cluster() {
     let status = cluster.wait_for(1, |status| voters(status).len() == 2);
     assert!(voters(&status).iter().all(|(_, address)| *address != ADDRESSES[0]), "{status}");
 
-    assert!(stderr(&run(folder, "cluster recover --datadir 2").failure()).contains("in use"));
+    for line in ["cluster recover --datadir 2", "db prune --history minimal --datadir 2"] {
+        let said = stderr(&run(folder, line).failure());
+        assert!(said.trim_end().ends_with("in use by another process: stop the node"), "{said}");
+    }
     drop(nodes);
     run(folder, "cluster recover --datadir 2").success();
     let survivor = cluster.start(2);
