@@ -79,10 +79,6 @@ pub(crate) async fn run(args: BackupArgs) -> anyhow::Result<()> {
         anyhow::Ok(())
     };
     write().with_context(|| format!("cannot write {shown}"))?;
-    // A restore leaves a marker file beside the backup, with the derivation indexes at which it has
-    // started. That marker belongs to the replaced backup. If it cannot be removed, the next
-    // restore only skips more addresses.
-    let _ = fs::remove_file(restore::restore_marker_path(file));
     if let Err(error) = admin::with_records(directory, AdminRequest::BackedUp).await {
         anstream::eprintln!("warning: the back office will not know of this backup: {error:#}");
     }

@@ -183,7 +183,13 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
     fs::set_permissions(directory, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
     // The seed phrase is written first, and never overwritten. So `init` cannot destroy the keys of
     // an existing shop.
-    write_secret(&directory.join(SEED_PHRASE_FILE), &words.to_string())?;
+    let seed_file = directory.join(SEED_PHRASE_FILE);
+    ensure!(
+        !seed_file.exists(),
+        "{} already has a shop's seed phrase: keep it, and name another folder",
+        directory.display()
+    );
+    write_secret(&seed_file, &words.to_string())?;
     if args.words.is_none() {
         loss::mark_seed_unused(directory, &words)?;
     }

@@ -264,7 +264,7 @@ fn config(settings: &Settings, directory: &Path) -> anyhow::Result<ShopConfig> {
     Ok(ShopConfig {
         name: settings.name.clone(),
         currency: settings.currency.parse()?,
-        payout: payout.transpose()?,
+        payout: payout.transpose().context("till.toml: `payout`")?,
         coins,
         issued: settings.chain.as_ref().map(ChainSettings::issued).unwrap_or_default(),
         policy,

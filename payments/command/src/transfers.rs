@@ -265,8 +265,12 @@ pub(crate) fn refund(args: &RefundArgs) -> anyhow::Result<()> {
                 || has_money.contains(&invoice["additionalStatus"])
         };
         let mut paid = found.as_array().into_iter().flatten().filter(is_paid);
-        let invoice =
-            paid.next().with_context(|| format!("no paid invoice for {}", args.invoice))?;
+        let invoice = paid.next().with_context(|| {
+            format!(
+                "no paid invoice for {}: check the order, or wait for its confirmations",
+                args.invoice
+            )
+        })?;
         ensure!(paid.next().is_none(), "this order has several paid invoices: name one of them");
         invoice["id"].as_str().unwrap_or_default().to_owned()
     };

@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use bitcoin::hashes::{Hash as _, sha256};
 use clap::{Args, value_parser};
 use serde::{Deserialize, Serialize};
 use warpline_limits::FileLimit;
@@ -20,7 +21,7 @@ use zip::{CompressionMethod, ZipArchive};
 use super::{MANIFEST_FILE, Manifest, RECORDS_FILE, VERSION, belongs_in_backup};
 use crate::{
     admin::{self, AdminRequest},
-    config::Settings,
+    config::{Settings, seed},
     folder::{SETTINGS_FILE, check_json},
 };
 
@@ -52,19 +53,33 @@ pub(crate) struct NextAddressArgs {
     directory: PathBuf,
 }
 
-/// The derivation indexes at which the last restore of a backup has started. A second restore must
-/// skip them, or it would reuse addresses.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+/// The derivation indexes at which a restored shop has started. A later restore of any backup of
+/// that shop must skip them, or it would reuse addresses.
+#[derive(Serialize, Deserialize)]
 struct RestoreMarker {
     address: u32,
     /// The index for the sidechain accounts of invoices. `address` is that for their bitcoin
     /// addresses.
     account: u32,
+    /// The SHA-256 of the shop's seed. A marker without it counts only for its own backup.
+    shop: Option<String>,
 }
 
-/// The file with the [`RestoreMarker`] of a backup.
-pub(super) fn restore_marker_path(backup: &Path) -> PathBuf {
-    backup.with_added_extension("restored")
+/// The markers of `shop` in the folder of `own`, which is the marker's path for this backup.
+fn markers_beside(own: &Path, shop: Option<&str>) -> Vec<RestoreMarker> {
+    let folder = own.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let read = |path: PathBuf| {
+        let marker: RestoreMarker =
+            serde_json::from_slice(&FileLimit::KEY.read(&path).ok()?).ok()?;
+        let counts = match marker.shop.as_deref().zip(shop) {
+            Some((marked, restored)) => marked == restored,
+            None => path == own,
+        };
+        counts.then_some(marker)
+    };
+    let others = paths.filter(|path| path.extension() == own.extension());
+    others.chain([own.to_owned()]).filter_map(read).collect()
 }
 
 pub(crate) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
@@ -92,19 +107,19 @@ pub(crate) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
     let store = open_store(staging.path())?;
     let restored = store.mark_restored(manifest.time, Clock::system().now()).await?;
     // Indexes never go down, so `skip_to(0, 0)` only reads them.
-    let (old, marker_path) = (store.skip_to(0, 0).await?, restore_marker_path(file));
-    let last =
-        FileLimit::KEY.read(&marker_path).ok().and_then(|it| serde_json::from_slice(&it).ok());
-    let last: RestoreMarker = last.unwrap_or_default();
+    let old = store.skip_to(0, 0).await?;
+    let marker_path = file.with_added_extension("restored");
+    let shop = seed(staging.path()).ok().map(|seed| sha256::Hash::hash(&seed).to_string());
+    let markers = markers_beside(&marker_path, shop.as_deref());
+    let address = markers.iter().map(|it| it.address).fold(old.address, u32::max);
+    let account = markers.iter().map(|it| it.account).fold(old.account, u32::max);
     let skip = |index: u32| index.saturating_add(restored.unknown_addresses).min(MAX_INDEX);
-    let next =
-        store.skip_to(skip(old.address.max(last.address)), skip(old.account.max(last.account)));
-    let next = next.await?;
+    let next = store.skip_to(skip(address), skip(account)).await?;
     store.close().await;
-    let start = RestoreMarker { address: next.address, account: next.account };
+    let start = RestoreMarker { address: next.address, account: next.account, shop };
     if let Err(error) = fs::write(&marker_path, serde_json::to_vec(&start)?) {
         anstream::eprintln!(
-            "warning: cannot write {}: {error}. A second restore of this backup would give out the same addresses",
+            "warning: cannot write {}: {error}. A second restore would give out the same addresses",
             marker_path.display()
         );
     }

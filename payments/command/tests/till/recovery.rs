@@ -99,6 +99,32 @@ async fn a_restored_shop_has_its_books_and_gives_no_address_out_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_skips_the_restores_of_all_backups_of_its_shop() {
+    let folder = tempfile::tempdir().unwrap();
+    let (directory, bitcoin) = (folder.path(), Regtest::start().await.unwrap());
+    let restores = |file: &str, target: &str, index: u32| {
+        let advice = run(directory, &format!("restore {file} --directory {target}"));
+        assert!(advice.contains(&format!("index {index} instead")), "{file}: {advice}");
+    };
+    init(directory, &bitcoin, &[]);
+    run(directory, "backup monday.zip");
+    run(directory, "backup tuesday.zip");
+    restores("tuesday.zip", "first", 500);
+    run(directory, "backup tuesday.zip --directory first");
+    restores("monday.zip", "second", 1_000);
+
+    fs::remove_dir_all(directory.join("till")).unwrap();
+    init(directory, &bitcoin, &[]);
+    run(directory, "backup other.zip");
+    // The markers of release 0.3.0 name no shop.
+    fs::write(directory.join("old.zip.restored"), r#"{"address":7,"account":0}"#).unwrap();
+    restores("other.zip", "third", 500);
+    fs::copy(directory.join("other.zip"), directory.join("old.zip")).unwrap();
+    fs::remove_file(directory.join("other.zip.restored")).unwrap();
+    restores("old.zip", "fourth", 507);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restored_shop_holds_refunds_that_may_have_been_paid() {
     let folder = tempfile::tempdir().unwrap();
     let (directory, bitcoin) = (folder.path(), Regtest::start().await.unwrap());
@@ -146,6 +172,10 @@ async fn backups_replace_only_backups_and_restores_only_empty_folders() {
     fs::write(directory.join("cut.zip"), &whole[..whole.len() / 2]).unwrap();
     for (line, reason) in [
         ("backup letter", "is no backup"),
+        (
+            &format!("init --network regtest --payout {TPUB} --esplora http://127.0.0.1:1"),
+            "has a shop",
+        ),
         ("backup till/shop.zip", "lost with the shop's folder"),
         ("backup nowhere/shop.zip", "cannot write"),
         ("restore shop.zip", "is not empty"),
