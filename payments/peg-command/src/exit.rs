@@ -31,7 +31,7 @@ pub(super) struct ExitArgs {
     #[command(flatten)]
     pub(super) bitcoin: BitcoinArgs,
     /// The address that receives the bitcoin.
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_parser = crate::options::bitcoin_address)]
     pub(super) to: Address<NetworkUnchecked>,
     /// The fee rate in satoshis per virtual byte [default: your node's estimate].
     #[arg(long, value_name = "SAT/VB")]

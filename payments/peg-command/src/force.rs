@@ -47,7 +47,7 @@ pub struct ForceArgs {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// The bitcoin address.
-    #[arg(value_name = "ADDRESS")]
+    #[arg(value_name = "ADDRESS", value_parser = crate::options::bitcoin_address)]
     to: Address<NetworkUnchecked>,
     /// The amount: satoshis, or with a unit such as `0.1 BTC`.
     #[arg(value_parser = amount)]

@@ -124,6 +124,7 @@ fn create(args: &KeyArgs) -> anyhow::Result<Keypair> {
     let (context, password) = (Secp256k1::new(), password.map(|it| it.text));
     let even = account_key(&Keypair::from_seckey_slice(&context, &rand::random::<[u8; 32]>())?);
     write_new(&args.file, &encode_key_file(&even, password.as_deref())?, true)?;
+    note(format_args!("{} is a new key", quoted(args.file.display())));
     Ok(Keypair::from_seckey_slice(&context, even.secret().as_slice())?)
 }
 

@@ -120,6 +120,11 @@ pub(crate) fn amount(text: &str) -> Result<Amount, String> {
     amount.ok_or_else(|| "expected satoshis, or an amount such as `0.1 BTC`".to_owned())
 }
 
+/// Parses a bitcoin address. The library's error names Base58 also for a mistyped Bech32 address.
+pub(crate) fn bitcoin_address(text: &str) -> Result<Address<NetworkUnchecked>, &'static str> {
+    text.parse().map_err(|_| "this is no bitcoin address, or it has a typing error: copy it again")
+}
+
 /// Reads a bitcoin address of the peg's network.
 pub(crate) fn address_on_network(
     address: &Address<NetworkUnchecked>,

@@ -119,7 +119,7 @@ pub struct PayoutArgs {
     #[command(flatten)]
     payments: PaymentArgs,
     /// The address that receives the rest.
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_parser = crate::options::bitcoin_address)]
     to: Address<NetworkUnchecked>,
     /// The fee rate in satoshis per virtual byte.
     #[arg(long, value_name = "SAT/VB", value_parser = clap::value_parser!(u32).range(1..))]

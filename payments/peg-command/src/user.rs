@@ -34,7 +34,7 @@ pub struct WithdrawArgs {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// The bitcoin address.
-    #[arg(value_name = "ADDRESS")]
+    #[arg(value_name = "ADDRESS", value_parser = crate::options::bitcoin_address)]
     to: Address<NetworkUnchecked>,
     /// The amount: satoshis, or with a unit such as `0.1 BTC`. `all` leaves only the gas for a cancellation.
     #[arg(value_parser = withdraw_amount)]
