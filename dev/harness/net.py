@@ -4,6 +4,7 @@ import base64
 import http.client
 import http.server
 import json
+import select
 import socket
 import sys
 import threading
@@ -86,6 +87,12 @@ def result_of(what: str, response: Any) -> Any:
     return response["result"]
 
 
+def is_readable(connection: socket.socket) -> bool:
+    poll = select.poll()
+    poll.register(connection, select.POLLIN)
+    return bool(poll.poll(0))
+
+
 class Rpc:
     """A JSON-RPC client. `url` may contain a login. With `keep_alive`, it has one connection, and serves one thread."""
 
@@ -98,6 +105,9 @@ class Rpc:
 
     def post(self, body: bytes) -> tuple[int, bytes]:
         connection = self.connection or http.client.HTTPConnection(self.address, timeout=self.timeout_s)
+        if connection.sock and is_readable(connection.sock):
+            # The server has closed the idle connection. The request opens a new one.
+            connection.close()
         is_reusable = False
         try:
             connection.request("POST", "/", body, self.headers)

@@ -5,6 +5,7 @@ import io
 import json
 import pathlib
 import shutil
+import socket
 import sys
 import unittest
 from unittest import mock
@@ -34,6 +35,12 @@ class Harness(unittest.TestCase):
         self.assertIsNone(server_of({"result": None, "error": None}).call("a"))
         for server in server_of({"result": None, "error": {"code": 1}}), server_of({}), server_of({"result": 1}, 503):
             self.assertRaises(CallError, server.call, "a")
+
+    def test_a_client_replaces_a_connection_that_the_server_has_closed(self):
+        client = Rpc(server_of({"result": 7}).url, keep_alive=True)
+        client.connection.sock, other_end = socket.socketpair()
+        other_end.close()
+        self.assertEqual(client.call("a"), 7)
 
     def test_a_batch_keeps_the_order_of_its_calls(self):
         server = server_of([{"id": 1, "result": "B"}, {"id": 0, "result": "A"}])
