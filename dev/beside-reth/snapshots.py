@@ -45,8 +45,9 @@ def traced_prestate(capture: bytes, program: str) -> dict[str, Any]:
         Path(file.name).write_bytes(capture)
         traces = json.loads(timed([program, "trace", file.name, "--tracer", "prestateTracer"])[1])["traces"]
     first = merged([it["result"] for it in reversed(traces)])
-    return {address: it | {"nonce": hex(it.get("nonce", 0))} for address, it in first.items()
-            if it.get("nonce") or it.get("code") or int(it["balance"], 16)}
+    # reth refuses a genesis file with the tracer's other members, such as `codeHash`.
+    return {address: {"balance": it["balance"], "nonce": hex(it.get("nonce", 0)), "code": it.get("code", "0x"), "storage": it["storage"]}
+            for address, it in first.items() if it.get("nonce") or it.get("code") or int(it["balance"], 16)}
 
 
 def merged(allocs: list[dict[str, Any]]) -> dict[str, Any]:
