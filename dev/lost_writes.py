@@ -11,8 +11,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-TRACED = "openat,write,writev,sendto,pwrite64,ftruncate,fsync,fdatasync,/^(rename|unlink|mkdir)"
-STRACE = ["strace", "--follow-forks", "--successful-only", "-qq", "-y", "-xx", "-s99999999", f"--trace={TRACED}"]
+TRACED = "openat,write,writev,sendto,pwrite64,ftruncate,fsync,fdatasync,exit_group,/^(rename|unlink|mkdir)"
+# An exit would interrupt the calls of other threads, and strace can then lose them. So the process stops instead.
+FREEZE = "--inject=exit_group:error=EPERM:signal=SIGSTOP"
+STRACE = ["strace", "--follow-forks", "--successful-only", "-qq", "-y", "-xx", "-s99999999", f"--trace={TRACED}", FREEZE]
 SECTOR = 512
 
 
@@ -31,10 +33,16 @@ class Call(NamedTuple):
 
 
 def calls(trace: Path) -> Iterator[Call]:
-    with trace.open() as lines:
-        for line in lines:
-            if match := re.match(r"\d+ +(\w+)\((.*)\) += (\d+)", line):
-                yield Call(match[1], match[2], int(match[3]))
+    # A signal splits the running call of another thread into two adjacent lines.
+    for line in trace.read_text().replace(" <unfinished ...>\n", "").splitlines():
+        if match := re.match(r"\d+ +(\w+)\((.*)\) += (\d+)", line):
+            yield Call(match[1], match[2], int(match[3]))
+
+
+def is_complete(trace: Path) -> bool:
+    """Whether the process has reached its exit, and all its threads have stopped. The caller must then kill it."""
+    stopped = re.findall(r"(?m)^(\d+) +--- stopped by SIGSTOP", trace.read_text())
+    return bool(stopped) and set(os.listdir(f"/proc/{stopped[0]}/task")) <= set(stopped)
 
 
 class File:
