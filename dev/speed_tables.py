@@ -34,7 +34,9 @@ def output(*command: object, simd: str = "", shows_progress: bool = False) -> st
     words, text = list(map(str, command)), ""
     with tempfile.TemporaryDirectory() as folder:
         environment = os.environ | {"TMPDIR": folder} | ({"WARPLINE_SIMD": simd} if simd else {})
-        with subprocess.Popen(words, env=environment, stdout=subprocess.PIPE, text=True, start_new_session=True) as process:
+        # A shell's background job ignores SIGINT. A script that inherited this would be killed before it stops its nodes.
+        with subprocess.Popen(words, env=environment, stdout=subprocess.PIPE, text=True, start_new_session=True,
+                              preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL)) as process:
             try:
                 for line in process.stdout or []:
                     text += line

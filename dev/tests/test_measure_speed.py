@@ -2,6 +2,7 @@
 
 import pathlib
 import runpy
+import signal
 import sys
 import unittest
 from argparse import Namespace
@@ -33,3 +34,10 @@ class Page(unittest.TestCase):
             table, remark = speed_tables.workloads(Namespace(program="", threads=2, repeat=2, runs=2))
         self.assertEqual(table.splitlines()[2:], ["| `a` | 7 | 1.40x | 1.02x |", "| `b` | 7 | within noise | 0.95x |"])
         self.assertEqual(remark, "The machine was too noisy for `c`.")
+
+
+class Commands(unittest.TestCase):
+    def test_a_script_of_a_background_job_can_be_interrupted(self):
+        self.addCleanup(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.SIG_IGN))
+        script = "import signal\ntry: signal.raise_signal(signal.SIGINT)\nexcept KeyboardInterrupt: print('cleans up')"
+        self.assertEqual(speed_tables.output(sys.executable, "-c", script), "cleans up\n")
