@@ -151,7 +151,7 @@ impl<'s, S: StateSource> Overlay<'s, S> {
             Entry::Occupied(cached) => Ok(cached.into_mut()),
             Entry::Vacant(place) => {
                 let (account, code) = self.source.account_with_code(address)?;
-                if let (Some(account), Some(code)) = (&account, code) {
+                if let Some((account, code)) = account.zip(code) {
                     self.new_codes.entry(account.code_hash).or_insert_with(|| analysed(code));
                 }
                 let Loaded { account: before, has_storage } =

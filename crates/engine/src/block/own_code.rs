@@ -86,7 +86,6 @@ impl<S: StateSource, F: Fn(B256, Search) -> Option<Bytes> + Send + Sync> StateSo
         self.source.account(address)
     }
 
-    #[inline(always)]
     fn account_with_code(
         &self,
         address: Address,
