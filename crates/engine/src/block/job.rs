@@ -66,6 +66,7 @@ impl<V: BlockVm, S: StateSource> Job<'_, V, S> {
     }
 
     /// The transaction at `index`, as the EVM takes it.
+    #[inline(always)]
     pub(crate) fn tx_env(&self, index: usize) -> TxOf<V> {
         let tx = &self.block.transactions[index];
         let tx = match self.senders {
@@ -76,6 +77,8 @@ impl<V: BlockVm, S: StateSource> Job<'_, V, S> {
     }
 
     /// The receipt of the transaction at `index`, without its cumulative gas. `state` is its journal.
+    // A receipt has over 300 bytes, and each call would copy them.
+    #[inline(always)]
     pub(crate) fn receipt(
         &self,
         index: usize,

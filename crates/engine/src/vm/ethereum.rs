@@ -168,6 +168,7 @@ impl BlockVm for Ethereum {
         evm.recycle(state);
     }
 
+    #[inline(always)]
     fn receipt(&self, tx: &Recovered<Transaction>, result: ExecutionResult<HaltReason>) -> Receipt {
         let receipt = ConsensusReceipt {
             status: result.is_success().into(),
