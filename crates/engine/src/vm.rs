@@ -11,6 +11,7 @@ mod code;
 #[cfg(feature = "confidential")]
 mod confidential;
 mod eip1283;
+mod eip1559;
 mod eip7610;
 pub mod ethereum;
 mod evm;

@@ -43,7 +43,7 @@ use warpline_primitives::{Account, Receipt, RecoveredBlock, Transaction};
 
 use super::{
     BlockDb, BlockRules, BlockVm, ChargedVm, DeferringEvm, DeferringEvmFactory, Noted, Supervisor,
-    Transacted, account_of, eip1283, hashes::bloom_of,
+    Transacted, account_of, eip1283, eip1559, hashes::bloom_of,
 };
 use crate::Loops;
 
@@ -130,6 +130,9 @@ impl BlockVm for Ethereum {
     }
 
     fn tx_env(&self, tx: &Recovered<Transaction>) -> TxEnv {
+        if let Transaction::Eip1559(signed) = tx.inner() {
+            return eip1559::tx_env(signed.tx(), tx.signer());
+        }
         let mut env = TxEnv::from_recovered_tx(tx.inner(), tx.signer());
         if let Some(authority_of) = self.authority_of {
             let signed = tx.authorization_list().unwrap_or_default();
