@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use alloy_primitives::{
     Address, B256, U256,
-    map::{AddressIndexMap, AddressMap, B256Map, Entry, IndexEntry, U256Map},
+    map::{AddressMap, B256Map, Entry, U256Map},
 };
 use revm::{
     Database, DatabaseCommit,
@@ -47,8 +47,7 @@ impl DBErrorMarker for ReadFailed {}
 pub struct Overlay<'s, S: StateSource> {
     source: &'s S,
     codes: &'s CodeCache,
-    /// In the order of their first reads. In a plain hash table, each new entry would miss the processor's caches.
-    accounts: AddressIndexMap<Cached>,
+    accounts: AddressMap<Cached>,
     /// The code that the source may not find by its hash.
     new_codes: B256Map<Bytecode>,
     beneficiary: Address,
@@ -85,7 +84,7 @@ impl<'s, S: StateSource> Overlay<'s, S> {
         Self {
             source,
             codes,
-            accounts: AddressIndexMap::default(),
+            accounts: AddressMap::default(),
             new_codes: B256Map::default(),
             beneficiary: rules.beneficiary,
             fees: Fees::none(rules.deletes_empty_accounts),
@@ -149,8 +148,8 @@ impl<'s, S: StateSource> Overlay<'s, S> {
 
     fn cached(&mut self, address: Address) -> Result<&mut Cached, S::Error> {
         match self.accounts.entry(address) {
-            IndexEntry::Occupied(cached) => Ok(cached.into_mut()),
-            IndexEntry::Vacant(place) => {
+            Entry::Occupied(cached) => Ok(cached.into_mut()),
+            Entry::Vacant(place) => {
                 let (account, code) = self.source.account_with_code(address)?;
                 if let (Some(account), Some(code)) = (&account, code) {
                     self.new_codes.entry(account.code_hash).or_insert_with(|| analysed(code));
@@ -285,6 +284,7 @@ impl<'s, S: StateSource> Overlay<'s, S> {
     }
 
     /// All changes, relative to the state below.
+    #[expect(clippy::iter_over_hash_type, reason = "each account is recorded on its own")]
     pub fn diff(&self) -> StateDiff {
         let mut diff = StateDiff::with_capacity(self.accounts.len());
         for (address, cached) in &self.accounts {
