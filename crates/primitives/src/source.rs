@@ -29,6 +29,8 @@ pub trait StateSource: Send + Sync {
     ///
     /// # Errors
     /// When the state cannot be read.
+    // Each read of an account comes through here, also in crates that are optimised for size.
+    #[inline(always)]
     fn account_with_code(
         &self,
         address: Address,
@@ -87,6 +89,7 @@ macro_rules! delegate {
                 (**self).account(address)
             }
 
+            #[inline(always)]
             fn account_with_code(
                 &self,
                 address: Address,

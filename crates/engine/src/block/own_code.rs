@@ -86,6 +86,7 @@ impl<S: StateSource, F: Fn(B256, Search) -> Option<Bytes> + Send + Sync> StateSo
         self.source.account(address)
     }
 
+    #[inline(always)]
     fn account_with_code(
         &self,
         address: Address,

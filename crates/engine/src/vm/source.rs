@@ -103,15 +103,38 @@ struct Erased<S> {
     inline: RwLock<B256Map<Bytes>>,
 }
 
+impl<S: StateSource> Erased<S> {
+    /// Reads an account, and keeps its code. `wrap` builds the caller's result in place, because each copy of the
+    /// account shows in the time of a transfer.
+    #[inline(always)]
+    fn read<T>(
+        &self,
+        address: Address,
+        wrap: impl FnOnce(Option<Account>) -> T,
+    ) -> Result<T, SourceError> {
+        match self.source.account_with_code(address) {
+            Ok((Some(account), Some(code))) => {
+                self.inline.write().insert(account.code_hash, code);
+                Ok(wrap(Some(account)))
+            }
+            Ok((account, _)) => Ok(wrap(account)),
+            Err(error) => Err(SourceError::new(error)),
+        }
+    }
+}
+
 impl<S: StateSource> StateSource for Erased<S> {
     type Error = SourceError;
 
     fn account(&self, address: Address) -> Result<Option<Account>, SourceError> {
-        let (account, code) = self.source.account_with_code(address).map_err(SourceError::new)?;
-        if let Some((account, code)) = account.zip(code) {
-            self.inline.write().insert(account.code_hash, code);
-        }
-        Ok(account)
+        self.read(address, |account| account)
+    }
+
+    fn account_with_code(
+        &self,
+        address: Address,
+    ) -> Result<(Option<Account>, Option<Bytes>), SourceError> {
+        self.read(address, |account| (account, None))
     }
 
     fn storage(&self, address: Address, slot: U256) -> Result<U256, SourceError> {
