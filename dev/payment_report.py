@@ -12,6 +12,8 @@ from payment_vouchers import PAYERS, VoucherFigures
 
 # The assumptions of the calculations.
 SAT_PER_VB, BLOCK_VB, BLOCK_S = 5, 1_000_000, 600
+# `warpline load` starts a remark with these words if a setting decides the rate, and not the node.
+LIMITS = ("the blocks are full", "blocks contain nearly all outstanding transactions")
 
 
 @dataclasses.dataclass
@@ -39,6 +41,9 @@ class ChainFigures:
         return [
             peg["tx_per_s"] / plain["tx_per_s"] for peg, plain in zip(self.runs["peg"], self.runs["plain"], strict=True)
         ]
+
+    def is_limited(self) -> bool:
+        return any(it.startswith(LIMITS) for runs in self.runs.values() for run in runs for it in run["remarks"])
 
 
 @dataclasses.dataclass
@@ -127,10 +132,9 @@ def comparison(chain: ChainFigures) -> str:
     rates = table(
         ["Chain", "Transfers per second", "Range", "Node's processor time for each"], row("plain"), row("peg")
     )
-    return f"""## A peg chain beside a plain chain
-
-{rates}
-
-The peg chain carries **{statistics.median(ratios):.0f} %** of the plain chain's transfers. This is the median of
-{len(ratios)} pairs of runs, which range from {min(ratios):.0f} % to {max(ratios):.0f} %.
-"""
+    share = f"""The peg chain carries **{statistics.median(ratios):.0f} %** of the plain chain's transfers. This is the median of
+{len(ratios)} pairs of runs, which range from {min(ratios):.0f} % to {max(ratios):.0f} %."""
+    if chain.is_limited():
+        share = """The peg chain's share is unknown, because the benchmark's own limits held the rates down.
+Raise `OUTSTANDING` and `GAS_LIMIT` in `dev/payment_world.py`."""
+    return f"## A peg chain beside a plain chain\n\n{rates}\n\n{share}\n"

@@ -28,9 +28,9 @@ BITCOIN_KEYS = [
 OPERATORS = ["operator-a", "operator-b", "operator-c", "operator-d"]
 # With the usual gas limit and one block a second, the gas limit or the mempool would decide the rate of both chains.
 BLOCK_MS = 250
-GAS_LIMIT = 10**9
+GAS_LIMIT = 2 * 10**9
 # The most transfers that wait for a block. They stay below the gas target, so the base fee does not rise.
-OUTSTANDING = 20_000
+OUTSTANDING = 40_000
 
 
 class Processes:
