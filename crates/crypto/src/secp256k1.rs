@@ -63,10 +63,11 @@ fn by_library(signature: &Signature, hash: &B256) -> Option<Address> {
     Some(Address::from_raw_public_key(&key.serialize_uncompressed()[1..]))
 }
 
-/// The signers that the lanes can find. The list is empty without vector instructions.
+/// The signers that the lanes can find. The list is empty without vector instructions, and in an unoptimised build.
 fn in_lanes(simd: Simd, signed: &[(Signature, B256)]) -> Vec<Option<Address>> {
-    // By llvm-mca, two lanes of NEON are slower than the library.
-    if matches!(simd, Simd::Portable | Simd::Neon) {
+    // By llvm-mca, two lanes of NEON are slower than the library. Without the optimiser, each inlined
+    // value has its own place on the stack, and the frames exceed a thread's 2 MiB.
+    if cfg!(unoptimised) || matches!(simd, Simd::Portable | Simd::Neon) {
         return Vec::new();
     }
     signers_by(signed, |terms| lanes::run(simd, Sums(terms)).unwrap_or_default())
