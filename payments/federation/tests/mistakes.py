@@ -165,6 +165,8 @@ def absent_quorum(world, rng):
         # Lightning nodes poll for blocks. If one poll passed the whole deadline, the payer would close the channel.
         concurrent.futures.wait([payment], timeout=3)
         sales.mine(10)
+    # Unread blocks would use up the next payment's time. The hub then cancels its lock, and holds the payment for hours.
+    sales.await_blocks()
     for name in absent:
         world.start(name)
 

@@ -6,9 +6,10 @@ Bitcoin Core, because the demo mines each transaction at once. All settings name
 
 import concurrent.futures
 import json
+import re
 
 from harness.bitcoin import LOGIN
-from harness.net import fetch_json, free_port, rpc
+from harness.net import fetch, fetch_json, free_port, rpc
 from harness.till import call_store, use_loopback
 from harness.waiting import until
 from mistakes_world import NODES, WEI_PER_SAT
@@ -63,6 +64,12 @@ class Sales:
     def mine(self, blocks):
         """Mines on the network of the channel."""
         rpc(self.demo["bitcoin"], "generatetoaddress", blocks, self.world.bitcoin.miner)
+
+    def await_blocks(self):
+        """Waits until the hub's Lightning node has read the blocks of `mine`."""
+        height = rpc(self.demo["bitcoin"], "getblockcount")
+        gauge = re.compile(r"^warpline_hub_bitcoin_block (\d+)$", re.MULTILINE)
+        until("the hub's bitcoin blocks", lambda: int(gauge.search(fetch(self.demo["hub"] + "/metrics"))[1]) >= height)
 
     def sell(self, sat, before_paying=lambda: None):
         """Starts a Lightning payment to the shop, and returns its future."""
