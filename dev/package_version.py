@@ -8,11 +8,11 @@ import tomllib
 from pathlib import Path
 from typing import NamedTuple
 
-MANIFEST = "crates/cli/Cargo.toml"
+MANIFEST = "Cargo.toml"
 
 
 class Version(NamedTuple):
-    # The version of the program.
+    # The version of the workspace.
     base: str
     # The number of commits after the one that set this version.
     commits: int
@@ -29,7 +29,7 @@ class Version(NamedTuple):
 
 
 def of_sources(root: Path) -> Version:
-    base = tomllib.loads((root / MANIFEST).read_text("utf-8"))["package"]["version"]
+    base = tomllib.loads((root / MANIFEST).read_text("utf-8"))["workspace"]["package"]["version"]
     if not re.fullmatch(r"\d+\.\d+\.\d+", base):
         sys.exit(f"package: the version in {MANIFEST} must be three numbers, but is {base}")
     if given := os.environ.get("WARPLINE_COMMIT_COUNT"):
@@ -56,5 +56,5 @@ def commits_since(root: Path, base: str) -> int | None:
     # Sources that lie within another project must not count that project's commits.
     if not (root / ".git").exists() or git("rev-parse", "--is-shallow-repository") != ["false"]:
         return None
-    changes = git("log", "--no-show-signature", "--format=%H", f'-G^version = "{re.escape(base)}"', "--", MANIFEST)
+    changes = git("log", "--no-show-signature", "--format=%H", f'-G^version = "{re.escape(base)}"', "--", f"*{MANIFEST}")
     return int(git("rev-list", "--count", f"{changes[-1]}..HEAD")[0]) if changes else 0

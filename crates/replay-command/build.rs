@@ -1,5 +1,5 @@
 //! Gives the program `replay` the stack of `warpline`.
 
 fn main() {
-    warpline_version::build_script::set_stack_size();
+    warpline_version::set_stack_size();
 }

@@ -37,9 +37,8 @@ class Count(unittest.TestCase):
         self.enterContext(mock.patch.dict(os.environ, {"PATH": os.environ["PATH"]}, clear=True))
         self.warnings = self.enterContext(contextlib.redirect_stderr(io.StringIO()))
         self.git("init")
-        (self.root / "crates/cli").mkdir(parents=True)
         for number, version in enumerate(["0.1.0", "0.2.0", "0.2.0", "0.2.0"]):
-            (self.root / "crates/cli/Cargo.toml").write_text(f'[package]\nversion = "{version}"\n# {number}\n')
+            (self.root / "Cargo.toml").write_text(f'[workspace.package]\nversion = "{version}"\n# {number}\n')
             self.git("add", ".")
             self.git("-c", "user.name=test", "-c", "user.email=test@example.org", "commit", "-m", "change")
 

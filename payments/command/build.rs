@@ -1,5 +1,5 @@
 //! Sets the text of `--version`.
 
 fn main() {
-    warpline_version::build_script::run();
+    warpline_version::run();
 }

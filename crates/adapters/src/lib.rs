@@ -15,19 +15,14 @@
 
 mod block;
 mod bundle;
-mod deprecated;
 mod executor;
 mod factory;
 mod list;
 mod parent;
-mod reth;
 mod shared;
 
 pub use bundle::{bundle_state, commit_to};
-pub use deprecated::*;
 pub use executor::ParallelBlockExecutor;
 pub use factory::{ParallelBlockCtx, ParallelBlockExecutorFactory};
 pub use list::{ListExecutor, ListOutput};
 pub use parent::{GivenParent, ParentSource, SourceDb, StateParent};
-#[expect(deprecated, reason = "programs of earlier releases use these names")]
-pub use reth::{RethBlockExecutor, RethBlockExecutorFactory, RethEvm, RethEvmFactory};

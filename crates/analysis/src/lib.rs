@@ -7,6 +7,5 @@
 //!   create hints for the next block.
 
 pub mod bytecode;
-mod deprecated;
 pub mod layout;
 pub mod predict;

@@ -427,7 +427,3 @@ fn counted(accesses: &[AccessHint], patterns: &explain::Explained) -> Vec<(Patte
     }
     counted
 }
-
-/// Alias of [`WriteObserver`].
-#[deprecated(note = "use `WriteObserver`")]
-pub type Observed = WriteObserver;

@@ -190,6 +190,10 @@ impl<'d, I: Inspector<EthEvmContext<CallDb<'d>>>> Caller<'d, I> {
         if overridden.beacon_root.is_some() {
             return Err(CallRefusal::BlockOverride("beaconRoot").into());
         }
+        // Withdrawals happen at the end of a block, after the call.
+        if overridden.withdrawals.is_some() {
+            return Err(CallRefusal::BlockOverride("withdrawals").into());
+        }
         overrides::check(&overridden)?;
         let mut env = overrides::env_of(vm.spec(), header, &overridden);
         db.override_hashes(overridden.block_hash.into_iter().flatten());

@@ -33,7 +33,6 @@
 //! ```
 
 mod call;
-mod deprecated;
 mod evm;
 mod inspect;
 mod rules;
@@ -44,7 +43,6 @@ pub use call::{
     ListedCall, call, create_access_list, estimate_gas, halt_message, revert_message,
     revert_reason,
 };
-pub use deprecated::*;
 pub use inspect::{
     BadTracer, FlatTrace, HeldTrace, InspectOptions, Inspected, InspectedBlock, SlotKeys,
     StateBefore, TraceError, TraceMemory, TracedTransaction, TracerOutput, inspect_block,

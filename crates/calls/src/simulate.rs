@@ -16,7 +16,6 @@ mod transfers;
 use std::{error::Error, time::Instant};
 
 use alloy_consensus::Header;
-use alloy_eips::eip4895::Withdrawals;
 use alloy_primitives::{B256, Log};
 use alloy_rpc_types_eth::simulate::{MAX_SIMULATE_BLOCKS, SimulatePayload};
 use warpline_engine::{BlockVm, Cancellation, EarlyEnd, Engine, ethereum::env_of_header};
@@ -32,7 +31,7 @@ use crate::{
 };
 use block::Simulation;
 
-/// The limits of a simulation, and its withdrawals.
+/// The limits of a simulation.
 #[derive(Clone, Copy, Debug)]
 pub struct SimulateOptions<'c> {
     /// The most gas that all calls together may use.
@@ -41,16 +40,13 @@ pub struct SimulateOptions<'c> {
     pub deadline: Option<Instant>,
     /// Ends the simulation once it is switched.
     pub cancellation: Option<&'c Cancellation>,
-    /// The withdrawals (EIP-4895) of each block in the payload, in their order. Missing entries
-    /// mean none.
-    pub withdrawals: &'c [Withdrawals],
 }
 
 impl Default for SimulateOptions<'_> {
     /// The gas of a single call, and no deadline.
     fn default() -> Self {
         let CallOptions { gas_cap, deadline, .. } = CallOptions::default();
-        Self { gas_cap, deadline, cancellation: None, withdrawals: &[] }
+        Self { gas_cap, deadline, cancellation: None }
     }
 }
 
@@ -98,14 +94,13 @@ pub fn simulate<S: StateSource>(
     for block in &payload.block_state_calls {
         block.block_overrides.as_ref().map_or(Ok(()), overrides::check)?;
     }
-    let blocks = (payload.block_state_calls.as_slice(), options.withdrawals);
-    let plans = headers::plan(engine.vm().spec(), base, blocks)?;
+    let plans = headers::plan(engine.vm().spec(), base, &payload.block_state_calls)?;
     // The hash of a forked block need not follow from its stored header.
     let stored = engine.vm().spec().dev_rules().and_then(|_| source.block_hash(base.number).ok());
     let base_hash = stored.filter(|hash| !hash.is_zero()).unwrap_or_else(|| base.hash_slow());
     let simulated = on_source(source, |source| {
         let rules = engine.vm().rules(&env_of_header(engine.vm().spec(), base));
-        let SimulateOptions { deadline, cancellation, gas_cap, .. } = options;
+        let SimulateOptions { deadline, cancellation, gas_cap } = options;
         let early_end = EarlyEnd { cancellation, deadline };
         let mut db = CallDb::new(engine, source, &rules, early_end);
         db.override_hashes([(base.number, base_hash)]);

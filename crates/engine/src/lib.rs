@@ -115,7 +115,6 @@ mod balance_use;
 mod block;
 mod change;
 mod config;
-mod deprecated;
 mod engine;
 mod error;
 mod hooks;

@@ -26,7 +26,6 @@
 mod assemble;
 mod block;
 mod check;
-mod deprecated;
 mod dice;
 #[cfg(feature = "testing")]
 mod perturb;

@@ -233,7 +233,7 @@ impl Reproducers<'_> {
         let notes = [
             ("difference", difference.to_string()),
             ("again", format!("--seed {seed} --only {index}{fork}")),
-            ("version", warpline_version::VERSION.to_owned()),
+            ("version", env!("CARGO_PKG_VERSION").to_owned()),
             ("block", format!("{block:#?}")),
         ];
         let (extension, text) = match reproducer(generated, &name, &notes) {

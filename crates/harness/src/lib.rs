@@ -29,23 +29,18 @@ mod shared;
 mod wait;
 mod websocket;
 
-// `warpline-testkit` offers these names to users.
-#[expect(deprecated, reason = "programs written against a release use it")]
 pub use self::{
     browser::Browser,
     deadline::set_deadline,
+    http::{Http, Request, Response, read_request},
     interface::Interface,
     port::free_port,
-    sample::sample,
-    service::{Service, files_in, wait_for},
-    shared::{shared, shared_data},
-};
-#[doc(hidden)]
-pub use self::{
-    http::{Http, Request, Response, read_request},
     process::{Process, send_signal},
     proxy::{Call, Fault, FaultyProxy},
+    sample::sample,
     server::{serve, serve_tcp},
+    service::{Service, files_in, wait_for},
+    shared::shared_data,
     wait::{PollResult, Wait, eventually, retry, wait_until},
     websocket::Ws,
 };

@@ -17,12 +17,6 @@ pub fn shared_data(name: &str) -> PathBuf {
     path
 }
 
-/// As [`shared_data`], but returns `None` if `name` does not exist.
-#[deprecated(note = "use `shared_data`, so that a test cannot pass without its data")]
-pub fn shared(name: &str) -> Option<PathBuf> {
-    Some(folder().join(name)).filter(|path| path.exists())
-}
-
 fn folder() -> PathBuf {
     env::var_os("WARPLINE_SHARED").map_or_else(
         || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared"),

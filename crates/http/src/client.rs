@@ -18,7 +18,7 @@ const MAX_REDIRECTS: u32 = 10;
 /// An HTTP client. Clones share their connections.
 #[derive(Clone)]
 pub struct Client {
-    pub(crate) agent: Agent,
+    agent: Agent,
     pub(crate) settings: Settings,
 }
 
@@ -30,7 +30,7 @@ impl Client {
             .timeout_connect(Some(CONNECT))
             .max_redirects(0)
             .http_status_as_error(false)
-            .user_agent(format!("warpline/{}", warpline_version::VERSION));
+            .user_agent(concat!("warpline/", env!("CARGO_PKG_VERSION")));
         #[cfg(feature = "tls")]
         let config = config.tls_config(crate::tls::for_http());
         let agent = match settings.reach {

@@ -2,6 +2,8 @@
 
 use std::{fmt, io, time::Duration};
 
+use crate::Fault;
+
 /// A failed request. The message includes the cause, so there is no `source`.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -64,6 +66,9 @@ pub enum Failure {
     /// The answer is not JSON-RPC, or does not belong to the calls.
     #[error("the answer is not valid JSON-RPC: {0}")]
     NotJsonRpc(String),
+    /// The node answers with an error that says nothing about the call: it is busy, or lacks the method.
+    #[error("{0}")]
+    Unavailable(Box<Fault>),
 }
 
 impl fmt::Display for Error {

@@ -15,7 +15,6 @@
 //! ```
 
 mod client;
-pub mod compat;
 mod connection;
 mod error;
 mod guard;

@@ -66,7 +66,6 @@
 pub mod backup;
 mod chain;
 pub mod config;
-mod deprecated;
 mod dev;
 mod dialect;
 pub mod event;

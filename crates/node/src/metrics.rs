@@ -258,12 +258,6 @@ impl Routes {
     }
 }
 
-/// Calls [`install`], and returns its errors.
-#[deprecated(note = "use `metrics::install`")]
-pub fn collect() -> Result<PrometheusHandle, BuildError> {
-    install()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

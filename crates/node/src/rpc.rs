@@ -120,7 +120,3 @@ async fn watch_health(reader: ChainReader, stopped: impl Future<Output = ()>) {
         reader.health().review(reader.view().head().header.number);
     }
 }
-
-/// Alias of [`RpcServer`].
-#[deprecated(note = "use `RpcServer`")]
-pub type RpcHandle = RpcServer;

@@ -12,7 +12,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Execute blocks in parallel and sequentially, verify the results, and show the speed-up.
 #[derive(Debug, Parser)]
-#[command(name = "replay", version = warpline_version::VERSION, max_term_width = 100)]
+#[command(name = "replay", version, max_term_width = 100)]
 #[command(
     after_help = "This is `warpline replay` without --report. `cargo run --release -- help` lists all commands."
 )]

@@ -419,7 +419,7 @@ impl<'a> Session<'a> {
         let code = status(summary.mismatched + summary.failed + failed_tests, self.unusable.len());
         let nothing = self.rows.is_empty() && self.tests.is_none() && self.unusable.is_empty();
         if let Some(target) = target.and_then(|target| target.unless_empty(nothing)) {
-            let engine = EngineInfo { version: warpline_version::VERSION, threads };
+            let engine = EngineInfo { version: env!("CARGO_PKG_VERSION"), threads };
             target.write(&ReplayReport {
                 schema: "warpline.replay.v2",
                 engine,

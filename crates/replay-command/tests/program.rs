@@ -12,7 +12,7 @@ fn the_small_program_verifies_the_built_in_blocks() {
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     let blocks = report["blocks"].as_array().unwrap().iter();
     assert_eq!(blocks.filter(|it| it["verified"] == true && it["identical"] == true).count(), 10);
-    assert_eq!(report["engine"]["version"], warpline_version::VERSION);
+    assert_eq!(report["engine"]["version"], env!("CARGO_PKG_VERSION"));
 }
 
 #[test]

@@ -21,10 +21,14 @@ pub struct InputError {
 
 /// The reason for an [`InputError`].
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum InputProblem {
     /// The file cannot be read, or is a damaged compressed file or archive.
     #[error("cannot be read: {0}")]
     Unreadable(#[source] io::Error),
+    /// The input is well-formed, but lacks a part or needs rules that this program does not have.
+    #[error("{0}")]
+    Unusable(String),
     /// The file has too many layers of compression.
     #[error("more than {limit} compression layers")]
     TooDeep {
@@ -160,7 +164,7 @@ impl Problem {
 
     /// The input is valid, but this program cannot use it.
     pub(crate) fn unsupported(reason: impl Into<String>) -> Self {
-        Self::at("", InputProblem::Unreadable(io::Error::other(reason.into())))
+        Self::at("", unusable(reason))
     }
 
     /// The same problem with a position relative to the parent of `place`.
@@ -171,4 +175,8 @@ impl Problem {
     pub(crate) fn in_origin(self, origin: Origin) -> InputError {
         InputError::at(origin, self.place, self.kind)
     }
+}
+
+pub(crate) fn unusable(reason: impl Into<String>) -> InputProblem {
+    InputProblem::Unusable(reason.into())
 }

@@ -7,8 +7,6 @@ mod rules;
 pub(crate) mod snapshot;
 pub(crate) mod witness;
 
-use std::io;
-
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -19,7 +17,7 @@ use self::part::{Outline, Part};
 use crate::{
     InputError, InputProblem, Origin,
     capture::Capture,
-    error::Problem,
+    error::{Problem, unusable},
     json::{Fields, Format, Json, detect_format, result_of},
 };
 
@@ -82,14 +80,6 @@ pub(crate) fn decode(
             Ok(Decoded::ChainTests(chain_test::decode(json, &fields, origin)))
         }
     }
-}
-
-/// The problem of an input that is well-formed, but cannot be used.
-///
-/// [`InputProblem`] is exhaustive and released, so it cannot get a variant for this cause
-/// (`docs/design/compatibility.md#frozen-types`). `Unreadable` carries the message, although no I/O has failed.
-pub(crate) fn unusable(reason: impl Into<String>) -> InputProblem {
-    InputProblem::Unreadable(io::Error::other(reason.into()))
 }
 
 /// The members that distinguish a block of JSON-RPC from other objects.

@@ -129,9 +129,7 @@ pub(crate) fn result_of(value: &RawValue) -> Result<&RawValue, InputProblem> {
     // Some tools save only the member `result`.
     result.or(version.is_none().then_some(value)).ok_or_else(|| {
         let said = error.map_or_else(|| "null".to_owned(), |error| format!("the error {error}"));
-        InputProblem::Unreadable(std::io::Error::other(format!(
-            "the node has answered with {said}"
-        )))
+        InputProblem::Unusable(format!("the node has answered with {said}"))
     })
 }
 

@@ -38,7 +38,6 @@ mod any_block;
 mod block;
 mod capture;
 mod chain_file;
-mod deprecated;
 mod documents;
 mod error;
 mod format;
@@ -68,7 +67,6 @@ pub use capture::{
 pub use chain_file::{
     ChainFile, ChainFileError, ChainFileWriter, DEFAULT_MAX_BLOCK_BYTES, RawBlock,
 };
-pub use deprecated::*;
 pub use documents::{Document, Documents};
 #[doc(hidden)]
 pub use documents::{TRACED_CASE, part_in};

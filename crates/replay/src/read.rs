@@ -7,7 +7,8 @@ use warpline_chain::{ChainConfig, ChainSpec};
 use crate::{
     BlockInput, Capture, ChainTest, InputError, Origin, SavedBlock,
     documents::{Document, Documents},
-    format::{self, Decoded, Rules, unusable},
+    error::unusable,
+    format::{self, Decoded, Rules},
 };
 
 /// An item of [`Inputs`].

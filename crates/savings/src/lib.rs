@@ -18,7 +18,6 @@ mod bottleneck;
 mod conflicts;
 mod cost;
 mod dependencies;
-mod deprecated;
 #[doc(hidden)]
 pub mod estimate;
 mod fees;
@@ -38,8 +37,6 @@ pub use bottleneck::{Bottleneck, Bottlenecks, HotVariable, Remedy, SourceLine};
 pub use conflicts::{Cause, Conflict, conflicts};
 pub use cost::{BadPrice, CorePrice, core_seconds_per_gigagas};
 pub use dependencies::{BalanceRule, Dependencies, Need, Place};
-#[expect(deprecated, reason = "an earlier release has this path")]
-pub use deprecated::{CORES_OF_CONFLICTS, Notion, speedup_at_worst, without};
 pub use fees::{FeePoint, Market, capacity, worst_case_speedup};
 pub use gas::timed_by_gas;
 pub use hot::{HotSet, hot_sets};

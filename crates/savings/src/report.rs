@@ -1,6 +1,5 @@
 //! The report over several blocks: as a data structure for JSON, as CSV tables and as a web page.
 
-mod aliases;
 #[doc(hidden)]
 mod answer;
 mod blocks;
@@ -111,11 +110,3 @@ const fn gas_time(gas: u64) -> std::time::Duration {
 fn ratio(one: f64, other: f64) -> f64 {
     if other > 0.0 { one / other } else { 1.0 }
 }
-
-/// Alias of [`crate::Names`].
-#[deprecated(note = "use `warpline_savings::Names`")]
-pub type Names = crate::Names;
-
-/// Alias of [`WastedWork`].
-#[deprecated(note = "use `WastedWork`, where `total_executions` counts all executions")]
-pub type Wasted = WastedWork;

@@ -32,7 +32,6 @@ mod check;
 mod codec;
 mod database;
 mod deposit;
-mod deprecated;
 mod directory;
 mod dump;
 mod entries;

@@ -33,7 +33,6 @@ mod asm;
 mod builds;
 mod case;
 mod check;
-mod deprecated;
 mod engines;
 mod hints;
 mod integration;
@@ -52,7 +51,6 @@ pub use asm::{Asm, create2_address, deployer, op};
 pub use builds::{BuildCheck, assert_same as assert_same_build, built_block};
 pub use case::{BASE_FEE, BENEFICIARY, BLOCK_NUMBER, Case, GAS_PRICE, TIP, account, ether};
 pub use check::{Plan, check_block, reference_invalid_index};
-pub use deprecated::*;
 pub use engines::Engines;
 pub use hints::{Malice, random_hints, true_hints};
 pub use integration::{
@@ -68,9 +66,7 @@ pub use tx::{Key, Tx};
 pub use warpline_chain::EthereumHardfork as Fork;
 #[doc(hidden)]
 pub use warpline_harness as harness;
-#[expect(deprecated, reason = "programs written against a release use it")]
 pub use warpline_harness::{
-    Browser, Interface, Service, files_in, free_port, sample, set_deadline, shared, shared_data,
-    wait_for,
+    Browser, Interface, Service, files_in, free_port, sample, set_deadline, shared_data, wait_for,
 };
 pub use watchdog::{Ended, watched, within};

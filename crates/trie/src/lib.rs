@@ -75,7 +75,6 @@
 mod batch;
 mod children;
 mod commit;
-mod deprecated;
 mod error;
 mod hash;
 mod leaf;
@@ -93,7 +92,6 @@ mod witness;
 
 pub use alloy_trie::{EMPTY_ROOT_HASH, Nibbles};
 pub use commit::{NodeUpdates, StorageUpdates, TrieUpdates};
-pub use deprecated::*;
 pub use error::{DamagedNode, TrieError, TrieId};
 pub use leaf::{account_leaf, change_leaves, node_above, storage_leaf};
 #[doc(hidden)]

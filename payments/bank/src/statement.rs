@@ -128,7 +128,7 @@ pub struct BookingDays {
 
 impl Statement {
     fn days_in_utc(&self) -> BookingDays {
-        let day = |at: Timestamp| at.to_zoned(TimeZone::UTC).date();
+        let day = |at: Timestamp| at.to_zoned_datetime(TimeZone::UTC).date();
         BookingDays {
             first: day(self.since),
             last: day(self.until),

@@ -15,7 +15,7 @@ use bitcoin::{
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use warpline_http::{Answer, Failure, Fault, Header, Rpc, Settings, compat};
+use warpline_http::{Answer, Failure, Fault, Header, Rpc, Settings};
 use warpline_input::{Secret, SecretError};
 
 pub use self::{fees::MempoolEntry, state::NodeState};
@@ -56,14 +56,12 @@ impl fmt::Debug for BitcoinNode {
 #[derive(Debug, thiserror::Error)]
 pub enum BitcoinNodeError {
     /// There is no answer.
-    #[error("the bitcoin node at {url} does not answer: {}", compat::message(source))]
+    #[error("the bitcoin node at {url} does not answer: {failure}")]
     Connection {
         /// The URL of the node, without its secrets.
         url: Arc<str>,
         /// The reason.
-        // With `r#`, thiserror does not report the reason a second time.
-        #[deprecated(note = "the type belongs to ureq: use the message of the error")]
-        r#source: Box<compat::Error>,
+        failure: Failure,
     },
     /// The node refuses the password.
     #[error("the bitcoin node at {url} refuses the user name or password")]
@@ -299,7 +297,7 @@ fn transport_error(error: warpline_http::Error) -> BitcoinNodeError {
         Failure::Status { status: 401 | 403, reason, .. } if reason.is_empty() => {
             BitcoinNodeError::Login { url }
         }
-        failure => BitcoinNodeError::Connection { url, source: compat::error(failure) },
+        failure => BitcoinNodeError::Connection { url, failure },
     }
 }
 

@@ -20,7 +20,7 @@ use bitcoin::Amount;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use warpline_http::{Failure, RouteFailures, Rpc, Settings, compat};
+use warpline_http::{Failure, RouteFailures, Rpc, Settings};
 
 use crate::{
     outbox::Account,
@@ -60,14 +60,12 @@ impl fmt::Debug for ChainNode {
 #[derive(Debug, thiserror::Error)]
 pub enum ChainNodeError {
     /// There is no answer.
-    #[error("the chain's node at {url} does not answer: {}", compat::message(source))]
+    #[error("the chain's node at {url} does not answer: {failure}")]
     Connection {
         /// The URL of the node, without its secrets.
         url: Arc<str>,
         /// The reason.
-        // With `r#`, thiserror does not report the reason a second time.
-        #[deprecated(note = "the type belongs to ureq: use the message of the error")]
-        r#source: Box<compat::Error>,
+        failure: Failure,
     },
     /// The node reports an error, for example because a contract refuses a call.
     #[error("the chain's node refuses {method}: {message}")]
@@ -248,7 +246,7 @@ impl ChainNode {
             Ok(_) | Err(Failure::Status { status: ..429, .. }) => {
                 !self.ask::<Bytes>("eth_getCode", json!([PEG_ADDRESS, "latest"]))?.is_empty()
             }
-            Err(failure) => return Err(self.connection_error(compat::error(failure))),
+            Err(failure) => return Err(self.connection_error(failure)),
         };
         self.certificate_support.set(has_certificates);
         Ok(has_certificates)

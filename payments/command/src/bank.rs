@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow};
 use clap::{Args, Subcommand};
-use jiff::{Timestamp, Zoned, civil::Date};
+use jiff::{Timestamp, ZonedDateTime, civil::Date};
 use warpline_bank::{
     BankAccount, BankTransfers, Currency, ListError, MissingAddress, PaymentList, PostalAddress,
     RowError,
@@ -186,7 +186,7 @@ fn print_order(list: &BankTransfers, from: &BankAccount, on: Option<Date>) -> an
         };
         warn(format_args!("{missing}. {remedy}"));
     }
-    let today = Zoned::now().date();
+    let today = ZonedDateTime::now().date();
     // A past date is only a warning. The message id depends on `--on`, so a script needs the old
     // date to write an order again with the same id.
     if let Some(on) = on.filter(|on| *on < today) {

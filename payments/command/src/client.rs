@@ -310,8 +310,9 @@ pub(crate) fn period(
     if let Some((since, until)) = since.zip(until) {
         ensure!(since <= until, "--since {since} is later than --until {until}");
     }
-    let start =
-        |date: Date| Ok::<_, jiff::Error>(date.to_zoned(TimeZone::UTC)?.timestamp().as_second());
+    let start = |date: Date| {
+        Ok::<_, jiff::Error>(date.to_zoned_datetime(TimeZone::UTC)?.timestamp().as_second())
+    };
     let mut query = form_urlencoded::Serializer::new(String::new());
     if let Some(since) = since {
         query.append_pair("startDate", &start(since)?.max(0).to_string());

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{task::spawn_blocking, time::sleep};
 use warpline_coin::{ChainNode, ChainNodeError, outbox::Calls};
-use warpline_http::{Client, Request, Route, RouteFailures, Settings, compat, shown};
+use warpline_http::{Client, Failure, Request, Route, RouteFailures, Settings, shown};
 use warpline_lightning::ldk_node::lightning_invoice::Bolt11Invoice;
 use warpline_money::{Account, Msat};
 use warpline_primitives::Key;
@@ -55,14 +55,12 @@ const OUTBOX_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, thiserror::Error)]
 pub enum HubClientError {
     /// The hub does not answer as expected.
-    #[error("the hub at {url} does not answer: {}", compat::message(source))]
+    #[error("the hub at {url} does not answer: {failure}")]
     Connection {
         /// The URL of the hub, without its secrets.
         url: String,
         /// The reason.
-        // With `r#`, thiserror does not report the reason a second time.
-        #[deprecated(note = "the type belongs to ureq: use the message of the error")]
-        r#source: Box<compat::Error>,
+        failure: Failure,
     },
     /// The answer has an unexpected form.
     #[error("there is no hub at {0}, or it has another version")]

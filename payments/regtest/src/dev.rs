@@ -44,15 +44,6 @@ impl DevNode {
         Err(io::ErrorKind::UnexpectedEof.into())
     }
 
-    /// As [`Self::spawn`], but returns `None` without the program.
-    ///
-    /// # Errors
-    /// Fails if the node does not start.
-    #[deprecated(note = "use `spawn`, so that a test cannot pass without its node")]
-    pub fn start(options: &[&str]) -> io::Result<Option<Self>> {
-        program()?.map(|_| Self::spawn(options)).transpose()
-    }
-
     /// The address of the JSON-RPC.
     pub fn url(&self) -> &str {
         &self.url

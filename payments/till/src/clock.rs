@@ -103,7 +103,7 @@ pub(crate) fn date(unix_s: u64, zone: &TimeZone) -> Date {
 /// The first second of a day, in Unix seconds. Days before 1970 start at 0.
 pub(crate) fn start(date: Date, zone: &TimeZone) -> u64 {
     let beyond = if date.year() > 1970 { u64::MAX } else { 0 };
-    let start = date.to_zoned(zone.clone()).map(|it| it.timestamp().as_second());
+    let start = date.to_zoned_datetime(zone.clone()).map(|it| it.timestamp().as_second());
     start.map_or(beyond, |it| u64::try_from(it).unwrap_or(0))
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use warpline_http::{Client, Reach, Settings, compat};
+use warpline_http::{Client, Reach, Settings};
 
 /// The time for one request. A slow server must not delay the others for long.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -17,12 +17,6 @@ pub const fn settings(is_private_allowed: bool) -> Settings {
 
 pub(crate) fn untrusted_url_client(is_private_allowed: bool) -> Client {
     Client::new(settings(is_private_allowed))
-}
-
-/// Creates an agent of ureq with these [`settings`].
-#[deprecated(note = "use `warpline_http::Client::new` with `http::settings`")]
-pub fn client(is_private_allowed: bool) -> compat::Agent {
-    compat::agent(untrusted_url_client(is_private_allowed))
 }
 
 #[cfg(test)]
@@ -46,13 +40,10 @@ mod tests {
     }
 
     #[test]
-    #[expect(deprecated, reason = "the agent needs the guard too")]
     fn names_of_private_servers_are_refused() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://localhost:{}/", listener.local_addr().unwrap().port());
         let error = untrusted_url_client(false).send(&Request::get(&url)).unwrap_err().to_string();
-        assert!(error.contains("private address"), "{error}");
-        let error = client(false).get(&url).call().unwrap_err().to_string();
         assert!(error.contains("private address"), "{error}");
     }
 }

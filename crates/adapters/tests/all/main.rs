@@ -1,8 +1,6 @@
 //! The tests of the adapters, as one program.
 
-mod deprecated;
 pub mod example;
 mod executor;
 mod foreign;
 pub mod list;
-mod reth;

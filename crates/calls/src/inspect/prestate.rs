@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use alloy_primitives::{Address, B256, Bytes, U256};
+use alloy_primitives::{B256, Bytes, U256};
 use alloy_rpc_types_trace::geth::{
     AccountState, DiffMode, PreStateConfig, PreStateFrame, PreStateMode,
 };
@@ -10,17 +10,9 @@ use revm::{
     DatabaseRef as _,
     state::{Account, AccountInfo, EvmState, EvmStorageSlot},
 };
-use serde::{Serialize, Serializer};
 use warpline_engine::ReadFailed;
 
 use super::StateBefore;
-
-/// The `codeHash` of accounts before and after the transaction. alloy's [`AccountState`] has no field for it.
-#[derive(Debug, Default)]
-pub(super) struct CodeHashes {
-    pre: BTreeMap<Address, B256>,
-    post: BTreeMap<Address, B256>,
-}
 
 /// The accounts that a transaction has read, or their changes. `state` has them after the transaction.
 pub(super) fn frame(
@@ -28,11 +20,10 @@ pub(super) fn frame(
     includes_empty: bool,
     state: &EvmState,
     before: &StateBefore<'_, '_>,
-) -> Result<(PreStateFrame, CodeHashes), ReadFailed> {
+) -> Result<PreStateFrame, ReadFailed> {
     let code =
         |account: &AccountInfo| config.code_enabled().then(|| code_of(account, before)).transpose();
     let mut diff = DiffMode::default();
-    let mut hashes = CodeHashes::default();
     for (&address, account) in BTreeMap::from_iter(state) {
         let old = before.basic_ref(address)?.unwrap_or_default();
         // A diff lists a destroyed account whole, and only in `pre`.
@@ -51,25 +42,25 @@ pub(super) fn frame(
             let mut post = AccountState {
                 balance: Some(new.balance).filter(|it| *it != old.balance),
                 nonce: Some(new.nonce).filter(|it| *it != old.nonce),
-                code: None,
                 storage: storage(EvmStorageSlot::present_value),
+                ..AccountState::default()
             };
             if new.code_hash != old.code_hash {
                 post.code = code(new)?;
-                hashes.post.insert(address, new.code_hash);
+                post.code_hash = Some(new.code_hash);
             }
             diff.post.insert(address, post);
         }
         if includes_empty || !old.is_empty() {
-            let pre = AccountState::from_account_info(old.nonce, old.balance, code(&old)?);
-            diff.pre.insert(
-                address,
-                AccountState { storage: storage(EvmStorageSlot::original_value), ..pre },
-            );
-            hashes.pre.extend((!old.is_empty_code_hash()).then_some((address, old.code_hash)));
+            let pre = AccountState {
+                code_hash: (!old.is_empty_code_hash()).then_some(old.code_hash),
+                storage: storage(EvmStorageSlot::original_value),
+                ..AccountState::from_account_info(old.nonce, old.balance, code(&old)?)
+            };
+            diff.pre.insert(address, pre);
         }
     }
-    Ok((if config.is_diff_mode() { diff.into() } else { PreStateMode(diff.pre).into() }, hashes))
+    Ok(if config.is_diff_mode() { diff.into() } else { PreStateMode(diff.pre).into() })
 }
 
 fn code_of(account: &AccountInfo, before: &StateBefore<'_, '_>) -> Result<Bytes, ReadFailed> {
@@ -91,38 +82,4 @@ fn slots(
         .iter()
         .filter(|(_, slot)| !lists_changes || slot.is_changed() && !value(slot).is_zero());
     listed.map(|(key, slot)| ((*key).into(), value(slot).into())).collect()
-}
-
-impl CodeHashes {
-    /// Serializes `frame` with these hashes.
-    pub(super) fn serialize<S: Serializer>(
-        &self,
-        frame: &PreStateFrame,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        let pre = with_hashes(frame.pre_state(), &self.pre);
-        match frame.as_diff() {
-            Some(diff) => serializer
-                .collect_map([("post", with_hashes(&diff.post, &self.post)), ("pre", pre)]),
-            None => pre.serialize(serializer),
-        }
-    }
-}
-
-#[derive(Serialize)]
-struct AccountJson<'a> {
-    #[serde(flatten)]
-    state: &'a AccountState,
-    #[serde(rename = "codeHash", skip_serializing_if = "Option::is_none")]
-    code_hash: Option<&'a B256>,
-}
-
-fn with_hashes<'a>(
-    accounts: &'a BTreeMap<Address, AccountState>,
-    hashes: &'a BTreeMap<Address, B256>,
-) -> BTreeMap<&'a Address, AccountJson<'a>> {
-    accounts
-        .iter()
-        .map(|(address, state)| (address, AccountJson { state, code_hash: hashes.get(address) }))
-        .collect()
 }

@@ -295,8 +295,7 @@ fn say(tracer: &mut Counted, traced: &Traced<'_>, before: &mut StateBefore<'_, '
         return Err(NotSaid::TooLarge);
     }
     let trace = tracer.tracers.say(traced, before).map_err(|_| NotSaid::ReadFailed)?;
-    let code_hashes = std::mem::take(&mut tracer.tracers.code_hashes);
-    Ok(HeldTrace { trace, code_hashes, memory: tracer.taken.finish() })
+    Ok(HeldTrace { trace, memory: tracer.taken.finish() })
 }
 
 /// The output of a tracer whose reads did not fail.

@@ -35,8 +35,7 @@ use super::{
     erc7562::{self, Accesses},
     error::BadTracer,
     flat::{FlatPlace, FlatTrace},
-    logs,
-    prestate::{self, CodeHashes},
+    logs, prestate,
     words::Words,
 };
 use crate::evm::MovablePrecompiles;
@@ -80,8 +79,6 @@ pub(super) struct Tracers {
     accesses: Option<Box<Accesses>>,
     /// The number of the block's logs before this transaction.
     pub(super) earlier_logs: usize,
-    /// Belongs to the output of `prestateTracer`.
-    pub(super) code_hashes: CodeHashes,
 }
 
 #[derive(Debug)]
@@ -208,9 +205,7 @@ impl Tracers {
         // The result replaces these figures by those of the transaction.
         let executed = root_of(&inspector).map(|it| [it.gas_limit, it.gas_used]);
         if let Kind::PreState { config, includes_empty } = kind {
-            let (frame, hashes) =
-                prestate::frame(config, includes_empty, &traced.result.state, before)?;
-            self.code_hashes = hashes;
+            let frame = prestate::frame(config, includes_empty, &traced.result.state, before)?;
             return Ok(TracerOutput::Geth(frame.into()));
         }
         let Traced { place, tx, block, result, precompiles } = *traced;

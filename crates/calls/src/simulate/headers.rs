@@ -1,7 +1,7 @@
 //! The blocks of a simulation, and the parts of their headers that are known before execution.
 
 use alloy_consensus::{EMPTY_ROOT_HASH, Header, proofs::calculate_withdrawals_root};
-use alloy_eips::eip4895::{Withdrawal, Withdrawals};
+use alloy_eips::eip4895::Withdrawals;
 use alloy_hardforks::EthereumHardforks;
 use alloy_primitives::{B256, U256};
 use alloy_rpc_types_eth::{
@@ -27,12 +27,11 @@ pub(super) struct Plan<'p> {
     pub(super) withdrawals: Option<Withdrawals>,
 }
 
-/// The blocks on top of `base`, including empty ones that fill gaps. `withdrawals` are those of the
-/// given blocks, in order.
+/// The blocks on top of `base`, including empty ones that fill gaps.
 pub(super) fn plan<'p>(
     spec: &ChainSpec,
     base: &Header,
-    (blocks, withdrawals): (&'p [SimBlock], &[Withdrawals]),
+    blocks: &'p [SimBlock],
 ) -> Result<Vec<Plan<'p>>, SimulateRefusal> {
     if blocks.is_empty() {
         return Err(SimulateRefusal::Empty);
@@ -42,7 +41,7 @@ pub(super) fn plan<'p>(
     }
     let mut plans = Vec::new();
     let mut previous = base.clone();
-    for (index, block) in blocks.iter().enumerate() {
+    for block in blocks {
         let overrides = block.block_overrides.clone().unwrap_or_default();
         let number = overrides.number.map_or(previous.number + 1, |number| number.saturating_to());
         if number <= previous.number {
@@ -53,12 +52,11 @@ pub(super) fn plan<'p>(
         }
         while previous.number + 1 < number {
             let overrides = BlockOverrides::default();
-            let (header, withdrawals) = header(spec, &previous, &overrides, &[])?;
+            let (header, withdrawals) = header(spec, &previous, &overrides)?;
             previous.clone_from(&header);
             plans.push(Plan { header, overrides, state: None, calls: &[], withdrawals });
         }
-        let withdrawals = withdrawals.get(index).map_or(&[][..], |list| list.as_slice());
-        let (header, withdrawals) = header(spec, &previous, &overrides, withdrawals)?;
+        let (header, withdrawals) = header(spec, &previous, &overrides)?;
         previous.clone_from(&header);
         let state = block.state_overrides.as_ref();
         plans.push(Plan { header, overrides, state, calls: &block.calls, withdrawals });
@@ -72,7 +70,6 @@ fn header(
     spec: &ChainSpec,
     previous: &Header,
     overrides: &BlockOverrides,
-    withdrawals: &[Withdrawal],
 ) -> Result<(Header, Option<Withdrawals>), SimulateRefusal> {
     let number = previous.number + 1;
     let timestamp =
@@ -83,6 +80,7 @@ fn header(
     let difficulty = if spec.is_merged(number) { U256::ZERO } else { previous.difficulty };
     let is_cancun = spec.is_cancun_active_at_timestamp(timestamp);
     let is_shanghai = spec.is_shanghai_active_at_timestamp(timestamp);
+    let withdrawals = overrides.withdrawals.clone().unwrap_or_default();
     if !is_shanghai && !withdrawals.is_empty() {
         return Err(SimulateRefusal::Withdrawals);
     }
@@ -95,10 +93,10 @@ fn header(
         mix_hash: overrides.random.unwrap_or_default(),
         base_fee_per_gas: overrides.base_fee.map(|fee| fee.saturating_to()),
         parent_beacon_block_root: is_cancun.then(|| overrides.beacon_root.unwrap_or(B256::ZERO)),
-        withdrawals_root: is_shanghai.then(|| calculate_withdrawals_root(withdrawals)),
+        withdrawals_root: is_shanghai.then(|| calculate_withdrawals_root(&withdrawals)),
         receipts_root: EMPTY_ROOT_HASH,
         transactions_root: EMPTY_ROOT_HASH,
         ..Header::default()
     };
-    Ok((header, is_shanghai.then(|| Withdrawals::new(withdrawals.to_vec()))))
+    Ok((header, is_shanghai.then_some(withdrawals)))
 }

@@ -255,11 +255,14 @@ fn withdrawals_are_credited_at_the_end_of_their_block() {
     let withdrawal = |index, amount| Withdrawal { index, validator_index: 7, address: BOB, amount };
     let first = Withdrawals::new(vec![withdrawal(3, 2), withdrawal(4, 5)]);
     let number = Some(U256::from(header(&case).number + 3));
-    let later = BlockOverrides { number, ..BlockOverrides::default() };
-    let blocks =
-        payload([calls([request(CODE)]), calls([request(CODE)]).with_block_overrides(later)]);
-    let withdrawals = [first.clone(), Withdrawals::new(vec![withdrawal(5, 1)])];
-    let options = SimulateOptions { withdrawals: &withdrawals, ..SimulateOptions::default() };
+    let second = Withdrawals::new(vec![withdrawal(5, 1)]);
+    let paying = |number, list: &Withdrawals| {
+        let withdrawals = Some(list.clone());
+        let overrides = BlockOverrides { number, withdrawals, ..BlockOverrides::default() };
+        calls([request(CODE)]).with_block_overrides(overrides)
+    };
+    let blocks = payload([paying(None, &first), paying(number, &second)]);
+    let options = SimulateOptions::default();
     let mut changes = Vec::new();
     let blocks = simulate_with(&case, &blocks, options, |diff| changes.push(diff.clone())).unwrap();
     let gwei = |amount: u64| U256::from(amount) * U256::from(1_000_000_000u64);
@@ -270,7 +273,7 @@ fn withdrawals_are_credited_at_the_end_of_their_block() {
         assert_eq!(bob.balance, gwei(amount), "after block {at}");
     }
     let listed: Vec<_> = blocks.iter().map(|it| it.block.withdrawals.clone().unwrap()).collect();
-    assert_eq!(listed, [first, Withdrawals::default(), withdrawals[1].clone()]);
+    assert_eq!(listed, [first.clone(), Withdrawals::default(), second]);
     for (block, listed) in blocks.iter().zip(&listed) {
         let root = block.block.header.withdrawals_root;
         assert_eq!(root, Some(calculate_withdrawals_root(listed)));
@@ -278,7 +281,7 @@ fn withdrawals_are_credited_at_the_end_of_their_block() {
 
     let before = Case::new(Fork::Paris).fund(ALICE);
     let one = payload([SimBlock::default()]);
-    let error = simulate_with(&before, &one, options, |_| ()).unwrap_err();
+    let error = simulate(&before, &payload([paying(None, &first)])).unwrap_err();
     assert!(matches!(error, SimulateError::Refused(SimulateRefusal::Withdrawals)), "{error}");
     assert_eq!(simulate(&before, &one).unwrap()[0].block.withdrawals, None);
 }

@@ -61,7 +61,7 @@ fn the_report_has_all_the_documented_fields() {
     assert_eq!(names.collect::<Vec<_>>(), ["templates", "learned", "both"]);
     assert_eq!(
         keys(&summary["sources"][0]["written_slots"]),
-        ["hits", "missed", "precision", "recall", "vain", "wrong"]
+        ["hits", "missed", "precision", "recall", "wrong"]
     );
     assert_eq!(
         (&summary["blocks"], &summary["timed_txs"]),

@@ -1,10 +1,9 @@
-//! Captures, models, surveys, scripts and programs of earlier releases keep working.
+//! Captures, models, surveys and scripts of earlier releases keep working.
 //!
 //! `dev/samples/files` lets a release write its sample.
 
 mod captures;
 mod models;
-mod rust_names;
 mod scripts;
 #[cfg(feature = "survey")]
 mod surveys;

@@ -28,15 +28,8 @@ pub enum Technique {
     Suspicion,
     /// If several workers are slower than one, one continues in block order.
     Handover,
-    /// Waiting for the last transaction that is certain to change the sender.
-    #[deprecated(note = "always disabled: `Technique::Handover` covers its cases")]
-    Known,
-    /// Stealing transactions that another worker has claimed.
-    #[deprecated(note = "always disabled: `Technique::Handover` covers its cases")]
-    Takeover,
 }
 
-#[expect(deprecated, reason = "deprecated techniques have names too")]
 impl Technique {
     /// All techniques that the engine has.
     pub const ALL: &[Self] = &[
@@ -61,8 +54,6 @@ impl Technique {
             Self::Early => "early",
             Self::Suspicion => "suspicion",
             Self::Handover => "handover",
-            Self::Known => "known",
-            Self::Takeover => "takeover",
         }
     }
 
@@ -77,7 +68,6 @@ impl Technique {
             Self::Early => "transactions that would end last start early",
             Self::Suspicion => "outdated executions are repeated before their commit",
             Self::Handover => "if several workers are slower than one, one continues alone",
-            Self::Known | Self::Takeover => "always disabled",
         }
     }
 }

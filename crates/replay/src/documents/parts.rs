@@ -15,9 +15,10 @@ use warpline_limits::FileLimit;
 use super::{Document, names::is_candidate, read_plain};
 use crate::{
     InputError, InputProblem, Origin,
+    error::unusable,
     format::{
         part::{Outline, Part, as_json, starts_with_block},
-        unusable, why_unknown,
+        why_unknown,
     },
 };
 

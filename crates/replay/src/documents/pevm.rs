@@ -25,7 +25,7 @@ use warpline_limits::{FileLimit, without_bom};
 use super::{Document, Peeked, TAR_BLOCK, bincode};
 use crate::{
     InputError, InputProblem, Origin,
-    format::unusable,
+    error::unusable,
     json::{AccountJson, Json, Quantity, detect_format, result_of},
 };
 

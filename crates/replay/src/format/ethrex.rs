@@ -14,7 +14,8 @@ use serde_json::{
 };
 use warpline_primitives::Transaction;
 
-use super::{Rules, field, unusable};
+use super::{Rules, field};
+use crate::error::unusable;
 use crate::{
     InputProblem, JsonPath,
     capture::encode_block,

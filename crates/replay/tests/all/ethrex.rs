@@ -143,7 +143,7 @@ fn members_that_cannot_be_obeyed_are_refused() {
         ("blocks", with_transaction(json!({"type": "0x7e"})), "\"0x7e\" is not a transaction type"),
         ("blocks", with_transaction(json!({"type": "0x2"})), "blocks[0].body.transactions[0]: "),
         ("blob_commitment", json!([0, 0]), "ethrex L2"),
-        ("pragueTime", json!(0), "pragueTime: cannot be read: Warpline takes no chain config"),
+        ("pragueTime", json!(0), "pragueTime: Warpline takes no chain config"),
         ("chain_config", json!({"chainId": 9}), "takes no chain configuration"),
     ];
     for (name, value, expected) in rows {

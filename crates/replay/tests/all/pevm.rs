@@ -201,10 +201,10 @@ fn missing_and_damaged_files_are_named() {
         (CODES, some(&codes(2, &[0x5b])), "chain/bytecodes.bincode.gz is damaged: its code 0x"),
         (HASHES, some(&hashes[..20]), "hashes.bincode is not in pevm's format: expected a hash"),
         (HASHES, some(&[&hashes[..], &[0]].concat()), "expected the end at byte 187"),
-        (STATE, None, "block.json: cannot be read: pre_state.json is missing"),
+        (STATE, None, "block.json: pre_state.json is missing"),
         (STATE, some(b"{\n\"0x12\": {}}"), "pre_state.json: 0x12: line 2 column"),
         (STATE, some(b"{"), "pre_state.json: line 1 column 1"),
-        (BLOCK, None, "pre_state.json: cannot be read: block.json is missing"),
+        (BLOCK, None, "pre_state.json: block.json is missing"),
         (BLOCK, some(b"{"), "block.json: line 1 column 1"),
         (BLOCK, some(b"{\n\"number\": []}"), "block.json: block.number: line 2 column"),
     ];

@@ -54,7 +54,6 @@ pub struct BlockMeasured {
     /// Speed-up over sequential execution.
     pub speedup: f64,
     /// Number of wasted executions, counted in one run.
-    #[serde(flatten, serialize_with = "super::aliases::wasted")]
     pub wasted: usize,
 }
 

@@ -36,12 +36,10 @@ pub struct CauseRow {
     /// Gas of these transactions.
     pub gas: u64,
     /// The part of [`gas`](Self::gas) after the first conflicting read.
-    #[serde(flatten, serialize_with = "super::aliases::gas_after_read")]
     pub gas_after_read: u64,
     /// Time of these transactions.
     pub ms: f64,
     /// The part of [`ms`](Self::ms) after the first conflicting read.
-    #[serde(flatten, serialize_with = "super::aliases::ms_after_read")]
     pub ms_after_read: f64,
     /// Time that the in-order schedule on eight cores would save without this cause: the
     /// [saved gas](MainCauses::gain), at the average speed of all blocks.

@@ -1,4 +1,4 @@
-//! The report as CSV tables. The last columns repeat others under their deprecated names.
+//! The report as CSV tables.
 
 use super::{CauseRow, Report};
 
@@ -31,7 +31,6 @@ impl Report {
             "bound_by_accounts",
             "bound_of_segments",
             "critical_gas_share",
-            "in_vain",
         ])?;
         for block in &self.blocks {
             for measured in &block.measured {
@@ -40,7 +39,7 @@ impl Report {
                     (block.sequential_ms, measured.threads, measured.width, measured.parallel_ms),
                     (measured.core_ms, measured.speedup, measured.wasted),
                     (block.bound, block.bound_by_accounts, block.bound_of_segments),
-                    (block.critical_gas_share, measured.wasted),
+                    block.critical_gas_share,
                 ))?;
             }
         }
@@ -70,8 +69,6 @@ impl Report {
             "speedup_without",
             "bound",
             "bound_without",
-            "gas_behind",
-            "ms_behind",
         ])?;
         for row in &self.conflicts {
             let CauseRow { kind, address, slot, selector, name, blocks, transactions, .. } = row;
@@ -79,7 +76,6 @@ impl Report {
                 (kind, address, slot, selector, name, blocks, transactions),
                 (row.gas, row.gas_after_read, row.ms, row.ms_after_read, row.gained_ms),
                 (row.speedup, row.speedup_without, row.bound, row.bound_without),
-                (row.gas_after_read, row.ms_after_read),
             ))?;
         }
         finish(table)

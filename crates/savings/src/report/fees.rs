@@ -44,7 +44,6 @@ pub struct Scenario {
     /// Factor by which the gas of a block can grow.
     pub capacity: f64,
     /// The base fee that the market settles at, in gwei.
-    #[serde(flatten, serialize_with = "super::aliases::stable_fee_gwei")]
     pub stable_fee_gwei: f64,
     /// Future price of the gas that users buy today, as a part of today's price.
     pub paid_share: f64,

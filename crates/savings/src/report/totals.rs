@@ -92,14 +92,12 @@ pub struct WastedWork {
     /// Number of all executions, wasted or not.
     pub total_executions: usize,
     /// Number of wasted executions.
-    #[serde(flatten, serialize_with = "super::aliases::executions")]
     pub executions: usize,
     /// Gas of the wasted executions that ran to the end.
     pub gas: u64,
     /// Time of the wasted executions.
     pub ms: f64,
     /// Time of all executions.
-    #[serde(flatten, serialize_with = "super::aliases::total_ms")]
     pub total_ms: f64,
 }
 

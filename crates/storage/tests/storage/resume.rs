@@ -66,10 +66,8 @@ proptest! {
             view.receipts(1).unwrap_err(),
             view.blocks_with_logs(&LogQuery::default(), 0..=at).unwrap_err(),
         ] {
-            #[expect(deprecated, reason = "released programs call it")]
-            let missing = *error.missing_block().unwrap();
+            let StorageErrorKind::BeforeSnapshot(missing) = error.kind() else { panic!("{error}") };
             prop_assert_eq!(missing.last, at - 1);
-            prop_assert_eq!(error.kind(), StorageErrorKind::BeforeSnapshot(missing));
         }
         prop_assert!(matches!(new.resume(), Err(ResumeError::NotNew)));
     }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use warpline_http::{Answer, Failure, compat, shown};
+use warpline_http::{Answer, Failure, shown};
 
 use super::{ChainNode, ChainNodeError, routes};
 
@@ -45,14 +45,14 @@ impl ChainNode {
         let parse = |answer: Answer| match answer {
             // Callers take `Refused` as a verdict on the call, and may give up a payment.
             Err(fault) if route.is_some() && routes::is_lacking(&fault) => {
-                let source = Box::new(compat::Error::Other(fault.into()));
-                Err(ChainNodeError::Connection { url: shown(&self.url).into(), source })
+                let failure = Failure::Unavailable(fault.into());
+                Err(ChainNodeError::Connection { url: shown(&self.url).into(), failure })
             }
             answer => self.parse_response(method, answer),
         };
         let answers: Result<Vec<_>, _> = match self.send_batch(method, params) {
             Ok(answers) => Ok(answers.into_iter().map(parse).collect()),
-            Err(failure) => Err(self.connection_error(compat::error(failure))),
+            Err(failure) => Err(self.connection_error(failure)),
         };
         let failure = match &answers {
             Ok(answers) if answers.is_empty() => return Ok(Vec::new()),
@@ -93,7 +93,7 @@ impl ChainNode {
                 Err(Failure::Status { status, .. }) if status < 500 => {
                     is_unsupported = status != 429
                 }
-                Err(failure) => return Err(self.connection_error(compat::error(failure))),
+                Err(failure) => return Err(self.connection_error(failure)),
             }
         }
         let full_blocks =
@@ -116,7 +116,7 @@ impl ChainNode {
             Ok(mut answers) => answers.pop().ok_or(ChainNodeError::Format(method))?,
             // Some proxies refuse an unknown method with a status.
             Err(Failure::Status { status: ..429, .. }) => return Ok(None),
-            Err(failure) => return Err(self.connection_error(compat::error(failure))),
+            Err(failure) => return Err(self.connection_error(failure)),
         };
         match self.parse_response(method, answer) {
             Err(ChainNodeError::Refused { .. } | ChainNodeError::Format(_)) => Ok(None),
@@ -146,7 +146,7 @@ impl ChainNode {
             // A temporary fault counts as a connection error, because callers take `Refused` as a definite rejection,
             // and give up a payment.
             Err(fault) if fault.is_unavailable() => {
-                Err(self.connection_error(Box::new(compat::Error::Other(fault.into()))))
+                Err(self.connection_error(Failure::Unavailable(fault.into())))
             }
             Err(fault) => {
                 let reason = fault.data.and_then(|data| data.parse().ok()).unwrap_or_default();
@@ -155,21 +155,20 @@ impl ChainNode {
         }
     }
 
-    pub(super) fn connection_error(&self, source: Box<compat::Error>) -> ChainNodeError {
+    pub(super) fn connection_error(&self, failure: Failure) -> ChainNodeError {
         // Another node may listen at the same address after an outage.
         if let Some(identity) = &self.identity {
             identity.forget();
         }
-        ChainNodeError::Connection { url: shown(&self.url).into(), source }
+        ChainNodeError::Connection { url: shown(&self.url).into(), failure }
     }
 }
 
 /// Why a route has failed; `None` for a refusal, which shows that the route works.
-#[expect(deprecated, reason = "the field is deprecated only for other crates")]
 fn cause_of_failure(error: &ChainNodeError) -> Option<String> {
     match error {
         ChainNodeError::Refused { .. } => None,
-        ChainNodeError::Connection { source, .. } => Some(compat::message(source)),
+        ChainNodeError::Connection { failure, .. } => Some(failure.to_string()),
         _ => Some("its answer has an unexpected format".to_owned()),
     }
 }

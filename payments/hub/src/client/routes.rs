@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use tokio::{task::spawn_blocking, time::sleep};
-use warpline_http::{Failure, Request, Response, Route, compat, shown};
+use warpline_http::{Failure, Request, Response, Route, shown};
 
 use super::{HubClient, HubClientError};
 use crate::api::{Info, Refusal};
@@ -101,6 +101,6 @@ impl HubClient {
     }
 
     fn connection_error(&self, failure: Failure) -> HubClientError {
-        HubClientError::Connection { url: shown(&self.inner.url), source: compat::error(failure) }
+        HubClientError::Connection { url: shown(&self.inner.url), failure }
     }
 }

@@ -114,8 +114,7 @@ impl From<SourceError> for CoinError {
                 EsploraError::Format { url }.into()
             }
             SourceError::Unreachable(error) if error.url.starts_with("http") => {
-                let source = warpline_http::compat::error(error.failure);
-                EsploraError::Connection { url: error.url, source }.into()
+                EsploraError::Connection { url: error.url, failure: error.failure }.into()
             }
             error => Self::Source(error),
         }

@@ -23,7 +23,7 @@ use serde::{
     Deserialize,
     de::{DeserializeOwned, IgnoredAny},
 };
-use warpline_http::{Client, Failure, Lookup, Reach, Request, Route, Settings, compat, shown};
+use warpline_http::{Client, Failure, Lookup, Reach, Request, Route, Settings, shown};
 
 use super::{
     HistoryTx, InBlock, ServerPause, SourceError, Unspent, failover::RouteHealth,
@@ -58,14 +58,12 @@ impl fmt::Debug for Esplora {
 #[derive(Debug, thiserror::Error)]
 pub enum EsploraError {
     /// There is no response, or an error.
-    #[error("{url} does not answer: {}", compat::message(source))]
+    #[error("{url} does not answer: {failure}")]
     Connection {
         /// The URL of the server, without its secrets.
         url: String,
         /// The reason.
-        // With `r#`, thiserror does not report the reason a second time.
-        #[deprecated(note = "the type belongs to ureq: use the message of the error")]
-        r#source: Box<compat::Error>,
+        failure: Failure,
     },
     /// The response is not in Esplora's format.
     #[error("the answer of {url} is not in Esplora's format: check the address")]

@@ -92,8 +92,7 @@ pub(crate) fn execute<T>(
     let request = request.for_call(&call.node, &context.state, &mut state_overrides)?;
     let state_overrides = state_overrides.as_ref();
     context.state = context.state.expecting(|| ExpectedReads::call(&request, state_overrides));
-    let mut block_overrides =
-        block_overrides.map(|Json(overrides)| overrides.for_call()).transpose()?;
+    let mut block_overrides = block_overrides.map(|Json(Overrides(block))| block);
     let head = view.head();
     let follows_anvil = call.node.follows_anvil();
     let is_latest = context.header.number == head.header.number;

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use alloy_eips::{BlockId, eip4895::Withdrawals};
+use alloy_eips::BlockId;
 use alloy_primitives::{B256, Bytes};
 use alloy_rpc_types_eth::{
     self as rpc, TransactionRequest,
@@ -45,24 +45,18 @@ struct BlockJson {
 }
 
 impl SimulationJson {
-    /// Returns the payload for the engine, and the withdrawals of each block.
-    fn into_parts(self) -> (SimulatePayload, Vec<Withdrawals>) {
-        let Self { block_state_calls, trace_transfers, validation, return_full_transactions } =
-            self;
-        let block = |json: BlockJson| {
-            let BlockJson { block_overrides, state_overrides, calls } = json;
-            let Overrides { block, withdrawals } = block_overrides.unwrap_or_default();
-            let block = SimBlock { block_overrides: Some(block), state_overrides, calls };
-            (block, withdrawals.unwrap_or_default())
+    fn into_payload(self) -> SimulatePayload {
+        let block = |json: BlockJson| SimBlock {
+            block_overrides: Some(json.block_overrides.unwrap_or_default().0),
+            state_overrides: json.state_overrides,
+            calls: json.calls,
         };
-        let (block_state_calls, withdrawals) = block_state_calls.into_iter().map(block).unzip();
-        let payload = SimulatePayload {
-            block_state_calls,
-            trace_transfers,
-            validation,
-            return_full_transactions,
-        };
-        (payload, withdrawals)
+        SimulatePayload {
+            block_state_calls: self.block_state_calls.into_iter().map(block).collect(),
+            trace_transfers: self.trace_transfers,
+            validation: self.validation,
+            return_full_transactions: self.return_full_transactions,
+        }
     }
 }
 
@@ -74,7 +68,7 @@ fn simulate(
     call: &Call,
     (BoundedJson(simulation), block): (BoundedJson<SimulationJson>, Option<BlockId>),
 ) -> Result<Vec<RpcSimulatedBlock>, RpcError> {
-    let (mut payload, withdrawals) = simulation.into_parts();
+    let mut payload = simulation.into_payload();
     // State roots need the trie, which only the database has. So this waits until the blocks in
     // memory are written.
     let view = call.context().reader.committed(Some(call.deadline.at()))?;
@@ -94,12 +88,7 @@ fn simulate(
     });
     let deadline = call.deadline.within(call.limits().evm_time());
     let gas_cap = super::calls::gas_cap(call);
-    let options = SimulateOptions {
-        gas_cap,
-        deadline: Some(deadline.at()),
-        cancellation: None,
-        withdrawals: &withdrawals,
-    };
+    let options = SimulateOptions { gas_cap, deadline: Some(deadline.at()), cancellation: None };
     let state_root = |changes: &StateDiff| state_root(trie.clone(), changes, deadline);
     let simulated = warpline_calls::simulate(
         &engine,

@@ -150,7 +150,7 @@ pub(super) fn trace_call(
 ) -> Answer {
     let options = options.map_or_else(Default::default, |BoundedJson(options)| options);
     let CallTraceOptions { options, mut state_overrides, block_overrides, tx_index } = options;
-    let block_overrides = block_overrides.map(Overrides::for_call).transpose()?;
+    let block_overrides = block_overrides.map(|Overrides(block)| block);
     let deadline = deadline(call, &options, 2, call.limits().evm_time())?;
     let call_options = |state| CallOptions {
         memory: Some(&call.node.trace_memory),

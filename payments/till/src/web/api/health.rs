@@ -31,7 +31,7 @@ pub(super) async fn server(_: Caller, State(shop): State<Shop>) -> Json<Value> {
     });
     let server = json!({
         "version": BTCPAY_VERSION,
-        "tillVersion": warpline_version::VERSION,
+        "tillVersion": env!("CARGO_PKG_VERSION"),
         "onion": "",
         "syncStatus": bitcoin.as_slice(),
         "supportedPaymentMethods": shop.methods().iter().map(ToString::to_string).collect::<Vec<_>>(),

@@ -55,7 +55,7 @@ pub(super) fn counted(number: usize, one: &str, many: &str) -> String {
 
 /// A time in the shop's time zone.
 pub(super) fn time(shop: &Shop, unix_s: u64) -> Markup {
-    let time = sales::timestamp(unix_s).to_zoned(shop.preferences().zone());
+    let time = sales::timestamp(unix_s).to_zoned_datetime(shop.preferences().zone());
     html! {
         time datetime=(time.timestamp()) title=(time.strftime("%F %T %Z")) {
             (time.strftime("%-d\u{a0}%b\u{a0}%Y, %H:%M"))

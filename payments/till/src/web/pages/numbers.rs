@@ -103,7 +103,7 @@ impl Language {
     /// The date and the time of day, with the abbreviation of the zone.
     pub(super) fn date(&self, time_s: u64, zone: TimeZone) -> String {
         let time = i64::try_from(time_s).ok().and_then(|it| Timestamp::from_second(it).ok());
-        let time = time.unwrap_or(Timestamp::MAX).to_zoned(zone);
+        let time = time.unwrap_or(Timestamp::MAX).to_zoned_datetime(zone);
         let mut months = self.text("date.months").split(", ");
         let month = months.nth(usize::from(time.month().unsigned_abs()) - 1).unwrap_or_default();
         let (day, year) = (time.day().to_string(), time.year().to_string());

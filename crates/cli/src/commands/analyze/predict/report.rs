@@ -44,8 +44,6 @@ pub(super) struct Quality {
     recall: Option<f64>,
     hits: u64,
     wrong: u64,
-    /// The deprecated name of `wrong`.
-    vain: u64,
     missed: u64,
 }
 
@@ -93,14 +91,7 @@ impl Report {
 impl From<Tally> for Quality {
     fn from(tally: Tally) -> Self {
         let Tally { hits, wrong, missed } = tally;
-        Self {
-            precision: tally.precision(),
-            recall: tally.recall(),
-            hits,
-            wrong,
-            vain: wrong,
-            missed,
-        }
+        Self { precision: tally.precision(), recall: tally.recall(), hits, wrong, missed }
     }
 }
 

@@ -9,30 +9,10 @@ use alloy_eips::eip4895::Withdrawals;
 use alloy_primitives::{Address, B256, U256};
 use alloy_rpc_types_eth::BlockOverrides;
 use serde::{Deserialize, Deserializer, de::Visitor};
-use warpline_calls::{CallError, CallRefusal};
-
-use crate::rpc::methods::RpcError;
 
 /// The `blockOverrides` of a call or simulated block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Overrides {
-    pub(in crate::rpc::methods) block: BlockOverrides,
-    pub(in crate::rpc::methods) withdrawals: Option<Withdrawals>,
-}
-
-impl Overrides {
-    /// Returns the overrides for a single call. Fails if there are withdrawals, because these
-    /// happen at the end of a block, after the call.
-    pub(in crate::rpc::methods) fn for_call(self) -> Result<BlockOverrides, RpcError> {
-        match self.withdrawals {
-            None => Ok(self.block),
-            Some(_) => {
-                let refusal = CallRefusal::BlockOverride("withdrawals");
-                Err(RpcError::Call(Box::new(CallError::Refused(refusal))))
-            }
-        }
-    }
-}
+pub(crate) struct Overrides(pub(crate) BlockOverrides);
 
 /// The JSON of the overrides.
 #[derive(Debug, Default, Deserialize)]
@@ -84,8 +64,9 @@ impl<'de> Deserialize<'de> for Overrides {
             blob_base_fee,
             beacon_root,
             block_hash: block_hash.map(|Hashes(hashes)| hashes),
+            withdrawals,
         };
-        Ok(Self { block, withdrawals })
+        Ok(Self(block))
     }
 }
 
@@ -153,7 +134,7 @@ mod tests {
     fn block_numbers_may_be_decimal_or_hexadecimal() {
         let hash = B256::repeat_byte(7);
         let overrides = parse(&json!({ "blockHash": { "99": hash, "0x64": hash } })).unwrap();
-        assert_eq!(overrides.block.block_hash, Some([(99, hash), (100, hash)].into()));
+        assert_eq!(overrides.0.block_hash, Some([(99, hash), (100, hash)].into()));
         let error = parse(&json!({ "blockHash": hash })).unwrap_err();
         assert!(error.contains("an object that maps block numbers to hashes"), "{error}");
         for number in ["", "x", "0x", "+1", "0x+1", "18446744073709551616"] {
