@@ -1,22 +1,33 @@
 //! A block executor for alloy-evm that runs on the engine.
 
-use alloy_consensus::{Transaction, TransactionEnvelope, TxReceipt};
+mod whole_block;
+
+use alloy_consensus::{Transaction, TransactionEnvelope, TxReceipt, transaction::Recovered};
 use alloy_eips::Encodable2718;
 use alloy_evm::{
-    Database, Evm, FromRecoveredTx, FromTxWithEncoded,
+    Database, Evm, FromRecoveredTx, FromTxWithEncoded, RecoveredTx as _,
     block::{
         BlockExecutionError, BlockExecutionResult, BlockExecutor, ExecutableTx, GasOutput, StateDB,
+        state_changes::post_block_withdrawals_balance_increments,
     },
-    eth::{EthEvmContext, EthTxResult, receipt_builder::ReceiptBuilder, spec::EthExecutorSpec},
+    eth::{
+        EthBlockExecutor, EthEvmContext, EthTxResult, receipt_builder::ReceiptBuilder,
+        spec::EthExecutorSpec,
+    },
 };
 use alloy_primitives::Log;
 use revm::{
     Inspector,
     context::{TxEnv, result::HaltReason},
+    database_interface::DatabaseCommitExt as _,
 };
-use warpline_engine::{DeferringEvm, DeferringEvmFactory};
+use warpline_engine::{
+    DeferringEvm, DeferringEvmFactory, Engine, Strategy,
+    ethereum::{WithoutDao, dao_change, is_dao_block},
+    relist_withdrawals,
+};
 
-use crate::{ParentSource, shared::Shared};
+use crate::{ParentSource, bundle::overwritten};
 
 /// Executes a block as alloy-evm's `EthBlockExecutor` does.
 /// [`execute_block`](BlockExecutor::execute_block) executes all transactions on the engine.
@@ -48,17 +59,27 @@ use crate::{ParentSource, shared::Shared};
 /// - a transaction comes with a `TxEnv` that is not its own,
 /// - the executor was used before.
 pub struct ParallelBlockExecutor<'a, DB: Database, I, R: ReceiptBuilder, Spec, P> {
-    pub(super) shared: Shared<'a, DeferringEvm<DB, I>, R, Spec, P>,
+    pub(super) engine: &'a Engine,
+    pub(super) strategy: Strategy,
+    pub(super) parent: P,
+    pub(super) spec: &'a Spec,
+    pub(super) inner: Sequential<'a, DB, I, R, Spec>,
+    /// The engine cannot continue a block that `inner` has begun.
+    pub(super) begun: bool,
     pub(super) evm_factory: DeferringEvmFactory,
 }
+
+/// The executor for single transactions.
+type Sequential<'a, DB, I, R, Spec> =
+    EthBlockExecutor<'a, DeferringEvm<DB, I>, WithoutDao<&'a Spec>, &'a R>;
 
 impl<DB: Database, I, R: ReceiptBuilder, Spec, P> std::fmt::Debug
     for ParallelBlockExecutor<'_, DB, I, R, Spec, P>
 {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ParallelBlockExecutor")
-            .field("strategy", &self.shared.strategy)
-            .field("begun", &self.shared.begun)
+            .field("strategy", &self.strategy)
+            .field("begun", &self.begun)
             .finish_non_exhaustive()
     }
 }
@@ -82,34 +103,58 @@ where
     type Result = EthTxResult<HaltReason, <R::Transaction as TransactionEnvelope>::TxType>;
 
     fn apply_pre_execution_changes(&mut self) -> Result<(), BlockExecutionError> {
-        self.shared.apply_pre_execution_changes()
+        let is_dao = is_dao_block(self.spec, self.inner.evm.block().number.saturating_to());
+        self.begun = true;
+        if is_dao {
+            let db = self.inner.evm.db_mut();
+            let moved = dao_change(|address| db.basic(address));
+            db.commit(overwritten(moved.map_err(BlockExecutionError::other)?));
+        }
+        self.inner.apply_pre_execution_changes()
     }
 
     fn execute_transaction_without_commit(
         &mut self,
         tx: impl ExecutableTx<Self>,
     ) -> Result<Self::Result, BlockExecutionError> {
-        self.shared.begin().execute_transaction_without_commit(tx.into_parts())
+        self.begun = true;
+        self.inner.execute_transaction_without_commit(tx.into_parts())
     }
 
     fn commit_transaction(&mut self, output: Self::Result) -> GasOutput {
-        self.shared.begin().commit_transaction(output)
+        self.begun = true;
+        self.inner.commit_transaction(output)
     }
 
-    fn finish(self) -> Result<(Self::Evm, BlockExecutionResult<R::Receipt>), BlockExecutionError> {
-        self.shared.finish()
+    // alloy-evm alone would credit the withdrawals after the requests.
+    fn finish(
+        mut self,
+    ) -> Result<(Self::Evm, BlockExecutionResult<R::Receipt>), BlockExecutionError> {
+        let withdrawals = self.inner.ctx.withdrawals.take().unwrap_or_default();
+        let timestamp = self.inner.evm.block().timestamp.saturating_to();
+        let amounts = post_block_withdrawals_balance_increments(self.spec, timestamp, &withdrawals);
+        if !amounts.is_empty() {
+            self.inner
+                .evm
+                .db_mut()
+                .increment_balances(amounts)
+                .map_err(BlockExecutionError::other)?;
+        }
+        let (mut evm, result) = self.inner.finish()?;
+        relist_withdrawals(evm.db_mut(), &withdrawals).map_err(BlockExecutionError::other)?;
+        Ok((evm, result))
     }
 
     fn evm_mut(&mut self) -> &mut Self::Evm {
-        &mut self.shared.inner.evm
+        &mut self.inner.evm
     }
 
     fn evm(&self) -> &Self::Evm {
-        &self.shared.inner.evm
+        &self.inner.evm
     }
 
     fn receipts(&self) -> &[R::Receipt] {
-        &self.shared.inner.receipts
+        &self.inner.receipts
     }
 
     fn execute_block(
@@ -121,7 +166,25 @@ where
             (evm.precompiles(), self.evm_factory.precompiles_in(evm.cfg_env().spec, evm.block()));
         let is_usual =
             std::ptr::eq(found.precompiles, usual.precompiles) && found.spec == usual.spec;
-        let factory = (is_usual && !evm.is_inspecting()).then_some(self.evm_factory);
-        self.shared.execute_block(transactions.into_iter().map(|tx| tx.into_parts()), factory)
+        let workers_behave_alike = is_usual && !evm.is_inspecting();
+        let mut all_own = true;
+        let transactions: Vec<_> = transactions
+            .into_iter()
+            .map(|tx| {
+                let (env, tx) = tx.into_parts();
+                let tx = Recovered::new_unchecked(tx.tx().clone(), *tx.signer());
+                all_own &= env == TxEnv::from_recovered_tx(tx.inner(), tx.signer());
+                (env, tx)
+            })
+            .collect();
+        if !workers_behave_alike || !all_own || self.begun {
+            return self.one_by_one(transactions);
+        }
+        let (envs, transactions): (Vec<_>, Vec<_>) = transactions.into_iter().unzip();
+        let block = self.block(transactions);
+        match self.in_parallel(&block) {
+            Some(result) => self.end(&block, result?),
+            None => self.one_by_one(envs.into_iter().zip(block.transactions)),
+        }
     }
 }

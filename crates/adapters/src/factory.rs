@@ -21,7 +21,7 @@ use warpline_engine::{
     ethereum::WithoutDao,
 };
 
-use crate::{GivenParent, ParallelBlockExecutor, ParentSource, StateParent, shared::Shared};
+use crate::{GivenParent, ParallelBlockExecutor, ParentSource, StateParent};
 
 /// Makes [`ParallelBlockExecutor`]s. Replaces alloy-evm's `EthBlockExecutorFactory` and takes the
 /// same receipt builders and chain specifications.
@@ -38,9 +38,9 @@ use crate::{GivenParent, ParallelBlockExecutor, ParentSource, StateParent, share
 pub struct ParallelBlockExecutorFactory<R, Spec> {
     /// Only its workers and caches are used.
     engine: Engine,
-    pub(super) evm_factory: DeferringEvmFactory,
+    evm_factory: DeferringEvmFactory,
     receipt_builder: R,
-    pub(super) spec: Spec,
+    spec: Spec,
     strategy: Strategy,
 }
 
@@ -120,24 +120,13 @@ impl<R: ReceiptBuilder, Spec> ParallelBlockExecutorFactory<R, Spec> {
         parent: P,
     ) -> ParallelBlockExecutor<'a, DB, I, R, Spec, P> {
         ParallelBlockExecutor {
-            shared: self.shared(evm, ctx, parent),
-            evm_factory: self.evm_factory,
-        }
-    }
-
-    pub(super) fn shared<'a, E, P>(
-        &'a self,
-        evm: E,
-        ctx: EthBlockExecutionCtx<'a>,
-        parent: P,
-    ) -> Shared<'a, E, R, Spec, P> {
-        Shared {
             engine: &self.engine,
             strategy: self.strategy,
             parent,
             spec: &self.spec,
             inner: EthBlockExecutor::new(evm, ctx, WithoutDao(&self.spec), &self.receipt_builder),
             begun: false,
+            evm_factory: self.evm_factory,
         }
     }
 }

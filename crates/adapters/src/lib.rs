@@ -19,7 +19,6 @@ mod executor;
 mod factory;
 mod list;
 mod parent;
-mod shared;
 
 pub use bundle::{bundle_state, commit_to};
 pub use executor::ParallelBlockExecutor;
