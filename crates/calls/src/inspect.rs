@@ -34,7 +34,7 @@ use warpline_engine::{
     BlockVm, Cancellation, ChargedVm, DynSource, EarlyEnd, Engine, EngineBug, ExecutionError,
     InvalidBlock, SourceError, erased, refusal,
 };
-use warpline_primitives::{BlockOutput, RecoveredBlock, StateSource};
+use warpline_primitives::{RecoveredBlock, StateSource};
 
 pub use before::StateBefore;
 pub use error::{BadTracer, TraceError};
@@ -43,8 +43,8 @@ pub use held::{HeldTrace, HeldTransaction};
 pub use keys::{SlotKeys, SlotRecorder, slot_keys};
 pub use memory::TraceMemory;
 pub use tracer::{
-    TracedTransaction, trace_block, trace_block_held, trace_block_of, trace_block_with, trace_call,
-    trace_call_within, trace_call_within_of, trace_transaction, trace_transaction_of,
+    TracedTransaction, trace_block, trace_block_with, trace_call, trace_call_within,
+    trace_transaction,
 };
 pub use tracers::TracerOutput;
 
@@ -87,15 +87,6 @@ pub struct Inspected<'i, 'd, I> {
     pub before: StateBefore<'i, 'd>,
 }
 
-/// The result of [`inspect_block`].
-#[derive(Debug)]
-pub struct InspectedBlock<T> {
-    /// The output of the block.
-    pub output: BlockOutput,
-    /// The results of `done`, in block order.
-    pub transactions: Vec<T>,
-}
-
 /// Executes `block`, and then each of its transactions again with an inspector.
 ///
 /// `make` makes the inspector for the transaction at an index, and `done` turns the inspected
@@ -103,29 +94,7 @@ pub struct InspectedBlock<T> {
 ///
 /// # Errors
 /// As [`Engine::execute_with`]. At the deadline [`ExecutionError::Cancelled`].
-pub fn inspect_block<S, I, T>(
-    engine: &Engine,
-    block: &RecoveredBlock,
-    source: &S,
-    options: InspectOptions<'_>,
-    make: impl Fn(usize) -> I + Sync,
-    done: impl Fn(Inspected<'_, '_, I>) -> T + Sync,
-) -> Result<InspectedBlock<T>, ExecutionError<S::Error>>
-where
-    S: StateSource,
-    I: for<'d> Inspector<EthEvmContext<CallDb<'d>>>,
-    T: Send,
-{
-    let (output, transactions) =
-        inspect_all(engine, block, source, options, |index, _| make(index), done)?;
-    Ok(InspectedBlock { output, transactions })
-}
-
-/// As [`inspect_block`], for any chain that runs Ethereum's EVM. Returns only the results of `done`.
-///
-/// # Errors
-/// As [`inspect_block`].
-pub fn inspect_block_of<V, S, I, T>(
+pub fn inspect_block<V, S, I, T>(
     engine: &Engine<V>,
     block: &RecoveredBlock<V::Transaction>,
     source: &S,
@@ -139,13 +108,10 @@ where
     I: for<'d> Inspector<EthEvmContext<CallDb<'d>>>,
     T: Send,
 {
-    Ok(inspect_all(engine, block, source, options, |index, _| make(index), done)?.1)
+    inspect_all(engine, block, source, options, |index, _| make(index), done)
 }
 
-/// The output of a block of the chain `V`, and a result for each transaction.
-type All<V, T> = (BlockOutput<<V as BlockVm>::Receipt>, Vec<T>);
-
-/// As [`inspect_block`], for any chain. `make` also gets the number of the block's earlier logs, or 0 if that is unknown.
+/// As [`inspect_block`]. `make` also gets the number of the block's earlier logs, or 0 if that is unknown.
 fn inspect_all<V, S, I, T>(
     engine: &Engine<V>,
     block: &RecoveredBlock<V::Transaction>,
@@ -153,7 +119,7 @@ fn inspect_all<V, S, I, T>(
     options: InspectOptions<'_>,
     make: impl Fn(usize, usize) -> I + Sync,
     done: impl Fn(Inspected<'_, '_, I>) -> T + Sync,
-) -> Result<All<V, T>, ExecutionError<S::Error>>
+) -> Result<Vec<T>, ExecutionError<S::Error>>
 where
     V: ChargedVm,
     S: StateSource,
@@ -192,8 +158,7 @@ where
         let results = results.into_iter().enumerate().map(|(index, result)| {
             result.into_inner().ok_or_else(|| EngineBug::ResultMissing { index }.into())
         });
-        let transactions = results.collect::<Result<_, ExecutionError<_>>>()?;
-        Ok((output, transactions))
+        results.collect()
     })
 }
 

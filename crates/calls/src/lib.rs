@@ -3,10 +3,10 @@
 //! - [`call`](fn@call), [`estimate_gas`] and [`create_access_list`] execute single calls.
 //! - [`simulate`](fn@simulate) executes calls in new blocks on top of an existing one.
 //! - [`trace_block`], [`trace_transaction`] and [`trace_call`] run Geth's tracers.
-//!   [`trace_block_of`] and [`trace_transaction_of`] do so for other chains, such as OP Stack rollups.
 //! - [`inspect_block`] shows every transaction of a block to an inspector of your own.
 //!
-//! The others take an [`Engine`](warpline_engine::Engine) for Ethereum and a
+//! Blocks and their transactions may belong to any chain that runs Ethereum's EVM, such as an OP Stack rollup. Calls
+//! take an [`Engine`](warpline_engine::Engine) for Ethereum. All read a
 //! [`StateSource`](warpline_primitives::StateSource). The answers and error messages are those of
 //! Geth, because wallets and libraries look for them. [`TransactionRules`] checks a transaction
 //! without a state.
@@ -44,13 +44,12 @@ pub use call::{
     revert_reason,
 };
 pub use inspect::{
-    BadTracer, FlatTrace, HeldTrace, InspectOptions, Inspected, InspectedBlock, SlotKeys,
-    StateBefore, TraceError, TraceMemory, TracedTransaction, TracerOutput, inspect_block,
-    inspect_block_of, slot_keys, trace_block, trace_block_of, trace_block_with, trace_call,
-    trace_call_within, trace_call_within_of, trace_transaction, trace_transaction_of,
+    BadTracer, FlatTrace, HeldTrace, InspectOptions, Inspected, SlotKeys, StateBefore, TraceError,
+    TraceMemory, TracedTransaction, TracerOutput, inspect_block, slot_keys, trace_block,
+    trace_block_with, trace_call, trace_call_within, trace_transaction,
 };
 #[doc(hidden)]
-pub use inspect::{HeldTransaction, SlotRecorder, series, trace_block_held};
+pub use inspect::{HeldTransaction, SlotRecorder, series};
 pub use rules::TransactionRules;
 pub use simulate::{
     SIMULATED_BLOCK_SECONDS, SimulateError, SimulateOptions, SimulateRefusal, SimulatedBlock,

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use alloy_primitives::{Address, B256, U256, b256};
 use revm::context::result::ResultAndState;
-use warpline_calls::{InspectOptions, SlotKeys, SlotRecorder, inspect_block_of};
+use warpline_calls::{InspectOptions, SlotKeys, SlotRecorder, inspect_block};
 use warpline_engine::{ChargedVm, Engine, ExecutionError};
 use warpline_primitives::{RecoveredBlock, StateSource};
 use warpline_savings::Place;
@@ -49,9 +49,7 @@ pub fn observe<V: ChargedVm, S: StateSource>(
     options: InspectOptions<'_>,
 ) -> Result<Vec<Observed>, ExecutionError<S::Error>> {
     let make = |_| Observer::default();
-    inspect_block_of(engine, block, state, options, make, |it| {
-        Observed::new(it.inspector, it.result)
-    })
+    inspect_block(engine, block, state, options, make, |it| Observed::new(it.inspector, it.result))
 }
 
 impl Observed {

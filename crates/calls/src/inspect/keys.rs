@@ -52,7 +52,7 @@ pub fn slot_keys<V: ChargedVm, S: StateSource>(
     options: InspectOptions<'_>,
 ) -> Result<Vec<SlotKeys>, ExecutionError<S::Error>> {
     let done = |it: Inspected<'_, '_, SlotRecorder>| it.inspector.finish(&it.result.state);
-    Ok(inspect_all(engine, block, source, options, |_, _| SlotRecorder::default(), done)?.1)
+    inspect_all(engine, block, source, options, |_, _| SlotRecorder::default(), done)
 }
 
 impl SlotKeys {

@@ -42,14 +42,17 @@ pub(super) enum NotSaid {
 ///
 /// # Errors
 /// [`TraceError`] if the tracer is unknown or the block cannot be executed.
-pub fn trace_block<S: StateSource>(
-    engine: &Engine,
-    block: &RecoveredBlock,
+pub fn trace_block<V: ChargedVm, S: StateSource>(
+    engine: &Engine<V>,
+    block: &RecoveredBlock<V::Transaction>,
     source: &S,
     tracing: &GethDebugTracingOptions,
     options: InspectOptions<'_>,
 ) -> Result<Vec<TracedTransaction>, TraceError<S::Error>> {
-    trace_block_with(engine, block, source, tracing, options, |_, traced| traced)
+    trace_block_with(engine, block, source, tracing, options, |index, trace| {
+        let tx_hash = Some(*block.transactions[index].inner().tx_hash());
+        TraceResult::Success { result: trace.into_trace(), tx_hash }
+    })
 }
 
 /// Traces all transactions of `block` as [`trace_block`] does, and calls `each` with the index and
@@ -60,40 +63,7 @@ pub fn trace_block<S: StateSource>(
 ///
 /// # Errors
 /// As [`trace_block`].
-pub fn trace_block_with<S: StateSource, T: Send>(
-    engine: &Engine,
-    block: &RecoveredBlock,
-    source: &S,
-    tracing: &GethDebugTracingOptions,
-    options: InspectOptions<'_>,
-    each: impl Fn(usize, TracedTransaction) -> T + Sync,
-) -> Result<Vec<T>, TraceError<S::Error>> {
-    trace_block_of(engine, block, source, tracing, options, each)
-}
-
-/// As [`trace_block_with`], for any chain that runs Ethereum's EVM.
-///
-/// # Errors
-/// As [`trace_block`].
-pub fn trace_block_of<V: ChargedVm, S: StateSource, T: Send>(
-    engine: &Engine<V>,
-    block: &RecoveredBlock<V::Transaction>,
-    source: &S,
-    tracing: &GethDebugTracingOptions,
-    options: InspectOptions<'_>,
-    each: impl Fn(usize, TracedTransaction) -> T + Sync,
-) -> Result<Vec<T>, TraceError<S::Error>> {
-    trace_block_held(engine, block, source, tracing, options, |index, trace| {
-        let tx_hash = Some(*block.transactions[index].inner().tx_hash());
-        // The trace uses memory until `each` has processed it.
-        let (result, _memory) = trace.into_parts();
-        each(index, TraceResult::Success { result, tx_hash })
-    })
-}
-
-/// As [`trace_block_of`], with traces that keep their memory and their code hashes.
-#[doc(hidden)]
-pub fn trace_block_held<V: ChargedVm, S: StateSource, T: Send>(
+pub fn trace_block_with<V: ChargedVm, S: StateSource, T: Send>(
     engine: &Engine<V>,
     block: &RecoveredBlock<V::Transaction>,
     source: &S,
@@ -107,7 +77,7 @@ pub fn trace_block_held<V: ChargedVm, S: StateSource, T: Send>(
         let index = inspected.index;
         Ok(each(index, finish((block, &precompiles_of(engine, block)), inspected)?))
     };
-    let (_, traced) = inspect_all(engine, block, source, options, make, done)?;
+    let traced = inspect_all(engine, block, source, options, make, done)?;
     traced.into_iter().enumerate().map(|(index, said)| known(index, said)).collect()
 }
 
@@ -116,22 +86,7 @@ pub fn trace_block_held<V: ChargedVm, S: StateSource, T: Send>(
 ///
 /// # Errors
 /// As [`trace_block`], and [`TraceError::NoSuchTransaction`].
-pub fn trace_transaction<S: StateSource>(
-    engine: &Engine,
-    block: &RecoveredBlock,
-    source: &S,
-    index: usize,
-    tracing: &GethDebugTracingOptions,
-    options: InspectOptions<'_>,
-) -> Result<HeldTrace, TraceError<S::Error>> {
-    trace_transaction_of(engine, block, source, index, tracing, options)
-}
-
-/// As [`trace_transaction`], for any chain that runs Ethereum's EVM.
-///
-/// # Errors
-/// As [`trace_transaction`].
-pub fn trace_transaction_of<V: ChargedVm, S: StateSource>(
+pub fn trace_transaction<V: ChargedVm, S: StateSource>(
     engine: &Engine<V>,
     block: &RecoveredBlock<V::Transaction>,
     source: &S,
@@ -177,28 +132,12 @@ pub fn trace_call<S: StateSource>(
     known(0, traced?)
 }
 
-/// Traces a call within a block, after its first `index` transactions. `source` has the state
-/// before the block.
+/// Traces a call within a block of the chain `vm`, after its first `index` transactions. `source` has the state
+/// before the block. The call itself runs on `engine`.
 ///
 /// # Errors
 /// As [`trace_call`], and [`TraceError::NoSuchTransaction`].
-pub fn trace_call_within<S: StateSource>(
-    engine: &Engine,
-    (block, index): (&RecoveredBlock, usize),
-    source: &S,
-    request: &TransactionRequest,
-    tracing: &GethDebugTracingOptions,
-    options: CallOptions<'_>,
-) -> Result<HeldTrace, TraceError<S::Error>> {
-    let position = (engine.vm(), block, index);
-    trace_call_within_of(engine, position, source, request, tracing, options)
-}
-
-/// As [`trace_call_within`], in a block of the chain `vm`. The call itself runs on `engine`.
-///
-/// # Errors
-/// As [`trace_call_within`].
-pub fn trace_call_within_of<V: BlockVm, S: StateSource>(
+pub fn trace_call_within<V: BlockVm, S: StateSource>(
     engine: &Engine,
     (vm, block, index): (&V, &RecoveredBlock<V::Transaction>, usize),
     source: &S,

@@ -4,7 +4,7 @@ use alloy_primitives::{Address, B256, Bytes, keccak256};
 use revm::bytecode::opcode as op;
 use serde_json::{Value, json};
 use warpline_calls::{
-    InspectOptions, TraceError, TraceMemory, trace_block_held, trace_transaction,
+    InspectOptions, TraceError, TraceMemory, trace_block_with, trace_transaction,
 };
 use warpline_testkit::{Asm, Case, Fork, Key, Tx, account, deployer};
 
@@ -29,7 +29,7 @@ fn traces(case: &Case, tracer: &str, config: Value) -> Vec<Value> {
     let engine = engine(case);
     let block = case.block();
     let limits = InspectOptions::default();
-    let all = trace_block_held(&engine, &block, case.state(), &tracing, limits, |_, it| json!(it))
+    let all = trace_block_with(&engine, &block, case.state(), &tracing, limits, |_, it| json!(it))
         .unwrap();
     for (index, expected) in all.iter().enumerate() {
         assert_eq!(

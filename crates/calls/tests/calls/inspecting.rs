@@ -40,8 +40,7 @@ fn steps<S: StateSource>(
 ) -> Result<Vec<u64>, ExecutionError<S::Error>> {
     let make = |_| Steps::default();
     let done = |inspected: Inspected<'_, '_, Steps>| inspected.inspector.0;
-    Ok(warpline_calls::inspect_block(engine, &block.block, source, options, make, done)?
-        .transactions)
+    warpline_calls::inspect_block(engine, &block.block, source, options, make, done)
 }
 
 #[test]
@@ -68,9 +67,8 @@ fn every_transaction_has_an_inspector_of_its_own() {
                 .unwrap();
         assert_eq!(made.into_inner(), 8);
         let plain = engine.execute_with(&generated.block, source, Strategy::Sequential).unwrap();
-        plain.compare(&inspected.output).unwrap();
         let mut gas = 0;
-        for (at, (index, steps, gas_used)) in inspected.transactions.into_iter().enumerate() {
+        for (at, (index, steps, gas_used)) in inspected.into_iter().enumerate() {
             assert_eq!(at, index);
             assert!(steps > 100, "{steps} steps");
             gas += gas_used;

@@ -390,7 +390,7 @@ fn a_call_is_traced_where_it_is_made() {
         1
     );
     for (index, expected) in [(0, 0), (1, 1), (5, 2), (6, 3)] {
-        let within = (&block, index);
+        let within = (engine.vm(), &block, index);
         let options = CallOptions::default();
         let said =
             warpline_calls::trace_call_within(engine, within, state, &request, &tracing, options)

@@ -238,7 +238,7 @@ impl Session {
         };
         let index = match self.wanted {
             None => {
-                return warpline_calls::trace_block_held(
+                return warpline_calls::trace_block_with(
                     &engine,
                     block,
                     source,
@@ -252,7 +252,7 @@ impl Session {
             Some(Wanted::Hash(wanted)) => hashes().position(|hash| hash == wanted),
         };
         let Some(index) = index else { return Ok(None) };
-        let result = warpline_calls::trace_transaction_of(
+        let result = warpline_calls::trace_transaction(
             &engine,
             block,
             source,

@@ -91,7 +91,7 @@ pub(crate) fn trace_transaction<S: StateSource>(
     let Some((engine, block)) = converted(engine, block).map_err(ExecutionError::from)? else {
         return warpline_calls::trace_transaction(engine, block, state, index, tracing, options);
     };
-    warpline_calls::trace_transaction_of(&engine, &block, state, index, tracing, options)
+    warpline_calls::trace_transaction(&engine, &block, state, index, tracing, options)
 }
 
 /// As [`warpline_calls::trace_block_with`].
@@ -104,9 +104,9 @@ pub(crate) fn trace_block<S: StateSource, T: Send>(
     each: impl Fn(usize, HeldTrace) -> T + Sync,
 ) -> Result<Vec<T>, TraceError<S::Error>> {
     let Some((engine, block)) = converted(engine, block).map_err(ExecutionError::from)? else {
-        return warpline_calls::trace_block_held(engine, block, state, tracing, options, each);
+        return warpline_calls::trace_block_with(engine, block, state, tracing, options, each);
     };
-    warpline_calls::trace_block_held(&engine, &block, state, tracing, options, each)
+    warpline_calls::trace_block_with(&engine, &block, state, tracing, options, each)
 }
 
 /// As [`warpline_calls::trace_call_within`].
@@ -119,11 +119,11 @@ pub(crate) fn trace_call_within<S: StateSource>(
     options: CallOptions<'_>,
 ) -> Result<HeldTrace, TraceError<S::Error>> {
     let Some((rollup, block)) = converted(engine, block).map_err(ExecutionError::from)? else {
-        let position = (block, index);
+        let position = (engine.vm(), block, index);
         return warpline_calls::trace_call_within(
             engine, position, state, request, tracing, options,
         );
     };
     let position = (rollup.vm(), &block, index);
-    warpline_calls::trace_call_within_of(engine, position, state, request, tracing, options)
+    warpline_calls::trace_call_within(engine, position, state, request, tracing, options)
 }

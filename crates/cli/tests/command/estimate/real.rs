@@ -5,7 +5,7 @@ use std::{env, fs, process::Command};
 use alloy_consensus::{Transaction as _, TxReceipt as _};
 use alloy_primitives::{Address, B256, Bytes, U64, U256};
 use serde_json::{Value, json};
-use warpline_calls::{InspectOptions, trace_block_of};
+use warpline_calls::{InspectOptions, trace_block_with};
 use warpline_engine::{Engine, EngineConfig};
 use warpline_primitives::{Account, StateSource};
 use warpline_profile::gas_times;
@@ -58,8 +58,8 @@ where
     let timeline = Timeline::new(&gas, &dependencies);
     let answers = [false, true].map(|is_diff| {
         let tracing = json!({"tracer": "prestateTracer", "tracerConfig": {"diffMode": is_diff, "disableCode": is_diff || !has_inputs}});
-        let (tracing, result) = (serde_json::from_value(tracing).unwrap(), |_, trace| json!({"result": json!(trace)["result"]}));
-        trace_block_of(&engine, block, &AllCodes(&input.parent), &tracing, InspectOptions::default(), result).unwrap().into()
+        let (tracing, result) = (serde_json::from_value(tracing).unwrap(), |_, trace| json!({"result": json!(trace)}));
+        trace_block_with(&engine, block, &AllCodes(&input.parent), &tracing, InspectOptions::default(), result).unwrap().into()
     });
     let sent = block.transactions.iter().zip(&traces).map(|(tx, trace)| {
         json!({

@@ -9,7 +9,7 @@ use revm_inspectors::tracing::{
     types::{CallTraceNode, TraceMemberOrder},
 };
 use serde_json::{Value, json, value::to_raw_value};
-use warpline_calls::{InspectOptions, Inspected, inspect_block_of};
+use warpline_calls::{InspectOptions, Inspected, inspect_block};
 use warpline_engine::{Engine, ExecutionError};
 use warpline_primitives::{Receipt, RecoveredBlock};
 use warpline_storage::StorageError;
@@ -30,7 +30,7 @@ pub(super) fn calls(
     let make = |_| TracingInspector::new(config);
     let done = |it: Inspected<'_, '_, TracingInspector>| it.inspector.into_traces().into_nodes();
     let options = InspectOptions::default();
-    rollup::on_its_vm!(|engine, block| inspect_block_of(engine, block, state, options, make, done))
+    rollup::on_its_vm!(|engine, block| inspect_block(engine, block, state, options, make, done))
 }
 
 /// The transactions of `block` as anvil's `SerializableTransaction`. `calls` may be empty.
