@@ -98,6 +98,19 @@ pub fn refusal<E: EvmError + 'static>(index: usize, error: E) -> Result<InvalidB
     }
 }
 
+/// Counts each field as a whole word with its RLP prefix.
+fn max_encoded_len(tx: &impl alloy_consensus::Transaction) -> usize {
+    /// The fields of a blob transaction with its signature, and the envelope.
+    const FIXED_FIELDS: usize = 15;
+    const FIELDS_OF_AUTHORIZATION: usize = 6;
+    let access_list = tx.access_list().into_iter().flat_map(|list| list.iter());
+    let listed: usize = access_list.map(|item| 1 + item.storage_keys.len()).sum();
+    let blobs = tx.blob_versioned_hashes().map_or(0, <[_]>::len);
+    let authorizations = tx.authorization_list().map_or(0, <[_]>::len);
+    let fields = FIXED_FIELDS + listed + blobs + authorizations * FIELDS_OF_AUTHORIZATION;
+    tx.input().len() + 33 * fields
+}
+
 /// The rules of a block that the commit needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockRules {
@@ -256,10 +269,9 @@ pub trait BlockVm: Clone + std::fmt::Debug + Send + Sync + 'static {
     }
 
     /// The length of a transaction in an encoded block, in bytes, for the [`Budget`](crate::Budget)
-    /// of a new block. The default is 0, which disables that limit.
+    /// of a new block (EIP-7934). The default is an upper bound for the fields of Ethereum's transactions.
     fn encoded_len(&self, tx: &Recovered<Self::Transaction>) -> usize {
-        let _ = tx;
-        0
+        max_encoded_len(tx.inner())
     }
 
     /// Sets the gas that the block has used up to and including the receipt's transaction.
@@ -285,4 +297,41 @@ pub trait BlockVm: Clone + std::fmt::Debug + Send + Sync + 'static {
         block: &RecoveredBlock<Self::Transaction>,
         receipts: &[Self::Receipt],
     ) -> Result<alloy_eips::eip7685::Requests, BlockExecutionError>;
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_consensus::{SignableTransaction as _, TxEip4844, TxEip7702};
+    use alloy_eips::{
+        eip2930::AccessListItem,
+        eip7702::{Authorization, SignedAuthorization},
+    };
+    use alloy_primitives::{B256, Signature};
+
+    use super::*;
+
+    #[test]
+    fn the_default_length_covers_the_largest_fields() {
+        let signature = Signature::new(U256::MAX, U256::MAX, true);
+        let item = AccessListItem { address: Address::ZERO, storage_keys: vec![B256::ZERO; 3] };
+        let target = Authorization { chain_id: U256::MAX, address: Address::ZERO, nonce: u64::MAX };
+        let authorization = SignedAuthorization::new_unchecked(target, 255, U256::MAX, U256::MAX);
+        for count in [0, 1, 3000] {
+            let blobs = TxEip4844 {
+                value: U256::MAX,
+                input: vec![255; count].into(),
+                access_list: vec![item.clone(); count].into(),
+                blob_versioned_hashes: vec![B256::ZERO; count],
+                ..TxEip4844::default()
+            };
+            assert!(
+                max_encoded_len(&blobs) >= blobs.into_signed(signature).network_encoded_length()
+            );
+            let authorization_list = vec![authorization.clone(); count];
+            let codes = TxEip7702 { authorization_list, ..TxEip7702::default() };
+            assert!(
+                max_encoded_len(&codes) >= codes.into_signed(signature).network_encoded_length()
+            );
+        }
+    }
 }
