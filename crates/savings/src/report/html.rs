@@ -21,34 +21,16 @@ const TITLE: &str = "What parallel execution saves";
 const STYLE: &str = include_str!("html/style.css");
 
 impl Report {
-    /// Renders the page.
+    /// Renders the page, which starts with `answer`. It has a section about `whole` blocks if they were measured.
     ///
     /// # Errors
     /// If a plot cannot be drawn.
-    pub fn to_html(&self) -> Result<String, PlotError> {
-        self.to_html_with(None)
-    }
-
-    /// Renders the page, with a section about `whole` blocks if they were measured.
-    ///
-    /// # Errors
-    /// If a plot cannot be drawn.
-    pub fn to_html_with(&self, whole: Option<&WholeBlocks>) -> Result<String, PlotError> {
-        let causes = sections::conflicts(&self.conflicts, sections::Unit::Time)?;
-        Ok(page(&html! {
-            h1 { (TITLE) }
-            (self.details(whole, &causes, &sections::fees(&self.fees)?)?)
-        }))
-    }
-
-    /// The page that starts with `answer`.
-    #[doc(hidden)]
-    pub fn to_html_with_answer(
+    pub fn to_html(
         &self,
         whole: Option<&WholeBlocks>,
         answer: &Answer,
     ) -> Result<String, PlotError> {
-        let details = self.details(whole, &html! {}, &html! {})?;
+        let details = self.details(whole)?;
         Ok(page(&html! {
             h1 { (TITLE) }
             (answer::section(answer, &html! {}))
@@ -62,12 +44,7 @@ impl Report {
         }))
     }
 
-    fn details(
-        &self,
-        whole: Option<&WholeBlocks>,
-        causes: &Markup,
-        fees: &Markup,
-    ) -> Result<Markup, PlotError> {
+    fn details(&self, whole: Option<&WholeBlocks>) -> Result<Markup, PlotError> {
         let totals = &self.totals;
         Ok(html! {
             (sections::headline(self))
@@ -75,11 +52,9 @@ impl Report {
             (sections::speedups(totals)?)
             (sections::distribution(self)?)
             (sections::forms(self))
-            (causes)
             @for focus in &self.focus { (focus::section(focus)?) }
             (sections::wasted(totals)?)
             (sections::costs(totals))
-            (fees)
             (sections::blocks(self))
             (sections::method(self))
         })

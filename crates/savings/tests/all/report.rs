@@ -7,8 +7,9 @@ use alloy_primitives::Address;
 use warpline_engine::{ActivityLog, Engine, EngineConfig, Ethereum, ExecuteOptions, Strategy};
 use warpline_primitives::Transaction;
 use warpline_savings::{
-    BlockAnalysis, BlockRecord, Call, CorePrice, Market, Measured, Names, Sample, Variant,
-    report::{Report, Settings},
+    BlockAnalysis, BlockRecord, Call, CorePrice, HotVariable, Market, Measured, Names, Place,
+    Sample, Timeline, Variant,
+    report::{Answering, FeeAssumptions, Report, Settings, TimedBlock},
 };
 use warpline_workloads::{Size, Workload, generate};
 
@@ -69,6 +70,36 @@ fn settings() -> Settings {
 fn report(records: &[BlockRecord], settings: &Settings) -> Report {
     let analyses: Vec<_> = records.iter().map(BlockAnalysis::new).collect();
     Report::new(&analyses, settings)
+}
+
+fn page(records: &[BlockRecord], settings: &Settings) -> String {
+    let mut answering = Answering::new(8, None);
+    for analysis in records.iter().map(BlockAnalysis::new) {
+        let block = TimedBlock {
+            timeline: Timeline::new(&analysis.times, &analysis.dependencies),
+            calls: &analysis.record.calls,
+            gas: analysis.record.gas_used,
+            weighted: 0.0,
+            measured: None,
+        };
+        answering.add(&block, |(place, transactions): (Place, usize)| HotVariable {
+            name: settings.names.place(place),
+            address: Address::ZERO,
+            slot: None,
+            transactions,
+            lines: Vec::new(),
+            remedy: None,
+        });
+    }
+    let assumptions = FeeAssumptions {
+        base_fee_gwei: None,
+        execution_share: settings.execution_share,
+        is_share_given: true,
+        elasticity: settings.market.elasticity,
+    };
+    report(records, settings)
+        .to_html(None, &answering.finish(assumptions, &settings.names))
+        .unwrap()
 }
 
 /// Checks that the page needs no external resources, is well-formed, and explains every figure.
@@ -139,8 +170,9 @@ fn the_causes_do_not_depend_on_measured_times() {
 
 #[test]
 fn the_page_needs_no_external_resources() {
-    let report = report(&[record(Workload::Mixed, 120)], &settings());
-    let page = report.to_html().unwrap();
+    let records = [record(Workload::Mixed, 120)];
+    let report = report(&records, &settings());
+    let page = page(&records, &settings());
     check_page(&page);
     assert!(page.contains("EUR"));
     assert!(page.contains("Left out on request: block 7."));
@@ -149,7 +181,7 @@ fn the_page_needs_no_external_resources() {
     assert!(!json.contains("null"), "NaN and infinity would become null");
     let blocks = String::from_utf8(report.blocks_csv().unwrap()).unwrap();
     assert_eq!(blocks.lines().count(), 2);
-    assert_eq!(blocks.lines().next().unwrap().split(',').count(), 17);
+    assert_eq!(blocks.lines().next().unwrap().split(',').count(), 16);
     let conflicts = String::from_utf8(report.conflicts_csv().unwrap()).unwrap();
     assert_eq!(conflicts.lines().count(), 1 + report.conflicts.len());
 }
@@ -163,7 +195,7 @@ fn names_cannot_inject_html() {
     settings.machine = "</section><script>".to_owned();
     let variant = Variant { job: "<b>".to_owned(), form: "<i>".to_owned() };
     let record = BlockRecord { variant: Some(variant), source: "a\"><b>".to_owned(), ..record };
-    check_page(&report(&[record], &settings).to_html().unwrap());
+    check_page(&page(&[record], &settings));
 }
 
 #[test]
@@ -188,8 +220,7 @@ fn empty_blocks_and_zero_times_give_valid_reports() {
     let all = [empty, timeless, whole];
     for records in [&all[..0], &all[..1], &all[1..2], &all] {
         let report = report(records, &free);
-        let page = report.to_html().unwrap();
-        check_page(&page);
+        check_page(&page(records, &free));
         assert!(!serde_json::to_string(&report).unwrap().contains("null"));
     }
 }

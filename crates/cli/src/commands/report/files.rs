@@ -71,7 +71,7 @@ impl Files {
 
     pub(super) fn write(self, document: &Document) -> anyhow::Result<Vec<PathBuf>> {
         let Document { report, whole, answer, .. } = document;
-        let page = report.to_html_with_answer(whole.as_ref(), answer)?;
+        let page = report.to_html(whole.as_ref(), answer)?;
         self.write_all(page, document, vec![report.blocks_csv()?, report.conflicts_csv()?])
     }
 

@@ -30,7 +30,11 @@ fn a_model_predicts_as_in_its_release() {
         let counts = ["/hits", "/missed", "/vain", "/wrong", "/known_calls", "/patterns"];
         for (pointer, value) in super::scripts::leaves(&old) {
             if counts.iter().any(|count| pointer.ends_with(count)) {
-                assert_eq!(new.pointer(&pointer), Some(value), "{name}: {pointer}");
+                assert_eq!(
+                    new.pointer(&pointer.replace("/vain", "/wrong")),
+                    Some(value),
+                    "{name}: {pointer}"
+                );
             }
         }
     }

@@ -47,57 +47,38 @@ fn reports_have_the_members_of_each_release() {
     let folder = sample(SAMPLES[0]);
     run(&folder, "report captures --repeat 1 -o report.html").success();
     run(&folder, "replay captures --repeat 2 --json replay.json").success();
-    for (file, object, aliases) in [
-        (
-            "report.json",
-            "/totals/measured/0/wasted",
-            &[("in_vain", "executions"), ("of_ms", "total_ms")][..],
-        ),
-        ("report.json", "/blocks/0/measured/0", &[("in_vain", "wasted")]),
-        (
-            "report.json",
-            "/conflicts/0",
-            &[("gas_behind", "gas_after_read"), ("ms_behind", "ms_after_read")],
-        ),
-        ("report.json", "/fees/scenarios/0", &[("fee_at_rest_gwei", "stable_fee_gwei")]),
-        ("replay.json", "/blocks/0", &[]),
+    // Each has a replacement, which the changelog names. Measured times decide which kind of conflict comes first.
+    let may_lack =
+        ["in_vain", "of_ms", "gas_behind", "ms_behind", "fee_at_rest_gwei", "slot", "selector"];
+    for (file, object) in [
+        ("report.json", "/totals/measured/0/wasted"),
+        ("report.json", "/blocks/0/measured/0"),
+        ("report.json", "/conflicts/0"),
+        ("report.json", "/fees/scenarios/0"),
+        ("replay.json", "/blocks/0"),
     ] {
         let new = read_json(&folder, file);
         let new = new.pointer(object).unwrap();
         for name in SAMPLES {
             let old = read_json(sample(name), file);
             let mut lost: BTreeSet<_> = keys(old.pointer(object).unwrap()).into_iter().collect();
-            // Measured times decide which kind of conflict comes first.
-            lost.retain(|member| {
-                new.get(member).is_none() && !["slot", "selector"].contains(member)
-            });
+            lost.retain(|member| new.get(member).is_none() && !may_lack.contains(member));
             assert!(lost.is_empty(), "{name}: {object} lacks {lost:?}");
-        }
-        for (alias, member) in aliases {
-            assert!(new[alias].is_number() && new[alias] == new[member], "{alias}: {new}");
         }
     }
 }
 
 #[test]
-fn tables_keep_their_columns_and_end_with_the_deprecated_ones() {
+fn tables_keep_their_columns() {
     let folder = sample(SAMPLES[1]);
     run(&folder, "report captures --repeat 1 -o new.html").success();
-    // Each pair counts the columns from the end, because names may contain commas.
-    for (table, added, pairs) in [
-        ("blocks", "in_vain", &[(0, 5)][..]),
-        ("conflicts", "gas_behind,ms_behind", &[(0, 7), (1, 9)]),
-    ] {
+    for table in ["blocks", "conflicts"] {
         let read =
             |name| fs::read_to_string(folder.path().join(format!("{name}-{table}.csv"))).unwrap();
         let (old, new) = (read("report"), read("new"));
         let (header, rows) = new.split_once('\n').unwrap();
-        assert_eq!(header, format!("{},{added}", old.lines().next().unwrap()));
+        assert_eq!(header, old.lines().next().unwrap());
         assert!(!rows.is_empty());
-        for row in rows.lines() {
-            let cells: Vec<_> = row.rsplit(',').collect();
-            assert!(pairs.iter().all(|&(alias, column)| cells[alias] == cells[column]), "{row}");
-        }
     }
 }
 

@@ -19,10 +19,9 @@ const LISTED: usize = 10;
 /// The unit of the costs of a cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unit {
-    Time,
-    /// Nothing was measured.
+    /// The gas of executed transactions.
     Gas,
-    /// The moments of reads are unknown too.
+    /// The moments of reads are unknown.
     TracedGas,
 }
 
@@ -209,7 +208,7 @@ pub(super) fn conflicts(rows: &[CauseRow], unit: Unit) -> Result<Markup, PlotErr
                 }
                 p.note {
                     "The table counts the transactions that depend on earlier changes because of this cause, with \
-                     their gas" @if unit == Unit::Time { " and time" } ". "
+                     their gas. "
                     @if unit != Unit::TracedGas {
                         "“After the read” is the part after the first conflicting read. The part before it does not depend on \
                          other transactions, so it can run earlier. "
@@ -240,13 +239,11 @@ fn description(row: &CauseRow) -> Markup {
 }
 
 fn causes(rows: &[&CauseRow], unit: Unit) -> Markup {
-    let is_timed = unit == Unit::Time;
     html! {
         div.wide { table {
             thead { tr {
                 th { "cause" } th { "blocks" } th { "dependent transactions" } th { "gas" }
                 @if unit != Unit::TracedGas { th { "gas after the read" } }
-                @if is_timed { th { "ms" } th { "ms after the read" } }
                 th { "speed-up" } th { "speed-up without the cause" }
             } }
             tbody { @for row in rows {
@@ -255,7 +252,6 @@ fn causes(rows: &[&CauseRow], unit: Unit) -> Markup {
                     td { (grouped(row.blocks as u64)) } td { (grouped(row.transactions as u64)) }
                     td { (megagas(row.gas)) }
                     @if unit != Unit::TracedGas { td { (megagas(row.gas_after_read)) } }
-                    @if is_timed { td { (amount(row.ms)) } td { (amount(row.ms_after_read)) } }
                     td { (times(row.speedup)) } td { (times(row.speedup_without)) }
                 }
             } }
