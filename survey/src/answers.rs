@@ -82,35 +82,6 @@ pub enum AnswersError {
     },
 }
 
-/// The cause of an [`AnswersError`], without the types of other crates (`docs/design/compatibility.md#a-new-revm-or-ldk`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum AnswersErrorKind {
-    /// The folder belongs to another question or another build.
-    OtherSurvey,
-    /// Another process is writing to the folder.
-    InUse,
-    /// A file is damaged, or a newer version has written it.
-    Unreadable,
-    /// The system refuses to read or write a file.
-    Io,
-    /// A table cannot be encoded.
-    Bug,
-}
-
-impl AnswersError {
-    /// The cause. Match on it, and not on the variants, whose fields fix the versions of other crates.
-    pub const fn kind(&self) -> AnswersErrorKind {
-        match self {
-            Self::OtherQuestion { .. } | Self::OtherProgram(_) => AnswersErrorKind::OtherSurvey,
-            Self::InUse(_) => AnswersErrorKind::InUse,
-            Self::Description { .. } | Self::Damaged { .. } => AnswersErrorKind::Unreadable,
-            Self::Io { .. } => AnswersErrorKind::Io,
-            Self::Encode(_) => AnswersErrorKind::Bug,
-        }
-    }
-}
-
 /// The content of `_survey.json`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -49,7 +49,7 @@ mod schedule;
 mod summary;
 mod table;
 
-pub use answers::{Answers, AnswersError, AnswersErrorKind};
+pub use answers::{Answers, AnswersError};
 pub use examine::{Answer, Status};
 pub use question::Question;
 pub use repeat::Verdict;

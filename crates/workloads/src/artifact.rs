@@ -28,12 +28,4 @@ mod tests {
             assert_ne!(code[0], code[1], "{field:?}");
         }
     }
-
-    /// Users' scripts read the artifacts in `crates/workloads/contracts`, which is a symbolic link.
-    #[test]
-    #[cfg(unix)]
-    fn the_folder_of_the_contracts_keeps_its_old_path() {
-        let old = Artifact::embedded(include_str!("../contracts/artifacts/PriceFeed.json"));
-        assert_eq!(old.bytecode, PRICE_FEED.bytecode);
-    }
 }

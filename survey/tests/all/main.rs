@@ -23,8 +23,7 @@ use tempfile::TempDir;
 use warpline_chain::ChainSpec;
 use warpline_engine::{DeferringEvmFactory, Engine, EngineConfig, Ethereum};
 use warpline_survey::{
-    Answers, AnswersError, AnswersErrorKind, Event, GasSchedule, Question, Sample, Status, Summary,
-    Survey, Verdict,
+    Answers, AnswersError, Event, GasSchedule, Question, Sample, Status, Summary, Survey, Verdict,
 };
 
 const BLOCKS: usize = 10;
@@ -236,7 +235,7 @@ fn a_folder_has_one_question_and_one_writer() {
     let open = |question| Answers::open(folder.path(), &question, "1.0");
     let first = open(Question::Agree).unwrap();
     assert!(matches!(open(Question::Agree), Err(AnswersError::InUse(_))));
-    assert_eq!(open(Question::Agree).err().map(|it| it.kind()), Some(AnswersErrorKind::InUse));
+    assert!(matches!(open(Question::Agree), Err(AnswersError::InUse(_))));
     drop(first);
     open(Question::Parallel).unwrap();
     open(Question::Agree).unwrap();
@@ -259,7 +258,7 @@ fn a_folder_has_the_answers_of_one_program() {
     // Now the folder has answers.
     fs::create_dir(folder.path().join("replay")).unwrap();
     assert!(matches!(open("old"), Err(AnswersError::OtherProgram(_))));
-    assert_eq!(open("old").err().map(|it| it.kind()), Some(AnswersErrorKind::OtherSurvey));
+    assert!(matches!(open("old"), Err(AnswersError::OtherProgram(_))));
     open("new").unwrap();
 
     let description = folder.path().join("_survey.json");
