@@ -96,7 +96,7 @@ impl Interface {
         }
         let (mut problems, mut added) = (listed.lines_without(self), self.lines_without(&listed));
         if !problems.is_empty() {
-            problems.insert(0, "Removed. Other programs use these names, so restore them:".into());
+            problems.insert(0, "Removed. Restore these names, or delete them from the list and give the changelog an upgrade step:".into());
         }
         if !added.is_empty() && is_updating {
             added.extend(text.lines().map(str::to_owned));

@@ -17,7 +17,7 @@
 //!    channel state can lose the channel's funds. For the same reason, no backup contains channels
 //!    (`docs/design/shop.md#backups`).
 //! 7. A file with a newer format is rejected. An older format is migrated before the first change
-//!    runs (`docs/design/compatibility.md#stored-formats`).
+//!    runs (`docs/design/storage.md#stored-formats`).
 
 mod age;
 mod copy;
