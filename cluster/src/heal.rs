@@ -1,6 +1,6 @@
 //! Finds out whether the other machines can replace the damaged database of this one.
 
-use std::{io, path::Path, time::Duration};
+use std::{path::Path, time::Duration};
 
 use crate::{
     Failure, Keys,
@@ -12,13 +12,21 @@ use crate::{
 
 const ANSWER: Duration = Duration::from_secs(10);
 
-/// Asks each other machine in the `log` for block 1. A machine that answers without it has an error of the kind
-/// `NotFound`. The cluster itself guarantees the newest blocks.
+/// Why another machine does not supply block 1.
+#[derive(Debug)]
+pub enum NoFirstBlock {
+    /// The machine does not answer.
+    Unreachable(String),
+    /// The machine has answered without the block.
+    Lacking(String),
+}
+
+/// Asks each other machine in the `log` for block 1. The cluster itself guarantees the newest blocks.
 #[doc(hidden)]
 pub async fn ask_for_first_block(
     log: &Path,
     keys: Option<Keys>,
-) -> Result<Vec<io::Result<()>>, Failure> {
+) -> Result<Vec<Result<(), NoFirstBlock>>, Failure> {
     let log = Log::open(log, 0)?;
     let (Some(identity), Some(note)) = (log.get::<Identity>(IDENTITY)?, log.get::<Note>(NOTE)?)
     else {
@@ -33,14 +41,11 @@ pub async fn ask_for_first_block(
         answers.push(
             match network.client(id, &member).call(&Request::Blocks { first: 1 }, ANSWER).await {
                 Ok(Response::Blocks(blocks)) if !blocks.is_empty() => Ok(()),
-                Ok(_) => Err(io::Error::new(
-                    io::ErrorKind::NotFound,
-                    format!("{} has no blocks", member.address),
-                )),
+                Ok(_) => Err(NoFirstBlock::Lacking(format!("{} has no blocks", member.address))),
                 Err(error @ CallError::Refused { .. }) => {
-                    Err(io::Error::new(io::ErrorKind::NotFound, error))
+                    Err(NoFirstBlock::Lacking(error.to_string()))
                 }
-                Err(error) => Err(io::Error::other(error)),
+                Err(error) => Err(NoFirstBlock::Unreachable(error.to_string())),
             },
         );
     }

@@ -59,11 +59,11 @@ mod simulation;
 
 pub use client::Operator;
 #[doc(hidden)]
-pub use heal::ask_for_first_block;
-pub use log::{LogError, LogErrorKind};
+pub use heal::{NoFirstBlock, ask_for_first_block};
+pub use log::LogError;
 pub use operator::{MemberReport, Order, Report};
 pub use raft::MemberId;
 pub use recover::recover;
 pub use replica::{Failure, Outcome, Replica};
 pub use start::{ClusterConfig, agreement};
-pub use tls::{Keys, KeysError, KeysErrorKind, make_authority, make_keys};
+pub use tls::{Keys, KeysError, make_authority, make_keys};

@@ -8,6 +8,7 @@
 
 mod adapter;
 mod error;
+mod migrate;
 #[cfg(test)]
 mod tests;
 mod wal;
@@ -34,7 +35,7 @@ use redb::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use warpline_format::{Newer, frame, inspect};
 
-pub use self::error::{LogError, LogErrorKind};
+pub use self::error::LogError;
 use self::{
     error::ADVICE,
     wal::{Epoch, Wal},
@@ -181,7 +182,7 @@ impl Log {
         let database =
             builder.set_check_integrity_on_open(false).create(path).map_err(LogError::Open)?;
         if found < FORMAT_VERSION {
-            migrate(&database, found)?;
+            migrate::to_newest(&database, found)?;
         }
         let wal_path = path.with_extension("wal");
         let file =
@@ -189,7 +190,7 @@ impl Log {
         let file = file.map_err(|error| format!("{}: {error}", wal_path.display()))?;
         warpline_format::disk::sync_folder(&path.with_file_name("."))?;
         Self::recover(database, Wal::new(FileBackend::new(file)?)).map_err(|error| match error {
-            LogError::Damaged(_) => damaged(&wal_path, &"a confirmed entry is missing").into(),
+            LogError::LostEntry => damaged(&wal_path, &error).into(),
             error => error.into(),
         })
     }
@@ -212,17 +213,14 @@ impl Log {
         }));
         let mut wal = log.0.wal.lock();
         if let Some(epoch) = log.get(EPOCH)?.flatten() {
-            let records = wal
-                .recover(epoch)
-                .map_err(redb::Error::Io)?
-                .ok_or(postcard::Error::DeserializeBadCrc)?;
+            let records = wal.recover(epoch).map_err(LogError::Wal)?.ok_or(LogError::LostEntry)?;
             log.0.commit(&mut wal, None, |transaction| {
                 records
                     .iter()
                     .try_for_each(|it| postcard::from_bytes::<Tail>(it)?.store(transaction))
             })?;
         }
-        wal.prepare().map_err(redb::Error::Io)?;
+        wal.prepare().map_err(LogError::Wal)?;
         drop(wal);
         Ok(log)
     }
@@ -292,9 +290,7 @@ impl Log {
         }
         let is_small = new.entries.values().map(Vec::len).sum::<usize>() <= MAX_WAL_BYTES;
         if is_small
-            && self.0.guarded(|| {
-                Ok(wal.append(&postcard::to_stdvec(&new)?).map_err(redb::Error::Io)?)
-            })?
+            && self.0.guarded(|| wal.append(&postcard::to_stdvec(&new)?).map_err(LogError::Wal))?
         {
             self.0.tail.lock().entries.extend(new.entries);
             return Ok(());
@@ -399,30 +395,5 @@ fn seal(key: &[u8], value: &impl Serialize) -> Result<Vec<u8>, LogError> {
 
 fn unseal<T: DeserializeOwned>(key: &[u8], sealed: &[u8]) -> Result<T, LogError> {
     let data = frame::split_plain(sealed).and_then(|(data, _)| data.strip_prefix(key));
-    Ok(postcard::from_bytes(data.ok_or(postcard::Error::DeserializeBadCrc)?)?)
-}
-
-/// Frames the rows of version 1 or 2 in one commit. Only the version stays bare, so that each release can read it.
-fn migrate(database: &Database, found: u32) -> Result<(), LogError> {
-    let framed = |key: &[u8], bytes: &[u8]| {
-        let data = if found == 1 { Some(bytes) } else { frame::legacy::value(key, bytes) };
-        data.map(|data| frame::plain(&[key, data].concat()))
-            .ok_or(postcard::Error::DeserializeBadCrc)
-    };
-    let transaction = begin_write(database)?;
-    let (mut values, mut entries) =
-        (transaction.open_table(VALUES)?, transaction.open_table(ENTRIES)?);
-    for name in [IDENTITY, NOTE, FENCE, VOTE, COMMITTED, PURGED] {
-        let value = values.get(name)?.map(|it| framed(name.as_bytes(), it.value())).transpose()?;
-        value.map(|value| values.insert(name, &*value)).transpose()?;
-    }
-    let indices: Result<Vec<_>, _> = entries.iter()?.map(|it| it.map(|it| it.0.value())).collect();
-    for index in indices? {
-        let entry =
-            entries.get(index)?.map(|it| framed(&index.to_be_bytes(), it.value())).transpose()?;
-        entry.map(|entry| entries.insert(index, &*entry)).transpose()?;
-    }
-    values.insert(VERSION, &*postcard::to_stdvec(&FORMAT_VERSION)?)?;
-    drop((values, entries));
-    Ok(transaction.commit()?)
+    Ok(postcard::from_bytes(data.ok_or(LogError::Checksum)?)?)
 }

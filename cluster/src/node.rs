@@ -141,7 +141,7 @@ impl Replica for NodeChain {
             let Some(arrival) = self.decode(block.clone()).await? else {
                 return Ok(Outcome::Void);
             };
-            let applied = self.sequencer.run(|builder| builder.apply_arrival(arrival)).await?;
+            let applied = self.sequencer.run(|builder| builder.apply(arrival)).await?;
             if let Err(error) = &applied
                 && is_out_of_files(error)
             {

@@ -54,31 +54,6 @@ pub enum KeysError {
     Make(#[from] rcgen::Error),
 }
 
-/// The cause of a [`KeysError`], without the types of other crates (`docs/design/compatibility.md#a-new-revm-or-ldk`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum KeysErrorKind {
-    /// The file cannot be read.
-    Io,
-    /// The file has no keys of a machine, or damaged ones.
-    Invalid,
-    /// New keys cannot be made, for example from a damaged authority.
-    Make,
-}
-
-impl KeysError {
-    /// The cause. Match on it, and not on the variants, whose fields fix the versions of other crates.
-    pub const fn kind(&self) -> KeysErrorKind {
-        match self {
-            Self::File { source: pem::Error::Io(_), .. } => KeysErrorKind::Io,
-            Self::File { .. } | Self::Missing { .. } | Self::Invalid { .. } => {
-                KeysErrorKind::Invalid
-            }
-            Self::Make(_) => KeysErrorKind::Make,
-        }
-    }
-}
-
 /// The keys of one machine.
 #[derive(Clone)]
 pub struct Keys {
@@ -192,7 +167,7 @@ mod tests {
     use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
     use tokio::net::{TcpListener, TcpStream};
 
-    use super::{Keys, KeysErrorKind, configure, make_authority, make_keys};
+    use super::{Keys, KeysError, configure, make_authority, make_keys};
 
     fn keys(authority: &str) -> Keys {
         let folder = tempfile::tempdir().unwrap();
@@ -217,10 +192,10 @@ mod tests {
     fn errors_tell_a_missing_file_from_a_wrong_one() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("keys.pem");
-        assert_eq!(Keys::read(&path).unwrap_err().kind(), KeysErrorKind::Io);
+        assert!(matches!(Keys::read(&path), Err(KeysError::File { .. })));
         fs::write(&path, make_authority().unwrap()).unwrap();
-        assert_eq!(Keys::read(&path).unwrap_err().kind(), KeysErrorKind::Invalid);
-        assert_eq!(make_keys("no key").unwrap_err().kind(), KeysErrorKind::Make);
+        assert!(matches!(Keys::read(&path), Err(KeysError::Missing { .. })));
+        assert!(matches!(make_keys("no key"), Err(KeysError::Make(_))));
     }
 
     #[tokio::test]

@@ -17,34 +17,18 @@ pub enum LogError {
         "an earlier write to the cluster's log has failed: check the disk, and start the node again"
     )]
     Failed,
-    /// A value is damaged.
+    /// The write-ahead file cannot be read or written.
+    #[error("the cluster's log: {0}")]
+    Wal(#[source] std::io::Error),
+    /// The write-ahead file lacks an entry that the machine has confirmed.
+    #[error("a confirmed entry is missing")]
+    LostEntry,
+    /// A value does not match its checksum or its key.
+    #[error("the cluster's log is damaged: a checksum is wrong. {ADVICE}")]
+    Checksum,
+    /// A value cannot be decoded.
     #[error("the cluster's log is damaged: {0}. {ADVICE}")]
-    Damaged(#[from] postcard::Error),
-}
-
-/// The cause of a [`LogError`], without the types of other crates (`docs/design/compatibility.md#a-new-revm-or-ldk`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum LogErrorKind {
-    /// Another process has opened the log.
-    InUse,
-    /// The stored data is damaged.
-    Damaged,
-    /// A read or a write has failed, now or earlier, without a sign of damage.
-    Io,
-}
-
-impl LogError {
-    /// The cause. Match on it, and not on the variants, whose fields fix the versions of other crates.
-    pub const fn kind(&self) -> LogErrorKind {
-        match self {
-            Self::Open(redb::DatabaseError::DatabaseAlreadyOpen) => LogErrorKind::InUse,
-            Self::Damaged(_)
-            | Self::Open(redb::DatabaseError::Storage(redb::StorageError::Corrupted(_)))
-            | Self::Database(redb::Error::Corrupted(_)) => LogErrorKind::Damaged,
-            Self::Open(_) | Self::Database(_) | Self::Failed => LogErrorKind::Io,
-        }
-    }
+    Undecodable(#[from] postcard::Error),
 }
 
 /// Implements the conversion that `?` needs for each error of `redb`.

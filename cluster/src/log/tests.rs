@@ -36,9 +36,11 @@ fn a_log_that_is_open_elsewhere_has_its_own_kind_of_error() {
     let folder = tempfile::tempdir().unwrap();
     let open = || Log::open(&folder.path().join("log"), 0);
     let _first = open().unwrap();
-    assert_eq!(
-        open().unwrap_err().downcast_ref().map(LogError::kind),
-        Some(super::LogErrorKind::InUse)
+    let error = open().unwrap_err();
+    let cause = error.downcast_ref();
+    assert!(
+        matches!(cause, Some(LogError::Open(redb::DatabaseError::DatabaseAlreadyOpen))),
+        "{error}"
     );
 }
 
@@ -90,7 +92,7 @@ fn a_flipped_bit_in_the_last_entry_is_noticed_by_a_read_and_after_a_crash() {
     let at = bytes.windows(64).position(|it| it == [0xa2; 64]).unwrap();
     bytes[at] ^= 1;
     [&path, &killed].iter().for_each(|file| std::fs::write(file, &bytes).unwrap());
-    assert!(matches!(log.read(2.., usize::MAX), Err(LogError::Damaged(_))));
+    assert!(matches!(log.read(2.., usize::MAX), Err(LogError::Checksum)));
     let error = Log::open(&killed, 0).unwrap_err().to_string();
     assert!(error.contains("killed is damaged"), "{error}");
 }

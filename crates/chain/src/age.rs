@@ -128,9 +128,7 @@ impl ChainSpec {
         )?;
         let timed = timed.into_iter().map(|(it, start)| (it, ForkCondition::Timestamp(start)));
         let forks = all.filter(|(it, _)| *it < Shanghai).chain(timed);
-        Ok(Self::new(own, id, forks)
-            .with_deposit_contract(self.deposit_contract())
-            .with_amsterdam())
+        Ok(Self::new(own, id, forks).with_deposit_contract(self.deposit_contract()))
     }
 
     fn is_built_in(&self) -> bool {

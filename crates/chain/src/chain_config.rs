@@ -6,7 +6,7 @@ use alloy_consensus::Header;
 use alloy_hardforks::{EthereumHardfork, EthereumHardforks, ForkCondition};
 use alloy_primitives::U256;
 
-use crate::{BlobSchedule, ChainSpec, UnknownNetwork, network};
+use crate::{AmsterdamRules, BlobSchedule, ChainSpec, UnknownNetwork, network};
 
 /// The activation block of a merge whose total difficulty has not been reached.
 pub(crate) const NOT_REACHED: u64 = u64::MAX;
@@ -37,7 +37,7 @@ impl ChainConfig {
     ///
     /// `Amsterdam` has only block access lists, as in the fixtures of May 2026: see
     /// [`with_amsterdam`](Self::with_amsterdam). `AllOfAmsterdam`, a name of our own, has
-    /// [all of the fork](ChainSpec::with_all_of_amsterdam).
+    /// [the fork with optional slot numbers](AmsterdamRules::OptionalSlots).
     ///
     /// # Errors
     /// [`UnknownNetwork`] if `name` is neither a known fork nor a transition between two.
@@ -51,13 +51,17 @@ impl ChainConfig {
         let none = BlobSchedule::new();
         let schedule = blob_schedule.unwrap_or(&none);
         let spec = ChainSpec::with_blob_schedule(name.to_owned(), 1, forks, schedule);
-        Ok(if amsterdam.is_some() { spec.with_all_of_amsterdam() } else { spec }.into())
+        let rules = match amsterdam {
+            Some(_) => AmsterdamRules::OptionalSlots,
+            None => AmsterdamRules::AccessListsOnly,
+        };
+        Ok(spec.with_amsterdam(rules).into())
     }
 
-    /// This chain with [all of Amsterdam](ChainSpec::with_amsterdam).
+    /// This chain with these `rules` of Amsterdam.
     #[must_use]
-    pub fn with_amsterdam(self) -> Self {
-        Arc::unwrap_or_clone(self.at_genesis).with_amsterdam().into()
+    pub fn with_amsterdam(self, rules: AmsterdamRules) -> Self {
+        Arc::unwrap_or_clone(self.at_genesis).with_amsterdam(rules).into()
     }
 
     /// The chain id (EIP-155).

@@ -16,10 +16,10 @@
 mod config;
 mod error;
 mod foreign;
-mod form;
 mod json;
 mod mainnet;
 mod op_stack;
+mod stored;
 mod warning;
 
 use std::{collections::BTreeMap, convert::Infallible};
@@ -33,7 +33,7 @@ use alloy_primitives::{Address, B64, B256, Bytes, U256, b256, keccak256};
 use warpline_primitives::{Account, AccountDiff, MemoryState, StateDiff};
 
 pub use error::{FieldPath, FieldProblem, GenesisError};
-pub use form::GenesisForm;
+pub use stored::KeptRules;
 pub use warning::GenesisWarning;
 
 use crate::{ChainConfig, ChainSpec, EthereumHardfork, EthereumHardforks, RequestContract};
@@ -72,7 +72,6 @@ pub struct Genesis {
     /// The header without the state root.
     header: Header,
     alloc: BTreeMap<Address, GenesisAccount>,
-    unknown_fields: Vec<FieldPath>,
     warnings: Vec<GenesisWarning>,
 }
 
@@ -115,15 +114,21 @@ impl Genesis {
     /// If the file is not valid JSON, a field has an invalid value, or the forks are invalid or not
     /// supported.
     pub fn from_json(json: &[u8]) -> Result<Self, GenesisError> {
-        Self::read(json, GenesisForm::File)
+        let file = Object::document(json)?;
+        file.object("config")?.as_ref().map(foreign::reject).transpose()?;
+        Self::read(&file)
     }
 
-    /// As [`from_json`](Self::from_json), for a file in the given form.
+    /// Reads the genesis file of a database. The rules of other kinds of chains are no error there, because the
+    /// database's blocks were made without them.
     ///
     /// # Errors
     /// As [`from_json`](Self::from_json).
-    pub fn read(json: &[u8], form: GenesisForm) -> Result<Self, GenesisError> {
-        let file = Object::document(json)?;
+    pub fn from_stored(json: &[u8]) -> Result<Self, GenesisError> {
+        Self::read(&Object::document(json)?)
+    }
+
+    fn read(file: &Object<'_>) -> Result<Self, GenesisError> {
         let Some(config) = file.object("config")? else {
             return Err(file.fail("config", FieldProblem::Missing));
         };
@@ -131,7 +136,7 @@ impl Genesis {
             .number("difficulty")?
             .unwrap_or_else(|| if config.has("ethash") { DEFAULT_DIFFICULTY } else { U256::ZERO });
         let timestamp = file.u64("timestamp")?.unwrap_or_default();
-        let chain = config::chain(&config, form, (difficulty, timestamp))?;
+        let chain = config::chain(&config, (difficulty, timestamp))?;
         if file.number("number")?.is_some_and(|number| !number.is_zero()) {
             return Err(file.fail("number", FieldProblem::NotZero));
         }
@@ -159,7 +164,7 @@ impl Genesis {
             ..Header::default()
         };
         let header = with_fields_of_fork(header, &chain);
-        let mut warnings = warning::of_file(&file, &config, &chain);
+        let mut warnings = warning::of_file(file, &config, &chain);
         let mut account_fields = warning::AccountFields::default();
         let mut alloc = BTreeMap::new();
         if let Some(accounts) = file.object("alloc")? {
@@ -170,45 +175,28 @@ impl Genesis {
                 }
             }
         }
-        let unknown_fields = warnings.iter().filter_map(|warning| match warning {
-            GenesisWarning::Unknown(path) => Some(path.clone()),
-            _ => None,
-        });
-        let unknown_fields = unknown_fields.collect();
-        Ok(Self { chain: chain.into(), header, alloc, unknown_fields, warnings })
+        Ok(Self { chain: chain.into(), header, alloc, warnings })
     }
 
-    /// Whether the genesis state has [system contracts of its own](crate::has_own_system_contracts), and their calls
-    /// follow the specification. A database must then store that.
-    #[doc(hidden)]
-    pub fn denies_legacy_calls(&self) -> bool {
-        let code =
-            |address| Ok::<_, Infallible>(self.alloc.get(&address).map(|it| it.code.clone()));
-        let Ok(has_own) = crate::has_own_system_contracts(code);
-        has_own && !self.chain.rules_at_genesis().has_legacy_system_calls()
+    /// Whether the genesis state has [system contracts of its own](crate::has_own_system_contracts).
+    pub fn has_own_system_contracts(&self) -> bool {
+        let code_at = |address| {
+            Ok::<_, Infallible>(self.alloc.get(&address).map(|account| account.code.clone()))
+        };
+        let Ok(has_own) = crate::has_own_system_contracts(code_at);
+        has_own
     }
 
     /// Ethereum mainnet.
     pub fn mainnet() -> Self {
         let chain = ChainSpec::mainnet();
         let header = with_fields_of_fork(mainnet::header(), &chain);
-        Self {
-            chain: chain.into(),
-            header,
-            alloc: mainnet::alloc(),
-            unknown_fields: Vec::new(),
-            warnings: Vec::new(),
-        }
+        Self { chain: chain.into(), header, alloc: mainnet::alloc(), warnings: Vec::new() }
     }
 
     /// The fields that have no effect, or another one than in another client. Show them to the user.
     pub fn warnings(&self) -> &[GenesisWarning] {
         &self.warnings
-    }
-
-    /// The fields whose meaning this program does not know. They have no effect.
-    pub fn unknown_fields(&self) -> &[FieldPath] {
-        &self.unknown_fields
     }
 
     /// The first system contract that block 1 needs, and that has no code in the genesis state.

@@ -60,20 +60,19 @@ impl ChainSpec {
     /// Ethereum mainnet.
     pub fn mainnet() -> Self {
         let forks = with_amsterdam_at(MAINNET_AMSTERDAM, EthereumHardfork::mainnet());
-        Self::new("mainnet", 1, forks).with_amsterdam()
+        Self::new("mainnet", 1, forks)
     }
 
     /// The testnet Sepolia.
     pub fn sepolia() -> Self {
         Self::new("sepolia", 11_155_111, EthereumHardfork::sepolia())
             .with_deposit_contract(address!("7f02C3E3c98b133055B8B348B2Ac625669Ed295D"))
-            .with_amsterdam()
     }
 
     /// The testnet Hoodi.
     pub fn hoodi() -> Self {
         let forks = with_amsterdam_at(HOODI_AMSTERDAM, EthereumHardfork::hoodi());
-        Self::new("hoodi", 560_048, forks).with_amsterdam()
+        Self::new("hoodi", 560_048, forks)
     }
 
     /// The rules of the public chain with this id. It may be an [OP Stack rollup](Self::op_stack).

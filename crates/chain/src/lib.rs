@@ -85,7 +85,7 @@ pub use forced::Forced;
 pub use fork_choice::Tip;
 pub use fork_config::{ForkConfig, ForkConfigs};
 pub use genesis::{
-    FieldPath, FieldProblem, Genesis, GenesisAccount, GenesisError, GenesisForm, GenesisWarning,
+    FieldPath, FieldProblem, Genesis, GenesisAccount, GenesisError, GenesisWarning, KeptRules,
 };
 pub use header::{HeaderError, HeaderField};
 pub use known::NotBuiltIn;
@@ -94,7 +94,7 @@ pub use ommers::OmmerError;
 pub use op_stack::{OpFork, OpSchedule};
 pub use operators::OperatorChange;
 pub use peg::{ContractUpgrade, PEG_ADDRESS, PegError, PegRules, PeggedChain};
-pub use spec::ChainSpec;
+pub use spec::{AmsterdamRules, ChainSpec};
 #[doc(hidden)]
 pub use system_contracts::has_own_system_contracts;
 pub use system_contracts::{REQUEST_CONTRACTS, RequestContract};

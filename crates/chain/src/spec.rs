@@ -9,11 +9,19 @@ use alloy_primitives::Address;
 
 use crate::{BlobParams, BlobSchedule, DevRules, OpSchedule, blob::BlobTimeline, fee, network};
 
+/// The rules that a chain takes from the fork Amsterdam.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AmsterdamRules {
+    /// The whole fork, as on public chains (EIP-7773).
+    Whole,
+    /// The whole fork, but a header may lack the slot number (EIP-7843). Such a block does not need the contracts of
+    /// EIP-8282.
+    OptionalSlots,
+    /// Only block access lists (EIP-7928), on top of Osaka. The fork never counts as active in [`EthereumHardforks`].
+    AccessListsOnly,
+}
+
 /// The rules of a chain: its id, the activation of its forks, and its blob parameters.
-///
-/// The built-in chains and genesis files have all of Amsterdam. The constructors that take forks give only its block
-/// access lists (EIP-7928) on top of Osaka, unless you call [`with_amsterdam`](Self::with_amsterdam). The fork itself
-/// then never counts as active in [`EthereumHardforks`].
 ///
 /// Constantinople and Petersburg are separate forks, although mainnet activated both at once.
 #[derive(Clone, Debug)]
@@ -23,10 +31,7 @@ pub struct ChainSpec {
     hardforks: EthereumChainHardforks,
     blobs: BlobTimeline,
     access_lists: ForkCondition,
-    /// Whether all rules of Amsterdam apply, not only block access lists.
-    all_of_amsterdam: bool,
-    /// Whether headers must have a slot number since Amsterdam (EIP-7843).
-    needs_slot_numbers: bool,
+    amsterdam: AmsterdamRules,
     /// The first fork after those that this program implements.
     unknown_fork: Option<(EthereumHardfork, ForkCondition)>,
     deposit_contract: Address,
@@ -43,7 +48,8 @@ pub struct ChainSpec {
 
 impl EthereumHardforks for ChainSpec {
     fn ethereum_fork_activation(&self, fork: EthereumHardfork) -> ForkCondition {
-        if fork == EthereumHardfork::Amsterdam && self.all_of_amsterdam {
+        if fork == EthereumHardfork::Amsterdam && self.amsterdam != AmsterdamRules::AccessListsOnly
+        {
             return self.access_lists;
         }
         self.hardforks.ethereum_fork_activation(fork)
@@ -53,8 +59,7 @@ impl EthereumHardforks for ChainSpec {
 impl ChainSpec {
     /// A chain with the given forks, and with the blob parameters and deposit contract of mainnet.
     ///
-    /// Forks that are not listed never activate. Amsterdam activates only block access lists, unless
-    /// you call [`with_amsterdam`](Self::with_amsterdam). Headers of a later fork are invalid.
+    /// Forks that are not listed never activate. Headers of a fork after Amsterdam are invalid.
     pub fn new(
         name: impl Into<Cow<'static, str>>,
         chain_id: u64,
@@ -87,8 +92,7 @@ impl ChainSpec {
             hardforks: EthereumChainHardforks::new(forks),
             blobs,
             access_lists,
-            all_of_amsterdam: false,
-            needs_slot_numbers: false,
+            amsterdam: AmsterdamRules::Whole,
             unknown_fork,
             deposit_contract: MAINNET_DEPOSIT_CONTRACT_ADDRESS,
             refused_dao: None,
@@ -101,18 +105,10 @@ impl ChainSpec {
         }
     }
 
-    /// Gives Amsterdam the rules that it has on public chains (EIP-7773).
+    /// Chooses the rules of Amsterdam. By default, a chain has the whole fork.
     #[must_use]
-    pub const fn with_amsterdam(mut self) -> Self {
-        self.needs_slot_numbers = true;
-        self.with_all_of_amsterdam()
-    }
-
-    /// As [`with_amsterdam`](Self::with_amsterdam), but a header may lack the slot number. Such a block does not need
-    /// the contracts of EIP-8282.
-    #[must_use]
-    pub const fn with_all_of_amsterdam(mut self) -> Self {
-        self.all_of_amsterdam = true;
+    pub const fn with_amsterdam(mut self, rules: AmsterdamRules) -> Self {
+        self.amsterdam = rules;
         self
     }
 
@@ -182,8 +178,7 @@ impl ChainSpec {
                 name: _,
                 hardforks: _,
                 access_lists: _,
-                all_of_amsterdam: _,
-                needs_slot_numbers: _,
+                amsterdam: _,
                 unknown_fork: _,
                 allows_equal_timestamps: _,
                 // Its meaning depends on the state, so the caller compares it.
@@ -319,9 +314,14 @@ impl ChainSpec {
         self.access_lists.active_at_timestamp(timestamp)
     }
 
+    /// Whether Amsterdam is active at `timestamp`, with block access lists as its only rule.
+    pub fn has_only_access_lists_at(&self, timestamp: u64) -> bool {
+        self.amsterdam == AmsterdamRules::AccessListsOnly && self.block_access_lists_at(timestamp)
+    }
+
     /// Whether a header at `timestamp` must have a slot number (EIP-7843).
     pub fn slot_numbers_at(&self, timestamp: u64) -> bool {
-        self.needs_slot_numbers && self.block_access_lists_at(timestamp)
+        self.amsterdam == AmsterdamRules::Whole && self.block_access_lists_at(timestamp)
     }
 
     /// The slot number of a child of `parent` at `timestamp`, if no beacon chain chooses it: the next slot, or the block

@@ -46,30 +46,11 @@ pub enum RequestError {
     NoState(String),
 }
 
-/// Asks the node that runs in `directory` for a snapshot, and blocks until it starts. The snapshot has
-/// all blocks that clients saw before the call. Pass it to
-/// [`Database::receive_snapshot`](warpline_storage::Database::receive_snapshot).
-///
-/// # Errors
-/// Fails if no node answers within 30 seconds, if its disk fails, or on a system without Unix sockets.
-///
-/// # Panics
-/// Panics in an asynchronous task.
-pub fn request(directory: &Path) -> Result<Box<dyn io::Read>, RequestError> {
-    #[cfg(unix)]
-    return Ok(Box::new(unix::request(directory)?));
-    #[cfg(not(unix))]
-    {
-        let _ = directory;
-        Err(RequestError::Socket(io::ErrorKind::Unsupported.into()))
-    }
-}
-
 /// Asks the node that runs in `directory` for the [snapshot file](crate::snapshot) of block `number`, by default
 /// its head. Pass it to [`snapshot::copy`](crate::snapshot::copy).
 ///
 /// # Errors
-/// As [`request`]. Also fails if the node lacks the state of the block.
+/// As [`request_files`]. Also fails if the node lacks the state of the block.
 ///
 /// # Panics
 /// Panics in an asynchronous task.
@@ -90,7 +71,13 @@ pub fn request_state(
 /// dropped.
 type PinnedFiles = (Vec<warpline_storage::CheckpointFile>, Box<dyn Send>);
 
-/// As [`request`], for a list of files to copy.
+/// Asks the node that runs in `directory` for the files to copy. They have all blocks that clients saw before the call.
+///
+/// # Errors
+/// Fails if no node answers within 30 seconds, if its disk fails, or on a system without Unix sockets.
+///
+/// # Panics
+/// Panics in an asynchronous task.
 #[doc(hidden)]
 pub fn request_files(directory: &Path) -> Result<PinnedFiles, RequestError> {
     #[cfg(unix)]

@@ -1,7 +1,4 @@
 //! The configuration of the JSON-RPC servers. Options have the names of Reth's flags.
-//!
-//! In a configuration file, the flag `--http.port` is the key `port` in the table `http`, and
-//! `--rpc.max-batch` is `max-batch` in `rpc`.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -9,11 +6,8 @@ use std::{
     time::Duration,
 };
 
-use serde::{Deserialize, Serialize};
-
 /// A group of methods, named by the prefix of their names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Namespace {
     /// Blocks, transactions, state, calls, logs and subscriptions.
     Eth,
@@ -98,8 +92,7 @@ impl Namespace {
 }
 
 /// The configuration of the JSON-RPC servers.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RpcConfig {
     /// The HTTP server.
     pub http: HttpConfig,
@@ -112,8 +105,7 @@ pub struct RpcConfig {
 }
 
 /// The HTTP server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpConfig {
     /// Whether to start the server.
     pub enabled: bool,
@@ -136,8 +128,7 @@ pub struct HttpConfig {
 }
 
 /// The WebSocket server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WsConfig {
     /// Whether to start the server.
     pub enabled: bool,
@@ -155,8 +146,7 @@ pub struct WsConfig {
 }
 
 /// The server for a consensus client, which decides on the chain. It offers the Engine API.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthRpcConfig {
     /// Whether to start the server.
     pub enabled: bool,
@@ -170,8 +160,7 @@ pub struct AuthRpcConfig {
 }
 
 /// The limits of the servers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RpcLimits {
     /// Maximum size of a request in MB.
     pub max_request_size: u32,
@@ -185,6 +174,8 @@ pub struct RpcLimits {
     pub max_logs_per_response: usize,
     /// Maximum number of blocks in a log query; 0 for no limit.
     pub max_blocks_per_filter: u64,
+    /// Maximum number of addresses in a log filter, and of topics at one position; 0 for no limit.
+    pub log_query_limit: usize,
     /// Maximum number of filters.
     pub max_filters: usize,
     /// Maximum number of calls in a batch.
@@ -278,6 +269,7 @@ impl Default for RpcLimits {
             max_subscriptions_per_connection: 1024,
             max_logs_per_response: 20_000,
             max_blocks_per_filter: 0,
+            log_query_limit: 1000,
             max_filters: 10_000,
             max_batch: 1_000,
             gascap: 50_000_000,
@@ -342,36 +334,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_file_means_the_defaults() {
-        let config: RpcConfig = toml::from_str("").unwrap();
-        assert_eq!(config, RpcConfig::default());
+    fn the_defaults_serve_only_this_machine() {
+        let config = RpcConfig::default();
         assert!(config.http.addr.is_loopback() && config.ws.addr.is_loopback());
         assert!(config.http.corsdomain.is_empty());
-    }
-
-    #[test]
-    fn keys_have_the_names_of_flags() {
-        let file = "
-            [http]
-            enabled = true
-            port = 1
-            api = ['eth', 'debug']
-            [rpc]
-            max-request-size = 1
-            max-logs-per-response = 2
-        ";
-        let config: RpcConfig = toml::from_str(file).unwrap();
-        assert_eq!(config.http.socket(), "127.0.0.1:1".parse().unwrap());
-        assert_eq!(config.http.api, [Namespace::Eth, Namespace::Debug]);
-        assert_eq!(config.rpc.request_bytes(), 1 << 20);
-        assert_eq!(config.rpc.max_logs_per_response, 2);
-        let file = toml::to_string(&config).unwrap();
-        assert_eq!(toml::from_str::<RpcConfig>(&file).unwrap(), config);
-    }
-
-    #[test]
-    fn an_unknown_key_is_refused() {
-        assert!(toml::from_str::<RpcConfig>("[http]\nprot = 1").is_err());
     }
 
     #[test]

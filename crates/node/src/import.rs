@@ -23,7 +23,7 @@ use warpline_chain::ChainSpec;
 use warpline_replay::{
     BlockDecodeError, ChainFile, ChainFileError, RawBlock, Rejection, decode_block_in_parallel,
 };
-use warpline_storage::{StorageError, StorageErrorKind};
+use warpline_storage::StorageError;
 
 use crate::{Chain, ImportError, Imported, IncomingBlock};
 
@@ -111,6 +111,8 @@ enum Content {
 
 /// Imports the blocks of `file` in order, and waits until they are on the disk.
 ///
+/// It also waits for the disk after each `durable_every` new blocks, so a crash loses at most that many.
+///
 /// `progress` is called after each block, and regularly while no block arrives. If it returns
 /// false, the import ends. The file may be a pipe: an import that ends early does not wait for its
 /// next block.
@@ -120,19 +122,6 @@ enum Content {
 /// [`ImportFileError::File`] if the file cannot be read. In both cases, all earlier blocks are
 /// imported and on the disk. After [`ImportFileError::Storage`], some of them may be missing.
 pub fn import_file(
-    chain: &mut Chain,
-    file: ChainFile,
-    progress: impl FnMut(&ImportProgress) -> bool,
-) -> Result<ImportProgress, ImportFileError> {
-    import_file_durably(chain, file, NonZeroU64::MAX, progress)
-}
-
-/// As [`import_file`], but also waits for the disk after each `durable_every` new blocks. A crash
-/// loses at most that many blocks.
-///
-/// # Errors
-/// As [`import_file`].
-pub fn import_file_durably(
     chain: &mut Chain,
     file: ChainFile,
     durable_every: NonZeroU64,
@@ -282,7 +271,7 @@ fn skip_expired(
     match (earlier, stored) {
         (None, Ok(())) => Ok(None),
         (None, Err(error)) => {
-            let has_expired = matches!(error.kind(), StorageErrorKind::Expired(_));
+            let has_expired = matches!(error, StorageError::Expired(_));
             let refusal = ImportFileError::Block {
                 number: *number,
                 offset: raw.offset,

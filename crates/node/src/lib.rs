@@ -54,8 +54,8 @@
 //!
 //! Write a function of a `Call` and its arguments in `rpc/methods`, or in `dev/methods` for
 //! development nodes only. List it in the file's `register` function: as `light` for a few reads,
-//! `heavy` for many reads or an execution, or `asynchronous` if it waits. Its prefix must be an
-//! existing [`config::Namespace`], because that enum is frozen. Our own methods start with
+//! `heavy` for many reads or an execution, or `asynchronous` if it waits. Its prefix must be a
+//! [`config::Namespace`]. Our own methods start with
 //! `warpline_`. `rpc/methods.rs` and `dev/methods.rs` list the files, and the latter has the
 //! `ALIASES`, such as `hardhat_…`.
 //!
@@ -92,12 +92,12 @@ pub use chain::{
 };
 pub use dev::{accounts::DevAccounts, dump::StateDump, fork, journal, options::DevOptions};
 pub use health::{Concern, Condition, Health};
-pub use import::{ImportFileError, ImportProgress, header_of, import_file, import_file_durably};
+pub use import::{ImportFileError, ImportProgress, header_of, import_file};
 pub use rollup::deposit_from_json;
 pub use rpc::methods::DumpError;
 pub use sequencer::{
     Accepted, AddError, Builder, ChooseError, Chosen, Clock, ForkChoice, Mining, NextBlock,
-    Outcome, Sequencer, SequencerThread, Stopped, Verdict,
+    Outcome, Sequencer, SequencerThread, StartError, Stopped, Verdict,
 };
 pub use service::start::SequencerConfig;
 pub use warpline_pool as pool;

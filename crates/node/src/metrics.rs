@@ -139,32 +139,24 @@ pub struct MetricsServer {
     address: SocketAddr,
 }
 
+/// A node is ready while `database` can be read and `health` is ready.
+pub fn readiness(database: Database, health: Health) -> Ready {
+    Arc::new(move || match health.condition() {
+        Condition::Ready => {
+            Ok(database.view().map_err(|error| error.to_string())?.head().header.number)
+        }
+        Condition::NotReady(reason) | Condition::Retired(reason) | Condition::Unfit(reason) => {
+            Err(reason)
+        }
+    })
+}
+
 impl MetricsServer {
-    /// Starts the server. `/ready` succeeds while `database` can be read and `health` is ready.
-    /// Must be called within a tokio runtime.
+    /// Starts the server. `ready` answers `/ready`. Must be called within a tokio runtime.
     ///
     /// # Errors
     /// Fails if the address cannot be used.
     pub async fn start(
-        address: SocketAddr,
-        recorder: PrometheusHandle,
-        database: Database,
-        health: Health,
-    ) -> io::Result<Self> {
-        let ready = move || match health.condition() {
-            Condition::Ready => {
-                Ok(database.view().map_err(|error| error.to_string())?.head().header.number)
-            }
-            Condition::NotReady(reason) | Condition::Retired(reason) | Condition::Unfit(reason) => {
-                Err(reason)
-            }
-        };
-        Self::start_with(address, recorder, Arc::new(ready)).await
-    }
-
-    /// As [`start`](Self::start), for a process without a database.
-    #[doc(hidden)]
-    pub async fn start_with(
         address: SocketAddr,
         recorder: PrometheusHandle,
         ready: Ready,
@@ -218,7 +210,7 @@ async fn accept(listener: TcpListener, routes: Routes, stopped: StopHandle) {
 }
 
 /// Returns the number of the newest block, or why the process is not ready.
-type Ready = Arc<dyn Fn() -> Result<u64, String> + Send + Sync>;
+pub type Ready = Arc<dyn Fn() -> Result<u64, String> + Send + Sync>;
 
 /// The HTTP routes of the server.
 #[derive(Clone)]
@@ -267,8 +259,7 @@ mod tests {
     async fn the_port_is_closed_before_the_server_has_stopped() {
         let recorder = PrometheusBuilder::new().build_recorder().handle();
         let address = ([127, 0, 0, 1], 0).into();
-        let server =
-            MetricsServer::start_with(address, recorder, Arc::new(|| Ok(0))).await.unwrap();
+        let server = MetricsServer::start(address, recorder, Arc::new(|| Ok(0))).await.unwrap();
         assert!(!listens_after_stop(server.stop, server.address).await);
     }
 }

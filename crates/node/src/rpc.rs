@@ -40,8 +40,8 @@ pub struct RpcServer {
 }
 
 impl RpcServer {
-    /// As [`start`](Self::start), with the settings and hooks that `dev` supplies.
-    pub(crate) async fn start_with(
+    /// Opens the ports for [`start`](Self::start), which gets the settings and hooks from `dev`.
+    pub(crate) async fn listen(
         config: &RpcConfig,
         context: RpcContext,
         settings: Settings,

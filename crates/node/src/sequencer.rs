@@ -177,18 +177,32 @@ pub enum AddError {
 #[error("the node makes no more blocks")]
 pub struct Stopped;
 
+/// Why a sequencer cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The source of credits does not fit the chain's peg.
+    #[error(transparent)]
+    Peg(Refusal),
+    /// The state dump cannot be loaded.
+    #[error("cannot load the state: {0}")]
+    Load(#[source] Box<crate::ImportError>),
+    /// A thread cannot be started.
+    #[error("cannot start a thread: {0}")]
+    Thread(#[from] io::Error),
+}
+
 impl Sequencer {
     /// Starts the thread that owns `chain`. `prepare` runs before the first task.
     pub(crate) fn spawn(
         mut chain: Chain,
         config: Settings,
-        prepare: impl FnOnce(&mut Builder) -> io::Result<()>,
-    ) -> io::Result<(Self, SequencerThread)> {
+        prepare: impl FnOnce(&mut Builder) -> Result<(), StartError>,
+    ) -> Result<(Self, SequencerThread), StartError> {
         match config.credits.clone().map(|source| chain.bind_peg(source)) {
             // `NoPeg` is no error: a chain that is not a Bitcoin sidechain can still have a source of credits, which
             // are withdrawals that mint coins.
             None | Some(Ok(()) | Err(Refusal::NoPeg)) => {}
-            Some(Err(refusal)) => return Err(io::Error::other(refusal)),
+            Some(Err(refusal)) => return Err(StartError::Peg(refusal)),
         }
         let (messages, received) = channel();
         let decoder = Decoder::new(chain.engine().threads()).map_err(io::Error::other)?;

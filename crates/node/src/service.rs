@@ -12,6 +12,7 @@ use std::{
     future::{Future, pending},
     io,
     net::SocketAddr,
+    num::NonZeroU64,
     path::{Path, PathBuf},
     pin::{Pin, pin},
     sync::Arc,
@@ -32,9 +33,8 @@ use warpline_storage::StorageError;
 use self::servers::Servers;
 use crate::{
     Chain, ChainReader, Concern, Finality, Health, ImportError, ImportFileError, ImportProgress,
-    Mining, Sequencer, SequencerConfig, Stopped,
+    Mining, Sequencer, SequencerConfig, StartError, Stopped,
     abi::Abis,
-    chain::open::has_only_access_lists,
     config::RpcConfig,
     dev::{
         dump::StateFile,
@@ -78,6 +78,9 @@ pub struct ServiceConfig {
     /// The node whose blocks this one imports. With the Engine API, it imports only those that the consensus client
     /// needs and does not send, and relays its transactions to that node.
     pub follow: Option<Connection>,
+    /// Further nodes of the chain. A sequencer [catches up](crate::peg::catch_up) with them before it makes a block.
+    /// A follower turns to them when its upstream node fails.
+    pub peers: Vec<Connection>,
     /// Chain files to import while the servers run, in order. `-` is the standard input.
     pub imports: Vec<PathBuf>,
     /// Receives a description of each new block; `None` for no descriptions.
@@ -99,24 +102,6 @@ impl fmt::Debug for ServiceConfig {
             .field("metrics", &self.metrics)
             .field("imports", &self.imports)
             .field("client_version", &self.client_version)
-            .finish_non_exhaustive()
-    }
-}
-
-/// The settings that the frozen [`ServiceConfig`] has no fields for.
-#[doc(hidden)]
-#[derive(Default)]
-pub struct ServiceOptions {
-    /// As in [`run_with_peers`].
-    pub peers: Vec<Connection>,
-    /// The most addresses in a log filter, or topics at one position; `None` for the default, and 0 for no limit.
-    pub log_query_limit: Option<usize>,
-}
-
-impl fmt::Debug for ServiceOptions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServiceOptions")
-            .field("log_query_limit", &self.log_query_limit)
             .finish_non_exhaustive()
     }
 }
@@ -171,9 +156,15 @@ pub enum ServiceError {
         /// The error of the operating system.
         source: io::Error,
     },
-    /// The thread that makes blocks cannot be started.
-    #[error("cannot start a thread: {0}")]
-    Thread(#[source] io::Error),
+    /// The chain's peg does not let the node start.
+    #[error(transparent)]
+    Peg(#[from] Refusal),
+    /// The blocks of the consensus client's log cannot be restored.
+    #[error("cannot restore the latest blocks: {0}")]
+    Log(#[source] Box<ImportError>),
+    /// The sequencer cannot be started.
+    #[error(transparent)]
+    Sequencer(#[from] StartError),
     /// The threads that execute calls cannot be started.
     #[error(transparent)]
     Pool(#[from] PoolError),
@@ -197,40 +188,13 @@ pub enum ServiceError {
 /// Fails if a server cannot be started, if a file cannot be read, or if the database fails.
 /// Also fails if the node would add blocks to a chain with a peg that it cannot check.
 pub async fn run(
-    chain: Chain,
-    config: ServiceConfig,
-    started: impl FnOnce(Listening),
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), ServiceError> {
-    run_with_peers(chain, config, Vec::new(), started, shutdown).await
-}
-
-/// As [`run`]. A sequencer [catches up](crate::peg::catch_up) with `peers` before it makes a block.
-/// A follower turns to them when its upstream node fails.
-///
-/// # Errors
-/// As [`run`].
-pub async fn run_with_peers(
-    chain: Chain,
-    config: ServiceConfig,
-    peers: Vec<Connection>,
-    started: impl FnOnce(Listening),
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), ServiceError> {
-    run_with(chain, config, ServiceOptions { peers, ..Default::default() }, started, shutdown).await
-}
-
-/// As [`run`], with further options.
-#[doc(hidden)]
-pub async fn run_with(
     mut chain: Chain,
     config: ServiceConfig,
-    ServiceOptions { peers, log_query_limit }: ServiceOptions,
     started: impl FnOnce(Listening),
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServiceError> {
-    let awaits_peers = !peers.is_empty() && config.follow.is_none();
-    let connections: Vec<_> = config.follow.iter().cloned().chain(peers).collect();
+    let awaits_peers = !config.peers.is_empty() && config.follow.is_none();
+    let connections: Vec<_> = config.follow.iter().chain(&config.peers).cloned().collect();
     prepare(&mut chain, &config, awaits_peers)?;
     let checks_peg = chain.peg().is_some_and(|guard| guard.source().is_ok());
     let events = event::channel(EVENT_CAPACITY);
@@ -242,11 +206,10 @@ pub async fn run_with(
     sequencer_config.credits.clone_from(&config.credits);
     sequencer_config.pool.min_tip = config.min_tip;
     sequencer_config.awaits_agreement = config.agreement.is_some();
+    sequencer_config.awaits_peers = awaits_peers;
     let SequencerConfig { dump_to, dev, .. } = &mut sequencer_config;
     let state_file = StateFile::take(dump_to, dev.as_deref(), &chain, &engine)?;
-    let (sequencer, mut thread) =
-        Sequencer::start_after_peers(chain, sequencer_config, awaits_peers)
-            .map_err(ServiceError::Thread)?;
+    let (sequencer, mut thread) = Sequencer::start(chain, sequencer_config)?;
     let has_real_pool = config.sequencer.as_ref().is_some_and(|it| it.dev.is_none());
     if has_real_pool && let Some(directory) = reader.database().path().parent() {
         sequencer.restore_pool(directory)?;
@@ -275,7 +238,7 @@ pub async fn run_with(
         // confirmed the same result.
         reader.set_finality(Finality::Blocks { safe: Some(u64::MAX), finalized: None });
     }
-    let servers = Servers::start(context, &config, log_query_limit, health.clone()).await?;
+    let servers = Servers::start(context, &config, health.clone()).await?;
     started(servers.listening());
     let agreement = config.agreement.as_ref();
     let agreement = agreement.map(|run| run(sequencer.clone(), reader.clone(), health.clone()));
@@ -346,7 +309,7 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
         let failed = |source| ServiceError::Import { path: path.clone(), source };
         std::fs::metadata(path).map_err(failed)?;
     }
-    prepare_peg(chain, config, has_peers).map_err(|refusal| chain.peg_error(refusal))?;
+    prepare_peg(chain, config, has_peers)?;
     let path = chain.database().path().to_owned();
     info!(
         version = config.client_version,
@@ -356,7 +319,7 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
         hash = %chain.head().hash,
         "starting"
     );
-    if has_only_access_lists(chain.config().rules_at_genesis(), u64::MAX) {
+    if chain.config().rules_at_genesis().has_only_access_lists_at(u64::MAX) {
         warn!(
             "Amsterdam has only block access lists in this database: other nodes of this chain need \
              `blockAccessListsTime` in place of `amsterdamTime`"
@@ -376,18 +339,11 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
         chain.check_complete()?;
     }
     chain.reader().health().starts(!config.imports.is_empty(), follows, is_in_cluster);
-    let database = chain.database();
-    if config.sequencer.is_some() || follows || has_consensus {
-        database.upgrade()?;
-    }
     let is_in_quarantine = quarantine::enter(chain.reader(), config)?;
     if has_consensus {
         chain.log_choices().map_err(|error| match error {
-            ImportError::Storage(error) => error,
-            error => StorageError::Io {
-                path: database.path().to_owned(),
-                source: io::Error::other(error),
-            },
+            ImportError::Storage(error) => ServiceError::Storage(error),
+            error => ServiceError::Log(Box::new(error)),
         })?;
     }
     let is_old = is_in_quarantine || chain.check_complete().is_err();
@@ -508,7 +464,7 @@ fn import_path(
     let file =
         if is_stdin(path) { ChainFile::from_reader(io::stdin()) } else { ChainFile::open(path)? };
     let (mut last_message, mut last_imported) = (Instant::now(), 0);
-    import_file(chain, file, |progress| {
+    import_file(chain, file, NonZeroU64::MAX, |progress| {
         if last_message.elapsed() >= PROGRESS_INTERVAL && progress.imported > last_imported {
             (last_message, last_imported) = (Instant::now(), progress.imported);
             let ImportProgress { number, imported, transactions, known, .. } = *progress;

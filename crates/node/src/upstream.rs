@@ -72,7 +72,8 @@ impl LagMonitor {
         // connection also fails the requests for blocks.
         let answer = self.connection.send(&[request]).ok().and_then(|mut it| it.pop()?.ok());
         let mut lag = self.lag.lock();
-        lag.is_syncing = answer.is_some_and(|it| it.get().starts_with('{'));
+        // Only `false` says that the node has all blocks.
+        lag.is_syncing = answer.is_some_and(|answer| answer.get().trim() != "false");
         lag.polled_at = Some(Instant::now());
     }
 

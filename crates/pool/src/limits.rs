@@ -41,7 +41,8 @@ impl PoolLimits {
     pub const fn operator() -> Self {
         Self {
             transactions: 10_000,
-            per_sender: 64,
+            // Enough for a payroll.
+            per_sender: 1024,
             bytes: 64 << 20,
             blob_bytes: 64 << 20,
             min_tip: 0,

@@ -243,21 +243,6 @@ impl Pool {
         self.senders.contains_key(sender)
     }
 
-    /// The best transactions for the next block, until their gas limits add up to `gas`. Those of
-    /// each sender are in order of their nonces.
-    ///
-    /// Development tools often send the gas limit of a whole block. So with a [`Policy`], each transaction
-    /// counts as a plain payment.
-    pub fn candidates(&self, gas: u64) -> Vec<Arc<PooledTransaction>> {
-        self.best(gas, if self.policy.is_some() { PAYMENT_GAS } else { u64::MAX })
-    }
-
-    /// As [`candidates`](Self::candidates), but enough of them to use `gas`, whatever their gas limits say.
-    #[doc(hidden)]
-    pub fn candidates_to_use(&self, gas: u64) -> Vec<Arc<PooledTransaction>> {
-        self.best(gas, PAYMENT_GAS)
-    }
-
     /// The largest share of a limit that the transactions take, from 0 to 1.
     #[doc(hidden)]
     pub fn fullness(&self) -> f64 {
@@ -265,8 +250,10 @@ impl Pool {
         share(self.hashes.len(), self.limits.transactions).max(share(self.bytes, self.limits.bytes))
     }
 
-    /// Each transaction counts with its gas limit, or with `most`.
-    fn best(&self, gas: u64, most: u64) -> Vec<Arc<PooledTransaction>> {
+    /// The best transactions for the next block, with those of each sender in the order of their nonces.
+    ///
+    /// They are enough to use `gas`. A gas limit says little about the gas used, so each counts as a plain payment.
+    pub fn candidates(&self, gas: u64) -> Vec<Arc<PooledTransaction>> {
         // One entry a sender: the rank of its next transaction.
         let next = self.senders.iter().filter_map(|(address, sender)| {
             let next = sender.next()?;
@@ -280,7 +267,7 @@ impl Pool {
             let (_, address, nonce) = *top;
             let mut run = self.senders[&address].run_from(nonce);
             if let Some(entry) = run.next() {
-                left = left.saturating_sub(entry.transaction.bid().gas_limit.min(most));
+                left = left.saturating_sub(entry.transaction.bid().gas_limit.min(PAYMENT_GAS));
                 found.push(Arc::clone(&entry.transaction));
             }
             let next = run.next().and_then(|next| self.rank(next.transaction.bid(), next.arrival));

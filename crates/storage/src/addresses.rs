@@ -11,6 +11,7 @@
 //! reorg: a reader finds that the chain has a different hash at that height, and shortens the run.
 
 mod checked;
+mod migrate;
 
 use std::{
     fs, io, iter,
@@ -22,15 +23,10 @@ use alloy_primitives::{Address, B256};
 use alloy_rlp::{Decodable as _, Encodable as _};
 use redb::{ReadableDatabase as _, ReadableTable, TableDefinition, WriteTransaction};
 
-use crate::{
-    Database, StorageError, TransactionPlace,
-    codec::DecodeError,
-    directory::{builder, open_error},
-};
+use crate::{Database, StorageError, TransactionPlace, codec::DecodeError, directory::open_error};
 
 /// The name contains the version of the tables, so a release ignores the files of other versions.
 const FILE_NAME: &str = "addresses-3.redb";
-const OLDER_FILE_NAMES: [&str; 2] = ["addresses-1.redb", "addresses-2.redb"];
 const CACHE_BYTES: usize = 16 << 20;
 /// Adjacent runs become one run if they have at most this many entries together.
 const MAX_MERGED_ENTRIES: u64 = 1 << 16;
@@ -177,9 +173,7 @@ pub struct AddressIndex {
 impl AddressIndex {
     /// Whether the directory of `database` has an index.
     pub fn exists(database: &Database) -> bool {
-        path_of(database).is_some_and(|it| {
-            it.exists() || OLDER_FILE_NAMES.iter().any(|name| it.with_file_name(name).exists())
-        })
+        path_of(database).is_some_and(|it| it.exists() || migrate::has_older_file(&it))
     }
 
     /// Opens the index beside `database`. Creates an empty one if there is none, or if it cannot be read.
@@ -202,7 +196,7 @@ impl AddressIndex {
         let mut builder = redb::Database::builder();
         let redb = match &path {
             Some(path) => {
-                migrate(path)?;
+                migrate::run(path)?;
                 let file = fs::File::options()
                     .read(true)
                     .write(true)
@@ -403,25 +397,6 @@ fn decode(
 
 fn damaged(error: DecodeError) -> StorageError {
     StorageError::damaged(FILE_NAME, &[], error)
-}
-
-/// Migrates and deletes the index files of older versions beside `path`. If the copy fails, later
-/// searches rebuild the index.
-fn migrate(path: &Path) -> Result<(), StorageError> {
-    for (version, older) in (1..).zip(OLDER_FILE_NAMES.map(|name| path.with_file_name(name))) {
-        // Version 1 has only the checksums of redb.
-        let inspect =
-            || warpline_format::inspect(builder().set_check_integrity_on_open(true), &older);
-        if older.exists()
-            && (version > 1 || inspect().is_ok())
-            && let Err(error) = checked::copy(&older, version, path)
-        {
-            tracing::warn!(%error, "the index of addresses cannot be migrated");
-            remove(path)?;
-        }
-        remove(&older)?;
-    }
-    Ok(())
 }
 
 /// `None` for a database in memory.

@@ -2,7 +2,7 @@
 //!
 //! A stored block is split into chunks: consecutive transactions with their receipts, compressed together.
 
-use std::{cell::RefCell, marker::PhantomData};
+use std::cell::RefCell;
 
 use alloy_consensus::{Header, transaction::Recovered};
 use alloy_eips::eip4895::Withdrawals;
@@ -21,13 +21,6 @@ use crate::{
 /// A block in the database, whose parts are decoded on demand.
 ///
 /// The time to read a transaction or a receipt does not depend on the size of the block.
-pub struct StoredBlock<'v> {
-    reader: BlockReader,
-    senders: Vec<Address>,
-    view: PhantomData<&'v ()>,
-}
-
-/// A [`StoredBlock`] that also reads its senders on demand.
 #[doc(hidden)]
 pub struct BlockReader {
     pub(crate) packed: PackedBlock,
@@ -51,71 +44,6 @@ impl PlacedReceipt {
     /// Combines a receipt with the totals before it.
     pub const fn new(receipt: Receipt, gas_before: u64, logs_before: usize) -> Self {
         Self { receipt, gas_before, logs_before }
-    }
-}
-
-impl StoredBlock<'_> {
-    pub(crate) fn new(reader: BlockReader) -> Result<Self, StorageError> {
-        Ok(Self { senders: reader.senders()?, reader, view: PhantomData })
-    }
-
-    /// The header.
-    pub const fn header(&self) -> &StoredHeader {
-        self.reader.header()
-    }
-
-    /// The senders of the transactions, in block order.
-    pub fn senders(&self) -> impl ExactSizeIterator<Item = Address> {
-        self.senders.iter().copied()
-    }
-
-    /// Number of transactions.
-    pub fn transaction_count(&self) -> usize {
-        self.senders.len()
-    }
-
-    /// Returns transaction `index` with its sender, or `None` after the last transaction.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be read.
-    pub fn transaction(
-        &self,
-        index: usize,
-    ) -> Result<Option<Recovered<Transaction>>, StorageError> {
-        self.reader.transaction(index)
-    }
-
-    /// Returns receipt `index`, or `None` after the last receipt.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be read.
-    pub fn receipt(&self, index: usize) -> Result<Option<PlacedReceipt>, StorageError> {
-        self.reader.receipt(index)
-    }
-
-    /// Returns the number of receipts.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be read.
-    pub fn receipt_count(&self) -> Result<usize, StorageError> {
-        Ok(self.reader.receipt_count())
-    }
-
-    /// Returns the block with only its first `count` transactions. The header is that of the whole
-    /// block.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be read.
-    pub fn truncated(&self, count: usize) -> Result<RecoveredBlock, StorageError> {
-        self.reader.truncated(count)
-    }
-
-    /// Returns the length of the RLP of the whole block in bytes.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be read.
-    pub fn encoded_len(&self) -> Result<usize, StorageError> {
-        Ok(self.reader.encoded_len())
     }
 }
 
@@ -251,12 +179,6 @@ fn decode_body_tail(mut fields: &[u8]) -> Result<(Vec<Header>, Option<Withdrawal
     let ommers = Vec::decode(&mut fields)?;
     let withdrawals = (!fields.is_empty()).then(|| alloy_rlp::decode_exact(fields));
     Ok((ommers, withdrawals.transpose()?))
-}
-
-impl std::fmt::Debug for StoredBlock<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("StoredBlock").field(&self.reader).finish_non_exhaustive()
-    }
 }
 
 impl std::fmt::Debug for BlockReader {

@@ -8,10 +8,10 @@ use std::{
 use redb::{ReadableDatabase as _, backends::InMemoryBackend};
 
 use crate::{
-    Checkpoint, Space, StorageError, View, Writer,
+    Checkpoint, ReadLock, Space, StorageError, View, Writer,
     directory::{self, Lock, builder, open_error},
     genesis::GenesisBlock,
-    legacy,
+    migrate,
     schema::{self, SCHEMA},
     store::{self, Backend, Batch, Disk, Memory, Store, Tables as _},
     tables::{CONFIRMED, FILE_NAME, FOLDER_NAME, FOLDER_SCHEMA, HEAD, SCHEMA_VERSION, Table},
@@ -51,6 +51,8 @@ struct Inner {
 }
 
 impl Database {
+    /// The name of the file that marks a directory as a database, and has its version.
+    pub const FILE_NAME: &str = FILE_NAME;
     /// The name of the folder with the tables, beside [`FILE_NAME`](Self::FILE_NAME).
     pub const FOLDER_NAME: &str = FOLDER_NAME;
 
@@ -92,34 +94,77 @@ impl Database {
     /// # Errors
     /// [`StorageError::Absent`] if there is no database, [`StorageError::InUse`] if another process
     /// has opened it, [`StorageError::Schema`] if its schema is newer, and
-    /// [`StorageError::Open`] or [`StorageError::Io`] if a file is damaged or cannot be read. If a
-    /// migration cannot write, the next call repeats it.
+    /// [`StorageError::Open`] or [`StorageError::Io`] if a file is damaged or cannot be read. After
+    /// [`StorageError::Migration`], the next call repeats the migration.
     pub fn open(directory: &Path, options: DatabaseOptions) -> Result<Self, StorageError> {
+        Self::open_tables(directory, options)?.recover()
+    }
+
+    /// Opens a new copy of a database to verify its blocks and state. A folder of an older schema keeps that schema, so
+    /// that the older release can restore the copy. The caller must not write, and must not read the chain's rules.
+    ///
+    /// # Errors
+    /// The errors of [`open`](Self::open).
+    pub fn open_to_verify(
+        directory: &Path,
+        options: DatabaseOptions,
+    ) -> Result<Self, StorageError> {
+        let database = Self::open_tables(directory, options)?;
+        database.schema()?;
+        Ok(database)
+    }
+
+    /// Locks the database in `directory` without writing to it.
+    ///
+    /// # Errors
+    /// The errors of [`open`](Self::open).
+    pub fn lock(directory: &Path, options: DatabaseOptions) -> Result<ReadLock, StorageError> {
+        let (open, _) = directory::inspect(&directory.join(FILE_NAME), options.check_integrity)?;
+        Ok(ReadLock { _open: open })
+    }
+
+    fn open_tables(directory: &Path, options: DatabaseOptions) -> Result<Self, StorageError> {
         let DatabaseOptions { cache_bytes, check_integrity } = options;
+        let found = directory::version(directory, check_integrity)?;
+        if found < FOLDER_SCHEMA {
+            migrate::into_folder(directory, found, cache_bytes)?;
+        }
         let (store, lock) = directory::open(directory, cache_bytes, check_integrity)?;
         let inner =
             Inner { store, path: directory.join(FILE_NAME), cache_bytes, _lock: Some(lock) };
-        Self { inner: Arc::new(inner) }.recover()
+        Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Rejects an unknown schema or an unfinished snapshot import. If the write-ahead log was
-    /// fsynced beyond the head, records its last block, so that the node can detect an incomplete
-    /// replay.
+    /// The schema of the tables. Fails for an unknown one, and after an unfinished import of a snapshot.
+    fn schema(&self) -> Result<u32, StorageError> {
+        let stored = self.inner.store.snapshot()?.array(Table::Meta, SCHEMA.as_bytes())?;
+        let found = stored.map_or(0, u32::from_be_bytes);
+        let is_known = (FOLDER_SCHEMA..=SCHEMA_VERSION).contains(&found);
+        if is_known { Ok(found) } else { Err(StorageError::Schema { found }) }
+    }
+
+    /// Migrates an older schema. If the write-ahead log was fsynced beyond the head, records its last block, so that
+    /// the node can detect an incomplete replay.
+    ///
+    /// Both changes share one commit. A flush can remove the log's sync marker, and an older release would misread the
+    /// files of a flush that lacks the new version.
     fn recover(self) -> Result<Self, StorageError> {
+        let found = self.schema()?;
         let mut writer = self.writer()?;
-        let found =
-            writer.batch.array(Table::Meta, SCHEMA.as_bytes())?.map_or(0, u32::from_be_bytes);
-        if !(FOLDER_SCHEMA..=SCHEMA_VERSION).contains(&found) {
-            return Err(StorageError::Schema { found });
-        }
         let known = writer
             .batch
             .number(Table::Meta, CONFIRMED)?
             .max(writer.batch.number(Table::Internal, HEAD)?);
-        if let Some(last_synced_block) =
-            self.disk().and_then(Disk::last_synced_block).filter(|it| Some(*it) > known)
-        {
-            writer.set_lost_until(Some(last_synced_block))?;
+        let last_synced = self.disk().and_then(Disk::last_synced_block);
+        let lost_until = last_synced.filter(|last| Some(*last) > known);
+        if lost_until.is_some() {
+            writer.set_lost_until(lost_until)?;
+        }
+        if found < SCHEMA_VERSION {
+            migrate::to_newest(&mut writer)
+                .and_then(|()| writer.commit(Durability::Durable))
+                .map_err(|cause| migrate::interrupted(self.path(), found, cause))?;
+        } else if lost_until.is_some() {
             writer.commit(Durability::Durable)?;
         }
         Ok(self)
@@ -142,8 +187,10 @@ impl Database {
         match found {
             None => database.put_genesis(genesis)?,
             Some(FOLDER_SCHEMA..) => {}
-            Some(found) => legacy::migrate(&old, found, Batch::begin(&database.inner.store)?)
-                .map_err(|cause| directory::interrupted(database.path(), found, cause))?,
+            Some(found) => {
+                migrate::one_file::copy(&old, found, Batch::begin(&database.inner.store)?)
+                    .map_err(|cause| migrate::interrupted(database.path(), found, cause))?
+            }
         }
         database.recover()
     }
@@ -188,7 +235,7 @@ impl Database {
 
     pub(crate) fn put_genesis(&self, genesis: &GenesisBlock) -> Result<(), StorageError> {
         let mut writer = self.writer()?;
-        writer.upgrade()?;
+        writer.put_newest_schema()?;
         writer.put_genesis(genesis)?;
         if !genesis.is_forked && genesis.header.number > 0 {
             writer.start_at(genesis.header.number)?;
@@ -224,19 +271,6 @@ impl Database {
 
 #[doc(hidden)]
 impl Database {
-    /// Whether an older release has created the database.
-    pub fn is_migrated(&self) -> Result<bool, StorageError> {
-        Ok(self.inner.store.snapshot()?.get(Table::Internal, legacy::MIGRATED)?.is_some())
-    }
-
-    /// Sets the newest schema version, so that older releases refuse the directory. Otherwise they would misread the
-    /// node's other files, which have a newer format, as corrupt.
-    pub fn upgrade(&self) -> Result<(), StorageError> {
-        let mut writer = self.writer()?;
-        writer.upgrade()?;
-        writer.commit(Durability::Durable)
-    }
-
     /// The free space of the disk; `None` in memory, or if the system does not tell it.
     pub fn space(&self) -> Option<Space> {
         self.disk()?.space()
@@ -302,31 +336,5 @@ fn open_redb(backend: impl redb::StorageBackend) -> Result<redb::Database, Stora
 impl std::fmt::Debug for Inner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Inner").field("path", &self.path).finish_non_exhaustive()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_flush_locks_older_releases_out() {
-        let folder = tempfile::tempdir().unwrap();
-        let genesis = GenesisBlock {
-            config: [].into(),
-            header: Default::default(),
-            state: Default::default(),
-            is_forked: false,
-        };
-        let database =
-            Database::create(folder.path(), &genesis, DatabaseOptions::default()).unwrap();
-        for (name, schema) in [(SCHEMA, 6), ("other", SCHEMA_VERSION)] {
-            let mut writer = database.writer().unwrap();
-            writer.put_meta(name, &6_u32.to_be_bytes()).unwrap();
-            writer.commit(Durability::Durable).unwrap();
-            let found =
-                database.view().unwrap().tables.array(Table::Meta, SCHEMA.as_bytes()).unwrap();
-            assert_eq!(found, Some(schema.to_be_bytes()));
-        }
     }
 }

@@ -19,16 +19,14 @@ use std::{
     sync::Arc,
 };
 
-use redb::{
-    Builder, DatabaseError, ReadableDatabase as _, StorageBackend as _, backends::FileBackend,
-};
+use redb::{Builder, DatabaseError, StorageBackend as _, backends::FileBackend};
 use warpline_format::disk::{lock_folder, sync_folder};
 
 use crate::{
-    StorageError, legacy,
+    StorageError,
     packed::PackedBlock,
     schema,
-    store::{Backend, Batch, Disk, Store},
+    store::{Backend, Disk, Store},
     tables::{FILE_NAME, FOLDER_NAME, FOLDER_SCHEMA, SCHEMA_VERSION},
 };
 
@@ -36,25 +34,6 @@ use crate::{
 const REDB_CACHE_BYTES: usize = 16 << 20;
 /// Files up to this size always get an integrity check. The version file is one of them.
 const SMALL_FILE_BYTES: u64 = 2 << 20;
-
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "cannot migrate from schema {found} to {SCHEMA_VERSION} ({cause}). No data is lost: check the \
-     disk and its free space, and run the command again"
-)]
-struct MigrationError {
-    found: u32,
-    cause: StorageError,
-}
-
-/// The error for a migration of the file at `path` that has failed.
-pub(crate) fn interrupted(path: &Path, found: u32, cause: StorageError) -> StorageError {
-    match cause {
-        cause @ StorageError::InUse { .. } => cause,
-        cause if cause.is_damage() => cause,
-        cause => StorageError::io(path)(io::Error::other(MigrationError { found, cause })),
-    }
-}
 
 pub(crate) fn builder() -> Builder {
     let mut builder = redb::Database::builder();
@@ -96,7 +75,7 @@ pub(crate) fn inspect(
 pub(crate) struct Lock(FileBackend);
 
 impl Lock {
-    fn take(path: &Path) -> Result<Self, StorageError> {
+    pub(crate) fn take(path: &Path) -> Result<Self, StorageError> {
         let file = File::options().read(true).write(true).open(path);
         let file = file.map_err(Into::into).and_then(FileBackend::new);
         let lock = Self(file.map_err(|error| open_error(path, error))?);
@@ -115,40 +94,36 @@ impl Drop for Lock {
     }
 }
 
+/// Keeps writers away from a database, so that its directory can be copied. Dropping it ends the lock.
+#[derive(Debug)]
+pub struct ReadLock {
+    pub(crate) _open: redb::Database,
+}
+
 fn staging_folder(directory: &Path) -> PathBuf {
     directory.join(FOLDER_NAME).with_added_extension("new")
 }
 
-/// Opens the tables in `directory`, after a migration if necessary.
+/// The schema in the version file of `directory`.
+pub(crate) fn version(directory: &Path, check_integrity: bool) -> Result<u32, StorageError> {
+    let has_tables = directory.join(FOLDER_NAME).exists();
+    match inspect(&directory.join(FILE_NAME), false) {
+        // A corrupt version file is not fatal, because the table `meta` also has the version.
+        Err(error) if error.is_damage() && has_tables && !check_integrity => {
+            tracing::warn!(%error, "this file has only the version: check the disk, and copy the file from a new data directory");
+            Ok(SCHEMA_VERSION)
+        }
+        inspected => Ok(inspected?.1),
+    }
+}
+
+/// Opens the folder with the tables in `directory`.
 pub(crate) fn open(
     directory: &Path,
     memory_budget_bytes: usize,
     check_integrity: bool,
 ) -> Result<(Arc<Store>, Lock), StorageError> {
     let (path, folder) = (directory.join(FILE_NAME), directory.join(FOLDER_NAME));
-    let found = match inspect(&path, false) {
-        // A corrupt version file is not fatal, because the table `meta` also has the version.
-        Err(error) if error.is_damage() && folder.exists() && !check_integrity => {
-            tracing::warn!(%error, "this file has only the version: check the disk, and copy the file from a new data directory");
-            SCHEMA_VERSION
-        }
-        inspected => inspected?.1,
-    };
-    if found < FOLDER_SCHEMA {
-        require_no_tables(directory, "is from an older release")?;
-        tracing::info!(from = found, to = SCHEMA_VERSION, "migrating the schema of the database");
-        // Fail if another process, such as a backup, is reading the old file.
-        drop(Lock::take(&path)?);
-        let migrated = build(directory, memory_budget_bytes, |store| {
-            // Verify the old file first. Otherwise, the copy would give corrupt data valid
-            // checksums.
-            let (old, schema) = inspect(&path, true)?;
-            legacy::migrate(&old.begin_read()?, schema, Batch::begin(store)?)?;
-            Ok(old)
-        });
-        migrated.map_err(|cause| interrupted(&path, found, cause))?;
-        tracing::info!("migrated the database");
-    }
     let lock = Lock::take(&path)?;
     if !folder.exists() && staging_folder(directory).exists() {
         let renamed =
@@ -160,13 +135,12 @@ pub(crate) fn open(
 }
 
 /// Fails if new tables would replace a chain.
-pub(crate) fn require_no_tables(directory: &Path, problem: &str) -> Result<(), StorageError> {
+pub(crate) fn require_no_tables(
+    directory: &Path,
+    problem: &'static str,
+) -> Result<(), StorageError> {
     let folder = directory.join(FOLDER_NAME);
-    let advice = format!(
-        "this folder has a chain, but {FILE_NAME} beside it {problem}. Move the folder away, or keep its \
-         chain by copying {FILE_NAME} from any new data directory"
-    );
-    if folder.exists() { Err(StorageError::io(&folder)(io::Error::other(advice))) } else { Ok(()) }
+    if folder.exists() { Err(StorageError::StrayTables { folder, problem }) } else { Ok(()) }
 }
 
 /// Fills the staging folder and commits it (steps 1 and 2 above). The result of `fill` lives until
@@ -230,8 +204,7 @@ pub(crate) fn replace(
     let (_lock, folder) = (Lock::take(&directory.join(FILE_NAME))?, directory.join(FOLDER_NAME));
     let quarantine = folder.with_added_extension("damaged");
     if quarantine.exists() {
-        let advice = "this folder is from earlier damage: check the disk, and delete the folder";
-        return Err(StorageError::io(&quarantine)(io::Error::other(advice)));
+        return Err(StorageError::EarlierDamage { folder: quarantine });
     }
     fill_staging_folder(directory, memory_budget_bytes, fill)?;
     fs::rename(&folder, quarantine)

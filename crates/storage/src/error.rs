@@ -14,7 +14,7 @@ use crate::{
     tables::{FILE_NAME, SCHEMA_VERSION},
 };
 
-/// Why a database operation failed. [`kind`](Self::kind) tells all causes apart.
+/// Why a database operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The folder contains no database.
@@ -54,6 +54,81 @@ pub enum StorageError {
         /// Schema version of the database.
         found: u32,
     },
+    /// A migration has failed without a sign of damage.
+    #[error(
+        "{}: cannot migrate from schema {found} to {SCHEMA_VERSION} ({cause}). No data is lost: check the \
+         disk and its free space, and run the command again",
+        .path.display()
+    )]
+    Migration {
+        /// Path of the database.
+        path: PathBuf,
+        /// Schema version of the database.
+        found: u32,
+        /// The failure.
+        cause: Box<StorageError>,
+    },
+    /// A file beside the database has an intact record in a format that this program does not know.
+    #[error("{}: {source}", .path.display())]
+    UnknownFormat {
+        /// Path of the file or its folder.
+        path: PathBuf,
+        /// What is unknown.
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    /// A folder has tables, but the file beside it does not say so. New tables would replace a chain.
+    #[error(
+        "{}: this folder has a chain, but {FILE_NAME} beside it {problem}. Move the folder away, or keep its \
+         chain by copying {FILE_NAME} from any new data directory",
+        .folder.display()
+    )]
+    StrayTables {
+        /// Path of the folder.
+        folder: PathBuf,
+        /// What is wrong with the file.
+        problem: &'static str,
+    },
+    /// The tables that an earlier healing has set aside are in the way.
+    #[error("{}: this folder is from earlier damage: check the disk, and delete the folder", .folder.display())]
+    EarlierDamage {
+        /// Path of these tables.
+        folder: PathBuf,
+    },
+    /// A log has lost blocks for which clients have receipts.
+    #[error(
+        "{}: the confirmed blocks {} to {last} are lost, because a file in warpline.db/blocks or consensus is damaged. \
+         Fetch them from another node with --peer URL or --follow URL, or give them up with `warpline db rewind {head}`",
+        .directory.display(), head + 1
+    )]
+    LostBlocks {
+        /// The data directory.
+        directory: PathBuf,
+        /// Number of the head.
+        head: u64,
+        /// Number of the last confirmed block.
+        last: u64,
+    },
+    /// The free space of the disk is below the reserve.
+    #[error(
+        "the disk is nearly full, with {:.1} MB of free space and a reserve of {:.1} MB: make room, or stop the node \
+         and run `warpline db prune`",
+        *.free as f64 / 1e6, *.reserve as f64 / 1e6
+    )]
+    NearlyFull {
+        /// The free space in bytes.
+        free: u64,
+        /// The reserve in bytes.
+        reserve: u64,
+    },
+    /// The thread that writes blocks cannot be started.
+    #[error("cannot start the thread that writes blocks: {0}")]
+    WriterThread(#[source] io::Error),
+    /// The thread that writes blocks has ended.
+    #[error("the thread that writes blocks has ended")]
+    WriterEnded,
+    /// The record of a sidechain's peg cannot be decoded or encoded.
+    #[error("the peg's record is damaged ({0}): restore a backup")]
+    PegRecord(#[source] serde_json::Error),
     /// redb failed.
     #[error("database: {0}")]
     Redb(#[source] Box<redb::Error>),
@@ -106,10 +181,15 @@ pub enum StorageError {
         /// The reason.
         source: Arc<StorageError>,
     },
-    /// The data is on another node. The [`kind`](Self::kind) says whether that is the upstream node of a fork, or
-    /// a node with older blocks.
+    /// The block is before the snapshot from which the database has started.
     #[error(transparent)]
-    Forked(Box<dyn std::error::Error + Send + Sync>),
+    BeforeSnapshot(MissingBlock),
+    /// The database has removed the block, because it keeps only a window of history.
+    #[error(transparent)]
+    Expired(ExpiredBlock),
+    /// The upstream node of a forked chain has not supplied a value.
+    #[error(transparent)]
+    Upstream(Box<dyn std::error::Error + Send + Sync>),
     /// The block is not a child of the head.
     #[error("block {number} with parent {parent} does not follow the head {head} {head_hash}")]
     Disconnected {
@@ -135,70 +215,7 @@ pub enum StorageError {
     },
 }
 
-/// The cause of a [`StorageError`]. A new variant there would break the public API, so some of its variants cover
-/// several causes. This enum tells them apart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum StorageErrorKind {
-    /// The folder contains no database.
-    Absent,
-    /// The folder already contains a database.
-    Exists,
-    /// Another process has opened the database.
-    InUse,
-    /// The database has a schema that this program does not know.
-    Schema,
-    /// The stored data is damaged.
-    Damaged,
-    /// The block is after the head.
-    Ahead,
-    /// The state after the block was pruned.
-    Pruned,
-    /// The block is before the snapshot from which the database has started.
-    BeforeSnapshot(MissingBlock),
-    /// The database has removed the block, because it keeps only a window of history.
-    Expired(ExpiredBlock),
-    /// The upstream node of a forked chain has not supplied a value.
-    Upstream,
-    /// A search exceeded its deadline.
-    TimedOut,
-    /// The block is not a child of the head.
-    Disconnected,
-    /// The file system or redb has failed, without a sign of damage.
-    Io,
-}
-
 impl StorageError {
-    /// The cause. For a block that could not be written, it is the cause of that failure.
-    pub fn kind(&self) -> StorageErrorKind {
-        use StorageErrorKind as Kind;
-        match self {
-            Self::Absent { .. } => Kind::Absent,
-            Self::Exists { .. } => Kind::Exists,
-            Self::InUse { .. } => Kind::InUse,
-            Self::Schema { .. } => Kind::Schema,
-            Self::Open { source, .. } | Self::Redb(source) if is_damage(source) => Kind::Damaged,
-            Self::Io { source, .. } if source.kind() == io::ErrorKind::InvalidData => Kind::Damaged,
-            Self::Open { .. } | Self::Redb(_) | Self::Io { .. } => Kind::Io,
-            Self::TimedOut => Kind::TimedOut,
-            Self::Trie(_) if self.is_timeout() => Kind::TimedOut,
-            Self::Trie(_) | Self::Damaged { .. } | Self::Missing { .. } => Kind::Damaged,
-            Self::Ahead { .. } => Kind::Ahead,
-            Self::Pruned { .. } => Kind::Pruned,
-            Self::Unwritten { source, .. } => source.kind(),
-            Self::Forked(error) => (error.downcast_ref().copied().map(Kind::BeforeSnapshot))
-                .or_else(|| error.downcast_ref().copied().map(Kind::Expired))
-                .unwrap_or(Kind::Upstream),
-            Self::Disconnected { .. } => Kind::Disconnected,
-        }
-    }
-
-    /// The error for a block from before the snapshot. It uses the variant `Forked`, because a new variant would break
-    /// the public API, and existing callers look for this cause there.
-    pub(crate) fn before_snapshot(block: MissingBlock) -> Self {
-        Self::Forked(Box::new(block))
-    }
-
     /// Whether the cause is [`StorageError::TimedOut`], possibly inside an error of a trie.
     pub fn is_timeout(&self) -> bool {
         match self {
@@ -213,7 +230,14 @@ impl StorageError {
     /// Whether the stored data is damaged. Other failures, such as missing permissions, may
     /// disappear without a new import.
     pub fn is_damage(&self) -> bool {
-        self.kind() == StorageErrorKind::Damaged
+        match self {
+            Self::Damaged { .. } | Self::Missing { .. } | Self::LostBlocks { .. } => true,
+            Self::Open { source, .. } | Self::Redb(source) => is_damage(source),
+            Self::Io { source, .. } => source.kind() == io::ErrorKind::InvalidData,
+            Self::Trie(_) => !self.is_timeout(),
+            Self::Unwritten { source, .. } => source.is_damage(),
+            _ => false,
+        }
     }
 
     pub(crate) fn io(path: &Path) -> impl Fn(io::Error) -> Self {

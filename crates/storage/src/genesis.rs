@@ -6,7 +6,7 @@ use warpline_primitives::StateDiff;
 /// The genesis block with its state.
 #[derive(Clone, Debug)]
 pub struct GenesisBlock {
-    /// The configuration of the chain. The database stores these bytes without interpreting them.
+    /// The configuration of the chain. Only a migration interprets these bytes.
     pub config: Box<[u8]>,
     /// The header. Unless the chain is forked, its state root is ignored and computed from `state`.
     pub header: Header,

@@ -6,7 +6,7 @@
 //! [`StateSource`](warpline_primitives::StateSource) for the engine and a
 //! [`NodeSource`](warpline_trie::NodeSource) for tries.
 //!
-//! This crate knows neither execution nor consensus rules. It stores one flat state by hashed keys,
+//! This crate knows no execution, and only its migrations know consensus rules. It stores one flat state by hashed keys,
 //! and the previous value of each change (`docs/design/storage.md#state-and-history`).
 //!
 //! | Modules | Task |
@@ -16,7 +16,7 @@
 //! | `view`, `block`, `state`, `nodes`, `past` | reads of blocks, states and tries |
 //! | `write` | appends, reverts, pruning, and the import of a state snapshot |
 //! | `logs`, `addresses` | the indices of event logs and of addresses |
-//! | `directory`, `schema`, `legacy` | the data directory, its lock, and migrations |
+//! | `directory`, `schema`, `migrate` | the data directory, its lock, and migrations |
 //! | `check`, `heal` | the consistency check, and the recovery from corruption |
 //!
 //! # Invariants
@@ -40,9 +40,9 @@ mod frame;
 mod gap;
 mod genesis;
 mod heal;
-mod legacy;
 mod log;
 mod logs;
+mod migrate;
 mod nodes;
 mod packed;
 mod past;
@@ -50,7 +50,6 @@ mod peg;
 mod read_costs;
 mod schema;
 mod senders;
-mod snapshot;
 mod state;
 mod store;
 mod tables;
@@ -59,19 +58,20 @@ mod view;
 mod write;
 
 pub use addresses::{AddressIndex, AddressTerm, IndexPart};
-pub use block::{PlacedReceipt, StoredBlock};
+pub use block::PlacedReceipt;
 pub use check::{CheckError, CheckReport};
 pub use codec::{StateEntry, StoredAccount, StoredHeader};
 pub use database::{Database, DatabaseOptions, Durability};
+pub use directory::ReadLock;
 pub use dump::{EntryVisitor, TableSize};
-pub use error::{StorageError, StorageErrorKind};
+pub use error::StorageError;
 pub use gap::{ExpiredBlock, MissingBlock};
 pub use genesis::GenesisBlock;
 #[doc(hidden)]
 pub use log::LogRecord;
 pub use logs::{LogQuery, LogSearch};
+pub use migrate::rules::chain_config_of_schema_7;
 pub use senders::{is_impersonated, with_sender};
-pub use snapshot::{ReadLock, SnapshotError};
 pub use state::StateView;
 pub use tables::SCHEMA_VERSION;
 pub use view::{TransactionPlace, View};

@@ -2,8 +2,7 @@
 //!
 //! Up to schema 4, that file has all tables. Since schema 5, the tables are in a folder beside it. The file remains
 //! with only the version 5, so that an older release refuses the directory and does not take it for an empty one. The
-//! folder stores the actual version, which can be higher. Later ones only add to schema 5, so opening a directory of
-//! schema 5, such as a backup, needs no migration.
+//! folder stores the actual version, which can be higher.
 
 use redb::{ReadableDatabase as _, TableDefinition, WriteTransaction};
 

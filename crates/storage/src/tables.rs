@@ -20,7 +20,7 @@ use alloy_primitives::{Address, B256};
 use warpline_trie::{Nibbles, TrieKey};
 
 /// The newest version of the tables and their encodings. Opening an older database migrates it.
-pub const SCHEMA_VERSION: u32 = 7;
+pub const SCHEMA_VERSION: u32 = 8;
 /// The first schema whose tables are in [`FOLDER_NAME`]. The file [`FILE_NAME`] keeps this version
 /// under later schemas too.
 pub(crate) const FOLDER_SCHEMA: u32 = 5;
@@ -36,7 +36,7 @@ pub(crate) const HEAD: &[u8] = b"head";
 /// crash. It is removed when the head reaches that block.
 pub(crate) const CONFIRMED: &str = "confirmed";
 
-/// The logical tables, which dumps and snapshots show.
+/// The logical tables, which `db export` and `db stats` show.
 pub(crate) const PUBLIC_TABLE_NAMES: [&str; 18] = [
     "meta",
     "headers",

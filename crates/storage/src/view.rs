@@ -6,7 +6,7 @@ use alloy_primitives::{B256, Bytes, U256};
 use warpline_primitives::{Receipt, RecoveredBlock};
 
 use crate::{
-    BlockReader, StateView, StorageError, StoredBlock, StoredHeader,
+    BlockReader, StateView, StorageError, StoredHeader,
     gap::{EXPIRES, ExpiredBlock, LAST_MISSING, MissingBlock},
     store::{self, Snapshot, Tables},
     tables::{CONFIRMED, HEAD, Table, block_number_of},
@@ -62,8 +62,7 @@ impl View {
     /// the hash.
     #[doc(hidden)]
     pub fn require_hashes(&self) -> Result<(), StorageError> {
-        let expired =
-            |last| Err(StorageError::Forked(Box::new(ExpiredBlock { number: None, last })));
+        let expired = |last| Err(StorageError::Expired(ExpiredBlock { number: None, last }));
         self.last_missing.map_or(Ok(()), expired)
     }
 
@@ -98,15 +97,14 @@ impl View {
     /// Checks that the database [lacks](Self::lacks) no block of `range`.
     ///
     /// # Errors
-    /// An error of the kind [`BeforeSnapshot`](crate::StorageErrorKind::BeforeSnapshot) or
-    /// [`Expired`](crate::StorageErrorKind::Expired).
+    /// [`StorageError::BeforeSnapshot`] or [`StorageError::Expired`].
     pub fn require_blocks(&self, range: RangeInclusive<u64>) -> Result<(), StorageError> {
         let number = 1.max(*range.start());
         match self.last_missing.filter(|last| number <= *last && range.contains(&number)) {
             Some(last) if self.has_expired => {
-                Err(StorageError::Forked(Box::new(ExpiredBlock { number: Some(number), last })))
+                Err(StorageError::Expired(ExpiredBlock { number: Some(number), last }))
             }
-            Some(last) => Err(StorageError::before_snapshot(MissingBlock { number, last })),
+            Some(last) => Err(StorageError::BeforeSnapshot(MissingBlock { number, last })),
             None => Ok(()),
         }
     }
@@ -131,11 +129,6 @@ impl View {
     ///
     /// # Errors
     /// Fails if the database cannot be read.
-    pub fn open_block(&self, number: u64) -> Result<Option<StoredBlock<'_>>, StorageError> {
-        self.reader(number)?.map(StoredBlock::new).transpose()
-    }
-
-    /// As [`open_block`](Self::open_block), without reading the senders.
     #[doc(hidden)]
     pub fn reader(&self, number: u64) -> Result<Option<BlockReader>, StorageError> {
         self.require_blocks(number..=number)?;

@@ -135,7 +135,7 @@ impl Writer {
     }
 
     /// Marks the tables as those of the newest schema.
-    pub(crate) fn upgrade(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn put_newest_schema(&mut self) -> Result<(), StorageError> {
         self.put_meta(SCHEMA, &SCHEMA_VERSION.to_be_bytes())
     }
 

@@ -28,7 +28,7 @@ pub fn chain() -> ChainSpec {
 /// As [`chain`], with all of Amsterdam from the start.
 #[doc(hidden)]
 pub fn amsterdam() -> ChainSpec {
-    ChainSpec::at_fork(EthereumHardfork::Amsterdam, CHAIN_ID).with_amsterdam()
+    ChainSpec::at_fork(EthereumHardfork::Amsterdam, CHAIN_ID)
 }
 
 /// The factor for the gas limits in this crate, which are those of Osaka. Unused gas is free.

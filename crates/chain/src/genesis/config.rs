@@ -4,14 +4,10 @@ use std::num::NonZeroU64;
 
 use alloy_primitives::U256;
 
-use super::{
-    FieldProblem, GenesisError, GenesisForm, foreign,
-    form::{ACCESS_LISTS, AMSTERDAM, WHOLE_AMSTERDAM},
-    json::Object,
-};
+use super::{FieldProblem, GenesisError, json::Object};
 use crate::{
-    BlobCounts, BlobSchedule, ChainSpec, DevRules, EthereumHardfork, ForkCondition, OpFork,
-    chain_config::NOT_REACHED,
+    AmsterdamRules, BlobCounts, BlobSchedule, ChainSpec, DevRules, EthereumHardfork, ForkCondition,
+    OpFork, chain_config::NOT_REACHED,
 };
 
 /// A field of `config` that contains an activation block or time.
@@ -75,6 +71,13 @@ const OTHER_NAMES: [(&str, &str); 5] = [
     (AMSTERDAM, WHOLE_AMSTERDAM),
 ];
 
+pub(super) const AMSTERDAM: &str = "amsterdamTime";
+/// Activates only the block access lists of Amsterdam.
+pub(super) const ACCESS_LISTS: &str = "blockAccessListsTime";
+/// Means the same as [`AMSTERDAM`]. Saved answers of `debug_getRules` have this name.
+pub(super) const WHOLE_AMSTERDAM: &str = "wholeAmsterdamTime";
+/// See [`ChainSpec::has_legacy_system_calls`].
+pub(super) const LEGACY_SYSTEM_CALLS: &str = "legacySystemCalls";
 const CONFIDENTIAL: &str = "confidentialTime";
 
 /// Fields that select a consensus engine other than proof of work and proof of stake.
@@ -86,15 +89,11 @@ type Scheduled = (&'static ForkField, Option<u64>);
 /// Reads the chain rules. `difficulty` and `timestamp` are those of the genesis block.
 pub(super) fn chain(
     config: &Object<'_>,
-    form: GenesisForm,
     (difficulty, timestamp): (U256, u64),
 ) -> Result<ChainSpec, GenesisError> {
     let Some(chain_id) = config.u64("chainId")? else {
         return Err(config.fail("chainId", FieldProblem::Missing));
     };
-    if form == GenesisForm::File {
-        foreign::reject(config)?;
-    }
     reject_unknown_forks(config)?;
     let mut times = read(config, &BY_TIME)?;
     let has_time_at_genesis = imply_earlier_forks(&mut times, timestamp);
@@ -120,8 +119,8 @@ pub(super) fn chain(
     let blobs = blob_schedule(config, &times)?;
     let mut spec =
         ChainSpec::with_blob_schedule(format!("chain {chain_id}"), chain_id, forks, &blobs);
-    if form.has_whole_amsterdam(config) {
-        spec = spec.with_amsterdam();
+    if config.has(ACCESS_LISTS) {
+        spec = spec.with_amsterdam(AmsterdamRules::AccessListsOnly);
     }
     if let Some(block) = refused_dao {
         spec = spec.with_dao_refused_at(block);
@@ -129,7 +128,7 @@ pub(super) fn chain(
     if config.boolean("equalTimestamps")? == Some(true) {
         spec = spec.with_equal_timestamps();
     }
-    if let Some(is_legacy) = config.boolean(super::form::LEGACY_SYSTEM_CALLS)? {
+    if let Some(is_legacy) = config.boolean(LEGACY_SYSTEM_CALLS)? {
         spec = spec.with_legacy_system_calls(is_legacy);
     }
     if config.boolean("development")? == Some(true) {

@@ -38,7 +38,7 @@ const OF_CONFIG: [&str; 14] = [
     DevRules::FIELD,
     "equalTimestamps",
     "ethash",
-    super::form::LEGACY_SYSTEM_CALLS,
+    config::LEGACY_SYSTEM_CALLS,
     "terminalTotalDifficulty",
     "checkpoint",
     "discovery",

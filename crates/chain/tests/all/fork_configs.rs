@@ -3,7 +3,7 @@
 use alloy_consensus::{Header, constants::MAINNET_GENESIS_HASH};
 use alloy_primitives::hex;
 use serde_json::{Value, json};
-use warpline_chain::{ChainSpec, EthereumHardfork, ForkCondition, Genesis};
+use warpline_chain::{AmsterdamRules, ChainSpec, EthereumHardfork, ForkCondition, Genesis};
 
 use crate::common;
 
@@ -78,7 +78,7 @@ fn forks_before_genesis_are_not_in_the_identifier() {
         (EthereumHardfork::Prague, ForkCondition::Timestamp(10)),
         (EthereumHardfork::Amsterdam, ForkCondition::Timestamp(30)),
     ];
-    let spec = ChainSpec::new("test", 1, forks);
+    let spec = ChainSpec::new("test", 1, forks).with_amsterdam(AmsterdamRules::AccessListsOnly);
     let genesis = Header { timestamp: 10, ..Header::default() };
     let configs = spec.fork_configs(&genesis, 29);
     let (current, next) = (configs.current.unwrap(), configs.next.unwrap());

@@ -3,7 +3,7 @@
 use alloy_primitives::B256;
 use serde_json::{Value, json};
 use warpline_chain::{
-    EthereumHardfork, EthereumHardforks as _, Genesis, GenesisForm, REQUEST_CONTRACTS,
+    EthereumHardfork, EthereumHardforks as _, Genesis, KeptRules, REQUEST_CONTRACTS,
     RequestContract,
 };
 
@@ -83,7 +83,11 @@ fn no_field_that_changes_the_rules_is_ignored() {
         "zeroBaseFee": false, "contractSizeLimit": 24_576, "discovery": {}, "clique": {}, "novelty": 1,
         "withdrawalRequestContractAddress": REQUEST_CONTRACTS[0].address,
     })));
-    let unknown: Vec<_> = usual.unknown_fields().iter().map(ToString::to_string).collect();
+    let unknown: Vec<_> = warnings(&usual)
+        .iter()
+        .filter_map(|warning| warning.strip_suffix(" is unknown, and has no effect"))
+        .map(str::to_owned)
+        .collect();
     assert_eq!(unknown, ["config.novelty"]);
 }
 
@@ -106,28 +110,32 @@ fn amsterdam(genesis: &Genesis) -> (Option<u64>, bool, bool) {
     (header.slot_number, rules.is_amsterdam_active_at_timestamp(0), has_list)
 }
 
+fn stored(file: &[u8]) -> Vec<u8> {
+    Genesis::to_stored(file, KeptRules::of_new(&Genesis::mainnet())).unwrap()
+}
+
 #[test]
-fn amsterdam_is_the_whole_fork_except_in_older_databases() {
+fn amsterdam_has_the_same_names_in_files_and_databases() {
     let bytes = |name: &str| osaka(json!({ name: 0 })).to_string().into_bytes();
-    let stored = |json: &[u8]| amsterdam(&Genesis::read(json, GenesisForm::Stored).unwrap());
-    let (whole, lists) = ((Some(0), true, true), (None, false, true));
-    for (name, expected) in [("amsterdamTime", whole), ("blockAccessListsTime", lists)] {
+    let whole = (Some(0), true, true);
+    let lists = (None, false, true);
+    for (name, stored_name, expected) in [
+        ("amsterdamTime", "amsterdamTime", whole),
+        ("wholeAmsterdamTime", "amsterdamTime", whole),
+        ("BlockAccessListsTime", "blockAccessListsTime", lists),
+    ] {
         assert_eq!(amsterdam(&Genesis::from_json(&bytes(name)).unwrap()), expected);
-        assert_eq!(stored(&GenesisForm::File.to_stored(&bytes(name)).unwrap()), expected);
+        assert_eq!(stored(&bytes(name)), bytes(stored_name));
+        assert_eq!(amsterdam(&Genesis::from_stored(&bytes(stored_name)).unwrap()), expected);
     }
-    let older = bytes("amsterdamTime");
-    assert_eq!(stored(&older), lists);
-    // The members of a cluster compare these bytes.
-    assert_eq!(GenesisForm::File.to_stored(&bytes("blockAccessListsTime")).unwrap(), older);
-    let ignored_then = osaka(json!({ "zeroBaseFee": true })).to_string();
-    assert!(Genesis::read(ignored_then.as_bytes(), GenesisForm::Stored).is_ok());
+    let with_null = osaka(json!({ "amsterdamTime": 0, "wholeAmsterdamTime": null })).to_string();
+    assert_eq!(stored(with_null.as_bytes()), bytes("amsterdamTime"));
 }
 
 #[test]
 fn a_stored_total_difficulty_stays_exact() {
     let file = br#"{"config": {"chainId": 1, "terminalTotalDifficulty": 58750000000000000000001}}"#;
-    let stored = GenesisForm::File.to_stored(file).unwrap();
-    let chain = Genesis::read(&stored, GenesisForm::Stored).unwrap().chain().clone();
+    let chain = Genesis::from_stored(&stored(file)).unwrap().chain().clone();
     assert_eq!(chain.terminal_difficulty().unwrap().to_string(), "58750000000000000000001");
 }
 
@@ -189,7 +197,7 @@ fn a_field_without_its_effect_gets_a_warning() {
 #[test]
 fn a_database_that_was_made_without_the_effect_of_a_field_gets_a_warning() {
     let json = osaka(json!({ "zeroBaseFee": true })).to_string();
-    let stored = Genesis::read(json.as_bytes(), GenesisForm::Stored).unwrap();
+    let stored = Genesis::from_stored(json.as_bytes()).unwrap();
     let expected = "config.zeroBaseFee is not supported, and has no effect on this database";
     assert_eq!(warnings(&stored), [expected]);
 }
@@ -211,5 +219,5 @@ fn the_stored_form_has_the_bytes_that_earlier_releases_stored() {
         br#"{"nonce": 1, "alloc": {"x": {}}, "config": {"chainId": 1}, "a": [1.50], "nonce": "2"}"#;
     let mut expected: serde_json::Map<String, Value> = serde_json::from_slice(file).unwrap();
     expected.remove("alloc");
-    assert_eq!(GenesisForm::File.to_stored(file).unwrap(), serde_json::to_vec(&expected).unwrap());
+    assert_eq!(stored(file), serde_json::to_vec(&expected).unwrap());
 }

@@ -3,7 +3,8 @@
 use alloy_consensus::{EMPTY_ROOT_HASH, Header};
 use alloy_primitives::{B64, B256, Bytes, U256};
 use warpline_chain::{
-    ChainConfig, ChainSpec, EthereumHardfork, ForkCondition, HeaderError, HeaderField,
+    AmsterdamRules, ChainConfig, ChainSpec, EthereumHardfork, ForkCondition, HeaderError,
+    HeaderField,
 };
 
 const LIMIT: u64 = 30_000_000;
@@ -41,6 +42,7 @@ fn child(spec: &ChainSpec, parent: &Header) -> Header {
         parent_beacon_block_root: cancun.then_some(B256::ZERO),
         requests_hash: from(EthereumHardfork::Prague).then_some(B256::ZERO),
         block_access_list_hash: from(EthereumHardfork::Amsterdam).then_some(B256::ZERO),
+        slot_number: spec.next_slot_number(parent, timestamp),
         ..Header::default()
     }
 }
@@ -319,8 +321,9 @@ fn blob_gas_is_a_multiple_of_one_blob_up_to_the_limit() {
 
 #[test]
 fn all_of_amsterdam_needs_a_slot_number() {
-    let (lists, parent, mut child) = pair(EthereumHardfork::Amsterdam);
-    let (optional, whole) = (lists.clone().with_all_of_amsterdam(), lists.with_amsterdam());
+    let (whole, parent, mut child) = pair(EthereumHardfork::Amsterdam);
+    let optional = whole.clone().with_amsterdam(AmsterdamRules::OptionalSlots);
+    child.slot_number = None;
     let missing = Err(HeaderError::FieldMissing(HeaderField::SlotNumber));
     assert_eq!(whole.validate_header(&child, &parent), missing);
     assert_eq!(optional.validate_header(&child, &parent), Ok(()));

@@ -5,7 +5,7 @@ use std::{num::NonZeroU64, sync::Arc};
 use alloy_consensus::Header;
 use alloy_primitives::U256;
 use warpline_chain::{
-    BlobCounts, BlobParams, BlobSchedule, ChainConfig, ChainSpec, EthereumHardfork,
+    AmsterdamRules, BlobCounts, BlobParams, BlobSchedule, ChainConfig, ChainSpec, EthereumHardfork,
     EthereumHardforks, UnknownNetwork,
 };
 
@@ -127,8 +127,10 @@ fn the_difficulty_of_a_valid_header_tells_whether_it_comes_after_the_merge() {
 }
 
 #[test]
-fn amsterdam_adds_block_access_lists_to_osaka() {
-    let amsterdam = ChainSpec::at_fork(EthereumHardfork::Amsterdam, 1);
+fn amsterdam_is_the_whole_fork_unless_a_chain_takes_only_its_access_lists() {
+    let whole = ChainSpec::at_fork(EthereumHardfork::Amsterdam, 1);
+    assert!(whole.is_amsterdam_active_at_timestamp(0) && whole.slot_numbers_at(0));
+    let amsterdam = whole.with_amsterdam(AmsterdamRules::AccessListsOnly);
     for spec in [network("Amsterdam"), Arc::new(amsterdam)] {
         assert!(spec.is_osaka_active_at_timestamp(0));
         assert!(!spec.is_amsterdam_active_at_timestamp(u64::MAX));

@@ -94,6 +94,8 @@ impl DevArgs {
             gascap: usual.gascap.max(genesis.gas_limit),
             evm_timeout: usual.evm_timeout + self.fork.patience_s(),
             timeout: usual.timeout + self.fork.patience_s(),
+            // anvil has no limit, and graph-node sends up to 2,000 addresses.
+            log_query_limit: 10_000,
             ..usual
         };
         self.server.rpc(limits, genesis.follows_anvil)
@@ -170,7 +172,7 @@ impl DevArgs {
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
-    run_with(args, |chain, config, announce| serve(chain, config, Default::default(), announce))
+    run_with(args, |chain, config, announce| serve(chain, config, announce))
 }
 
 /// Prepares the node, and lets `serve` run it.

@@ -8,7 +8,7 @@ use std::{num::NonZeroU64, path::PathBuf, time::Duration};
 
 use anyhow::Context as _;
 use clap::Args;
-use warpline_node::{Chain, ImportError, ImportFileError, ImportProgress, import_file_durably};
+use warpline_node::{Chain, ImportError, ImportFileError, ImportProgress, import_file};
 use warpline_replay::{ChainFile, ChainFileError, Rejection};
 use warpline_storage::StorageError;
 use warpline_terminal::{BAD, FAILURE, Printer, SUCCESS, Styled, counted};
@@ -131,7 +131,7 @@ fn import_files(
         }
         let mut done = ImportProgress::default();
         let every = args.durable_every.unwrap_or(NonZeroU64::MAX);
-        let imported = import_file_durably(chain, blocks, every, |progress| {
+        let imported = import_file(chain, blocks, every, |progress| {
             done = *progress;
             display.show(progress);
             let goes_on = captures.as_mut().is_none_or(|captures| captures.follow(progress));

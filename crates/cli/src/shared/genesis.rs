@@ -4,10 +4,9 @@ pub(crate) mod mistakes;
 
 use std::{cell::OnceCell, fmt, path::PathBuf};
 
-use alloy_primitives::B256;
 use anyhow::Context as _;
 use clap::builder::{TypedValueParser as _, ValueParser, ValueParserFactory};
-use warpline_chain::{EthereumHardfork, Genesis, GenesisError, GenesisForm, RequestContract};
+use warpline_chain::{EthereumHardfork, Genesis, GenesisError, KeptRules, RequestContract};
 use warpline_limits::FileLimit;
 use warpline_node::{Adopted, ChainSource, OpenError};
 use warpline_primitives::StateSource as _;
@@ -83,7 +82,7 @@ impl Definition<'_> {
     pub(crate) fn leaves_system_calls_open(&self) -> Result<bool, GenesisError> {
         let genesis = self.genesis()?;
         let rules = genesis.chain().rules_at_genesis();
-        Ok(genesis.denies_legacy_calls() && rules.chosen_system_calls().is_none())
+        Ok(genesis.has_own_system_contracts() && rules.chosen_system_calls().is_none())
     }
 
     fn genesis(&self) -> Result<&Genesis, GenesisError> {
@@ -96,17 +95,10 @@ impl Definition<'_> {
 
     /// As [`ChainSource::genesis_block`].
     pub(crate) fn genesis_block(&self) -> Result<GenesisBlock, OpenError> {
-        let ChainSource::Json(json) = &self.source else { return self.source.genesis_block() };
-        let genesis = self.genesis()?;
         if self.leaves_system_calls_open()? {
             warn(self.name, &CHOOSE_SYSTEM_CALLS);
         }
-        Ok(GenesisBlock {
-            config: GenesisForm::File.to_stored_with(json, genesis.denies_legacy_calls())?.into(),
-            header: genesis.header(B256::ZERO),
-            state: genesis.changes(),
-            is_forked: false,
-        })
+        Ok(self.source.block_of(self.genesis()?)?)
     }
 
     /// As [`ChainSource::adopt`], and prints the warnings for the rules that the database has then.
@@ -115,20 +107,10 @@ impl Definition<'_> {
     /// Also if a changed file asks for rules that are not supported, or adds a mistake.
     pub(crate) fn adopt(&self, database: &Database) -> anyhow::Result<Adopted> {
         let ChainSource::Json(json) = &self.source else { return Ok(self.source.adopt(database)?) };
-        // Only the file from which the database was made may have fields that earlier releases have ignored.
-        let without_accounts = GenesisForm::Stored.to_stored(json).map_err(OpenError::from)?;
-        let known = database.view()?.chain_config()?.to_vec();
-        if without_accounts != known {
-            let changed = Genesis::from_json(&without_accounts).map_err(OpenError::from)?;
-            // A misspelt fork would not begin at its time, and this node would leave the chain.
-            let mut added = mistakes::find(&without_accounts, changed.warnings());
-            let tolerated = mistakes_of_stored(&known);
-            added.retain(|mistake| !tolerated.contains(mistake));
-            mistakes::refuse(&added)?;
-        }
+        refuse_added_mistakes(json, &database.view()?.chain_config()?)?;
         let adopted = self.source.adopt(database)?;
         let view = database.view()?;
-        let stored = Genesis::read(&view.chain_config()?, GenesisForm::Stored)?;
+        let stored = Genesis::from_stored(&view.chain_config()?)?;
         warn_of_unknown_fields(self.name, stored.warnings());
         let state = view.state();
         for contract in RequestContract::scheduled_in(stored.chain().rules_at_genesis()) {
@@ -140,12 +122,17 @@ impl Definition<'_> {
     }
 }
 
-/// The mistakes with which a database has been running, under the names that its genesis file has.
-fn mistakes_of_stored(config: &[u8]) -> Vec<String> {
+/// Fails if the genesis file `json` has a mistake that the `stored` one lacks. A misspelt fork would not begin at its
+/// time, and this node would leave the chain.
+fn refuse_added_mistakes(json: &[u8], stored: &[u8]) -> anyhow::Result<()> {
     // Mainnet's database has no file.
-    let Ok(stored) = Genesis::read(config, GenesisForm::Stored) else { return Vec::new() };
-    let found = mistakes::find(config, stored.warnings());
-    found.iter().map(|mistake| mistake.replace("wholeAmsterdamTime", "amsterdamTime")).collect()
+    let old = Genesis::from_stored(stored).unwrap_or_else(|_| Genesis::mainnet());
+    let changed = Genesis::to_stored(json, KeptRules::of_stored(&old)).map_err(OpenError::from)?;
+    let new = Genesis::from_stored(&changed).map_err(OpenError::from)?;
+    let tolerated = mistakes::find(stored, old.warnings());
+    let mut added = mistakes::find(&changed, new.warnings());
+    added.retain(|mistake| !tolerated.contains(mistake));
+    mistakes::refuse(&added)
 }
 
 fn warn_of_missing(file: &ChainArg, RequestContract { fork, eip, address, .. }: &RequestContract) {

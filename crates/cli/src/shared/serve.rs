@@ -4,7 +4,7 @@ use std::pin::Pin;
 
 use warpline_node::{
     Chain,
-    service::{self, Listening, ServiceConfig, ServiceOptions},
+    service::{self, Listening, ServiceConfig},
 };
 use warpline_terminal::{SUCCESS, signals};
 
@@ -12,10 +12,9 @@ use warpline_terminal::{SUCCESS, signals};
 pub(crate) fn serve(
     chain: Chain,
     config: ServiceConfig,
-    options: ServiceOptions,
     announce: impl FnOnce(Listening),
 ) -> anyhow::Result<u8> {
-    serve_beside(chain, config, options, announce, async |signal| {
+    serve_beside(chain, config, announce, async |signal| {
         signal.await;
         Ok(())
     })
@@ -25,7 +24,6 @@ pub(crate) fn serve(
 pub(crate) fn serve_beside(
     chain: Chain,
     config: ServiceConfig,
-    options: ServiceOptions,
     announce: impl FnOnce(Listening),
     other: impl AsyncFnOnce(Pin<Box<dyn Future<Output = signals::Signal>>>) -> anyhow::Result<()>,
 ) -> anyhow::Result<u8> {
@@ -43,7 +41,7 @@ pub(crate) fn serve_beside(
         let signal = signals::first()?;
         let mut ended = Ok(());
         let shutdown = async { ended = other(Box::pin(signal)).await };
-        service::run_with(chain, config, options, announce, shutdown).await?;
+        service::run(chain, config, announce, shutdown).await?;
         ended
     });
     // Do not wait for threads that still answer disconnected clients.

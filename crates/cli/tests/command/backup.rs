@@ -148,19 +148,46 @@ fn intercept(folder: &Path) -> (Process, UnixStream) {
 }
 
 #[test]
+fn a_running_node_with_a_single_file_must_stop_for_its_backup() {
+    let sample = sample("420feae/database");
+    let folder = sample.path();
+    let _node = redb::Database::open(folder.join("data/warpline.redb")).unwrap();
+    let said = stderr(&run(folder, "db backup backup --datadir data").code(2));
+    assert!(said.contains("older than 0.2.0") && said.contains("stop that node"), "{said}");
+    assert!(!folder.join("backup").exists());
+}
+
+#[test]
+fn the_backup_of_an_earlier_release_keeps_its_schema() {
+    let sample = sample("6428e37b/database");
+    let folder = sample.path();
+    run(folder, "db backup backup --datadir data").success();
+    for name in ["data", "backup"] {
+        let database = Database::open_to_verify(&folder.join(name), DatabaseOptions::default());
+        let mut schema = Vec::new();
+        let mut find = |_, key: &[u8], value: &[u8]| {
+            if key == b"schema" {
+                schema = value.to_vec();
+            }
+        };
+        database.unwrap().view().unwrap().visit_entries(&["meta"], &mut find).unwrap();
+        assert_eq!(schema, [0, 0, 0, 7], "{name}");
+    }
+}
+
+#[test]
 fn an_interrupted_backup_leaves_nothing_under_its_name() {
     let sample = sample("420feae/database");
     let folder = sample.path();
     let database = Database::open(&folder.join("data"), DatabaseOptions::default()).unwrap();
     let mut answer = vec![1];
-    database.view().unwrap().send_snapshot(&mut answer).unwrap();
+    answer.extend(alloy_rlp::encode(database.checkpoint().unwrap().unwrap().files.clone()));
     answer.pop();
-    // The node of an older release has no such folder, and sends all tables.
-    let [tables, aside] = ["data/warpline.db", "aside"].map(|name| folder.join(name));
-    fs::rename(&tables, &aside).unwrap();
     let unfinished = folder.join(".backup.warpline-unfinished");
 
-    for (answer, reason) in [(&answer[..], "broke off"), (b"broken disk", "broken disk")] {
+    for (answer, reason) in
+        [(&answer[..], "cannot reach the node"), (b"broken disk", "broken disk")]
+    {
         let (child, mut node) = intercept(folder);
         node.write_all(answer).unwrap();
         drop(node);
@@ -175,7 +202,6 @@ fn an_interrupted_backup_leaves_nothing_under_its_name() {
     assert!(second.contains("another command is writing"), "{second}");
     drop(child);
     assert!(!folder.join("backup").exists() && !Database::exists(&unfinished));
-    fs::rename(aside, tables).unwrap();
     drop(database);
     // A process that another test is starting can hold the lock for a moment.
     wait_for("the lock", || Database::lock(&folder.join("data"), DatabaseOptions::default()).ok());

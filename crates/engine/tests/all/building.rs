@@ -104,7 +104,7 @@ fn a_block_without_gas_for_a_payment_is_full() {
 
 #[test]
 fn a_block_is_full_when_the_cheapest_payment_of_its_fork_does_not_fit() {
-    let amsterdam = ChainSpec::at_fork(Fork::Amsterdam, 1).with_all_of_amsterdam();
+    let amsterdam = ChainSpec::at_fork(Fork::Amsterdam, 1);
     let cheap = |who| Tx::pay(who, who, 0).gas(12_000);
     let case =
         Case::on(amsterdam).fund_all([ALICE, BOB, CAROL]).txs([ALICE, BOB, CAROL].map(cheap));

@@ -24,7 +24,7 @@ use tokio::{
     task::{JoinSet, spawn_blocking},
     time::{sleep, timeout},
 };
-use warpline_storage::{CheckpointFile, Database, SnapshotError, View};
+use warpline_storage::{CheckpointFile, Database, View};
 
 use super::RequestError;
 use crate::{
@@ -43,8 +43,6 @@ const MAX_CONCURRENT_TRANSFERS: usize = 4;
 const BUFFER_BYTES: usize = 1 << 16;
 const PREFIX: &str = "backup-";
 const SUFFIX: &str = ".sock";
-/// Requests a stream of the whole database.
-const GET_DATABASE: u8 = 1;
 /// Requests a snapshot file. After the first [`OK`], the command sends the block number, and gets a
 /// second response.
 const GET_STATE: u8 = 2;
@@ -109,13 +107,6 @@ impl Directory {
         stream.set_write_timeout(Some(IO_TIMEOUT))?;
         Ok(stream)
     }
-}
-
-pub(super) fn request(directory: &Path) -> Result<BufReader<net::UnixStream>, RequestError> {
-    let stream = await_node(directory).map_err(RequestError::Socket)?;
-    let stream = stream.ok_or(RequestError::NoAnswer)?;
-    send_request(&stream, &[GET_DATABASE], RequestError::Refused)?;
-    Ok(BufReader::with_capacity(BUFFER_BYTES, stream))
 }
 
 pub(super) fn request_files(directory: &Path) -> Result<super::PinnedFiles, RequestError> {
@@ -214,14 +205,14 @@ async fn transfer(reader: ChainReader, connection: Connection) {
     }
 }
 
-fn send(reader: &ChainReader, mut stream: &net::UnixStream) -> Result<(), SnapshotError> {
+fn send(reader: &ChainReader, mut stream: &net::UnixStream) -> Result<(), SnapshotFileError> {
     let mut request = [0];
     // The node can connect twice before a slow command removes its socket. Only one connection gets a request.
     if stream.read_exact(&mut request).is_err() {
         return Ok(());
     }
-    if !matches!(request, [GET_DATABASE | GET_STATE | GET_FILES]) {
-        return write!(stream, "the node is older than the command").map_err(SnapshotError::Stream);
+    if !matches!(request, [GET_STATE | GET_FILES]) {
+        return Ok(write!(stream, "the node and the command are of different releases")?);
     }
     // Wait until all blocks are on disk. Then take a fresh view of the database, because the chain's cached view can
     // lack metadata that was committed after the last block.
@@ -234,15 +225,10 @@ fn send(reader: &ChainReader, mut stream: &net::UnixStream) -> Result<(), Snapsh
         tracing::info!(head = view.head().header.number, "listed the files for a backup");
         drop(view);
         let files = checkpoint.as_ref().map(|it| it.files.clone()).unwrap_or_default();
-        return send_files(files, stream).map_err(SnapshotError::Stream);
+        return Ok(send_files(files, stream)?);
     }
-    stream.write_all(&[OK]).map_err(SnapshotError::Stream)?;
-    if request == [GET_STATE] {
-        return send_state(&view, stream).map_err(|it| SnapshotError::Stream(io::Error::other(it)));
-    }
-    view.send_snapshot(&mut BufWriter::with_capacity(BUFFER_BYTES, stream))?;
-    tracing::info!(head = view.head().header.number, "sent a snapshot for a backup");
-    Ok(())
+    stream.write_all(&[OK])?;
+    send_state(&view, stream)
 }
 
 fn send_files(files: Vec<CheckpointFile>, mut stream: &net::UnixStream) -> io::Result<()> {

@@ -4,8 +4,8 @@
 //! before the fsync, and again after it. So one flipped bit cannot lose it, and a start can tell a lost block from one
 //! that a crash has interrupted. The second record of each pair needs no fsync.
 
-mod legacy;
 pub(super) mod loss;
+pub(super) mod migrate;
 mod records;
 #[cfg(test)]
 mod tests;
@@ -84,7 +84,7 @@ fn newest_choice(folder: &Path) -> Result<Option<(FileName, Choice)>, StorageErr
                 last = Some((name, choice))
             }
         };
-        name.scan(folder, visit).map_err(io_error(&name.path(folder)))?;
+        name.scan(folder, visit)?;
     }
     Ok(last)
 }
@@ -118,7 +118,7 @@ impl BlockLog {
                     Record::Choice(choice) => choices.push(choice),
                 }
             });
-            if let bytes @ 1.. = skipped.map_err(io_error(&path))? {
+            if let bytes @ 1.. = skipped? {
                 tracing::warn!(file = %path.display(), bytes, "damaged or unfinished records are left out");
             }
         }

@@ -9,33 +9,23 @@ mod choices;
 use std::path::Path;
 
 use warpline_primitives::RecoveredBlock;
-use warpline_replay::Rejection;
 use warpline_storage::{Database, StorageError};
 
 use super::{
     Chain, ImportError, IncomingBlock,
-    block_log::{ChoiceStatus, last_choice, loss},
-    log,
+    block_log::{ChoiceStatus, last_choice, loss, migrate::write_ahead},
     writer::Logging,
 };
 use crate::knowledge::Stage;
 
-/// The log has lost blocks for which clients have receipts.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error(
-    "the confirmed blocks {} to {last} are lost, because a file in warpline.db/blocks or consensus is damaged. Fetch \
-     them from another node with --peer URL or --follow URL, or give them up with `warpline db rewind {head}`",
-    head + 1
-)]
-struct LostBlocks {
-    head: u64,
-    last: u64,
+fn has_write_ahead_log(directory: &Path) -> bool {
+    Database::has_log(directory) || write_ahead::exists(directory)
 }
 
 /// Whether `directory` has a log. The database beside it may then lack the newest blocks.
 pub fn has_log(directory: &Path) -> bool {
     // The replay reports an unreadable log.
-    log::exists(directory)
+    has_write_ahead_log(directory)
         || loss::is_needed(directory)
         || !last_choice(directory)
             .is_ok_and(|it| it.is_none_or(|it| it.status == ChoiceStatus::Closed))
@@ -84,10 +74,8 @@ impl Chain {
         let Stage::Healing(last) = self.reader().knowledge().stage else {
             return Ok(());
         };
-        let path = self.database().path().parent().map(Into::into).unwrap_or_default();
-        let source =
-            std::io::Error::new(std::io::ErrorKind::InvalidData, LostBlocks { head, last });
-        Err(StorageError::Io { path, source })
+        let directory = self.database().path().parent().map(Into::into).unwrap_or_default();
+        Err(StorageError::LostBlocks { directory, head, last })
     }
 
     /// Imports lost blocks from the damaged database that a repair has set aside. It may have the
@@ -107,17 +95,12 @@ impl Chain {
     /// database's log.
     pub(super) fn replay_log(&mut self) -> Result<(), ImportError> {
         let (database, head) = (self.database(), self.head().header.number);
-        let Some(directory) = database.path().parent().filter(|it| log::exists(it)) else {
+        let Some(directory) = database.path().parent().filter(|path| has_write_ahead_log(path))
+        else {
             return Ok(());
         };
         self.set_restoring(true);
-        let damaged = log::read(directory, |block| match self.restore_block(block) {
-            Ok(()) => Ok(true),
-            // A power failure can undo the deletion of an old log file.
-            Err(ImportError::Rejected(Rejection::UnknownParent { .. })) => Ok(false),
-            Err(error) if error.peg_refusal().is_some() => Ok(false),
-            Err(error) => Err(error),
-        })?;
+        let damaged = self.replay_old_log(directory)?;
         let confirmed = self.view.stored().lost_until();
         for block in database.logged() {
             let block = block?;
@@ -140,10 +123,7 @@ impl Chain {
         // The blocks are committed before their log is removed, or a second crash would lose them.
         self.commit()?;
         database.end_log()?;
-        for damage in &damaged {
-            tracing::error!(%damage, "the rest of this log is kept as a file that ends in .damaged");
-        }
-        log::remove(directory, &damaged)?;
+        write_ahead::remove(directory, &damaged)?;
         let restored = self.head().header.number.saturating_sub(head);
         if restored > 0 {
             tracing::info!(blocks = restored, "restored blocks after a crash");
@@ -151,7 +131,7 @@ impl Chain {
         Ok(())
     }
 
-    fn restore_block(&mut self, block: RecoveredBlock) -> Result<(), ImportError> {
+    pub(super) fn restore_block(&mut self, block: RecoveredBlock) -> Result<(), ImportError> {
         self.import(IncomingBlock { block, encoded_len: None }).map(drop)
     }
 }

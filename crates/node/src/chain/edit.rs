@@ -12,9 +12,9 @@
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use warpline_primitives::{AccountDiff, Slots, StateDiff, StateSource as _};
-use warpline_storage::{StorageError, StoredHeader};
+use warpline_storage::StoredHeader;
 
-use super::{Chain, branch::Branch, layers::Layers, tree::BlockTree};
+use super::{Chain, ImportError, branch::Branch, layers::Layers, tree::BlockTree};
 use crate::peg::Refusal;
 
 /// A change of an account without a transaction, such as `anvil_setBalance`. It applies on top of
@@ -63,9 +63,9 @@ impl Chain {
     ///
     /// # Errors
     /// Fails if the account cannot be read, or if the chain is a Bitcoin sidechain (has a peg).
-    pub fn edit(&mut self, address: Address, edit: Edit) -> Result<(), StorageError> {
+    pub fn edit(&mut self, address: Address, edit: Edit) -> Result<(), ImportError> {
         if self.peg.is_some() {
-            return Err(self.peg_error(Refusal::Development));
+            return Err(Refusal::Development.into());
         }
         let view = self.reader().view();
         let state = view.state();
@@ -113,12 +113,12 @@ impl Chain {
     /// # Errors
     /// Fails if the database cannot be changed, or if it no longer has the state of the snapshot.
     /// Also fails if the chain's peg has made a later block final.
-    pub fn restore(&mut self, snapshot: &Snapshot) -> Result<bool, StorageError> {
+    pub fn restore(&mut self, snapshot: &Snapshot) -> Result<bool, ImportError> {
         self.view = self.reader().view();
         if self.view.hash(snapshot.number)? != Some(snapshot.hash) {
             return Ok(false);
         }
-        self.check_revert_to(snapshot.number).map_err(|refusal| self.peg_error(refusal))?;
+        self.check_revert_to(snapshot.number)?;
         let mut removed = Vec::new();
         if snapshot.hash != self.head().hash {
             removed =

@@ -3,8 +3,6 @@
 //! A failed check raises a [concern](crate::Concern). A node that lacks confirmed blocks is
 //! [healing](super::durability). An unfit node answers no calls, because its state may be wrong.
 
-use std::io;
-
 use warpline_storage::{Space, StorageError};
 
 use super::{ChainReader, ChainView};
@@ -58,14 +56,8 @@ impl ChainReader {
             self.health().clear(Concern::DiskSpace);
             return Ok(());
         };
-        let reason = format!(
-            "the disk is nearly full, with {:.1} MB of free space and a reserve of {:.1} MB: make room, or stop the node \
-             and run `warpline db prune`",
-            free as f64 / 1e6,
-            reserve as f64 / 1e6
-        );
-        self.health().raise(Concern::DiskSpace, &reason);
-        let path = self.database().path().parent().map(Into::into).unwrap_or_default();
-        Err(StorageError::Io { path, source: io::Error::new(io::ErrorKind::StorageFull, reason) })
+        let error = StorageError::NearlyFull { free, reserve };
+        self.health().raise(Concern::DiskSpace, &error);
+        Err(error)
     }
 }

@@ -122,8 +122,6 @@ impl Logs {
             && let Some(folder) =
                 self.directory().map(|it| it.join(LEFT)).filter(|it| needed || it.exists())
         {
-            // An older release would overlook the log.
-            self.reader.database().upgrade()?;
             let (mut log, _) = BlockLog::open(folder)?;
             log.migrate(&self.reader.view())?;
             self.left = Some(log);

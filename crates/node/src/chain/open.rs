@@ -5,10 +5,10 @@ use std::{path::Path, sync::Arc};
 use alloy_primitives::B256;
 use warpline_chain::{
     ChainConfig, ChainSpec, Ethash, EthereumHardfork, ForkCondition, Genesis, GenesisError,
-    GenesisForm, has_own_system_contracts,
+    KeptRules,
 };
 use warpline_engine::{Engine, EngineConfig, Ethereum, PoolError, Strategy};
-use warpline_primitives::{Account, StateDiff, StateSource as _};
+use warpline_primitives::StateDiff;
 use warpline_storage::{Database, DatabaseOptions, Durability, GenesisBlock, StorageError};
 use warpline_trie::StateTrie;
 
@@ -31,9 +31,6 @@ pub enum OpenError {
     /// The genesis file is invalid.
     #[error("the chain's configuration: {0}")]
     Genesis(#[from] GenesisError),
-    /// The genesis file is not a JSON object.
-    #[error("the chain's configuration: {0}")]
-    Json(#[from] serde_json::Error),
     /// The log has a block that cannot be imported.
     #[error("cannot restore the latest blocks: {0}")]
     Log(#[from] Box<ImportError>),
@@ -112,10 +109,20 @@ impl ChainSource {
     /// # Errors
     /// Fails if the genesis file is invalid.
     pub fn genesis_block(&self) -> Result<GenesisBlock, OpenError> {
-        let genesis = self.genesis()?;
-        let config = self.stored(GenesisForm::File, genesis.denies_legacy_calls())?;
-        let (header, state) = (genesis.header(Default::default()), genesis.changes());
-        Ok(GenesisBlock { config, header, state, is_forked: false })
+        Ok(self.block_of(&self.genesis()?)?)
+    }
+
+    /// Builds the genesis block from the result of [`genesis`](Self::genesis), which takes long for a large file.
+    ///
+    /// # Errors
+    /// Fails if the genesis file is invalid.
+    pub fn block_of(&self, genesis: &Genesis) -> Result<GenesisBlock, GenesisError> {
+        Ok(GenesisBlock {
+            config: self.stored(KeptRules::of_new(genesis))?,
+            header: genesis.header(B256::ZERO),
+            state: genesis.changes(),
+            is_forked: false,
+        })
     }
 
     /// Computes the hash of the genesis block.
@@ -123,39 +130,22 @@ impl ChainSource {
     /// # Errors
     /// Fails if the genesis file is invalid.
     pub fn genesis_hash(&self) -> Result<B256, OpenError> {
-        hash_of(&self.genesis()?)
+        let genesis = self.genesis()?;
+        Ok(genesis.header(state_root(&genesis)?).hash_slow())
     }
 
     /// The definition as a database stores it.
-    fn stored(
-        &self,
-        form: GenesisForm,
-        denies_legacy_calls: bool,
-    ) -> Result<Box<[u8]>, GenesisError> {
+    fn stored(&self, kept: KeptRules) -> Result<Box<[u8]>, GenesisError> {
         match self {
             Self::Mainnet => Ok(MAINNET.into()),
-            Self::Json(json) => Ok(form.to_stored_with(json, denies_legacy_calls)?.into()),
+            Self::Json(json) => Ok(Genesis::to_stored(json, kept)?.into()),
         }
-    }
-
-    /// Parses the definition, and returns it with the form in which it replaces `old`. The system calls stay those of
-    /// `old`, unless the definition chooses others.
-    fn read(&self, form: GenesisForm, old: &Genesis) -> Result<(Genesis, Box<[u8]>), GenesisError> {
-        let genesis = match self {
-            Self::Mainnet => Genesis::mainnet(),
-            Self::Json(json) => Genesis::read(json, form)?,
-        };
-        let denies_legacy_calls = match chosen_system_calls(&genesis) {
-            Some(_) => genesis.denies_legacy_calls(),
-            None => chosen_system_calls(old) == Some(false),
-        };
-        Ok((genesis, self.stored(form, denies_legacy_calls)?))
     }
 
     /// Replaces the rules in `database` by these. Only the rules for future blocks may differ.
     ///
-    /// In some older databases, `amsterdamTime` activates only block access lists (EIP-7928), and not the rest of the
-    /// Amsterdam hard fork. It keeps that meaning there.
+    /// A chain with only the block access lists of Amsterdam (EIP-7928) keeps that meaning for `amsterdamTime`. The
+    /// system calls stay, unless the definition chooses others.
     ///
     /// # Errors
     /// [`OpenError::OtherChain`] for a different genesis block, and [`OpenError::ForkChanged`] or
@@ -164,22 +154,29 @@ impl ChainSource {
         let view = database.view()?;
         let old_config = view.chain_config()?;
         let old = stored_genesis(&old_config)?;
-        let has_only_lists = has_only_access_lists(old.chain().rules_at_genesis(), u64::MAX);
-        // If the file is unchanged, or the database has that older Amsterdam, parse the file as the stored
-        // configuration is parsed. So a new release changes no rule of an existing chain.
-        let (new, new_config) = match self.read(GenesisForm::Stored, &old) {
-            Ok(read) if has_only_lists || read.1 == old_config => read,
-            _ => self.read(GenesisForm::File, &old)?,
+        let file = match self {
+            Self::Mainnet => Genesis::mainnet(),
+            Self::Json(json) => Genesis::from_stored(json)?,
         };
-        let (expected, found) = (hash_of(&new)?, view.hash(0)?.unwrap_or_default());
+        let mut kept = KeptRules::of_stored(&old);
+        let chosen_calls = file.chain().rules_at_genesis().chosen_system_calls();
+        if chosen_calls.is_some() && chosen_calls != kept.legacy_system_calls {
+            kept.legacy_system_calls = KeptRules::of_new(&file).legacy_system_calls;
+        }
+        let new_config = self.stored(kept)?;
+        // Only the file from which the database was made may have the rules of another kind of chain.
+        if new_config != old_config && *new_config != *MAINNET {
+            Genesis::from_json(&new_config)?;
+        }
+        let new = stored_genesis(&new_config)?;
+        let expected = new.header(state_root(&file)?).hash_slow();
+        let found = view.hash(0)?.unwrap_or_default();
         if expected != found {
             return Err(OpenError::OtherChain { expected, found });
         }
         if old_config == new_config {
             return Ok(Adopted::Same);
         }
-        let keeps_calls =
-            chosen_system_calls(&old) == chosen_system_calls(&stored_genesis(&new_config)?);
         let (old, new) = (old.chain().rules_at_genesis(), new.chain().rules_at_genesis());
         let head = &view.head().header;
         for fork in EthereumHardfork::VARIANTS {
@@ -198,6 +195,7 @@ impl ChainSource {
             let fork = EthereumHardfork::Amsterdam;
             return Err(OpenError::ForkChanged { fork, head: head.number });
         }
+        let keeps_calls = old.has_legacy_system_calls() == new.has_legacy_system_calls();
         if head.number > 0 && !(keeps_calls && new.keeps_rules_of(old, head)) {
             return Err(OpenError::ChainChanged { head: head.number });
         }
@@ -208,48 +206,25 @@ impl ChainSource {
     }
 }
 
-/// Whether Amsterdam is active at `timestamp`, but with block access lists as its only rule.
-pub(crate) fn has_only_access_lists(rules: &ChainSpec, timestamp: u64) -> bool {
-    rules.block_access_lists_at(timestamp) && !rules.slot_numbers_at(timestamp)
-}
-
 /// Reads the configuration that [`ChainSource::genesis_block`] has returned.
 pub(crate) fn stored_genesis(config: &[u8]) -> Result<Genesis, GenesisError> {
-    if config == MAINNET {
-        Ok(Genesis::mainnet())
-    } else {
-        Genesis::read(config, GenesisForm::Stored)
-    }
-}
-
-fn chosen_system_calls(genesis: &Genesis) -> Option<bool> {
-    genesis.chain().rules_at_genesis().chosen_system_calls()
+    if config == MAINNET { Ok(Genesis::mainnet()) } else { Genesis::from_stored(config) }
 }
 
 /// The rules of the chain in `database`.
 fn stored_rules(database: &Database) -> Result<ChainConfig, OpenError> {
-    let view = database.view()?;
-    let genesis = stored_genesis(&view.chain_config()?)?;
-    let rules = genesis.chain().rules_at_genesis();
-    let state = view.state();
-    let code_at = |address| {
-        let contract = state.account(address)?.filter(Account::has_code);
-        contract.map(|it| state.code(it.code_hash)).transpose()
-    };
-    if rules.chosen_system_calls().is_some() || !has_own_system_contracts(code_at)? {
-        return Ok(genesis.chain().clone());
+    let genesis = stored_genesis(&database.view()?.chain_config()?)?;
+    if genesis.chain().rules_at_genesis().has_legacy_system_calls() {
+        tracing::warn!(
+            "this chain keeps the system calls of release 0.3.0: the genesis file of each new node needs \
+             `\"legacySystemCalls\": true` in `config`"
+        );
     }
-    tracing::warn!(
-        "this chain keeps the system calls of release 0.3.0: the genesis file of each new node needs \
-         `\"legacySystemCalls\": true` in `config`"
-    );
-    Ok(ChainSpec::clone(rules).with_legacy_system_calls(true).into())
+    Ok(genesis.chain().clone())
 }
 
-fn hash_of(genesis: &Genesis) -> Result<B256, OpenError> {
-    let mut trie = StateTrie::default();
-    trie.apply(&genesis.changes()).map_err(StorageError::Trie)?;
-    Ok(genesis.header(trie.root()).hash_slow())
+fn state_root(genesis: &Genesis) -> Result<B256, StorageError> {
+    Ok(StateTrie::default().applied(&genesis.changes())?.root())
 }
 
 impl Chain {

@@ -2,7 +2,7 @@
 //!
 //! Binding connects the guard to `peg.toml` and a bitcoin node.
 
-use std::{io, sync::Arc};
+use std::sync::Arc;
 
 use alloy_consensus::Header;
 use alloy_eips::{BlockNumHash, eip4895::Withdrawal};
@@ -84,9 +84,7 @@ impl Chain {
     /// Loads the guard, if the chain has a peg.
     pub(super) fn load_peg(&mut self) -> Result<(), StorageError> {
         let stored = self.view.stored().peg_record()?.map(|bytes| serde_json::from_slice(&bytes));
-        let stored: Option<Record> = stored.transpose().map_err(|error| {
-            self.peg_error(format!("the peg's record is damaged ({error}): restore a backup"))
-        })?;
+        let stored: Option<Record> = stored.transpose().map_err(StorageError::PegRecord)?;
         if stored.is_none() && (!self.has_peg_contract()? || self.is_for_tests()?) {
             return Ok(());
         }
@@ -133,14 +131,6 @@ impl Chain {
         // No transaction can put code at this address, so a later state stands in for a pruned genesis.
         let state = self.view.state_at(self.view.earliest_state())?;
         Ok(state.account(PEG_ADDRESS)?.is_some_and(|account| account.has_code()))
-    }
-
-    /// Wraps an error of the peg, for which [`StorageError`] has no variant.
-    pub(crate) fn peg_error(&self, error: impl Into<PegError>) -> StorageError {
-        StorageError::Io {
-            path: self.database().path().to_owned(),
-            source: io::Error::other(error),
-        }
     }
 
     pub(super) const fn set_restoring(&mut self, is_restoring: bool) {
@@ -367,7 +357,7 @@ impl Chain {
         // After a crash, the record must not name a block that the database lacks.
         self.commit()?;
         let mut writer = self.database().writer()?;
-        writer.put_peg_record(&serde_json::to_vec(&record).map_err(|it| self.peg_error(it))?)?;
+        writer.put_peg_record(&serde_json::to_vec(&record).map_err(StorageError::PegRecord)?)?;
         writer.commit(Durability::Durable)?;
         self.view = self.writer.reload()?;
         self.keep_from(record.prune_limit());

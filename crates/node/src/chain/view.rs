@@ -508,7 +508,7 @@ impl ChainState {
     ) -> Result<T, StorageError> {
         let Some(fork) = &self.view.fork else { return stored(&self.stored) };
         let hint = self.expected.as_deref().map(|expected| (expected, &self.layers));
-        forked(fork.state(), hint).map_err(|error| StorageError::Forked(Box::new(error)))
+        forked(fork.state(), hint).map_err(|error| StorageError::Upstream(Box::new(error)))
     }
 
     /// The number of the block.

@@ -64,10 +64,7 @@ impl Writer {
         let thread = thread::Builder::new()
             .name("write".into())
             .spawn(move || writing.write_until_stopped());
-        let thread = thread.map_err(|source| {
-            let path = reader.database().path().to_owned();
-            StorageError::Io { path, source }
-        })?;
+        let thread = thread.map_err(StorageError::WriterThread)?;
         Ok(Self { reader, shared, thread: Some(thread) })
     }
 

@@ -13,9 +13,9 @@ mod blocks;
 mod capture;
 mod contents;
 mod file;
-mod legacy;
 mod load;
 mod loaded_files;
+mod migrate;
 mod states;
 mod touched;
 mod traces;
@@ -75,13 +75,12 @@ impl StateDump {
 
     /// Reads the version first, because the accounts of a newer dump may have another form.
     fn from_json(json: &[u8]) -> Result<Self, DumpError> {
-        let known = Newer::check(Path::new("the dump"), Self::version(json)?, VERSION);
-        known.map_err(serde_json::Error::custom)?;
+        Newer::check(Path::new("the dump"), Self::version(json)?, VERSION)?;
         Ok(Self::of(serde_json::from_slice(json)?)?)
     }
 
     fn of(mut contents: Contents) -> serde_json::Result<Self> {
-        legacy::upgrade(&mut contents);
+        migrate::upgrade(&mut contents);
         let (history, item_blocks) = History::read(&contents)?;
         let file = LoadedFile::new(contents, item_blocks)?;
         let states = EarlierStates::read(&file, &history);

@@ -43,9 +43,6 @@ use crate::{
 /// anvil's gas price before London.
 const DEFAULT_GAS_PRICE_WEI: u128 = 1_875_000_000;
 
-/// The most addresses in a log filter. anvil has no limit, and graph-node sends up to 2,000.
-const LOG_QUERY_LIMIT: usize = 10_000;
-
 /// The settings of the common RPC methods for this node.
 pub(crate) fn settings(context: &RpcContext) -> Settings {
     let Some(options) = super::options_of(context) else {
@@ -59,7 +56,6 @@ pub(crate) fn settings(context: &RpcContext) -> Settings {
         gas_price: options.gas_price.unwrap_or(DEFAULT_GAS_PRICE_WEI).into(),
         has_min_tip: options.has_min_tip,
         earlier_states: options.earlier_states,
-        log_query_limit: Some(LOG_QUERY_LIMIT),
         extension: Some(&Development),
     }
 }

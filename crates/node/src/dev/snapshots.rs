@@ -3,11 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use alloy_primitives::B256;
-use warpline_storage::StorageError;
 
 use super::dump::{LoadHistory, LoadMarker};
 use crate::{
-    Builder, Chain, NextBlock, chain::Snapshot, pool::PooledTransaction,
+    Builder, Chain, ImportError, NextBlock, chain::Snapshot, pool::PooledTransaction,
     sequencer::clock::ClockSnapshot,
 };
 
@@ -75,7 +74,7 @@ impl Builder {
     ///
     /// # Errors
     /// Fails if the database fails. The chain is then as before.
-    pub fn return_to_snapshot(&mut self, number: u64) -> Result<bool, StorageError> {
+    pub fn return_to_snapshot(&mut self, number: u64) -> Result<bool, ImportError> {
         let Some(saved) = self.tracker_mut().snapshots.by_id.remove(&number) else {
             return Ok(false);
         };
@@ -99,7 +98,7 @@ impl Builder {
     ///
     /// # Errors
     /// Fails if the database fails.
-    pub fn roll_back(&mut self, depth: u64) -> Result<bool, StorageError> {
+    pub fn roll_back(&mut self, depth: u64) -> Result<bool, ImportError> {
         if depth == 0 {
             return Ok(true);
         }
@@ -124,7 +123,7 @@ impl Builder {
     ///
     /// # Errors
     /// Fails if the database fails.
-    pub fn reset(&mut self) -> Result<(), StorageError> {
+    pub fn reset(&mut self) -> Result<(), ImportError> {
         self.unload();
         let view = self.chain.reader().view();
         if let Some(first) = view.header(view.first_block())? {
@@ -136,7 +135,7 @@ impl Builder {
         let first = self.shared.follows_anvil().then(|| self.head().header.timestamp);
         self.clock.reset(first.or(self.tracker().initial_time));
         self.next_block = NextBlock::default();
-        self.replace_pool(Vec::new())
+        Ok(self.replace_pool(Vec::new())?)
     }
 
     /// Continues with another chain, which has the same id and rules. Its first block replaces all blocks,
@@ -144,7 +143,7 @@ impl Builder {
     ///
     /// # Errors
     /// Fails if the new chain cannot be read.
-    pub fn restart(&mut self, mut chain: Chain) -> Result<(), StorageError> {
+    pub fn restart(&mut self, mut chain: Chain) -> Result<(), ImportError> {
         if let Some(events) = self.chain.events() {
             chain.announce_to(events);
         }

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::{task::spawn_blocking, time::sleep};
 use warpline_chain::PegError;
-use warpline_replay::JsonRpc;
+use warpline_replay::{JsonRpc, ask};
 
-use super::{Connection, POLL_INTERVAL, RETRY_BACKOFF, range::rpc_call};
+use super::{Connection, POLL_INTERVAL, RETRY_BACKOFF};
 use crate::ChainReader;
 
 pub(crate) const GET_METHOD: &str = "eth_getCertificates";
@@ -39,11 +39,11 @@ pub(crate) fn exchange(
     let Some(rules) = local.rules() else { return Ok(()) };
     let after = |height| if compares_all { 0 } else { height };
     let remote: Option<CertificateList> =
-        rpc_call(peer, GET_METHOD, json!([U64::from(after(local.height()))]))?;
+        ask(peer, GET_METHOD, json!([U64::from(after(local.height()))]))?;
     let remote = remote.ok_or("that node runs without version 3 of peg.toml")?;
     local.add(&remote.certificates)?;
     if local.height() > after(remote.height) {
-        rpc_call::<()>(peer, SEND_METHOD, json!([rules.certificates(after(remote.height))]))?;
+        ask::<()>(peer, SEND_METHOD, json!([rules.certificates(after(remote.height))]))?;
     }
     Ok(())
 }
@@ -80,10 +80,10 @@ pub(crate) async fn until_countersigned(reader: &ChainReader, peer: Connection) 
 /// Whether `peer` has certificates. A node with an outdated `peg.toml` cannot verify them, so it only checks that the
 /// peer has the same genesis block.
 fn is_countersigned(peer: &impl JsonRpc, genesis: B256) -> Result<bool, PegError> {
-    if rpc_call::<Option<CertificateList>>(peer, GET_METHOD, json!([U64::MAX]))?.is_none() {
+    if ask::<Option<CertificateList>>(peer, GET_METHOD, json!([U64::MAX]))?.is_none() {
         return Ok(false);
     }
-    let block: Value = rpc_call(peer, "eth_getBlockByNumber", json!(["0x0", false]))?;
+    let block: Value = ask(peer, "eth_getBlockByNumber", json!(["0x0", false]))?;
     Ok(block["hash"] == json!(genesis))
 }
 

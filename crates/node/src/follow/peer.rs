@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::Semaphore;
 use warpline_chain::ChainConfig;
-use warpline_replay::{BlockHead, FetchError, Rejection, RemoteNode, StateFrom};
+use warpline_replay::{BlockHead, FetchError, Rejection, RemoteNode, StateFrom, ask};
 
 use super::{
     ANCESTORS_METHOD, Connection, FollowError, MAX_REORG_DEPTH,
     finality::UpstreamStatus,
-    range::{self, BlockNumberJson, BlockRange, rpc_call},
+    range::{self, BlockNumberJson, BlockRange},
 };
 use crate::{Arrival, ChainView, ImportError, chain::metrics, peg::Refusal};
 
@@ -53,9 +53,9 @@ impl Peer {
         }
     }
 
-    /// The upstream node's Unix time in seconds, if it reports one.
-    pub(super) fn time(&self) -> Option<u64> {
-        Some(BlockRange::fetch(&self.connection, 0, 0).ok()?.time.to())
+    /// The upstream node's Unix time in seconds. Fails if it serves no ranges.
+    pub(super) fn time(&self) -> Result<u64, FetchError> {
+        Ok(BlockRange::fetch(&self.connection, 0, 0)?.time.to())
     }
 
     /// Fetches the blocks after block `head`, up to block `last`. `None` if the upstream node does not
@@ -76,17 +76,18 @@ impl Peer {
             Err(_) => {}
         }
         // The failure may be transient, so an empty range probes the method again.
-        *self.range_failed_at.lock() = self.time().is_none().then(Instant::now);
+        *self.range_failed_at.lock() = self.time().is_err().then(Instant::now);
         Ok(None)
     }
 
     /// Fetches the head and the finalized block with standard methods.
     pub(super) fn fetch_status(&self) -> Result<UpstreamStatus, FetchError> {
         let head = self.remote.latest()?;
-        let block = rpc_call(&self.connection, "eth_getBlockByNumber", json!(["finalized", false]));
+        let block = ask(&self.connection, "eth_getBlockByNumber", json!(["finalized", false]));
         let block: Option<BlockNumberJson> = match block {
-            Err(error @ FetchError::Transport(_)) => return Err(error),
-            block => block.ok().flatten(),
+            // A node refuses the tag while it has no final block.
+            Err(FetchError::Refused { .. }) => None,
+            block => block?,
         };
         Ok(UpstreamStatus { head, finalized: block.map(|block| block.number.to()) })
     }
@@ -106,15 +107,12 @@ impl Peer {
     /// proves them all.
     pub(super) fn ancestors(&self, hash: B256, count: u64) -> Result<Vec<Arrival>, FollowError> {
         let start = Instant::now();
-        let encoded = match rpc_call(
-            &self.connection,
-            ANCESTORS_METHOD,
-            json!([hash, format!("{count:#x}")]),
-        ) {
-            Ok(encoded) => encoded,
-            // A proxy can reject an unknown method with any HTTP status.
-            Err(_) => self.canonical_ancestors(hash, count)?,
-        };
+        let encoded =
+            match ask(&self.connection, ANCESTORS_METHOD, json!([hash, format!("{count:#x}")])) {
+                Ok(encoded) => encoded,
+                // A proxy can reject an unknown method with any HTTP status.
+                Err(_) => self.canonical_ancestors(hash, count)?,
+            };
         let (mut blocks, mut expected) = (Vec::new(), hash);
         for (rlp, _) in encoded.iter().zip(0..count) {
             let arrival = Arrival::decode(rlp).ok().filter(|it| it.block().hash == expected);
@@ -140,7 +138,7 @@ impl Peer {
     /// Fetches ancestors with standard methods, if the block is part of the peer's chain.
     fn canonical_ancestors(&self, hash: B256, count: u64) -> Result<Vec<Bytes>, FetchError> {
         let block: Option<BlockNumberJson> =
-            rpc_call(&self.connection, "eth_getBlockByHash", json!([hash, false]))?;
+            ask(&self.connection, "eth_getBlockByHash", json!([hash, false]))?;
         let Some(last) = block.map(|block| block.number.to::<u64>()) else { return Ok(Vec::new()) };
         let fetch = |number| self.remote.encoded_block(&self.remote.head(number)?);
         let older = (last.saturating_sub(count.min(MAX_SINGLE_FETCHES) - 1)..last).rev();

@@ -3,7 +3,7 @@
 use alloy_primitives::{B256, Bytes, U64};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use warpline_replay::{FetchError, JsonRpc, RpcRequest};
+use warpline_replay::{FetchError, JsonRpc, ask};
 
 pub(crate) const METHOD: &str = "eth_getRawBlockRange";
 /// Upper bound on the blocks of one answer.
@@ -25,19 +25,8 @@ pub(crate) struct BlockRange {
 impl BlockRange {
     /// Asks for at most `count` blocks from `first` on.
     pub(super) fn fetch(node: &impl JsonRpc, first: u64, count: u64) -> Result<Self, FetchError> {
-        rpc_call(node, METHOD, json!([U64::from(first), U64::from(count)]))
+        ask(node, METHOD, json!([U64::from(first), U64::from(count)]))
     }
-}
-
-pub(crate) fn rpc_call<T: serde::de::DeserializeOwned>(
-    node: &impl JsonRpc,
-    method: &'static str,
-    params: serde_json::Value,
-) -> Result<T, FetchError> {
-    let answer = node.send(&[RpcRequest { method, params }]).map_err(FetchError::Transport)?.pop();
-    let answer = answer.ok_or(FetchError::Answers { expected: 1, found: 0 })?;
-    let answer = answer.map_err(|fault| FetchError::Refused { method, fault })?;
-    serde_json::from_str(answer.get()).map_err(|reason| FetchError::Answer { method, reason })
 }
 
 /// The only member of a block's JSON that the follower needs.

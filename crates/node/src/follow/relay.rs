@@ -15,9 +15,9 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
-use warpline_replay::{FetchError, RpcRequest, TransportError};
+use warpline_replay::{FetchError, RpcRequest, TransportError, ask};
 
-use super::{Connection, Peers, RETRY_BACKOFF, range::rpc_call};
+use super::{Connection, Peers, RETRY_BACKOFF};
 use crate::{
     Concern,
     pool::{Pool, PooledTransaction},
@@ -77,10 +77,10 @@ impl Offers {
         due: &[Arc<PooledTransaction>],
     ) -> Result<Option<String>, TransportError> {
         let hashes: Vec<B256> = due.iter().map(|it| *it.hash()).collect();
-        let lacking: Option<B256Set> = match rpc_call(peer, OFFER_METHOD, json!([hashes])) {
+        let lacking: Option<B256Set> = match ask(peer, OFFER_METHOD, json!([hashes])) {
             // A proxy can reject an unknown method with any HTTP status.
             Err(FetchError::Transport(_)) => {
-                rpc_call::<String>(peer, "eth_chainId", json!([])).map(|_| None)?
+                ask::<String>(peer, "eth_chainId", json!([])).map(|_| None)?
             }
             answer => answer.ok(),
         };
@@ -174,15 +174,11 @@ impl Peers {
     /// Fails if a peer answers, but could never bring a transaction into the chain.
     fn check(&self, peer: &Connection) -> Result<(), TransportError> {
         let own = self.sequencer.chain_config().chain_id();
-        match rpc_call::<U64>(peer, "eth_chainId", json!([])) {
-            Ok(id) if id != U64::from(own) => {
-                return Err(format!("it has chain id {id}, and not {own}").into());
-            }
-            Err(FetchError::Transport(error)) => return Err(error),
-            _ => {}
+        let id: U64 = ask(peer, "eth_chainId", json!([]))?;
+        if id != U64::from(own) {
+            return Err(format!("it has chain id {id}, and not {own}").into());
         }
-        let lacking =
-            rpc_call::<Vec<B256>>(peer, OFFER_METHOD, json!([[self.sequencer.shared.id]]));
+        let lacking = ask::<Vec<B256>>(peer, OFFER_METHOD, json!([[self.sequencer.shared.id]]));
         if lacking.is_ok_and(|it| it.is_empty()) {
             Err("it is this node itself".into())
         } else {

@@ -14,7 +14,7 @@ use tokio::{
 };
 use warpline_chain::{BlockSignature, PEG_ADDRESS, PegError, split_signature};
 use warpline_primitives::StateSource as _;
-use warpline_replay::RpcRequest;
+use warpline_replay::{FetchError, ask};
 use warpline_storage::StorageError;
 
 use super::{FollowError, POLL_INTERVAL, Peers, Role, peer};
@@ -125,7 +125,7 @@ impl Peers {
             && self.sequencer.run(|it| it.chain().peg().is_none()).await?;
         let final_peers = if has_instant_finality { peers.clone() } else { Vec::new() };
         loop {
-            if !self.shares_branch(&final_peers, problems).await? {
+            if !self.shares_branch(&final_peers, &mut peers, problems).await? {
                 return Ok(false);
             }
             let (own, head) = (self.local_rank(anchor)?, self.reader.view().head().hash);
@@ -240,15 +240,22 @@ impl Peers {
         Ok(false)
     }
 
-    /// False if one of the peers that have answered shows other blocks than this node.
+    /// False if a peer with one of the `claims` shows other blocks than this node. A peer whose blocks cannot be
+    /// compared counts as failed in `peers`, so that it confirms nothing.
     async fn shares_branch(
         &self,
-        peers: &[Peer],
+        claims: &[Peer],
+        peers: &mut [Peer],
         problems: &mut PeerProblems,
     ) -> Result<bool, FollowError> {
-        for index in (0..peers.len()).filter(|index| peers[*index] != Peer::Failed) {
+        for index in (0..claims.len()).filter(|index| claims[*index] != Peer::Failed) {
             let (peer, reader) = (Arc::clone(&self.all[index]), self.reader.clone());
-            if let Some(last) = spawn_blocking(move || last_before_fork(&peer, &reader)).await? {
+            let compared = spawn_blocking(move || last_before_fork(&peer, &reader)).await?;
+            if let Err(error) = &compared {
+                problems.push((index, format!("its blocks cannot be compared: {error}")));
+                peers[index] = Peer::Failed;
+            }
+            if let Ok(Some(last)) = compared {
                 let advice =
                     format!("run `warpline db rewind {last}` on the node whose blocks you give up");
                 problems.push((
@@ -272,15 +279,20 @@ impl Peers {
         for index in (0..peers.len()).filter(|index| peers[*index] != Peer::Failed) {
             let (peer, now) = (Arc::clone(&self.all[index]), self.sequencer.clock().now());
             match spawn_blocking(move || peer.time()).await?.map(|time| now.saturating_sub(time)) {
-                Some(ahead) if ahead > MAX_AHEAD_S => {
+                Ok(ahead) if ahead > MAX_AHEAD_S => {
                     problems.push((
                         index,
                         "its clock is behind that of this node: correct the wrong one".into(),
                     ));
                     rejecting += 1;
                 }
-                Some(_) => accepting += 1,
-                None => {}
+                Ok(_) => accepting += 1,
+                // Other clients lack the method, and a proxy can reject it with any HTTP status.
+                Err(FetchError::Refused { .. } | FetchError::Transport(_)) => {}
+                Err(error) => {
+                    problems.push((index, format!("its time is unreadable: {error}")));
+                    rejecting += 1;
+                }
             }
         }
         Ok(accepting >= rejecting)
@@ -361,20 +373,25 @@ impl Peers {
 /// Whether a peer takes its head for the newest block. A new or restored node refuses its `latest` state until it has
 /// caught up, and so does this node if it is listed as its own peer.
 fn vouches_for_head(peer: &peer::Peer) -> bool {
-    let request = RpcRequest { method: "eth_getBalance", params: json!([Address::ZERO, "latest"]) };
-    peer.connection.send(&[request]).is_ok_and(|answers| answers.first().is_some_and(Result::is_ok))
+    ask::<U256>(&peer.connection, "eth_getBalance", json!([Address::ZERO, "latest"])).is_ok()
 }
 
 /// The highest number that both chains have, if their blocks differ there.
 fn differing_block(peer: &peer::Peer, reader: &ChainReader) -> Result<Option<u64>, PegError> {
     let number = peer.remote.latest()?.min(reader.view().head_number());
+    if reader.view().stored().lacks(number) {
+        // The peer is so far behind that this node has no block to compare.
+        return Ok(None);
+    }
     let hash = peer.remote.head(number)?.hash;
     Ok(reader.view().hash(number)?.is_some_and(|own| own != hash).then_some(number))
 }
 
-/// The last common block, if the two chains have forked. An expired or unreadable block counts as common.
-fn last_before_fork(peer: &peer::Peer, reader: &ChainReader) -> Option<u64> {
-    let (mut common, mut other) = (0, differing_block(peer, reader).ok()??);
+/// The last common block, if the two chains have forked. In the search for it, an expired or unreadable block counts
+/// as common, so the advice never gives up too many blocks.
+fn last_before_fork(peer: &peer::Peer, reader: &ChainReader) -> Result<Option<u64>, PegError> {
+    let Some(mut other) = differing_block(peer, reader)? else { return Ok(None) };
+    let mut common = 0;
     while common + 1 < other {
         let middle = u64::midpoint(common, other);
         match (peer.remote.head(middle), reader.view().hash(middle)) {
@@ -382,7 +399,7 @@ fn last_before_fork(peer: &peer::Peer, reader: &ChainReader) -> Option<u64> {
             _ => common = middle,
         }
     }
-    Some(common)
+    Ok(Some(common))
 }
 
 /// Asks a peer for the rank of its chain.
@@ -402,7 +419,45 @@ fn poll_peer(
         None => true,
     };
     let params = json!([PEG_ADDRESS, QUEUE_SLOT, U64::from(head)]);
-    let mut answers = peer.connection.send(&[RpcRequest { method: "eth_getStorageAt", params }])?;
-    let accepted: U256 = serde_json::from_str(answers.pop().ok_or("no answer")??.get())?;
+    let accepted: U256 = ask(&peer.connection, "eth_getStorageAt", params)?;
     Ok(Standing { has_anchor, accepted: accepted.saturating_to(), head })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, value::to_raw_value};
+    use warpline_replay::{JsonRpc, RpcAnswer, RpcRequest, TransportError};
+    use warpline_storage::Database;
+
+    use super::*;
+    use crate::ChainSource;
+
+    /// A node at block 0 that has this answer for all other methods.
+    struct Answers(Value);
+
+    impl JsonRpc for Answers {
+        fn send(&self, requests: &[RpcRequest]) -> Result<Vec<RpcAnswer>, TransportError> {
+            let head = json!("0x0");
+            let answer = if requests[0].method == "eth_blockNumber" { &head } else { &self.0 };
+            Ok(vec![Ok(to_raw_value(answer).unwrap())])
+        }
+    }
+
+    #[test]
+    fn an_unreadable_answer_of_a_peer_confirms_nothing() {
+        let source = ChainSource::Json(br#"{"config": {"chainId": 7}}"#.to_vec());
+        let database = Database::in_memory(&source.genesis_block().unwrap()).unwrap();
+        let reader = ChainReader::new(database).unwrap();
+        let chain = source.genesis().unwrap().chain().clone();
+        let peer = |answer| peer::Peer::new(Arc::new(Answers(answer)), chain.clone());
+        assert!(vouches_for_head(&peer(json!("0x0"))));
+        for answer in [Value::Null, json!({}), json!("soon")] {
+            let peer = peer(answer.clone());
+            assert!(!vouches_for_head(&peer), "{answer}");
+            assert!(last_before_fork(&peer, &reader).is_err(), "{answer}");
+            assert!(matches!(peer.time(), Err(FetchError::Answer { .. })), "{answer}");
+            // `null` says that no block is final.
+            assert_eq!(peer.fetch_status().is_ok(), answer.is_null(), "{answer}");
+        }
+    }
 }

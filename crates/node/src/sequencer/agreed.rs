@@ -54,14 +54,6 @@ impl Sequencer {
         header.is_ok_and(|header| self.clock().excess_drift_s(header.timestamp).is_some())
     }
 
-    /// Decodes a block after the merge, and [recovers](Self::recover) the senders of its transactions.
-    ///
-    /// # Errors
-    /// If the bytes are not exactly one block, or a signature is invalid.
-    pub fn decode_block(&self, rlp: &[u8]) -> Result<RecoveredBlock, BlockDecodeError> {
-        Ok(self.arrival_of(rlp)?.recovered(self.chain_config().rules_at_genesis())?.block)
-    }
-
     /// Decodes a block. Its execution recovers the senders that the mempool does not know.
     #[doc(hidden)]
     pub fn arrival_of(&self, rlp: &[u8]) -> Result<Arrival, BlockDecodeError> {
@@ -111,13 +103,7 @@ impl Builder {
     /// # Errors
     /// If the database or the engine fails. The block may be valid, so the node must not continue.
     /// After a [refusal of the peg](ImportError::peg_refusal), apply the same block again later.
-    pub fn apply(&mut self, incoming: IncomingBlock) -> Result<Verdict, ImportError> {
-        self.apply_arrival(incoming.into())
-    }
-
-    /// As [`apply`](Self::apply).
-    #[doc(hidden)]
-    pub fn apply_arrival(&mut self, arrival: Arrival) -> Result<Verdict, ImportError> {
+    pub fn apply(&mut self, arrival: Arrival) -> Result<Verdict, ImportError> {
         let (hash, parent) = (arrival.block().hash, arrival.block().header.parent_hash);
         if self.chain.has(hash)? {
             return Ok(Verdict::Applied);

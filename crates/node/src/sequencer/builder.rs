@@ -25,7 +25,8 @@ use super::{
     Clock, Message, Mining, Observer, Outcome, Shared, sender_account, stuck::StuckReporter,
 };
 use crate::{
-    BlockAttributes, BuildError, Chain, ChainState, ChainView, Concern, Edit, NewBlock, Publish,
+    BlockAttributes, BuildError, Chain, ChainState, ChainView, Concern, Edit, ImportError,
+    NewBlock, Publish,
     pool::{HeadFees, PooledTransaction},
     rollup,
 };
@@ -261,7 +262,7 @@ impl Builder {
     ///
     /// # Errors
     /// Fails if the account cannot be read.
-    pub fn edit(&mut self, address: Address, edit: Edit) -> Result<(), StorageError> {
+    pub fn edit(&mut self, address: Address, edit: Edit) -> Result<(), ImportError> {
         self.observer.before_edit(&self.chain, address, &edit);
         self.chain.edit(address, edit)?;
         let account = sender_account(&self.state(), address)?;
@@ -278,7 +279,7 @@ impl Builder {
         // for free and crowd out others. A production node therefore bounds the list only after a nearly full block,
         // which senders have paid for.
         let was_full = head.gas_used >= head.gas_limit - head.gas_limit / 8;
-        pool.candidates_to_use(if was_full || !self.shared.follows_geth() { gas } else { u64::MAX })
+        pool.candidates(if was_full || !self.shared.follows_geth() { gas } else { u64::MAX })
     }
 
     /// Limits the time for `candidates` if far more of them wait than can fit.

@@ -84,8 +84,7 @@ impl Sequencer {
                     return Ok((false, progress));
                 }
                 let gas = view.head().header.gas_limit.saturating_mul(2);
-                let candidates =
-                    ranked.get_or_init(|| this.with_pool(|pool| pool.candidates_to_use(gas)));
+                let candidates = ranked.get_or_init(|| this.with_pool(|pool| pool.candidates(gas)));
                 let transactions = candidates.iter().map(|it| it.transaction());
                 progress
                     .execute(&view, transactions, &cancellation)

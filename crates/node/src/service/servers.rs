@@ -28,7 +28,6 @@ impl Servers {
     pub(super) async fn start(
         context: RpcContext,
         config: &ServiceConfig,
-        log_query_limit: Option<usize>,
         health: Health,
     ) -> Result<Self, ServiceError> {
         let database = context.reader.database();
@@ -36,14 +35,15 @@ impl Servers {
         chain_metrics::describe();
         // The chain was opened before the recorder was installed.
         chain_metrics::head(context.reader.view().head().header.number);
-        let rpc = RpcServer::start_limited(&config.rpc, context, log_query_limit).await?;
+        let rpc = RpcServer::start(&config.rpc, context).await?;
         rpc.stop_if_unfit(health.clone());
         let Some((address, recorder)) = config.metrics.zip(recorder) else {
             return Ok(Self { rpc, metrics: None, table_metrics: None });
         };
-        let metrics = MetricsServer::start(address, recorder, database.clone(), health)
-            .await
-            .map_err(|source| ServiceError::Metrics { address, source })?;
+        let metrics =
+            MetricsServer::start(address, recorder, metrics::readiness(database.clone(), health))
+                .await
+                .map_err(|source| ServiceError::Metrics { address, source })?;
         let table_metrics = tokio::spawn(measure_tables(database));
         Ok(Self { rpc, metrics: Some(metrics), table_metrics: Some(table_metrics) })
     }

@@ -1,13 +1,13 @@
 //! Starts the sequencer and the RPC servers, and injects the hooks of the development node. The module `dev` depends on
 //! both, so they cannot import it themselves.
 
-use std::{io, path::PathBuf, sync::Arc};
+use std::{path::PathBuf, sync::Arc};
 
 use alloy_primitives::{Address, Bytes};
 use warpline_chain::CreditSource;
 
 use crate::{
-    Chain, Clock, DevAccounts, Mining, Sequencer, SequencerThread, StateDump,
+    Chain, Clock, DevAccounts, Mining, Sequencer, SequencerThread, StartError, StateDump,
     config::RpcConfig,
     dev::{self, tracker::Tracker},
     pool::PoolLimits,
@@ -37,6 +37,8 @@ pub struct SequencerConfig {
     /// Whether other machines must agree on each new block. The node then hands it to the caller of
     /// [`Sequencer::next_block`], and does not add it to the chain.
     pub awaits_agreement: bool,
+    /// Whether the sequencer makes no block until it has caught up with its peers.
+    pub awaits_peers: bool,
     /// Accounts to add to the state at the start.
     pub load: Option<StateDump>,
     /// Where to write the state at the end.
@@ -56,6 +58,7 @@ impl Default for SequencerConfig {
             dev: None,
             credits: None,
             awaits_agreement: false,
+            awaits_peers: false,
             load: None,
             dump_to: None,
         }
@@ -67,16 +70,10 @@ impl Sequencer {
     ///
     /// # Errors
     /// Fails if the thread cannot be started, or if the source of credits does not fit the chain's peg.
-    pub fn start(chain: Chain, config: SequencerConfig) -> io::Result<(Self, SequencerThread)> {
-        Self::start_after_peers(chain, config, false)
-    }
-
-    /// As [`start`](Self::start). With `has_peers`, the sequencer makes no block until it has caught up.
-    pub(super) fn start_after_peers(
+    pub fn start(
         chain: Chain,
         config: SequencerConfig,
-        has_peers: bool,
-    ) -> io::Result<(Self, SequencerThread)> {
+    ) -> Result<(Self, SequencerThread), StartError> {
         let tracker = Tracker::new(config.dev.clone(), &chain, &config.clock, config.dump_to);
         let settings = Settings {
             mining: config.mining,
@@ -92,10 +89,11 @@ impl Sequencer {
             observer: Box::new(tracker),
         };
         Self::spawn(chain, settings, |builder| {
-            if has_peers {
+            if config.awaits_peers {
                 builder.set_awaits_peers(true);
             }
-            config.load.map_or(Ok(()), |dump| builder.load(dump).map_err(io::Error::other))
+            let loaded = config.load.map_or(Ok(()), |dump| builder.load(dump));
+            loaded.map_err(|error| StartError::Load(Box::new(error)))
         })
     }
 }
@@ -108,18 +106,8 @@ impl RpcServer {
     /// [`RpcServerError::DifferentMethods`] if both servers share an address but offer different
     /// methods, and [`RpcServerError::Secret`] if the secret of the Engine API is unusable.
     pub async fn start(config: &RpcConfig, context: RpcContext) -> Result<Self, RpcServerError> {
-        Self::start_limited(config, context, None).await
-    }
-
-    /// As [`start`](Self::start), with another limit for log filters.
-    pub(super) async fn start_limited(
-        config: &RpcConfig,
-        context: RpcContext,
-        log_query_limit: Option<usize>,
-    ) -> Result<Self, RpcServerError> {
-        let mut settings = dev::methods::settings(&context);
-        settings.log_query_limit = log_query_limit.or(settings.log_query_limit);
+        let settings = dev::methods::settings(&context);
         let hooks = dev::server_hooks(&context);
-        Self::start_with(config, context, settings, hooks).await
+        Self::listen(config, context, settings, hooks).await
     }
 }

@@ -267,15 +267,15 @@ fn blocks_wait_until_the_machines_agree() {
     let (leader, follower) =
         (start(30_000_000, config.clone()), Sequencer::start(stored, config).unwrap().0);
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let next = || encode_block(&runtime.block_on(leader.next_block()).unwrap());
+    let next = || Arc::unwrap_or_clone(runtime.block_on(leader.next_block()).unwrap());
     let apply = |sequencer: &Sequencer, block: &RecoveredBlock| {
         let incoming = IncomingBlock { block: block.clone(), encoded_len: None };
-        run(sequencer, |builder| builder.apply(incoming)).unwrap()
+        run(sequencer, |builder| builder.apply(incoming.into())).unwrap()
     };
     let head = |sequencer: &Sequencer| run(sequencer, |builder| builder.head().header.number);
 
     add(&leader, &[signed(1, 0, |_| {})]);
-    let first = follower.decode_block(&next()).unwrap();
+    let first = next();
     assert_eq!((first.transactions.len(), head(&leader)), (1, 0));
     for sequencer in [&leader, &follower] {
         assert!(matches!(apply(sequencer, &first), Verdict::Applied));
@@ -285,7 +285,7 @@ fn blocks_wait_until_the_machines_agree() {
     assert_eq!(leader.with_pool(|pool| pool.counts()), (0, 0));
 
     add(&leader, &[signed(1, 1, |_| {})]);
-    let second = follower.decode_block(&next()).unwrap();
+    let second = next();
     let mut wrong = second.clone();
     wrong.header.state_root = B256::ZERO;
     wrong.hash = wrong.header.hash_slow();
@@ -319,7 +319,7 @@ fn the_execution_recovers_the_senders_that_the_pool_lacks() {
     let block = runtime.block_on(leader.next_block()).unwrap();
     let apply = |block: &RecoveredBlock| {
         let arrival = follower.arrival_of(&encode_block(block)).unwrap();
-        run(&follower, |builder| builder.apply_arrival(arrival)).unwrap()
+        run(&follower, |builder| builder.apply(arrival)).unwrap()
     };
     let mut forged = RecoveredBlock::clone(&block);
     let last = forged.transactions[79].inner_mut();

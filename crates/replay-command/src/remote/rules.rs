@@ -5,9 +5,7 @@ use std::path::Path;
 use alloy_primitives::B256;
 use anyhow::Context as _;
 use serde_json::{Value, json};
-use warpline_chain::{
-    ChainConfig, ChainSpec, DevRules, EthereumHardfork, Genesis, GenesisForm, NotBuiltIn,
-};
+use warpline_chain::{ChainConfig, ChainSpec, DevRules, EthereumHardfork, Genesis, NotBuiltIn};
 use warpline_replay::{FetchError, JsonRpc, RemoteNode, StateFrom, ask};
 use warpline_trie::StateTrie;
 
@@ -50,7 +48,7 @@ fn told_by(rpc: &Connection, id: u64) -> anyhow::Result<Option<ChainConfig>> {
         answer => answer,
     };
     if let rules @ Value::Object(_) = answer("debug_getRules", json!([]))? {
-        let genesis = Genesis::read(rules.to_string().as_bytes(), GenesisForm::Stored);
+        let genesis = Genesis::from_stored(rules.to_string().as_bytes());
         let genesis = genesis
             .context("cannot use the node's rules: run the same version of Warpline as the node")?;
         return Ok(Some(

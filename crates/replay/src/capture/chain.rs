@@ -9,8 +9,8 @@ use std::num::{NonZeroU32, NonZeroU64};
 use alloy_primitives::{Address, U256};
 use alloy_rlp::{RlpDecodable, RlpEncodable};
 use warpline_chain::{
-    BlobCounts, BlobSchedule, ChainSpec, DevRules, EthereumHardfork, EthereumHardforks,
-    ForkCondition, OpFork, OpSchedule,
+    AmsterdamRules, BlobCounts, BlobSchedule, ChainSpec, DevRules, EthereumHardfork,
+    EthereumHardforks, ForkCondition, OpFork, OpSchedule,
 };
 
 /// The chain rules in a capture are invalid.
@@ -216,7 +216,10 @@ impl Rules {
             ChainSpec::with_blob_schedule(self.name.clone(), self.chain_id, forks, &schedule)
                 .with_deposit_contract(self.deposit_contract);
         let chain = relaxations.into_iter().try_fold(chain, relaxed)?;
-        Ok(if self.all_of_amsterdam { chain.with_all_of_amsterdam() } else { chain })
+        Ok(chain.with_amsterdam(match self.all_of_amsterdam {
+            true => AmsterdamRules::OptionalSlots,
+            false => AmsterdamRules::AccessListsOnly,
+        }))
     }
 }
 

@@ -9,7 +9,7 @@ use alloy_eip7928::BlockAccessList;
 use alloy_primitives::{Address, B64, B256, Bloom, Bytes, U256};
 use serde::{Deserialize, Deserializer, de};
 use serde_json::value::RawValue;
-use warpline_chain::{BlobCounts, BlobSchedule, ChainConfig};
+use warpline_chain::{AmsterdamRules, BlobCounts, BlobSchedule, ChainConfig};
 use warpline_primitives::MemoryState;
 
 use super::check_hash;
@@ -153,7 +153,7 @@ fn decode_case<'a>(
     // Fixtures of the whole fork, and older ones of its access lists alone, both say `Amsterdam`.
     let has_slots = case.network.contains("Amsterdam")
         && (genesis.slot_number.is_some() || blocks.iter().any(TestBlock::is_valid_with_slot));
-    let chain = if has_slots { chain.with_amsterdam() } else { chain };
+    let chain = if has_slots { chain.with_amsterdam(AmsterdamRules::Whole) } else { chain };
     Ok(ChainTest {
         origin: origin.clone(),
         chain,

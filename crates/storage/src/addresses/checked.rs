@@ -3,18 +3,18 @@
 //! The checksums break the alignment of pages with disk sectors, so a torn write can corrupt a
 //! neighbouring page. This is acceptable only for a cache that can be rebuilt.
 
-use std::{fs::File, io, ops::Range, path::Path};
+use std::{io, ops::Range};
 
 use redb::{StorageBackend, backends::FileBackend};
-use warpline_format::{disk, frame};
+use warpline_format::frame;
 
-const PAGE_BYTES: usize = 4096;
+pub(super) const PAGE_BYTES: usize = 4096;
 const STORED_PAGE_BYTES: usize = frame::HEADER_BYTES + PAGE_BYTES;
 
 #[derive(Debug)]
 pub(super) struct CheckedFile(pub(super) FileBackend);
 
-fn damaged() -> io::Error {
+pub(super) fn damaged() -> io::Error {
     let message = format!("{} is damaged, and starts again", super::FILE_NAME);
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
@@ -24,20 +24,6 @@ fn damaged() -> io::Error {
 fn locate(offset: u64, length: usize) -> (u64, Range<usize>) {
     let start = usize::try_from(offset % PAGE_BYTES as u64).unwrap_or_default();
     (offset / PAGE_BYTES as u64 * STORED_PAGE_BYTES as u64, start..start + length)
-}
-
-/// Converts an older file of the address index to the current page format. Version 1 is a plain redb file, and version
-/// 2 has a 4-byte checksum for each page.
-pub(super) fn copy(from: &Path, version: u32, to: &Path) -> io::Result<()> {
-    let (from, mut stored) =
-        (File::open(from)?, vec![0; if version == 1 { PAGE_BYTES } else { PAGE_BYTES + 4 }]);
-    let to = CheckedFile(FileBackend::new(File::create(to)?).map_err(io::Error::other)?);
-    for (index, offset) in (0..).zip((0..from.metadata()?.len()).step_by(stored.len())) {
-        disk::read_at(&from, &mut stored, offset)?;
-        let page = if version == 1 { Some(&*stored) } else { frame::legacy::page(&stored) };
-        to.write(index * PAGE_BYTES as u64, page.ok_or_else(damaged)?)?;
-    }
-    to.sync_data()
 }
 
 impl CheckedFile {

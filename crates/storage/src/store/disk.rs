@@ -25,7 +25,6 @@ use super::{
     batch::{Changes, Rows},
     compaction::MAX_MERGE_BYTES,
     compactor::Compactor,
-    faults::retry_open,
     log::{Log, ParseBlock},
     manifest, record,
     runs::Runs,
@@ -35,8 +34,7 @@ use super::{
 };
 use crate::{
     StorageError, frame,
-    schema::SCHEMA,
-    tables::{FOLDER_SCHEMA, SCHEMA_VERSION, Table, block_number_of},
+    tables::{Table, block_number_of},
 };
 
 pub(super) const TREE: &str = "tree";
@@ -319,10 +317,6 @@ impl Disk {
                 let extents = alloy_rlp::encode(extents).into();
                 rows[Table::Segments as usize].insert(name.into(), Some(extents));
             }
-            let meta = &mut rows[Table::Meta as usize];
-            if meta.get(SCHEMA.as_bytes()).is_none() && self.has_older_schema().map_err(fail)? {
-                meta.insert(SCHEMA.into(), Some(SCHEMA_VERSION.to_be_bytes().into()));
-            }
             let streamed =
                 |table| spill.filter(|_| spill::TABLES.contains(&table)).map(|it| it.all(table));
             self.tree.flush(rows, &streamed).map_err(fail)?;
@@ -339,12 +333,6 @@ impl Disk {
     /// The committed byte ranges of the segment files of each stream.
     fn extents(&self, write_state: &WriteState) -> [Vec<Extent>; 2] {
         [self.log.lock().committed(), write_state.history.extents.clone()]
-    }
-
-    /// Whether an older release would accept the database. It would misread our runs, so the first flush ends that.
-    fn has_older_schema(&self) -> Result<bool, StorageError> {
-        let stored = retry_open(|| self.snapshot().tree.get(Table::Meta, SCHEMA.as_bytes()))?;
-        Ok((FOLDER_SCHEMA..SCHEMA_VERSION).any(|it| stored.as_deref() == Some(&it.to_be_bytes())))
     }
 
     fn start_compactor<'w>(
@@ -367,10 +355,6 @@ impl Disk {
     /// Waits for the compactions that are due.
     pub(crate) fn settle(&self) -> Result<(), StorageError> {
         let write_state = &mut *self.write_state.lock();
-        if self.has_older_schema()? {
-            write_state.is_flushed = false;
-            self.flush(write_state)?;
-        }
         self.start_compactor(write_state)?;
         write_state.compactor.iter().for_each(|it| it.settle(|| self.publish(write_state)));
         self.check()

@@ -19,7 +19,7 @@ use crate::{
     gap::LAST_MISSING,
     schema::SCHEMA,
     store::{MAX_KEY, Tables as _},
-    tables::{SCHEMA_VERSION, Table, node_key, slot_key},
+    tables::{Table, node_key, slot_key},
 };
 
 /// The size of one transaction. It bounds the memory, for a state of any size.
@@ -205,7 +205,7 @@ impl Resumption {
         }
         writer.put_meta(EARLIEST_STATE, &head.number.to_be_bytes())?;
         // Only this commit makes the database usable, so a crash cannot expose an unverified state.
-        writer.put_meta(SCHEMA, &SCHEMA_VERSION.to_be_bytes())?;
+        writer.put_newest_schema()?;
         peg_record.map_or(Ok(()), |record| writer.put_peg_record(record))?;
         Ok(writer.commit(Durability::Durable)?)
     }

@@ -25,7 +25,6 @@ impl Writer {
     /// Removes the slots and the trie nodes of `account`. With a `block`, the history tables get them as the values
     /// before that block.
     pub(super) fn wipe(&mut self, account: B256, block: Option<u64>) -> Result<(), StorageError> {
-        self.upgrade()?;
         for (table, first, last) in storage_keys(account) {
             self.batch.scan(table, &first, &last, |batch, key, old| {
                 batch.discard(table, key);

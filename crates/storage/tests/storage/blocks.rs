@@ -54,15 +54,17 @@ fn assert_parts(database: &Database, Step { block, receipts, .. }: &Step) {
     let view = database.view().unwrap();
     let (count, mut gas, mut logs) = (receipts.len(), 0, 0);
     for (index, (transaction, receipt)) in block.transactions.iter().zip(receipts).enumerate() {
-        let stored = view.open_block(1).unwrap().unwrap();
+        let stored = view.reader(1).unwrap().unwrap();
         assert_eq!(stored.transaction(index).unwrap().as_ref(), Some(transaction), "{index}");
         let expected = PlacedReceipt::new(receipt.clone(), gas, logs);
         assert_eq!(stored.receipt(index).unwrap(), Some(expected), "{index}");
         (gas, logs) = (receipt.cumulative_gas_used(), logs + receipt.logs().len());
     }
-    let stored = view.open_block(1).unwrap().unwrap();
-    assert_eq!((stored.transaction_count(), stored.receipt_count().unwrap()), (count, count));
-    assert!(stored.senders().eq(block.transactions.iter().map(Recovered::signer)));
+    let stored = view.reader(1).unwrap().unwrap();
+    assert_eq!(stored.receipt_count(), count);
+    assert!(
+        stored.senders().unwrap().into_iter().eq(block.transactions.iter().map(Recovered::signer))
+    );
     for index in [count, usize::MAX] {
         assert_eq!(stored.transaction(index).unwrap(), None);
         assert_eq!(stored.receipt(index).unwrap(), None);
@@ -76,8 +78,8 @@ fn assert_parts(database: &Database, Step { block, receipts, .. }: &Step) {
     let RecoveredBlock { header, transactions, ommers, withdrawals, .. } = block.clone();
     let transactions = transactions.into_iter().map(Recovered::into_inner).collect();
     let plain = BlockBody { transactions, ommers, withdrawals }.into_block(header);
-    assert_eq!(stored.encoded_len().unwrap(), plain.length());
-    assert!(view.open_block(2).unwrap().is_none());
+    assert_eq!(stored.encoded_len(), plain.length());
+    assert!(view.reader(2).unwrap().is_none());
 }
 
 #[test]
@@ -140,7 +142,7 @@ fn a_read_decodes_no_other_transaction_or_receipt() {
 
     let database = Database::open(folder.path(), OPTIONS).unwrap();
     let view = database.view().unwrap();
-    let stored = view.open_block(1).unwrap().unwrap();
+    let stored = view.reader(1).unwrap().unwrap();
     assert_eq!(stored.transaction(wanted).unwrap().as_ref(), step.block.transactions.get(wanted));
     let logs = step.receipts[..wanted].iter().map(|receipt| receipt.logs().len()).sum();
     let expected = PlacedReceipt::new(step.receipts[wanted].clone(), 21_000 * 50, logs);

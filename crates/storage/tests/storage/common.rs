@@ -284,15 +284,60 @@ pub(crate) fn assert_state(view: &Arc<View>, number: u64, expected: &MemoryState
 
 /// Gives the database in `folder` the form of schema 2, and returns its file.
 pub(crate) fn as_one_file(folder: &Path) -> PathBuf {
-    let (mut stream, file) = (Vec::new(), folder.join(Database::FILE_NAME));
-    Database::open(folder, Default::default())
-        .unwrap()
-        .view()
-        .unwrap()
-        .send_snapshot(&mut stream)
-        .unwrap();
+    let file = folder.join(Database::FILE_NAME);
+    let database = Database::open(folder, Default::default()).unwrap();
+    let names = database.view().unwrap().table_names();
+    let entries = dump(&database);
+    drop(database);
     fs::remove_dir_all(folder.join(Database::FOLDER_NAME)).unwrap();
     fs::remove_file(&file).unwrap();
-    Database::receive_snapshot(&mut &*stream, &file, Default::default()).unwrap();
+    write_one_file(&file, &names, &entries);
     file
+}
+
+/// Writes the tables `names` with the types of schema 2.
+fn write_one_file(file: &Path, names: &[&str], entries: &Entries) {
+    type Slice = &'static [u8];
+    let redb = redb::Database::create(file).unwrap();
+    let transaction = redb.begin_write().unwrap();
+    for &name in names {
+        let write = match name {
+            "meta" => write_table::<&str, Slice>,
+            "numbers" => write_table::<&[u8; 32], u64>,
+            "transactions" => write_table::<&[u8; 32], (u64, u32)>,
+            "logs" => write_table::<Slice, ()>,
+            "accounts" | "codes" => write_table::<&[u8; 32], Slice>,
+            "slots" => write_table::<&[u8; 64], Slice>,
+            "nodes" | "node_history" => write_table::<Slice, Slice>,
+            "account_history" => write_table::<&[u8; 40], Slice>,
+            "slot_history" => write_table::<&[u8; 72], Slice>,
+            "tries" => write_table::<u64, u64>,
+            _ => write_table::<u64, Slice>,
+        };
+        write(&transaction, name, entries);
+    }
+    let meta = redb::TableDefinition::<&str, Slice>::new("meta");
+    transaction.open_table(meta).unwrap().insert("schema", &[0, 0, 0, 2][..]).unwrap();
+    transaction.commit().unwrap();
+}
+
+fn write_table<K: redb::Key + 'static, V: redb::Value + 'static>(
+    transaction: &redb::WriteTransaction,
+    name: &str,
+    entries: &Entries,
+) {
+    // redb stores numbers in little-endian order.
+    let stored = |field: &[u8], width| {
+        let mut field = field.to_vec();
+        if matches!(width, Some(8 | 12)) {
+            field.chunks_mut(8).for_each(<[u8]>::reverse);
+        }
+        field
+    };
+    let mut table = transaction.open_table(redb::TableDefinition::<K, V>::new(name)).unwrap();
+    for (_, key, value) in entries.iter().filter(|(table, ..)| *table == name) {
+        let key = stored(key, K::fixed_width());
+        let value = stored(value, V::fixed_width());
+        table.insert(K::from_bytes(&key), V::from_bytes(&value)).unwrap();
+    }
 }

@@ -9,9 +9,7 @@ use alloy_primitives::U256;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use tempfile::{TempDir, tempdir};
 use warpline_harness::files_in;
-use warpline_storage::{
-    Database, DatabaseOptions, Durability, ExecutedBlock, StorageError, StorageErrorKind,
-};
+use warpline_storage::{Database, DatabaseOptions, Durability, ExecutedBlock, StorageError};
 
 use crate::common::{
     Change, Step, append_after, assert_state, commit_all, dump, genesis, step, try_dump,
@@ -42,7 +40,7 @@ fn chain(blocks: usize) -> (TempDir, Database, Vec<Step>) {
 }
 
 /// The names and contents of all files, as `kill -9` would leave them.
-fn files(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+pub(crate) fn files(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let relative = |path: PathBuf| path.strip_prefix(folder).unwrap_or(&path).to_owned();
     files_in(folder).unwrap().into_iter().map(|(path, bytes)| (relative(path), bytes)).collect()
 }
@@ -229,7 +227,7 @@ fn a_window_keeps_the_disk_flat_while_old_views_and_checkpoints_stay_whole() {
     assert_eq!((view.earliest_state(), view.complete_from()), (1951, 1951 - 256));
     assert!(view.block(0).unwrap().is_some());
     assert!(
-        matches!(view.receipts(7).unwrap_err().kind(), StorageErrorKind::Expired(it) if it.number == Some(7))
+        matches!(view.receipts(7).unwrap_err(), StorageError::Expired(it) if it.number == Some(7))
     );
     assert_state(&view, 1951, &steps[1950].state);
     database.check(|_| {}).unwrap();
@@ -241,10 +239,11 @@ fn a_window_keeps_the_disk_flat_while_old_views_and_checkpoints_stay_whole() {
 fn a_migration_continues_after_each_step_and_replaces_no_chain() {
     let (new, database, steps) = chain(3);
     commit_all(&database, &steps).unwrap();
-    let (expected, mut stream, old) = (dump(&database), Vec::new(), tempdir().unwrap());
-    database.view().unwrap().send_snapshot(&mut stream).unwrap();
-    Database::receive_snapshot(&mut &*stream, &old.path().join(Database::FILE_NAME), OPTIONS)
-        .unwrap();
+    let expected = dump(&database);
+    let (old, same, _) = chain(3);
+    commit_all(&same, &steps).unwrap();
+    drop(same);
+    crate::common::as_one_file(old.path());
     let (old, new) = (files(old.path()), files(new.path()));
     let rename = |name: &Path| name.to_str().unwrap().replace(".db", ".db.new").into();
     let unnamed: Vec<_> = new.iter().map(|it| (rename(&it.0), it.1.clone())).collect();

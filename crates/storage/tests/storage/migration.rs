@@ -1,12 +1,15 @@
-//! Migrations from schema 1: their result, later changes, crashes and full disks.
+//! Migrations: their result, later changes, crashes and full disks.
 
 use std::{fs, io, path::Path};
 
+use alloy_eips::eip4788::BEACON_ROOTS_ADDRESS;
+use alloy_primitives::{Bytes, keccak256};
 use proptest::prelude::*;
 use rand::{SeedableRng as _, rngs::StdRng};
 use redb::{StorageBackend, TableDefinition};
 use warpline_harness::sample;
-use warpline_storage::{Database, DatabaseOptions, Durability};
+use warpline_primitives::{Account, AccountDiff};
+use warpline_storage::{Database, DatabaseOptions, Durability, SCHEMA_VERSION, StorageError};
 use warpline_trie::{NodeUpdates, StateTrie, TrieUpdates};
 
 use crate::{
@@ -14,6 +17,7 @@ use crate::{
         Change, Entries, Step, as_one_file, assert_state, changes, commit, commit_all, diff_of,
         dump, genesis, step,
     },
+    files::files,
     power_loss::{Recording, after_crash},
 };
 
@@ -77,7 +81,7 @@ fn a_migration_survives_a_full_disk_at_each_write() {
         let filling = Filling { disk: disk.clone(), operations };
         if let Err(error) = Database::on_backend(filling, &genesis().0) {
             assert!(!error.is_damage(), "{error}");
-            interrupted += usize::from(error.to_string().contains("migrate from schema 1"));
+            interrupted += usize::from(matches!(error, StorageError::Migration { found: 1, .. }));
         }
         assert!(contents(disk) == expected, "full after {operations} operations");
     }
@@ -86,9 +90,14 @@ fn a_migration_survives_a_full_disk_at_each_write() {
 
 #[test]
 fn a_migration_survives_a_power_failure_at_each_write() {
-    let (file, disk) = (old_file(), Recording::default());
+    assert_survives_power_failures(&old_file());
+}
+
+/// Returns the entries after the migration.
+fn assert_survives_power_failures(file: &[u8]) -> Entries {
+    let disk = Recording::default();
     disk.set_len(file.len() as u64).unwrap();
-    disk.write(0, &file).unwrap();
+    disk.write(0, file).unwrap();
     disk.sync_data().unwrap();
     let start = disk.events();
     let expected = contents(disk.clone());
@@ -96,6 +105,59 @@ fn a_migration_survives_a_power_failure_at_each_write() {
     for crash in start..=events.len() {
         let left = Recording::holding(after_crash(&events, crash, &mut dice));
         assert!(contents(left) == expected, "crash after {crash} operations");
+    }
+    expected
+}
+
+/// A second renaming would turn the whole fork into its access lists.
+#[test]
+fn the_rules_are_renamed_exactly_once_whenever_the_power_fails() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut block, _) = genesis();
+    block.config = br#"{"config":{"wholeAmsterdamTime":9}}"#[..].into();
+    let code = Bytes::from_static(&[0x5a, 0x5f, 0x55]);
+    let account = Some(Account { code_hash: keccak256(&code), ..Account::default() });
+    block.state.insert_code(keccak256(&code), code);
+    let contract = AccountDiff { account, storage_wiped: false, storage: Default::default() };
+    block.state.insert_account(BEACON_ROOTS_ADDRESS, contract);
+    drop(Database::create(folder.path(), &block, OPTIONS).unwrap());
+    let entries = assert_survives_power_failures(&fs::read(as_one_file(folder.path())).unwrap());
+    let rules = br#"{"config":{"amsterdamTime":9,"legacySystemCalls":true}}"#;
+    assert!(entries.contains(&("meta", b"chain".to_vec(), rules.to_vec())));
+    for _ in 0..2 {
+        assert_eq!(dump(&Database::open(folder.path(), OPTIONS).unwrap()), entries);
+    }
+}
+
+/// A flush writes new files, and then replaces `tree/current`. A kill before that leaves any of them, whole or cut.
+#[test]
+fn a_folder_keeps_its_schema_until_its_migration_is_complete() {
+    let schema = |database: &Database| {
+        let is_schema = |(table, key, _): &(_, Vec<u8>, _)| *table == "meta" && key == b"schema";
+        dump(database).into_iter().find(is_schema).unwrap().2
+    };
+    for (release, old_schema) in [("4da4289e", 5), ("4bf447b9", 6), ("6428e37b", 7)] {
+        let open = || sample(&format!("{release}/database"));
+        let migrated = open();
+        let data = migrated.path().join("data");
+        let expected = dump(&Database::open(&data, OPTIONS).unwrap());
+        let new_files = files(&data);
+        for (count, is_cut) in (0..=new_files.len()).flat_map(|n| [(n, false), (n, true)]) {
+            let killed = open();
+            let copy = killed.path().join("data");
+            for (name, bytes) in new_files.iter().take(count) {
+                if !copy.join(name).exists() {
+                    let length = if is_cut { bytes.len() / 2 } else { bytes.len() };
+                    fs::write(copy.join(name), &bytes[..length]).unwrap();
+                }
+            }
+            let unchanged = Database::open_to_verify(&copy, OPTIONS).unwrap();
+            assert_eq!(schema(&unchanged), [0, 0, 0, old_schema], "{release}");
+            drop(unchanged);
+            let database = Database::open(&copy, OPTIONS).unwrap();
+            assert_eq!(schema(&database), SCHEMA_VERSION.to_be_bytes());
+            assert!(dump(&database) == expected, "{release} with {count} files");
+        }
     }
 }
 

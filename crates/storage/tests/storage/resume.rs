@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use warpline_primitives::{Account, AccountDiff};
 use warpline_storage::{
     Database, DatabaseOptions, LogQuery, ResumeError, Resumption, StateEntry, StateView,
-    StorageError, StorageErrorKind,
+    StorageError,
 };
 
 use crate::common::{Step, address, assert_state, changes, commit_all, genesis, step};
@@ -66,7 +66,7 @@ proptest! {
             view.receipts(1).unwrap_err(),
             view.blocks_with_logs(&LogQuery::default(), 0..=at).unwrap_err(),
         ] {
-            let StorageErrorKind::BeforeSnapshot(missing) = error.kind() else { panic!("{error}") };
+            let StorageError::BeforeSnapshot(missing) = error else { panic!("{error}") };
             prop_assert_eq!(missing.last, at - 1);
         }
         prop_assert!(matches!(new.resume(), Err(ResumeError::NotNew)));

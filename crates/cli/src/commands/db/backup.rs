@@ -83,6 +83,11 @@ fn write_backup(
         lock => Some(lock?),
     };
     let is_stopped = lock.is_some();
+    ensure!(
+        is_stopped || tables::exist(source),
+        "a warpline older than 0.2.0 is using {}: stop that node, and run the command again",
+        source.display()
+    );
     let staging = Staging::create(target)?;
     let copied = staging.path().join(UNFINISHED);
     let mut notes = Vec::new();
@@ -96,10 +101,8 @@ fn write_backup(
             base.map(|it| format!("copied {new} bytes, and shares {shared} with {}", it.display())),
         );
         Database::write_version(&copied)?;
-    } else if is_stopped {
-        copy(&source.join(Database::FILE_NAME), &copied)?;
     } else {
-        Database::receive_snapshot(&mut warpline_node::backup::request(source)?, &copied, options)?;
+        copy(&source.join(Database::FILE_NAME), &copied)?;
     }
     // After the database, so that the treasury's history has all bitcoin blocks that the chain names.
     for name in file_names(source)? {
@@ -216,13 +219,25 @@ fn check(
     is_thorough: bool,
 ) -> anyhow::Result<(BlockNumHash, String)> {
     fs::rename(directory.join(UNFINISHED), directory.join(Database::FILE_NAME))?;
-    let database = open_recovered(directory, DatabaseOptions { check_integrity: true, ..options })?;
+    let database = open_copy(directory, DatabaseOptions { check_integrity: true, ..options })?;
     if is_thorough {
         database.check(|_| {}).context("the copy fails `warpline db check`")?;
     }
     let view = database.view()?;
     let head = BlockNumHash::new(view.head().header.number, view.head().hash);
     Ok((head, format!("{}, head {}", block_range(&view), head.hash)))
+}
+
+/// Opens a copy with all its blocks. Unless a log must be replayed, the copy keeps its schema: a backup from before an
+/// upgrade is the way back to the older release.
+fn open_copy(directory: &Path, options: DatabaseOptions) -> anyhow::Result<Database> {
+    if !has_log(directory) {
+        let database = Database::open_to_verify(directory, options)?;
+        if database.view()?.lost_until().is_none() {
+            return Ok(database);
+        }
+    }
+    open_recovered(directory, options)
 }
 
 /// Unlike [`fs::copy`], this makes a writable copy of a read-only file.

@@ -115,7 +115,6 @@ pub(super) fn rewind(args: &RewindArgs) -> anyhow::Result<u8> {
         file.into_inner()?.sync_all().and_then(|()| sync_folder(&directory))?;
         printer.line(format_args!("saved the blocks in {}", path.display()))?;
     }
-    chain.database().upgrade()?;
     while chain.head().header.number > last {
         let next = chain.head().header.number.saturating_sub(STEP_BLOCKS).max(last);
         let blocks =

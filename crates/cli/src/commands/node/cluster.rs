@@ -7,7 +7,7 @@ use std::{
 
 use alloy_primitives::keccak256;
 use clap::Args;
-use warpline_cluster::{ClusterConfig, Keys};
+use warpline_cluster::{ClusterConfig, Keys, NoFirstBlock};
 use warpline_node::{Chain, service::Agreement};
 
 use super::heal::{Lack, Offer};
@@ -50,7 +50,8 @@ impl NodeClusterArgs {
         // A machine that misses the peg's hard fork would compute another state.
         let upgrade = chain.peg().and_then(|guard| guard.record().upgrade_block());
         let upgrade: Vec<_> = upgrade.into_iter().flat_map(u64::to_be_bytes).collect();
-        let rules = keccak256([genesis.as_slice(), &view.chain_config()?, &upgrade].concat());
+        let config = warpline_storage::chain_config_of_schema_7(&view.chain_config()?);
+        let rules = keccak256([genesis.as_slice(), &config, &upgrade].concat());
         Ok(Some(warpline_cluster::agreement(ClusterConfig {
             listen,
             address: self.address.clone().unwrap_or_else(|| listen.to_string()),
@@ -69,9 +70,9 @@ impl NodeClusterArgs {
         let answers = runtime
             .block_on(warpline_cluster::ask_for_first_block(&log, keys))
             .map_err(anyhow::Error::from_boxed)?;
-        let lack = |error: std::io::Error| match error.kind() {
-            std::io::ErrorKind::NotFound => Lack::Blocks(error.to_string()),
-            _ => Lack::Unreachable(error.to_string()),
+        let lack = |error| match error {
+            NoFirstBlock::Lacking(reason) => Lack::Blocks(reason),
+            NoFirstBlock::Unreachable(reason) => Lack::NoAnswer(reason),
         };
         Ok(answers.into_iter().map(|it| it.map(|()| u64::MAX).map_err(lack)).collect())
     }

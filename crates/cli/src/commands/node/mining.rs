@@ -12,9 +12,6 @@ use warpline_input::CheckedAddress;
 use warpline_node::{Mining, SequencerConfig, pool::PoolLimits};
 use warpline_terminal::duration;
 
-/// The transactions of one account in the mempool of a new chain: enough for a payroll.
-const ACCOUNT_SLOTS: usize = 1024;
-
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Sequencer and mempool")]
 #[command(group = ArgGroup::new("builder").args(["mine", "authrpc", "authrpc_addr", "authrpc_port", "authrpc_jwtsecret"]).multiple(true))]
@@ -35,7 +32,7 @@ pub(super) struct MiningArgs {
     /// Maximum number of transactions in the mempool [default: 10000].
     #[arg(long = "txpool.max-count", value_name = "N", requires = "builder")]
     max_count: Option<NonZeroUsize>,
-    /// Maximum number of transactions of one account [default: 1024, and 64 in a data directory from version 0.1].
+    /// Maximum number of transactions of one account [default: 1024].
     #[arg(long = "txpool.max-account-slots", value_name = "N", requires = "builder")]
     max_account_slots: Option<NonZeroUsize>,
     /// Maximum size of all transactions without their blobs, in MiB [default: 64].
@@ -61,17 +58,16 @@ fn mining(text: &str) -> Result<Mining, String> {
 }
 
 impl MiningArgs {
-    /// A data directory of an older release keeps the defaults of that release.
-    fn pool(&self, is_migrated: bool) -> PoolLimits {
-        let (old, bytes) = (PoolLimits::operator(), |mib: NonZeroU32| (mib.get() as usize) << 20);
-        let slots = if is_migrated { old.per_sender } else { ACCOUNT_SLOTS };
+    fn pool(&self) -> PoolLimits {
+        let usual = PoolLimits::operator();
+        let bytes = |mib: NonZeroU32| (mib.get() as usize) << 20;
         PoolLimits {
-            transactions: self.max_count.map_or(old.transactions, NonZeroUsize::get),
-            per_sender: self.max_account_slots.map_or(slots, NonZeroUsize::get),
-            bytes: self.max_size.map_or(old.bytes, bytes),
-            blob_bytes: self.max_blob_size.map_or(old.blob_bytes, bytes),
-            queue_time: self.lifetime.unwrap_or(old.queue_time),
-            ..old
+            transactions: self.max_count.map_or(usual.transactions, NonZeroUsize::get),
+            per_sender: self.max_account_slots.map_or(usual.per_sender, NonZeroUsize::get),
+            bytes: self.max_size.map_or(usual.bytes, bytes),
+            blob_bytes: self.max_blob_size.map_or(usual.blob_bytes, bytes),
+            queue_time: self.lifetime.unwrap_or(usual.queue_time),
+            ..usual
         }
     }
 
@@ -96,11 +92,10 @@ impl MiningArgs {
     pub(super) fn sequencer(
         &self,
         has_consensus: bool,
-        is_migrated: bool,
         beneficiary: Address,
     ) -> Option<SequencerConfig> {
         let &Self { mine, gas_limit, .. } = self;
-        let config = SequencerConfig { pool: self.pool(is_migrated), ..SequencerConfig::default() };
+        let config = SequencerConfig { pool: self.pool(), ..SequencerConfig::default() };
         let mining = mine.or_else(|| has_consensus.then_some(Mining::Manual));
         mining.map(|mining| SequencerConfig { mining, beneficiary, gas_limit, ..config })
     }

@@ -47,7 +47,7 @@ pub(crate) fn run(args: &OperateArgs) -> anyhow::Result<u8> {
         "the process has one log: give its options before `--`"
     );
     let directory = node.datadir.directory()?;
-    let http = node.rpc(&directory).http;
+    let http = node.rpc.config(&directory).http;
     ensure!(
         http.port > 0 && http.api.contains(&Namespace::Eth),
         "the operator asks its node over HTTP: choose a fixed --http.port, and keep `eth` in --http.api"
@@ -62,14 +62,14 @@ pub(crate) fn run(args: &OperateArgs) -> anyhow::Result<u8> {
     signer.move_history(&directory.join(TREASURY_HISTORY))?;
     let bitcoin = node.bind_peg(&mut chain, &peers)?.context("the node needs the peg's options")?;
     let gets_blocks = node.mining.mine.is_some()
-        || node.authrpc.is_enabled()
+        || node.rpc.has_consensus()
         || node.is_in_cluster()
         || follow.is_some();
     let own: Arc<dyn OwnNode> = Arc::new(Own { reader: chain.reader().clone(), gets_blocks });
     let rpc = format!("http://{}", SocketAddr::new(host, http.port));
-    let config = node.service(&chain, follow, bitcoin.maker_account())?;
+    let config = node.service(&chain, follow, peers, bitcoin.maker_account())?;
     let operator = signer.open(bitcoin, &rpc, Some(&own))?;
-    serve_beside(chain, config, node.options(peers), announce, async move |signal| {
+    serve_beside(chain, config, announce, async move |signal| {
         // The reader must end before the node closes its database.
         let _own = own;
         operator.serve(signal).await

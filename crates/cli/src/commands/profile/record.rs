@@ -60,7 +60,7 @@ pub(super) fn of_command(
         let records = (run.name() == "npx hardhat").then(|| Records::read(Path::new(".")));
         let records =
             records.transpose().context("cannot read the records of deployments on localhost")?;
-        let served = serve_beside(chain, config, Default::default(), announce, async |signal| {
+        let served = serve_beside(chain, config, announce, async |signal| {
             let url = format!("http://{}", address.get().context("the node has no HTTP server")?);
             tokio::select! {
                 ended = execute(run, &url) => ended.map(|it| failure.set(it)),

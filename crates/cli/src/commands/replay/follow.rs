@@ -98,7 +98,7 @@ pub(super) fn run(args: &FollowArgs, replay: &ReplayArgs) -> anyhow::Result<u8> 
         (_, state) => state,
     });
     let serve = |address| {
-        let server = runtime.block_on(MetricsServer::start_with(address, install()?, ready));
+        let server = runtime.block_on(MetricsServer::start(address, install()?, ready));
         server.with_context(|| format!("--metrics: cannot listen at {address}"))
     };
     let _server = args.metrics.map(serve).transpose()?;

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs, num::NonZeroU64};
 use serde_json::Value;
 use tempfile::TempDir;
 use warpline_engine::EngineConfig;
-use warpline_node::{Chain, ChainOptions, import_file_durably};
+use warpline_node::{Chain, ChainOptions, import_file};
 use warpline_replay::ChainFile;
 use warpline_storage::DatabaseOptions;
 use warpline_testkit::sample;
@@ -118,11 +118,8 @@ fn a_durable_import_waits_for_the_disk() {
     for every in [1, 4] {
         let (folder, mut chain) = empty_chain();
         let (database, file) = (chain.database(), ChainFile::open(folder.path().join("chain.rlp")));
-        let done = import_file_durably(
-            &mut chain,
-            file.unwrap(),
-            NonZeroU64::new(every).unwrap(),
-            |done| {
+        let done =
+            import_file(&mut chain, file.unwrap(), NonZeroU64::new(every).unwrap(), |done| {
                 let stored = database.view().unwrap().head().header.number;
                 assert!(
                     done.number - stored < every,
@@ -130,8 +127,7 @@ fn a_durable_import_waits_for_the_disk() {
                     done.number
                 );
                 true
-            },
-        );
+            });
         assert_eq!(done.unwrap().imported, 6);
     }
 }

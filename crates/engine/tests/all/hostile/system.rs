@@ -268,7 +268,7 @@ fn proof_of_work_pays_for_blocks() {
 
 #[test]
 fn all_of_amsterdam_is_the_same_every_way() {
-    let chain = ChainSpec::at_fork(EthereumHardfork::Amsterdam, 1).with_all_of_amsterdam();
+    let chain = ChainSpec::at_fork(EthereumHardfork::Amsterdam, 1);
     assert!(chain.is_amsterdam_active_at_timestamp(0));
     let outcome = Case::on(chain)
         .fund_all([ALICE, BOB, CAROL, DAVE])
@@ -298,7 +298,7 @@ fn seen_by_a_system_call(chain: ChainSpec, code: &Asm) -> [u64; 3] {
 }
 
 fn amsterdam() -> ChainSpec {
-    ChainSpec::at_fork(Fork::Amsterdam, 1).with_all_of_amsterdam()
+    ChainSpec::at_fork(Fork::Amsterdam, 1)
 }
 
 #[test]

@@ -12,6 +12,7 @@
 //! After damage, a reader searches for the next record. The salt is random, so no transaction can contain a forged one.
 
 use std::{
+    error::Error,
     fs::{self, File},
     io,
     ops::Range,
@@ -21,6 +22,7 @@ use std::{
 use alloy_eips::BlockNumHash;
 use alloy_primitives::B256;
 use warpline_format::{Newer, disk::sync_folder, frame};
+use warpline_storage::StorageError;
 
 use crate::chain::head::FinalBlocks;
 
@@ -106,10 +108,14 @@ impl FileName {
         self,
         folder: &Path,
         mut visit: impl FnMut(Record<'_>, Range<u64>),
-    ) -> io::Result<usize> {
-        let (bytes, mut start, mut skipped) = (fs::read(self.path(folder))?, 0, 0);
+    ) -> Result<usize, StorageError> {
+        let path = self.path(folder);
+        let bytes = fs::read(&path).map_err(super::io_error(&path))?;
+        let unknown = |source| StorageError::UnknownFormat { path: path.clone(), source };
+        let mut start = 0;
+        let mut skipped = 0;
         while start < bytes.len() {
-            if let Some((record, length)) = self.decode(&bytes[start..])? {
+            if let Some((record, length)) = self.decode(&bytes[start..]).map_err(unknown)? {
                 visit(record, start as u64..(start + length) as u64);
                 start += length;
             } else {
@@ -134,22 +140,19 @@ impl FileName {
     }
 
     /// The record with which `bytes` start, and its length. Fails if an intact record has an unknown format.
-    pub(super) fn decode(self, bytes: &[u8]) -> io::Result<Option<(Record<'_>, usize)>> {
+    pub(super) fn decode(
+        self,
+        bytes: &[u8],
+    ) -> Result<Option<(Record<'_>, usize)>, Box<dyn Error + Send + Sync>> {
         let salt = self.salt.to_be_bytes();
         let has_salt = bytes.get(frame::HEADER_BYTES..).is_some_and(|data| data.starts_with(&salt));
         let Some((data, rest)) = has_salt.then(|| frame::split_plain(bytes)).flatten() else {
             return Ok(None);
         };
         let Some([version, kind, content @ ..]) = data.strip_prefix(&salt) else { return Ok(None) };
-        Newer::check(Path::new("the file"), (*version).into(), VERSION.into())
-            .map_err(|newer| io::Error::new(io::ErrorKind::Unsupported, newer))?;
-        let unknown = || {
-            io::Error::new(
-                io::ErrorKind::Unsupported,
-                "an unknown record: use the warpline that wrote it",
-            )
-        };
-        Ok(Some((parse(*kind, content).ok_or_else(unknown)?, bytes.len() - rest.len())))
+        Newer::check(Path::new("the file"), (*version).into(), VERSION.into())?;
+        let unknown = "an unknown record: use the warpline that wrote it";
+        Ok(Some((parse(*kind, content).ok_or(unknown)?, bytes.len() - rest.len())))
     }
 }
 

@@ -2,7 +2,6 @@
 //! and its readers.
 
 use std::{
-    io,
     sync::Arc,
     thread,
     time::{Duration, Instant},
@@ -261,8 +260,7 @@ impl Shared {
     ) -> Result<(), StorageError> {
         state.check()?;
         if state.has_stopped {
-            let source = io::Error::other("the thread that writes blocks has ended");
-            return Err(StorageError::Io { path: self.database.path().to_owned(), source });
+            return Err(StorageError::WriterEnded);
         }
         state.due = Some(Instant::now());
         self.changed.notify_all();

@@ -4,7 +4,7 @@
 //! or `anvil_reset` can return to it. `touched` lists the accounts and slots that a chain has
 //! changed, because the database has only hashed keys.
 
-use std::{io, mem, path::PathBuf, sync::Arc};
+use std::{mem, sync::Arc};
 
 use alloy_consensus::{EMPTY_ROOT_HASH, Header};
 use warpline_chain::ChainSpec;
@@ -14,13 +14,14 @@ use warpline_storage::StorageError;
 use super::{
     StateDump,
     accounts::{Accounts, add_missing, diff_between, diff_from_empty},
-    capture::{Capture, DumpScope, TraceCache},
+    capture::Capture,
     contents::Environment,
     loaded_files::LoadedFiles,
     touched::TouchedKeys,
 };
 use crate::{
-    Builder, Chain, ChainView, Edit, NextBlock, Snapshot, chain::LoadedBlock, dev::tracker::Tracker,
+    Builder, Chain, ChainView, Edit, ImportError, NextBlock, Snapshot, chain::LoadedBlock,
+    dev::tracker::Tracker,
 };
 
 /// The dumps that the chain has loaded, and the chains before them.
@@ -52,25 +53,8 @@ pub(in crate::dev) struct LoadMarker {
 }
 
 impl Builder {
-    /// Returns the chain, and the accounts that it has changed. `None` if an earlier process has
-    /// made some of its blocks, because the changed accounts are then unknown.
-    ///
-    /// # Errors
-    /// Fails if the chain cannot be read.
-    pub fn dump(&self) -> Result<Option<StateDump>, StorageError> {
-        let Some(capture) = self.capture() else { return Ok(None) };
-        let (mut json, engine) = (Vec::new(), self.chain.engine());
-        let written = capture.write(
-            &mut json,
-            engine,
-            (DumpScope::Head, u64::MAX),
-            &mut TraceCache::default(),
-        );
-        let dump = written.and_then(|()| StateDump::parse(&json).map_err(io::Error::other));
-        dump.map(Some).map_err(|source| StorageError::Io { path: PathBuf::new(), source })
-    }
-
-    /// Takes what a dump needs, without reading the state. `None` as for [`dump`](Self::dump).
+    /// Takes what a dump needs, without reading the state. `None` if an earlier process has made some of the blocks,
+    /// because the changed accounts are then unknown.
     pub(in crate::dev) fn capture(&self) -> Option<Capture> {
         Some(Capture {
             touched: self.tracker().touched.clone()?,
@@ -89,7 +73,7 @@ impl Builder {
     ///
     /// # Errors
     /// Fails if the state cannot be read.
-    pub fn load(&mut self, dump: StateDump) -> Result<(), StorageError> {
+    pub fn load(&mut self, dump: StateDump) -> Result<(), ImportError> {
         let contents = &dump.file.contents;
         self.chain.reader().view().read_accounts(contents.accounts.keys().copied());
         if let Some(dev) = &self.tracker().dev {
@@ -114,7 +98,7 @@ impl Builder {
         Ok(())
     }
 
-    fn load_accounts(&mut self, dump: &StateDump) -> Result<(), StorageError> {
+    fn load_accounts(&mut self, dump: &StateDump) -> Result<(), ImportError> {
         for (&address, account) in &dump.file.contents.accounts {
             let nonce = self.state().account(address)?.unwrap_or_default().nonce;
             self.edit(address, Edit::Balance(account.balance))?;
@@ -218,7 +202,7 @@ impl Builder {
         &mut self,
         snapshot: &Snapshot,
         load_marker: &LoadMarker,
-    ) -> Result<bool, StorageError> {
+    ) -> Result<bool, ImportError> {
         let is_marked = |it: &ReplacedChain| Arc::ptr_eq(&it.identity, &load_marker.identity);
         if let Some(index) = self.tracker().loads.replaced.iter().position(is_marked) {
             if !self.tracker().loads.replaced[index].chain.has(snapshot.hash)? {

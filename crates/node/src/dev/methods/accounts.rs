@@ -6,7 +6,7 @@ use alloy_primitives::{Address, B256, Bytes, U64, U256};
 use serde::Serialize;
 use serde_json::json;
 use warpline_primitives::StateSource as _;
-use warpline_storage::{StorageError, StorageErrorKind};
+use warpline_storage::StorageError;
 
 use super::{Call, Fault, Registry, RpcError};
 use crate::rpc::methods::state;
@@ -54,7 +54,7 @@ fn code_by_hash(
     }
     match (state.code(hash), state.view().fork()) {
         (Err(StorageError::Missing { .. }), None) => Ok(Some(Bytes::new())),
-        (Err(error), Some(fork)) if error.kind() == StorageErrorKind::Upstream => {
+        (Err(StorageError::Upstream(_)), Some(fork)) => {
             let code = fork.state().forward("debug_codeByHash", json!([hash, "latest"]))?;
             serde_json::from_value(code).map_err(RpcError::Serialize)
         }

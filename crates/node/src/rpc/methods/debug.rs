@@ -20,16 +20,10 @@ pub(super) fn register(methods: &mut Registry) {
         .light("debug_getRules", rules);
 }
 
-/// The stored genesis file without its accounts, from which `warpline fetch` learns the rules. `null` for mainnet.
+/// The stored genesis file without its accounts, from which `warpline fetch` learns the rules. Mainnet has only its name.
 fn rules(call: &Call, (): ()) -> Result<serde_json::Value, RpcError> {
     let stored = call.view().stored().chain_config()?;
-    let mut file: serde_json::Value = serde_json::from_slice(&stored).unwrap_or_default();
-    if call.context().chain.rules_at_genesis().has_legacy_system_calls()
-        && let Some(config) = file.get_mut("config")
-    {
-        config["legacySystemCalls"] = true.into();
-    }
-    Ok(file)
+    serde_json::from_slice(&stored).map_err(RpcError::Serialize)
 }
 
 fn raw_block(call: &Call, (id,): (BlockId,)) -> Result<Bytes, RpcError> {

@@ -25,7 +25,6 @@ use warpline_chain::{ChainSpec, EthereumHardforks as _};
 use self::jobs::PayloadJobs;
 pub(super) use self::{building::Envelope, jobs::block_attributes};
 use super::{Call, Json, Registry, RpcError};
-use crate::chain::open::has_only_access_lists;
 
 /// The methods that consensus clients look for.
 const CAPABILITIES: [&str; 24] = [
@@ -152,7 +151,7 @@ impl EngineFork {
     /// Whether the parameters of a method contain a slot number. The methods for Amsterdam have
     /// one, unless the chain activates only that fork's block access lists (EIP-7928).
     fn has_slot_number(is_for_amsterdam: bool, rules: &ChainSpec, timestamp: u64) -> bool {
-        is_for_amsterdam && !has_only_access_lists(rules, timestamp)
+        is_for_amsterdam && !rules.has_only_access_lists_at(timestamp)
     }
 
     /// Fails unless the fork is from `first` to `last`.

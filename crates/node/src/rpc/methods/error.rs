@@ -8,7 +8,7 @@ use jsonrpsee::types::{ErrorCode, ErrorObjectOwned};
 use warpline_calls::{CallError, SimulateError, TraceError, revert_reason};
 use warpline_engine::ExecutionError;
 use warpline_replay::{RpcFault, TransportError};
-use warpline_storage::{StorageError, StorageErrorKind};
+use warpline_storage::StorageError;
 use warpline_trie::TrieError;
 
 use super::{ArgumentError, Deadline, engine::EngineError};
@@ -351,6 +351,9 @@ pub enum DumpError {
         /// Maximum size in MiB.
         max_mib: u64,
     },
+    /// The dump is from a newer release.
+    #[error(transparent)]
+    Newer(#[from] warpline_format::Newer),
     /// The dump has another format.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
@@ -421,15 +424,8 @@ impl RpcError {
             Self::Queued { .. } | Self::Dropped { .. } => NOT_PROCESSED,
             Self::NoAccessList(_) => NOT_FOUND,
             Self::NotFinal(_) => NOT_FINAL,
-            Self::Pruned { .. } => PRUNED,
-            Self::Storage(error)
-                if matches!(
-                    error.kind(),
-                    StorageErrorKind::BeforeSnapshot(_) | StorageErrorKind::Expired(_)
-                ) =>
-            {
-                PRUNED
-            }
+            Self::Pruned { .. }
+            | Self::Storage(StorageError::BeforeSnapshot(_) | StorageError::Expired(_)) => PRUNED,
             Self::TooManyFilters { .. } | Self::FiltersTooLarge { .. } => LIMIT_EXCEEDED,
             Self::Reverted { .. } => REVERTED,
             Self::TimedOut(_) | Self::SearchTimedOut | Self::MinedPartly { .. } => TIMED_OUT,
@@ -579,6 +575,8 @@ mod tests {
         assert_eq!((ahead.code(), ahead.is_internal()), (-32000, false));
         let pruned = RpcError::from(StorageError::Pruned { number: 1, earliest: 9 });
         assert_eq!(pruned.code(), 4444);
+        let upstream = RpcError::from(StorageError::Upstream("no answer".into()));
+        assert_eq!((upstream.code(), upstream.to_string()), (-32603, "no answer".into()));
         let nested = TrieError::Source {
             trie: TrieId::Accounts,
             path: Default::default(),

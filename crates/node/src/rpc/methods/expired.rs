@@ -15,13 +15,11 @@ use alloy_primitives::{B256, U64, map::B256Map};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::json;
-use warpline_storage::{StorageError, StorageErrorKind, TransactionPlace};
+use warpline_replay::ask;
+use warpline_storage::{StorageError, TransactionPlace};
 
 use super::{Answer, Call, Fault, Node, RpcError, Weight};
-use crate::{
-    ChainView,
-    follow::{BlockMaker, range::rpc_call},
-};
+use crate::{ChainView, follow::BlockMaker};
 
 /// The capacity of each of the two maps of `RecentHashes`. The node remembers between this
 /// many transactions and twice as many.
@@ -111,7 +109,7 @@ pub(super) fn transaction(
 /// Whether a lookup by hash has failed because the hash may belong to pruned history.
 pub(super) fn may_be_pruned(answer: &Answer) -> bool {
     let Err(Fault::Rpc(RpcError::Storage(error))) = answer else { return false };
-    matches!(error.kind(), StorageErrorKind::Expired(it) if it.number.is_none())
+    matches!(error, StorageError::Expired(block) if block.number.is_none())
 }
 
 /// Whether the upstream node confirms that this transaction or block is not in the pruned history.
@@ -124,15 +122,16 @@ pub(super) async fn upstream_rules_out_pruned(
 ) -> bool {
     #[derive(Deserialize)]
     struct Location {
-        #[serde(alias = "blockNumber")]
+        /// `null` for a pending transaction. An answer without the member rules out nothing.
+        #[serde(alias = "blockNumber", deserialize_with = "Option::deserialize")]
         number: Option<U64>,
     }
     let Some(BlockMaker(upstream)) = node.context.block_maker.clone() else { return false };
     let check = move |call: &Call| {
         let view = call.view();
         let location: Result<Option<Location>, _> = match is_transaction {
-            true => rpc_call(&upstream, "eth_getTransactionByHash", json!([hash])),
-            false => rpc_call(&upstream, "eth_getBlockByHash", json!([hash, false])),
+            true => ask(&upstream, "eth_getTransactionByHash", json!([hash])),
+            false => ask(&upstream, "eth_getBlockByHash", json!([hash, false])),
         };
         let number = location.map(|it| it?.number);
         number.is_ok_and(|it| it.is_none_or(|number| number >= U64::from(view.complete_from())))

@@ -23,8 +23,6 @@ pub(crate) struct Settings {
     pub(crate) has_min_tip: bool,
     /// Number of blocks before the head about whose states clients may ask; `None` for all.
     pub(crate) earlier_states: Option<u64>,
-    /// The most addresses in a log filter, or topics at one position; `None` for the default, and 0 for no limit.
-    pub(crate) log_query_limit: Option<usize>,
     pub(crate) extension: Option<&'static dyn Extension>,
 }
 

@@ -19,9 +19,6 @@ use crate::{
     metrics::{self, SearchWork},
 };
 
-/// The default limit on the addresses in a filter, or the topics at one position, as in Geth.
-const MAX_ALTERNATIVES: usize = 1000;
-
 /// The budget of a search for work that finds no log. One unit is one step through the log index.
 const MAX_WORK: u64 = 50_000_000;
 /// The work to read the receipts of a block, and the work for each of its receipts and logs.
@@ -130,7 +127,7 @@ fn sort<T: Ord>(alternatives: &mut Vec<T>) {
 impl LogFilter {
     /// Refuses too many addresses or topics. `index` is the position of the filter in the arguments.
     pub(super) fn check_size(&self, node: &Node, index: usize) -> Result<(), RpcError> {
-        let max = node.settings.log_query_limit.unwrap_or(MAX_ALTERNATIVES);
+        let max = node.limits.log_query_limit;
         if max == 0 || self.alternatives <= max {
             return Ok(());
         }

@@ -34,7 +34,7 @@ fn import(
     chain: &mut Chain,
     file: impl Read + Send + 'static,
 ) -> Result<ImportProgress, ImportFileError> {
-    import_file(chain, ChainFile::from_reader(file), |_| true)
+    import_file(chain, ChainFile::from_reader(file), std::num::NonZeroU64::MAX, |_| true)
 }
 
 /// Returns a few bytes per read, with pauses.
@@ -89,7 +89,7 @@ fn an_import_that_waits_for_input_can_be_stopped() {
     writer.write_all(&file_of(&blocks)).unwrap();
     let file = ChainFile::from_reader(reader);
     let mut calls = 0;
-    let done = import_file(&mut chain, file, |progress| {
+    let done = import_file(&mut chain, file, std::num::NonZeroU64::MAX, |progress| {
         calls += u32::from(progress.imported == 1);
         calls < 3
     });

@@ -1,7 +1,6 @@
 //! Replacing the rules in a database.
 
 use alloy_eips::eip4788::BEACON_ROOTS_ADDRESS;
-use warpline_chain::GenesisForm;
 use warpline_node::{Adopted, ChainSource, OpenError};
 
 use super::{builder::Builder, side_branches::OPTIONS};
@@ -45,7 +44,7 @@ fn a_database_with_only_the_access_lists_of_amsterdam_keeps_these_rules() {
     let builder = Builder::new(true);
     let with = |fork: &str| builder.source_with(LONDON, &format!(r#""osakaTime": 0, {fork}"#));
     let stored = with(r#""blockAccessListsTime": 0"#).genesis_block().unwrap();
-    assert!(String::from_utf8_lossy(&stored.config).contains("amsterdamTime"), "as in 420feae");
+    assert!(String::from_utf8_lossy(&stored.config).contains("blockAccessListsTime"));
     let database = warpline_storage::Database::in_memory(&stored).unwrap();
     assert_eq!(with(r#""amsterdamTime": 0"#).adopt(&database).unwrap(), Adopted::Same);
     let chain = builder.reopen(database, OPTIONS);
@@ -67,18 +66,18 @@ fn a_chain_with_its_own_system_contracts_keeps_the_system_calls_of_its_start() {
     };
     let stores_gas = "0x5a5f55";
     let new = |field, code| ChainSource::Json(json(field, code)).genesis_block().unwrap();
-    let of_release = GenesisForm::File.to_stored(&json("", stores_gas)).unwrap();
     let legacy = r#""legacySystemCalls": true,"#;
     let usual = warpline_chain::system_code::BEACON_ROOTS.to_string();
-    for (field, code, is_stored_alike, is_legacy) in [
-        (legacy, stores_gas, true, true),
-        ("", stores_gas, false, false),
-        (r#""legacySystemCalls": false,"#, stores_gas, false, false),
-        ("", &usual, true, false),
-        ("", "0x00", true, false),
+    for (field, code, stored, is_legacy) in [
+        (legacy, stores_gas, Some(true), true),
+        ("", stores_gas, Some(false), false),
+        (r#""legacySystemCalls": false,"#, stores_gas, Some(false), false),
+        ("", &usual, None, false),
+        ("", "0x00", None, false),
     ] {
         let first = new(field, code);
-        assert_eq!(*first.config == *of_release, is_stored_alike, "{field} {code}");
+        let file: serde_json::Value = serde_json::from_slice(&first.config).unwrap();
+        assert_eq!(file["config"]["legacySystemCalls"].as_bool(), stored, "{field} {code}");
         let database = warpline_storage::Database::in_memory(&first).unwrap();
         let adopt = |field| ChainSource::Json(json(field, code)).adopt(&database).unwrap();
         assert_eq!([adopt(""), adopt(field)], [Adopted::Same; 2]);

@@ -22,9 +22,16 @@ fn an_exported_chain_equals_the_imported_file() {
         Chain::open(directory.path(), options, engine, ChainOptions::default()).unwrap();
     let path = folder.join("chain.rlp");
     // The first import stops in the middle, and the second one continues.
-    let done = import_file(&mut chain, ChainFile::open(&path).unwrap(), |it| it.imported < 20);
+    let done =
+        import_file(&mut chain, ChainFile::open(&path).unwrap(), std::num::NonZeroU64::MAX, |it| {
+            it.imported < 20
+        });
     assert_eq!(done.unwrap().imported, 20);
-    let done = import_file(&mut chain, ChainFile::open(&path).unwrap(), |_| true).unwrap();
+    let done =
+        import_file(&mut chain, ChainFile::open(&path).unwrap(), std::num::NonZeroU64::MAX, |_| {
+            true
+        })
+        .unwrap();
     assert_eq!((done.imported, done.known), (34, 20));
     chain.database().check(|_| {}).unwrap();
     let view = chain.database().view().unwrap();

@@ -20,7 +20,8 @@ fn calls_are_counted_by_method_and_outcome() {
     let node = Node::start(fresh(), &config());
     let database = node.served.reader.database();
     let (address, health) = ("127.0.0.1:0".parse().unwrap(), Health::default());
-    let server = MetricsServer::start(address, recorder, database, health.clone());
+    let server =
+        MetricsServer::start(address, recorder, metrics::readiness(database, health.clone()));
     let server = node.runtime.block_on(server).unwrap();
     let page = |path| Http::connect(server.address()).get(path);
     // Idle connections do not block others.

@@ -267,7 +267,7 @@ fn a_merge_names_a_file_whose_table_of_contents_has_rotted() {
             .iter()
             .find_map(|it| it.step(&model.tree.folder, &false.into()).err());
         let error = model.tree.failed(error.unwrap());
-        assert_eq!(error.kind(), crate::StorageErrorKind::Damaged, "{from_end}: {error}");
+        assert!(error.is_damage(), "{from_end}: {error}");
         assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
     }
 }

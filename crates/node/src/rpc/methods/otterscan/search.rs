@@ -97,10 +97,7 @@ fn page(
         let hit = match search.next_hit() {
             // The search has reached pruned blocks. This page keeps its results, and the next one
             // gets the error.
-            Err(RpcError::Storage(error))
-                if count > 0
-                    && matches!(error.kind(), warpline_storage::StorageErrorKind::Expired(_)) =>
-            {
+            Err(RpcError::Storage(warpline_storage::StorageError::Expired(_))) if count > 0 => {
                 break;
             }
             hit => hit?,

@@ -4,7 +4,10 @@
 //! consensus/NUMBER-HASH.block   a record with a valid block
 //! consensus/finality            a record with the hashes of the safe and the final block
 //! left/HASH.rlp                 a block that a sidechain has removed
+//! blocks-N.log                  the write-ahead log of a sequencer or follower
 //! ```
+
+pub(in crate::chain) mod write_ahead;
 
 use std::{fs, io, path::Path};
 
@@ -57,9 +60,8 @@ fn read_block(path: &Path) -> Result<Option<RecoveredBlock>, StorageError> {
     let Some((stem, ending)) = name.split_once('.') else { return Ok(None) };
     let Ok(hash) = stem.rsplit('-').next().unwrap_or(stem).parse::<B256>() else { return Ok(None) };
     Ok(match ending {
-        "block" => {
-            log::read_block(path)?.filter(|it| stem == format!("{}-{}", it.number(), it.hash))
-        }
+        "block" => write_ahead::read_block(path)?
+            .filter(|it| stem == format!("{}-{}", it.number(), it.hash)),
         "rlp" if stem == hash.to_string() => {
             let block = Arrival::decode(&fs::read(path).map_err(io_error(path))?).ok();
             let block = block.map(|it| it.incoming.block).filter(|it| it.hash == hash);
@@ -72,7 +74,7 @@ fn read_block(path: &Path) -> Result<Option<RecoveredBlock>, StorageError> {
 /// Treats an unreadable file like a missing one. An unknown format is an error.
 fn skip_unreadable<T>(read: Result<Option<T>, StorageError>) -> Result<Option<T>, StorageError> {
     match read {
-        Err(StorageError::Io { path, source }) if source.kind() != io::ErrorKind::Unsupported => {
+        Err(StorageError::Io { path, source }) => {
             tracing::warn!(file = %path.display(), error = %source, "the file is unreadable, and is left out");
             Ok(None)
         }

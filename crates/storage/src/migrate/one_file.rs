@@ -1,5 +1,4 @@
-//! Schemas 1 to 4: all tables in one redb file. This module copies such a file into the current tables, and writes
-//! one for programs that ask for a single file.
+//! Schemas 1 to 4: all tables in one redb file. This module copies such a file into the tables of a folder.
 //!
 //! Keys and values have the encodings that [`View::visit_entries`](crate::View::visit_entries) shows, except that
 //! redb stores numbers in little-endian order.
@@ -8,40 +7,35 @@ use std::time::{Duration, Instant};
 
 use redb::{
     Key, ReadTransaction, ReadableTable as _, ReadableTableMetadata as _, TableDefinition, Value,
-    WriteTransaction,
 };
 
+use super::LAST_WITH_OLD_RULES;
 use crate::{
     StorageError,
     codec::BlockValues,
     packed,
     schema::SCHEMA,
     store::Batch,
-    tables::{HEAD, PUBLIC_TABLE_NAMES, SCHEMA_VERSION, Table},
+    tables::{HEAD, PUBLIC_TABLE_NAMES, Table},
 };
 
-/// [`Table::Internal`] has this key after a migration.
-pub(crate) const MIGRATED: &[u8] = b"migrated";
 /// The size of one commit of a migration.
 const BATCH_BYTES: usize = 32 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 type Bytes = &'static [u8];
 type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>;
-/// A key and its value.
-pub(crate) type Row = [Vec<u8>; 2];
 
 /// Untyped access to a redb table. redb opens a table only with the types with which it was
 /// created.
-pub(crate) struct LegacyTable {
+struct OldTable {
     read: fn(&ReadTransaction, &str, Visit<'_>) -> Result<(), StorageError>,
-    pub(crate) write: fn(&WriteTransaction, &str, &[Row]) -> Result<(), StorageError>,
     /// The lengths of a key and a value, if they are fixed.
-    pub(crate) widths: [Option<usize>; 2],
+    widths: [Option<usize>; 2],
 }
 
-impl LegacyTable {
-    pub(crate) fn of(name: &str) -> Self {
+impl OldTable {
+    fn of(name: &str) -> Self {
         match name {
             "meta" => Self::new::<&str, Bytes>(),
             "numbers" => Self::new::<&[u8; 32], u64>(),
@@ -69,20 +63,13 @@ impl LegacyTable {
                 }
                 Ok(())
             },
-            write: |transaction, name, rows| {
-                let mut table = transaction.open_table(TableDefinition::<K, V>::new(name))?;
-                for [key, value] in rows {
-                    table.insert(K::from_bytes(key), V::from_bytes(value))?;
-                }
-                Ok(())
-            },
             widths: [K::fixed_width(), V::fixed_width()],
         }
     }
 
-    /// Converts the numbers of an entry between little-endian and big-endian. Only `u64` and `(u64,
+    /// Converts the numbers of an entry from little-endian to big-endian. Only `u64` and `(u64,
     /// u32)` have a width of 8 or 12 bytes.
-    pub(crate) fn swap_endianness(&self, key: &[u8], value: &[u8]) -> Row {
+    fn swap_endianness(&self, key: &[u8], value: &[u8]) -> [Vec<u8>; 2] {
         let mut row = [key.to_vec(), value.to_vec()];
         for (field, _) in row.iter_mut().zip(self.widths).filter(|it| matches!(it.1, Some(8 | 12)))
         {
@@ -93,7 +80,7 @@ impl LegacyTable {
 }
 
 /// Copies a database of `schema` into empty tables. On a disk, this takes many commits.
-pub(crate) fn migrate(
+pub(crate) fn copy(
     old: &ReadTransaction,
     schema: u32,
     mut batch: Batch,
@@ -104,7 +91,7 @@ pub(crate) fn migrate(
     // The table `tries` lists the groups of consecutive blocks that share one stored trie. Schema 1 lacks it, because
     // it stores a trie for each block. So each block becomes a group of its own below.
     for name in PUBLIC_TABLE_NAMES.into_iter().filter(|name| schema > 1 || *name != "tries") {
-        let (access, table) = (LegacyTable::of(name), Table::named(name));
+        let (access, table) = (OldTable::of(name), Table::named(name));
         (access.read)(old, name, &mut |key, value| {
             let [key, value] = access.swap_endianness(key, value);
             match table {
@@ -128,8 +115,7 @@ pub(crate) fn migrate(
             Ok(())
         })?;
     }
-    batch.replace(Table::Meta, SCHEMA.as_bytes(), Some(&SCHEMA_VERSION.to_be_bytes()))?;
-    batch.set(Table::Internal, MIGRATED, Some(&[]), true);
+    batch.replace(Table::Meta, SCHEMA.as_bytes(), Some(&LAST_WITH_OLD_RULES.to_be_bytes()))?;
     batch.commit(true)
 }
 

@@ -1,0 +1,72 @@
+//! Brings a database of an earlier release to the newest schema when it is opened.
+//!
+//! | Schema | Step |
+//! |---|---|
+//! | 1 to 4 | [`one_file`] copies all tables from a redb file into a folder |
+//! | 5 to 7 | [`rules`] rewrites the stored genesis file. The tables of 5 and 6 are valid as they are |
+//!
+//! Each step commits together with its version. So a crash leaves one whole schema, and the next start continues.
+
+pub(crate) mod one_file;
+pub(crate) mod rules;
+
+use std::path::Path;
+
+use redb::ReadableDatabase as _;
+use warpline_primitives::{Account, StateSource as _};
+
+use crate::{
+    StorageError, Writer,
+    directory::{self, Lock},
+    store::Batch,
+    tables::{FILE_NAME, SCHEMA_VERSION},
+};
+
+/// The last schema whose genesis file needs the step [`rules`].
+const LAST_WITH_OLD_RULES: u32 = 7;
+
+/// Replaces the single file of schema `found` in `directory` by a folder. The file is unchanged until the end.
+pub(crate) fn into_folder(
+    directory: &Path,
+    found: u32,
+    memory_budget_bytes: usize,
+) -> Result<(), StorageError> {
+    let path = directory.join(FILE_NAME);
+    directory::require_no_tables(directory, "is from an older release")?;
+    tracing::info!(from = found, to = SCHEMA_VERSION, "migrating the schema of the database");
+    // Fail if another process, such as a backup, is reading the old file.
+    drop(Lock::take(&path)?);
+    let migrated = directory::build(directory, memory_budget_bytes, |store| {
+        // Verify the old file first. Otherwise, the copy would give corrupt data valid checksums.
+        let (old, schema) = directory::inspect(&path, true)?;
+        one_file::copy(&old.begin_read()?, schema, Batch::begin(store)?)?;
+        Ok(old)
+    });
+    migrated.map_err(|cause| interrupted(&path, found, cause))?;
+    tracing::info!("migrated the database");
+    Ok(())
+}
+
+/// Adds the steps from a folder of an older schema to the newest one to the transaction of `writer`.
+pub(crate) fn to_newest(writer: &mut Writer) -> Result<(), StorageError> {
+    let view = writer.database.view()?;
+    let state = view.state();
+    // No transaction can replace the code of a system contract. So the members of a cluster get the same answer,
+    // although they migrate at different blocks.
+    let has_own_contracts = warpline_chain::has_own_system_contracts(|address| {
+        let contract = state.account(address)?.filter(Account::has_code);
+        contract.map(|account| state.code(account.code_hash)).transpose()
+    })?;
+    writer.put_chain_config(&rules::from_schema_7(&view.chain_config()?, has_own_contracts))?;
+    // An older release would read the new names as other rules. The version locks it out.
+    writer.put_newest_schema()
+}
+
+/// The error for a migration of the database at `path` that has failed.
+pub(crate) fn interrupted(path: &Path, found: u32, cause: StorageError) -> StorageError {
+    match cause {
+        cause @ StorageError::InUse { .. } => cause,
+        cause if cause.is_damage() => cause,
+        cause => StorageError::Migration { path: path.to_owned(), found, cause: Box::new(cause) },
+    }
+}
