@@ -14,8 +14,6 @@ use crate::{
 
 /// The timelock of the payer's on-chain HTLC.
 pub(crate) const LOCK_S: u64 = 10 * 24 * 3_600;
-/// The timelock that older shops use. Older hubs accept no other.
-pub(crate) const SHORT_LOCK_S: u64 = 48 * 3_600;
 /// The least time that must be left when the hub pays, in seconds.
 pub(crate) const MIN_LOCK_S: u64 = 47 * 3_600;
 /// The least time that must be left when the hub resumes a payment after a restart.
@@ -28,8 +26,8 @@ const TIMELOCK_PER_BLOCK_S: u64 = 828;
 /// How long the hub waits for a promised lock, in seconds.
 const LOCK_FUNDING_TIMEOUT_S: u64 = 600;
 
-// The hub must be able to pay each swap that it accepts, also with the short timelock.
-const _: () = assert!(LATEST_START_S < MIN_LOCK_S && MIN_LOCK_S < SHORT_LOCK_S);
+// The hub must be able to pay each swap that it accepts.
+const _: () = assert!(LATEST_START_S < MIN_LOCK_S && MIN_LOCK_S < LOCK_S);
 
 /// An outgoing swap, or submarine swap: the coins of an account on the chain pay a Lightning invoice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,6 +147,6 @@ mod tests {
         let send = Send { terms, bolt11: String::new(), amount, max_fee, asked_at: 0, state };
         let blocks = |left_s| send.max_blocks(LOCK_S - left_s);
         assert_eq!([LOCK_S, LOCK_S - 3_600].map(blocks), [1_008, 1_008]);
-        assert_eq!([SHORT_LOCK_S, LATEST_START_S, 0].map(blocks), [208, 200, 0]);
+        assert_eq!([48 * 3_600, LATEST_START_S, 0].map(blocks), [208, 200, 0]);
     }
 }

@@ -52,17 +52,14 @@ pub use hold::HeldPayment;
 pub use ldk_node;
 pub use network::{LocalNetwork, LocalNetworkError};
 pub use node::{LightningNode, News, StopOnDrop};
-pub use options::{
-    Backend, ChainSource, LightningConfig, Login, NodeOptions, Provider, ProviderOptions,
-};
+pub use options::{ChainSource, Login, NodeOptions, Provider};
 pub use recover::{Found, Recovery, RecoveryError};
 pub use reserve::RESERVE_SAT;
-pub use start::{OpenError, StartError};
+pub use start::StartError;
 pub use upstream::SourceError;
 pub use wallet::{SendLimits, resolve};
 #[doc(hidden)]
 pub use {
     nwc::{ConnectedWallet, WalletAddress},
     store::has_disk_failed,
-    wallet::resolve_coded,
 };

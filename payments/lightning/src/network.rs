@@ -6,7 +6,7 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
-    path::Path,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -26,7 +26,7 @@ use warpline_till::{
     store::{Store, StoreError},
 };
 
-use crate::{Backend, LightningConfig, LightningNode, Provider, StartError};
+use crate::{ChainSource, LightningNode, Login, NodeOptions, Provider, StartError};
 
 /// The on-chain funds of the LSP.
 const LSP_FUNDS: Amount = Amount::from_sat(100_000_000);
@@ -110,7 +110,7 @@ impl LocalNetwork {
 
     /// The provider that opens channels to new shops.
     pub fn provider(&self) -> Provider {
-        Provider { node: self.provider.ldk().node_id(), address: self.address }
+        Provider::new(self.provider.ldk().node_id(), self.address.into())
     }
 
     /// The customer's node, with a channel to the provider.
@@ -123,17 +123,10 @@ impl LocalNetwork {
     /// # Errors
     /// Fails if the node does not start.
     pub async fn start_shop(&self, store: Store) -> Result<LightningNode, LocalNetworkError> {
-        let config = LightningConfig {
-            network: Network::Regtest,
-            // LDK writes only logs into this folder, and this node has none.
-            directory: std::env::temp_dir(),
-            seed: [3; 64],
-            backend: backend(&self.bitcoin),
-            listen: None,
-            alias: String::new(),
-            provider: Some(self.provider()),
-        };
-        start(move || LightningNode::start(config, store)).await
+        // LDK writes only logs into this folder, and this node has none.
+        let mut options = node_options(&self.bitcoin, std::env::temp_dir(), 3);
+        options.provider = Some(self.provider());
+        start(options, store, None).await
     }
 
     /// Opens a channel from the provider to a node at `address`, and waits until it can be used.
@@ -226,13 +219,14 @@ impl Drop for LocalNetwork {
     }
 }
 
-fn backend(bitcoin: &Regtest) -> Backend {
-    Backend::BitcoinCore {
+/// The seed is no secret, because the coins of this network are worth nothing.
+fn node_options(bitcoin: &Regtest, directory: PathBuf, seed: u8) -> NodeOptions {
+    let source = ChainSource::BitcoinCore {
         host: Ipv4Addr::LOCALHOST.to_string(),
         port: bitcoin.address().port(),
-        user: "user".to_owned(),
-        password: "password".to_owned(),
-    }
+        login: Login::Password("user".to_owned(), "password".to_owned()),
+    };
+    NodeOptions::new(Network::Regtest, directory, [seed; 64], vec![source])
 }
 
 fn socket_address(address: SocketAddr) -> SocketAddress {
@@ -248,18 +242,11 @@ async fn start_node(
     let directory = directory.join(name);
     std::fs::create_dir_all(&directory)?;
     let listen = reserve_address()?;
-    let config = LightningConfig {
-        network: Network::Regtest,
-        directory: directory.clone(),
-        // Coins of this network are worth nothing.
-        seed: [seed; 64],
-        backend: backend(bitcoin),
-        listen: Some(listen),
-        alias: name.to_owned(),
-        provider: None,
-    };
     let store = open_store(&directory)?;
-    let node = start(move || LightningNode::start_with(config, store, service)).await?;
+    let mut options = node_options(bitcoin, directory, seed);
+    options.listen = Some(listen);
+    name.clone_into(&mut options.alias);
+    let node = start(options, store, service).await?;
     // The customer's events have no other reader, and LDK keeps events until they are handled.
     let ldk = std::sync::Arc::clone(node.ldk());
     tokio::spawn(async move {
@@ -273,10 +260,14 @@ async fn start_node(
     Ok((node, listen))
 }
 
-/// Starts a node on a thread that may block.
+/// Starts a node on a thread that may block. With `service`, the node is a provider on these terms.
 async fn start(
-    start: impl FnOnce() -> Result<LightningNode, StartError> + Send + 'static,
+    options: NodeOptions,
+    store: Store,
+    service: Option<LSPS2ServiceConfig>,
 ) -> Result<LightningNode, LocalNetworkError> {
+    let start =
+        move || crate::start::start(&options, &store, service.as_ref()).map(LightningNode::new);
     Ok(tokio::task::spawn_blocking(start).await.map_err(std::io::Error::other)??)
 }
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bitcoin::hashes::{Hash as _, sha256};
-use ldk_node::{Event, Node, liquidity::LSPS2ServiceConfig, payment::PaymentKind};
+use ldk_node::{Event, Node, payment::PaymentKind};
 use parking_lot::Mutex;
 use warpline_money::Msat;
 use warpline_till::{
@@ -22,9 +22,9 @@ use crate::{
     capacity, closes,
     hold::HeldPayment,
     invoices::{self, MIN_JIT_PAYMENT},
-    options::{LightningConfig, NodeOptions},
+    options::NodeOptions,
     reserve::UNRESERVED_LIMIT,
-    start::{self, OpenError, StartError},
+    start::{self, StartError},
     upkeep::NodeServices,
     wallet,
 };
@@ -62,35 +62,17 @@ pub enum News {
 }
 
 impl LightningNode {
-    /// Starts a node that keeps its data in `store`. Call it on a thread that may block, within a
-    /// tokio runtime.
-    ///
-    /// # Errors
-    /// Fails if the settings are wrong, or if the bitcoin network cannot be reached.
-    pub fn start(config: LightningConfig, store: Store) -> Result<Self, StartError> {
-        Self::start_with(config, store, None)
-    }
-
-    /// The same as [`start`](Self::start), with more choices. It waits some seconds for the newest block.
+    /// Starts a node that keeps its data in `store`, and waits some seconds for the newest block. Call it on a thread
+    /// that may block, within a tokio runtime.
     ///
     /// # Errors
     /// Fails if the options are wrong, or if no source of blocks works. After a
-    /// [temporary](OpenError::is_temporary) failure, the caller can try again.
-    pub fn open(options: &NodeOptions, store: &Store) -> Result<Self, OpenError> {
+    /// [temporary](StartError::is_temporary) failure, the caller can try again.
+    pub fn start(options: &NodeOptions, store: &Store) -> Result<Self, StartError> {
         start::start(options, store, None).map(Self::new)
     }
 
-    /// Starts a node that can itself be a provider on the terms in `service`.
-    pub(crate) fn start_with(
-        config: LightningConfig,
-        store: Store,
-        service: Option<LSPS2ServiceConfig>,
-    ) -> Result<Self, StartError> {
-        let started = start::start(&config.into(), &store, service.as_ref());
-        started.map(Self::new).map_err(OpenError::into_start_error)
-    }
-
-    fn new((node, services): (Arc<Node>, Arc<NodeServices>)) -> Self {
+    pub(crate) fn new((node, services): (Arc<Node>, Arc<NodeServices>)) -> Self {
         Self { node, services, started: Arc::default(), unresolved_since: Arc::default() }
     }
 
@@ -121,15 +103,9 @@ impl LightningNode {
     /// Reports payments to `shop`, until the task is cancelled.
     pub async fn report_to(&self, shop: Shop) {
         loop {
-            let (payment_event, event) = self.next_event().await;
-            let recorded = match payment_event {
+            let recorded = match self.next_news().await {
                 News::Received(payment) => shop.receive(payment).await,
-                News::Ended { order, outcome } => match event {
-                    Event::PaymentFailed { reason, .. } => {
-                        shop.fail(order, wallet::problem(reason)).await
-                    }
-                    _ => shop.finish(order, outcome).await,
-                },
+                News::Ended { order, outcome } => shop.finish(order, outcome).await,
                 // A shop makes no hold invoices.
                 News::Held(_) => Ok(()),
             };
@@ -140,14 +116,10 @@ impl LightningNode {
     /// Waits for the next payment event. It is redelivered, also after a restart, until
     /// [`handled`](Self::handled) is called with a success.
     pub async fn next_news(&self) -> News {
-        self.next_event().await.0
-    }
-
-    async fn next_event(&self) -> (News, Event) {
         loop {
             let event = self.node.next_event_async().await;
             match self.payment_event(&event) {
-                Some(payment_event) => return (payment_event, event),
+                Some(payment_event) => return payment_event,
                 None => self.handled(&Ok(())).await,
             }
         }
@@ -199,7 +171,7 @@ impl LightningNode {
                 (payment_id, Some(*payment_hash), Outcome::Paid { fee, preimage })
             }
             Event::PaymentFailed { payment_id, payment_hash, reason } => {
-                (payment_id, *payment_hash, Outcome::failed(&wallet::problem(*reason)))
+                (payment_id, *payment_hash, Outcome::Failed { problem: wallet::problem(*reason) })
             }
             event => {
                 if matches!(event, Event::ChannelClosed { .. }) {
@@ -338,7 +310,7 @@ mod tests {
         let sources = vec![ChainSource::BitcoinCore { host, port, login }];
         let options = NodeOptions::new(Network::Regtest, directory.path().into(), [9; 64], sources);
         let node = StopOnDrop(
-            LightningNode::open(&options, &open_store(directory.path()).unwrap()).unwrap(),
+            LightningNode::start(&options, &open_store(directory.path()).unwrap()).unwrap(),
         );
         let LightningNode { node: ldk, services, .. } = &node.0;
         let description = || Description::Text("tea".to_owned());

@@ -5,53 +5,6 @@ use std::{net::SocketAddr, path::PathBuf};
 use bitcoin::{Network, secp256k1::PublicKey};
 use ldk_node::lightning::ln::msgs::SocketAddress;
 
-/// The chain source. [`ChainSource`] has more choices.
-#[derive(Clone)]
-pub enum Backend {
-    /// The JSON-RPC of Bitcoin Core.
-    BitcoinCore {
-        /// The host name or address.
-        host: String,
-        /// The port.
-        port: u16,
-        /// The user name.
-        user: String,
-        /// The password.
-        password: String,
-    },
-    /// A server that speaks Esplora's protocol.
-    Esplora(String),
-}
-
-/// A Lightning service provider (LSP), which opens a channel when the first payment arrives
-/// (LSPS2). Without channels, a node can receive nothing.
-#[derive(Clone, Debug)]
-pub struct Provider {
-    /// The node of the provider.
-    pub node: PublicKey,
-    /// Its address.
-    pub address: SocketAddr,
-}
-
-/// How to start a node. [`NodeOptions`] has more choices.
-#[derive(Clone)]
-pub struct LightningConfig {
-    /// The bitcoin network.
-    pub network: Network,
-    /// The folder for logs.
-    pub directory: PathBuf,
-    /// The seed from which all keys of the node are derived.
-    pub seed: [u8; 64],
-    /// The chain source.
-    pub backend: Backend,
-    /// Where other nodes can connect; `None` for a node that only connects to others.
-    pub listen: Option<SocketAddr>,
-    /// The name that other nodes see.
-    pub alias: String,
-    /// The node that opens channels to this one.
-    pub provider: Option<Provider>,
-}
-
 /// The chain source.
 #[derive(Clone)]
 #[non_exhaustive]
@@ -81,10 +34,11 @@ pub enum Login {
     Cookie(PathBuf),
 }
 
-/// A provider of channels (LSPS2, bLIP 52), and the terms that the node accepts.
+/// A Lightning service provider (LSP), and the terms that the node accepts. The provider opens a channel when the first
+/// payment arrives (LSPS2, bLIP 52).
 #[derive(Clone)]
 #[non_exhaustive]
-pub struct ProviderOptions {
+pub struct Provider {
     /// The node of the provider.
     pub node: PublicKey,
     /// Its address. A host name is looked up for each connection.
@@ -96,7 +50,7 @@ pub struct ProviderOptions {
     pub max_fee_ppm: Option<u32>,
 }
 
-/// How to start a node with [`LightningNode::open`](crate::LightningNode::open).
+/// How to start a node.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct NodeOptions {
@@ -113,7 +67,7 @@ pub struct NodeOptions {
     /// The name that other nodes see.
     pub alias: String,
     /// The node that opens channels to this one.
-    pub provider: Option<ProviderOptions>,
+    pub provider: Option<Provider>,
     /// The URL of a server for rapid gossip sync. With `None`, the node learns routes from its peers.
     pub rapid_gossip_sync: Option<String>,
     /// The node refuses a new channel with anchor outputs unless its wallet has this many satoshis for
@@ -122,7 +76,7 @@ pub struct NodeOptions {
     pub per_channel_reserve_sats: u64,
 }
 
-impl ProviderOptions {
+impl Provider {
     /// A provider without a token, and with the default limit for its fee.
     pub const fn new(node: PublicKey, address: SocketAddress) -> Self {
         Self { node, address, token: None, max_fee_ppm: None }
@@ -148,19 +102,5 @@ impl NodeOptions {
             rapid_gossip_sync: None,
             per_channel_reserve_sats: 0,
         }
-    }
-}
-
-impl From<LightningConfig> for NodeOptions {
-    fn from(config: LightningConfig) -> Self {
-        let LightningConfig { network, directory, seed, backend, listen, alias, provider } = config;
-        let source = match backend {
-            Backend::BitcoinCore { host, port, user, password } => {
-                ChainSource::BitcoinCore { host, port, login: Login::Password(user, password) }
-            }
-            Backend::Esplora(url) => ChainSource::Esplora(vec![url]),
-        };
-        let provider = provider.map(|it| ProviderOptions::new(it.node, it.address.into()));
-        Self { listen, alias, provider, ..Self::new(network, directory, seed, vec![source]) }
     }
 }

@@ -17,7 +17,7 @@ use ldk_node::{
 use parking_lot::Mutex;
 use warpline_money::Msat;
 
-use crate::{clock::now, options::ProviderOptions};
+use crate::{clock::now, options::Provider};
 
 /// The validity of an offer that bLIP 52 recommends at least, in seconds.
 const DEFAULT_OFFER_VALIDITY_S: u64 = 600;
@@ -63,7 +63,7 @@ impl FeeOfferExpiries {
 }
 
 pub(crate) struct LspClient {
-    options: ProviderOptions,
+    options: Provider,
     fee_offers: Arc<FeeOfferExpiries>,
     /// Why the last order has failed.
     order_error: Mutex<Option<String>>,
@@ -72,7 +72,7 @@ pub(crate) struct LspClient {
 }
 
 impl LspClient {
-    pub(crate) fn new(options: ProviderOptions, fee_offers: Arc<FeeOfferExpiries>) -> Self {
+    pub(crate) fn new(options: Provider, fee_offers: Arc<FeeOfferExpiries>) -> Self {
         Self {
             options,
             fee_offers,
@@ -141,7 +141,7 @@ impl LspClient {
 
     /// Connects to the provider if necessary, and returns whether the node is connected.
     pub(crate) fn connect(&self, node: &Node) -> bool {
-        let ProviderOptions { node: id, address, .. } = &self.options;
+        let Provider { node: id, address, .. } = &self.options;
         let peer = node.list_peers().into_iter().find(|it| it.node_id == *id);
         let is_connected = peer.as_ref().is_some_and(|it| it.is_connected) || {
             // LDK never replaces the stored address of a peer, and would try it for ever.

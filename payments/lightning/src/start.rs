@@ -55,21 +55,12 @@ pub enum StartError {
     /// The settings do not fit together, or the stored data is unusable.
     #[error("the Lightning node cannot be set up: {0}")]
     Build(#[from] BuildError),
-    /// The bitcoin node does not answer, or a port is in use.
+    /// LDK refuses to start.
     #[error("the Lightning node cannot start: {0}")]
-    Start(#[from] NodeError),
+    Ldk(#[from] NodeError),
     /// The database failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-}
-
-/// Why [`LightningNode::open`](crate::LightningNode::open) fails.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum OpenError {
-    /// LDK or the database refuses.
-    #[error(transparent)]
-    Start(#[from] StartError),
     /// No source of blocks can be used. This is the failure of the last one.
     #[error("the Lightning node cannot start: {0}")]
     Source(SourceError),
@@ -83,33 +74,22 @@ pub enum OpenError {
     System(io::Error),
 }
 
-impl OpenError {
+impl StartError {
     /// Whether a later attempt with the same options can succeed.
     pub const fn is_temporary(&self) -> bool {
         match self {
-            Self::Start(StartError::Start(error)) => matches!(
+            Self::Ldk(error) => matches!(
                 error,
                 NodeError::ConnectionFailed
                     | NodeError::FeerateEstimationUpdateFailed
                     | NodeError::FeerateEstimationUpdateTimeout
             ),
-            Self::Start(_)
+            Self::Build(_)
+            | Self::Store(_)
             | Self::Source(SourceError::Missing | SourceError::Network { .. })
             | Self::System(_) => false,
             Self::Source(_) | Self::Listen(..) => true,
         }
-    }
-
-    /// Converts to the closest variant of [`StartError`], a public enum that cannot get new variants, and logs the
-    /// details that it loses.
-    pub(crate) fn into_start_error(self) -> StartError {
-        let nearest = match self {
-            Self::Start(error) => return error,
-            Self::Listen(..) => NodeError::InvalidSocketAddress,
-            Self::Source(_) | Self::System(_) => NodeError::ConnectionFailed,
-        };
-        tracing::error!("{self}");
-        nearest.into()
     }
 }
 
@@ -118,16 +98,16 @@ pub(crate) fn start(
     options: &NodeOptions,
     store: &Store,
     service: Option<&LSPS2ServiceConfig>,
-) -> Result<(Arc<Node>, Arc<NodeServices>), OpenError> {
+) -> Result<(Arc<Node>, Arc<NodeServices>), StartError> {
     if let Some(address) = options.listen {
         // Test the port first, because LDK binds only after it has begun to sync. That sync could go on writing to the
         // store while the next attempt reads it.
-        TcpListener::bind(address).map_err(|error| OpenError::Listen(address, error))?;
+        TcpListener::bind(address).map_err(|error| StartError::Listen(address, error))?;
     }
-    let mut failure = None::<OpenError>;
+    let mut failure = None::<StartError>;
     for position in 0..options.sources.len() {
         match start_with(position, options, store, service) {
-            Err(error) if error.is_temporary() || matches!(error, OpenError::Source(_)) => {
+            Err(error) if error.is_temporary() || matches!(error, StartError::Source(_)) => {
                 // A wrong network is a permanent error. It must not mask the temporary error of
                 // another source.
                 if error.is_temporary() || failure.as_ref().is_none_or(|it| !it.is_temporary()) {
@@ -137,7 +117,7 @@ pub(crate) fn start(
             result => return result,
         }
     }
-    Err(failure.unwrap_or(OpenError::Source(SourceError::Missing)))
+    Err(failure.unwrap_or(StartError::Source(SourceError::Missing)))
 }
 
 fn start_with(
@@ -145,7 +125,7 @@ fn start_with(
     options: &NodeOptions,
     store: &Store,
     service: Option<&LSPS2ServiceConfig>,
-) -> Result<(Arc<Node>, Arc<NodeServices>), OpenError> {
+) -> Result<(Arc<Node>, Arc<NodeServices>), StartError> {
     let fee_offers = Arc::<FeeOfferExpiries>::default();
     let has_attempted_rgs = Arc::default();
     let mut builder = builder(options, Arc::clone(&fee_offers), Arc::clone(&has_attempted_rgs));
@@ -158,9 +138,8 @@ fn start_with(
     }
     let fees = Arc::new(Fees::new(fee_sources(options, position), options.network));
     let (source, relay) = connect(&mut builder, &options.sources[position], &fees, options)?;
-    let ldk_store = Arc::new(LdkStore::new(store.clone()).map_err(StartError::from)?);
-    let node =
-        Arc::new(builder.build_with_store(Arc::clone(&ldk_store) as _).map_err(StartError::from)?);
+    let ldk_store = Arc::new(LdkStore::new(store.clone())?);
+    let node = Arc::new(builder.build_with_store(Arc::clone(&ldk_store) as _)?);
     let height = node.status().current_best_block.height;
     let checked = match &source {
         Source::BitcoinCore(_) => Ok(()),
@@ -169,9 +148,9 @@ fn start_with(
             servers.tip().map(drop)
         }
     };
-    checked.map_err(OpenError::Source)?;
-    refresh_briefly(&fees).map_err(OpenError::System)?;
-    node.start().map_err(StartError::from)?;
+    checked.map_err(StartError::Source)?;
+    refresh_briefly(&fees).map_err(StartError::System)?;
+    node.start()?;
     let lsp = options.provider.clone().map(|provider| LspClient::new(provider, fee_offers));
     let services = Arc::new(NodeServices {
         chain: ChainSync::new(source, fees, options.network),
@@ -188,7 +167,7 @@ fn start_with(
         ldk_store,
         _relay: relay,
     });
-    services.spawn_background_tasks(&node).map_err(OpenError::System)?;
+    services.spawn_background_tasks(&node).map_err(StartError::System)?;
     while !services.chain.has_polled() && services.started_at.elapsed() < FIRST_SYNC_TIMEOUT {
         thread::sleep(Duration::from_millis(5));
     }
@@ -279,7 +258,7 @@ fn connect(
     source: &ChainSource,
     fees: &Arc<Fees>,
     options: &NodeOptions,
-) -> Result<(Source, Relay), OpenError> {
+) -> Result<(Source, Relay), StartError> {
     let (loopback, network) = (Ipv4Addr::LOCALHOST.to_string(), options.network);
     let fees = Arc::clone(fees);
     let (protocol, urls) = match source {
@@ -287,8 +266,8 @@ fn connect(
             let core = Arc::new(BitcoinCore::new(host, *port, login.clone(), network));
             // Check the source first. Otherwise, a new node would store the genesis block as its
             // birthday, and scan the whole chain.
-            core.blockchain_info().map_err(OpenError::Source)?;
-            let relay = Relay::start_core(Arc::clone(&core), fees).map_err(OpenError::System)?;
+            core.blockchain_info().map_err(StartError::Source)?;
+            let relay = Relay::start_core(Arc::clone(&core), fees).map_err(StartError::System)?;
             let (user, password) = (relay::USER.to_owned(), relay.password.clone());
             builder.set_chain_source_bitcoind_rpc(loopback, relay.port, user, password);
             return Ok((Source::BitcoinCore(core), relay));
@@ -306,12 +285,13 @@ fn connect(
     let servers = Arc::new(Servers::new(protocol, &urls, network));
     // An HTTP proxy cannot reach the relay. LDK's Electrum client uses no proxy, so the relay translates its calls.
     let relay = if protocol == Protocol::Electrum || is_loopback_proxied() {
-        let relay = Relay::start_electrum(Arc::clone(&servers), fees).map_err(OpenError::System)?;
+        let relay =
+            Relay::start_electrum(Arc::clone(&servers), fees).map_err(StartError::System)?;
         let on_demand = Some(ElectrumSyncConfig { background_sync_config: None });
         builder.set_chain_source_electrum(format!("tcp://{loopback}:{}", relay.port), on_demand);
         relay
     } else {
-        let relay = Relay::start_esplora(Arc::clone(&servers), fees).map_err(OpenError::System)?;
+        let relay = Relay::start_esplora(Arc::clone(&servers), fees).map_err(StartError::System)?;
         let headers = HashMap::from([("Authorization".to_owned(), relay.authorization())]);
         let url = format!("http://{loopback}:{}", relay.port);
         builder.set_chain_source_esplora_with_headers(url, headers, ON_DEMAND);

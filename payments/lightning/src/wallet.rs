@@ -25,7 +25,7 @@ use ldk_node::{
     payment::{PaymentDetails, PaymentDirection, PaymentKind, PaymentStatus},
 };
 use warpline_money::Msat;
-use warpline_till::{Attempt, Balance, Later, NoProof, Order, Outcome, Problem, Wallet};
+use warpline_till::{Attempt, Balance, Later, Order, Outcome, Problem, Wallet};
 
 use crate::{
     LightningNode,
@@ -60,41 +60,21 @@ impl Wallet for LightningNode {
         &'a self,
         to: &'a str,
         amount: Option<Msat>,
-    ) -> Later<'a, Result<Order, String>> {
-        Box::pin(async move { self.resolve_coded(to, amount).await.map_err(|it| it.to_string()) })
-    }
-
-    fn resolve_coded<'a>(
-        &'a self,
-        to: &'a str,
-        amount: Option<Msat>,
     ) -> Later<'a, Result<Order, Problem>> {
         let network = self.ldk().config().network;
-        Box::pin(resolve_coded(to, amount, network, Some(self.ldk().node_id())))
+        Box::pin(resolve(to, amount, network, Some(self.ldk().node_id())))
     }
 
     fn pay<'a>(&'a self, order: &'a Order, max_fee: Msat, is_new: bool) -> Later<'a, Attempt> {
-        Box::pin(async move {
-            let attempt = self.pay_coded(order, max_fee, is_new).await;
-            attempt.unwrap_or_else(NoProof::attempt)
-        })
-    }
-
-    fn pay_coded<'a>(
-        &'a self,
-        order: &'a Order,
-        max_fee: Msat,
-        is_new: bool,
-    ) -> Later<'a, Result<Attempt, NoProof>> {
-        let (node, order) = (self.clone(), order.clone());
+        let node = self.clone();
+        let order = order.clone();
         Box::pin(async move {
             // LDK blocks on the disk.
             let limits = SendLimits { max_fee, max_blocks: None };
-            let pay = move || node.attempt(&order, limits, is_new).map_err(NoProof::Failed);
-            let attempt = tokio::task::spawn_blocking(pay).await;
-            attempt.unwrap_or_else(|panic| {
+            let pay = move || node.pay_within(&order, limits, is_new);
+            tokio::task::spawn_blocking(pay).await.unwrap_or_else(|panic| {
                 tracing::error!(%panic, "the state of a payment is unknown");
-                Ok(Attempt::Pending)
+                Attempt::Pending
             })
         })
     }
@@ -104,19 +84,8 @@ impl Wallet for LightningNode {
 /// itself.
 ///
 /// # Errors
-/// Returns a sentence for the receiver if `to` cannot be paid, or names another amount.
+/// Fails if `to` cannot be paid, or names another amount.
 pub async fn resolve(
-    to: &str,
-    amount: Option<Msat>,
-    network: Network,
-    own_node_id: Option<PublicKey>,
-) -> Result<Order, String> {
-    resolve_coded(to, amount, network, own_node_id).await.map_err(|it| it.to_string())
-}
-
-/// As [`resolve`], with an error code that pages can translate.
-#[doc(hidden)]
-pub async fn resolve_coded(
     to: &str,
     amount: Option<Msat>,
     network: Network,
@@ -169,20 +138,14 @@ pub struct SendLimits {
 }
 
 impl LightningNode {
-    /// Pays an order, as [`Wallet::pay`] does. It waits for the disk.
+    /// Pays an order, as [`Wallet::pay`] does. It waits for the disk. An unknown state is [`Attempt::Pending`].
     pub fn pay_within(&self, order: &Order, limits: SendLimits, is_new: bool) -> Attempt {
-        self.attempt(order, limits, is_new)
-            .unwrap_or_else(|it| Attempt::Ended(Outcome::failed(&it)))
-    }
-
-    /// An error means that no money has left, and none will. An unknown state is [`Attempt::Pending`].
-    fn attempt(&self, order: &Order, limits: SendLimits, is_new: bool) -> Result<Attempt, Problem> {
         if !is_new {
             return self.reconcile_payment(order, limits);
         }
         self.services.chain.catch_up(self.ldk());
         if self.services.chain.problem().is_some() {
-            return Err(Problem::NodeUnavailable);
+            return Attempt::failed(Problem::NodeUnavailable);
         }
         self.started.lock().insert(order.id);
         self.start_payment(order, limits)
@@ -194,7 +157,7 @@ impl LightningNode {
     /// nothing for [`RESUBMIT_TIMEOUT`], the node sends the Lightning invoice again. LDK refuses that if it still
     /// knows the payment, because the identifier is the same. A payment that has failed after a restart
     /// is not sent again: see [`has_started`](Self::has_started).
-    fn reconcile_payment(&self, order: &Order, limits: SendLimits) -> Result<Attempt, Problem> {
+    fn reconcile_payment(&self, order: &Order, limits: SendLimits) -> Attempt {
         let id = PaymentId(order.id.to_byte_array());
         let is_invoice = Bolt11Invoice::from_str(&order.request).is_ok();
         let payment = match is_invoice {
@@ -207,12 +170,12 @@ impl LightningNode {
         };
         match payment {
             Some(payment) if payment.status == PaymentStatus::Succeeded => {
-                return Ok(paid(&payment));
+                return paid(&payment);
             }
             Some(payment) if payment.status == PaymentStatus::Failed => {
                 return match self.has_started(order.id) {
-                    true => Err(Problem::NoRoute),
-                    false => Ok(Attempt::Pending),
+                    true => Attempt::failed(Problem::NoRoute),
+                    false => Attempt::Pending,
                 };
             }
             _ => {}
@@ -223,21 +186,21 @@ impl LightningNode {
             || unresolved_since.elapsed() < RESUBMIT_TIMEOUT
             || self.services.chain.problem().is_some()
         {
-            return Ok(Attempt::Pending);
+            return Attempt::Pending;
         }
         self.unresolved_since.lock().remove(&order.id);
         let sent = self.ldk().remove_payment(&id).map(|()| self.start_payment(order, limits));
         match sent {
             // The resubmission has failed, but the first attempt can still settle. So its failure
             // must not be recorded.
-            Ok(Err(_)) => drop(self.ldk().remove_payment(&id)),
+            Ok(Attempt::Ended(_)) => drop(self.ldk().remove_payment(&id)),
             Ok(_) => {}
             Err(error) => tracing::error!(%error, order = %order.id, "a payment stays unknown"),
         }
-        Ok(Attempt::Pending)
+        Attempt::Pending
     }
 
-    fn start_payment(&self, order: &Order, limits: SendLimits) -> Result<Attempt, Problem> {
+    fn start_payment(&self, order: &Order, limits: SendLimits) -> Attempt {
         let default = RouteParametersConfig::default();
         let max_blocks = limits.max_blocks.unwrap_or(default.max_total_cltv_expiry_delta);
         let route = RouteParametersConfig {
@@ -256,7 +219,7 @@ impl LightningNode {
             Err(NodeError::InvalidInvoice)
         };
         match started {
-            Ok(_) => Ok(Attempt::Pending),
+            Ok(_) => Attempt::Pending,
             Err(
                 error @ (NodeError::PaymentSendingFailed
                 | NodeError::InvoiceRequestCreationFailed
@@ -266,12 +229,12 @@ impl LightningNode {
                 | NodeError::InvalidOffer),
             ) => {
                 tracing::warn!(%error, order = %order.id, "a payment was not sent");
-                Err(Problem::NoRoute)
+                Attempt::failed(Problem::NoRoute)
             }
             // After other errors, HTLCs may be in flight.
             Err(error) => {
                 tracing::error!(%error, order = %order.id, "the state of a payment is unknown");
-                Ok(Attempt::Pending)
+                Attempt::Pending
             }
         }
     }

@@ -84,7 +84,7 @@ impl Cashier {
                 Box::new(move |to, amount| {
                     let wallet = Arc::clone(&wallet);
                     Box::pin(async move {
-                        let order = wallet.resolve_coded(&to, amount).await?;
+                        let order = wallet.resolve(&to, amount).await?;
                         let fee = wallet.fee(&order).await;
                         let limit = transfers::fee_limit(order.amount);
                         if let Some(fee) = fee.filter(|fee| *fee > limit) {
@@ -370,7 +370,7 @@ impl Cashier {
             }
             TransferState::Allowed { to } => {
                 let order = match &self.wallet {
-                    Some(wallet) => wallet.resolve_coded(&to, Some(amount)).await,
+                    Some(wallet) => wallet.resolve(&to, Some(amount)).await,
                     None => Err(Problem::ShopPaysOnly(vec![Payee::Address])),
                 };
                 let step = match order {

@@ -118,6 +118,6 @@ pub use web::{api, gate, office, pages};
 #[doc(hidden)]
 pub use {
     receive::issued::IssuedCost,
-    wallet::{Claim, NoProof},
+    wallet::Claim,
     web::gate::attached::{Authorisation, Bill, Held, Hold, Meter, Unpaid},
 };

@@ -97,7 +97,7 @@ pub enum Problem {
     ServerInvoice,
     #[error("The receiver is unreadable.")]
     UnreadableReceiver,
-    /// A sentence without a code: from another program, or from a record of an earlier release.
+    /// An English sentence without a translation of its own, such as the refusal of a hub or a node.
     #[error("{0}")]
     Uncoded(String),
     /// An invalid bank account. It occurs only in price quotes, which are not stored.

@@ -21,9 +21,12 @@ pub trait Wallet: Send + Sync + 'static {
     /// as `ana@example.org`. If `to` names no amount, the order has the given one.
     ///
     /// # Errors
-    /// Returns a sentence for the receiver if `to` cannot be paid, or names another amount.
-    fn resolve<'a>(&'a self, to: &'a str, amount: Option<Msat>)
-    -> Later<'a, Result<Order, String>>;
+    /// Fails if `to` cannot be paid, or names another amount.
+    fn resolve<'a>(
+        &'a self,
+        to: &'a str,
+        amount: Option<Msat>,
+    ) -> Later<'a, Result<Order, Problem>>;
 
     /// The fee of the network for an order, if it is known before the payment.
     fn fee<'a>(&'a self, _order: &'a Order) -> Later<'a, Option<Msat>> {
@@ -33,40 +36,10 @@ pub trait Wallet: Send + Sync + 'static {
     /// Starts to pay an order. If `is_new` is false, an earlier call may have started it, perhaps
     /// before a crash, and this call queries its status. An order is paid at most once. The wallet
     /// reports the result with [`Shop::finish`](crate::Shop::finish).
+    ///
+    /// A wallet that can answer with an [unproven result](Attempt::Claimed) must never start a payment if `is_new` is
+    /// false. The shop goes on asking about such an order after it has paid the receiver in another way.
     fn pay<'a>(&'a self, order: &'a Order, max_fee: Msat, is_new: bool) -> Later<'a, Attempt>;
-
-    /// Does [`resolve`](Self::resolve), with a problem that pages can translate.
-    #[doc(hidden)]
-    fn resolve_coded<'a>(
-        &'a self,
-        to: &'a str,
-        amount: Option<Msat>,
-    ) -> Later<'a, Result<Order, Problem>> {
-        Box::pin(async move { self.resolve(to, amount).await.map_err(Problem::Uncoded) })
-    }
-
-    /// Like [`pay`](Self::pay), but can also return an [unproven result](NoProof::Claimed). A
-    /// wallet that does so must never start a payment if `is_new` is false.
-    #[doc(hidden)]
-    fn pay_coded<'a>(
-        &'a self,
-        order: &'a Order,
-        max_fee: Msat,
-        is_new: bool,
-    ) -> Later<'a, Result<Attempt, NoProof>> {
-        Box::pin(async move { Ok(self.pay(order, max_fee, is_new).await) })
-    }
-}
-
-/// Why a wallet has no preimage for a payment that is not known to be in flight.
-#[doc(hidden)]
-#[derive(Clone, Debug)]
-pub enum NoProof {
-    /// No money has left the wallet, and none will.
-    Failed(Problem),
-    /// The wallet lists the payment as failed, but can correct that.
-    ListedAsFailed,
-    Claimed(Claim),
 }
 
 /// What a wallet says about a payment, without a proof.
@@ -82,17 +55,6 @@ pub enum Claim {
 impl Claim {
     /// For this many seconds, an unanswered order can still reach a wallet.
     pub const REQUEST_LIFETIME_S: u64 = 600;
-}
-
-impl NoProof {
-    /// Converts this to the result of [`Wallet::pay`], where an unproven result counts as pending.
-    pub fn attempt(self) -> Attempt {
-        match self {
-            Self::Failed(problem) => Attempt::Ended(Outcome::failed(&problem)),
-            Self::ListedAsFailed => Attempt::Ended(Outcome::failed(&Problem::NoRoute)),
-            Self::Claimed(_) => Attempt::Pending,
-        }
-    }
 }
 
 /// The money in a wallet.
@@ -123,6 +85,17 @@ pub enum Attempt {
     Pending,
     /// The payment has ended.
     Ended(Outcome),
+    /// The wallet lists the payment as failed, but can correct that.
+    ListedAsFailed,
+    /// The wallet has no proof, and does not know the payment to be in flight.
+    Claimed(Claim),
+}
+
+impl Attempt {
+    /// A certain failure: no money has left the wallet, and none will.
+    pub const fn failed(problem: Problem) -> Self {
+        Self::Ended(Outcome::Failed { problem })
+    }
 }
 
 /// The final result of a payment.
@@ -137,18 +110,12 @@ pub enum Outcome {
     },
     /// No money has left the wallet, and none will.
     Failed {
-        /// A sentence for the receiver.
-        problem: String,
+        /// What the receiver is told.
+        problem: Problem,
     },
 }
 
 impl Outcome {
-    /// A failure with the sentence of `problem`.
-    #[doc(hidden)]
-    pub fn failed(problem: &Problem) -> Self {
-        Self::Failed { problem: problem.to_string() }
-    }
-
     /// Whether no money has left.
     pub const fn is_failure(&self) -> bool {
         matches!(self, Self::Failed { .. })

@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use rust_decimal::{Decimal, prelude::ToPrimitive as _};
 use serde::{Deserialize, Serialize};
 use warpline_lightning::{
-    ChainSource, Login, NodeOptions, ProviderOptions, ldk_node::lightning::ln::msgs::SocketAddress,
+    ChainSource, Login, NodeOptions, Provider, ldk_node::lightning::ln::msgs::SocketAddress,
 };
 
 use super::{Server, Settings, seed};
@@ -40,7 +40,7 @@ pub(crate) struct LightningSettings {
 }
 
 /// Reads a provider, `PUBLIC_KEY@HOST:PORT`. The node looks the host up when it connects.
-pub(crate) fn provider(text: &str) -> anyhow::Result<ProviderOptions> {
+pub(crate) fn provider(text: &str) -> anyhow::Result<Provider> {
     let expected =
         || format!("expected a provider such as `02ab…@example.org:9735`, found `{text}`");
     let (key, address) = text.trim().split_once('@').with_context(expected)?;
@@ -49,7 +49,7 @@ pub(crate) fn provider(text: &str) -> anyhow::Result<ProviderOptions> {
         !matches!(address, SocketAddress::OnionV2(_) | SocketAddress::OnionV3 { .. }),
         "the Lightning node cannot connect through Tor: name another address of the provider"
     );
-    Ok(ProviderOptions::new(key.parse().with_context(expected)?, address))
+    Ok(Provider::new(key.parse().with_context(expected)?, address))
 }
 
 impl LightningSettings {
@@ -74,7 +74,7 @@ impl LightningSettings {
         Ok(())
     }
 
-    fn provider(&self) -> anyhow::Result<Option<ProviderOptions>> {
+    fn provider(&self) -> anyhow::Result<Option<Provider>> {
         let Some(mut provider) = self.provider.as_deref().map(provider).transpose()? else {
             return Ok(None);
         };
@@ -139,7 +139,7 @@ mod tests {
 
     const KEY: &str = "0279be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798";
 
-    fn read(lines: &str) -> anyhow::Result<Option<ProviderOptions>> {
+    fn read(lines: &str) -> anyhow::Result<Option<Provider>> {
         let settings: LightningSettings = toml::from_str(&lines.replace("KEY", KEY))?;
         settings.check()?;
         settings.provider()

@@ -15,8 +15,8 @@ use tokio::{
 use warpline_lightning::{LightningNode, NodeOptions, StopOnDrop};
 use warpline_money::Msat;
 use warpline_till::{
-    Attempt, Balance, Later, Lightning, LightningError, LightningRequest, LightningWish, NoProof,
-    Order, Problem, Requested, Wallet, store::Store,
+    Attempt, Balance, Later, Lightning, LightningError, LightningRequest, LightningWish, Order,
+    Problem, Requested, Wallet, store::Store,
 };
 
 /// The backoff after the first failed start. It doubles with each further failure.
@@ -49,7 +49,7 @@ pub(crate) async fn start(
     let mut backoff = INITIAL_BACKOFF;
     loop {
         let (options, store) = (options.clone(), store.clone());
-        match spawn_blocking(move || LightningNode::open(&options, &store)).await? {
+        match spawn_blocking(move || LightningNode::start(&options, &store)).await? {
             Err(error) if error.is_temporary() && should_retry(&error.to_string()) => {
                 tracing::warn!("{error}. Trying again in {} s", backoff.as_secs());
             }
@@ -203,40 +203,20 @@ impl Wallet for NodeSlot {
         &'a self,
         to: &'a str,
         amount: Option<Msat>,
-    ) -> Later<'a, Result<Order, String>> {
-        Box::pin(async move { self.resolve_coded(to, amount).await.map_err(|it| it.to_string()) })
-    }
-
-    fn resolve_coded<'a>(
-        &'a self,
-        to: &'a str,
-        amount: Option<Msat>,
     ) -> Later<'a, Result<Order, Problem>> {
         match self.node() {
-            Some(node) => node.resolve_coded(to, amount),
+            Some(node) => node.resolve(to, amount),
             None => Box::pin(ready(Err(Problem::NodeUnavailable))),
         }
     }
 
     fn pay<'a>(&'a self, order: &'a Order, max_fee: Msat, is_new: bool) -> Later<'a, Attempt> {
-        Box::pin(async move {
-            let attempt = self.pay_coded(order, max_fee, is_new).await;
-            attempt.unwrap_or_else(NoProof::attempt)
-        })
-    }
-
-    fn pay_coded<'a>(
-        &'a self,
-        order: &'a Order,
-        max_fee: Msat,
-        is_new: bool,
-    ) -> Later<'a, Result<Attempt, NoProof>> {
-        let failed = Err(NoProof::Failed(Problem::NodeUnavailable));
         match self.node() {
-            Some(node) => node.pay_coded(order, max_fee, is_new),
+            Some(node) => node.pay(order, max_fee, is_new),
+            None if is_new => Box::pin(ready(Attempt::failed(Problem::NodeUnavailable))),
             // An earlier payment may be in flight. Reporting a failure could make the shop pay
             // twice.
-            None => Box::pin(ready(if is_new { failed } else { Ok(Attempt::Pending) })),
+            None => Box::pin(ready(Attempt::Pending)),
         }
     }
 }

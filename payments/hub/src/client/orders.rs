@@ -17,7 +17,7 @@ use warpline_coin::{
     ChainNode, ChainNodeError, Fate,
     outbox::{Call, Depth, Intent, Outbox, OutboxError},
 };
-use warpline_lightning::{ldk_node::lightning_invoice::Bolt11Invoice, resolve_coded};
+use warpline_lightning::{ldk_node::lightning_invoice::Bolt11Invoice, resolve};
 use warpline_money::Msat;
 use warpline_primitives::Key;
 use warpline_till::{
@@ -33,7 +33,7 @@ use super::{
 };
 use crate::{
     api,
-    send::{LOCK_S, SHORT_LOCK_S},
+    send::LOCK_S,
     swap::{self, Lock, Terms, in_msat, in_wei},
 };
 
@@ -41,8 +41,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BALANCE_REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// The time after which the shop repeats a step of a swap that has had no effect.
 const RESEND_INTERVAL: Duration = Duration::from_secs(10);
-/// The error with which older hubs reject a longer timelock.
-const ONLY_SHORT_LOCKS: &str = "must be locked for 48 hours";
 
 /// The orders of a shop.
 pub(super) struct Orders {
@@ -85,7 +83,7 @@ impl HubClient {
                         }
                         self.inner.orders.plans.open.lock().remove(&id);
                     }
-                    Ok(Ok(Attempt::Pending)) => {}
+                    Ok(Ok(_)) => {}
                     Ok(Err(error)) => tracing::warn!(%error, order = %id, "a payment waits"),
                     Err(panic) => tracing::error!(%panic, order = %id, "a payment waits"),
                 }
@@ -121,7 +119,7 @@ impl HubClient {
     /// Starts to pay an order. The shop has sent nothing for it before.
     fn start(&self, order: &Order, max_fee: Msat) -> Result<Attempt, HubClientError> {
         let Inner { node, key, calls, orders, .. } = &*self.inner;
-        let failed = |problem: String| Ok(Attempt::Ended(Outcome::Failed { problem }));
+        let failed = |sentence: String| Ok(Attempt::failed(Problem::Uncoded(sentence)));
         if let Ok(to) = order.request.parse::<Address>() {
             if warpline_coin::issued::tag(to).is_some() {
                 return failed(format!("{to} is a sub-address, which takes only issued money."));
@@ -154,22 +152,16 @@ impl HubClient {
             return failed(format!("The hub asks for a fee of {fee}."));
         }
         let time = node.newest()?.timestamp.to::<u64>();
-        let deadline = |lock_s| U256::from(time.saturating_add(lock_s));
         let terms = Terms {
             hash: order.id.to_byte_array().into(),
             payer: key.address,
             claimant: info.account,
             amount: in_wei(order.amount.plus(fee)),
             tip: U256::ZERO,
-            deadline: deadline(LOCK_S),
+            deadline: U256::from(time.saturating_add(LOCK_S)),
         };
-        let mut swap_request = api::Order { bolt11: order.request.clone(), terms };
-        let mut answer = self.post::<()>(ORDERS, &swap_request);
-        if matches!(&answer, Err(HubClientError::Refused(it)) if it.contains(ONLY_SHORT_LOCKS)) {
-            swap_request.terms.deadline = deadline(SHORT_LOCK_S);
-            answer = self.post(ORDERS, &swap_request);
-        }
-        match answer {
+        let swap_request = api::Order { bolt11: order.request.clone(), terms };
+        match self.post::<()>(ORDERS, &swap_request) {
             Err(HubClientError::Refused(problem)) => return failed(problem),
             answer => answer?,
         }
@@ -194,8 +186,7 @@ impl HubClient {
         if let Some(Plan::Hub(swap_request)) = plans.plan(id)? {
             return self.poll_swap(&swap_request, should_resend);
         }
-        let failed =
-            |problem: &str| Attempt::Ended(Outcome::Failed { problem: problem.to_owned() });
+        let failed = |sentence: &str| Attempt::failed(Problem::Uncoded(sentence.to_owned()));
         let fate = outbox.wait(id.to_byte_array().into(), Depth::Settled, Duration::ZERO);
         Ok(match fate.map_err(cause::<HubClientError>)? {
             Fate::Included(receipt) if receipt.has_succeeded() => {
@@ -218,8 +209,8 @@ impl HubClient {
         let block = node.newest()?;
         let has_timed_out = block.timestamp.to::<u64>() >= terms.deadline_s();
         let failed = || {
-            let problem = "The payment did not reach the wallet. Try again with a new invoice.";
-            Attempt::Ended(Outcome::Failed { problem: problem.to_owned() })
+            let sentence = "The payment did not reach the wallet. Try again with a new invoice.";
+            Attempt::failed(Problem::Uncoded(sentence.to_owned()))
         };
         let lock = swap::states(node, vec![terms.id()], block.hash)?.pop();
         Ok(match lock.unwrap_or(Lock::Unknown) {
@@ -266,14 +257,6 @@ impl Wallet for HubClient {
         &'a self,
         to: &'a str,
         amount: Option<Msat>,
-    ) -> Later<'a, Result<Order, String>> {
-        Box::pin(async move { self.resolve_coded(to, amount).await.map_err(|it| it.to_string()) })
-    }
-
-    fn resolve_coded<'a>(
-        &'a self,
-        to: &'a str,
-        amount: Option<Msat>,
     ) -> Later<'a, Result<Order, Problem>> {
         Box::pin(async move {
             if to.trim().parse::<Address>().is_ok() {
@@ -281,7 +264,7 @@ impl Wallet for HubClient {
                 let amount = amount.ok_or(Problem::NoAmount)?;
                 return Ok(Order { id, request: to.trim().to_owned(), amount });
             }
-            let order = resolve_coded(to, amount, self.inner.network, None).await?;
+            let order = resolve(to, amount, self.inner.network, None).await?;
             match order.request.parse::<Bolt11Invoice>() {
                 Ok(_) => Ok(order),
                 Err(_) => {
@@ -312,7 +295,7 @@ impl Wallet for HubClient {
             let attempt = spawn_blocking(pay).await;
             match attempt {
                 Ok(Ok(ended @ Attempt::Ended(_))) => return ended,
-                Ok(Ok(Attempt::Pending)) => {}
+                Ok(Ok(_)) => {}
                 Ok(Err(error)) => tracing::warn!(%error, order = %id, "a payment waits"),
                 Err(panic) => tracing::error!(%panic, order = %id, "a payment waits"),
             }

@@ -1,4 +1,4 @@
-//! Orders of a shop whose transactions get lost, or whose hub is of an older release.
+//! Orders of a shop whose transactions get lost, or whose hub fails.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,8 +18,8 @@ use warpline_hub::{HubClient, Info};
 use warpline_money::Msat;
 use warpline_testkit::harness::{Fault, FaultyProxy, eventually, serve};
 use warpline_till::{
-    Attempt, Clock, Lightning as _, LightningWish, Order, Outcome, Rates, Shop, ShopConfig,
-    Wallet as _, open_store,
+    Attempt, Clock, Lightning as _, LightningWish, Order, Outcome, Problem, Rates, Shop,
+    ShopConfig, Wallet as _, open_store,
 };
 
 use crate::world::{CHAIN, CUSTOMER, HUB, key, run, start_chain, start_chain_at};
@@ -43,7 +43,7 @@ async fn two_equal_orders_never_share_a_transaction() {
     let orders = ["first", "second"].map(|name| order(name, ana.to_string()));
     let refused = client.pay(&order("lost", format!("0x{}", "fd".repeat(20))), MAX_FEE, true).await;
     assert!(
-        matches!(refused, Attempt::Ended(Outcome::Failed { problem }) if problem.contains("sub-address"))
+        matches!(refused, Attempt::Ended(Outcome::Failed { problem }) if problem.to_string().contains("sub-address"))
     );
 
     assert_eq!(client.pay(&orders[0], MAX_FEE, true).await, Attempt::Pending);
@@ -58,6 +58,7 @@ async fn two_equal_orders_never_share_a_transaction() {
                     paid += u64::from(matches!(outcome, Outcome::Paid { .. }));
                     break;
                 }
+                unproven => panic!("the chain proves each result: {unproven:?}"),
             }
         }
     }
@@ -66,7 +67,7 @@ async fn two_equal_orders_never_share_a_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hub_of_an_older_release_gets_a_short_lock() {
+async fn a_refusal_of_the_hub_ends_the_payment_with_its_sentence() {
     let (_stop, node) = start_chain().await;
     let (fee, account) = (Msat::ZERO, key(HUB).address);
     let max = Msat::from_sat(1_000_000);
@@ -76,13 +77,7 @@ async fn a_hub_of_an_older_release_gets_a_short_lock() {
         let now = run(move || chain.newest().unwrap().timestamp.to::<u64>()).await;
         let hours = (order.terms.deadline_s() - now).div_ceil(3_600);
         sender.send(hours).unwrap();
-        match hours {
-            48 => (StatusCode::OK, Json(json!(null))),
-            _ => (
-                StatusCode::BAD_REQUEST,
-                Json(json!({ "error": "the coins must be locked for 48 hours" })),
-            ),
-        }
+        (StatusCode::BAD_REQUEST, Json(json!({ "error": "no route" })))
     };
     let hub =
         Router::new().route("/v1", get(async move || Json(info))).route("/v1/send", post(send));
@@ -90,8 +85,8 @@ async fn a_hub_of_an_older_release_gets_a_short_lock() {
     let (url, store) = (serve!(hub), open_store(directory.path()).unwrap());
     let client = HubClient::new(&url, Network::Regtest, node, key(CUSTOMER), store).unwrap();
     let attempt = client.pay(&order("tea", "lnbcrt1".to_owned()), MAX_FEE, true).await;
-    assert_eq!(attempt, Attempt::Pending);
-    assert_eq!([locks.try_recv(), locks.try_recv()], [Ok(240), Ok(48)]);
+    assert_eq!(attempt, Attempt::failed(Problem::Uncoded("no route".to_owned())));
+    assert_eq!([locks.try_recv().ok(), locks.try_recv().ok()], [Some(240), None]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

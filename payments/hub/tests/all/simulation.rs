@@ -9,7 +9,7 @@ use warpline_hub::{
     SendState, Terms,
 };
 use warpline_money::Msat;
-use warpline_till::{Attempt, Outcome};
+use warpline_till::{Attempt, Outcome, Problem};
 
 const PREIMAGE: B256 = B256::repeat_byte(7);
 const AMOUNT: Msat = Msat::from_sat(10_000);
@@ -235,7 +235,7 @@ impl Outgoing {
         if self.is_started && self.attempt == Attempt::Pending {
             self.attempt = Attempt::Ended(match is_paid {
                 true => Outcome::Paid { fee: Msat::ZERO, preimage: PREIMAGE.0 },
-                false => Outcome::Failed { problem: String::new() },
+                false => Outcome::Failed { problem: Problem::NoRoute },
             });
         }
     }

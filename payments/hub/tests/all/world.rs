@@ -23,7 +23,7 @@ use warpline_coin::{Accounts, ChainNode};
 use warpline_engine::EngineConfig;
 use warpline_federation::PegConfig;
 use warpline_hub::{Hub, HubClient, HubConfig, routes};
-use warpline_lightning::{Backend, LightningConfig, LightningNode, LocalNetwork};
+use warpline_lightning::{ChainSource, LightningNode, LocalNetwork, Login, NodeOptions};
 use warpline_money::{Margin, Msat, Status};
 use warpline_node::{
     Chain, ChainOptions, ChainSource, Mining, SequencerConfig,
@@ -302,21 +302,15 @@ async fn start_edited_chain(
 async fn start_lightning(directory: &Path, network: &LocalNetwork, store: Store) -> LightningNode {
     let free = std::net::SocketAddr::from(([127, 0, 0, 1], warpline_testkit::free_port()));
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, free.port()));
-    let config = LightningConfig {
-        network: Network::Regtest,
-        directory: directory.to_owned(),
-        seed: [5; 64],
-        backend: Backend::BitcoinCore {
-            host: "127.0.0.1".to_owned(),
-            port: network.bitcoin.address().port(),
-            user: "user".to_owned(),
-            password: "password".to_owned(),
-        },
-        listen: Some(listen),
-        alias: "hub".to_owned(),
-        provider: None,
+    let source = ChainSource::BitcoinCore {
+        host: "127.0.0.1".to_owned(),
+        port: network.bitcoin.address().port(),
+        login: Login::Password("user".to_owned(), "password".to_owned()),
     };
-    let node = run(move || LightningNode::start(config, store).unwrap()).await;
+    let mut options = NodeOptions::new(Network::Regtest, directory.into(), [5; 64], vec![source]);
+    options.listen = Some(listen);
+    options.alias = "hub".to_owned();
+    let node = run(move || LightningNode::start(&options, &store).unwrap()).await;
     network.open_channel(node.ldk().node_id(), listen, 10_000_000).await.unwrap();
     node
 }

@@ -29,7 +29,7 @@ fn core(port: u16) -> ChainSource {
 }
 
 fn start(options: &NodeOptions, store: &Store) -> StopOnDrop {
-    StopOnDrop(block_in_place(|| LightningNode::open(options, store)).unwrap())
+    StopOnDrop(block_in_place(|| LightningNode::start(options, store)).unwrap())
 }
 
 /// Does what the node's schedule does within the hour.

@@ -20,8 +20,8 @@ use serde_json::json;
 use tempfile::TempDir;
 use warpline_harness::{Fault, FaultyProxy, eventually};
 use warpline_lightning::{
-    ChainSource, LightningNode, LocalNetwork, Login, News, NodeOptions, OpenError, ProviderOptions,
-    RESERVE_SAT, SourceError, StopOnDrop,
+    ChainSource, LightningNode, LocalNetwork, Login, News, NodeOptions, Provider, RESERVE_SAT,
+    SourceError, StartError, StopOnDrop,
     ldk_node::{config::ChannelConfig, lightning_invoice::Bolt11Invoice},
 };
 use warpline_money::Msat;
@@ -49,8 +49,8 @@ fn options_in(network: &LocalNetwork) -> (TempDir, NodeOptions) {
     options(vec![core(network.bitcoin.address().port(), login)])
 }
 
-async fn open(options: NodeOptions) -> Result<StopOnDrop, OpenError> {
-    let open = move || LightningNode::open(&options, &open_store(&options.directory).unwrap());
+async fn open(options: NodeOptions) -> Result<StopOnDrop, StartError> {
+    let open = move || LightningNode::start(&options, &open_store(&options.directory).unwrap());
     let node = StopOnDrop(tokio::task::spawn_blocking(open).await.unwrap()?);
     until(|| node.0.problem().is_none()).await;
     Ok(node)
@@ -75,14 +75,25 @@ async fn invoice(node: &StopOnDrop, sat: u64, valid_for_s: u32) -> Result<Bolt11
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_busy_port_is_named_as_the_cause() {
+    let (listener, _) = listen().await;
+    let address = listener.local_addr().unwrap();
+    let (_directory, mut options) = options(Vec::new());
+    options.listen = Some(address);
+    let error = open(options).await.err().unwrap();
+    assert!(matches!(error, StartError::Listen(busy, _) if busy == address), "{error}");
+    assert!(error.is_temporary());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_channel_is_ordered_within_the_limit_and_the_offer() {
     let directory = tempfile::tempdir().unwrap();
     let network = LocalNetwork::start(directory.path()).await.unwrap();
     let id = network.provider().node;
     let start = async |max_fee_ppm| {
         let (directory, mut options) = options_in(&network);
-        let name = format!("localhost:{}", network.provider().address.port());
-        let mut provider = ProviderOptions::new(id, name.parse().unwrap());
+        let name = network.provider().address.to_string().replace("127.0.0.1", "localhost");
+        let mut provider = Provider::new(id, name.parse().unwrap());
         provider.max_fee_ppm = max_fee_ppm;
         options.provider = Some(provider);
         let node = open(options).await.unwrap();
@@ -147,8 +158,7 @@ async fn a_node_without_its_reserve_takes_any_first_payment_and_then_limits_its_
     let directory = tempfile::tempdir().unwrap();
     let network = LocalNetwork::start(directory.path()).await.unwrap();
     let (_directory, mut options) = options_in(&network);
-    let provider = network.provider();
-    options.provider = Some(ProviderOptions::new(provider.node, provider.address.into()));
+    options.provider = Some(network.provider());
     let node = open(options).await.unwrap();
     network.pay(&invoice(&node, 3_000_000, 900).await.unwrap().to_string()).await.unwrap();
     assert!(matches!(node.0.next_news().await, News::Received(_)));
@@ -226,7 +236,7 @@ async fn the_node_sees_blocks_after_the_cookie_has_changed() {
     let (_directory, mut elsewhere) = fresh();
     elsewhere.network = Network::Signet;
     let error = open(elsewhere).await.err().unwrap();
-    assert!(matches!(error, OpenError::Source(SourceError::Network { .. })), "{error}");
+    assert!(matches!(error, StartError::Source(SourceError::Network { .. })), "{error}");
     let (_directory, options) = fresh();
     let node = open(options).await.unwrap();
     fs::write(&cookie, "__cookie__:second").unwrap();
@@ -332,13 +342,13 @@ async fn the_node_warns_of_each_fault_of_its_gossip_server_and_its_provider() {
         network.customer().ldk().node_id(),
     );
     for (gossip, key, address, words) in [
-        (format!("http://{nowhere}"), provider.node, nowhere, "cannot reach its provider"),
-        (format!("{server}/refusing"), provider.node, provider.address, "sells no channel"),
+        (format!("http://{nowhere}"), provider.node, nowhere.into(), "cannot reach its provider"),
+        (format!("{server}/refusing"), provider.node, provider.address.clone(), "sells no channel"),
         (format!("{server}/stale"), former_key, provider.address, "cannot reach its provider"),
     ] {
         let (_directory, mut options) = options_in(&network);
         (options.rapid_gossip_sync, options.provider) =
-            (Some(gossip), Some(ProviderOptions::new(key, address.into())));
+            (Some(gossip), Some(Provider::new(key, address)));
         let node = open(options).await.unwrap();
         invoice(&node, 200_000_000, 900).await.unwrap_err();
         until(|| {

@@ -10,7 +10,7 @@ use warpline_money::{Msat, TransferState};
 
 use super::{Cashier, POLL_INTERVAL};
 use crate::{
-    Attempt, Claim, InvoiceId, Lightning, NoProof, Order, Outcome, Problem, Transfer,
+    Attempt, Claim, InvoiceId, Lightning, Order, Outcome, Problem, Transfer,
     ledger::uncertain::{self, Evidence, Subject, Uncertain},
     store::StoreError,
 };
@@ -111,23 +111,32 @@ impl Cashier {
         else {
             return Ok(());
         };
-        let answer =
-            wallet.pay_coded(&Order { id: order, request, amount }, Msat::ZERO, false).await;
+        let answer = wallet.pay(&Order { id: order, request, amount }, Msat::ZERO, false).await;
         let (evidence, outcome) = match (answer, attempt.outcome.map(|it| it.0), attempt.evidence) {
-            (Ok(Attempt::Ended(paid @ Outcome::Paid { .. })), ..) => {
+            (Attempt::Ended(paid @ Outcome::Paid { .. }), ..) => {
                 return self.shop.finish(order, paid).await;
             }
-            (Err(NoProof::Failed(_) | NoProof::ListedAsFailed), Some(true), _) => {
-                return self.shop.fail(order, Problem::NoRoute).await;
+            // Any other failure refuses this query, and says nothing about the attempt.
+            (
+                Attempt::Ended(Outcome::Failed { problem: Problem::NoRoute })
+                | Attempt::ListedAsFailed,
+                Some(true),
+                _,
+            ) => {
+                return self
+                    .shop
+                    .finish(order, Outcome::Failed { problem: Problem::NoRoute })
+                    .await;
             }
             (_, Some(true), _) | (_, _, Evidence::Claimed(Claim::Paid)) => return Ok(()),
-            (Err(NoProof::ListedAsFailed), None, _) => {
+            (Attempt::ListedAsFailed, None, _) => {
                 (Evidence::ListedAsFailed, Some((false, self.shop.now().time)))
             }
-            (Err(NoProof::Claimed(Claim::Paid)), ..) => (Evidence::Claimed(Claim::Paid), None),
-            (Ok(Attempt::Pending), _, Evidence::ListedAsFailed)
-            | (Ok(Attempt::Pending), None, _) => (Evidence::InFlight, None),
-            (Err(NoProof::Claimed(claim)), _, Evidence::ListedAsFailed) if must_confirm => {
+            (Attempt::Claimed(Claim::Paid), ..) => (Evidence::Claimed(Claim::Paid), None),
+            (Attempt::Pending, _, Evidence::ListedAsFailed) | (Attempt::Pending, None, _) => {
+                (Evidence::InFlight, None)
+            }
+            (Attempt::Claimed(claim), _, Evidence::ListedAsFailed) if must_confirm => {
                 (Evidence::Claimed(claim), None)
             }
             _ => return Ok(()),

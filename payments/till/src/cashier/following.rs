@@ -10,7 +10,7 @@ use warpline_money::{MAX_FLIGHT_S, TransferState};
 
 use super::{Cashier, POLL_INTERVAL};
 use crate::{
-    Attempt, CashierError, Claim, NoProof, Order, Outcome, Problem, Transfer, TransferId,
+    Attempt, CashierError, Claim, Order, Outcome, Problem, Transfer, TransferId,
     ledger::{
         Cause, transfers,
         uncertain::{self, Evidence, Uncertain},
@@ -31,37 +31,41 @@ impl Cashier {
         let attempt = match &self.wallet {
             Some(wallet) => {
                 let is_new = self.unsent_orders.lock().remove(&order.id);
-                wallet.pay_coded(&order, transfer.max_fee, is_new).await
+                wallet.pay(&order, transfer.max_fee, is_new).await
             }
-            None => Err(NoProof::Claimed(Claim::Unknown)),
+            None => Attempt::Claimed(Claim::Unknown),
         };
         match (attempt, ledger.uncertain(uncertain::outgoing(order.id))?.map(|it| it.evidence)) {
-            (Ok(Attempt::Ended(outcome)), _) => return self.shop.finish(order.id, outcome).await,
+            (Attempt::Ended(paid @ Outcome::Paid { .. }), _) => {
+                return self.shop.finish(order.id, paid).await;
+            }
             // Only a proven result or the owner overrides a reported success. `Unknown` overrides
             // no earlier report.
             (_, Some(Evidence::Claimed(Claim::Paid)))
-            | (Err(NoProof::Claimed(Claim::Unknown)), Some(Evidence::Claimed(_))) => {}
-            (Err(failure @ (NoProof::ListedAsFailed | NoProof::Failed(Problem::NoRoute))), _) => {
+            | (Attempt::Claimed(Claim::Unknown), Some(Evidence::Claimed(_))) => {}
+            (
+                failure @ (Attempt::ListedAsFailed
+                | Attempt::Ended(Outcome::Failed { problem: Problem::NoRoute })),
+                _,
+            ) => {
                 // Another wallet would not help the receiver if the shop lacks the money.
                 let problem = if order.amount > self.balance().sendable {
                     Problem::NoFunds
                 } else {
                     Problem::NoRoute
                 };
-                let can_settle = matches!(failure, NoProof::ListedAsFailed);
-                return ledger
-                    .finish(order.id, Outcome::failed(&problem), Some(problem), can_settle)
-                    .await;
+                let can_settle = failure == Attempt::ListedAsFailed;
+                return ledger.finish(order.id, Outcome::Failed { problem }, can_settle).await;
             }
-            (Err(NoProof::Failed(problem)), _) => return self.shop.fail(order.id, problem).await,
-            (Err(NoProof::Claimed(claim)), _) => {
+            (Attempt::Ended(failed), _) => return self.shop.finish(order.id, failed).await,
+            (Attempt::Claimed(claim), _) => {
                 self.record_evidence(transfer, Evidence::Claimed(claim)).await?
             }
             // No clock cancels a pending payment. It may have arrived while the node was stopped or read no blocks.
-            (Ok(Attempt::Pending), Some(_)) => {
+            (Attempt::Pending, Some(_)) => {
                 self.record_evidence(transfer, Evidence::InFlight).await?
             }
-            (Ok(Attempt::Pending), None) => {}
+            (Attempt::Pending, None) => {}
         }
         // The wallet pushes the result. The timeout polls it again in case that event is lost.
         _ = timeout(POLL_INTERVAL, changes.changed()).await;

@@ -464,7 +464,6 @@ impl Ledger {
         &self,
         order: sha256::Hash,
         outcome: Outcome,
-        problem: Option<Problem>,
         can_settle: bool,
     ) -> Result<(), StoreError> {
         let at = self.now().time;
@@ -484,8 +483,9 @@ impl Ledger {
                         uncertain::on_late_success(transaction, transfer, order, at, fee, proof)?;
                     }
                 }
-                Outcome::Failed { problem: sentence } if is_awaited => {
-                    let end = TransferStep::Fail { order, problem: sentence };
+                Outcome::Failed { problem } if is_awaited => {
+                    let end = TransferStep::Fail { order, problem: problem.to_string() };
+                    let problem = Some(problem);
                     step_by(transaction, id, at, end, Cause { problem, ..Cause::default() })?;
                     if can_settle {
                         uncertain::watch_failure(transaction, &transfer, at)?;

@@ -87,13 +87,7 @@ impl Shop {
     /// # Errors
     /// Fails if the database fails. The caller must then report the result again.
     pub async fn finish(&self, order: sha256::Hash, outcome: Outcome) -> Result<(), StoreError> {
-        self.ledger().finish(order, outcome, None, false).await
-    }
-
-    /// Does [`finish`](Self::finish) for a failure that pages can translate.
-    #[doc(hidden)]
-    pub async fn fail(&self, order: sha256::Hash, problem: Problem) -> Result<(), StoreError> {
-        self.ledger().finish(order, Outcome::failed(&problem), Some(problem), false).await
+        self.ledger().finish(order, outcome, false).await
     }
 
     pub(crate) fn pays_by_lightning(&self) -> bool {

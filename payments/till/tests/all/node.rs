@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use warpline_money::Msat;
 use warpline_till::{
     Attempt, Balance, Claim, Description, InvoiceId, Later, Lightning, LightningRequest,
-    LightningWish, NoProof, Order, Outcome, Requested, Wallet,
+    LightningWish, Order, Outcome, Problem, Requested, Wallet,
 };
 
 /// Its own invoices contain their preimage. It pays all texts that start with `ln`, but `lnfail…`
@@ -17,7 +17,7 @@ pub(crate) struct FakeNode {
     /// Whether the node gives no answers.
     pub(crate) hangs: AtomicBool,
     /// What it says about `lnlisted`. With an answer, it counts as a remote wallet.
-    pub(crate) listed: Mutex<Option<Result<Attempt, NoProof>>>,
+    pub(crate) listed: Mutex<Option<Attempt>>,
     /// What the node has paid.
     pub(crate) paid: Mutex<Vec<(String, Msat)>>,
 }
@@ -58,14 +58,14 @@ impl Wallet for FakeNode {
         &'a self,
         to: &'a str,
         amount: Option<Msat>,
-    ) -> Later<'a, Result<Order, String>> {
+    ) -> Later<'a, Result<Order, Problem>> {
         let order = match to.starts_with("ln") {
             true => Ok(Order {
                 id: sha256::Hash::hash(to.as_bytes()),
                 request: to.to_owned(),
                 amount: amount.unwrap_or(Msat::from_sat(1_000)),
             }),
-            false => Err("This is not a Lightning invoice.".to_owned()),
+            false => Err(Problem::NoInvoice),
         };
         let hangs = self.hangs.load(Ordering::Relaxed);
         Box::pin(async move {
@@ -76,30 +76,27 @@ impl Wallet for FakeNode {
         })
     }
 
-    fn pay_coded<'a>(
-        &'a self,
-        order: &'a Order,
-        max_fee: Msat,
-        is_new: bool,
-    ) -> Later<'a, Result<Attempt, NoProof>> {
+    fn pay<'a>(&'a self, order: &'a Order, _: Msat, is_new: bool) -> Later<'a, Attempt> {
         Box::pin(async move {
             if order.request == "lnlisted" {
                 return self.listed.lock().clone().unwrap();
             }
-            Err(NoProof::Claimed(match (order.request.strip_prefix("lnsays"), is_new) {
-                (None, _) => return Ok(self.pay(order, max_fee, is_new).await),
+            Attempt::Claimed(match (order.request.strip_prefix("lnsays"), is_new) {
+                (None, _) => return self.pay_with_proof(order),
                 (Some("paid"), true) => Claim::Paid,
                 (Some("failed"), true) => Claim::Failed,
                 _ => Claim::Unknown,
-            }))
+            })
         })
     }
+}
 
-    fn pay<'a>(&'a self, order: &'a Order, _: Msat, _: bool) -> Later<'a, Attempt> {
+impl FakeNode {
+    fn pay_with_proof(&self, order: &Order) -> Attempt {
         let mut paid = self.paid.lock();
         let payment = (order.request.clone(), order.amount);
-        let attempt = if order.request.starts_with("lnfail") {
-            Attempt::Ended(Outcome::Failed { problem: "There is no way to this node.".to_owned() })
+        if order.request.starts_with("lnfail") {
+            Attempt::failed(Problem::Uncoded("There is no way to this node.".to_owned()))
         } else {
             if !paid.contains(&payment) {
                 paid.push(payment);
@@ -108,7 +105,6 @@ impl Wallet for FakeNode {
                 true => Attempt::Pending,
                 false => Attempt::Ended(Outcome::Paid { fee: Msat::new(7), preimage: [1; 32] }),
             }
-        };
-        Box::pin(std::future::ready(attempt))
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bitcoin::hashes::{Hash as _, sha256};
 use serde_json::{Map, Value, json};
 use warpline_money::{Msat, TransferState};
-use warpline_till::{KeyInfo, Outcome, Permission, RefundKey};
+use warpline_till::{KeyInfo, Outcome, Permission, Problem, RefundKey};
 
 use crate::{
     refunds::key,
@@ -267,7 +267,7 @@ async fn an_archived_link_takes_no_claim() {
 
     // The payment that has started fails, and then arrives after all.
     let order = sha256::Hash::hash(b"lnhang");
-    world.shop.finish(order, Outcome::Failed { problem: String::new() }).await.unwrap();
+    world.shop.finish(order, Outcome::Failed { problem: Problem::NoRoute }).await.unwrap();
     assert!(!started.claim("lnagain").await && !open.claim("lnagain").await);
     world.shop.finish(order, Outcome::Paid { fee: Msat::ZERO, preimage: [1; 32] }).await.unwrap();
     assert!(is_sent(&started.state()));
@@ -396,7 +396,7 @@ async fn a_release_approves_no_later_claim_and_an_archive_keeps_a_late_success()
     assert_eq!(pull.approve(1).await, 200);
     pull.until(|it| matches!(it, TransferState::Sending { .. })).await;
     let order = sha256::Hash::hash(b"lnhang");
-    world.shop.finish(order, Outcome::Failed { problem: String::new() }).await.unwrap();
+    world.shop.finish(order, Outcome::Failed { problem: Problem::NoRoute }).await.unwrap();
     assert_eq!(pull.archive().await, 200);
     world.shop.finish(order, Outcome::Paid { fee: Msat::ZERO, preimage: [1; 32] }).await.unwrap();
     assert!(is_sent(&pull.state()));

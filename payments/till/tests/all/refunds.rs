@@ -10,7 +10,7 @@ use warpline_harness::eventually;
 use warpline_money::Msat;
 use warpline_till::{
     Clock, CoinPayout, InvoiceId, KeyInfo, Lightning, LightningPayment, LightningWish, Outcome,
-    Permission, Rates, RefundKey, Requested, Shop, open_store, pages,
+    Permission, Problem, Rates, RefundKey, Requested, Shop, open_store, pages,
 };
 
 use crate::{gate::request, node::FakeNode, world::World};
@@ -73,7 +73,7 @@ async fn a_customer_takes_a_refund_once() {
     world.until_page(id, "The money was sent.").await;
     world.post(&path, "to=lnthird").await;
     // The wallet reports the failure of an earlier payment again.
-    let failed = Outcome::Failed { problem: "late".to_owned() };
+    let failed = Outcome::Failed { problem: Problem::Uncoded("late".to_owned()) };
     world.shop.finish(sha256::Hash::hash(b"lnfail"), failed).await.unwrap();
     world.until_page(id, "The money was sent.").await;
     assert_eq!(world.payments(), [("lnfirst".to_owned(), Msat::from_sat(5_000))]);

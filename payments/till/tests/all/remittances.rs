@@ -90,7 +90,10 @@ impl World {
 async fn a_customer_sees_what_arrives_and_then_it_arrives() {
     let world = World::with_lightning().await;
     let page = world.post("/remit", "amount=100&to=nowhere").await;
-    assert!(page.0 == 422 && page.1.contains("This is not a Lightning invoice."), "{page:?}");
+    assert!(
+        page.0 == 422 && page.1.contains("This is not a Lightning invoice or address."),
+        "{page:?}"
+    );
     let (status, page) = world.post("/remit", "amount=100,00&to=lnana").await;
     assert_eq!(status, 200, "{page}");
     for expected in [

@@ -4,7 +4,7 @@ use bitcoin::hashes::{Hash as _, sha256};
 use serde_json::{Value, json};
 use warpline_harness::eventually;
 use warpline_money::{Decision, Msat, TransferState};
-use warpline_till::{Attempt, Claim, NoProof, Outcome, RefundKey};
+use warpline_till::{Attempt, Claim, Outcome, Problem, RefundKey};
 
 use crate::world::World;
 
@@ -42,13 +42,13 @@ impl World {
         (key, format!("/stores/till/payouts/{}", self.shop.refund(key).unwrap().unwrap().id))
     }
 
-    fn list_as(&self, answer: Result<Attempt, NoProof>) {
+    fn list_as(&self, answer: Attempt) {
         *self.node.as_ref().unwrap().listed.lock() = Some(answer);
     }
 
     /// A refund whose first attempt the wallet lists as failed.
     async fn failed_refund(&self, sat: u64) -> RefundKey {
-        self.list_as(Err(NoProof::ListedAsFailed));
+        self.list_as(Attempt::ListedAsFailed);
         let key = self.open_refund(sat).await;
         self.post(&format!("/refund/{key}"), "to=lnlisted").await;
         self.until("the failure", || {
@@ -95,7 +95,7 @@ async fn no_program_cancels_a_reported_success_and_no_failure_opens_a_marked_ref
     assert_eq!(world.count_bookings("lightning", "customers").await, 1);
     world
         .shop
-        .finish(sha256::Hash::hash(b"lnsayspaid"), Outcome::Failed { problem: String::new() })
+        .finish(sha256::Hash::hash(b"lnsayspaid"), Outcome::Failed { problem: Problem::NoRoute })
         .await
         .unwrap();
     assert_eq!(world.outcome(false).await, 200);
@@ -182,9 +182,9 @@ async fn only_a_confirmed_invoice_is_booked() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_attempt_waits_until_the_wallet_confirms_the_failure() {
     for (first, has_settled) in [
-        (Ok(Attempt::Ended(PAID)), true),
-        (Ok(Attempt::Pending), true),
-        (Err(NoProof::Claimed(Claim::Unknown)), false),
+        (Attempt::Ended(PAID), true),
+        (Attempt::Pending, true),
+        (Attempt::Claimed(Claim::Unknown), false),
     ] {
         let mut world = World::simulated().await;
         let key = world.failed_refund(5_000).await;
@@ -192,11 +192,7 @@ async fn a_second_attempt_waits_until_the_wallet_confirms_the_failure() {
         world.post(&format!("/refund/{key}"), "to=lnsecond").await;
         world.uncertain(1).await;
         assert_eq!(world.payments(), []);
-        world.list_as(if has_settled {
-            Ok(Attempt::Ended(PAID))
-        } else {
-            Err(NoProof::ListedAsFailed)
-        });
+        world.list_as(if has_settled { Attempt::Ended(PAID) } else { Attempt::ListedAsFailed });
         world.restart(|_| {}).await;
         world.until_page(key, "The money was sent.").await;
         assert_eq!(world.payments().is_empty(), has_settled);
@@ -207,7 +203,7 @@ async fn a_second_attempt_waits_until_the_wallet_confirms_the_failure() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_attempt_stays_watched_after_its_successor() {
-    for late in [Ok(Attempt::Ended(PAID)), Err(NoProof::Claimed(Claim::Paid))] {
+    for late in [Attempt::Ended(PAID), Attempt::Claimed(Claim::Paid)] {
         let mut world = World::simulated().await;
         let key = world.failed_refund(5_000).await;
         world.post(&format!("/refund/{key}"), "to=lnsecond").await;
@@ -230,7 +226,7 @@ async fn a_refund_that_has_arrived_does_not_reopen_when_its_second_attempt_fails
     world.shop.finish(sha256::Hash::hash(b"lnlisted"), PAID).await.unwrap();
     world
         .shop
-        .finish(sha256::Hash::hash(b"lnhang"), Outcome::Failed { problem: String::new() })
+        .finish(sha256::Hash::hash(b"lnhang"), Outcome::Failed { problem: Problem::NoRoute })
         .await
         .unwrap();
     assert!(matches!(world.refund_state(key), TransferState::Failed { .. }));

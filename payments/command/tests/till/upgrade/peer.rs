@@ -5,7 +5,7 @@ use std::fs;
 use bitcoin::{Amount, Network, secp256k1::PublicKey};
 use warpline_harness::{Service, wait_for, wait_until};
 use warpline_lightning::{
-    Backend, LightningConfig, LightningNode, StopOnDrop,
+    ChainSource, LightningNode, Login, NodeOptions, StopOnDrop,
     ldk_node::{
         LightningBalance, Node,
         lightning::ln::msgs::SocketAddress,
@@ -26,16 +26,10 @@ impl Peer {
         let store = open_store(&directory).unwrap();
         let [host, user, password] = ["127.0.0.1", "user", "password"].map(str::to_owned);
         let port = world.bitcoin.address().port();
-        let config = LightningConfig {
-            network: Network::Regtest,
-            directory,
-            seed: [7; 64],
-            backend: Backend::BitcoinCore { host, port, user, password },
-            listen: None,
-            alias: String::new(),
-            provider: None,
-        };
-        Self(StopOnDrop(LightningNode::start(config, store).unwrap()))
+        let source =
+            ChainSource::BitcoinCore { host, port, login: Login::Password(user, password) };
+        let options = NodeOptions::new(Network::Regtest, directory, [7; 64], vec![source]);
+        Self(StopOnDrop(LightningNode::start(&options, &store).unwrap()))
     }
 
     fn ldk(&self) -> &Node {

@@ -44,7 +44,7 @@ impl Peer {
         let store = open_store(&folder)?;
         // The coins of this network are worth nothing, so the seed is no secret.
         let options = NodeOptions::new(Network::Regtest, folder, [1; 64], sources);
-        let node = LightningNode::open(&options, &store)?;
+        let node = LightningNode::start(&options, &store)?;
         let reader = node.clone();
         // LDK keeps each event until it is handled.
         tokio::spawn(async move {
