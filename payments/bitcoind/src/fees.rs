@@ -46,20 +46,6 @@ impl MempoolEntry {
 }
 
 impl BitcoinNode {
-    /// The txid and the fee rate of the mempool transaction that spends `output`, if any.
-    ///
-    /// # Errors
-    /// Fails if the node does not answer.
-    pub fn waiting_spender(
-        &self,
-        output: OutPoint,
-    ) -> Result<Option<(Txid, FeeRate)>, BitcoinNodeError> {
-        let Some((id, entry)) = self.spender(output)? else { return Ok(None) };
-        let fee = parse_amount(&entry["fees"]["base"]).zip(entry["weight"].as_u64());
-        let fee_rate = fee.and_then(|(fee, weight)| fee_rate_of(fee, weight));
-        Ok(Some((id, fee_rate.ok_or(BitcoinNodeError::Format(GET_MEMPOOL_ENTRY))?)))
-    }
-
     /// The transaction in the mempool that spends this output; `None` if there is none.
     ///
     /// # Errors

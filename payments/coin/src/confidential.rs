@@ -213,7 +213,7 @@ impl Pool {
             blocks,
         )?);
         logs.sort_by_key(|it| (it.block_number, it.log_index));
-        logs.into_iter().map(|log| log.decode_as().map(|event| (log, event))).collect()
+        logs.into_iter().map(|log| log.decode().map(|event| (log, event))).collect()
     }
 
     /// Does [`ChainNode::token_transfers`] with the account's view key. In deposits and withdrawals, the other party is the pool.

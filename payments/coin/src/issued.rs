@@ -107,17 +107,11 @@ pub struct Log {
 }
 
 impl Log {
-    /// The content of an event of issued money.
+    /// The content of the event.
     ///
     /// # Errors
-    /// Fails if the event is another one.
-    pub fn decode(&self) -> Result<IssuedMoneyEvents, ChainNodeError> {
-        self.decode_as()
-    }
-
-    /// Does [`decode`](Self::decode) for other events.
-    #[doc(hidden)]
-    pub fn decode_as<E: SolEventInterface>(&self) -> Result<E, ChainNodeError> {
+    /// Fails if the event is none of `E`.
+    pub fn decode<E: SolEventInterface>(&self) -> Result<E, ChainNodeError> {
         E::decode_raw_log(&self.topics, &self.data).map_err(|_| ChainNodeError::Format(GET_LOGS))
     }
 

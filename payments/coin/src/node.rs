@@ -430,14 +430,6 @@ impl ChainNode {
             interval = MAX_POLL_INTERVAL.min(interval * 5 / 4);
         }
     }
-
-    /// Whether a transaction has succeeded; `None` while it waits for a block.
-    ///
-    /// # Errors
-    /// Fails if the node does not answer.
-    pub fn has_succeeded(&self, transaction: B256) -> Result<Option<bool>, ChainNodeError> {
-        Ok(self.receipt(transaction)?.map(|receipt| receipt.has_succeeded()))
-    }
 }
 
 pub(crate) fn is_mempool_full(error: &ChainNodeError) -> bool {

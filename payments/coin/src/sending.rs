@@ -5,7 +5,7 @@ use bitcoin::Amount;
 use warpline_primitives::Key;
 
 use crate::{
-    ChainNode, ChainNodeError, SignedTransaction,
+    ChainNode, ChainNodeError,
     outbox::{Call, Calls},
     wei,
 };
@@ -34,31 +34,7 @@ impl ChainNode {
         value: U256,
         input: Bytes,
     ) -> Result<B256, ChainNodeError> {
-        self.send_once(key, Call::new(to, value, input), |_| Ok(()))
-    }
-
-    /// Sends a transaction like [`send`](Self::send), but first lets `persist` store it. With that record,
-    /// [`submit`](Self::submit) can repeat exactly this transaction after a crash.
-    ///
-    /// # Errors
-    /// Fails if `persist` does, or if the node does not answer or refuses the transaction.
-    pub fn send_after<E: From<ChainNodeError>>(
-        &self,
-        key: &Key,
-        to: Address,
-        value: U256,
-        input: Bytes,
-        persist: impl FnOnce(&SignedTransaction) -> Result<(), E>,
-    ) -> Result<B256, E> {
-        self.send_once(key, Call::new(to, value, input), persist)
-    }
-
-    fn send_once<E: From<ChainNodeError>>(
-        &self,
-        key: &Key,
-        call: Call,
-        persist: impl FnOnce(&SignedTransaction) -> Result<(), E>,
-    ) -> Result<B256, E> {
-        Calls::in_memory(self.clone(), *key).outbox().send(call, |it| persist(&it.signed))
+        let calls = Calls::in_memory(self.clone(), *key);
+        calls.outbox().send(Call::new(to, value, input), |_| Ok(()))
     }
 }

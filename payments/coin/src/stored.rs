@@ -79,35 +79,6 @@ impl SignedTransaction {
 }
 
 impl ChainNode {
-    /// The status of a transaction of `sender` as of the block `at`. Rebroadcasts it if the node lacks it.
-    ///
-    /// # Errors
-    /// Fails if the node does not answer.
-    pub fn fate(
-        &self,
-        sender: Address,
-        transaction: &SignedTransaction,
-        at: &Block,
-    ) -> Result<Fate, ChainNodeError> {
-        if self.nonce_at(sender, at)? > transaction.nonce {
-            return self
-                .execution(sender, transaction.nonce, &[transaction.hash], at)
-                .map(Fate::of);
-        }
-        let is_nonce_used =
-            || self.transactions_of(sender, "pending").map(|it| it > transaction.nonce);
-        if is_nonce_used()? {
-            return Ok(Fate::Pending);
-        }
-        match self.submit(transaction) {
-            Err(ChainNodeError::Refused { message, .. }) if !is_nonce_used()? => {
-                Ok(Fate::Refused(message))
-            }
-            Ok(_) | Err(ChainNodeError::Refused { .. }) => Ok(Fate::Pending),
-            Err(error) => Err(error),
-        }
-    }
-
     /// Signs a transaction that moves all coins that the account of `key` has after the block `at`. Returns it
     /// with the moved wei; `None` if the fee would take everything. Nothing is sent.
     ///

@@ -17,8 +17,8 @@ use warpline_bank::{BankAccount, Currency};
 use warpline_lightning::{LocalNetwork, StopOnDrop};
 use warpline_money::{Margin, Status};
 use warpline_till::{
-    BitcoinNode, BitcoinSource, Cashier, InvoiceId, KeyInfo, NewInvoice, Partner, Permission,
-    Rates, RemittanceConfig, Shop, ShopConfig, api, office, open_store, pages, watch,
+    BitcoinNode, Cashier, InvoiceId, KeyInfo, NewInvoice, Partner, Permission, Rates,
+    RemittanceConfig, Shop, ShopConfig, Sources, api, office, open_store, pages,
 };
 
 use crate::{config::ApiCredentials, serve::listen};
@@ -110,7 +110,7 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
         result = buy(&shop, &network, Duration::from_secs(args.pay_after)) => result?,
         () = shop.run() => {}
         () = cashier.run() => {}
-        () = watch(shop.clone(), BitcoinSource::Node(bitcoin)) => {}
+        () = Sources::node(bitcoin).watch(shop.clone()) => {}
         () = reports => {}
     }
     Ok(())

@@ -78,7 +78,7 @@ fn row(log: &Log) -> anyhow::Result<Row> {
         ["remove pauser", "add pauser"],
         ["remove redeemer", "add redeemer"],
     ];
-    Ok(match log.decode_as() {
+    Ok(match log.decode() {
         Ok(Event::AuthorizationCanceled(it)) => ("cancel signature", it.authorizer, None, None),
         Ok(Event::RoleChanged(it)) => (
             ROLES.get(usize::from(it.role)).context("the token has an unknown role")?

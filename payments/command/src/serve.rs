@@ -24,8 +24,8 @@ use warpline_lightning::{ConnectedWallet, LightningNode};
 use warpline_server::Responses;
 use warpline_till::{
     Cashier, Clock, CoinPayout, CoinWallet, KeyInfo, Lightning, OWN_KEY_LABEL, Payout, Permission,
-    Policy, Shop, ShopConfig, ShopSetup, Wallet, api, follow_issued, office, open_store, pages,
-    store::Store, watch_coins, watch_node,
+    Policy, Shop, ShopConfig, Wallet, api, follow_issued, office, open_store, pages, store::Store,
+    watch_coins, watch_node,
 };
 use warpline_voucher::Vouchers;
 
@@ -91,25 +91,18 @@ impl OpenedShop {
         let slot = node_guard.as_ref().map(|node_guard| &node_guard.slot);
         let node = chain.as_ref().map(|(node, _)| node.clone());
         let hub = hub(&settings, directory, node.clone(), &store)?;
-        let config = config(&settings, directory)?;
+        let config = ShopConfig {
+            sponsor: vouchers::sponsor(&settings, chain.as_ref(), &store),
+            view_keys: settings.view_keys(directory)?,
+            ..config(&settings, directory)?
+        };
         let receiver = match (slot, &hub) {
             (Some(slot), _) => Some(Arc::clone(slot) as Arc<dyn Lightning>),
             (None, Some(hub)) => Some(Arc::new(hub.clone()) as Arc<dyn Lightning>),
             (None, None) => nwc_wallet.clone().map(|it| Arc::new(it) as _),
         };
-        let (clock, rates) = (Clock::system(), settings.rates());
-        let (sponsor, view_keys) =
-            (vouchers::sponsor(&settings, chain.as_ref(), &store), settings.view_keys(directory)?);
-        let setup = ShopSetup {
-            config,
-            store: store.clone(),
-            clock,
-            rates,
-            lightning: receiver,
-            sponsor,
-            view_keys,
-        };
-        let shop = Shop::open_with(setup).await?;
+        let shop =
+            Shop::open(config, store.clone(), Clock::system(), settings.rates(), receiver).await?;
         let wallet = match (slot, &hub) {
             (Some(slot), _) => Some(Arc::clone(slot) as Arc<dyn Wallet>),
             (None, Some(hub)) => Some(Arc::new(hub.clone()) as Arc<dyn Wallet>),
@@ -133,9 +126,14 @@ impl OpenedShop {
             }
             if shop.config().coins.is_some() {
                 tokio::spawn(watch_coins(shop.clone(), node.clone(), accounts.clone()));
-                let wallet = CoinWallet::new(shop.clone(), node, accounts, SAT_ADDRESS, None)
-                    .with_sources(settings.sources().ok())
-                    .taking_over(warpline_voucher::is_claim);
+                let wallet = CoinWallet::new(
+                    shop.clone(),
+                    node,
+                    accounts,
+                    SAT_ADDRESS,
+                    settings.sources().ok(),
+                )
+                .taking_over(warpline_voucher::is_claim);
                 (cashier, coins) = (cashier.with_coins(wallet.clone()), Some(wallet));
             }
         }
@@ -432,17 +430,7 @@ pub(crate) async fn with_records(
     let node = settings.chain.as_ref().map(|chain| ChainNode::new(&chain.node));
     let hub = hub(&settings, &directory, node, &store)?;
     let hub = hub.map(|hub| Arc::new(hub) as Arc<dyn Lightning>);
-    let (clock, rates) = (Clock::system(), settings.rates());
-    let shop = Shop::open_with(ShopSetup {
-        config,
-        store,
-        clock,
-        rates,
-        lightning: hub,
-        sponsor: None,
-        view_keys: Vec::new(),
-    })
-    .await?;
+    let shop = Shop::open(config, store, Clock::system(), settings.rates(), hub).await?;
     let api = listen_on_free_port().await?;
     let access = write_credentials(&shop, &directory, api.local_addr()?).await?;
     let routes = api::routes(Cashier::new(shop, None));

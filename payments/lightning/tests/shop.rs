@@ -26,7 +26,7 @@ use warpline_money::{Msat, RefundWish, Status, TransferState};
 use warpline_till::{
     Attempt, Cashier, Clock, InvoiceId, KeyInfo, Lightning as _, NewInvoice, Outcome, Rates,
     Record, Shop, ShopConfig, TransferId, TransferKind, Wallet as _,
-    gate::{self, GateConfig},
+    gate::{self, GateConfig, Paths},
     open_store, pages,
 };
 
@@ -251,7 +251,8 @@ async fn a_program_buys_a_page_with_a_public_client() {
     world.until_settled(first.id).await;
     let service = world.serve(Router::new().fallback(async || "the forecast")).await;
     let config = GateConfig {
-        price: "5 sat".parse().unwrap(),
+        price: "5 sat".parse::<warpline_money::Price>().unwrap().into(),
+        paths: Paths::default(),
         open_for_s: 60,
         upstream: service.parse().unwrap(),
         public_url: String::new(),

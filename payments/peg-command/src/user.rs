@@ -138,7 +138,7 @@ impl Withdrawal<'_> {
         let senders: Vec<_> = self.accounts.all().map(|key| key.address.into_word()).collect();
         let topics = json!([PegContract::Requested::SIGNATURE_HASH, null, senders]);
         for log in guard.recent_logs(again, PEG_ADDRESS, &topics)? {
-            let PegContract::PegContractEvents::Requested(event) = log.decode_as()?;
+            let PegContract::PegContractEvents::Requested(event) = log.decode()?;
             let id = event.id.saturating_to();
             let is_equal = event.script[..] == *self.to.script_pubkey().as_bytes()
                 && self.amount.is_none_or(|amount| amount.to_sat() == event.amount);

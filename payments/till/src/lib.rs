@@ -1,7 +1,7 @@
 //! A shop that takes bitcoin.
 //!
 //! [`Shop`] makes invoices and records payments. Payers see [`pages::routes`], and the API client
-//! uses [`api::routes`]. The merchant logs in to [`office::routes`]. [`watch`] reports payments on
+//! uses [`api::routes`]. The merchant logs in to [`office::routes`]. [`Sources::watch`] reports payments on
 //! the bitcoin network, and a [`Lightning`] node reports its own. [`watch_coins`] reports payments
 //! on a Warpline chain, and [`follow_issued`] those with stablecoins.
 //!
@@ -85,10 +85,11 @@ pub use ledger::remittances::{
 pub use ledger::transfers::Purpose;
 pub use ledger::transfers::{Background, PegRequest, Transfer, TransferKind};
 pub use ledger::webhooks::SHOP_ID;
+pub use options::InvoiceOptions;
 pub use policy::Policy;
 #[doc(hidden)]
 pub use problem::{Payee, Problem};
-pub use rates::{MarketRate, RateFeed, RateSource, Rates, RatesError};
+pub use rates::{MarketRate, RateSource, Rates, RatesError};
 pub use receive::bitcoin::{Payout, PayoutError};
 pub use receive::coins::CoinPayout;
 pub use receive::issued::IssuedMoney;
@@ -96,24 +97,21 @@ pub use receive::lightning::{
     Description, Lightning, LightningError, LightningPayment, LightningWish, Requested,
 };
 pub use receive::watcher_status::Health;
-#[doc(hidden)]
-pub use shop::ShopSetup;
 pub use shop::keys::{KeyInfo, OWN_KEY_LABEL, Permission, UnknownPermission};
 #[doc(hidden)]
 pub use shop::quarantine::{ConfirmError, Confirmation, Doubt, Unconfirmed, UnconfirmedKey};
 pub use shop::users::{Role, UserError, Users};
 pub use shop::{
     AmountRefusal, Links, NewInvoice, NextNumbers, Restored, Shop, ShopConfig, follow_issued,
-    open_store, watch, watch_coins, watch_node,
+    open_store, watch_coins, watch_node,
 };
 pub use sources::{
-    BitcoinNode, BitcoinNodeError, BitcoinSource, Electrum, Esplora, EsploraError, OtherNetwork,
-    SourceError, Sources, Unspent,
+    BitcoinNode, BitcoinNodeError, Electrum, Esplora, OtherNetwork, SourceError, Sources, Unspent,
 };
 #[doc(hidden)]
 pub use sources::{FeeEstimates, Probe, ServerPause, routes};
 pub use wallet::{Attempt, Balance, Later, Order, Outcome, Wallet};
-pub use web::gate::attached::{AttachedPayments, Cost, Taken};
+pub use web::gate::attached::{AttachedPayments, Cost};
 pub use web::{api, gate, office, pages};
 #[doc(hidden)]
 pub use {

@@ -74,7 +74,7 @@ pub(crate) enum TopUp {
 /// The options of an invoice. A missing one means the shop's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct InvoiceOptions {
+pub struct InvoiceOptions {
     /// The confirmations after which a bitcoin payment is final, at least 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) confirmations: Option<u32>,

@@ -17,8 +17,8 @@ use tokio::{
 use warpline_http::{Client, Failure, Reach, Settings};
 use warpline_money::{Currency, Rate, RateError, SourcePrice, median};
 
+pub use self::source::RateSource;
 use self::source::SourceError;
-pub use self::source::{RateFeed, RateSource};
 
 /// The age in seconds at which a source is asked again, while its old price is still used.
 const REFRESH_AFTER_S: u64 = 20;
@@ -66,7 +66,7 @@ enum Inner {
 
 struct Public {
     client: Client,
-    feeds: Vec<RateFeed>,
+    feeds: Vec<RateSource>,
     /// The state of each feed, in the order of `feeds`.
     markets: Mutex<HashMap<Currency, Market>>,
     /// For each rate-limited feed, by index: the time of the rejected request, and the backoff in
@@ -109,16 +109,11 @@ impl Rates {
 
     /// The median of public sources.
     pub fn public() -> Self {
-        Self::from_feeds(RateFeed::defaults().collect())
+        Self::from_sources(RateSource::defaults().collect())
     }
 
-    /// The median of `sources`, at least three of which must agree.
-    pub fn from_sources(sources: Vec<RateSource>) -> Self {
-        Self::from_feeds(sources.into_iter().map(RateFeed::from).collect())
-    }
-
-    /// Uses the median of `feeds` if three feeds agree. Otherwise, the first trusted feed with a price decides.
-    pub fn from_feeds(feeds: Vec<RateFeed>) -> Self {
+    /// Uses the median of the sources if three agree. Otherwise, the first trusted source with a price decides.
+    pub fn from_sources(feeds: Vec<RateSource>) -> Self {
         let client = Client::new(Settings {
             retries: 1,
             max_bytes: MAX_RESPONSE_BYTES,
@@ -151,8 +146,8 @@ impl Rates {
     pub(crate) fn failures(&self, currency: Currency) -> Vec<String> {
         let Inner::Public(public) = &*self.inner else { return Vec::new() };
         let Some(market) = public.markets.lock().get(&currency).cloned() else { return Vec::new() };
-        let failure = |(feed, state): (&RateFeed, &FeedState)| {
-            Some(format!("{} ({})", feed.source.host(), state.cause.as_ref()?))
+        let failure = |(feed, state): (&RateSource, &FeedState)| {
+            Some(format!("{} ({})", feed.host(), state.cause.as_ref()?))
         };
         public.feeds.iter().zip(market.borrow().iter()).filter_map(failure).collect()
     }
@@ -205,13 +200,13 @@ impl Public {
         });
         let prices: Vec<_> = recent.clone().map(|(_, price)| price).collect();
         let (per_bitcoin, mut sources): (_, Vec<_>) = match median(&prices, now) {
-            Ok(median) => (median, recent.map(|(feed, _)| feed.source.host()).collect()),
+            Ok(median) => (median, recent.map(|(feed, _)| feed.host()).collect()),
             Err(error) => {
                 let (feed, price) =
                     recent.clone().find(|(feed, _)| feed.is_trusted).ok_or(error)?;
                 // Three copies meet the quorum of `median`, which also rejects a price that would
                 // overflow.
-                (median(&[price; 3], now)?, vec![feed.source.host()])
+                (median(&[price; 3], now)?, vec![feed.host()])
             }
         };
         sources.sort_unstable();
@@ -244,7 +239,7 @@ impl Public {
                     if let Err(error) = &answer
                         && market.borrow()[index].failures == 0
                     {
-                        let (source, currency) = (feed.source.host(), currency.code());
+                        let (source, currency) = (feed.host(), currency.code());
                         tracing::warn!(source, currency, %error, "a source gives no rate");
                     }
                     let is_limited = answer.as_ref().is_err_and(is_rate_limit);
@@ -299,7 +294,7 @@ mod tests {
     #[tokio::test]
     async fn a_failing_source_is_named_with_its_cause() {
         let page = warpline_harness::serve!(axum::Router::new().fallback(async || "<html>"));
-        let source = RateSource { url: page.leak(), path: "price" };
+        let source = RateSource::new(page.leak(), "price");
         let rates = Rates::from_sources(vec![source]);
         rates.get(Currency::EUR, 1).await.unwrap_err();
         let expected = format!("{} (the answer has no price in this currency)", source.host());

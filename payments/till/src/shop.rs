@@ -49,11 +49,11 @@ use crate::{
     store::{Store, StoreError},
 };
 
-pub use config::{NewInvoice, ShopConfig, ShopSetup};
+pub use config::{NewInvoice, ShopConfig};
 pub use links::Links;
 pub use restore::{NextNumbers, Restored};
 pub use top_ups::AmountRefusal;
-pub use watchers::{follow_issued, watch, watch_coins, watch_node};
+pub use watchers::{follow_issued, watch_coins, watch_node};
 
 /// The interval between checks for expired invoices.
 const TICK: Duration = Duration::from_secs(1);
@@ -80,8 +80,6 @@ struct Inner {
     ledger: Ledger,
     rates: Rates,
     lightning: Option<Arc<dyn Lightning>>,
-    sponsor: Option<Sponsor>,
-    view_keys: issued::ViewKeys,
     quotes: remittances::Quotes,
     issued_polls: issued::LastPolls,
     watcher_status: WatcherStatus,
@@ -120,22 +118,6 @@ impl Shop {
         rates: Rates,
         lightning: Option<Arc<dyn Lightning>>,
     ) -> Result<Self, StoreError> {
-        Self::open_with(ShopSetup {
-            config,
-            store,
-            clock,
-            rates,
-            lightning,
-            sponsor: None,
-            view_keys: Vec::new(),
-        })
-        .await
-    }
-
-    /// Does [`open`](Self::open) with all settings.
-    #[doc(hidden)]
-    pub async fn open_with(setup: ShopSetup) -> Result<Self, StoreError> {
-        let ShopSetup { config, store, clock, rates, lightning, sponsor, view_keys } = setup;
         let opened = store.write(|transaction| {
             record::create_tables(transaction)?;
             webhooks::create_tables(transaction)?;
@@ -164,8 +146,6 @@ impl Shop {
             quotes: remittances::Quotes::default(),
             issued_polls: issued::LastPolls::default(),
             watcher_status: WatcherStatus::default(),
-            sponsor,
-            view_keys,
             markets: Mutex::default(),
             noted_rate: Mutex::default(),
             refusals: Mutex::default(),
@@ -280,7 +260,7 @@ impl Shop {
     /// The account that pays the fees of payers, if the shop has a budget for them.
     #[doc(hidden)]
     pub fn sponsor(&self) -> Option<&Sponsor> {
-        self.inner.sponsor.as_ref()
+        self.config().sponsor.as_ref()
     }
 
     pub(crate) fn lightning(&self) -> Option<&dyn Lightning> {
@@ -304,8 +284,14 @@ impl Shop {
     }
 
     pub(crate) fn issued(&self) -> issued::Issued<'_> {
-        let Inner { config, ledger, rates, issued_polls: polls, view_keys, .. } = &*self.inner;
-        issued::Issued { ledger, rates, accepted: &config.issued, polls, view_keys }
+        let Inner { config, ledger, rates, issued_polls: polls, .. } = &*self.inner;
+        issued::Issued {
+            ledger,
+            rates,
+            accepted: &config.issued,
+            polls,
+            view_keys: &config.view_keys,
+        }
     }
 
     pub(crate) fn remittances(&self) -> remittances::Remittances<'_> {

@@ -23,10 +23,7 @@ pub use warpline_bitcoind::{BitcoinNode, BitcoinNodeError};
 use warpline_http::{Failure, shown};
 
 pub use self::{
-    electrum::Electrum,
-    esplora::{Esplora, EsploraError},
-    fees::FeeEstimates,
-    probe::Probe,
+    electrum::Electrum, esplora::Esplora, fees::FeeEstimates, probe::Probe,
     retry_after::ServerPause,
 };
 pub(crate) use self::{
@@ -40,15 +37,6 @@ pub(crate) use self::{
 const ATTEMPTS: u32 = 8;
 /// The scripts for which [`Sources::unspent`] asks one server before it may change to another.
 const SCRIPTS_AT_ONCE: usize = 10;
-
-/// A source of bitcoin chain data.
-#[derive(Clone, Debug)]
-pub enum BitcoinSource {
-    /// A bitcoin node.
-    Node(BitcoinNode),
-    /// A server that speaks Esplora's protocol.
-    Esplora(Esplora),
-}
 
 /// A bitcoin node, or a list of servers with failover. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -203,19 +191,12 @@ impl SourceError {
     }
 }
 
-impl From<BitcoinSource> for Sources {
-    fn from(source: BitcoinSource) -> Self {
-        let kind = match source {
-            BitcoinSource::Node(node) => Kind::Node(node),
-            BitcoinSource::Esplora(server) => {
-                Kind::Servers(Failover::new(Server::Esplora(server), []))
-            }
-        };
-        Self { kind, floor: None }
-    }
-}
-
 impl Sources {
+    /// A bitcoin node.
+    pub const fn node(node: BitcoinNode) -> Self {
+        Self { kind: Kind::Node(node), floor: None }
+    }
+
     /// Servers in the order in which the shop tries them: `https://` or `http://` for Esplora, and
     /// `ssl://HOST:PORT` or `tcp://HOST:PORT` for Electrum. This call needs no network.
     ///

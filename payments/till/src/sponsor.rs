@@ -53,6 +53,12 @@ const RESERVED_GAS: GasBudget = GasBudget::new(5_000_000, 7_000_000);
 #[derive(Clone)]
 pub struct Sponsor(Arc<Inner>);
 
+impl std::fmt::Debug for Sponsor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sponsor").finish_non_exhaustive()
+    }
+}
+
 struct Inner {
     store: Store,
     clock: Clock,

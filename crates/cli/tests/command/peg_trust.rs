@@ -221,7 +221,7 @@ fn a_block_maker_can_stop_payments_but_cannot_take_bitcoin() {
     let node = ChainNode::new(&chain.node.url);
     let key = warpline_federation::account_key(&chain.key("thief"));
     let sent = node.withdraw(&key, &wallet(THIEF), DEPOSIT / 2, Amount::from_sat(5_000)).unwrap();
-    assert!(wait_for("the request", || node.has_succeeded(sent).unwrap()));
+    assert!(wait_for("the request", || node.receipt(sent).unwrap()).has_succeeded());
     chain.node.await_final();
     let acceptance = warpline_federation::Acceptance { position: 0, ids: vec![0] };
     for name in OPERATORS {

@@ -1,7 +1,7 @@
 //! The settings for the price of bitcoin.
 
 use serde::{Deserialize, Serialize};
-use warpline_till::{RateFeed, RateSource, Rates};
+use warpline_till::{RateSource, Rates};
 
 use super::Settings;
 
@@ -11,7 +11,7 @@ const MIN_SOURCES: usize = 3;
 /// A checked source for the price of bitcoin.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "Written", into = "Written")]
-pub(crate) struct SourceSettings(RateFeed);
+pub(crate) struct SourceSettings(RateSource);
 
 /// A source as the merchant writes it. `{CODE}` and `{code}` stand for the currency.
 #[derive(Serialize, Deserialize)]
@@ -35,8 +35,8 @@ impl TryFrom<Written> for SourceSettings {
     fn try_from(written: Written) -> Result<Self, String> {
         let mut feed = match written {
             Written { name: Some(name), url: None, path: None, time: None, .. } => {
-                let found = RateFeed::public().find(|(it, _)| it.eq_ignore_ascii_case(&name));
-                let names: Vec<_> = RateFeed::public().map(|(name, _)| name).collect();
+                let found = RateSource::public().find(|(it, _)| it.eq_ignore_ascii_case(&name));
+                let names: Vec<_> = RateSource::public().map(|(name, _)| name).collect();
                 found
                     .ok_or_else(|| {
                         format!("the `name` of a source is one of {}", names.join(", "))
@@ -45,7 +45,7 @@ impl TryFrom<Written> for SourceSettings {
             }
             // Leaking is fine, because the strings are needed until the program ends.
             Written { name: None, url: Some(url), path: Some(path), time, .. } => {
-                let mut feed = RateFeed::from(RateSource { url: url.leak(), path: path.leak() });
+                let mut feed = RateSource::new(url.leak(), path.leak());
                 feed.time_path = time.map(|it| &*it.leak());
                 feed
             }
@@ -64,8 +64,8 @@ impl From<SourceSettings> for Written {
     fn from(SourceSettings(feed): SourceSettings) -> Self {
         Self {
             name: None,
-            url: Some(feed.source.url.to_owned()),
-            path: Some(feed.source.path.to_owned()),
+            url: Some(feed.url.to_owned()),
+            path: Some(feed.path.to_owned()),
             time: feed.time_path.map(str::to_owned),
             trusted: feed.is_trusted,
         }
@@ -84,7 +84,7 @@ impl Settings {
                 "the shop can convert no currency to bitcoin: list three [[rates]], or give one `trusted = true`"
             );
         }
-        Rates::from_feeds(feeds)
+        Rates::from_sources(feeds)
     }
 }
 
@@ -92,16 +92,16 @@ impl Settings {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<RateFeed, String> {
+    fn read(text: &str) -> Result<RateSource, String> {
         warpline_limits::parse_toml(text).map(|SourceSettings(it)| it).map_err(|it| it.to_string())
     }
 
     #[test]
     fn a_source_has_a_name_or_an_address() {
         let named = read("name = 'Yadio'\ntrusted = true").unwrap();
-        assert!(named.source.url.contains("yadio.io") && named.is_trusted);
+        assert!(named.url.contains("yadio.io") && named.is_trusted);
         let own = read("url = 'http://127.0.0.1:1/'\npath = 'price'\ntime = 'at'").unwrap();
-        assert_eq!((own.source.path, own.time_path, own.is_trusted), ("price", Some("at"), false));
+        assert_eq!((own.path, own.time_path, own.is_trusted), ("price", Some("at"), false));
         assert!(read("name = 'other'").unwrap_err().contains("one of coinbase, kraken"));
         for text in ["name = 'kraken'\npath = 'price'", "url = 'http://127.0.0.1:1/'"] {
             assert!(read(text).unwrap_err().contains("either a `name`"), "{text}");

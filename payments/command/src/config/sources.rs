@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, bail, ensure};
 use serde::{Deserialize, Serialize};
 use warpline_limits::FileLimit;
-use warpline_till::{BitcoinNode, BitcoinSource, Sources};
+use warpline_till::{BitcoinNode, Sources};
 
 use super::Settings;
 use crate::folder::SETTINGS_FILE;
@@ -118,6 +118,6 @@ impl Settings {
                 BitcoinNode::new(&url, &user, &password)
             }
         };
-        Ok(BitcoinSource::Node(node).into())
+        Ok(Sources::node(node))
     }
 }

@@ -7,7 +7,7 @@ use axum::{Router, http::Uri};
 use clap::Args;
 use tokio::net::TcpListener;
 use warpline_money::internal::FinePrice;
-use warpline_till::gate::{self, GateSetup, Paths, Tariff};
+use warpline_till::gate::{self, GateConfig, Paths, Tariff};
 use warpline_voucher::Vouchers;
 
 use super::{MAX_API_CONNECTIONS, MAX_PAGE_CONNECTIONS, OpenedShop, listen};
@@ -56,12 +56,12 @@ pub(super) fn gate_connections() -> usize {
     (warpline_format::resources::file_limit().saturating_sub(others) / 3).clamp(250, 2_000)
 }
 
-pub(super) fn gate_config(args: &GateArgs) -> anyhow::Result<GateSetup> {
+pub(super) fn gate_config(args: &GateArgs) -> anyhow::Result<GateConfig> {
     let public_url = match &args.public_url {
         Some(url) => public_url(url).context("--public-url")?,
         None => format!("http://{}", args.listen),
     };
-    Ok(GateSetup {
+    Ok(GateConfig {
         price: FinePrice::read(&args.price).context("--price")?,
         paths: paths(args)?,
         open_for_s: args.open_for.unwrap_or(PASS_MINUTES).saturating_mul(60),
@@ -105,7 +105,7 @@ fn paths(args: &GateArgs) -> anyhow::Result<Paths> {
 pub(super) async fn open_gate(
     opened: &OpenedShop,
     args: GateArgs,
-    config: GateSetup,
+    config: GateConfig,
 ) -> anyhow::Result<(TcpListener, Router, Option<Vouchers>)> {
     let OpenedShop { shop, store, .. } = opened;
     ensure!(
@@ -126,5 +126,5 @@ pub(super) async fn open_gate(
         rules.iter().for_each(|rule| anstream::println!("{kind:6} {rule}"));
     }
     let attached = vouchers.clone().map(|vouchers| Arc::new(vouchers) as _);
-    Ok((listener, gate::routes_with(shop.clone(), config, attached), vouchers))
+    Ok((listener, gate::routes(shop.clone(), config, attached), vouchers))
 }

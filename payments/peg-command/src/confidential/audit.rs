@@ -83,7 +83,7 @@ impl Ledger {
             &json!([Contract::AuditorChanged::SIGNATURE_HASH]),
             0..=latest.number.to(),
         )? {
-            if let Event::AuditorChanged(it) = log.decode_as()? {
+            if let Event::AuditorChanged(it) = log.decode()? {
                 auditors.push(it.previous);
             }
         }
@@ -204,7 +204,7 @@ pub(super) fn audit(args: &AuditArgs) -> anyhow::Result<()> {
             node.logs(pool.address, &json!([]), start..=end.min(start + u64::from(MAX_BLOCKS) - 1))?
         {
             let moved = ledger
-                .apply(log.decode_as()?)
+                .apply(log.decode()?)
                 .with_context(|| format!("the transaction {}", log.transaction_hash))?;
             if let Some(Movement { event, parties, units, tag }) = moved.filter(|_| args.payments) {
                 if block.number != log.block_number {

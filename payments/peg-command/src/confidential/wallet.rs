@@ -149,7 +149,7 @@ impl Wallet {
         action: &str,
     ) -> anyhow::Result<Option<(B256, u64)>> {
         for log in self.guard.recent_logs(again, self.pool.address, topics)? {
-            let moved = match log.decode_as()? {
+            let moved = match log.decode()? {
                 Contract::ContractEvents::Deposited(event) => event.amount.to(),
                 Contract::ContractEvents::Withdrawn(event) => event.amount.to(),
                 Contract::ContractEvents::Paid(event) => self.amount(&event)?,
@@ -383,7 +383,7 @@ impl Wallet {
         let topics = json!([Contract::Paid::SIGNATURE_HASH, self.key.address.into_word(), to, tag]);
         let logs =
             self.pool.node.logs(self.pool.address, &topics, first..=self.latest()?.number.to());
-        let decode = |log: Log| match log.decode_as()? {
+        let decode = |log: Log| match log.decode()? {
             Contract::ContractEvents::Paid(paid) => Ok((log, paid)),
             _ => anyhow::bail!("the node returns other events than those asked for"),
         };

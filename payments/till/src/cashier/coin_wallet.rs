@@ -26,7 +26,7 @@ use warpline_coin::{
 use warpline_money::Msat;
 
 use crate::{
-    BitcoinNodeError, BitcoinSource, EsploraError, Shop, SourceError, Sources,
+    Shop, SourceError, Sources,
     intents::{self, cause},
     ledger::OutgoingIntents,
     receive::coins::WatchError,
@@ -92,33 +92,12 @@ pub enum CoinError {
     /// The chain's node does not answer as expected.
     #[error(transparent)]
     Chain(#[from] ChainNodeError),
-    /// The bitcoin node does not answer as expected.
+    /// The shop's bitcoin source does not answer as expected.
     #[error(transparent)]
-    Bitcoin(#[from] BitcoinNodeError),
-    /// The Esplora server does not answer as expected.
-    #[error(transparent)]
-    Esplora(#[from] EsploraError),
-    /// Another failure of the shop's bitcoin source.
-    #[error(transparent)]
-    Source(SourceError),
+    Source(#[from] SourceError),
     /// The database failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-}
-
-impl From<SourceError> for CoinError {
-    fn from(error: SourceError) -> Self {
-        match error {
-            SourceError::Node(error) => error.into(),
-            SourceError::Format { url } if url.starts_with("http") => {
-                EsploraError::Format { url }.into()
-            }
-            SourceError::Unreachable(error) if error.url.starts_with("http") => {
-                EsploraError::Connection { url: error.url, failure: error.failure }.into()
-            }
-            error => Self::Source(error),
-        }
-    }
 }
 
 impl From<WatchError> for CoinError {
@@ -139,14 +118,14 @@ impl CoinWallet {
         node: ChainNode,
         accounts: Accounts,
         token: Address,
-        bitcoin: Option<BitcoinSource>,
+        bitcoin: Option<Sources>,
     ) -> Self {
         let (key, accounts, store) = (accounts.key(0), Arc::new(accounts), shop.store());
         let outbox = Outbox::new(node.clone(), key, Arc::new(OutgoingIntents(store.clone())));
         let clock = shop.ledger().clock().clone();
         let calls = intents::calls(store, clock, (node.clone(), key), Some("vouchers"))
             .taking_over(move |call| funds::is_unwrapping(call, token));
-        let (account, bitcoin) = (key.address, bitcoin.map(Sources::from));
+        let account = key.address;
         Self {
             shop,
             node,
@@ -158,12 +137,6 @@ impl CoinWallet {
             bitcoin,
             spending: Arc::default(),
         }
-    }
-
-    /// Lets withdrawals see the bitcoin network through `sources`.
-    #[must_use]
-    pub fn with_sources(self, sources: Option<Sources>) -> Self {
-        Self { bitcoin: sources, ..self }
     }
 
     /// Also takes the calls over that `is_own` accepts, as [`Calls::taking_over`] does. With too low a fee, they would

@@ -24,9 +24,19 @@ pub struct RateSource {
     pub url: &'static str,
     /// The names of the fields, separated by dots.
     pub path: &'static str,
+    /// The path to the time of the price: Unix seconds, Unix milliseconds or RFC 3339. A price that
+    /// is older than ten minutes does not count. Without this path, each response counts as new.
+    pub time_path: Option<&'static str>,
+    /// Whether the price of this source is enough while no three sources agree.
+    pub is_trusted: bool,
 }
 
 impl RateSource {
+    /// An untrusted source whose answers name no time.
+    pub const fn new(url: &'static str, path: &'static str) -> Self {
+        Self { url, path, time_path: None, is_trusted: false }
+    }
+
     /// The name of the server.
     pub(super) fn host(self) -> &'static str {
         let rest = self.url.split_once("://").map_or(self.url, |(_, rest)| rest);
@@ -40,21 +50,8 @@ impl fmt::Debug for RateSource {
         f.debug_struct("RateSource")
             .field("url", &shown(self.url))
             .field("path", &self.path)
-            .finish()
+            .finish_non_exhaustive()
     }
-}
-
-/// A source, and how the shop uses it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct RateFeed {
-    /// The server.
-    pub source: RateSource,
-    /// The path to the time of the price: Unix seconds, Unix milliseconds or RFC 3339. A price that
-    /// is older than ten minutes does not count. Without this path, each response counts as new.
-    pub time_path: Option<&'static str>,
-    /// Whether the price of this source is enough while no three sources agree.
-    pub is_trusted: bool,
 }
 
 /// Sources that need no account. Columns: the name, the URL, and the paths to the price and to its
@@ -89,24 +86,18 @@ pub(super) enum SourceError {
     Old(u64),
 }
 
-impl From<RateSource> for RateFeed {
-    fn from(source: RateSource) -> Self {
-        Self { source, time_path: None, is_trusted: false }
-    }
-}
-
-impl RateFeed {
+impl RateSource {
     /// The [public](Self::public) sources that a shop asks by default. CoinGecko is none of them: its documents
     /// ask each request for a key, and promise no rate limit without one.
     pub(super) fn defaults() -> impl Iterator<Item = Self> {
-        Self::public().filter(|(name, _)| *name != "coingecko").map(|(_, feed)| feed)
+        Self::public().filter(|(name, _)| *name != "coingecko").map(|(_, source)| source)
     }
 
     /// The sources that need no account, with their names, such as `coinbase`.
     pub fn public() -> impl Iterator<Item = (&'static str, Self)> {
-        PUBLIC.into_iter().map(|(name, url, path, time_path)| {
-            (name, Self { time_path, ..RateSource { url, path }.into() })
-        })
+        PUBLIC
+            .into_iter()
+            .map(|(name, url, path, time_path)| (name, Self { time_path, ..Self::new(url, path) }))
     }
 
     /// The price of one bitcoin. This blocks until the server answers.
@@ -116,7 +107,7 @@ impl RateFeed {
         currency: Currency,
         now: u64,
     ) -> Result<Decimal, SourceError> {
-        let answer = client.fetch(&Request::get(&fill(self.source.url, currency)))?;
+        let answer = client.fetch(&Request::get(&fill(self.url, currency)))?;
         self.read(&answer.text(), currency, now)
     }
 
@@ -124,7 +115,7 @@ impl RateFeed {
         let document = serde_json::from_str(text).unwrap_or_default();
         let find = |path| find(&document, &fill(path, currency));
         // mempool.space writes -1 for a currency that it does not know.
-        let price = find(self.source.path).and_then(number).filter(|it| *it > Decimal::ZERO);
+        let price = find(self.path).and_then(number).filter(|it| *it > Decimal::ZERO);
         let price = price.ok_or(SourceError::NoPrice)?;
         let Some(path) = self.time_path else { return Ok(price) };
         let age = now.saturating_sub(find(path).and_then(unix_s).ok_or(SourceError::NoTime)?);
@@ -184,16 +175,16 @@ mod tests {
             r#"{"BTC": {"EUR": 75123.45}, "base": "BTC", "timestamp": 1799999999123}"#,
         ];
         assert_eq!(answers.len(), PUBLIC.len());
-        for ((name, feed), text) in RateFeed::public().zip(answers) {
-            let price = |now| feed.read(text, Currency::EUR, now).ok();
+        for ((name, source), text) in RateSource::public().zip(answers) {
+            let price = |now| source.read(text, Currency::EUR, now).ok();
             assert_eq!(price(NOW), Some(Decimal::new(7_512_345, 2)), "{name}");
-            assert_eq!(price(NOW + 601).is_none(), feed.time_path.is_some(), "{name}");
+            assert_eq!(price(NOW + 601).is_none(), source.time_path.is_some(), "{name}");
         }
     }
 
     #[test]
     fn an_answer_without_a_recent_price_names_its_fault() {
-        let feed = RateFeed { time_path: Some("at"), ..RateSource { url: "", path: "EUR" }.into() };
+        let source = RateSource { time_path: Some("at"), ..RateSource::new("", "EUR") };
         for (text, expected) in [
             ("", "no price"),
             ("[]", "no price"),
@@ -203,7 +194,7 @@ mod tests {
             (r#"{"EUR": 1}"#, "no readable time"),
             (r#"{"EUR": 1, "at": "2027-01-15T07:00:00Z"}"#, "3600 seconds old"),
         ] {
-            let error = feed.read(text, Currency::EUR, NOW).unwrap_err().to_string();
+            let error = source.read(text, Currency::EUR, NOW).unwrap_err().to_string();
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

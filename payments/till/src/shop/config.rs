@@ -1,7 +1,5 @@
 //! The settings of a shop, and the parameters of a new invoice.
 
-use std::sync::Arc;
-
 use bitcoin::{
     Address, Network,
     hashes::{Hash as _, sha256},
@@ -11,10 +9,11 @@ use serde_json::{Map, Value, json};
 use warpline_money::{Msat, Price, TransferStep, Unit};
 
 use crate::{
-    Clock, CoinPayout, IssuedMoney, Lightning, Once, Payout, Policy, Quote, Rates,
-    RemittanceConfig, Shop,
+    CoinPayout, InvoiceOptions, IssuedMoney, Once, Payout, Policy, Quote, RemittanceConfig, Shop,
     ledger::{audit, settings, transfers},
-    store::{Store, StoreError},
+    receive::issued::ViewKeys,
+    sponsor::Sponsor,
+    store::StoreError,
 };
 
 const AUDITED_SETTINGS: &str = "settings in the audit log";
@@ -48,23 +47,10 @@ pub struct ShopConfig {
     pub policy: Option<Policy>,
     /// Whether webhooks can go to private addresses, such as a shop system on the same machine.
     pub has_private_webhooks: bool,
-}
-
-/// The arguments for opening a shop.
-///
-/// A new field in [`ShopConfig`] would break the public API. So a new setting goes here, and
-/// [`Shop::open`] supplies its default.
-#[doc(hidden)]
-pub struct ShopSetup {
-    pub config: ShopConfig,
-    pub store: Store,
-    pub clock: Clock,
-    pub rates: Rates,
-    pub lightning: Option<Arc<dyn Lightning>>,
     /// Pays the gas for token transfers that payers have signed (EIP-3009).
-    pub sponsor: Option<crate::sponsor::Sponsor>,
-    /// The entries of [`ShopConfig::issued`] that are confidential pools, with the keys that read them.
-    pub view_keys: crate::receive::issued::ViewKeys,
+    pub sponsor: Option<Sponsor>,
+    /// The entries of [`issued`](Self::issued) that are confidential pools, with the keys that read them.
+    pub view_keys: ViewKeys,
 }
 
 impl ShopConfig {
@@ -83,6 +69,8 @@ impl ShopConfig {
             min_bitcoin: Msat::from_sat(20_000),
             policy: None,
             has_private_webhooks: false,
+            sponsor: None,
+            view_keys: Vec::new(),
         }
     }
 
@@ -153,6 +141,8 @@ pub struct NewInvoice {
     pub quote: Option<Quote>,
     /// The idempotency key. A retry returns the first invoice.
     pub once: Option<Once>,
+    /// Other terms, or fewer payment methods.
+    pub options: InvoiceOptions,
 }
 
 impl NewInvoice {
@@ -167,6 +157,7 @@ impl NewInvoice {
             description_hash: None,
             quote: None,
             once: None,
+            options: InvoiceOptions::default(),
         }
     }
 }

@@ -28,14 +28,6 @@ const LIGHTNING_TIMEOUT: Duration = Duration::from_millis(15);
 const QUOTE_INVOICE_VALID_S: u64 = 900;
 
 impl Shop {
-    /// Makes an invoice. It does not wait for a Lightning node that hangs.
-    ///
-    /// # Errors
-    /// Fails if the price cannot be converted or paid, or if the database fails.
-    pub async fn create(&self, new: NewInvoice) -> Result<Record, CreateError> {
-        self.create_with(new, InvoiceOptions::default()).await
-    }
-
     /// The payment methods that the shop is set up for.
     pub(crate) fn methods(&self) -> Vec<Method> {
         let config = self.config();
@@ -48,12 +40,12 @@ impl Shop {
         own.into_iter().flatten().chain(issued).collect()
     }
 
-    /// The same as [`create`](Self::create), with other terms or fewer payment methods.
-    pub(crate) async fn create_with(
-        &self,
-        new: NewInvoice,
-        mut options: InvoiceOptions,
-    ) -> Result<Record, CreateError> {
+    /// Makes an invoice. It does not wait for a Lightning node that hangs.
+    ///
+    /// # Errors
+    /// Fails if the price cannot be converted or paid, or if the database fails.
+    pub async fn create(&self, mut new: NewInvoice) -> Result<Record, CreateError> {
+        let mut options = std::mem::take(&mut new.options);
         // A remittance is forwarded irreversibly, so the merchant's preferences must not lower its
         // confirmations.
         if new.quote.is_none() {

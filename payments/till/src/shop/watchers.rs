@@ -6,15 +6,9 @@ use warpline_money::Account;
 
 use super::{Inner, Shop};
 use crate::{
-    BitcoinSource, IssuedMoney, Lightning, Sources, node_routes,
+    IssuedMoney, Lightning, Sources, node_routes,
     receive::{bitcoin::WatchContext, coins, issued},
 };
-
-/// Watches the addresses of `shop`, until the task is cancelled. While `source` does not answer, it
-/// tries again.
-pub async fn watch(shop: Shop, source: BitcoinSource) {
-    Sources::from(source).watch(shop).await;
-}
 
 impl Sources {
     /// Watches the addresses of `shop`, until the task is cancelled. While no source answers, it tries

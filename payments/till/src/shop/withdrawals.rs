@@ -23,21 +23,12 @@ impl Shop {
         Ok(self.withdrawal(&[sent])?.is_some())
     }
 
-    /// Records a bitcoin transaction with which the Lightning node has sent all its money to the
-    /// merchant's own wallet. The rest of the expected money was spent on fees. Recording a
-    /// transaction again changes nothing.
+    /// Records a bitcoin transaction with which the Lightning node has sent money to the merchant's own wallet.
+    /// Recording it again changes nothing.
     ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub async fn record_withdrawal(&self, sent: Txid, amount: Msat) -> Result<(), StoreError> {
-        let expected = u64::try_from(self.expected_in_lightning()?).unwrap_or_default();
-        let fee = Msat::new(expected).minus(amount);
-        self.ledger().record_withdrawal(sent, amount, fee).await
-    }
-
-    /// The same as [`record_withdrawal`](Self::record_withdrawal), for a transaction that pays `fee`
-    /// and takes the place of the `lost` ones. The node still has `remaining`. Money that the books do not
-    /// explain, such as a reserve, is booked as `difference`.
+    /// The transaction pays `fee`, and takes the place of the `lost` ones. The node still has `remaining`. The rest of
+    /// the expected money was spent on fees. Money that the books do not explain, such as a reserve, is booked as
+    /// `difference`.
     ///
     /// # Errors
     /// Fails if the database fails.

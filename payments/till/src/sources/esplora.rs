@@ -54,25 +54,6 @@ impl fmt::Debug for Esplora {
     }
 }
 
-/// An Esplora server does not answer as expected.
-#[derive(Debug, thiserror::Error)]
-pub enum EsploraError {
-    /// There is no response, or an error.
-    #[error("{url} does not answer: {failure}")]
-    Connection {
-        /// The URL of the server, without its secrets.
-        url: String,
-        /// The reason.
-        failure: Failure,
-    },
-    /// The response is not in Esplora's format.
-    #[error("the answer of {url} is not in Esplora's format: check the address")]
-    Format {
-        /// The URL of the server, without its secrets.
-        url: String,
-    },
-}
-
 #[derive(Deserialize)]
 struct Transaction {
     txid: Txid,

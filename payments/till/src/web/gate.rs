@@ -79,10 +79,11 @@ const MAX_OPTIONAL_INVOICES_PER_S: u32 = 5;
 const AMBIGUOUS: &str = "Servers read this path in different ways. Check its capitals, and write it without `..`, `//`, `%2F` or `;`.\n";
 
 /// What a gate sells.
-#[derive(Clone, Debug)]
 pub struct GateConfig {
-    /// The price of a path.
-    pub price: Price,
+    /// The usual price of a request. It can have fractions of a cent.
+    pub price: FinePrice,
+    /// The paths with another tariff.
+    pub paths: Paths,
     /// How long a pass lasts, in seconds.
     pub open_for_s: u64,
     /// The URL of the service, which starts with `http://`.
@@ -91,20 +92,10 @@ pub struct GateConfig {
     pub public_url: String,
 }
 
-/// A [`GateConfig`] whose price can have fractions of a cent, and can differ by path.
-#[doc(hidden)]
-pub struct GateSetup {
-    pub price: FinePrice,
-    pub paths: Paths,
-    pub open_for_s: u64,
-    pub upstream: Uri,
-    pub public_url: String,
-}
-
 struct Gate {
     shop: Shop,
     attached: Option<Arc<dyn AttachedPayments>>,
-    config: GateSetup,
+    config: GateConfig,
     service: Service,
     invoices: RateLimiter,
     optional_invoices: RateLimiter,
@@ -118,18 +109,6 @@ struct Gate {
 pub fn routes(
     shop: Shop,
     config: GateConfig,
-    attached: Option<Arc<dyn AttachedPayments>>,
-) -> Router {
-    let GateConfig { price, open_for_s, upstream, public_url } = config;
-    let (price, paths) = (price.into(), Paths::default());
-    routes_with(shop, GateSetup { price, paths, open_for_s, upstream, public_url }, attached)
-}
-
-/// Like [`routes`], but the price can have fractions of a cent.
-#[doc(hidden)]
-pub fn routes_with(
-    shop: Shop,
-    config: GateSetup,
     attached: Option<Arc<dyn AttachedPayments>>,
 ) -> Router {
     for price in config.paths.prices().chain([config.price]) {
@@ -475,8 +454,8 @@ impl Gate {
         new.metadata.insert("orderId".to_owned(), path.into());
         let root_key: [u8; 32] = rand::random();
         let ticket = scope.is_none().then_some(Ticket::Unspent);
-        let options =
+        new.options =
             InvoiceOptions { root_key: Some(root_key), ticket, ..InvoiceOptions::default() };
-        Ok((self.shop.create_with(new, options).await?.id, root_key))
+        Ok((self.shop.create(new).await?.id, root_key))
     }
 }

@@ -65,7 +65,11 @@ async fn business() -> World {
     let id = payment["id"].as_str().unwrap().parse().unwrap();
     let state = || world.shop.transfer(id).unwrap().unwrap().state;
     world.until("the payment", || matches!(state(), TransferState::Sent { .. })).await;
-    world.shop.record_withdrawal(Txid::all_zeros(), Msat::from_sat(100_000)).await.unwrap();
+    world
+        .shop
+        .book_withdrawal(Txid::all_zeros(), Msat::from_sat(100_000), Msat::ZERO, Msat::ZERO, &[])
+        .await
+        .unwrap();
     world
 }
 

@@ -22,8 +22,8 @@ use warpline_coin::{Accounts, ChainNode};
 use warpline_harness::{Fault, FaultyProxy};
 use warpline_regtest::Regtest;
 use warpline_till::{
-    BitcoinNode, BitcoinSource, Clock, NewInvoice, Payout, RateFeed, RateSource, Rates, Shop,
-    ShopConfig, Sources, open_store, watch_coins,
+    BitcoinNode, Clock, NewInvoice, Payout, RateSource, Rates, Shop, ShopConfig, Sources,
+    open_store, watch_coins,
 };
 
 use crate::{
@@ -128,7 +128,7 @@ async fn sources(via: Via, servers: Option<&Servers>) -> Sources {
         (None, _) => format!("http://{NOWHERE}"),
     };
     match via {
-        Via::Node => BitcoinSource::Node(BitcoinNode::new(&url, "user", "password")).into(),
+        Via::Node => Sources::node(BitcoinNode::new(&url, "user", "password")),
         _ => Sources::servers(&[url]).unwrap(),
     }
 }
@@ -173,10 +173,10 @@ async fn the_owner_hears_of_each_fault_of_the_rates() {
         [("Absent", &format!("http://{NOWHERE}")), ("Refusing", &server), ("Stale", &server)]
     {
         let url = format!("{server}/{fault}");
-        let mut feed = RateFeed::from(RateSource { url: url.leak(), path: "price" });
-        (feed.time_path, feed.is_trusted) = (Some("time"), true);
+        let mut source = RateSource::new(url.leak(), "price");
+        (source.time_path, source.is_trusted) = (Some("time"), true);
         let (shop, mailbox) =
-            (bare_shop(&world, fault, Rates::from_feeds(vec![feed])).await, Mailbox::default());
+            (bare_shop(&world, fault, Rates::from_sources(vec![source])).await, Mailbox::default());
         shop.create(NewInvoice::new("5 EUR".parse().unwrap())).await.unwrap_err();
         mailbox.listen(&shop);
         mailbox.expect(&world, "no price of bitcoin in EUR", (1, 0)).await;

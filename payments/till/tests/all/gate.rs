@@ -10,8 +10,9 @@ use bitcoin::hashes::{Hash as _, HashEngine as _, Hmac, HmacEngine, sha256};
 use ureq::http::Response;
 use warpline_money::Msat;
 use warpline_till::{
-    AttachedPayments, Cost, InvoiceId, Later, LightningPayment, NewInvoice, Taken,
-    gate::{self, GateConfig},
+    AttachedPayments, Authorisation, Bill, Held, Hold, InvoiceId, Later, LightningPayment,
+    NewInvoice, Unpaid,
+    gate::{self, GateConfig, Paths},
 };
 
 use crate::world::{START, World};
@@ -37,18 +38,30 @@ pub(crate) fn header(answer: &Response<String>, name: &str) -> String {
 pub(crate) struct Coins;
 
 impl AttachedPayments for Coins {
-    fn ask(&self, cost: &Cost) -> HeaderMap {
-        HeaderMap::from_iter([("price".parse().unwrap(), cost.price.get().into())])
+    fn offer(&self, bill: &Bill) -> Option<HeaderMap> {
+        Some(HeaderMap::from_iter([("price".parse().unwrap(), bill.bitcoin?.price.get().into())]))
     }
 
-    fn take<'a>(&'a self, headers: &mut HeaderMap, cost: &'a Cost) -> Later<'a, Option<Taken>> {
-        let coins = headers.remove("coins");
+    fn identify(&self, _: &HeaderMap) -> Option<Authorisation> {
+        None
+    }
+
+    fn collect<'a>(&'a self, _: &'a str, _: &'a Bill) -> Later<'a, Result<HeaderMap, Unpaid>> {
+        unreachable!("coins are no transfer")
+    }
+
+    fn refuse_used(&self, bill: &Bill) -> Unpaid {
+        Unpaid { headers: self.offer(bill).unwrap(), text: String::new(), can_repeat: false }
+    }
+
+    fn hold<'a>(&'a self, headers: &'a mut HeaderMap, bill: &'a Bill) -> Later<'a, Option<Held>> {
         Box::pin(async move {
-            let is_paid = coins? == cost.price.get().to_string();
-            let receipt = HeaderMap::from_iter([("receipt".parse().unwrap(), 1.into())]);
-            Some(match is_paid {
-                true => Taken::Paid { receipt, undo: Box::new(|| {}) },
-                false => Taken::Refused(self.ask(cost)),
+            let price = bill.bitcoin?.price.get();
+            let receipt =
+                async |_| Ok(HeaderMap::from_iter([("receipt".parse().unwrap(), 1.into())]));
+            Some(match headers.remove("coins")? == price.to_string() {
+                true => Held::Paid(Hold::new(None, price.into(), receipt)),
+                false => Held::Refused(self.refuse_used(bill)),
             })
         })
     }
@@ -66,7 +79,8 @@ pub(crate) async fn start(
     let service =
         world.serve(Router::new().route("/forecast", get(show)).route("/go", get(go))).await;
     let config = GateConfig {
-        price: "5 sat".parse().unwrap(),
+        price: "5 sat".parse::<warpline_money::Price>().unwrap().into(),
+        paths: Paths::default(),
         open_for_s: 3_600,
         upstream: service.parse().unwrap(),
         public_url: "http://gate.example/paid".to_owned(),

@@ -16,9 +16,9 @@ use warpline_harness::eventually;
 use warpline_money::Msat;
 use warpline_regtest::Regtest;
 use warpline_till::{
-    BitcoinNode, BitcoinSource, Clock, InvoiceId, Lightning, LightningError, LightningPayment,
-    LightningRequest, LightningWish, NewInvoice, Payout, Rates, Record, Requested, Shop,
-    ShopConfig, open_store, watch,
+    BitcoinNode, Clock, InvoiceId, Lightning, LightningError, LightningPayment, LightningRequest,
+    LightningWish, NewInvoice, Payout, Rates, Record, Requested, Shop, ShopConfig, Sources,
+    open_store,
 };
 
 use crate::{
@@ -150,7 +150,7 @@ async fn a_small_invoice_gets_an_address_if_the_node_refuses() {
     let (shop, node, _directory) = shop_with_a_distant_node().await;
     let bitcoin = Regtest::start().await.unwrap();
     let source = BitcoinNode::new(&format!("http://{}", bitcoin.address()), "user", "password");
-    tokio::spawn(watch(shop.clone(), BitcoinSource::Node(source)));
+    tokio::spawn(Sources::node(source).watch(shop.clone()));
     eventually!("the newest block", shop.height() == bitcoin.height());
     let Record { id, address, .. } = create(&shop, "5000 sat").await;
     assert_eq!(address, None);

@@ -6,7 +6,7 @@ use axum::{Router, http::Uri, response::Redirect, routing::get};
 use warpline_money::{Msat, internal::FinePrice};
 use warpline_till::{
     InvoiceId, LightningPayment, LightningRequest,
-    gate::{self, GateSetup, Paths, Tariff},
+    gate::{self, GateConfig, Paths, Tariff},
 };
 
 use crate::{
@@ -21,14 +21,14 @@ async fn start(world: &mut World) -> String {
     paths.add("/films/*", Tariff::Pass(price("500sat"))).unwrap();
     paths.add("/films/*/extras", Tariff::Each(price("7sat"))).unwrap();
     paths.add("/player", Tariff::Free).unwrap();
-    let config = GateSetup {
+    let config = GateConfig {
         price: price("5sat"),
         paths,
         open_for_s: 3_600,
         upstream: service.parse().unwrap(),
         public_url: "http://gate.example/paid".to_owned(),
     };
-    world.serve(gate::routes_with(world.shop.clone(), config, Some(Arc::new(Coins)))).await
+    world.serve(gate::routes(world.shop.clone(), config, Some(Arc::new(Coins)))).await
 }
 
 /// The statuses of a segment of the film `sea`, of its extras, and of another film.

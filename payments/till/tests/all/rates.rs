@@ -10,7 +10,7 @@ use rust_decimal::Decimal;
 use tokio::sync::Notify;
 use warpline_harness::{eventually, serve};
 use warpline_money::Currency;
-use warpline_till::{RateFeed, RateSource, Rates};
+use warpline_till::{RateSource, Rates};
 
 /// A source whose price the test chooses. Without a price, it fails.
 async fn source(price: &Arc<AtomicU64>) -> RateSource {
@@ -25,7 +25,7 @@ async fn source(price: &Arc<AtomicU64>) -> RateSource {
 async fn serve(routes: Router) -> RateSource {
     warpline_harness::set_deadline();
     let url = serve!(routes) + "/{CODE}";
-    RateSource { url: url.leak(), path: "{CODE}" }
+    RateSource::new(url.leak(), "{CODE}")
 }
 
 /// `count` sources with the same price, and the rates from them.
@@ -138,10 +138,10 @@ async fn a_source_that_fails_gets_longer_and_longer_pauses() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_trusted_source_is_enough_while_its_own_price_is_recent() {
     let answer = get(async || r#"{"EUR": 90000, "time": 1000}"#);
-    let mut trusted = RateFeed::from(serve(Router::new().route("/EUR", answer)).await);
+    let mut trusted = serve(Router::new().route("/EUR", answer)).await;
     (trusted.is_trusted, trusted.time_path) = (true, Some("time"));
     let other = source(&Arc::new(AtomicU64::new(100_000))).await;
-    let rates = Rates::from_feeds(vec![other.into(), trusted]);
+    let rates = Rates::from_sources(vec![other, trusted]);
     let rate = rates.get(Currency::EUR, 1_600).await.unwrap();
     assert_eq!((rate.rate.per_bitcoin, rate.sources.len()), (Decimal::from(90_000), 1));
     assert!(rates.get(Currency::EUR, 1_660).await.is_err());

@@ -17,8 +17,8 @@ use tokio::{
 };
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use warpline_till::{
-    AttachedPayments, Authorisation, Bill, Cost, Held, Hold, Later, Taken, Unpaid,
-    gate::{self, GateConfig},
+    AttachedPayments, Authorisation, Bill, Held, Hold, Later, Unpaid,
+    gate::{self, GateConfig, Paths},
 };
 
 use crate::world::World;
@@ -93,7 +93,8 @@ impl Outside {
             .parse()
             .unwrap();
         let config = GateConfig {
-            price: "5 sat".parse().unwrap(),
+            price: "5 sat".parse::<warpline_money::Price>().unwrap().into(),
+            paths: Paths::default(),
             open_for_s: 0,
             upstream,
             public_url: String::new(),
@@ -106,12 +107,12 @@ impl Outside {
 }
 
 impl AttachedPayments for Outside {
-    fn ask(&self, _: &Cost) -> HeaderMap {
-        HeaderMap::new()
+    fn offer(&self, _: &Bill) -> Option<HeaderMap> {
+        Some(HeaderMap::new())
     }
 
-    fn take<'a>(&'a self, _: &mut HeaderMap, _: &'a Cost) -> Later<'a, Option<Taken>> {
-        Box::pin(async { None })
+    fn refuse_used(&self, _: &Bill) -> Unpaid {
+        Unpaid { headers: HeaderMap::new(), text: String::new(), can_repeat: false }
     }
 
     fn identify(&self, headers: &HeaderMap) -> Option<Authorisation> {

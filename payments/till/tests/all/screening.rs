@@ -306,7 +306,11 @@ async fn a_withdrawal_needs_a_decision() {
 
     for _ in 0..2 {
         let sent = bitcoin::Txid::all_zeros();
-        world.shop.record_withdrawal(sent, Msat::from_sat(49_500)).await.unwrap();
+        world
+            .shop
+            .book_withdrawal(sent, Msat::from_sat(49_500), Msat::ZERO, Msat::ZERO, &[])
+            .await
+            .unwrap();
     }
     let transfers = world.call("GET", PAYOUTS, Value::Null).await.1;
     let withdrawals = transfers.as_array().unwrap().iter().filter(|it| it["state"] == "Completed");

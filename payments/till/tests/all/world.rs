@@ -26,10 +26,10 @@ use warpline_harness::{eventually, wait_until};
 use warpline_money::{Currency, Margin, Status};
 use warpline_regtest::Regtest;
 use warpline_till::{
-    BitcoinNode, BitcoinSource, Cashier, Clock, ConfirmError, Confirmation, InvoiceId, IssuedMoney,
-    KeyInfo, Lightning, Partner, Payout, Permission, Policy, RateFeed, RateSource, Rates, Record,
-    RemittanceConfig, Shop, ShopConfig, Sources, Unconfirmed, Wallet, api, follow_issued, office,
-    open_store, pages, store::Store,
+    BitcoinNode, Cashier, Clock, ConfirmError, Confirmation, InvoiceId, IssuedMoney, KeyInfo,
+    Lightning, Partner, Payout, Permission, Policy, RateSource, Rates, Record, RemittanceConfig,
+    Shop, ShopConfig, Sources, Unconfirmed, Wallet, api, follow_issued, office, open_store, pages,
+    store::Store,
 };
 
 use crate::{node::FakeNode, sources::Servers};
@@ -172,8 +172,7 @@ impl World {
     }
 
     pub(crate) fn sources(&self) -> Sources {
-        let node =
-            |url: &str| BitcoinSource::Node(BitcoinNode::new(url, "user", "password")).into();
+        let node = |url: &str| Sources::node(BitcoinNode::new(url, "user", "password"));
         let url = |(servers, via): &(Servers, Via)| match via {
             Via::Electrum => servers.electrum(),
             _ => servers.http(),
@@ -231,9 +230,9 @@ impl World {
                 .to_string()
         });
         let url = warpline_harness::serve!(Router::new().fallback(answer)) + "/{CODE}";
-        let mut feed = RateFeed::from(RateSource { url: url.leak(), path: "{CODE}" });
-        feed.is_trusted = true;
-        self.rates = Rates::from_feeds(vec![feed]);
+        let mut source = RateSource::new(url.leak(), "{CODE}");
+        source.is_trusted = true;
+        self.rates = Rates::from_sources(vec![source]);
         self.restart(|_| {}).await;
         price
     }

@@ -18,7 +18,7 @@ use tokio::{
 use warpline_contracts::{COLLECTOR_ADDRESS, SAT_ADDRESS};
 use warpline_till::{
     Clock, Rates, Shop, ShopConfig,
-    gate::{self, GateConfig},
+    gate::{self, GateConfig, Paths},
     open_store,
 };
 use warpline_voucher::{
@@ -49,8 +49,14 @@ pub(crate) async fn measure(market: &Market, folder: &Path, payers: u32) -> Resu
     .await?;
     let upstream =
         format!("http://{}", serve(Router::new().fallback(async || ())).await?).parse()?;
-    let config =
-        GateConfig { price: "1 sat".parse()?, open_for_s: 0, upstream, public_url: String::new() };
+    let price = "1 sat".parse::<warpline_money::Price>()?.into();
+    let config = GateConfig {
+        price,
+        paths: Paths::default(),
+        open_for_s: 0,
+        upstream,
+        public_url: String::new(),
+    };
     let gate = serve(gate::routes(shop, config, Some(Arc::new(vouchers)))).await?;
     buy(gate, requests.iter_mut().map(|it| it.remove(0)).collect()).await?;
     let start = Instant::now();

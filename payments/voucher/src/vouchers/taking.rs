@@ -7,7 +7,7 @@ use alloy_sol_types::{SolCall, SolValue as _};
 use axum::http::HeaderMap;
 use warpline_contracts::{CHANNELS_ADDRESS, COLLECTOR_ADDRESS, SAT_ADDRESS};
 use warpline_till::{
-    AttachedPayments, Authorisation, Bill, Clock, Cost, Held, Hold, Later, Meter, Taken, Unpaid,
+    AttachedPayments, Authorisation, Bill, Clock, Held, Hold, Later, Meter, Unpaid,
     sponsor::{Declined, Purpose},
     store::StoreError,
 };
@@ -121,32 +121,6 @@ impl Drop for Accepted {
 }
 
 impl AttachedPayments for Vouchers {
-    fn ask(&self, cost: &Cost) -> HeaderMap {
-        self.inner.checks.margin.refresh_soon();
-        self.bitcoin_prices(cost).payment_required(None, None)
-    }
-
-    fn take<'a>(&'a self, headers: &mut HeaderMap, cost: &'a Cost) -> Later<'a, Option<Taken>> {
-        let payment = Payment::take(headers);
-        Box::pin(async move {
-            let (payment, prices) = (payment?, self.bitcoin_prices(cost));
-            self.prepare(&payment).await;
-            Some(match self.process(payment, &prices).await {
-                Ok(Outcome::Accepted(mut it)) => match it.charge(it.ceiling).await {
-                    Ok(()) => Taken::Paid {
-                        receipt: it.receipt(it.ceiling),
-                        undo: Box::new(move || drop(it.charge(0))),
-                    },
-                    Err(_) => {
-                        Taken::Refused(prices.refuse(PaymentError::Unavailable, None).headers)
-                    }
-                },
-                Ok(Outcome::Refunded(receipt)) => Taken::Done(receipt),
-                Err(unpaid) => Taken::Refused(unpaid.headers),
-            })
-        })
-    }
-
     fn takes_bitcoin(&self) -> bool {
         self.inner.offer.receiver.is_some()
     }
@@ -260,21 +234,6 @@ impl Vouchers {
 
     fn prices(&self, bill: &Bill) -> Prices {
         Prices::new(self.inner.offer, &self.inner.checks.margin, bill)
-    }
-
-    fn bitcoin_prices(&self, cost: &Cost) -> Prices {
-        let bill = Bill {
-            url: cost.url.clone(),
-            bitcoin: Some(cost.clone()),
-            value: Some(cost.price),
-            issued: Vec::new(),
-            first: None,
-        };
-        Prices::new(
-            SellerTerms { has_exact: false, ..self.inner.offer },
-            &self.inner.checks.margin,
-            &bill,
-        )
     }
 
     async fn process(

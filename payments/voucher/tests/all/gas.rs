@@ -4,18 +4,17 @@ use alloy_primitives::U256;
 use serde_json::json;
 use warpline_contracts::SAT_ADDRESS;
 use warpline_primitives::Key;
-use warpline_till::AttachedPayments as _;
 
 use crate::{
     node::KEYS,
     payer::{Payer, REQUIRED, read},
     sales::gate_for,
-    world::{PRICE, World, cost},
+    world::{PRICE, World, offer},
 };
 
 /// A payer with tokens, and without a deposit.
 fn payer(world: &World) -> Payer {
-    let payer = Payer::new(Key::new(KEYS[1]), &world.vouchers.ask(&cost()), 0);
+    let payer = Payer::new(Key::new(KEYS[1]), &offer(&world.vouchers), 0);
     assert!(world.node.send(payer.key.address, SAT_ADDRESS, U256::from(10_u64.pow(19)), vec![]));
     payer
 }
@@ -33,7 +32,7 @@ fn min_deposit(offer: &serde_json::Value) -> u64 {
 async fn a_seller_refuses_a_deposit_that_its_gas_would_use_up() {
     let world = World::new().await;
     let payer = payer(&world);
-    let old = min_deposit(&read(&world.vouchers.ask(&cost()), REQUIRED));
+    let old = min_deposit(&read(&offer(&world.vouchers), REQUIRED));
     set_base_fee(&world, 100_000_000);
     let funds = || world.vouchers.chain().funds().unwrap();
     let before = funds();
@@ -65,7 +64,7 @@ async fn a_buyer_who_deposits_and_leaves_in_turn_costs_at_most_the_default_budge
     let before = funds();
     let mut refusals = 0;
     for salt in 1..=12 {
-        let payer = Payer::new(payer.key, &world.vouchers.ask(&cost()), salt);
+        let payer = Payer::new(payer.key, &offer(&world.vouchers), salt);
         set_base_fee(&world, 100_000_000);
         match world.pay(payer.pay_and_deposit(PRICE, PRICE, 10_u64.pow(9))).await {
             Ok(_) => drop(world.pay(payer.leave(PRICE)).await),

@@ -13,13 +13,13 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use tokio::task::JoinSet;
 use warpline_harness::{Fault, FaultyProxy, Process, eventually};
 use warpline_primitives::Key;
-use warpline_till::{AttachedPayments as _, Clock, store::Store};
+use warpline_till::{Clock, store::Store};
 use warpline_voucher::abi::{ChannelConfig, Voucher, domain};
 
 use crate::{
     node::{KEYS, Node},
     payer::{PAYMENT, Payer, read},
-    world::{PRICE, RECEIVER, World, cost, open, open_with, pay},
+    world::{PRICE, RECEIVER, World, offer, open, open_with, pay},
 };
 
 /// The order of the curve.
@@ -120,7 +120,7 @@ async fn the_last_coins_for_fees_are_kept_for_claims() {
     let store = Store::open(&directory.path().join("till.redb")).unwrap();
     let (poor, claims) = (Key::new(B256::with_last_byte(9)), directory.path().join("claims"));
     let vouchers = open_with(poor, &node.url, store, &claims, Clock::system()).await;
-    let payer = Payer::new(Key::new(KEYS[1]), &vouchers.ask(&cost()), 0);
+    let payer = Payer::new(Key::new(KEYS[1]), &offer(&vouchers), 0);
     payer.deposit(&node, 10 * PRICE);
     assert_eq!(pay(&vouchers, payer.pay(PRICE, PRICE)).await, Ok(PRICE), "sales need no fee");
     let refusal = pay(&vouchers, payer.leave(PRICE)).await.unwrap_err();
@@ -147,7 +147,7 @@ async fn sell(arguments: &str) {
     let directory = Path::new(directory);
     let store = open_when_free(&directory.join("till.redb")).await;
     let vouchers = open(node, store, &directory.join("claims"), Clock::system()).await;
-    let payer = Payer::new(Key::new(KEYS[1]), &vouchers.ask(&cost()), 0);
+    let payer = Payer::new(Key::new(KEYS[1]), &offer(&vouchers), 0);
     let state = pay(&vouchers, payer.pay(0, PRICE)).await.unwrap_err();
     let state = &state["accepts"][0]["extra"]["channelState"]["chargedCumulativeAmount"];
     let mut total = state.as_str().map_or(0, |total| total.parse().unwrap());
@@ -170,7 +170,7 @@ async fn a_killed_seller_has_every_voucher_that_was_answered() {
     let path = directory.path();
     let store = async || open_when_free(&path.join("till.redb")).await;
     let vouchers = open(&node.url, store().await, &path.join("claims"), Clock::system()).await;
-    let payer = Payer::new(Key::new(KEYS[1]), &vouchers.ask(&cost()), 0);
+    let payer = Payer::new(Key::new(KEYS[1]), &offer(&vouchers), 0);
     drop(vouchers);
     payer.deposit(&node, 1_000_000 * PRICE);
     let mut answered = 0;

@@ -8,15 +8,15 @@ use rust_decimal::Decimal;
 use warpline_harness::serve;
 use warpline_money::internal::FinePrice;
 use warpline_till::{
-    AttachedPayments as _, Clock, Rates, Shop, ShopConfig, Taken,
-    gate::{self, GateSetup, Paths, Tariff},
+    Clock, Held, Rates, Shop, ShopConfig,
+    gate::{self, GateConfig, Paths, Tariff},
 };
 use warpline_voucher::abi::Channels::{finalizeWithdrawCall, initiateWithdrawCall};
 
 use crate::{
     node::KEYS,
     payer::PAYMENT,
-    world::{DELAY_S, PRICE, RECEIVER, World, cost},
+    world::{DELAY_S, PRICE, RECEIVER, World, hold},
 };
 
 /// Starts a gate in front of a service that answers each path but one.
@@ -35,8 +35,8 @@ pub(crate) async fn gate_for(world: &World, service: &str) -> (String, Shop) {
     let shop = Shop::open(config, world.store.clone(), Clock::system(), rates, None).await.unwrap();
     let (price, mut paths) = (FinePrice::read("5 sat").unwrap(), Paths::default());
     paths.add("/pass", Tariff::Pass(price)).unwrap();
-    let config = GateSetup { price, paths, open_for_s: 60, upstream, public_url: String::new() };
-    (serve!(gate::routes_with(shop.clone(), config, Some(Arc::new(world.vouchers.clone())))), shop)
+    let config = GateConfig { price, paths, open_for_s: 60, upstream, public_url: String::new() };
+    (serve!(gate::routes(shop.clone(), config, Some(Arc::new(world.vouchers.clone())))), shop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,8 +75,8 @@ async fn a_repeated_download_is_free_also_if_its_voucher_could_pay_again() {
     let download = async || rand::random::<u64>().to_string().repeat(2_000);
     let (gate, _) = gate_for(&world, &serve!(Router::new().fallback(download))).await;
     let payer = world.payer(0, 10 * PRICE);
-    let first = world.vouchers.take(&mut payer.pay(PRICE, PRICE), &cost()).await;
-    let Some(Taken::Paid { undo, .. }) = first else { panic!("the first voucher is refused") };
+    let first = hold(&world.vouchers, payer.pay(PRICE, PRICE)).await;
+    assert!(matches!(first, Held::Paid(_)), "the first voucher is refused");
     let payment = payer.pay(2 * PRICE, PRICE)[PAYMENT].to_str().unwrap().to_owned();
     let request = async || {
         let request = ureq::get(&gate).header(PAYMENT, &payment);
@@ -86,7 +86,7 @@ async fn a_repeated_download_is_free_also_if_its_voucher_could_pay_again() {
     let sold = request().await;
     assert!(request().await == sold, "the repetition has another body");
     // The total falls to the base of the download's voucher.
-    undo();
+    drop(first);
     assert!(request().await == sold, "the voucher has bought a second download");
     assert_eq!(world.pay(payer.pay(2 * PRICE, PRICE)).await, Ok(2 * PRICE));
 }

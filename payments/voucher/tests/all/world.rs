@@ -14,7 +14,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use warpline_money::Msat;
 use warpline_primitives::Key;
-use warpline_till::{AttachedPayments as _, Clock, Cost, Taken, store::Store};
+use warpline_till::{AttachedPayments as _, Bill, Clock, Cost, Held, store::Store};
 use warpline_voucher::{Chain, Claims, Vouchers, VouchersConfig};
 
 use crate::{
@@ -38,9 +38,25 @@ pub(crate) struct World {
     clock: Arc<AtomicU64>,
 }
 
-pub(crate) fn cost() -> Cost {
+fn bill() -> Bill {
     let price = Msat::new(PRICE);
-    Cost { url: "http://gate.example/forecast".to_owned(), price, least: price }
+    Bill {
+        url: "http://gate.example/forecast".to_owned(),
+        bitcoin: Some(Cost { price, least: price }),
+        value: Some(price),
+        issued: Vec::new(),
+        first: None,
+    }
+}
+
+/// The headers with which a seller asks for the price.
+pub(crate) fn offer(vouchers: &Vouchers) -> HeaderMap {
+    vouchers.offer(&bill()).unwrap()
+}
+
+/// Sends a payment, and charges nothing yet.
+pub(crate) async fn hold(vouchers: &Vouchers, mut payment: HeaderMap) -> Held {
+    vouchers.hold(&mut payment, &bill()).await.unwrap()
 }
 
 impl World {
@@ -64,7 +80,7 @@ impl World {
 
     /// A payer with a deposit. `salt` distinguishes channels.
     pub(crate) fn payer(&self, salt: u64, deposit: u64) -> Payer {
-        let payer = Payer::new(Key::new(KEYS[1]), &self.vouchers.ask(&cost()), salt);
+        let payer = Payer::new(Key::new(KEYS[1]), &offer(&self.vouchers), salt);
         payer.deposit(&self.node, deposit);
         payer
     }
@@ -106,12 +122,19 @@ pub(crate) async fn open_with(
 }
 
 /// Sends a payment. Returns the total that the payer then owes, or the refusal.
-pub(crate) async fn pay(vouchers: &Vouchers, mut payment: HeaderMap) -> Result<u64, Value> {
-    match vouchers.take(&mut payment, &cost()).await.unwrap() {
-        Taken::Paid { receipt, .. } | Taken::Done(receipt) => {
-            let state = &read(&receipt, RESPONSE)["extra"]["channelState"];
-            Ok(state["chargedCumulativeAmount"].as_str().unwrap().parse().unwrap())
-        }
-        Taken::Refused(headers) => Err(read(&headers, REQUIRED)),
-    }
+pub(crate) async fn pay(vouchers: &Vouchers, payment: HeaderMap) -> Result<u64, Value> {
+    let state = &receipt(vouchers, payment).await?["extra"]["channelState"];
+    Ok(state["chargedCumulativeAmount"].as_str().unwrap().parse().unwrap())
+}
+
+/// Sends a payment, and charges the whole price. Returns the receipt, or the refusal.
+pub(crate) async fn receipt(vouchers: &Vouchers, payment: HeaderMap) -> Result<Value, Value> {
+    let settled = match hold(vouchers, payment).await {
+        Held::Paid(hold) => hold.charge().await,
+        Held::Done(receipt) => Ok(receipt),
+        Held::Refused(unpaid) => Err(unpaid),
+    };
+    settled
+        .map(|receipt| read(&receipt, RESPONSE))
+        .map_err(|unpaid| read(&unpaid.headers, REQUIRED))
 }

@@ -49,8 +49,9 @@ pub(super) async fn create(
     request.deny_related(&checkout::PATHS, &checkout::TOPICS)?;
     let price = price_params.price(&shop, &mut options)?;
     let once = super::idempotency_key(&headers, &body);
-    let new = NewInvoice { valid_for_s, metadata, redirect_url, once, ..NewInvoice::new(price) };
-    let record = shop.create_with(new, options).await?;
+    let new =
+        NewInvoice { valid_for_s, metadata, redirect_url, once, options, ..NewInvoice::new(price) };
+    let record = shop.create(new).await?;
     Ok(Json(format::invoice(&shop, &record)))
 }
 

@@ -10,12 +10,6 @@ use crate::{IssuedCost, Later};
 ///
 /// A program can send thousands of them in a second, so they make no invoices.
 pub trait AttachedPayments: Send + Sync + 'static {
-    /// The headers of a response that asks for a payment.
-    fn ask(&self, cost: &Cost) -> HeaderMap;
-
-    /// Takes the payment out of `headers`. `None` if there is none.
-    fn take<'a>(&'a self, headers: &mut HeaderMap, cost: &'a Cost) -> Later<'a, Option<Taken>>;
-
     /// Whether bills need a price in bitcoin.
     #[doc(hidden)]
     fn takes_bitcoin(&self) -> bool {
@@ -34,60 +28,21 @@ pub trait AttachedPayments: Send + Sync + 'static {
         None
     }
 
-    /// Like [`ask`](Self::ask), but for bitcoin and stablecoins. `None` if nothing on the bill is
-    /// accepted.
-    #[doc(hidden)]
-    fn offer(&self, bill: &Bill) -> Option<HeaderMap> {
-        bill.bitcoin.as_ref().map(|cost| self.ask(cost))
-    }
+    /// The headers of a response that asks for a payment. `None` if nothing on the bill is accepted.
+    fn offer(&self, bill: &Bill) -> Option<HeaderMap>;
 
     /// Reads the payment in `headers` without checking it. With `None`, the gate recognises no repeated request.
-    #[doc(hidden)]
-    fn identify(&self, _headers: &HeaderMap) -> Option<Authorisation> {
-        None
-    }
+    fn identify(&self, headers: &HeaderMap) -> Option<Authorisation>;
 
     /// Settles the header of an [`Authorisation::Transfer`] that was held before, whatever the price is now.
-    #[doc(hidden)]
-    fn collect<'a>(&'a self, _header: &'a str, bill: &'a Bill) -> Later<'a, Settled> {
-        Box::pin(async { Err(self.refuse_used(bill)) })
-    }
+    fn collect<'a>(&'a self, header: &'a str, bill: &'a Bill) -> Later<'a, Settled>;
 
     /// Refuses a transfer that belongs to another request.
-    #[doc(hidden)]
-    fn refuse_used(&self, bill: &Bill) -> Unpaid {
-        Unpaid {
-            headers: self.offer(bill).unwrap_or_default(),
-            text: "This payment was used before.".to_owned(),
-            can_repeat: false,
-        }
-    }
+    fn refuse_used(&self, bill: &Bill) -> Unpaid;
 
-    /// Like [`take`](Self::take), but for bitcoin and stablecoins. The final amount is settled
-    /// after the service has responded.
-    #[doc(hidden)]
-    fn hold<'a>(&'a self, headers: &'a mut HeaderMap, bill: &'a Bill) -> Later<'a, Option<Held>> {
-        Box::pin(async move {
-            let cost = bill.bitcoin.as_ref()?;
-            Some(match self.take(headers, cost).await? {
-                Taken::Paid { mut receipt, undo } => {
-                    Held::Paid(Hold::new(None, cost.price.get().into(), async move |used| {
-                        if used == 0 {
-                            undo();
-                            receipt.clear();
-                        }
-                        Ok(receipt)
-                    }))
-                }
-                Taken::Done(receipt) => Held::Done(receipt),
-                Taken::Refused(headers) => Held::Refused(Unpaid {
-                    headers,
-                    text: "This payment is not valid. The headers say how to pay.".to_owned(),
-                    can_repeat: false,
-                }),
-            })
-        })
-    }
+    /// Takes the payment out of `headers`, and holds it. `None` if there is none. The final amount is settled after the
+    /// service has responded.
+    fn hold<'a>(&'a self, headers: &'a mut HeaderMap, bill: &'a Bill) -> Later<'a, Option<Held>>;
 }
 
 /// The kind of a payment in the headers of a request.
@@ -104,6 +59,7 @@ pub enum Authorisation {
 #[doc(hidden)]
 #[derive(Clone)]
 pub struct Bill {
+    /// The complete URL of the request.
     pub url: String,
     pub bitcoin: Option<Cost>,
     /// What the price is worth in bitcoin, perhaps at an old rate. It compares tokens with gas.
@@ -114,11 +70,14 @@ pub struct Bill {
     pub first: Option<Address>,
 }
 
-/// Like [`Taken`], but the final amount of an accepted payment is still open.
+/// The result of taking a payment from the headers of a request.
 #[doc(hidden)]
 pub enum Held {
+    /// The payment is accepted, and its final amount is still open.
     Paid(Hold),
+    /// The request was for the gate itself, for example to return the rest of a deposit.
     Done(HeaderMap),
+    /// The payer must pay differently.
     Refused(Unpaid),
 }
 
@@ -205,29 +164,12 @@ pub struct Unpaid {
     pub can_repeat: bool,
 }
 
-/// What a request costs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// What a request costs in bitcoin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cost {
-    /// The complete URL of the request.
-    pub url: String,
     /// The price now.
     pub price: Msat,
     /// The smallest accepted payment. It is below the price if that depends on a rate, which can have
     /// changed since the payer has seen it.
     pub least: Msat,
-}
-
-/// The result of taking a payment from the headers of a request.
-pub enum Taken {
-    /// The payment is durable.
-    Paid {
-        /// Headers for the response of the service.
-        receipt: HeaderMap,
-        /// Gives the payment back. Call it if the service has failed.
-        undo: Box<dyn FnOnce() + Send>,
-    },
-    /// The request was for the gate itself, for example to return the rest of a deposit.
-    Done(HeaderMap),
-    /// The payer must pay differently. The headers say how.
-    Refused(HeaderMap),
 }

@@ -146,7 +146,6 @@ impl Gate {
             cost.least = offer(Some(cost.token), cost.price);
         }
         let bitcoin = bitcoin.filter(|_| takes_bitcoin).map(|amount| Cost {
-            url: String::new(),
             price: amount,
             least: u64::try_from(offer(None, amount.get().into())).map_or(amount, Msat::new),
         });
@@ -170,8 +169,7 @@ impl Gate {
         let url = format!("{}{}", self.config.public_url, uri.path());
         let first = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
             .find(|(name, _)| name == ASSET);
-        let bitcoin = bill.bitcoin.map(|it| Cost { url: url.clone(), ..it });
-        Bill { url, bitcoin, first: first.and_then(|(_, it)| it.parse().ok()), ..bill }
+        Bill { url, first: first.and_then(|(_, it)| it.parse().ok()), ..bill }
     }
 
     /// An invoice cannot have a sub-cent price. So such a price is rounded to satoshis with

@@ -87,8 +87,8 @@ pub(super) async fn sell(context: OfficeContext) -> PageResult {
     let new =
         NewInvoice { metadata, once: Some(context.idempotency_key()), ..NewInvoice::new(price) };
     let next_sale = Some(format!("{}{PATH}", context.origin));
-    let record =
-        shop.create_with(new, InvoiceOptions { next_sale, ..InvoiceOptions::default() }).await?;
+    let options = InvoiceOptions { next_sale, ..InvoiceOptions::default() };
+    let record = shop.create(NewInvoice { options, ..new }).await?;
     context.record("sale started", json!({ "invoice": record.id, "price": price })).await?;
     Ok(Redirect::to(&shop.link(record.id)).into_response())
 }

@@ -25,7 +25,7 @@ use tokio::{
 use warpline_money::Msat;
 use warpline_till::{
     InvoiceId, LightningPayment, LightningRequest,
-    gate::{self, GateConfig},
+    gate::{self, GateConfig, Paths},
 };
 
 use super::{buy, header, request};
@@ -60,7 +60,8 @@ impl Counter {
 
 async fn gate_for(world: &mut World, service: &str) -> String {
     let config = GateConfig {
-        price: "5 sat".parse().unwrap(),
+        price: "5 sat".parse::<warpline_money::Price>().unwrap().into(),
+        paths: Paths::default(),
         open_for_s: 3_600,
         upstream: service.parse().unwrap(),
         public_url: "http://gate.example".to_owned(),

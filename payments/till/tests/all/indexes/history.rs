@@ -154,7 +154,11 @@ impl History {
         let number = self.random.random::<u64>().to_string();
         if self.random.random_bool(0.3) {
             let sent = Txid::hash(number.as_bytes());
-            self.world.shop.record_withdrawal(sent, Msat::from_sat(9_000)).await.unwrap();
+            self.world
+                .shop
+                .book_withdrawal(sent, Msat::from_sat(9_000), Msat::ZERO, Msat::ZERO, &[])
+                .await
+                .unwrap();
             let id = u128::from_be_bytes(*sent.as_byte_array().first_chunk().unwrap());
             assert!(self.world.shop.has_withdrawal(sent).unwrap());
             return self.payments.push(format!("{id:032x}").parse().unwrap());

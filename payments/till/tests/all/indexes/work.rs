@@ -51,7 +51,7 @@ async fn filled(days: u64) -> (TempDir, String) {
         sales.join_all().await;
         let (sent, all) =
             (Txid::hash(&day.to_be_bytes()), Msat::from_sat(20_000 * SALES_PER_DAY / 2));
-        shop.record_withdrawal(sent, all).await.unwrap();
+        shop.book_withdrawal(sent, all, Msat::ZERO, Msat::ZERO, &[]).await.unwrap();
     }
     (directory, crate::world::own_key(&shop).await)
 }
