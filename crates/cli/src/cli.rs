@@ -87,7 +87,7 @@ pub(crate) enum Command {
     /// Run a non-custodial payment server for bitcoin and Lightning.
     #[cfg(feature = "payments")]
     #[command(subcommand)]
-    Till(warpline_payments::TillCommands),
+    Till(warpline_payments::TillCommand),
     /// Print a completion script for a shell.
     #[command(after_help = "Example:
   warpline completions bash > /etc/bash_completion.d/warpline")]

@@ -191,11 +191,7 @@ pub(crate) async fn run(
         match spawn_blocking(move || call(&access, ROUTE, Some(&body))).await? {
             Ok(answer) => return Ok(answer),
             Err(error) => match error.downcast_ref::<ApiError>().map(|it| it.code.as_str()) {
-                Some(FAILED_CODE) if error.to_string().starts_with("unknown variant") => {
-                    bail!("the running shop is an older release: restart it first")
-                }
                 Some(FAILED_CODE) => return Err(error),
-                Some("not-found") => bail!("the running shop is an older release: stop it first"),
                 // No server has taken the request: the credentials in `api.json` are left over from
                 // an earlier run.
                 _ => {}

@@ -41,7 +41,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
 /// The arguments of `till backup`.
 #[derive(Args, Debug)]
-pub(crate) struct BackupArgs {
+pub struct BackupArgs {
     /// The file to write. The seed phrase is its passphrase. Earlier backups stay beside it, as FILE.TIME.
     #[arg(value_name = "FILE")]
     file: PathBuf,

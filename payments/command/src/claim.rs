@@ -124,7 +124,7 @@ async fn claim_shop(
             Err(error)
                 if error.downcast_ref::<ApiError>().is_some_and(|it| it.code == "not-found") =>
             {
-                "the running shop is an older release".to_owned()
+                "another command has opened the shop".to_owned()
             }
             answer => return Ok(Some(serde_json::from_value(answer?)?)),
         }

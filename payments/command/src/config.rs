@@ -13,6 +13,8 @@
 mod chain;
 mod lightning;
 mod mail;
+pub(crate) mod migrate;
+mod public_url;
 mod rates;
 mod sources;
 pub(crate) mod wallet;
@@ -39,6 +41,7 @@ use warpline_till::{Partner, RemittanceConfig};
 pub(crate) use self::{
     chain::{ChainSettings, read_peg},
     lightning::{LightningSettings, provider},
+    public_url::public_url,
     rates::SourceSettings,
     sources::{NodeSettings, OneOrMany, Server},
 };
@@ -51,7 +54,7 @@ pub(crate) struct Settings {
     /// The shop's folder, where each relative path starts.
     #[serde(skip)]
     pub(crate) directory: PathBuf,
-    /// The version of the format. A file without it has version 1.
+    /// The version of the format. Only [`migrate`] deals with a file without it.
     pub(crate) version: Option<NonZeroU32>,
     pub(crate) name: String,
     /// The currency of the point of sale.
@@ -207,18 +210,8 @@ impl Settings {
                 .resolve_data(directory, Path::exists)
                 .with_context(|| format!("{SETTINGS_FILE}: `cookie`"))?;
         }
-        if settings.is_legacy_shop() {
-            // The release that set up this shop trusted only Mozilla's root certificates, so the
-            // system's store may lack one that the shop needs.
-            warpline_http::also_trust_mozilla();
-        }
+        migrate::apply(&mut settings);
         Ok(settings)
-    }
-
-    /// Whether the early release at commit 420feae has set up the shop. Each later `till init`
-    /// writes `version`.
-    pub(crate) const fn is_legacy_shop(&self) -> bool {
-        self.version.is_none()
     }
 }
 

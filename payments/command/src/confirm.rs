@@ -12,7 +12,7 @@ use crate::admin::{self, AdminRequest};
 
 /// The arguments of `till confirm`.
 #[derive(Args, Debug)]
-pub(crate) struct ConfirmArgs {
+pub struct ConfirmArgs {
     /// Let the API key with this name or identifier work. Repeat it for several keys.
     #[arg(long = "key", value_name = "NAME")]
     keys: Vec<String>,

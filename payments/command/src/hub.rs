@@ -14,7 +14,7 @@ use warpline_till::open_store;
 
 use crate::{
     admin::AdminHandler,
-    config::{Settings, seed},
+    config::{Settings, migrate, seed},
     damage, loss,
     serve::{listen, node::start},
 };
@@ -54,6 +54,7 @@ async fn serve(args: HubArgs) -> anyhow::Result<()> {
     let chain = settings.pegged_chain(&chain_settings.node)?;
     chain_settings.check(chain.clone()).await?;
     let store = open_store(&directory)?;
+    migrate::save(&settings);
     damage::clear_marker(&directory);
     let key = Accounts::new(&seed(&directory)?).key(0);
     let mut options = settings.node_options(&directory)?;

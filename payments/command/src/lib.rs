@@ -15,7 +15,6 @@ mod config;
 mod confirm;
 mod damage;
 mod demo;
-mod deprecated;
 mod folder;
 mod greeting;
 mod hub;
@@ -41,10 +40,8 @@ mod words_command;
 
 use std::{panic, path::PathBuf, process};
 
-use clap::{ArgMatches, FromArgMatches, Subcommand};
+use clap::Subcommand;
 
-#[expect(deprecated, reason = "released programs use it")]
-pub use self::deprecated::TillCommand;
 use self::{
     audit::AuditCommand,
     backup::{
@@ -70,48 +67,9 @@ use self::{
 const DEFAULT_LOG_FILTER: &str =
     "warn,warpline_till=info,warpline_lightning=info,warpline_hub=info,warpline_voucher=info";
 
-/// All commands of a shop, as subcommands for clap.
-#[derive(Debug)]
-pub struct TillCommands(Command);
-
-impl TillCommands {
-    /// Runs the command until it is done, or until SIGINT or SIGTERM.
-    ///
-    /// # Errors
-    /// Fails with an explanation for the user.
-    pub fn run(self) -> anyhow::Result<()> {
-        self.0.run()
-    }
-}
-
-impl Subcommand for TillCommands {
-    fn augment_subcommands(command: clap::Command) -> clap::Command {
-        Command::augment_subcommands(command)
-    }
-
-    fn augment_subcommands_for_update(command: clap::Command) -> clap::Command {
-        Self::augment_subcommands(command)
-    }
-
-    fn has_subcommand(name: &str) -> bool {
-        Command::has_subcommand(name)
-    }
-}
-
-impl FromArgMatches for TillCommands {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Command::from_arg_matches(matches).map(Self)
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
-
 /// What a shop can do.
 #[derive(Debug, Subcommand)]
-enum Command {
+pub enum TillCommand {
     /// Try a whole shop with its back office and a paying customer, on a simulated regtest network. It needs no bitcoin.
     Demo(DemoArgs),
     /// Set up a non-custodial shop: choose the network and your watch-only wallet, and create a seed phrase (BIP-39).
@@ -173,6 +131,7 @@ enum Command {
         /// The folder of the shop.
         #[arg(default_value = "till", value_name = "DIR")]
         directory: PathBuf,
+        /// What to withdraw, and how.
         #[command(flatten)]
         options: withdraw::Options,
     },
@@ -202,8 +161,12 @@ enum Command {
     Confirm(ConfirmArgs),
 }
 
-impl Command {
-    fn run(self) -> anyhow::Result<()> {
+impl TillCommand {
+    /// Runs the command until it is done, or until SIGINT or SIGTERM.
+    ///
+    /// # Errors
+    /// Fails with an explanation for the user.
+    pub fn run(self) -> anyhow::Result<()> {
         init_process(match self {
             // The logs of the simulated Lightning nodes would only be noise.
             Self::Demo(_) => "error,ldk_node=off,lightning=off",

@@ -4,14 +4,14 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser};
 use warpline_input::arguments;
-use warpline_payments::TillCommands;
+use warpline_payments::TillCommand;
 
 /// A non-custodial payment server for bitcoin and Lightning.
 #[derive(Debug, Parser)]
 #[command(name = "till", version = env!("WARPLINE_VERSION"), max_term_width = 100)]
 struct Cli {
     #[command(subcommand)]
-    command: TillCommands,
+    command: TillCommand,
 }
 
 fn main() -> ExitCode {

@@ -44,7 +44,7 @@ const WAIT_BLOCKS_WITHOUT_FUNDS: u32 = 144;
 
 /// The arguments of `till recover`.
 #[derive(Args, Debug)]
-pub(crate) struct RecoverArgs {
+pub struct RecoverArgs {
     /// The folder of the shop. If it is lost, `till init --words` or `till restore` makes a new one.
     #[arg(default_value = "till", value_name = "DIR")]
     directory: PathBuf,

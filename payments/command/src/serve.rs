@@ -37,10 +37,10 @@ use self::{
 use crate::{
     admin::AdminHandler,
     claim::ClaimHandler,
-    config::{ApiCredentials, ChainSettings, RemittanceSettings, Settings, seed},
-    damage, greeting,
-    init::public_url,
-    loss, shutdown, vouchers, withdrawals,
+    config::{
+        ApiCredentials, ChainSettings, RemittanceSettings, Settings, migrate, public_url, seed,
+    },
+    damage, greeting, loss, shutdown, vouchers, withdrawals,
 };
 
 /// The most connections to the checkout pages. The usual limit of a process is 1,024 file
@@ -309,11 +309,12 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
 
 async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()> {
     let settings = Settings::read(&directory)?;
-    check_public_url(&settings)?;
+    public_url(&settings.public_url).context("till.toml: `public_url`")?;
     let gate = gate.map(|args| gate_config(&args).map(|it| (args, it))).transpose()?;
     let mailer = settings.mail.as_ref().map(|it| it.read()).transpose()?;
     let opened = OpenedShop::open(&directory, true).await?;
     let OpenedShop { settings, shop, .. } = &opened;
+    migrate::save(settings);
     damage::clear_marker(&directory);
     crate::words::proof::tell_shop(&directory, settings.network, &opened.store).await?;
     // Wait for the first poll of the chain sources, which detects a wrong bitcoin network.
@@ -437,19 +438,6 @@ pub(crate) async fn with_records(
     tokio::select! {
         result = tokio::task::spawn_blocking(move || command(&access)) => result?,
         result = async { axum::serve(api, routes).await } => Ok(result?),
-    }
-}
-
-/// Checks `public_url` of the settings.
-fn check_public_url(settings: &Settings) -> anyhow::Result<()> {
-    let checked = public_url(&settings.public_url).context("till.toml: `public_url`");
-    match checked {
-        // That release has stored any text. A shop that does not start cannot watch its payments and channels.
-        Err(error) if settings.is_legacy_shop() => {
-            anstream::eprintln!("warning: {error:#}. The links for payers may not work");
-            Ok(())
-        }
-        checked => checked.map(drop),
     }
 }
 

@@ -391,8 +391,7 @@ pub(crate) fn transfers(args: &TransfersArgs, access: &ApiCredentials) -> anyhow
         Some(changed) => json!([changed]),
         None => call(access, path, None)?,
     };
-    // A shop of an older release lacks this list.
-    let uncertain = call(access, "/stores/till/uncertain-payments", None).unwrap_or_default();
+    let uncertain = call(access, "/stores/till/uncertain-payments", None)?;
     for transfer in transfers.as_array().into_iter().flatten() {
         let text = |name: &str| transfer[name].as_str().unwrap_or_default().to_owned();
         let (amount, to) = (parse_btc(&transfer["payoutAmount"])?, text("destination"));

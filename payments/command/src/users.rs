@@ -12,7 +12,7 @@ use crate::{
 
 /// The arguments of `till user`.
 #[derive(Args, Debug)]
-pub(crate) struct UserArgs {
+pub struct UserArgs {
     /// The name with which the user logs in.
     #[arg(required_unless_present = "list")]
     name: Option<String>,

@@ -42,7 +42,7 @@ pub(crate) const NO_PAYOUT: &str = "set `payout` in till.toml first: the public 
 
 // A doc comment here would replace the help of the command.
 #[derive(Args, Clone, Copy, Debug, Default)]
-pub(crate) struct Options {
+pub struct Options {
     /// Close channels without their peers if these do not answer. That costs more, and the money is free only after a
     /// delay, often 144 blocks.
     #[arg(long)]

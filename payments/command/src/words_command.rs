@@ -14,7 +14,7 @@ use crate::{
 
 /// The arguments of `till words`.
 #[derive(Args, Debug)]
-pub(crate) struct WordsArgs {
+pub struct WordsArgs {
     /// Show nothing, and confirm the copy in this file, which must be outside the shop's folder. With `-`, type it.
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,

@@ -122,7 +122,10 @@ impl Cashier {
             return Ok(Preview { amount, max_fee: transfers::fee_limit(amount).max(fee), rate });
         }
         let wallet = self.wallet.as_ref().ok_or(CashierError::NoWallet)?;
-        let order = wallet.resolve(&receiver, amount).await.map_err(CashierError::Destination)?;
+        let order = wallet
+            .resolve(&receiver, amount)
+            .await
+            .map_err(|problem| CashierError::Destination(problem.to_string()))?;
         Ok(Preview { amount: order.amount, max_fee: transfers::fee_limit(order.amount), rate })
     }
 
@@ -196,7 +199,10 @@ impl Cashier {
             amount
         } else {
             let wallet = self.wallet.as_ref().ok_or(CashierError::NoWallet)?;
-            let order = wallet.resolve(&to, amount).await.map_err(CashierError::Destination)?;
+            let order = wallet
+                .resolve(&to, amount)
+                .await
+                .map_err(|problem| CashierError::Destination(problem.to_string()))?;
             let sendable = wallet.balance().sendable;
             if order.amount > sendable {
                 return Err(CashierError::TooLittle { sendable });

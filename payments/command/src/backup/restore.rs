@@ -35,7 +35,7 @@ const GAP_LIMIT_MARGIN: u32 = 500;
 
 /// The arguments of `till restore`.
 #[derive(Args, Debug)]
-pub(crate) struct RestoreArgs {
+pub struct RestoreArgs {
     /// The file that `till backup` has written.
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -50,7 +50,7 @@ pub(crate) struct RestoreArgs {
 
 /// The arguments of `till next-address`.
 #[derive(Args, Debug)]
-pub(crate) struct NextAddressArgs {
+pub struct NextAddressArgs {
     /// The index of the next address. The first address has the index 0. It can only go up.
     #[arg(value_name = "INDEX", value_parser = value_parser!(u32).range(..=i64::from(MAX_INDEX)))]
     index: Option<u32>,

@@ -11,7 +11,7 @@ use warpline_till::gate::{self, GateConfig, Paths, Tariff};
 use warpline_voucher::Vouchers;
 
 use super::{MAX_API_CONNECTIONS, MAX_PAGE_CONNECTIONS, OpenedShop, listen};
-use crate::{init::public_url, vouchers::VoucherArgs};
+use crate::{config::public_url, vouchers::VoucherArgs};
 
 /// How long a pass lasts by default, in minutes.
 const PASS_MINUTES: u64 = 60;

@@ -27,8 +27,6 @@ pub(super) enum Plan {
     Hub(api::Order),
     /// A transaction pays an account on the chain.
     Payment(Intent),
-    /// A payment with one version, as releases up to 0.3.0 store it.
-    Direct(SignedTransaction),
 }
 
 impl Plan {
@@ -36,7 +34,6 @@ impl Plan {
         match self {
             Self::Hub(_) => None,
             Self::Payment(intent) => Some(intent),
-            Self::Direct(signed) => Some(signed.into()),
         }
     }
 }

@@ -23,7 +23,7 @@ use warpline_coin::{Accounts, ChainNode};
 use warpline_engine::EngineConfig;
 use warpline_federation::PegConfig;
 use warpline_hub::{Hub, HubClient, HubConfig, routes};
-use warpline_lightning::{ChainSource, LightningNode, LocalNetwork, Login, NodeOptions};
+use warpline_lightning::{LightningNode, LocalNetwork, Login, NodeOptions};
 use warpline_money::{Margin, Msat, Status};
 use warpline_node::{
     Chain, ChainOptions, ChainSource, Mining, SequencerConfig,
@@ -302,7 +302,7 @@ async fn start_edited_chain(
 async fn start_lightning(directory: &Path, network: &LocalNetwork, store: Store) -> LightningNode {
     let free = std::net::SocketAddr::from(([127, 0, 0, 1], warpline_testkit::free_port()));
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, free.port()));
-    let source = ChainSource::BitcoinCore {
+    let source = warpline_lightning::ChainSource::BitcoinCore {
         host: "127.0.0.1".to_owned(),
         port: network.bitcoin.address().port(),
         login: Login::Password("user".to_owned(), "password".to_owned()),

@@ -15,7 +15,7 @@ use crate::{
         KeyStatus, Now, expiries, idempotency, record, remittances, settings, top_up::ANY_AMOUNT,
         webhooks,
     },
-    options::{InvoiceOptions, Method},
+    options::Method,
     receive::{coins, issued},
     store::StoreError,
 };

@@ -5,6 +5,7 @@
 
 mod forgotten_accounts;
 mod holds;
+mod hub_payments;
 mod key_origins;
 mod one_api;
 mod webhook_queues;
@@ -76,6 +77,7 @@ pub(super) const STEPS: &[Step<StoreError>] = &[
     |transaction| {
         one_api::migrate(transaction)?;
         forgotten_accounts::restore(transaction)?;
+        hub_payments::migrate(transaction)?;
         webhook_queues::migrate(transaction)
     },
 ];

@@ -50,7 +50,7 @@ use axum::{
 };
 use serde_json::Value;
 use tokio::sync::OnceCell;
-use warpline_money::{Price, Status, internal::FinePrice};
+use warpline_money::{Status, internal::FinePrice};
 
 #[doc(hidden)]
 pub use self::paths::{Paths, PrefixError, Tariff};

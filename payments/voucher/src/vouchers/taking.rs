@@ -26,7 +26,7 @@ use crate::{
     message::{
         Deposit, Envelope, PAYMENT, Payload, PayloadKind, Payment, PaymentError, SignedVoucher,
     },
-    offers::{ChannelState, Extra, Prices, SellerTerms},
+    offers::{ChannelState, Extra, Prices},
     parties::Parties,
     signers::Signers,
 };

@@ -42,8 +42,9 @@ fn a_payment_without_any_receipt_is_uncertain_and_holds_up_no_other() {
     world.run(2);
     let (_, intent) = world.disks[0].pending(0).unwrap().remove(0);
     let block = world.node.newest().unwrap();
-    let SignedTransaction { nonce, hash, .. } = intent.signed;
-    let execution = world.node.execution(key().address, nonce, &[hash], &block).unwrap();
+    let signed = intent.signed;
+    let execution =
+        world.node.execution(key().address, signed.nonce, &[signed.hash], &block).unwrap();
     assert_eq!(Fate::of(execution), Fate::Pending);
     world.chain.lock().time += 60;
     world.pay().unwrap();

@@ -1,4 +1,6 @@
-//! A shop whose settings release 420feae has written keeps the input that this release accepted.
+//! The migration of the settings that release 0.1b has written, and `till withdraw --keep-coins`.
+
+use std::fs;
 
 use serde_json::json;
 use warpline_coin::WEI_PER_SAT;
@@ -22,7 +24,43 @@ async fn an_old_shop_starts_with_a_public_url_without_a_scheme() {
     shop.announced("warning: till.toml: `public_url`");
     let body = json!({ "amount": "500", "currency": "sat" });
     let invoice = call(world.path(), "/invoices", Some(&body)).unwrap();
-    assert!(invoice["checkoutLink"].as_str().unwrap().starts_with("localhost:"), "{invoice}");
+    assert!(
+        invoice["checkoutLink"].as_str().unwrap().starts_with("http://localhost:"),
+        "{invoice}"
+    );
+    drop(shop);
+    world.edit("http://localhost", "localhost");
+    world.refuses("serve", "`public_url`: expected an address");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kill_during_the_migration_leaves_whole_settings() {
+    let world = World::new().await;
+    world.edit("http://localhost", "localhost");
+    make_old(&world);
+    let folder = world.path().join("till");
+    let path = folder.join("till.toml");
+    let old = fs::read_to_string(&path).unwrap();
+    drop(world.serve());
+    let new = fs::read_to_string(&path).unwrap();
+    let temporary_files = || {
+        let names = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name());
+        names.filter(|name| name.to_string_lossy().contains(".till.toml")).count()
+    };
+    for _ in 0..5 {
+        fs::write(&path, &old).unwrap();
+        let leftovers = temporary_files();
+        let shop = world.start("serve");
+        // The kill follows the first trace of the migration as closely as it can.
+        while temporary_files() == leftovers && fs::read_to_string(&path).unwrap() == old {
+            std::thread::yield_now();
+        }
+        drop(shop);
+        let left = fs::read_to_string(&path).unwrap();
+        assert!(left == old || left == new, "{left}");
+        drop(world.serve());
+        assert_eq!(fs::read_to_string(&path).unwrap(), new);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
