@@ -36,6 +36,7 @@ pub use error::{Error, Failure};
 pub use lookup::Lookup;
 pub use request::{Header, Request};
 pub use response::Response;
+pub use retry::backoff;
 #[doc(hidden)]
 pub use route::{Route, RouteFailure, RouteFailures};
 #[doc(hidden)]

@@ -9,6 +9,8 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use backon::{BackoffBuilder as _, ExponentialBuilder};
+
 use crate::{Failure, Settings};
 
 /// The delay stops doubling here.
@@ -17,6 +19,12 @@ const LONGEST_DELAY: Duration = Duration::from_secs(10);
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(120);
 /// The longest attempt. A much longer one would overflow the clock.
 const LONGEST_ATTEMPT: Duration = Duration::from_secs(365 * 24 * 3_600);
+
+/// The delay `first` after so many `doublings`, but at most `longest`.
+pub fn backoff(first: Duration, doublings: u32, longest: Duration) -> Duration {
+    let delays = ExponentialBuilder::new().with_min_delay(first).with_max_delay(longest);
+    delays.with_max_times(64).build().nth(doublings as usize).unwrap_or(longest)
+}
 
 /// The attempts of one request.
 pub(crate) struct Backoff {
@@ -74,7 +82,7 @@ impl Backoff {
             return None;
         }
         self.attempts = self.attempts.saturating_add(1);
-        self.delay = self.delay.saturating_mul(2).min(LONGEST_DELAY).max(self.delay);
+        self.delay = backoff(self.delay, 1, LONGEST_DELAY).max(self.delay);
         Some(delay)
     }
 }
@@ -98,6 +106,13 @@ pub(crate) fn retry_after(value: &str, date: Option<&str>) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_delay_doubles_up_to_the_longest() {
+        let [first, longest] = [5, 60].map(Duration::from_secs);
+        let delays = [0, 1, 3, 4, u32::MAX].map(|doublings| backoff(first, doublings, longest));
+        assert_eq!(delays, [5, 10, 40, 60, 60].map(Duration::from_secs));
+    }
 
     #[test]
     fn delays_double_and_obey_the_server() {

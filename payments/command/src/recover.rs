@@ -294,7 +294,7 @@ impl Search {
                 found => return found.context("the search has failed: run the command again"),
             }
             sleep(backoff).await;
-            backoff *= 2;
+            backoff = warpline_http::backoff(backoff, 1, MAX_BACKOFF);
         }
     }
 

@@ -50,7 +50,7 @@ impl Sweeper {
     pub(crate) fn send(&mut self, node: &Node, amount: Msat, to: &Address) -> anyhow::Result<()> {
         if self.last.is_some() {
             anstream::println!("The network does not have the transaction. Sending it again.");
-            self.backoff = (2 * self.backoff).min(MAX_BACKOFF);
+            self.backoff = warpline_http::backoff(self.backoff, 1, MAX_BACKOFF);
         }
         let id = match node.onchain_payment().send_all_to_address(to, false, None) {
             Err(NodeError::InsufficientFunds) => anyhow::bail!(BELOW_FEE_ERROR),

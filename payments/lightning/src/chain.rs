@@ -3,9 +3,12 @@
 //! LDK polls Bitcoin Core by itself. With Esplora or Electrum servers, this module decides when LDK syncs, because
 //! public servers ban clients that ask often.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering::Relaxed},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
 use bitcoin::{BlockHash, Network};
@@ -26,7 +29,7 @@ const HOUR_S: u64 = 3_600;
 /// The shortest interval between two regular syncs with a server.
 const MIN_SYNC_INTERVAL_S: u64 = 300;
 /// The backoff after the first failed sync. It doubles with each further failure.
-const INITIAL_BACKOFF_S: u64 = 2;
+const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
 const MAX_BACKOFF_S: u64 = 600;
 /// How often to poll the tip while a transaction awaits confirmation.
 const TIP_POLL_INTERVAL_S: u64 = 10;
@@ -142,7 +145,7 @@ impl ChainSync {
     /// Stops polling, and waits up to ten seconds for a running sync.
     pub(crate) fn stop(&self) {
         self.is_stopped.store(true, Relaxed);
-        drop(self.schedule.try_lock_for(std::time::Duration::from_secs(10)));
+        drop(self.schedule.try_lock_for(Duration::from_secs(10)));
     }
 
     /// Polls the chain source if that is due.
@@ -284,7 +287,10 @@ fn poll_interval_s(requests: u64, failures: u32) -> u64 {
         (requests * HOUR_S).div_ceil(REQUESTS_PER_HOUR).clamp(MIN_SYNC_INTERVAL_S, HOUR_S);
     match failures {
         0 => regular,
-        _ => (INITIAL_BACKOFF_S << (failures - 1).min(16)).min(regular.max(MAX_BACKOFF_S)),
+        _ => {
+            let longest = Duration::from_secs(regular.max(MAX_BACKOFF_S));
+            warpline_http::backoff(INITIAL_BACKOFF, failures - 1, longest).as_secs()
+        }
     }
 }
 

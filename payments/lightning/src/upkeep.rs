@@ -77,7 +77,8 @@ impl RouteTrials {
             }
         }
         source.try_routes(self.last.is_some());
-        self.backoff = (self.backoff * 2).clamp(ROUTE_TRIAL_INTERVAL, MAX_ROUTE_TRIAL_INTERVAL);
+        self.backoff = warpline_http::backoff(self.backoff, 1, MAX_ROUTE_TRIAL_INTERVAL)
+            .max(ROUTE_TRIAL_INTERVAL);
         self.last = Some((Instant::now(), source.failures().len()));
     }
 }
@@ -117,7 +118,11 @@ impl NodeServices {
         let mut delay = TICK;
         self.spawn_periodic(node, "lightning provider", move |services, node| {
             let is_connected = services.invoices.lsp.as_ref().is_none_or(|it| it.connect(node));
-            delay = if is_connected { TICK } else { (delay * 2).min(MAX_RECONNECT_BACKOFF) };
+            delay = if is_connected {
+                TICK
+            } else {
+                warpline_http::backoff(delay, 1, MAX_RECONNECT_BACKOFF)
+            };
             delay
         })
     }

@@ -25,8 +25,8 @@ const REFRESH_AFTER_S: u64 = 20;
 /// The age in seconds at which a response is no longer used.
 const MAX_AGE_S: u64 = 60;
 /// The backoff after the first failure of a source. It doubles with each further one.
-const INITIAL_BACKOFF_S: u64 = 5;
-const MAX_BACKOFF_S: u64 = 60;
+const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// The cap on a source's `Retry-After`.
 const MAX_RETRY_AFTER_S: u64 = 600;
 /// How long a new rate waits for more sources. Otherwise the fastest three would always decide.
@@ -275,7 +275,8 @@ impl FeedState {
                 (self.failures, self.delay_s) = (0, REFRESH_AFTER_S);
             }
             Err(error) => {
-                self.delay_s = MAX_BACKOFF_S.min(INITIAL_BACKOFF_S << self.failures.min(8));
+                self.delay_s =
+                    warpline_http::backoff(INITIAL_BACKOFF, self.failures, MAX_BACKOFF).as_secs();
                 self.failures = self.failures.saturating_add(1);
                 if let SourceError::Http(error) = error
                     && let Failure::Status { retry_after: Some(asked), .. } = error.failure

@@ -317,7 +317,8 @@ impl Sources {
                     return Err(error);
                 }
                 tracing::warn!(%error, "trying again");
-                let backoff = Duration::from_secs(1 << failures);
+                let backoff =
+                    warpline_http::backoff(Duration::from_secs(1), failures, Duration::MAX);
                 thread::sleep(
                     backoff.max(error.retry_after().unwrap_or_default().min(backoff * 10)),
                 );

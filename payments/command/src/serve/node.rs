@@ -58,7 +58,7 @@ pub(crate) async fn start(
             result => return result.map_err(|error| anyhow::anyhow!("{error}")),
         }
         sleep(backoff).await;
-        backoff = (backoff * 2).min(MAX_BACKOFF);
+        backoff = warpline_http::backoff(backoff, 1, MAX_BACKOFF);
     }
 }
 

@@ -104,7 +104,7 @@ impl ConnectedWallet {
                 let is_unreachable = self.0.status.lock().connection_error.is_some();
                 sleep(if is_unreachable { backoff } else { REFRESH_INTERVAL }).await;
                 backoff = if is_unreachable {
-                    (backoff * 2).min(REFRESH_INTERVAL)
+                    warpline_http::backoff(backoff, 1, REFRESH_INTERVAL)
                 } else {
                     INITIAL_BACKOFF
                 };

@@ -15,7 +15,7 @@ const ALERTED_KEY: &str = "concerns that the owner knows";
 const POLL_INTERVAL_S: u64 = 30;
 /// The cap on the backoff after failed messages. Mail servers lock an account after many failed
 /// logins.
-const MAX_BACKOFF_S: u64 = 1_800;
+const MAX_BACKOFF: Duration = Duration::from_secs(1_800);
 /// A concern is resolved after it is absent from this many polls. After a restart, the shop needs
 /// that time to detect an outage again.
 const POLLS_TO_RESOLVE: u8 = 3;
@@ -47,7 +47,10 @@ impl Shop {
             let start = self.ledger().steady();
             match self.poll(&mut known, &mut last, &send).await {
                 Ok(true) => delay_s = POLL_INTERVAL_S,
-                Ok(false) => delay_s = MAX_BACKOFF_S.min(2 * delay_s),
+                Ok(false) => {
+                    delay_s = warpline_http::backoff(Duration::from_secs(delay_s), 1, MAX_BACKOFF)
+                        .as_secs()
+                }
                 Err(error) => tracing::error!(%error, "cannot tell the owner about concerns"),
             }
             while self.ledger().steady() < start + delay_s {

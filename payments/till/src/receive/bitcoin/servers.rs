@@ -236,7 +236,8 @@ impl Watcher<'_> {
             matches!(error, WatchError::Source(SourceError::OtherNetwork(_)));
         state.failures += 1;
         state.is_checked = false;
-        let backoff_s = (1 << state.failures.min(16)).min(MAX_BACKOFF_S);
+        let [first, longest] = [1, MAX_BACKOFF_S].map(Duration::from_secs);
+        let backoff_s = warpline_http::backoff(first, state.failures, longest).as_secs();
         state.backoff_until =
             self.ledger.steady() + backoff_s.max(retry_after_s.min(MAX_RETRY_AFTER_S));
     }

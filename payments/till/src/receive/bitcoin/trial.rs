@@ -11,9 +11,9 @@ use crate::{Clock, sources::routes::is_essential, waiting::blocking};
 
 /// The time between two checks for work. They send no requests.
 const TICK: Duration = Duration::from_millis(200);
-/// The seconds from a new failure to its trial. They double up to [`MAX_DELAY_S`].
+/// The seconds from a new failure to its trial. They double up to [`MAX_DELAY`].
 const FIRST_DELAY_S: u64 = 5;
-const MAX_DELAY_S: u64 = 600;
+const MAX_DELAY: Duration = Duration::from_secs(600);
 
 /// The result of a request for one route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub(super) async fn run<Try>(
             let tried = blocking(move || try_in_order(routes, try_route)).await;
             untried.retain(|route| !tried.contains(route));
             due_at = clock.steady() + delay_s;
-            delay_s = (2 * delay_s).min(MAX_DELAY_S);
+            delay_s = warpline_http::backoff(Duration::from_secs(delay_s), 1, MAX_DELAY).as_secs();
         }
         tokio::time::sleep(TICK).await;
     }

@@ -7,6 +7,8 @@
 //! - An invoice expires or retires only after the answer of a server with the newest known block.
 //!   Before an unpaid invoice expires, the watcher asks each other server too.
 
+use std::time::Duration;
+
 use bitcoin::{Address, Txid};
 use redb::WriteTransaction;
 use warpline_http::Lookup;
@@ -94,7 +96,8 @@ impl Watcher<'_> {
             Answer::Lagging => watched.retry_at = polled_at + LAG_RETRY_S,
             Answer::Failed(error) => {
                 watched.failures = failures + 1;
-                let backoff_s = (RETRY_S << failures.min(8)).min(MAX_RETRY_S);
+                let [first, longest] = [RETRY_S, MAX_RETRY_S].map(Duration::from_secs);
+                let backoff_s = warpline_http::backoff(first, failures, longest).as_secs();
                 watched.retry_at = self.ledger.now().time + backoff_s;
                 cause = Some(error);
             }
