@@ -26,9 +26,16 @@ class Call(NamedTuple):
     def strings(self, pattern: str = r'"([^"]*)"') -> list[bytes]:
         return [bytes.fromhex(it.replace("\\x", "")) for it in re.findall(pattern, self.arguments)]
 
+    def paths(self) -> list[str]:
+        """The paths among the arguments. A path after a folder's descriptor is relative to that folder."""
+        found = re.findall(r'(?:\d+<([\\x0-9a-f]+)>, )?"([^"]*)"', self.arguments)
+        return [os.path.join(*(bytes.fromhex(part.replace("\\x", "")).decode() for part in parts)) for parts in found]
+
     def path(self) -> str:
-        """The file behind the descriptor, or else the first path."""
-        found = self.strings(r"^\d+<([\\x0-9a-f]+)>") if self.arguments[0].isdigit() else self.strings()
+        """The first path of a call that names files, or else the file behind the descriptor."""
+        if self.name.startswith(("openat", "rename", "unlink", "mkdir")):
+            return os.path.normpath(self.paths()[0])
+        found = self.strings(r"^\d+<([\\x0-9a-f]+)>")
         return os.path.normpath(found[0].decode()) if found else ""
 
 
@@ -112,7 +119,7 @@ class Disk:
         elif call.name.startswith("unlink"):
             del self.folder(path.parent).change()[path.name]
         elif call.name.startswith("rename"):
-            names, new = self.folder(path.parent).change(), Path(call.strings()[1].decode())
+            names, new = self.folder(path.parent).change(), Path(call.paths()[1])
             (names if new.parent == path.parent else self.folder(new.parent).change())[new.name] = names.pop(path.name)
         else:
             self.use(int(call.arguments.split("<")[0]), call)

@@ -17,11 +17,13 @@ WRITER = """
 import itertools, os, sys, threading
 begun = threading.Semaphore(0)
 def write(prefix):
+    # One thread names its files from the folder's descriptor, as an atomic replacement does.
+    folder = os.open(sys.argv[1], os.O_DIRECTORY) if prefix == "a" else None
     for number in itertools.count():
-        path = f"{sys.argv[1]}/{prefix}{number}"
-        file = os.open(f"{path}.new", os.O_WRONLY | os.O_CREAT)
+        path = f"{prefix}{number}" if folder else f"{sys.argv[1]}/{prefix}{number}"
+        file = os.open(f"{path}.new", os.O_WRONLY | os.O_CREAT, dir_fd=folder)
         os.write(file, b"data")
-        os.rename(f"{path}.new", path)
+        os.rename(f"{path}.new", path, src_dir_fd=folder, dst_dir_fd=folder)
         begun.release()
 for prefix in "ab":
     threading.Thread(target=write, args=[prefix]).start()

@@ -3,10 +3,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use warpline_bank::{BankFiles, Currency, Ordered, read_statements};
+use warpline_bank::{BankFiles, Currency, Ordered};
 
 fuzz_target!(|bytes: &[u8]| {
-    let _ = read_statements(bytes);
     let Ok(mut files) = BankFiles::read(bytes) else { return };
     let payments = [("a", "DE89370400440532013000", 200), ("b", "TR330006100519786457841326", 50)];
     let payments = payments.map(|(id, account, amount)| {

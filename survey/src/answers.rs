@@ -14,6 +14,7 @@ use std::{
 use alloy_primitives::B256;
 use parquet::errors::ParquetError;
 use serde::{Deserialize, Serialize, de::Error as _};
+use warpline_format::disk::{self, Access, Replacement};
 
 use crate::{
     Answer, Question, Status,
@@ -100,7 +101,6 @@ pub(crate) struct Description {
 
 impl Description {
     pub(crate) const FILE: &str = "_survey.json";
-    const NEW_FILE: &str = "_survey.tmp";
 
     /// Reads the description in `folder` from the open `file`.
     pub(crate) fn read(folder: &Path, file: &File) -> Result<Self, AnswersError> {
@@ -188,7 +188,14 @@ impl Answers {
     ) -> Result<Self, AnswersError> {
         fs::create_dir_all(path)
             .map_err(|source| AnswersError::Io { path: path.to_owned(), source })?;
-        let file = open_locked(path, Description::FILE)?;
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true);
+        let file = locked(path, options.open(path.join(Description::FILE)))?;
+        for table in Table::ALL {
+            // They are hidden, so they only waste space.
+            disk::leftovers(&path.join(table.name()))
+                .for_each(|(file, _)| _ = fs::remove_file(file));
+        }
         let (program, question) = (Some(program.to_owned()), question.clone());
         let description = Description {
             schema: SCHEMA.to_owned(),
@@ -236,13 +243,11 @@ impl Answers {
         let io = |source| AnswersError::Io { path: self.path.join(Description::FILE), source };
         let text = serde_json::to_string_pretty(&self.description);
         let text = text.map_err(|error| io(error.into()))?;
-        let mut file = open_locked(&self.path, Description::NEW_FILE)?;
-        file.set_len(0).map_err(io)?;
-        file.write_all(format!("{text}\n").as_bytes())
-            .and_then(|()| file.sync_all())
-            .map_err(io)?;
-        fs::rename(self.path.join(Description::NEW_FILE), self.path.join(Description::FILE))
-            .map_err(io)?;
+        let path = self.path.join(Description::FILE);
+        let mut new = Replacement::open(&path, Access::Kept).map_err(io)?;
+        // The new file is locked before it has the name, so that no other process can take the folder in between.
+        let file = locked(&self.path, new.file().try_clone())?;
+        writeln!(new.file(), "{text}").and_then(|()| new.commit()).map_err(io)?;
         self.locks.push(file);
         Ok(())
     }
@@ -339,12 +344,10 @@ impl Answers {
     }
 }
 
-/// Opens or creates a file in `folder`, and locks it until it is closed.
-fn open_locked(folder: &Path, name: &str) -> Result<File, AnswersError> {
-    let io = |source| AnswersError::Io { path: folder.join(name), source };
-    let mut open = OpenOptions::new();
-    let open = open.read(true).write(true).create(true);
-    let file = open.open(folder.join(name)).map_err(io)?;
+/// Locks the description of `folder` until the file is closed.
+fn locked(folder: &Path, file: io::Result<File>) -> Result<File, AnswersError> {
+    let io = |source| AnswersError::Io { path: folder.join(Description::FILE), source };
+    let file = file.map_err(io)?;
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Err(AnswersError::InUse(folder.to_owned())),
@@ -381,16 +384,10 @@ pub(crate) fn read(
         .map_err(|source| AnswersError::Damaged { path: path.to_owned(), source })
 }
 
-/// Writes a file under a temporary name, and renames it. The next survey overwrites the temporary
-/// file of a killed one.
+/// Writes a file atomically, and creates its folder.
 fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder)?;
     }
-    let temporary = path.with_extension("tmp");
-    let mut file = File::create(&temporary)?;
-    file.write_all(bytes)?;
-    // Without this, the file could be empty after a power failure.
-    file.sync_all()?;
-    fs::rename(&temporary, path)
+    disk::replace(path, |file| file.write_all(bytes))
 }

@@ -1,25 +1,22 @@
 //! File operations that differ between Unix and Windows.
 
+mod output;
+mod replace;
+
 use std::{
-    fs::{self, File, TryLockError},
+    fs::{File, TryLockError},
     io,
     path::Path,
+};
+
+pub use self::{
+    output::{OutputFile, is_stream},
+    replace::{Access, Replacement, leftovers, remove_leftovers, replace, same_file},
 };
 
 /// Makes the names in a folder durable. Windows cannot open a folder as a file, so nothing happens there.
 pub fn sync_folder(path: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
-}
-
-/// Replaces a file by what `write` writes, and waits for the disk. A crash leaves the old file or the new one.
-#[doc(hidden)]
-pub fn replace(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
-    let new = path.with_added_extension("new");
-    let mut file = File::create(&new)?;
-    write(&mut file)?;
-    file.sync_data()?;
-    fs::rename(new, path)?;
-    std::path::absolute(path)?.parent().map_or(Ok(()), sync_folder)
 }
 
 /// Shortens the `file` at `path`, which is open for appending. Windows needs a second handle for that.
@@ -77,7 +74,7 @@ pub fn lock_folder(path: &Path, stand_in: &Path) -> io::Result<Option<File>> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
+    use std::{fs, io::Write as _};
 
     use super::*;
 

@@ -29,7 +29,7 @@ impl CheckedAddress {
         let digits = &text[text.len() - 40..];
         let has_checksum =
             digits.contains(char::is_lowercase) && digits.contains(char::is_uppercase);
-        if has_checksum && !address.to_checksum(None).ends_with(digits) {
+        if has_checksum && Address::parse_checksummed(format!("0x{digits}"), None).is_err() {
             return Err(AddressError::Checksum(text.to_owned()));
         }
         Ok(address)

@@ -1,15 +1,18 @@
-//! Reads the addresses, paths and secrets that people type or save. All commands share these readers, so a guard
+//! Reads the addresses, paths, secrets, durations and lists that people type or save. All commands share these readers, so a guard
 //! cannot be missing from one of them.
 #![doc(hidden)] // Only the program's own crates use these names, so they are not part of the Rust API.
 
 mod address;
 pub mod arguments;
+mod duration;
 mod endpoint;
 mod path;
 mod secret;
+pub mod table;
 
 pub use self::{
     address::{AddressError, CheckedAddress},
+    duration::{DurationError, duration, interval},
     endpoint::Endpoint,
     path::{PathError, UserPath},
     secret::{Secret, SecretError},

@@ -1,13 +1,17 @@
-//! Reads whole files and streams, up to a limit.
+//! Reads whole files and streams, up to a limit, and turns their bytes into text.
 //!
 //! A pipe or a decompressor does not tell its length in advance. So a long stream goes to a temporary
 //! file until it ends, and an endless stream takes little memory.
 
 use std::{
+    borrow::Cow,
+    fmt,
     fs::File,
     io::{self, BufWriter, ErrorKind, Read, Seek as _},
     path::Path,
 };
+
+use encoding_rs::{Encoding, UTF_8};
 
 /// The part of a stream that goes straight into memory.
 const IN_MEMORY_BYTES: u64 = 24 << 20;
@@ -66,7 +70,7 @@ impl FileLimit {
         self.read_expecting(file, length)
     }
 
-    /// Reads a text file, [without its byte order mark](without_bom).
+    /// Reads a text file, which [`decode`] takes for UTF-8.
     ///
     /// # Errors
     /// Fails like [`read`](Self::read), and if the file is not text.
@@ -74,18 +78,21 @@ impl FileLimit {
         let (mut file, length) = self.open(path.as_ref())?;
         let mut head = Vec::new();
         file.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
-        if head.contains(&0) && utf16_order(&head).is_none() {
+        if head.contains(&0) && Encoding::for_bom(&head).is_none() {
             let Self { kind, mib } = self;
             return Err(invalid(format!(
                 "binary data, but {kind} is UTF-8 text of at most {mib} MiB"
             )));
         }
-        let bytes = self.read_expecting(head.as_slice().chain(file), length)?;
-        String::from_utf8(without_bom(bytes)).map_err(|error| {
-            let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-            let line = valid.split(|byte| *byte == b'\n').count();
-            invalid(format!("line {line} is not UTF-8: save the file with this encoding"))
-        })
+        into_text(self.read_expecting(head.as_slice().chain(file), length)?)
+    }
+
+    /// Reads a stream of text to its end.
+    ///
+    /// # Errors
+    /// Fails like [`read_from`](Self::read_from), and if the stream is not text.
+    pub fn read_text_from(self, stream: impl Read) -> io::Result<String> {
+        into_text(self.read_from(stream)?)
     }
 
     /// Reads a stream to its end.
@@ -122,28 +129,59 @@ impl FileLimit {
     }
 }
 
-/// Removes a byte order mark, and converts UTF-16 with such a mark to UTF-8. Windows programs write
-/// both forms. Other data stays as it is.
-pub fn without_bom(mut bytes: Vec<u8>) -> Vec<u8> {
-    const BOM: &[u8] = "\u{feff}".as_bytes();
-    if let Some(unit) = utf16_order(&bytes)
-        && let (units, []) = bytes.as_chunks()
-        && let Ok(text) = char::decode_utf16(units.iter().copied().map(unit)).collect()
-    {
-        bytes = String::into_bytes(text);
-    }
-    if bytes.starts_with(BOM) {
-        bytes.drain(..BOM.len());
-    }
-    bytes
+/// Some bytes are no text in their encoding.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[error("line {} is not {}: save the file as UTF-8", self.line(), encoding.name())]
+pub struct DecodeError {
+    /// The encoding of the byte order mark, or else the expected one.
+    pub encoding: &'static Encoding,
+    /// The text before these bytes. It can be a secret, so no message has it.
+    pub before: String,
 }
 
-fn utf16_order(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
-    match bytes {
-        [0xff, 0xfe, ..] => Some(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => Some(u16::from_be_bytes),
-        _ => None,
+impl DecodeError {
+    /// The number of the line with these bytes, from 1.
+    pub fn line(&self) -> usize {
+        self.before.split('\n').count()
     }
+}
+
+impl fmt::Debug for DecodeError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, formatter)
+    }
+}
+
+impl From<DecodeError> for io::Error {
+    fn from(error: DecodeError) -> Self {
+        invalid(error.to_string())
+    }
+}
+
+/// Turns bytes into text. A byte order mark of UTF-8 or UTF-16 overrides `encoding`, and is no part of the text.
+///
+/// # Errors
+/// Fails at bytes that the encoding lacks, and at a zero, which binary data and UTF-16 without a mark have.
+pub fn decode<'b>(
+    bytes: &'b [u8],
+    encoding: &'static Encoding,
+) -> Result<Cow<'b, str>, DecodeError> {
+    let (text, encoding, is_damaged) = encoding.decode(bytes);
+    let damage = if is_damaged { text.find(['\0', '\u{fffd}']) } else { text.find('\0') };
+    match damage {
+        Some(at) => Err(DecodeError { encoding, before: text[..at].to_owned() }),
+        None => Ok(text),
+    }
+}
+
+fn into_text(mut bytes: Vec<u8>) -> io::Result<String> {
+    let length = match decode(&bytes, UTF_8)? {
+        Cow::Owned(text) => return Ok(text),
+        Cow::Borrowed(text) => text.len(),
+    };
+    // The text is the end of the bytes. A copy would double the memory of a large file.
+    bytes.drain(..bytes.len() - length);
+    String::from_utf8(bytes).map_err(io::Error::other)
 }
 
 /// Copies a stream to a temporary file. Falls back to `memory`, because a container may have no
@@ -209,8 +247,8 @@ mod tests {
 
     #[test]
     fn other_encodings_are_refused() {
-        assert!(text(b"a\n\xe9").unwrap_err().starts_with("line 2 is not UTF-8"));
-        assert!(text(b"\xff\xfea\0b").unwrap_err().starts_with("line 1 is not UTF-8"));
+        assert_eq!(text(b"a\n\xe9").unwrap_err(), "line 2 is not UTF-8: save the file as UTF-8");
+        assert!(text(b"\xff\xfea\0b").unwrap_err().starts_with("line 1 is not UTF-16LE"));
         assert!(text(b"a\0b\0").unwrap_err().starts_with("binary data"));
     }
 }

@@ -13,7 +13,8 @@ mod json;
 mod memory;
 mod settings;
 
-pub use file::{FileLimit, without_bom};
+pub use encoding_rs::{Encoding, UTF_8};
+pub use file::{DecodeError, FileLimit, decode};
 pub use json::{JsonLimit, JsonLimitError};
 #[doc(hidden)]
 pub use memory::{MemoryBudget, Reservation, SMALL_MESSAGE_BYTES};

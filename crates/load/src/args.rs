@@ -6,7 +6,6 @@ use alloy_primitives::B256;
 use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 use warpline_input::Secret;
-use warpline_terminal::duration;
 use warpline_workloads::Key;
 
 /// Secret of the first account that dev nodes fund. It belongs to the mnemonic
@@ -56,7 +55,7 @@ pub struct LoadArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rate: Option<u32>,
     /// Measured time, such as 60s or 5m.
-    #[arg(long = "for", value_name = "TIME", default_value = "60s", value_parser = duration)]
+    #[arg(long = "for", value_name = "TIME", default_value = "60s", value_parser = warpline_input::interval)]
     pub(crate) time: Duration,
     /// Number of accounts that send and receive transactions.
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(2..=10_000_000))]

@@ -19,7 +19,7 @@ use warpline_analysis::{
     bytecode::Names,
     layout::{Layout, Preimages},
 };
-use warpline_limits::{FileLimit, without_bom};
+use warpline_limits::FileLimit;
 
 use artefact::Artefact;
 pub(crate) use code::is_from_solc;
@@ -85,16 +85,16 @@ impl Abis {
         let name =
             |path: &Path| path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         if !path.is_dir() {
-            return self.add_json(&name(path), &without_bom(FileLimit::CONTRACT.read(path)?));
+            return self.add_json(&name(path), FileLimit::CONTRACT.read_text(path)?.as_bytes());
         }
         let (first, mut own) = (self.contracts.len(), None);
         for path in json_files(path)? {
             own = own.or(is_build_info(&path).then_some(self.contracts.len()));
             let limit = if is_build_info(&path) { BUILD_INFO } else { FileLimit::CONTRACT };
-            match limit.read(&path) {
+            match limit.read_text(&path) {
                 // A folder may hold JSON files of any other kind.
                 Ok(json) => {
-                    drop(self.add(&name(&path), &without_bom(json), input_of(&path).as_deref()))
+                    drop(self.add(&name(&path), json.as_bytes(), input_of(&path).as_deref()))
                 }
                 Err(error)
                     if error.kind() == io::ErrorKind::FileTooLarge && !is_build_info(&path) =>

@@ -25,7 +25,7 @@ use std::{
 
 use flate2::read::MultiGzDecoder;
 use walkdir::WalkDir;
-use warpline_limits::{FileLimit, without_bom};
+use warpline_limits::{Encoding, FileLimit, UTF_8, decode};
 
 pub use self::parts::{TRACED_CASE, part_in};
 use self::{
@@ -469,8 +469,14 @@ fn read_plain(path: &Path) -> Result<Vec<u8>, InputError> {
 }
 
 fn read_document(reader: Stream, origin: Origin, named: bool) -> Result<Document, InputError> {
-    match FileLimit::DOCUMENT.read_from(reader) {
-        Ok(bytes) => Ok(Document { origin, bytes: without_bom(bytes), named }),
+    // A document can be binary, so only a byte order mark shows that it is text.
+    let read =
+        FileLimit::DOCUMENT.read_from(reader).and_then(|bytes| match Encoding::for_bom(&bytes) {
+            Some(_) => Ok(decode(&bytes, UTF_8)?.into_owned().into_bytes()),
+            None => Ok(bytes),
+        });
+    match read {
+        Ok(bytes) => Ok(Document { origin, bytes, named }),
         Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
             Err(InputError::new(origin, TOO_LARGE))
         }

@@ -3,23 +3,19 @@
 //! standard output are written directly.
 
 use std::{
-    ffi::OsString,
-    fs::{self, File, Metadata, OpenOptions},
+    fs::{self, Metadata, OpenOptions},
     io::{self, BufWriter, Stdout, Write},
     path::{Path, PathBuf},
-    process,
-    sync::atomic::{AtomicU64, Ordering},
 };
 
 use anyhow::{Context as _, bail};
 use serde::Serialize;
+use warpline_format::disk::{OutputFile, is_stream, same_file};
 
 /// The destination of a command's result. A file appears only at [`finish`](Self::finish).
 pub enum Output {
     Stdout(BufWriter<Stdout>),
-    /// A device or a named pipe.
-    Stream(BufWriter<File>),
-    File(Unfinished),
+    File(BufWriter<OutputFile>),
 }
 
 impl Output {
@@ -40,25 +36,10 @@ impl Output {
     }
 
     fn at(path: &Path) -> io::Result<Self> {
-        // Renaming would replace even a read-only file. Opening it, without truncation, checks the
-        // permission.
-        let found = match OpenOptions::new().write(true).open(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(Self::File(Unfinished::create(path)?));
-            }
-            opened => opened?,
-        };
-        let metadata = found.metadata()?;
-        if is_stdout(&metadata) {
+        if fs::metadata(path).is_ok_and(|found| is_stdout(&found)) {
             return Ok(Self::stdout());
         }
-        if !metadata.is_file() {
-            return Ok(Self::Stream(BufWriter::new(found)));
-        }
-        // Keep a symbolic link and the permissions of its target.
-        let file = Unfinished::create(&fs::canonicalize(path)?)?;
-        file.writer.get_ref().set_permissions(metadata.permissions())?;
-        Ok(Self::File(file))
+        Ok(Self::File(BufWriter::new(OutputFile::open(path)?)))
     }
 
     /// Whether this is standard output. Commands then print no messages there.
@@ -70,8 +51,7 @@ impl Output {
     pub fn finish(self) -> io::Result<()> {
         match self {
             Self::Stdout(mut writer) => writer.flush(),
-            Self::Stream(mut writer) => writer.flush(),
-            Self::File(file) => file.finish(),
+            Self::File(file) => file.into_inner()?.finish(),
         }
     }
 }
@@ -80,7 +60,6 @@ impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Stdout(writer) => writer.write(bytes),
-            Self::Stream(writer) => writer.write(bytes),
             Self::File(file) => file.write(bytes),
         }
     }
@@ -88,7 +67,6 @@ impl Write for Output {
     fn flush(&mut self) -> io::Result<()> {
         match self {
             Self::Stdout(writer) => writer.flush(),
-            Self::Stream(writer) => writer.flush(),
             Self::File(file) => file.flush(),
         }
     }
@@ -115,24 +93,12 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
     }
 }
 
-/// Whether both are the same file; `None` if the system cannot tell.
-#[cfg(unix)]
-fn same_file(one: &Metadata, other: &Metadata) -> Option<bool> {
-    use std::os::unix::fs::MetadataExt as _;
-    Some((one.dev(), one.ino()) == (other.dev(), other.ino()))
-}
-
-#[cfg(not(unix))]
-fn same_file(_: &Metadata, _: &Metadata) -> Option<bool> {
-    None
-}
-
 /// Whether this file is standard output: `/dev/stdout`, or the file to which the shell redirects
 /// it. Two handles to the same file would overwrite each other's data.
 #[cfg(unix)]
 fn is_stdout(metadata: &Metadata) -> bool {
     use std::os::fd::AsFd as _;
-    let stdout = io::stdout().as_fd().try_clone_to_owned().map(File::from);
+    let stdout = io::stdout().as_fd().try_clone_to_owned().map(fs::File::from);
     let stdout = stdout.and_then(|stdout| stdout.metadata());
     stdout.is_ok_and(|stdout| same_file(metadata, &stdout) == Some(true))
 }
@@ -157,7 +123,7 @@ impl Planned {
     /// Checks that `path` can be written.
     pub fn new(path: &Path) -> anyhow::Result<Self> {
         Ok(match Output::open(Some(path), &[])? {
-            Output::File(_) => Self::File(path.to_owned()),
+            Output::File(_) if !is_stream(path) => Self::File(path.to_owned()),
             stream => Self::Stream(stream),
         })
     }
@@ -173,13 +139,6 @@ impl Planned {
     }
 }
 
-/// Writes a file atomically.
-pub fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = Unfinished::create(path)?;
-    file.write_all(bytes)?;
-    file.finish()
-}
-
 /// Writes a file that must not exist yet. Only its owner can read a secret one. On Windows,
 /// each file inherits the access rights of its folder.
 pub fn write_new(path: &Path, text: &str, is_secret: bool) -> anyhow::Result<()> {
@@ -193,77 +152,6 @@ pub fn write_new(path: &Path, text: &str, is_secret: bool) -> anyhow::Result<()>
     let mut file = file.with_context(|| format!("cannot create {}", path.display()))?;
     file.write_all(text.as_bytes())?;
     Ok(file.sync_all()?)
-}
-
-/// A temporary file beside its target. Dropping it without [`finish`](Self::finish) deletes it; a
-/// killed process leaves it behind.
-pub struct Unfinished {
-    writer: BufWriter<File>,
-    temporary: PathBuf,
-    target: PathBuf,
-    is_finished: bool,
-}
-
-impl Unfinished {
-    pub fn create(target: &Path) -> io::Result<Self> {
-        // The process id and the count make the name unique.
-        static COUNT: AtomicU64 = AtomicU64::new(0);
-        let mut name = OsString::from(".");
-        name.push(target.file_name().unwrap_or_default());
-        name.push(format!(".{}-{}.tmp", process::id(), COUNT.fetch_add(1, Ordering::Relaxed)));
-        let temporary = target.with_file_name(name);
-        let writer = BufWriter::new(File::create(&temporary)?);
-        Ok(Self { writer, temporary, target: target.to_owned(), is_finished: false })
-    }
-
-    /// Renames it to its target.
-    pub fn finish(self) -> io::Result<()> {
-        let target = self.target.clone();
-        self.finish_as(&target)
-    }
-
-    /// Renames it to another target.
-    pub fn finish_as(mut self, target: &Path) -> io::Result<()> {
-        self.writer.flush()?;
-        // Without this, the target could be empty after a power failure.
-        self.writer.get_ref().sync_all()?;
-        match fs::rename(&self.temporary, target) {
-            // The target is a mount point, for example in a container. It can be written but not
-            // replaced.
-            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                fs::copy(&self.temporary, target)?;
-            }
-            renamed => {
-                renamed?;
-                self.is_finished = true;
-            }
-        }
-        Ok(())
-    }
-
-    /// The path that it will have.
-    pub fn target(&self) -> &Path {
-        &self.target
-    }
-}
-
-impl Write for Unfinished {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.writer.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.writer.flush()
-    }
-}
-
-impl Drop for Unfinished {
-    fn drop(&mut self) {
-        if !self.is_finished {
-            // An error here has no remedy.
-            let _ = fs::remove_file(&self.temporary);
-        }
-    }
 }
 
 /// Where the JSON of a command goes.

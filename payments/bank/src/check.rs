@@ -28,7 +28,21 @@ use crate::{
     status::{Status, Verdict},
     tally::{BookingCounter, DedupResult, Sighting},
     text::is_same_account,
+    transfers::{BankTransfers, Checked},
 };
+
+impl BankTransfers {
+    /// The transfers as the input of [`BankFiles::check`], which then finds all orders that [`write`](Self::write)
+    /// makes for them.
+    pub fn ordered(&self) -> Vec<Ordered> {
+        let order = self.list_id();
+        let ordered = |Checked { id, to, amount, .. }: &Checked| Ordered {
+            order: Some(order.clone()),
+            ..Ordered::new(id.clone(), to.number().to_owned(), *amount, self.currency)
+        };
+        self.list.iter().map(ordered).collect()
+    }
+}
 
 impl BankFiles {
     /// Finds the bookings and the status of each payment. The order of the files does not matter.
@@ -51,18 +65,14 @@ type BookingIndex = (usize, usize);
 
 /// As [`Findings`], with indices in place of references to movements.
 #[derive(Default)]
-pub(crate) struct Reconciliation {
-    pub(crate) outcomes: Vec<(BookingIndex, Outcome)>,
+struct Reconciliation {
+    outcomes: Vec<(BookingIndex, Outcome)>,
     pending: Vec<BookingIndex>,
-    pub(crate) payments: Vec<Finding>,
+    payments: Vec<Finding>,
     other_refusals: Vec<Refusal>,
 }
 
-pub(crate) fn check(
-    reports: &[Report],
-    statuses: &[Status],
-    payments: &[Ordered],
-) -> Reconciliation {
+fn check(reports: &[Report], statuses: &[Status], payments: &[Ordered]) -> Reconciliation {
     let states = payments.iter().map(PaymentState::new).collect();
     let mut checker = Checker { payments, index: Index::new(payments), states };
     let mut checked = Reconciliation::default();

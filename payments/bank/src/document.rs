@@ -1,16 +1,14 @@
 //! Finds the messages of ISO 20022 in a file of any encoding. Some banks put an envelope around them.
 
-use std::borrow::Cow;
-
-use encoding_rs::{Encoding, UTF_8};
 use quick_xml::{DeError, Reader, events::Event};
+use warpline_limits::{Encoding, UTF_8, decode};
 
 use crate::{
     error::{MAX_FILE, ReadError},
     read::{self, Report},
     status::{self, Status},
     tally::Source,
-    text::{bare_utf16, short},
+    text::short,
 };
 
 /// The deepest nesting of elements. The messages need about 15 levels.
@@ -45,7 +43,7 @@ impl Kind {
     }
 }
 
-pub(crate) fn format_error(cause: impl Into<String>) -> ReadError {
+fn format_error(cause: impl Into<String>) -> ReadError {
     DeError::Custom(cause.into()).into()
 }
 
@@ -57,7 +55,7 @@ pub(crate) fn read(file: &[u8]) -> Result<Content, ReadError> {
     if !is_xml(file) {
         return Err(format_error(describe(file)));
     }
-    let text = decode(file)?;
+    let text = decode(file, declared_encoding(file)?)?;
     check_element_count(&text)?;
     let mut content = Content::default();
     for (kind, message) in messages(&text)? {
@@ -75,8 +73,7 @@ pub(crate) fn read(file: &[u8]) -> Result<Content, ReadError> {
 
 /// Whether a file starts with `<`, in any encoding.
 pub(crate) fn is_xml(file: &[u8]) -> bool {
-    let start = Encoding::for_bom(file).map_or(0, |(_, length)| length);
-    file[start..].iter().find(|it| **it != 0 && !it.is_ascii_whitespace()) == Some(&b'<')
+    file.iter().find(|byte| byte.is_ascii_graphic()) == Some(&b'<')
 }
 
 /// Names the format of a file that is no XML.
@@ -153,16 +150,6 @@ fn check_element_count(text: &str) -> Result<(), ReadError> {
             text.len()
         ))),
     }
-}
-
-fn decode(file: &[u8]) -> Result<Cow<'_, str>, ReadError> {
-    let encoding = match Encoding::for_bom(file).map(|(encoding, _)| encoding).or(bare_utf16(file))
-    {
-        Some(encoding) => encoding,
-        None => declared_encoding(file)?,
-    };
-    let (text, _, is_damaged) = encoding.decode(file);
-    if is_damaged { Err(ReadError::Encoding(encoding.name().to_owned())) } else { Ok(text) }
 }
 
 /// The encoding that the first line of a file names.

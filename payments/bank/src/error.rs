@@ -4,6 +4,7 @@ use std::io;
 
 use quick_xml::DeError;
 use rust_decimal::Decimal;
+use warpline_limits::DecodeError;
 use warpline_money::Currency;
 
 /// The largest file in bytes. It has room for about 200,000 entries. The unpacked files of a ZIP archive
@@ -12,15 +13,18 @@ pub const MAX_FILE: usize = 256 << 20;
 /// The largest number of files in a ZIP archive.
 pub(crate) const MAX_MEMBERS: usize = 10_000;
 
-/// A statement is unreadable, or contradicts itself.
+/// A statement is unreadable.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The file is larger than [`MAX_FILE`].
     #[error("the file has {0} bytes, more than {MAX_FILE}: ask the bank for shorter periods")]
     TooLarge(usize),
-    /// The encoding is unknown, or some bytes do not belong to it.
-    #[error("the text is not valid {0}: get the file from the bank again")]
+    /// The file declares an encoding with this unknown name.
+    #[error("the encoding `{0}` is unknown: get the file from the bank as UTF-8")]
     Encoding(String),
+    /// Some bytes do not belong to the file's encoding.
+    #[error("{0}, or get it from the bank again")]
+    Text(#[from] DecodeError),
     /// The file is damaged, or has another format.
     #[error(
         "this is no bank statement (camt.052, camt.053, camt.054) or status report (pain.002): {0}"
@@ -44,44 +48,6 @@ pub enum ReadError {
         /// The currency of the account.
         currency: Currency,
     },
-    /// The entries do not lead from the opening balance to the closing balance. So some are missing
-    /// or wrong.
-    #[error(
-        "statement `{statement}` does not add up: its entries lead to {found}, but its closing balance is {closing}. Get the file from the bank again"
-    )]
-    Balance {
-        /// The identifier of the statement.
-        statement: String,
-        /// The opening balance with all entries.
-        found: Decimal,
-        /// The closing balance.
-        closing: Decimal,
-    },
-}
-
-/// The cause of a [`ReadError`], without the types of other crates (`docs/design/compatibility.md#a-new-revm-or-ldk`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum ReadErrorKind {
-    /// The file is larger than [`MAX_FILE`].
-    TooLarge,
-    /// The file is damaged, or has another encoding or format.
-    Unreadable,
-    /// A statement has an unknown currency or an impossible amount, or does not add up.
-    Inconsistent,
-}
-
-impl ReadError {
-    /// The cause. Match on it, and not on the variants, whose fields fix the versions of other crates.
-    pub const fn kind(&self) -> ReadErrorKind {
-        match self {
-            Self::TooLarge(_) => ReadErrorKind::TooLarge,
-            Self::Encoding(_) | Self::Format(_) => ReadErrorKind::Unreadable,
-            Self::Currency { .. } | Self::Amount { .. } | Self::Balance { .. } => {
-                ReadErrorKind::Inconsistent
-            }
-        }
-    }
 }
 
 /// A file of a bank is unreadable.
@@ -144,17 +110,4 @@ pub enum Defect {
         /// The currency of the account.
         currency: Currency,
     },
-}
-
-impl From<Defect> for ReadError {
-    fn from(defect: Defect) -> Self {
-        match defect {
-            Defect::Sum { statement, found, closing } => {
-                Self::Balance { statement, found, closing }
-            }
-            Defect::Currency { statement, amount, currency } => {
-                Self::Amount { statement, amount, currency }
-            }
-        }
-    }
 }

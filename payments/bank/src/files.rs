@@ -5,8 +5,8 @@ use std::io::{self, Cursor, Read as _};
 use zip::ZipArchive;
 
 use crate::{
-    document::{self, Content, format_error, is_xml},
-    error::{Defect, FileError, MAX_FILE, MAX_MEMBERS, ReadError},
+    document::{self, Content, is_xml},
+    error::{Defect, FileError, MAX_FILE, MAX_MEMBERS},
     read::{BankStatement, Report},
     text::short,
 };
@@ -81,6 +81,19 @@ impl BankFiles {
         self.content.reports.iter().filter_map(|report| report.defect.as_ref())
     }
 
+    /// The statements, reports and notifications, without the entries that the bank has not booked yet.
+    ///
+    /// # Errors
+    /// Fails at the first of the [defects](Self::defects).
+    pub fn statements(self) -> Result<Vec<BankStatement>, Defect> {
+        let statement = |Report { id, account, currency, bookings, defect, .. }| {
+            let booked = bookings.into_iter().filter(|booking| !booking.is_pending);
+            let movements = booked.map(|booking| booking.movement).collect();
+            defect.map_or(Ok(BankStatement { id, account, currency, movements }), Err)
+        };
+        self.content.reports.into_iter().map(statement).collect()
+    }
+
     /// The names of the files in archives that were not read because they are no XML, such as PDF files.
     pub fn skipped(&self) -> &[String] {
         &self.skipped
@@ -118,23 +131,4 @@ fn is_metadata(name: &str) -> bool {
 
 fn is_named_xml(name: &str) -> bool {
     name.to_lowercase().ends_with(".xml") && !is_metadata(name)
-}
-
-/// Reads the statements in a file: `camt.052`, `camt.053` or `camt.054`. Entries that the bank has not
-/// booked yet are left out. [`BankFiles`] also reads status reports and archives.
-///
-/// # Errors
-/// Fails if the file is damaged or has another format, or if the entries do not add up to the
-/// balances.
-pub fn read_statements(file: &[u8]) -> Result<Vec<BankStatement>, ReadError> {
-    let Content { reports, statuses } = document::read(file)?;
-    if !statuses.is_empty() {
-        return Err(format_error("a status report needs `BankFiles::read`"));
-    }
-    let statement = |Report { id, account, currency, bookings, defect, .. }| {
-        let booked = bookings.into_iter().filter(|it| !it.is_pending);
-        let movements = booked.map(|it| it.movement).collect();
-        defect.map_or(Ok(BankStatement { id, account, currency, movements }), |it| Err(it.into()))
-    };
-    reports.into_iter().map(statement).collect()
 }

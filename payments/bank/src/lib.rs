@@ -7,13 +7,14 @@
 //! reported as unpaid gets paid twice, so the reconciliation reports each uncertain match.
 //!
 //! ```
-//! use warpline_bank::{BankAccount, Currency, BankTransfers};
+//! use warpline_bank::{BankAccount, Currency, PaymentList};
 //!
 //! let list = b"id,name,account,amount\nsalary-1,Ana,GB33BUKB20201555555555,12.50";
-//! let transfers = BankTransfers::read(list, Currency::EUR)?;
+//! let transfers = PaymentList::read(list, None, Currency::EUR)?.transfers;
 //! let shop = BankAccount::new("Shop", "DE89 3704 0044 0532 0130 00", None)?;
 //! let mut order = Vec::new();
-//! transfers.write(&shop, "2026-01-02T08:00:00Z".parse()?, "2026-01-05".parse()?, &mut order)?;
+//! let id = transfers.order_id(&shop, None);
+//! transfers.write(&id, &shop, "2026-01-02T08:00:00Z".parse()?, "2026-01-05".parse()?, &mut order)?;
 //! assert!(String::from_utf8(order)?.contains("<InstdAmt Ccy=\"EUR\">12.50</InstdAmt>"));
 //! # Ok::<_, Box<dyn std::error::Error>>(())
 //! ```
@@ -21,7 +22,6 @@
 mod account;
 mod address;
 mod check;
-mod compare;
 mod document;
 mod error;
 mod files;
@@ -32,7 +32,6 @@ mod read;
 mod sepa;
 mod statement;
 mod status;
-mod table;
 mod tally;
 mod text;
 mod transfers;
@@ -43,16 +42,12 @@ pub use warpline_money::Currency;
 pub use account::{AccountError, BankAccount};
 pub use address::{AddressError, PostalAddress};
 pub use check::{Finding, Findings, Note, Ordered, Outcome, Refusal};
-pub use compare::Comparison;
-pub use error::{Defect, FileError, MAX_FILE, ReadError, ReadErrorKind};
-pub use files::{BankFiles, read_statements};
-pub use list::{ColumnError, ListError, PaymentList, RowError};
+pub use error::{Defect, FileError, MAX_FILE, ReadError};
+pub use files::BankFiles;
+pub use list::{ListError, PaymentList, RowError};
 pub use order::MissingAddress;
 pub use read::{BankStatement, Movement};
 pub use statement::{BookingDays, Entry, Kind, Statement};
-pub use table::TableError;
-#[doc(hidden)]
-pub use table::{TableRow, read_table};
 pub use tally::Sighting;
 pub use text::latin;
 pub use transfers::{BankTransfer, BankTransfers, TransferError};

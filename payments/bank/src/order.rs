@@ -110,27 +110,13 @@ impl BankTransfers {
             .collect()
     }
 
-    /// Writes an order for a bank as `pain.001.001.09`: pay the whole list `from` an account on a day. Its
-    /// identifier is the [`order_id`](Self::order_id).
-    ///
-    /// # Errors
-    /// Fails if an amount is too large, or if `output` fails.
-    pub fn write(
-        &self,
-        from: &BankAccount,
-        created_at: Timestamp,
-        pay_on: Date,
-        output: impl Write,
-    ) -> Result<(), WriteError> {
-        self.write_as(&self.order_id(from, Some(pay_on)), from, created_at, pay_on, output)
-    }
-
-    /// The same as [`write`](Self::write), with an identifier of at most 33 characters that banks accept.
+    /// Writes an order for a bank as `pain.001.001.09`: pay the whole list `from` an account on a day.
+    /// Its `id`, such as the [`order_id`](Self::order_id), has at most 33 characters that banks accept.
     /// It must not end with `-1` or `-2`.
     ///
     /// # Errors
     /// Fails if an amount is too large, or if `output` fails.
-    pub fn write_as(
+    pub fn write(
         &self,
         id: &str,
         from: &BankAccount,

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
+use encoding_rs::{WINDOWS_1250, WINDOWS_1252};
 use rust_decimal::Decimal;
 use warpline_money::{AmountError, Currency, Price, Unit};
 
@@ -70,9 +70,26 @@ pub(crate) fn is_latin_name(name: &str) -> bool {
         // Combining accents, invisible marks, dashes, quotation marks, and full-width ASCII.
         '\u{300}'..='\u{362}' | '\u{200b}'..='\u{201f}' | '\u{ff01}'..='\u{ff5e}' => true,
         '\u{ad}' | '\u{feff}' | '´' | '·' | '«' | '»' | '°' | '®' | '©' | '™' => true,
-        _ => character.is_ascii() || character.is_whitespace() || character.is_alphabetic(),
+        _ => character.is_ascii_graphic() || character.is_whitespace() || character.is_alphabetic(),
     };
     has_latin_spelling(name) && name.chars().all(is_name_part)
+}
+
+/// A word that is UTF-8 in the letters of a code page, such as `JosÃ©`, and the word that it was. [`latin`] would
+/// spell it `JosA(c)`.
+pub(crate) fn garbled_word(text: &str) -> Option<(String, String)> {
+    // Two capitals can form such a pair by chance, as in the Romanian `RĂŞCANU`.
+    let mut words =
+        text.split(' ').filter(|word| !word.is_ascii() && word.contains(char::is_lowercase));
+    words.find_map(|word| {
+        [WINDOWS_1252, WINDOWS_1250].into_iter().find_map(|code_page| {
+            let (bytes, _, lacks_letters) = code_page.encode(word);
+            let meant = str::from_utf8(&bytes).ok().filter(|_| !lacks_letters)?;
+            let is_plausible =
+                |letter: char| letter <= '\u{21b}' || matches!(letter, '\u{1e00}'..='\u{20ac}');
+            meant.chars().all(is_plausible).then(|| (word.to_owned(), meant.to_owned()))
+        })
+    })
 }
 
 /// Truncates a text from a file to 500 characters, the limit of all ISO 20022 fields that are read
@@ -87,15 +104,6 @@ pub(crate) fn is_same_account(one: &str, other: &str) -> bool {
         text.chars().filter(|it| it.is_alphanumeric()).map(|it| it.to_ascii_uppercase())
     }
     digits(one).eq(digits(other))
-}
-
-/// The encoding of a text in UTF-16 without a byte order mark, if it starts with two characters of ASCII.
-pub(crate) fn bare_utf16(file: &[u8]) -> Option<&'static Encoding> {
-    match file {
-        [1..=127, 0, 1..=127, 0, ..] => Some(UTF_16LE),
-        [0, 1..=127, 0, 1..=127, ..] => Some(UTF_16BE),
-        _ => None,
-    }
 }
 
 /// Replaces the characters that XML cannot contain.
@@ -135,8 +143,22 @@ mod tests {
         {
             assert!(!is_latin_name(name) && !has_latin_spelling(name), "{name}");
         }
-        for name in ["??", "?ukasz", "Ana \u{1f600}", "£ukasz"] {
+        for name in ["??", "?ukasz", "Ana \u{1f600}", "\u{1b}[32mAna", "£ukasz"] {
             assert!(!is_latin_name(name) && has_latin_spelling(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_encoding_is_told_from_real_names() {
+        for (text, meant) in
+            [("Ana JosÃ©", "José"), ("JiĹ™Ă\u{ad}", "Jiří"), ("Oâ€™Neill", "O’Neill")]
+        {
+            assert_eq!(garbled_word(text).unwrap().1, meant);
+        }
+        for name in
+            ["RĂŞCANU Ion", "Jiří Dvořák", "Åsa Ängström", "„Groß“", "João Ação", "Těšín zvlášť"]
+        {
+            assert_eq!(garbled_word(name), None, "{name}");
         }
     }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use rust_decimal::Decimal;
-use serde::Deserialize;
 use warpline_money::{AmountError, Currency, Unit};
 
 use crate::{
@@ -12,22 +11,19 @@ use crate::{
 };
 
 /// A payment to a bank account, as people write it.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BankTransfer {
     /// What identifies the payment. It was never used before.
     pub id: String,
     /// The receiver's name.
     pub name: String,
     /// The IBAN or another number of the account.
-    #[serde(alias = "iban")]
     pub account: String,
     /// The amount.
     pub amount: Decimal,
     /// The BIC of the receiver's bank.
-    #[serde(default)]
     pub bic: Option<String>,
     /// What the receiver reads.
-    #[serde(default)]
     pub text: Option<String>,
 }
 
@@ -43,12 +39,6 @@ pub(crate) struct Checked {
 /// A list of transfers has a mistake.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
-    /// The table is unreadable, or has other columns than expected.
-    #[error(transparent)]
-    Table(#[from] csv::Error),
-    /// An amount has a comma. No function returns this, because lists may have decimal commas.
-    #[error("the amount `{0}` has a comma: write 200.50 for two hundred and a half")]
-    Comma(String),
     /// A transfer has a wrong receiver.
     #[error("transfer `{id}`: {problem}")]
     Account {

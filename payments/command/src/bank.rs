@@ -13,9 +13,9 @@ use anyhow::{Context as _, anyhow};
 use clap::{Args, Subcommand};
 use jiff::{Timestamp, ZonedDateTime, civil::Date};
 use warpline_bank::{
-    BankAccount, BankTransfers, Currency, ListError, MissingAddress, PaymentList, PostalAddress,
-    RowError,
+    BankAccount, BankTransfers, Currency, MissingAddress, PaymentList, PostalAddress,
 };
+use warpline_input::table::{self, Encoding};
 use warpline_limits::FileLimit;
 
 use self::terminal::{sanitize, warn};
@@ -89,6 +89,9 @@ pub struct PaymentArgs {
     /// perhaps `bic`, `text` and a postal address. This needs no shop.
     #[arg(long, value_name = "FILE")]
     list: Option<PathBuf>,
+    /// The encoding of a list that is not UTF-8, such as windows-1252 or windows-1250.
+    #[arg(long, value_name = "NAME", requires = "list", value_parser = table::encoding)]
+    encoding: Option<&'static Encoding>,
     /// The currency of the payments [default: that of your only partner, or EUR for a list].
     #[arg(long, value_name = "CODE")]
     currency: Option<String>,
@@ -106,30 +109,10 @@ impl PaymentArgs {
         let currency = currency.context("the currency needs a code such as `EUR`")?;
         let name = || path.display().to_string();
         let file = FileLimit::LIST.read(path).with_context(name)?;
-        let list = PaymentList::read(&file, currency).map_err(|error| match &error {
-            ListError::Row { problem: RowError::Currency { .. }, .. } => {
-                anyhow!(
-                    "{}. Make one list for each currency, and name it with --currency",
-                    sanitize(&error)
-                )
-            }
-            _ => anyhow!(sanitize(&error)),
-        });
-        let list = list.with_context(name)?;
+        let list = PaymentList::read(&file, self.encoding, currency);
+        let list = list.map_err(|error| anyhow!(sanitize(error))).with_context(name)?;
         for column in &list.unused_columns {
-            warn(format_args!(
-                "{}: the column `{column}` is not used. Start its heading with `#` if it is only a note",
-                name()
-            ));
-        }
-        if let Some(cells) = &list.guessed_cells {
-            warn(format_args!(
-                "{}: the file is not UTF-8, and was read as Windows-1252. If a name or a text is wrong, save the file as CSV with UTF-8",
-                name()
-            ));
-            for (row, cell) in cells {
-                warn(format_args!("{}: row {row}: the order has `{cell}`", name()));
-            }
+            warn(format_args!("{}: {column}", name()));
         }
         Ok(Some(list.transfers))
     }
@@ -198,6 +181,6 @@ fn print_order(list: &BankTransfers, from: &BankAccount, on: Option<Date>) -> an
     // that is sent later.
     let (id, on) = (list.order_id(from, on), on.unwrap_or(today));
     let mut order = Vec::new();
-    list.write_as(&id, from, Timestamp::now(), on, &mut order)?;
+    list.write(&id, from, Timestamp::now(), on, &mut order)?;
     print_file(&String::from_utf8(order)?)
 }

@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    io::Write as _,
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
 };
@@ -11,7 +12,7 @@ use bip39::Mnemonic;
 use bitcoin::Network;
 use clap::Args;
 use warpline_federation::Description;
-use warpline_limits::{FileLimit, without_bom};
+use warpline_limits::FileLimit;
 use warpline_money::Unit;
 use warpline_till::{Payout, PayoutError};
 
@@ -185,7 +186,9 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
     }
     connection.iter().try_for_each(|it| write_secret(&directory.join(wallet::FILE), it))?;
     if let Some(peg) = &peg {
-        warpline_terminal::write_whole(&directory.join(PEG_FILE), peg.to_toml().as_bytes())?;
+        warpline_format::disk::replace(&directory.join(PEG_FILE), |file| {
+            file.write_all(peg.to_toml().as_bytes())
+        })?;
     }
     write_secret(&directory.join(SETTINGS_FILE), &toml::to_string(&settings)?)?;
     report(args, &settings, payout.as_ref());
@@ -284,10 +287,8 @@ fn network(name: &str) -> anyhow::Result<Network> {
 /// be a secret.
 fn payout(text: &str, network: Network) -> anyhow::Result<Payout> {
     if Path::new(text).exists() {
-        let bytes = without_bom(FileLimit::CONFIG.read(text).context("cannot read the file")?);
-        // Only the ASCII keys matter. Dropping zero bytes also reads UTF-16 without a byte order
-        // mark.
-        return Ok(Payout::parse(&String::from_utf8_lossy(&bytes).replace('\0', ""), network)?);
+        let text = FileLimit::CONFIG.read_text(text).context("cannot read the file")?;
+        return Ok(Payout::parse(&text, network)?);
     }
     let looks_like_path = !text.contains(['(', '{', '[', '\n']) && text.contains(['.', '/', '\\']);
     match Payout::parse(text, network) {

@@ -17,11 +17,10 @@ use std::{
 use anyhow::Context as _;
 use bitcoin::secp256k1::PublicKey;
 use serde::{Deserialize, Serialize};
-use tempfile::NamedTempFile;
 use tokio::{task::spawn_blocking, time::sleep};
+use warpline_format::disk::{Access, Replacement};
 use warpline_lightning::{LightningNode, ldk_node::lightning::routing::gossip::NodeId};
 use warpline_limits::FileLimit;
-use warpline_terminal::sync_folder;
 
 use crate::folder::check_json;
 
@@ -70,11 +69,9 @@ impl Peers {
             return Ok(());
         }
         new.version = VERSION;
-        let mut file = NamedTempFile::new_in(directory)?;
-        file.write_all(&serde_json::to_vec_pretty(&new)?)?;
-        file.as_file().sync_all()?;
-        file.persist(directory.join(PEERS_FILE))?;
-        Ok(sync_folder(directory)?)
+        let mut file = Replacement::open(&directory.join(PEERS_FILE), Access::Private)?;
+        file.file().write_all(&serde_json::to_vec_pretty(&new)?)?;
+        Ok(file.commit()?)
     }
 }
 

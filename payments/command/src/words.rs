@@ -29,7 +29,7 @@ fn read_argument(path: &Path) -> anyhow::Result<Mnemonic> {
             read_line()
         })?
     } else {
-        Secret::new(String::from_utf8_lossy(&FileLimit::KEY.read_from(io::stdin())?))
+        Secret::new(FileLimit::KEY.read_text_from(io::stdin())?)
     };
     parse(text.expose())
 }

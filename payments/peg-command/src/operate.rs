@@ -23,7 +23,7 @@ use warpline_federation::{
     Rounds, WriteOff,
 };
 use warpline_server::Responses;
-use warpline_terminal::{Printer, duration, lock_folder, logs, signals};
+use warpline_terminal::{Printer, lock_folder, logs, signals};
 
 use super::{key::read_key, options::BitcoinArgs, page::PageArgs};
 
@@ -62,7 +62,7 @@ pub struct OperateArgs {
     #[arg(long, value_name = "DIR", default_value = "peg")]
     datadir: PathBuf,
     /// How long you propose before it is the next operator's turn.
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = warpline_input::interval)]
     turn: Duration,
     /// The bitcoin blocks between two sweeps. Users pay less if there are fewer sweeps.
     #[arg(long, value_name = "BLOCKS", default_value_t = Rounds::default().blocks)]

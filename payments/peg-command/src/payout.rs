@@ -17,6 +17,7 @@ use bitcoin::{
 };
 use clap::{Args, ValueEnum};
 use warpline_federation::{Description, Follower};
+use warpline_input::table::{self, Encoding};
 use warpline_peg::{EMERGENCY_BLOCKS, Peg, Signers, Treasury, Unsigned};
 use warpline_terminal::{Printer, counted};
 
@@ -41,10 +42,13 @@ pub struct EmergencyArgs {
 
 #[derive(Args, Debug)]
 struct PaymentArgs {
-    /// Payments to users: a CSV file whose first row names the columns `address` and `satoshis`, and optionally
+    /// Payments to users: a CSV file with the columns `address` and `satoshis`, and optionally
     /// `account`. The rest goes to `--to`.
     #[arg(long, value_name = "FILE", required_unless_present_any = ["direct", "whole_treasury"])]
     payments: Option<PathBuf>,
+    /// The encoding of a list that is not UTF-8, such as windows-1252 or windows-1250.
+    #[arg(long, value_name = "NAME", requires = "payments", conflicts_with = "whole_treasury", value_parser = table::encoding)]
+    encoding: Option<&'static Encoding>,
     /// The file of `warpline peg audit --json`. The payments must add up to what the treasury owes.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["direct", "whole_treasury"])]
     audit: Option<PathBuf>,
@@ -235,7 +239,7 @@ impl PayoutParams<'_> {
         };
         let mut payments = Vec::new();
         if let Some(path) = &self.payments.payments {
-            let list = payments::read(path, &peg)?;
+            let list = payments::read(path, self.payments.encoding, &peg)?;
             // A payout that has begun has fixed its list, and must be able to end.
             if confirmations.is_some() {
                 self.check_list(&list, &history).with_context(|| path.display().to_string())?;

@@ -136,17 +136,15 @@ impl TakingInArgs {
 
 /// Parses the value of `--history`.
 pub(crate) fn history(text: &str) -> Result<History, &'static str> {
-    let (number, unit) =
-        text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
-    let time =
-        |count: u64, unit_s| Ok(History::Time(Duration::from_secs(count.saturating_mul(unit_s))));
+    let text = text.trim().to_ascii_lowercase();
+    let blocks = text.strip_suffix("blocks").unwrap_or(&text).trim_end().parse::<u64>();
     // `m` could mean minutes, months or millions.
-    match (number.parse::<u64>(), &*unit.trim().to_ascii_lowercase()) {
-        (_, "archive") if number.is_empty() => Ok(History::Archive),
-        (_, "minimal") if number.is_empty() => Ok(History::Minimal),
-        (Ok(count @ 64..), "" | "blocks") => Ok(History::Blocks(count)),
-        (Ok(count @ 1..), "h" | "hour" | "hours") => time(count, 3600),
-        (Ok(count @ 1..), "d" | "day" | "days") => time(count, 86_400),
+    let time = warpline_input::duration(&text).ok().filter(|_| !text.ends_with('m'));
+    match (text.as_str(), blocks, time) {
+        ("archive", ..) => Ok(History::Archive),
+        ("minimal", ..) => Ok(History::Minimal),
+        (_, Ok(count @ 64..), _) => Ok(History::Blocks(count)),
+        (.., Some(time)) if time >= Duration::from_hours(1) => Ok(History::Time(time)),
         _ => Err(
             "expected archive, minimal, at least 64 blocks, or hours or days such as 12h or 30d",
         ),
@@ -230,9 +228,18 @@ mod tests {
             found,
             [History::Archive, History::Minimal, History::Blocks(64), days, days].map(Ok)
         );
-        for text in
-            ["", "30", "3m", "0d", "1.5d", "100,000", "-1", "7minimal", "99999999999999999999"]
-        {
+        for text in [
+            "",
+            "30",
+            "3m",
+            "120m",
+            "0d",
+            "1.5d",
+            "100,000",
+            "-1",
+            "7minimal",
+            "99999999999999999999",
+        ] {
             assert!(history(text).is_err(), "{text}");
         }
     }

@@ -96,7 +96,7 @@ fn an_output_file_is_complete_and_has_the_usual_permissions() {
         assert!(fs::symlink_metadata(path(&link)).unwrap().is_symlink(), "{writer:?}");
         assert!(fs::read(path(&old)).unwrap() == fs::read(path(&new)).unwrap(), "{writer:?}");
     }
-    assert!(names(folder.path()).iter().all(|name| !name.ends_with(".tmp")));
+    assert!(names(folder.path()).iter().all(|name| !name.starts_with('.')));
 }
 
 #[test]

@@ -346,12 +346,17 @@ async fn the_emergency_keys_leave_out_no_user_and_no_output() {
     for (list, cause) in [
         (format!("Address;Satoshis\r\n{ann}; 5000\r\n;\r\n"), "can spend it after"),
         (format!("owed,satoshis,address\n  \n7000,5000,{ann}\n"), "can spend it after"),
+        (format!("sep=|\nMay\n\naddress|satoshis\n{ann}|5 000\nTotal|5000"), "can spend it after"),
+        (format!("address,satoshis\n{ann},5000\nTotal,6000"), "row 3: the total is 6000"),
         (
-            format!("address,satoshis\n{ann},5000\nTotal,5000"),
-            "row 3: \"Total\" is no bitcoin address",
+            format!("{ann},600\naddress,satoshis\n{ann},5000"),
+            "row 1: this row is above the headings",
         ),
-        (format!("address,satoshis\n{ann},5000\n{ann},500,000"), "row 3: expected 2 columns"),
-        (format!("address,satoshis,name\n{ann},500,000"), "row 2: `500,000` could be one amount"),
+        (
+            format!("address,satoshis\n{ann},5000\n{ann},500,000"),
+            "row 3: `500,000` can be one amount",
+        ),
+        (format!("address,satoshis,name\n{ann},500,000"), "row 2: `500,000` can be one amount"),
         (format!("address,satoshis\n{ann},5001"), "error: --signature"),
         (format!("address,satoshis\n{ann},0.5"), "row 2: expected whole satoshis"),
     ] {

@@ -63,7 +63,8 @@ impl StateDump {
     /// Fails if the bytes have another format or a newer version, or unpack to more than 256 MiB.
     pub fn parse(bytes: &[u8]) -> Result<Self, DumpError> {
         if !bytes.starts_with(&[0x1f, 0x8b]) {
-            return Self::from_json(bytes);
+            let text = warpline_limits::decode(bytes, warpline_limits::UTF_8);
+            return Self::from_json(text.map_err(serde_json::Error::custom)?.as_bytes());
         }
         let json = FileLimit::new("a compressed dump", MAX_MIB).read_from(GzDecoder::new(bytes));
         let json = json.map_err(|error| match error.kind() {

@@ -6,7 +6,8 @@
 
 use std::{
     collections::HashMap,
-    env, fs, io,
+    env, fs,
+    io::{self, Write as _},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -14,8 +15,8 @@ use std::{
 use alloy_primitives::B256;
 use anyhow::Context as _;
 use warpline_chain::ChainSpec;
+use warpline_format::disk;
 use warpline_replay::{BlockHead, Capture, CaptureError, CaptureFolder, IndexRow, read_index};
-use warpline_terminal::write_whole;
 
 use super::args::NodeArgs;
 
@@ -116,7 +117,7 @@ impl Cache {
         {
             anyhow::bail!("cannot replace {} in the cache: {error}", path.display());
         }
-        write_whole(&path, bytes).with_context(|| {
+        disk::replace(&path, |file| file.write_all(bytes)).with_context(|| {
             format!("cannot write {} to the cache (--no-cache disables it)", path.display())
         })?;
         Ok(Some(path))
@@ -145,11 +146,9 @@ fn decode(head: &BlockHead, rules: &ChainSpec, bytes: &[u8]) -> anyhow::Result<C
 /// Deletes temporary files of killed processes. Newer ones may belong to a running process and
 /// stay. Errors are ignored.
 fn remove_leftovers(folder: &Path) {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    for path in entries.map(|entry| entry.path()) {
+    for (path, _) in disk::leftovers(folder) {
         let age = || fs::metadata(&path).ok()?.modified().ok()?.elapsed().ok();
-        let is_temporary = path.extension().is_some_and(|ending| ending == "tmp");
-        if is_temporary && age().is_some_and(|age| age > LEFTOVER_AGE) {
+        if age().is_some_and(|age| age > LEFTOVER_AGE) {
             let _ = fs::remove_file(&path);
         }
     }

@@ -2,18 +2,18 @@
 //! blocks ends in `.partial`.
 
 use std::{
-    io::Write as _,
+    io::{BufWriter, Write as _},
     path::{MAIN_SEPARATOR, Path, PathBuf},
 };
 
 use anyhow::Context as _;
+use warpline_format::disk::OutputFile;
 use warpline_replay::{CaptureFolder, IndexRow};
-use warpline_terminal::Unfinished;
 
 /// The output of captures.
 pub enum Sink {
     Folder(CaptureFolder),
-    File(Unfinished),
+    File(BufWriter<OutputFile>, PathBuf),
 }
 
 impl Sink {
@@ -22,14 +22,15 @@ impl Sink {
         if is_folder(path) {
             return Ok(Self::Folder(CaptureFolder::open(path)?));
         }
-        let file = Unfinished::create(path);
-        Ok(Self::File(file.with_context(|| format!("cannot write to {}", path.display()))?))
+        let file = OutputFile::open(path)
+            .with_context(|| format!("cannot write to {}", path.display()))?;
+        Ok(Self::File(BufWriter::new(file), path.to_owned()))
     }
 
     /// Writes the capture of a block. A directory keeps only one of several equal captures.
     pub fn write(&mut self, row: IndexRow, bytes: &[u8]) -> anyhow::Result<()> {
         match self {
-            Self::File(file) => file.write_all(bytes).context("cannot write the captures"),
+            Self::File(file, _) => file.write_all(bytes).context("cannot write the captures"),
             Self::Folder(folder) => Ok(folder.add(row, bytes).map(|_| ())?),
         }
     }
@@ -38,19 +39,22 @@ impl Sink {
     pub fn finish(self) -> anyhow::Result<()> {
         match self {
             Self::Folder(folder) => Ok(folder.sync()?),
-            Self::File(file) => file.finish().context("cannot write the captures"),
+            Self::File(file, _) => flushed(file)?.finish().context("cannot write the captures"),
         }
     }
 
     /// Completes an output without some of the blocks. A single file gets the ending `.partial`, so
     /// that it does not replace a complete one, and its path is returned.
     pub fn finish_partial(self) -> anyhow::Result<Option<PathBuf>> {
-        let Self::File(file) = self else { return self.finish().map(|()| None) };
-        let mut target = file.target().to_owned();
-        target.as_mut_os_string().push(".partial");
-        file.finish_as(&target).context("cannot write the captures")?;
+        let Self::File(file, path) = self else { return self.finish().map(|()| None) };
+        let target = path.with_added_extension("partial");
+        flushed(file)?.finish_as(&target).context("cannot write the captures")?;
         Ok(Some(target))
     }
+}
+
+fn flushed(file: BufWriter<OutputFile>) -> anyhow::Result<OutputFile> {
+    file.into_inner().map_err(|failed| failed.into_error()).context("cannot write the captures")
 }
 
 /// Whether `path` is a directory, or becomes one because its name has no extension.

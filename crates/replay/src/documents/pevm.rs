@@ -20,7 +20,7 @@ use std::{
 use alloy_primitives::{Address, B256, Bytes, keccak256};
 use serde::Deserialize;
 use serde_json::json;
-use warpline_limits::{FileLimit, without_bom};
+use warpline_limits::{FileLimit, UTF_8, decode};
 
 use super::{Document, Peeked, TAR_BLOCK, bincode};
 use crate::{
@@ -171,8 +171,11 @@ fn has_shared_codes(path: &Path) -> bool {
 /// The text of a state, and the hashes of the codes that it lacks, each with one of its accounts.
 fn read_state(path: &Path) -> Result<(Vec<u8>, BTreeMap<B256, Address>), InputError> {
     let origin = Origin::file(path);
-    let text = read(path).map_err(|problem| InputError::new(origin.clone(), problem))?;
-    let text = without_bom(text);
+    let text = read(path).and_then(|bytes| {
+        let text = decode(&bytes, UTF_8).map_err(|error| InputProblem::Unreadable(error.into()))?;
+        Ok(text.into_owned().into_bytes())
+    });
+    let text = text.map_err(|problem| InputError::new(origin.clone(), problem))?;
     let accounts: BTreeMap<Address, AccountJson> =
         Json::new(&text).decode_whole().map_err(|problem| problem.in_origin(origin))?;
     let needed = accounts.into_iter().filter_map(|(address, json)| {

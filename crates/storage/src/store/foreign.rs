@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use super::manifest::{Manifest, TABLES};
+use super::manifest::{CURRENT, Manifest, TABLES};
 use crate::StorageError;
 
 /// The folder for the files of other programs, beside the tree.
@@ -30,6 +30,7 @@ pub(super) fn clean(tree: &Path, current: u64, manifest: &Manifest) -> Result<()
             .and_then(|it| it.map(|it| Ok(it?.path())).collect::<io::Result<Vec<_>>>());
         paths.map_err(StorageError::io(folder))
     };
+    warpline_format::disk::remove_leftovers(&tree.join(CURRENT)).map_err(StorageError::io(tree))?;
     let listed = Vec::from_iter(manifest.files().iter().map(|file| file.id));
     for path in paths(&tree.join(TABLES))? {
         let id = number(&path, "").filter(|id| *id <= listed.last().unwrap_or(&0) + MAX_AHEAD);

@@ -2,7 +2,7 @@
 
 use jiff::civil::date;
 use rust_decimal::Decimal;
-use warpline_bank::{MAX_FILE, ReadErrorKind, read_statements};
+use warpline_bank::{BankFiles, BankStatement, MAX_FILE};
 
 /// A statement in an old version: a batch of two payments with the bank's fee, a returned payment,
 /// and an entry that is not booked yet.
@@ -35,8 +35,13 @@ fn new() -> String {
         .replace("</TxAmt></AmtDtls>", "")
 }
 
+fn read_statements(file: &[u8]) -> Result<Vec<BankStatement>, String> {
+    let files = BankFiles::read(file).map_err(|error| error.to_string())?;
+    files.statements().map_err(|defect| defect.to_string())
+}
+
 fn refusal(file: impl AsRef<[u8]>) -> String {
-    read_statements(file.as_ref()).unwrap_err().to_string()
+    read_statements(file.as_ref()).unwrap_err()
 }
 
 /// Otherwise a payment in a daily and in a monthly statement would count twice.
@@ -108,8 +113,9 @@ fn other_encodings_are_read_or_refused() {
     assert_eq!(read_statements(&wide).unwrap(), expected);
     // These bytes are not what the first line promises.
     let wrong: Vec<u8> = OLD.chars().map(|it| u8::try_from(u32::from(it)).unwrap()).collect();
-    assert!(refusal(wrong).contains("not valid UTF-8"));
-    assert!(refusal(OLD.replace("UTF-8", "EBCDIC-77")).contains("not valid EBCDIC-77"));
+    assert!(refusal(wrong).starts_with("line 16 is not UTF-8"));
+    assert!(refusal(&wide[2..]).starts_with("line 1 is not UTF-8"));
+    assert!(refusal(OLD.replace("UTF-8", "EBCDIC-77")).contains("`EBCDIC-77` is unknown"));
 }
 
 #[test]
@@ -127,14 +133,6 @@ fn hostile_files_are_refused() {
     assert!(refusal("id,name\n1,2").contains("no bank statement"));
     let deep = "<Document>".repeat(1_000_000);
     assert!(refusal(deep).contains("no bank statement"));
-}
-
-#[test]
-fn errors_tell_an_unreadable_file_from_a_wrong_sum() {
-    let kind = |file: &[u8]| read_statements(file).unwrap_err().kind();
-    assert_eq!(kind(b"<html>"), ReadErrorKind::Unreadable);
-    assert_eq!(kind(OLD.replace("799.50", "799.51").as_bytes()), ReadErrorKind::Inconsistent);
-    assert_eq!(kind(&vec![0; MAX_FILE + 1]), ReadErrorKind::TooLarge);
 }
 
 #[test]
@@ -174,7 +172,7 @@ fn damaged_statements_are_refused() {
 fn the_number_of_empty_details_is_limited() {
     for element in ["<TxDtls/>", "<a:TxDtls />", "</NtryDtls><NtryDtls>"] {
         let file = OLD.replacen("<NtryDtls>", &format!("<NtryDtls>{}", element.repeat(30_000)), 1);
-        let error = read_statements(file.as_bytes()).unwrap_err().to_string();
+        let error = read_statements(file.as_bytes()).unwrap_err();
         assert!(error.contains("`TxDtls`: the limit is"), "{error}");
     }
 }

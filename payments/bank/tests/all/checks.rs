@@ -1,7 +1,7 @@
 //! All ways in which a bank shows a payment.
 
 use proptest::prelude::*;
-use warpline_bank::{BankFiles, BankTransfers, Currency, Note};
+use warpline_bank::{BankFiles, Currency, Note, PaymentList};
 
 use crate::orders::{DUTCH, GERMAN, TURKISH, shop};
 
@@ -63,7 +63,7 @@ fn status(hour: u8, order: &str, payments: &[(&str, &str, &str)]) -> String {
 /// What files say about `a` (200.00) and `b` (50.00, outside SEPA). `ORDER` stands for their order.
 fn states_in(currency: Currency, files: &[String]) -> String {
     let list = format!("id,name,account,amount\na,Ana,{GERMAN},200\nb,Bo,{TURKISH},50");
-    let list = BankTransfers::read(list.as_bytes(), currency).unwrap();
+    let list = PaymentList::read(list.as_bytes(), None, currency).unwrap().transfers;
     let (mut all, order) = (BankFiles::default(), list.order_id(&shop(), None));
     for file in files {
         all.add(BankFiles::read(file.replace("ORDER", &order).as_bytes()).unwrap());

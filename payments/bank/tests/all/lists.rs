@@ -2,7 +2,8 @@
 
 use proptest::prelude::*;
 use rust_decimal::Decimal;
-use warpline_bank::{Currency, PaymentList};
+use warpline_bank::{BankAccount, Currency, PaymentList};
+use warpline_input::table::UnusedColumn;
 
 use crate::orders::GERMAN;
 
@@ -10,23 +11,21 @@ const CLEAN: &str =
     "id,name,account,amount,text\na,Ana Müller,IBAN,1200.50,\"May, June\"\nb,Bo,IBAN,7.00,\n";
 
 fn read(list: impl AsRef<[u8]>) -> Result<PaymentList, String> {
-    PaymentList::read(list.as_ref(), Currency::EUR).map_err(|error| error.to_string())
+    PaymentList::read(list.as_ref(), None, Currency::EUR).map_err(|error| error.to_string())
 }
 
 fn filled(list: &str) -> String {
     list.replace("IBAN", GERMAN)
 }
 
-/// The bytes of a text in one of six encodings.
+/// The bytes of a text in one of four encodings.
 fn encoded(text: &str, encoding: usize) -> Vec<u8> {
     let marked = format!("\u{feff}{text}");
     match encoding {
         0 => text.into(),
         1 => marked.into(),
         2 => marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        3 => marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        4 => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        _ => encoding_rs::WINDOWS_1252.encode(text).0.into_owned(),
+        _ => marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
     }
 }
 
@@ -42,7 +41,7 @@ fn ordinary_forms_give_the_clean_list() {
         "id,name,account,amount,text,currency,#date\na,Ana Müller,IBAN,\"1200,50\",\"May, June\",eur,1\nb,Bo,IBAN,7,,,2",
         ",id,name,account,amount,text,fee\n0,a,Ana Müller,IBAN,1200.50,\"May, June\",\n# new\n1,b,Bo,IBAN,7,,",
     ] {
-        for encoding in 0..6 {
+        for encoding in 0..4 {
             assert_eq!(
                 read(encoded(&filled(list), encoding)).map(|it| (it.transfers, it.unused_columns)),
                 Ok((clean.transfers.clone(), Vec::new())),
@@ -55,7 +54,7 @@ fn ordinary_forms_give_the_clean_list() {
 #[test]
 fn an_unknown_column_is_reported() {
     let list = read(filled("id,name,account,amount,Team,empty\na,Ana,IBAN,1,Sales,")).unwrap();
-    assert_eq!(list.unused_columns, ["Team"]);
+    assert_eq!(list.unused_columns, [UnusedColumn("Team".to_owned())]);
 }
 
 #[test]
@@ -93,6 +92,8 @@ fn a_refusal_names_the_row_and_the_cause() {
             "a,Ana,IBAN,1\nTotal,,,3",
             "row 3: the total is 3.00, but the payments above it add up to 1.00",
         ),
+        ("", "a,JosÃ©,IBAN,1", "row 2: `JosÃ©` looks like `José`"),
+        ("", "1.23457E+11,Ana,IBAN,1", "row 2: a spreadsheet has shortened a number"),
         ("", "a,Ana,DE00,1", "row 2: transfer `a`: `DE00` is no IBAN"),
         (",town", "a,Ana,IBAN,1,Bern", "row 2: a postal address needs a town and a country"),
         (",town,country", "a,Ana,IBAN,1,Bern,Swiss", "row 2: the country `Swiss` must be its code"),
@@ -105,10 +106,7 @@ fn a_refusal_names_the_row_and_the_cause() {
         (above.as_bytes(), "row 1: this row is above the headings"),
         (b"", "the file is empty"),
         (b"PK\x03\x04\x14\x00", "save it as CSV"),
-        (
-            b"id,name,account,amount\na,\xc8\xe2\xe0\xed,1,1",
-            "line 2 is not UTF-8, UTF-16 or Windows-1252",
-        ),
+        (b"id,name,account,amount\na,\xc8\xe2\xe0\xed,1,1", "row 2: the text is not UTF-8"),
     ] {
         let found = read(file).unwrap_err();
         assert!(found.contains(expected), "expected `{expected}`, found `{found}`");
@@ -156,35 +154,20 @@ fn a_comma_that_can_be_part_of_an_amount_is_refused() {
     }
 }
 
+/// A bank refuses an order whose identifier it has seen. So a list must keep the identifier that release 0.4.0 gave it.
 #[test]
-fn a_name_in_another_encoding_is_refused_or_shown() {
-    use encoding_rs::{MACINTOSH, WINDOWS_1250, WINDOWS_1252};
-    for end in ["\n", "\r\n", "\r"] {
-        let list = |encoding: &'static encoding_rs::Encoding, name: &str| {
-            let unicode = filled(&format!("id,name,account,amount{end}{end}a,ÅŸ,IBAN,1{end}"));
-            let row = filled(&format!("b,{name},IBAN,1{end}"));
-            read([unicode.as_bytes(), &encoding.encode(&row).0].concat())
-        };
-        for (encoding, name) in [
-            (MACINTOSH, "Müller"),
-            (MACINTOSH, "José"),
-            (MACINTOSH, "Muñoz"),
-            (WINDOWS_1250, "Łukasz Dvořák"),
-            (WINDOWS_1250, "Michał"),
-        ] {
-            let found = list(encoding, name).unwrap_err();
-            assert!(found.starts_with("row 4: the file is not UTF-8"), "{name}: {found}");
-        }
-        for (encoding, name, shown) in [
-            (WINDOWS_1250, "Dvořák", "Dvooak"),
-            (WINDOWS_1252, "Éva O’Neill-MÜLLER", "Eva O'Neill-MULLER"),
-            (WINDOWS_1252, "Mª Groß", "Ma Gross"),
-        ] {
-            let found = list(encoding, name).unwrap().guessed_cells;
-            assert_eq!(found, Some(vec![(4, shown.to_owned())]));
-        }
-        assert_eq!(list(encoding_rs::UTF_8, "Łukasz").unwrap().guessed_cells, None);
-    }
+fn a_list_keeps_the_identifier_of_its_order() {
+    let shop = BankAccount::new("Shop", "NL91ABNA0417164300", None).unwrap();
+    let id = |name: &str, encoding: &'static encoding_rs::Encoding| {
+        let text =
+            filled(&format!("id;name;account;amount;text\r\n=\"01\";{name};IBAN;1.200,5;May"));
+        let list = PaymentList::read(&encoding.encode(&text).0, Some(encoding), Currency::EUR);
+        list.unwrap().transfers.order_id(&shop, None)
+    };
+    assert_eq!(id("Müller", encoding_rs::UTF_8), "list-5abc201c5815e738.fc6acc95");
+    assert_eq!(id("Müller", encoding_rs::WINDOWS_1252), "list-5abc201c5815e738.fc6acc95");
+    // The part before the point lets `check` find the order, however it has spelt the names.
+    assert!(id("Jiří Dvořák", encoding_rs::WINDOWS_1250).starts_with("list-5abc201c5815e738."));
 }
 
 proptest! {
@@ -194,7 +177,7 @@ proptest! {
         order in Just(vec![0, 1, 2, 3]).prop_shuffle(),
         separator in prop::sample::select(b",;\t".to_vec()),
         mark in prop::sample::select(vec![".", ","]),
-        encoding in 0..6_usize,
+        encoding in 0..4_usize,
     ) {
         let save = |order: &[usize], separator, mark, encoding| {
             let mut table = csv::WriterBuilder::new().delimiter(separator).from_writer(Vec::new());

@@ -1,6 +1,8 @@
 //! The service level, the addresses and the identifier of an order.
 
-use warpline_bank::{BankAccount, BankTransfers, Currency, MissingAddress, PostalAddress};
+use warpline_bank::{
+    BankAccount, BankTransfers, Currency, MissingAddress, PaymentList, PostalAddress,
+};
 
 pub(crate) const GERMAN: &str = "DE89370400440532013000";
 pub(crate) const TURKISH: &str = "TR330006100519786457841326";
@@ -18,13 +20,14 @@ fn shop_with_address() -> BankAccount {
 
 fn list(rows: &str, currency: Currency) -> BankTransfers {
     let list = format!("id,name,account,amount,bic,town,country,street\n{rows}");
-    BankTransfers::read(list.as_bytes(), currency).unwrap()
+    PaymentList::read(list.as_bytes(), None, currency).unwrap().transfers
 }
 
 /// An order without the spaces between its elements.
 fn written(list: &BankTransfers, from: &BankAccount, at: &str) -> String {
     let mut file = Vec::new();
-    list.write(from, at.parse().unwrap(), "2026-01-05".parse().unwrap(), &mut file).unwrap();
+    let day = "2026-01-05".parse().unwrap();
+    list.write(&list.order_id(from, Some(day)), from, at.parse().unwrap(), day, &mut file).unwrap();
     String::from_utf8(file).unwrap().lines().map(str::trim).collect()
 }
 

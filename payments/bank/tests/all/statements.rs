@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use proptest::prelude::*;
 use rust_decimal::Decimal;
-use warpline_bank::{Currency, Entry, Kind, Statement, read_statements};
+use warpline_bank::{BankFiles, Currency, Entry, Kind, Statement};
 use warpline_money::{Msat, Rate};
 
 const RATE: Rate =
@@ -108,7 +108,7 @@ proptest! {
         let statement = Statement { currency, opening, entries: entries.collect(), ..example() };
         // The writer refuses a larger balance.
         prop_assume!(statement.closing().abs() <= Decimal::from(10_i64.pow(15)));
-        let read = read_statements(&written(&statement)).unwrap();
+        let read = BankFiles::read(&written(&statement)).unwrap().statements().unwrap();
         prop_assert_eq!((read.len(), read[0].currency), (1, currency));
         // An amount of zero moves nothing.
         let values = statement.entries.iter().filter(|entry| !entry.value.is_zero());

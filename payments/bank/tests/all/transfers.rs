@@ -1,9 +1,7 @@
 //! Orders to a bank, and their comparison with its statements.
 
-use std::collections::BTreeMap;
-
 use rust_decimal::Decimal;
-use warpline_bank::{BankAccount, BankStatement, BankTransfers, Currency, Movement, Outcome};
+use warpline_bank::{BankAccount, BankFiles, Currency, Outcome, PaymentList};
 
 pub(crate) const LIST: &str = "\
 id,name,account,bic,amount,text
@@ -13,11 +11,14 @@ cy-1,Cy,FR1420041010050500013M02606,,0.01,";
 
 pub(crate) fn order(currency: &str, list: &str) -> Vec<u8> {
     let transfers =
-        BankTransfers::read(list.as_bytes(), Currency::from_code(currency).unwrap()).unwrap();
+        PaymentList::read(list.as_bytes(), None, Currency::from_code(currency).unwrap())
+            .unwrap()
+            .transfers;
     let shop = BankAccount::new("Shop", "NL91ABNA0417164300", None).unwrap();
     let mut file = Vec::new();
     let created = "2026-01-02T08:00:00.123456789Z".parse().unwrap();
-    transfers.write(&shop, created, "2026-01-05".parse().unwrap(), &mut file).unwrap();
+    let id = transfers.order_id(&shop, None);
+    transfers.write(&id, &shop, created, "2026-01-05".parse().unwrap(), &mut file).unwrap();
     file
 }
 
@@ -35,11 +36,14 @@ fn an_order_contains_each_transfer_once() {
 fn mistakes_in_a_list_are_found_before_the_bank_finds_them() {
     let refusal = |rows: &str| {
         let list = format!("id,name,iban,amount\n{rows}");
-        BankTransfers::read(list.as_bytes(), Currency::EUR).unwrap_err().to_string()
+        PaymentList::read(list.as_bytes(), None, Currency::EUR).unwrap_err().to_string()
     };
     let good = "a,Ana,DE89370400440532013000,1";
     for (rows, expected) in [
-        ("a,Ana,DE89370400440532013001,1", "transfer `a`: `DE89370400440532013001` is no IBAN"),
+        (
+            "a,Ana,DE89370400440532013001,1",
+            "row 2: transfer `a`: `DE89370400440532013001` is no IBAN",
+        ),
         ("a,Ana,DE89370400440532013000,1.005", "row 2: the amount `1.005`: this can mean two"),
         (
             "a,Ana,DE89370400440532013000,0",
@@ -49,10 +53,10 @@ fn mistakes_in_a_list_are_found_before_the_bank_finds_them() {
             "a,Ana,DE89370400440532013000,-5",
             "row 2: the amount `-5`: the amount must be greater than zero",
         ),
-        ("a,Ana,12345678,1", "transfer `a`: the account `12345678` is no IBAN, so it needs"),
+        ("a,Ana,12345678,1", "row 2: transfer `a`: the account `12345678` is no IBAN, so it needs"),
         ("a,,DE89370400440532013000,1", "row 2: the cell in the column `name` is empty"),
-        ("a/b,Ana,DE89370400440532013000,1", "the identifier `a/b` must have"),
-        (&format!("{good}\n{good}"), "the list contains the identifier `a` twice"),
+        ("a/b,Ana,DE89370400440532013000,1", "row 2: the identifier `a/b` must have"),
+        (&format!("{good}\n{good}"), "row 3: row 2 has the identifier `a` too"),
         ("", "the list contains no transfers"),
         ("a,Ana", "row 2: the cell in the column `account` is empty"),
     ] {
@@ -72,53 +76,58 @@ fn no_cell_of_another_script_reaches_an_order() {
     ] {
         let list =
             format!("id,iban,amount,name,text,town,country\na,DE89370400440532013000,1,{cells}");
-        let found = BankTransfers::read(list.as_bytes(), Currency::EUR).unwrap_err().to_string();
+        let found =
+            PaymentList::read(list.as_bytes(), None, Currency::EUR).unwrap_err().to_string();
         assert!(found.contains(expected) && found.contains("letters A to Z"), "{found}");
     }
 }
 
-fn movement(reference: &str, payment: Option<&str>, cents: i64) -> Movement {
-    Movement {
-        amount: Decimal::new(cents, 2),
-        booked_on: None,
-        reference: reference.to_owned(),
-        payment: payment.map(str::to_owned),
-        order: None,
-        reason: None,
-        text: String::new(),
-    }
+fn entry(reference: &str, payment: Option<&str>, cents: i64) -> String {
+    let amount = Decimal::new(cents.abs(), 2);
+    let direction = if cents < 0 { "DBIT" } else { "CRDT" };
+    let details = payment.map_or_else(String::new, |id| {
+        format!("<NtryDtls><TxDtls><Refs><EndToEndId>{id}</EndToEndId></Refs></TxDtls></NtryDtls>")
+    });
+    format!(
+        "<Ntry><Amt Ccy=\"EUR\">{amount}</Amt><CdtDbtInd>{direction}</CdtDbtInd><Sts>BOOK</Sts>\
+         <AcctSvcrRef>{reference}</AcctSvcrRef>{details}</Ntry>"
+    )
 }
 
 #[test]
 fn statements_show_which_transfers_have_arrived() {
-    let transfers = BankTransfers::read(LIST.as_bytes(), Currency::EUR).unwrap();
-    let statement = |account: &str, movements: &[Movement]| BankStatement {
-        id: "1".to_owned(),
-        account: account.to_owned(),
-        currency: Currency::EUR,
-        movements: movements.to_vec(),
+    let transfers = PaymentList::read(LIST.as_bytes(), None, Currency::EUR).unwrap().transfers;
+    let statement = |account: &str, entries: &[String]| {
+        format!(
+            "<Document><BkToCstmrStmt><Stmt><Id>1</Id><Acct><Id><IBAN>{account}</IBAN></Id></Acct>{}\
+             </Stmt></BkToCstmrStmt></Document>",
+            entries.concat()
+        )
     };
     let first = [
         // The newest entry comes first.
-        movement("8", Some("ana-1"), 15_001),
-        movement("7", Some("bo-1"), 5_050),
-        movement("1", Some("ana-1"), -15_000),
-        movement("2", Some("bo-1"), -5_050),
-        movement("3", Some("cy-1"), -1),
+        entry("8", Some("ana-1"), 15_001),
+        entry("7", Some("bo-1"), 5_050),
+        entry("1", Some("ana-1"), -15_000),
+        entry("2", Some("bo-1"), -5_050),
+        entry("3", Some("cy-1"), -1),
     ];
     let second = [
         first[3].clone(),
-        movement("4", Some("cy-1"), -1),
-        movement("5", None, -20_000),
-        movement("6", Some("other"), -5),
+        entry("4", Some("cy-1"), -1),
+        entry("5", None, -20_000),
+        entry("6", Some("other"), -5),
     ];
-    let dollars = BankStatement { currency: Currency::USD, ..statement("B", &first[2..3]) };
-    let statements = [statement("A", &first), statement("A", &second), dollars];
-    let result = transfers.compare(&statements);
+    let dollars = statement("B", &first[2..3]).replace("EUR", "USD");
+    let mut files = BankFiles::default();
+    for file in [statement("A", &first), statement("A", &second), dollars] {
+        files.add(BankFiles::read(file.as_bytes()).unwrap());
+    }
+    let result = files.check(&transfers.ordered());
     let outcomes: Vec<_> = result
         .movements
         .iter()
-        .map(|(movement, outcome)| (movement.reference.as_str(), *outcome))
+        .map(|(movement, outcome)| (&movement.reference[..1], *outcome))
         .collect();
     assert_eq!(
         outcomes,
@@ -135,7 +144,6 @@ fn statements_show_which_transfers_have_arrived() {
             ("7", Outcome::Returned),
         ]
     );
-    let open = [("ana-1", 20_000), ("bo-1", 5_050), ("cy-1", -1)];
-    let open = open.map(|(id, cents)| (id, Decimal::new(cents, 2)));
-    assert_eq!(result.open, BTreeMap::from(open), "the bank has paid `cy-1` twice");
+    let changes = Vec::from_iter(result.payments.iter().map(|finding| finding.change));
+    assert_eq!(changes, [1, 0, -2].map(|cents| Decimal::new(cents, 2)), "`cy-1` is paid twice");
 }

@@ -115,13 +115,26 @@ impl Archive {
     /// Opens an encrypted or a plain backup, but only if it belongs to `words`.
     pub(super) fn open(path: &Path, words: &Mnemonic) -> Result<Self, OpenError> {
         if Kind::of(path).map_err(OpenError::Unreadable)? == Kind::Encrypted {
-            return Self::read(path, Box::new(decrypt(path, words)?), OpenError::Damaged);
+            return Self::open_encrypted(
+                path,
+                File::open(path).map_err(OpenError::Unreadable)?,
+                words,
+            );
         }
         let mut archive = Self::open_plain(path)?;
         if archive.words().map_err(OpenError::Unknown)? != *words {
             return Err(OpenError::OtherWords);
         }
         Ok(archive)
+    }
+
+    /// Opens an encrypted `file`, whose name is or will be `path`.
+    pub(super) fn open_encrypted(
+        path: &Path,
+        file: File,
+        words: &Mnemonic,
+    ) -> Result<Self, OpenError> {
+        Self::read(path, Box::new(decrypt(file, words)?), OpenError::Damaged)
     }
 
     /// Opens the plain backup of any shop.
@@ -204,11 +217,8 @@ fn passphrase(words: &Mnemonic) -> SecretString {
 }
 
 /// The plain content of the encrypted file at `path`.
-pub(super) fn decrypt(
-    path: &Path,
-    words: &Mnemonic,
-) -> Result<impl Read + Seek + use<>, OpenError> {
-    let file = BufReader::new(File::open(path).map_err(OpenError::Unreadable)?);
+pub(super) fn decrypt(file: File, words: &Mnemonic) -> Result<impl Read + Seek + use<>, OpenError> {
+    let file = BufReader::new(file);
     let mut identity = scrypt::Identity::new(passphrase(words));
     // The default bound depends on the speed of the machine.
     identity.set_max_work_factor(MAX_WORK_FACTOR);

@@ -11,7 +11,7 @@
 use std::{
     collections::BTreeSet,
     fs::{self, File},
-    io::{self, ErrorKind},
+    io::{self, ErrorKind, Seek as _},
     path::{Path, PathBuf},
     time::SystemTime,
 };
@@ -19,14 +19,12 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use bip39::Mnemonic;
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
-use tempfile::{Builder, NamedTempFile};
-use warpline_terminal::sync_folder;
+use warpline_format::disk::{Access, Replacement, remove_leftovers, sync_folder};
 
 use super::{
     archive::{self, Archive, Kind, Manifest, OpenError},
     folder_of,
 };
-use crate::{admin::BACKUP_TEMP_PREFIX, words};
 
 const TIME_FORMAT: &str = "%Y-%m-%dT%H%M%SZ";
 /// The number of the newest earlier backups that stay.
@@ -88,11 +86,12 @@ impl<'a> Generations<'a> {
         previous: Option<Previous>,
         write: impl FnOnce(&mut File) -> anyhow::Result<()>,
     ) -> anyhow::Result<Option<PathBuf>> {
-        let new = self.write_temporary(write)?;
-        Archive::open(new.path(), self.words)?.verify().context("the written file is damaged")?;
+        let (new, written) = write_replacement(self.newest, write)?;
+        Archive::open_encrypted(self.newest, written, self.words)?
+            .verify()
+            .context("the written file is damaged")?;
         let kept = previous.map(|previous| self.keep_newest(previous.time)).transpose()?;
-        new.persist(self.newest).map_err(|failure| failure.error)?;
-        sync_folder(self.folder())?;
+        new.commit()?;
         Ok(kept)
     }
 
@@ -114,25 +113,6 @@ impl<'a> Generations<'a> {
         Ok(path)
     }
 
-    /// Writes a durable temporary file beside the backups. The caller has locked the folder.
-    fn write_temporary(
-        &self,
-        write: impl FnOnce(&mut File) -> anyhow::Result<()>,
-    ) -> anyhow::Result<NamedTempFile> {
-        // The name tells this shop's leftovers from all other files.
-        let prefix = format!("{BACKUP_TEMP_PREFIX}{}-", &words::fingerprint(self.words)[..16]);
-        for path in self.files()? {
-            if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&prefix)) {
-                fs::remove_file(path)?;
-            }
-        }
-        let mut file = Builder::new().prefix(&prefix).tempfile_in(self.folder())?;
-        write(file.as_file_mut())?;
-        // Fsync before the rename. Otherwise, a power failure could leave an empty file under the backup's name.
-        file.as_file().sync_all()?;
-        Ok(file)
-    }
-
     /// The plain backups of this seed phrase in the folder, under any name.
     pub(super) fn plain_backups(&self) -> io::Result<Vec<PathBuf>> {
         let mut files = self.files()?;
@@ -146,12 +126,12 @@ impl<'a> Generations<'a> {
     /// Replaces a plain backup by the encryption of the same bytes.
     pub(super) fn encrypt_in_place(&self, path: &Path) -> anyhow::Result<()> {
         let copy = |to: &mut dyn io::Write| Ok(io::copy(&mut File::open(path)?, to).map(drop)?);
-        let new = self.write_temporary(|file| archive::encrypt(file, self.words, copy))?;
+        let (new, written) =
+            write_replacement(path, |file| archive::encrypt(file, self.words, copy))?;
         // Decryption authenticates each byte.
-        let length = io::copy(&mut archive::decrypt(new.path(), self.words)?, &mut io::sink())?;
+        let length = io::copy(&mut archive::decrypt(written, self.words)?, &mut io::sink())?;
         ensure!(length == path.metadata()?.len(), "the written file is damaged");
-        new.persist(path).map_err(|failure| failure.error)?;
-        Ok(sync_folder(self.folder())?)
+        Ok(new.commit()?)
     }
 
     /// The newest and the earlier backups that the seed phrase opens.
@@ -205,6 +185,21 @@ impl<'a> Generations<'a> {
         }
         Ok(files)
     }
+}
+
+/// Writes the next content of `path`, and returns it with a handle that reads it back. The caller has locked the folder.
+fn write_replacement(
+    path: &Path,
+    write: impl FnOnce(&mut File) -> anyhow::Result<()>,
+) -> anyhow::Result<(Replacement, File)> {
+    remove_leftovers(path)?;
+    let mut new = Replacement::open(path, Access::Private)?;
+    write(new.file())?;
+    // A full disk must show before the previous backup gives up its name.
+    new.file().sync_all()?;
+    let mut written = new.file().try_clone()?;
+    written.rewind()?;
+    Ok((new, written))
 }
 
 /// `shop.zip` for `shop.zip.TIME`, and any other path unchanged.

@@ -23,7 +23,7 @@ pub(crate) fn read_connection(value: &str, network: bitcoin::Network) -> anyhow:
             anstream::eprintln!("Paste the connection from your wallet:");
             io::stdin().lines().next().transpose()?.unwrap_or_default()
         }
-        "-" => String::from_utf8_lossy(&FileLimit::KEY.read_from(io::stdin())?).into_owned(),
+        "-" => FileLimit::KEY.read_text_from(io::stdin())?,
         _ if value.contains("walletconnect:") => {
             ensure!(
                 network != bitcoin::Network::Bitcoin,

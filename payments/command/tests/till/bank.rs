@@ -29,11 +29,13 @@ fn a_list_is_ordered_and_found_in_the_files_of_the_bank() {
         let (is_written, _, warnings) = run(&format!("{pay} --on {day}"));
         assert!(is_written && warnings.contains("is in the past") == is_past, "{warnings}");
     }
-    let old = b"id,name,account,amount\na,M\xfcller,DE89370400440532013000,1";
-    fs::write(directory.path().join("old.csv"), old).unwrap();
-    let (is_written, _, warnings) = run(&pay.replace("list.csv", "old.csv"));
-    assert!(is_written && warnings.contains("is not UTF-8"), "{warnings}");
-    assert!(warnings.contains("row 2: the order has `Muller`"), "{warnings}");
+    let czech = b"id;name;account;amount\na;Ji\xf8\xed Dvo\xf8\xe1k;DE89370400440532013000;1";
+    fs::write(directory.path().join("czech.csv"), czech).unwrap();
+    let pay_czech = pay.replace("list.csv", "czech.csv");
+    let (is_written, _, error) = run(&pay_czech);
+    assert!(!is_written && error.contains("row 2") && error.contains("--encoding"), "{error}");
+    let (_, czech_order, error) = run(&format!("{pay_czech} --encoding windows-1250"));
+    assert!(czech_order.contains("<Nm>Jiri Dvorak</Nm>"), "{error}");
 
     let id = order.split("<MsgId>").nth(1).unwrap().split('<').next().unwrap();
     let statement = |amount: &str| {

@@ -21,11 +21,10 @@ fn refusal(directory: &Path, args: &[&str]) -> String {
 }
 
 #[test]
-fn the_wallet_can_come_from_a_file_in_any_encoding() {
+fn the_wallet_can_come_from_a_file_in_utf8_or_utf16() {
     let text = format!("Café: wpkh({TPUB}/0/*)\r\nwpkh({TPUB}/1/*)\r\n");
     let utf16 = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let windows_1252 = text.chars().map(|it| u8::try_from(it).unwrap()).collect();
-    for content in [text.into_bytes(), utf16, windows_1252] {
+    for content in [text.into_bytes(), utf16] {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("wallet.txt"), content).unwrap();
         printed(directory.path(), &[&INIT[..], &["--payout", "wallet.txt"]].concat());

@@ -371,16 +371,16 @@ fn a_long_walk_resumes_after_a_restart() {
 fn no_signature_leaves_before_its_record_is_on_disk() {
     let mut fixture = Fixture::new(Description::new);
     let folder = tempfile::tempdir().unwrap();
-    let (path, obstacle) =
-        (folder.path().join("signer.json"), folder.path().join("signer.json.new"));
+    let path = folder.path().join("signer.json");
+    let away = folder.path().with_extension("away");
     let (backup, acceptance) = (fixture.head(), fixture.request(400_000));
     fixture.operator = fixture.wiped().with_record(&path).unwrap();
     fixture.check().unwrap();
-    fs::create_dir(&obstacle).unwrap();
+    fs::rename(&folder, &away).unwrap();
     for _ in 0..2 {
         assert_fault!(fixture.operator.try_accept(&acceptance), Record { .. });
     }
-    fs::remove_dir(&obstacle).unwrap();
+    fs::rename(&away, &folder).unwrap();
     fixture.operator.try_accept(&acceptance).unwrap();
     fixture.fork(&backup);
     assert_fault!(fixture.wiped().with_record(&path).unwrap().cover(), LeftSignedBlock { .. });

@@ -49,7 +49,7 @@ impl FromStr for WalletAddress {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text: String = text.split_whitespace().collect();
         let rest = text
-            .trim_matches(['"', '\'', '\u{feff}'])
+            .trim_matches(['"', '\''])
             .split_once("walletconnect:")
             .map(|(_, it)| it.trim_start_matches('/'));
         let uri = rest.and_then(|it| {

@@ -9,7 +9,7 @@ use alloy_primitives::{B256, keccak256};
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use warpline_coin::confidential::Contract::Paid;
-use warpline_limits::FileLimit;
+use warpline_input::table::{self, Encoding};
 use warpline_terminal::Printer;
 
 use super::{
@@ -26,6 +26,9 @@ const MAX_TYPO_CHECK_BYTES: usize = 100;
 pub struct ListArgs {
     /// A CSV file with the columns `account`, `amount` and optionally `name`. Names stay on this machine.
     file: PathBuf,
+    /// The encoding of a list that is not UTF-8, such as windows-1252 or windows-1250.
+    #[arg(long, value_name = "NAME", value_parser = table::encoding)]
+    encoding: Option<&'static Encoding>,
     /// Names this run, such as `2027-01`. Each account is paid once under a name.
     #[arg(long, value_name = "NAME")]
     run: String,
@@ -60,8 +63,7 @@ pub(super) fn pay(args: &ListArgs) -> anyhow::Result<()> {
     let (run, printer) = (PaymentRun::open(args)?, Printer::new(true));
     let (money, file_context) =
         (&run.wallet.money, || format!("nothing was sent: {}", args.file.display()));
-    let rows = rows::read(&FileLimit::LIST.read(&args.file).with_context(file_context)?, money)
-        .with_context(file_context)?;
+    let rows = rows::read_payments(&args.file, args.encoding, money).with_context(file_context)?;
     let (mut to_pay, mut paid_before) = (Vec::new(), 0);
     for row in &rows {
         let row_context = || format!("{}: row {}", file_context(), row.number);

@@ -1,19 +1,25 @@
-//! Reads the CSV files of `pay-list` and `sponsor`.
-//!
-//! A row has an account, an amount and a name. An unquoted (*bare*) amount such as `12,50` would be split into two
-//! cells, so the reader refuses rows where that may have happened.
+//! Reads the lists of `pay-list` and `sponsor`.
 
 use std::{collections::BTreeMap, path::Path};
 
 use alloy_primitives::Address;
 use anyhow::{Context as _, bail, ensure};
-use warpline_bank::TableRow;
+use warpline_input::table::{self, Encoding, Layout, UnusedColumn};
 use warpline_limits::FileLimit;
+use warpline_money::{AmountError, Currency, Price, Unit};
 
 use super::money::Denomination;
-use crate::pay::destination::account;
+use crate::{advice::warn, pay::destination::account};
 
-const COLUMNS: [&str; 3] = ["account", "amount", "name"];
+/// A list for `sponsor`. Its amounts have no effect.
+const ACCOUNTS: Layout<'_> = Layout {
+    columns: &[&["account"], &["amount"], &["name"], &["currency"]],
+    required: &["account"],
+    amount: "amount",
+    has_decimals: true,
+    is_unit: &|word| word.len() <= 8 && !word.contains(char::is_lowercase),
+    is_payment: |cells| cells.iter().any(|cell| cell.contains("0x")),
+};
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Row {
@@ -23,99 +29,85 @@ pub(super) struct Row {
     pub(super) name: String,
 }
 
-pub(super) fn read_accounts(file: &Path) -> anyhow::Result<Vec<Address>> {
-    let read = || map_rows(&FileLimit::LIST.read(file)?, 1, |_, [(_, to), ..]| account(to));
-    read().with_context(|| file.display().to_string())
+pub(super) fn read_accounts(
+    path: &Path,
+    encoding: Option<&'static Encoding>,
+) -> anyhow::Result<Vec<Address>> {
+    let name = || path.display().to_string();
+    let file = FileLimit::LIST.read(path).with_context(name)?;
+    let mut accounts = Vec::new();
+    let add = |row: &table::Row<'_>| -> anyhow::Result<()> {
+        if !row.is_total {
+            accounts
+                .push(account(row.cell("account")).with_context(|| format!("row {}", row.number))?);
+        }
+        Ok(())
+    };
+    // The sponsor reads the list for each call, so it does not warn of unused columns.
+    ACCOUNTS.read(&file, encoding, add).with_context(name)?;
+    Ok(accounts)
 }
 
-pub(super) fn read(file: &[u8], money: &Denomination) -> anyhow::Result<Vec<Row>> {
-    let mut seen = BTreeMap::new();
-    let rows = map_rows(file, 2, |row, [(_, to), (amount_at, amount), (name_at, name)]| {
-        let number = row.number;
-        let may_be_split = amount_at.abs_diff(name_at) == 1
-            && [amount_at, name_at].iter().all(|at| row.is_bare.get(*at) != Some(&false));
-        let [left, right] = if amount_at < name_at { [amount, name] } else { [name, amount] };
-        ensure!(
-            !may_be_split || !can_be_one_amount(left, right, money),
-            "`{left},{right}` could be one amount: put an amount with a comma into quotation marks, and start a name with a letter"
-        );
-        let to = account(to)?;
-        if let Some(earlier) = seen.insert(to, number) {
-            bail!("row {earlier} has the same account: join the two");
-        }
-        Ok(Row {
-            number,
-            to,
-            units: money.parse(amount)?,
-            name: name.replace(char::is_control, " "),
-        })
-    })?;
-    ensure!(!rows.is_empty(), "the list has no payment");
+pub(super) fn read_payments(
+    path: &Path,
+    encoding: Option<&'static Encoding>,
+    money: &Denomination,
+) -> anyhow::Result<Vec<Row>> {
+    let (rows, unused) = parse(&FileLimit::LIST.read(path)?, encoding, money)?;
+    for column in unused {
+        warn(format_args!("{}: {column}", path.display()));
+    }
     Ok(rows)
 }
 
-/// Whether the comma between two cells could mark decimals or thousands, as in `12,50 €` or `3,100.50`.
-fn can_be_one_amount(left: &str, right: &str, money: &Denomination) -> bool {
-    let (digits, rest) =
-        right.split_at(right.find(|it: char| !it.is_ascii_digit()).unwrap_or(right.len()));
-    let is_word =
-        rest.starts_with(char::is_alphabetic) && money.parse(&format!("1 {rest}")).is_err();
-    let is_amount = |end| money.parse(&format!("{left},{digits}{end}")).is_ok();
-    // The amount parser rejects the grouping of `3100,500`, but the writer may still have meant one number.
-    let is_group = digits.len() == 3 && left.bytes().all(|it| it.is_ascii_digit());
-    !left.is_empty()
-        && !digits.is_empty()
-        && !is_word
-        && (is_group || is_amount("") || is_amount(".00"))
+fn parse(
+    file: &[u8],
+    encoding: Option<&'static Encoding>,
+    money: &Denomination,
+) -> anyhow::Result<(Vec<Row>, Vec<UnusedColumn>)> {
+    let is_unit =
+        |word: &str| !word.contains(char::is_numeric) && money.parse(&format!("1 {word}")).is_ok();
+    let layout = Layout { required: &["account", "amount"], is_unit: &is_unit, ..ACCOUNTS };
+    let mut rows = Vec::new();
+    let mut row_by_account = BTreeMap::new();
+    let mut sum = 0_u64;
+    let unused = layout.read(file, encoding, |row| -> anyhow::Result<()> {
+        let number = row.number;
+        let location = || format!("row {number}");
+        let [amount, name, currency] =
+            ["amount", "name", "currency"].map(|column| row.cell(column));
+        ensure!(
+            is_unit(currency),
+            "row {number}: the currency is {currency:?}, but the pool holds {}",
+            money.symbol
+        );
+        let units =
+            money.parse(amount).with_context(|| format!("row {number}: the amount {amount:?}"))?;
+        if row.is_total {
+            return Ok(row.check_total(money.format(units), money.format(sum))?);
+        }
+        // The command pays at once, so a warning would come too late for a bonus under a heading in another language.
+        row.refuse_unknown(can_be_money)?;
+        ensure!(
+            !name.contains("0x"),
+            "row {number}: the name contains an account: check its quotation marks"
+        );
+        let to = account(row.cell("account")).with_context(location)?;
+        if let Some(earlier) = row_by_account.insert(to, number) {
+            bail!("row {number}: row {earlier} has the same account: join the two");
+        }
+        sum = sum.saturating_add(units);
+        rows.push(Row { number, to, units, name: name.replace(char::is_control, " ") });
+        Ok(())
+    })?;
+    ensure!(!rows.is_empty(), "the list has no payment");
+    Ok((rows, unused))
 }
 
-/// Gives `read` each row, and the position and the cell of each of [`COLUMNS`]. The first `required` columns must exist.
-fn map_rows<T>(
-    file: &[u8],
-    required: usize,
-    mut read: impl FnMut(&TableRow, [(usize, &str); 3]) -> anyhow::Result<T>,
-) -> anyhow::Result<Vec<T>> {
-    let column = |cell: &str| COLUMNS.iter().position(|it| cell.eq_ignore_ascii_case(it));
-    let table = warpline_bank::read_table(file, |it| column(it).is_some())?;
-    let (headings, lines) = table.split_first().context("the file is empty")?;
-    let mut positions = [None; 3];
-    for (position, heading) in headings.cells.iter().enumerate().filter(|(_, it)| !it.is_empty()) {
-        let known = column(heading).with_context(|| {
-            format!(
-                "{:?} is no heading: use `account`, `amount` and optionally `name`",
-                &heading[..heading.floor_char_boundary(50)]
-            )
-        })?;
-        ensure!(
-            positions[known].replace(position).is_none(),
-            "the column {heading:?} appears twice"
-        );
-    }
-    ensure!(
-        !positions[..required].contains(&None),
-        "the list needs the columns `{}`",
-        COLUMNS[..required].join("` and `")
-    );
-    let mut read_row = |row @ TableRow { cells, .. }: &TableRow| {
-        let has_extra_cell = cells
-            .iter()
-            .enumerate()
-            .any(|(position, it)| !it.is_empty() && !positions.contains(&Some(position)));
-        ensure!(
-            !has_extra_cell,
-            "a cell has no heading: put an amount with a comma into quotation marks"
-        );
-        let known @ [.., (_, name)] = positions
-            .map(|it| it.map_or((0, ""), |at| (at, cells.get(at).map_or("", String::as_str))));
-        ensure!(!name.contains("0x"), "the name contains an account: check its quotation marks");
-        read(row, known)
-    };
-    // Skip title lines above the headings, unless they contain an account.
-    lines
-        .iter()
-        .filter(|row| row.number > headings.number || row.cells.concat().contains("0x"))
-        .map(|row| read_row(row).with_context(|| format!("row {}", row.number)))
-        .collect()
+fn can_be_money(cell: &str) -> bool {
+    let price = Price::read(cell.trim_start_matches('-'), Some(Unit::Currency(Currency::USD)));
+    matches!(price, Ok(_) | Err(AmountError::Ambiguous { .. }))
+        || Currency::from_code(cell).is_some()
 }
 
 #[cfg(test)]
@@ -126,15 +118,14 @@ mod tests {
     fn a_list_is_read_whole_or_refused() {
         let to = Address::repeat_byte(0x11);
         let read = |text: &str| {
-            read(
-                text.replace('@', &to.to_string()).as_bytes(),
-                &Denomination { symbol: "EURC".to_owned(), decimals: 2 },
-            )
+            let money = Denomination { symbol: "EURC".to_owned(), decimals: 2 };
+            parse(text.replace('@', &to.to_string()).as_bytes(), None, &money).map(|(rows, _)| rows)
         };
         for text in [
             "account,amount\n@,1234.5",
             "account,amount,name\n@,1234.50,123",
             "account,amount,name\n@,\"1,234.50\",3M",
+            "sep=|\nAccount|Amount (EUR)|Team|Currency\n@|1234.50|Sales|EURC\nTotal|1234.50",
             "account,name,amount\n@,Worker 1,1234.50",
             "\u{feff}May\r\n\r\nName;Amount;Account;\r\nA;1.234,50 €;@;",
         ] {
@@ -163,18 +154,20 @@ mod tests {
         ] {
             for headings in ["account,amount,name", "account,name,amount"] {
                 let error = read(&format!("{headings}\n@,{amount}")).expect_err(amount);
-                assert!(
-                    format!("{error:#}").contains("could be one amount"),
-                    "{amount}: {error:#}"
-                );
+                assert!(format!("{error:#}").contains("can be one amount"), "{amount}: {error:#}");
             }
         }
         for (text, cause) in [
-            ("@,5", "no heading"),
-            ("account,amount,bonus\n@,5,1", "no heading"),
+            ("@,5", "not among its headings"),
+            ("account,amount,bonus\n@,5,1", "seems to concern"),
+            ("account;amount;Prämie\n@;5;1,50", "seems to concern"),
+            ("account,amount,currency\n@,5,USD", "but the pool holds EURC"),
+            ("account,amount (USD)\n@,5", "not among its headings"),
+            ("account;amount\n@;1,234", "row 2: the amount \"1,234\": this can mean two"),
+            ("account,amount\n@,5\nTotal,6", "the total is 6.00 EURC"),
             ("account,amount\n@,12,50", "quotation marks"),
             ("account,amount,name\n@,12,50", "quotation marks"),
-            ("account,amount,name\n@,5,\"A\n@,6,B", "quotation marks"),
+            ("account,amount,name\n@,5,\"A\n@,6,B", "quotation mark is not closed"),
             ("account,amount\n@,5\n@,6", "same account"),
             ("account,amount\n", "no payment"),
         ] {

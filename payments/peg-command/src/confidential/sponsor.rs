@@ -30,6 +30,7 @@ use warpline_coin::{
     confidential::{Contract::executeCall, Pool},
     outbox::{Call, Calls, Depth, Intent, OutboxError},
 };
+use warpline_input::table::{self, Encoding};
 use warpline_primitives::Key;
 use warpline_server::Responses;
 use warpline_terminal::{Printer, signals};
@@ -57,6 +58,9 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 pub struct SponsorArgs {
     /// A CSV file whose column `account` lists whom you sponsor. A list for `pay-list` fits. Changes need no restart.
     file: PathBuf,
+    /// The encoding of a list that is not UTF-8, such as windows-1252 or windows-1250.
+    #[arg(long, value_name = "NAME", value_parser = table::encoding)]
+    encoding: Option<&'static Encoding>,
     /// Where wallets reach you. Port 0 chooses a free port.
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:8660")]
     listen: SocketAddr,
@@ -76,6 +80,7 @@ struct Sponsor {
     key: Key,
     calls: Calls,
     file: PathBuf,
+    encoding: Option<&'static Encoding>,
     /// The last readable content of that file.
     allowlist: Mutex<Vec<Address>>,
     calls_per_day: usize,
@@ -99,7 +104,8 @@ pub(super) fn serve(args: &SponsorArgs) -> anyhow::Result<()> {
         pool,
         key,
         file: args.file.clone(),
-        allowlist: read_accounts(&args.file)?.into(),
+        encoding: args.encoding,
+        allowlist: read_accounts(&args.file, args.encoding)?.into(),
         calls_per_day: args.calls_per_day,
         send_times: Mutex::default(),
         in_flight: Mutex::default(),
@@ -184,7 +190,7 @@ async fn respond(
 
 impl Sponsor {
     fn reload(&self) -> anyhow::Result<()> {
-        *self.allowlist.lock() = read_accounts(&self.file)
+        *self.allowlist.lock() = read_accounts(&self.file, self.encoding)
             .context("the sponsor cannot read its list, and keeps the last one")?;
         Ok(())
     }

@@ -8,25 +8,22 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use warpline_format::disk::{Access, Replacement};
 use warpline_limits::FileLimit;
-use warpline_terminal::sync_folder;
 
 /// Replaces the text `old` in `path` with `new`. A symbolic link stays, and its target changes.
 pub(super) fn replace(path: &Path, old: &str, new: &str) -> anyhow::Result<()> {
     let before = fs::metadata(path)?;
     ensure!(before.is_file(), "only a regular file can be replaced");
     let path = path.canonicalize()?;
-    let folder = path.parent().context("the file is in no folder")?;
-    let mut file = tempfile::NamedTempFile::new_in(folder).context("cannot write in its folder")?;
-    inherit_access(file.as_file(), &before)?;
-    file.write_all(new.as_bytes())?;
-    // Without an fsync before the rename, a power failure could leave an empty key file.
-    file.as_file().sync_all()?;
+    let mut file =
+        Replacement::open(&path, Access::Private).context("cannot write in its folder")?;
+    inherit_access(file.file(), &before)?;
+    file.file().write_all(new.as_bytes())?;
     // The password prompt can wait for hours. The rename must not destroy a key that another
     // program has written meanwhile.
     ensure!(FileLimit::KEY.read_text(&path)? == old, "another program has changed the file");
-    file.persist(&path).map_err(|it| it.error).context("cannot replace the file")?;
-    sync_folder(folder).context("the file is replaced, but a power failure may undo that")
+    file.commit().context("cannot replace the file durably: it has its old or its new content")
 }
 
 /// Copies the old file's owner and mode. A service must still read its key after root has encrypted it. Other users

@@ -42,7 +42,7 @@ struct Claim {
 impl Claims {
     /// Reads the audit of the output `treasury`.
     pub(super) fn read(path: &Path, treasury: OutPoint) -> anyhow::Result<Self> {
-        let report: Report = serde_json::from_slice(&FileLimit::LIST.read(path)?)
+        let report: Report = serde_json::from_str(&FileLimit::LIST.read_text(path)?)
             .context("expected the file of `warpline peg audit --json FILE`")?;
         // A later sweep has paid withdrawals that this audit still lists.
         ensure!(

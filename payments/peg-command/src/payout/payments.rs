@@ -1,18 +1,34 @@
-//! Reads the CSV file with the addresses and amounts of a payout, which returns all bitcoin of the peg to its users.
+//! Reads the list with the addresses and amounts of a payout, which returns all bitcoin of the peg to its users.
 //!
-//! Nobody can undo a payout, so the reader guesses nothing: the first row must name the columns.
+//! Nobody can undo a payout, so the reader guesses nothing: the list must name its columns.
 
 use std::{collections::HashMap, path::Path};
 
 use alloy_primitives::Address as Account;
 use anyhow::{Context as _, bail, ensure};
-use bitcoin::{Amount, TxOut};
-use csv::StringRecord;
-use warpline_input::CheckedAddress;
+use bitcoin::{Address, Amount, TxOut, address::NetworkUnchecked};
+use warpline_input::{
+    CheckedAddress,
+    table::{Encoding, Layout, Row},
+};
 use warpline_limits::FileLimit;
+use warpline_money::{AmountError, Price, Unit};
 use warpline_peg::Peg;
 
-use crate::{advice::note, options::payee};
+use crate::{advice::warn, options::payee};
+
+const LAYOUT: Layout<'_> = Layout {
+    columns: &[&["address"], &["satoshis"], &["account"]],
+    required: &["address", "satoshis"],
+    amount: "satoshis",
+    has_decimals: false,
+    is_unit: &|word| satoshis(&format!("1 {word}")).is_ok(),
+    is_payment: |cells| {
+        let mut words =
+            cells.iter().flat_map(|cell| cell.split(|mark: char| !mark.is_alphanumeric()));
+        words.any(|word| word.parse::<Address<NetworkUnchecked>>().is_ok())
+    },
+};
 
 /// A row of the list.
 pub(super) struct Payment {
@@ -22,37 +38,32 @@ pub(super) struct Payment {
     pub(super) account: Option<Account>,
 }
 
-/// The positions of the columns.
-struct Columns {
-    address: usize,
-    satoshis: usize,
-    account: Option<usize>,
-    count: usize,
-    has_commas: bool,
-}
-
-pub(super) fn read(path: &Path, peg: &Peg) -> anyhow::Result<Vec<Payment>> {
-    let name = path.display();
-    let text = FileLimit::LIST.read_text(path).with_context(|| name.to_string())?;
-    let delimiter = text.bytes().find(|byte| b",;\t".contains(byte)).unwrap_or(b',');
-    let mut reader = csv::ReaderBuilder::new();
-    reader.has_headers(false).flexible(true).trim(csv::Trim::All).delimiter(delimiter);
+pub(super) fn read(
+    path: &Path,
+    encoding: Option<&'static Encoding>,
+    peg: &Peg,
+) -> anyhow::Result<Vec<Payment>> {
+    let name = || path.display().to_string();
+    let file = FileLimit::LIST.read(path).with_context(name)?;
     let mut payments = Vec::new();
-    let mut columns: Option<Columns> = None;
-    for (row, cells) in (1..).zip(reader.from_reader(text.as_bytes()).records()) {
-        let location = || format!("{name}, row {row}");
-        let cells = cells.with_context(location)?;
-        if cells.as_slice().is_empty() {
-            continue;
+    let mut sum = 0_u64;
+    let unused = LAYOUT.read(&file, encoding, |row| -> anyhow::Result<()> {
+        let location = || format!("row {}", row.number);
+        let sat = satoshis(row.cell("satoshis")).with_context(location)?;
+        if row.is_total {
+            return Ok(row.check_total(sat, sum)?);
         }
-        match &columns {
-            None => columns = Some(Columns::of(&cells, delimiter).with_context(location)?),
-            Some(columns) => payments.push(columns.read(row, &cells, peg).with_context(location)?),
-        }
+        payments.push(payment(row, sat, peg).with_context(location)?);
+        sum = sum.saturating_add(sat);
+        Ok(())
+    });
+    for column in unused.with_context(name)? {
+        warn(format_args!("{}: {column}", name()));
     }
     ensure!(
         !payments.is_empty(),
-        "{name} has no payment. To send all bitcoin to --to, use --whole-treasury in place of --payments"
+        "{} has no payment. To send all bitcoin to --to, use --whole-treasury in place of --payments",
+        name()
     );
     Ok(payments)
 }
@@ -70,54 +81,53 @@ pub(super) fn refuse_repeats(payments: &[Payment]) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Columns {
-    fn of(headings: &StringRecord, delimiter: u8) -> anyhow::Result<Self> {
-        let find = |name: &str| {
-            let mut found =
-                (0..headings.len()).filter(|at| headings[*at].eq_ignore_ascii_case(name));
-            let first = found.next();
-            ensure!(found.next().is_none(), "two columns have the name `{name}`: rename one");
-            Ok(first)
-        };
-        let (address, satoshis) = find("address")?.zip(find("satoshis")?).context(
-            "the first row must name the columns `address` and `satoshis`, and the amounts must be satoshis",
-        )?;
-        let account = find("account")?;
-        let is_read = |at: usize| at == address || at == satoshis || Some(at) == account;
-        for at in (0..headings.len()).filter(|at| !is_read(*at)) {
-            note(format_args!("the column {:?} has no effect on the payout", &headings[at]));
-        }
-        Ok(Self {
-            address,
-            satoshis,
-            account,
-            count: headings.len(),
-            has_commas: delimiter == b',',
-        })
-    }
+fn payment(row: &Row<'_>, sat: u64, peg: &Peg) -> anyhow::Result<Payment> {
+    let address = row.cell("address");
+    let parsed =
+        address.parse().ok().with_context(|| format!("{address:?} is no bitcoin address"))?;
+    let script_pubkey = payee(&parsed, peg)?.script_pubkey();
+    let min = script_pubkey.minimal_non_dust().to_sat();
+    ensure!(
+        sat >= min,
+        "bitcoin nodes forward no payment below {min} satoshis to this address: remove the row"
+    );
+    let account = Some(row.cell("account")).filter(|cell| !cell.is_empty());
+    let account = account.map(CheckedAddress::parse).transpose().context("`account`")?;
+    let output = TxOut { value: Amount::from_sat(sat), script_pubkey };
+    Ok(Payment { row: row.number, output, account })
+}
 
-    fn read(&self, row: usize, cells: &StringRecord, peg: &Peg) -> anyhow::Result<Payment> {
-        ensure!(cells.len() == self.count, "expected {} columns, as in the first row", self.count);
-        let address = &cells[self.address];
-        let sat = &cells[self.satoshis];
-        let next = cells.get(self.satoshis + 1).unwrap_or_default();
-        let may_be_digit_group = next.bytes().take_while(u8::is_ascii_digit).count() == 3
-            && self.address != self.satoshis + 1;
-        ensure!(
-            !self.has_commas || sat.len() > 3 || !may_be_digit_group,
-            "`{sat},{next}` could be one amount: write satoshis without commas, or use semicolons between columns"
-        );
-        let parsed =
-            address.parse().ok().with_context(|| format!("{address:?} is no bitcoin address"))?;
-        let script_pubkey = payee(&parsed, peg)?.script_pubkey();
-        let sat = sat.parse().with_context(|| format!("expected whole satoshis, not {sat:?}"))?;
-        let min = script_pubkey.minimal_non_dust().to_sat();
-        ensure!(
-            sat >= min,
-            "bitcoin nodes forward no payment below {min} satoshis to this address: remove the row"
-        );
-        let account = self.account.map(|at| &cells[at]).filter(|cell| !cell.is_empty());
-        let account = account.map(CheckedAddress::parse).transpose().context("`account`")?;
-        Ok(Payment { row, output: TxOut { value: Amount::from_sat(sat), script_pubkey }, account })
+fn satoshis(text: &str) -> anyhow::Result<u64> {
+    let read = |text: &str| Price::read(text, Some(Unit::Satoshi));
+    // A wallet's `1,500` has a group of digits, but a spreadsheet's can have a decimal comma.
+    if let Err(ambiguous @ AmountError::Ambiguous { .. }) = read(&text.replace(',', ".")) {
+        bail!("the amount {text:?}: {ambiguous}");
+    }
+    let is_whole = |price: &Price| price.unit() == Unit::Satoshi && price.amount().is_integer();
+    let price = read(text).ok().filter(is_whole);
+    let price =
+        price.with_context(|| format!("expected whole satoshis above zero, not {text:?}"))?;
+    Ok(u64::try_from(price.amount())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_amount_is_whole_satoshis_with_one_meaning() {
+        for text in ["1234000", "1,234,000", "1.234.000", "1\u{a0}234\u{a0}000", "1234000,00 sats"]
+        {
+            assert_eq!(satoshis(text).unwrap(), 1_234_000, "{text}");
+        }
+        for (text, cause) in [
+            ("1,234", "can mean two amounts"),
+            ("1.234", "can mean two amounts"),
+            ("600.5", "whole satoshis"),
+            ("1 BTC", "whole satoshis"),
+            ("-600", "above zero"),
+        ] {
+            assert!(format!("{:#}", satoshis(text).unwrap_err()).contains(cause), "{text}");
+        }
     }
 }

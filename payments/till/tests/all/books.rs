@@ -3,7 +3,7 @@
 use bitcoin::{Txid, hashes::Hash as _};
 use rust_decimal::Decimal;
 use serde_json::{Value, json};
-use warpline_bank::read_statements;
+use warpline_bank::BankFiles;
 use warpline_money::{Msat, TransferState};
 use warpline_till::{InvoiceId, LightningPayment};
 
@@ -96,7 +96,9 @@ async fn a_bank_statement_has_the_sums_of_the_table() {
         rows.map(|row| row[6].parse::<Decimal>().unwrap()).sum::<Decimal>()
     };
     let statement = get(&format!("xml?{values}")).await;
-    let [all] = &read_statements(statement.as_bytes()).unwrap()[..] else { panic!("{statement}") };
+    let [all] = &BankFiles::read(statement.as_bytes()).unwrap().statements().unwrap()[..] else {
+        panic!("{statement}")
+    };
     let change = |text: &str| {
         let movements = all.movements.iter().filter(|it| it.text.contains(text));
         movements.map(|movement| movement.amount).sum::<Decimal>()

@@ -6,7 +6,7 @@ use alloy_primitives::{Address, B256, U256, b256};
 use alloy_sol_types::SolCall;
 use bitcoin::Network;
 use serde_json::{Value, json};
-use warpline_bank::read_statements;
+use warpline_bank::BankFiles;
 use warpline_coin::{ChainNode, issued::IssuedMoney as Contract};
 use warpline_contracts::issued_money;
 use warpline_harness::eventually;
@@ -304,7 +304,9 @@ async fn the_books_agree_with_the_chain() {
     world.advance(60);
     let statement = world.call("GET", &path, Value::Null).await.1;
     let statement = statement.as_str().unwrap();
-    let [all] = &read_statements(statement.as_bytes()).unwrap()[..] else { panic!("{statement}") };
+    let [all] = &BankFiles::read(statement.as_bytes()).unwrap().statements().unwrap()[..] else {
+        panic!("{statement}")
+    };
     let amounts: Vec<_> = all.movements.iter().map(|it| it.amount.to_string()).collect();
     assert_eq!(amounts, ["12.50", "-2.50", "-1.01", "0.01"], "{statement}");
     let closing = statement.split("<Cd>CLBD</Cd>").nth(1).unwrap();

@@ -118,7 +118,7 @@ async fn a_customer_sees_what_arrives_and_then_it_arrives() {
     assert_eq!(world.balances("lightning").await, 2_999_993, "the network has taken a fee");
     let statement = world.call("GET", "/stores/till/books.xml", Value::Null).await.1;
     let statement = statement.as_str().unwrap().as_bytes();
-    let statement = &warpline_bank::read_statements(statement).unwrap()[0];
+    let statement = &warpline_bank::BankFiles::read(statement).unwrap().statements().unwrap()[0];
     let change: Decimal = statement.movements.iter().map(|it| it.amount).sum();
     assert_eq!(change.to_string(), "1.50");
 }

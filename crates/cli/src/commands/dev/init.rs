@@ -13,7 +13,7 @@ use serde_json::{
     value::{RawValue, to_raw_value},
 };
 use warpline_chain::{Genesis, GenesisAccount};
-use warpline_limits::{FileLimit, without_bom};
+use warpline_limits::FileLimit;
 
 use crate::shared::genesis::mistakes;
 
@@ -55,7 +55,7 @@ struct Config {
 
 impl Init {
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
-        let read = || Self::parse(&without_bom(FileLimit::GENESIS.read(path)?));
+        let read = || Self::parse(FileLimit::GENESIS.read_text(path)?.as_bytes());
         read().with_context(|| format!("--init {}", path.display()))
     }
 

@@ -55,7 +55,7 @@ impl StateArgs {
         let existing = self.state.as_deref().map(file).filter(|path| !is_new(path));
         let Some(path) = self.load_state.as_deref().map(file).or(existing) else { return Ok(None) };
         let load = || {
-            let bytes = warpline_limits::without_bom(FileLimit::STATE_DUMP.read(&path)?);
+            let bytes = FileLimit::STATE_DUMP.read(&path)?;
             ensure!(!bytes.is_empty(), "the file is empty");
             match StateDump::parse(&bytes) {
                 Err(DumpError::Json(error)) if error.is_syntax() || error.is_eof() => {

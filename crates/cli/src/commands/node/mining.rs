@@ -8,9 +8,8 @@ use std::{
 use alloy_primitives::Address;
 use anyhow::Context as _;
 use clap::{ArgGroup, Args};
-use warpline_input::CheckedAddress;
+use warpline_input::{CheckedAddress, DurationError, interval};
 use warpline_node::{Mining, SequencerConfig, pool::PoolLimits};
-use warpline_terminal::duration;
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Sequencer and mempool")]
@@ -42,7 +41,7 @@ pub(super) struct MiningArgs {
     #[arg(long = "txpool.blobpool-max-size", value_name = "MIB", requires = "builder")]
     max_blob_size: Option<NonZeroU32>,
     /// How long a transaction may wait for a missing nonce or for funds [default: 180m].
-    #[arg(long = "txpool.lifetime", value_name = "TIME", value_parser = duration, requires = "builder")]
+    #[arg(long = "txpool.lifetime", value_name = "TIME", value_parser = interval, requires = "builder")]
     lifetime: Option<Duration>,
     /// The JSON-RPC of another node of the chain. Before its first block, the sequencer fetches the blocks that it
     /// lacks, and compares its clock. Half of these nodes must answer, and all after a restore. Can be repeated.
@@ -53,8 +52,8 @@ pub(super) struct MiningArgs {
     gas_limit: Option<u64>,
 }
 
-fn mining(text: &str) -> Result<Mining, String> {
-    if text == "auto" { Ok(Mining::Automatic) } else { duration(text).map(Mining::Interval) }
+fn mining(text: &str) -> Result<Mining, DurationError> {
+    if text == "auto" { Ok(Mining::Automatic) } else { interval(text).map(Mining::Interval) }
 }
 
 impl MiningArgs {

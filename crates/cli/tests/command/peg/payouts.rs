@@ -29,9 +29,9 @@ async fn an_empty_repeated_or_unnamed_list_pays_nothing() {
     let emergency =
         payout.replace("payout", "emergency").replace("--signers operators", "--key emergency.key");
     let ann = wallet(1).to_string();
-    let unnamed = "must name the columns `address` and `satoshis`";
+    let unnamed = "names the columns address, satoshis";
     for (list, cause) in [
-        ("", "has no payment"),
+        ("", "the file is empty"),
         ("address,satoshis\n,\n", "has no payment"),
         ("address,satoshis\n@,5000\n@,5000", "row 3 repeats row 2"),
         ("address,satoshis\n@,5000\n@,6000", "row 3 repeats row 2"),
@@ -39,7 +39,7 @@ async fn an_empty_repeated_or_unnamed_list_pays_nothing() {
         ("@,5000", unnamed),
         ("address,account_no,owed\n@,40017,5000", unnamed),
         ("address,EUR\n@,5000", unnamed),
-        ("address,satoshis,Satoshis\n@,5000,6000", "two columns"),
+        ("address,satoshis,Satoshis\n@,5000,6000", "have the same meaning"),
         (&format!("address,satoshis,account\n@,5000,{}", FRIEND.replace("69", "96")), "EIP-55"),
     ] {
         world.write("list", &list.replace('@', &ann));

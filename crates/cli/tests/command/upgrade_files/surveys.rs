@@ -43,7 +43,7 @@ fn a_full_disk_or_a_kill_keeps_the_description() {
     crate::output::limited(0, &CONTINUE.split(' ').collect::<Vec<_>>(), folder.path()).code(2);
     assert_eq!(read_json(&folder, DESCRIPTION), old);
     // A killed process may leave any content in the temporary file.
-    fs::write(folder.path().join("survey/_survey.tmp"), [b'{'; 1000]).unwrap();
+    fs::write(folder.path().join("survey/._survey.json.Ab12Cd"), [b'{'; 1000]).unwrap();
     run(&folder, CONTINUE).success();
     assert_eq!(read_json(&folder, DESCRIPTION)["question"], old["question"]);
 }

@@ -4,9 +4,8 @@
 //! renames it. Only a file that cannot be renamed over is written in place.
 
 use std::{
-    fs::{self, File, OpenOptions},
     future::pending,
-    io::{self, ErrorKind, Seek as _},
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -14,6 +13,7 @@ use std::{
 use alloy_primitives::B256;
 use tokio::{sync::Mutex, task::spawn_blocking};
 use warpline_engine::Engine;
+use warpline_format::disk::{OutputFile, is_stream};
 use warpline_limits::FileLimit;
 use warpline_storage::StorageError;
 
@@ -22,9 +22,6 @@ use super::{
     touched::TouchedKeys,
 };
 use crate::{Builder, Chain, DevAccounts, DevOptions, Sequencer};
-
-/// Maximum number of symbolic links between the user's path and the file, as in Linux.
-const MAX_LINKS: usize = 40;
 
 /// The state file of a node, if it has one.
 #[derive(Debug)]
@@ -126,7 +123,9 @@ impl Target {
         let has_states = self.has_earlier_states || capture.has_loaded_states();
         let dump_scope = if has_states { DumpScope::EarlierStates } else { DumpScope::Head };
         let limit = (dump_scope, FileLimit::STATE_DUMP.bytes());
-        replace(&self.path, |file| capture.write(file, &self.engine, limit, &mut self.traced))
+        let mut file = OutputFile::open(&self.path)?;
+        capture.write(&mut file, &self.engine, limit, &mut self.traced)?;
+        file.finish()
     }
 }
 
@@ -156,92 +155,7 @@ fn save_error(path: &Path, what: &str, error: &io::Error) -> StorageError {
     StorageError::Io { path: path.to_owned(), source }
 }
 
-/// Whether `path` is a device or a pipe, which a rename would destroy.
-fn is_stream(path: &Path) -> bool {
-    fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir())
-}
-
-/// Checks that [`replace`] can write `path`, without changing it.
+/// Checks that `path` is writable, without changing it. Opening a pipe would wait for its reader.
 fn check(path: &Path) -> io::Result<()> {
-    if is_stream(path) {
-        return Ok(());
-    }
-    match OpenOptions::new().write(true).open(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            temporary(&resolve_links(path)?).map(drop)
-        }
-        opened => opened.map(drop),
-    }
-}
-
-/// Replaces the file at `path` by the output of `write`. Symbolic links and permissions stay.
-fn replace(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
-    if is_stream(path) {
-        return write(&OpenOptions::new().write(true).open(path)?);
-    }
-    let path = &resolve_links(path)?;
-    let old = fs::metadata(path).ok();
-    let new = match temporary(path) {
-        Ok(new) => new,
-        // In a container, a writable file may be mounted into a folder that is not writable.
-        Err(error) if old.is_some() && is_forbidden(&error) => {
-            let new = tempfile::tempfile()?;
-            return write(&new).and_then(|()| overwrite(path, &new));
-        }
-        Err(error) => return Err(error),
-    };
-    if let Some(old) = old {
-        #[cfg(unix)]
-        {
-            use std::os::unix::fs::{MetadataExt as _, fchown};
-            // Only root may change the owner, so a failure is normal.
-            let _ = fchown(new.as_file(), Some(old.uid()), Some(old.gid()));
-        }
-        new.as_file().set_permissions(old.permissions())?;
-    }
-    write(new.as_file())?;
-    new.as_file().sync_all()?;
-    match new.persist(path) {
-        // Some file systems cannot sync a folder. The file is complete either way.
-        Ok(_) => _ = warpline_format::disk::sync_folder(folder(path)),
-        // The file is a mount point.
-        Err(failed) if failed.error.kind() == ErrorKind::ResourceBusy => {
-            overwrite(path, failed.file.as_file())?;
-        }
-        Err(failed) => return Err(failed.error),
-    }
-    Ok(())
-}
-
-fn is_forbidden(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem)
-}
-
-/// Copies a complete dump into a file that cannot be replaced.
-fn overwrite(path: &Path, mut dump: &File) -> io::Result<()> {
-    dump.rewind()?;
-    let mut file = File::create(path)?;
-    io::copy(&mut dump, &mut file)?;
-    file.sync_all()
-}
-
-/// Follows symbolic links, also to a file that does not exist yet.
-fn resolve_links(path: &Path) -> io::Result<PathBuf> {
-    let mut path = path.to_owned();
-    for _ in 0..MAX_LINKS {
-        let Ok(target) = fs::read_link(&path) else { return Ok(path) };
-        path = folder(&path).join(target);
-    }
-    Err(io::Error::other("too many symbolic links"))
-}
-
-fn folder(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-/// A new file beside `path`, with the usual permissions. Dropping it removes it.
-fn temporary(path: &Path) -> io::Result<tempfile::NamedTempFile> {
-    let create =
-        |name: &Path| OpenOptions::new().read(true).write(true).create_new(true).open(name);
-    tempfile::Builder::new().prefix(".state-").suffix(".tmp").make_in(folder(path), create)
+    if is_stream(path) { Ok(()) } else { OutputFile::open(path).map(drop) }
 }

@@ -76,28 +76,17 @@ fn deadline(
     Ok(call.deadline.within(time))
 }
 
-/// Parses a duration in the format of Go, such as `1m30s` or `1.5s`.
+/// Parses a duration in the format of Go, such as `1m30s` or `1.5s`. Go also adds up terms in any order, each with a
+/// fraction, and takes `.5s` and the Greek letter in `μs`.
 fn duration(text: &str) -> Option<Duration> {
-    let mut seconds = 0.0;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (number, after) = rest.split_at(digits);
-        let units = after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len());
-        let (unit, after) = after.split_at(units);
-        let unit = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" | "μs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            _ => return None,
-        };
-        seconds += number.parse::<f64>().ok()? * unit;
-        rest = after;
-    }
-    Duration::try_from_secs_f64(seconds).ok().filter(|_| !text.is_empty())
+    let is_same_term = |one: &char, next: &char| !one.is_alphabetic() || next.is_alphabetic();
+    let characters = Vec::from_iter(text.replace('μ', "u").chars());
+    let mut terms = characters.chunk_by(is_same_term).map(String::from_iter);
+    let sum = terms.try_fold(Duration::ZERO, |sum, term| {
+        let zero = if term.starts_with('.') { "0" } else { "" };
+        sum.checked_add(warpline_input::duration(&format!("{zero}{term}")).ok()?)
+    });
+    sum.filter(|_| !text.is_empty() && !text.contains(' '))
 }
 
 fn trace_transaction(call: &Call, (hash, options): (B256, Options)) -> Answer {
@@ -295,9 +284,17 @@ mod tests {
 
     #[test]
     fn durations_have_the_format_of_go() {
-        for (text, milliseconds) in
-            [("5s", 5000), ("1m30s", 90_000), ("1.5s", 1500), ("250ms", 250), ("1h", 3_600_000)]
-        {
+        for (text, milliseconds) in [
+            ("5s", 5000),
+            (".5s", 500),
+            ("0.5h1m", 1_860_000),
+            ("1000μs1000µs", 2),
+            ("1h0m0s", 3_600_000),
+            ("1m30s", 90_000),
+            ("1.5s", 1500),
+            ("250ms", 250),
+            ("1h", 3_600_000),
+        ] {
             assert_eq!(duration(text), Some(Duration::from_millis(milliseconds)), "{text}");
         }
         for text in ["", "5", "s", "-1s", "1..s", "5 s", "1x", "1e400h", "999999999999999999999h"] {

@@ -431,13 +431,7 @@ fn write(
     let id = order_id(at);
     let at = Timestamp::from_second(i64::try_from(at).unwrap_or(i64::MAX))?;
     let mut file = Vec::new();
-    list.write_as(
-        &id,
-        &partner.account,
-        at,
-        at.to_zoned_datetime(TimeZone::UTC).date(),
-        &mut file,
-    )?;
+    list.write(&id, &partner.account, at, at.to_zoned_datetime(TimeZone::UTC).date(), &mut file)?;
     Ok(file)
 }
 

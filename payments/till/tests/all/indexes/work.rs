@@ -128,6 +128,7 @@ async fn ten_times_the_invoices_cost_at_most_twice_the_reads() {
     store.write(super::to_version_3).await.unwrap();
     store.close().await;
     let statement = pages(&large, "books.xml").await.1;
-    let statements = warpline_bank::read_statements(statement.as_bytes()).unwrap();
+    let statements =
+        warpline_bank::BankFiles::read(statement.as_bytes()).unwrap().statements().unwrap();
     assert!(statement.len() > 1 << 20 && statements[0].movements.len() == 1_500);
 }

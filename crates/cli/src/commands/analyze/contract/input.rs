@@ -62,9 +62,8 @@ pub(super) fn read(args: &ContractArgs) -> anyhow::Result<Given> {
 
 /// Decodes the code in `bytes`, in any of the formats. `contract` chooses among several.
 fn decode(source: String, bytes: Vec<u8>, contract: Option<&str>) -> anyhow::Result<Given> {
-    // Raw code may start like a byte order mark, so `bytes` stays as it is.
-    let text = warpline_limits::without_bom(bytes.clone());
-    let (code, names) = match std::str::from_utf8(&text).map(str::trim) {
+    let text = warpline_limits::decode(&bytes, warpline_limits::UTF_8);
+    let (code, names) = match text.as_deref().map(str::trim) {
         Ok(text) if text.starts_with('{') => {
             let artefact: Value = serde_json::from_str(text)
                 .with_context(|| format!("{source} is not valid JSON"))?;
@@ -80,7 +79,7 @@ fn decode(source: String, bytes: Vec<u8>, contract: Option<&str>) -> anyhow::Res
         Ok(text) if text.starts_with("0x") || is_printable(text) => {
             (Code::of_digits(text).with_context(|| source.clone())?, SourceNames::default())
         }
-        _ => (bytes.into(), SourceNames::default()),
+        _ => (bytes.clone().into(), SourceNames::default()),
     };
     ensure!(contract.is_none(), ONLY_FOR_OUTPUTS);
     ensure!(!code.bytes.is_empty(), "{source} has no code");
