@@ -36,17 +36,13 @@ pub trait Replica: Clone + Send + Sync + 'static {
     fn contains(&self, block: BlockNumHash) -> Result<bool, Failure>;
 
     /// The last block that the chain lacks because it has started from a snapshot; 0 if it has all blocks.
-    fn last_missing(&self) -> u64 {
-        0
-    }
+    fn last_missing(&self) -> u64;
 
     /// Checks that this chain may become that of a new cluster.
     ///
     /// # Errors
     /// If it may lack final blocks, which the cluster would replace.
-    fn check_may_found(&self) -> Result<(), Failure> {
-        Ok(())
-    }
+    fn check_may_found(&self) -> Result<(), Failure>;
 
     /// Waits until this machine can make the next block, and returns it as RLP. The chain does not change.
     ///
@@ -55,14 +51,10 @@ pub trait Replica: Clone + Send + Sync + 'static {
     fn next_block(&self) -> impl Future<Output = Result<Bytes, Failure>> + Send;
 
     /// Waits until a rule of the chain or a fault keeps this machine from making blocks. Another one may be able to.
-    fn held_back(&self) -> impl Future<Output = ()> + Send {
-        std::future::pending()
-    }
+    fn held_back(&self) -> impl Future<Output = ()> + Send;
 
     /// Whether the timestamp of a block is too far ahead of this machine's clock.
-    fn is_from_the_future(&self, _block: &Bytes) -> bool {
-        false
-    }
+    fn is_from_the_future(&self, block: &Bytes) -> bool;
 
     /// Executes a block, and adds it to the chain if it is a valid child of the head. A block that the chain
     /// contains already counts as applied.

@@ -235,6 +235,22 @@ impl Replica for Chain {
         Ok(found == Some(block))
     }
 
+    fn last_missing(&self) -> u64 {
+        0
+    }
+
+    fn check_may_found(&self) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    async fn held_back(&self) {
+        std::future::pending().await
+    }
+
+    fn is_from_the_future(&self, _: &Bytes) -> bool {
+        false
+    }
+
     async fn next_block(&self) -> Result<Bytes, Failure> {
         let pause = self.state.lock().dice.random_range(10..50);
         tokio::time::sleep(Duration::from_millis(pause)).await;

@@ -35,10 +35,8 @@ pub trait CreditSource: fmt::Debug + Send + Sync {
     /// Fails if the credits are wrong, or if the source cannot tell yet.
     fn check(&self, parent: &Header, credits: &Credits) -> Result<(), CreditError>;
 
-    /// The anchors and sequencers of the peg; `None` if the source only knows credits.
-    fn peg_rules(&self) -> Option<&dyn PegRules> {
-        None
-    }
+    /// The anchors, certificates and sequencers of the peg.
+    fn peg_rules(&self) -> &dyn PegRules;
 }
 
 /// The credits of a block cannot be accepted.

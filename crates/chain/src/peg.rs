@@ -12,6 +12,8 @@ use crate::forced::Forced;
 pub const PEG_ADDRESS: Address = address!("0000000000000000000000000000000000504547");
 
 /// The description of a peg, and what Bitcoin says about its chain. No method waits for the network.
+///
+/// No method has a default. An empty answer turns a consensus rule off, so each implementation must choose it.
 pub trait PegRules: fmt::Debug + Send + Sync {
     /// Checks that the description belongs to `chain`. Returns the record that the database keeps
     /// for the next check.
@@ -31,9 +33,7 @@ pub trait PegRules: fmt::Debug + Send + Sync {
     fn check_connection(&self) -> Result<(), PegError>;
 
     /// The timestamp of the newest bitcoin block in seconds, if it is known.
-    fn bitcoin_time(&self) -> Option<u64> {
-        None
-    }
+    fn bitcoin_time(&self) -> Option<u64>;
 
     /// The hash that Bitcoin anchors for the block with this number, if any.
     fn anchor_at(&self, number: u64) -> Option<B256>;
@@ -42,27 +42,19 @@ pub trait PegRules: fmt::Debug + Send + Sync {
     fn last_anchor(&self) -> Option<BlockNumHash>;
 
     /// Whether the operators make blocks final by certificates (`docs/design/finality.md#the-protocol`).
-    fn is_countersigned(&self) -> bool {
-        false
-    }
+    fn is_countersigned(&self) -> bool;
 
     /// The height and the block of the operators' last known decision. The first one has the height 1.
-    fn decided(&self) -> Option<(u64, BlockNumHash)> {
-        None
-    }
+    fn decided(&self) -> Option<(u64, BlockNumHash)>;
 
     /// The list of certificates that leads from the decision at height `after` to the last one.
-    fn certificates(&self, _after: u64) -> serde_json::Value {
-        serde_json::Value::Array(Vec::new())
-    }
+    fn certificates(&self, after: u64) -> serde_json::Value;
 
     /// Verifies and adds the [certificates](Self::certificates) from another node or from the disk.
     ///
     /// # Errors
     /// Fails at the first new certificate that no quorum has signed. The earlier certificates stay.
-    fn add_certificates(&self, _certificates: &serde_json::Value) -> Result<(), PegError> {
-        Err("this peg has no certificates".into())
-    }
+    fn add_certificates(&self, certificates: &serde_json::Value) -> Result<(), PegError>;
 
     /// Whether a sequencer must sign the block with this number.
     fn needs_signature(&self, number: u64) -> bool;
@@ -84,19 +76,13 @@ pub trait PegRules: fmt::Debug + Send + Sync {
 
     /// The published requests whose deadline the child of `parent` passes if it names the bitcoin block `up_to`.
     /// As for a [`CreditSource`](crate::CreditSource), `parent` names the last bitcoin block of its branch.
-    fn due_requests(&self, _parent: &Header, _up_to: B256) -> Vec<Forced> {
-        Vec::new()
-    }
+    fn due_requests(&self, parent: &Header, up_to: B256) -> Vec<Forced>;
 
     /// Some published requests whose deadline `parent` has not passed. If there are many, each block gets others.
-    fn open_requests(&self, _parent: &Header) -> Vec<Forced> {
-        Vec::new()
-    }
+    fn open_requests(&self, parent: &Header) -> Vec<Forced>;
 
     /// The published requests whose deadline Bitcoin has passed some blocks ago, although `parent` has not.
-    fn overdue_requests(&self, _parent: &Header) -> Vec<Forced> {
-        Vec::new()
-    }
+    fn overdue_requests(&self, parent: &Header) -> Vec<Forced>;
 }
 
 /// A stored chain, as [`PegRules::bind`] sees it.
@@ -119,10 +105,8 @@ pub trait PeggedChain {
     /// What the last call of [`PegRules::bind`] has returned; `None` before the first.
     fn record(&self) -> Option<&str>;
 
-    /// The chain's rules, if they are known.
-    fn rules(&self) -> Option<&crate::ChainSpec> {
-        None
-    }
+    /// The chain's rules. They are `None` only for a chain behind JSON-RPC, whose own node has compared them.
+    fn rules(&self) -> Option<&crate::ChainSpec>;
 }
 
 /// New code for the peg's contract. Its balance and its other storage slots stay.

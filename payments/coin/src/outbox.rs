@@ -86,16 +86,12 @@ pub trait IntentStore: Send + Sync {
     fn replace(&self, id: B256, intent: Intent) -> Result<bool, StoreFault>;
 
     /// The highest fee that a further version may cost, in wei. The balance and the cap on the price of gas also apply.
-    fn budget(&self, _id: B256) -> Result<U256, StoreFault> {
-        Ok(U256::MAX)
-    }
+    fn budget(&self, id: B256) -> Result<U256, StoreFault>;
 
     /// Whether the transaction `hash` counts as a version of the intent that has the same nonce and the same call.
     /// A restored backup lacks the later versions, and so does the store if the owner has raised the fee in a wallet.
     /// A sender that would repeat a payment must accept each transaction that none of its other intents has.
-    fn may_own(&self, _hash: B256) -> Result<bool, StoreFault> {
-        Ok(false)
-    }
+    fn may_own(&self, hash: B256) -> Result<bool, StoreFault>;
 
     /// Tells the owner what to do if the budget is too small.
     fn remedy(&self) -> &'static str {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use alloy_primitives::{Address, B256};
+use alloy_primitives::{Address, B256, U256};
 use redb::{TableDefinition, TableError, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use warpline_coin::{
@@ -107,6 +107,14 @@ impl IntentStore for Table {
 
     fn replace(&self, _: B256, intent: Intent) -> Result<bool, StoreFault> {
         Ok(self.write(intent, |new, stored| stored.is_some_and(|it| new.follows(it)))?)
+    }
+
+    fn budget(&self, _: B256) -> Result<U256, StoreFault> {
+        Ok(U256::MAX)
+    }
+
+    fn may_own(&self, _: B256) -> Result<bool, StoreFault> {
+        Ok(false)
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct Certified {
 
 impl Certified {
     pub(crate) fn rules(&self) -> Option<&dyn PegRules> {
-        self.source.as_ref()?.peg_rules()
+        Some(self.source.as_ref()?.peg_rules())
     }
 
     /// The consensus height of the last known certificate; 0 before the first.

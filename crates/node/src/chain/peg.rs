@@ -312,13 +312,12 @@ impl Chain {
         };
         // Under an outdated `peg.toml`, a block is final once the operators approve a peg-out in it, but the current
         // rules require a certificate. Only an anchor on Bitcoin is final under both.
-        let anchor =
-            || guard.last_bitcoin_anchor().filter(|it| self.contains(*it).unwrap_or(false));
-        let block = match if self.has_outdated_config() {
-            anchor()
-        } else {
-            guard.record().final_block()
-        } {
+        let final_block = match (self.has_outdated_config(), guard.last_bitcoin_anchor()) {
+            (true, Some(anchor)) => self.contains(anchor)?.then_some(anchor),
+            (true, None) => None,
+            (false, _) => guard.record().final_block(),
+        };
+        let block = match final_block {
             Some(block) => block,
             None => BlockNumHash::new(0, self.view.hash(0)?.unwrap_or_default()),
         };

@@ -309,7 +309,7 @@ impl Peers {
         let source = self.sequencer.run(|it| it.chain().peg()?.source().ok().cloned()).await?;
         let (peer, view) = (Arc::clone(&self.all[index]), self.reader.view());
         let check = move || -> Result<&str, PegError> {
-            let rules = source.as_ref().and_then(|it| it.peg_rules());
+            let rules = source.as_ref().map(|source| source.peg_rules());
             let Some(rules) = rules.filter(|it| it.needs_signature(view.head_number() + 1)) else {
                 return Ok(
                     "unsigned blocks cannot prove its claim: if it is false, remove this --peg.peer",

@@ -65,26 +65,21 @@ impl Guard {
     /// Checks all later blocks with `source`.
     ///
     /// # Errors
-    /// Fails if the source describes another peg, or lacks the description that the chain has had.
+    /// Fails if the source describes another peg.
     pub fn bind(
         &mut self,
         source: Arc<dyn CreditSource>,
         chain: &dyn PeggedChain,
     ) -> Result<(), Refusal> {
-        match source.peg_rules() {
-            Some(rules) => {
-                self.record.description = Some(rules.bind(chain).map_err(Refusal::Description)?);
-                self.record.upgrade = rules.upgrade().cloned().map(Into::into);
-                let stored = self.record.countersigned.clone().unwrap_or_default();
-                self.record.countersigned = rules.is_countersigned().then_some(stored);
-                if let Some(stored) =
-                    self.record.countersigned.as_ref().and_then(|it| it.certificates.as_ref())
-                {
-                    rules.add_certificates(stored).map_err(Refusal::Description)?;
-                }
-            }
-            None if self.record.description.is_some() => return Err(Refusal::NoSource),
-            None => {}
+        let rules = source.peg_rules();
+        self.record.description = Some(rules.bind(chain).map_err(Refusal::Description)?);
+        self.record.upgrade = rules.upgrade().cloned().map(Into::into);
+        let stored = self.record.countersigned.clone().unwrap_or_default();
+        self.record.countersigned = rules.is_countersigned().then_some(stored);
+        if let Some(stored) =
+            self.record.countersigned.as_ref().and_then(|it| it.certificates.as_ref())
+        {
+            rules.add_certificates(stored).map_err(Refusal::Description)?;
         }
         self.source = Some(source);
         Ok(())
@@ -104,7 +99,7 @@ impl Guard {
     }
 
     pub(super) fn rules(&self) -> Option<&dyn PegRules> {
-        self.source.as_ref()?.peg_rules()
+        Some(self.source.as_ref()?.peg_rules())
     }
 
     /// The newest block that is anchored on Bitcoin or certified by the operators.
@@ -148,9 +143,11 @@ impl Guard {
     /// # Errors
     /// Fails without a source, and until the source has read all bitcoin blocks once.
     pub fn check_source(&self) -> Result<(), Refusal> {
-        match self.source()?.peg_rules().filter(|rules| !rules.has_caught_up()) {
-            Some(rules) => Err(Refusal::ReadsBitcoin(rules.check_connection().err())),
-            None => Ok(()),
+        let rules = self.source()?.peg_rules();
+        if rules.has_caught_up() {
+            Ok(())
+        } else {
+            Err(Refusal::ReadsBitcoin(rules.check_connection().err()))
         }
     }
 
@@ -473,7 +470,7 @@ impl Guard {
     /// Copies new certificates into the record, and finalizes the newest certified block that the chain contains.
     fn apply_certificates(&mut self, chain: &impl Blocks) -> Result<(), StorageError> {
         let Some(known) = &mut self.record.countersigned else { return Ok(()) };
-        if let Some(rules) = self.source.as_ref().and_then(|it| it.peg_rules())
+        if let Some(rules) = self.source.as_ref().map(|source| source.peg_rules())
             && let Some((height, block)) = rules.decided()
         {
             // A certificate that changes the operators can supersede others without a greater

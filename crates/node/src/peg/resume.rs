@@ -72,7 +72,7 @@ impl Guard {
         if proven_from.is_none_or(|first| number < first) {
             return Err(Unproven::Version1(number));
         }
-        match self.source()?.peg_rules().and_then(|rules| rules.anchor_at(number)) {
+        match self.source()?.peg_rules().anchor_at(number) {
             Some(hash) if hash == found => Ok(()),
             Some(hash) => Err(Unproven::OtherBlock { anchor: (number, hash).into(), found }),
             None => Err(Unproven::NoAnchor {

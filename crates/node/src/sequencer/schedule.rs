@@ -35,7 +35,7 @@ impl Builder {
     /// The hours by which the clock is ahead of both Bitcoin and the head, if that exceeds
     /// [`MAX_BITCOIN_AGE_S`].
     fn hours_ahead_of_bitcoin(&self) -> Option<u64> {
-        let bitcoin = self.chain.peg()?.source().ok()?.peg_rules()?.bitcoin_time()?;
+        let bitcoin = self.chain.peg()?.source().ok()?.peg_rules().bitcoin_time()?;
         let ahead = self.clock.now().saturating_sub(bitcoin.max(self.head().header.timestamp));
         (ahead > MAX_BITCOIN_AGE_S).then_some(ahead / 3600)
     }

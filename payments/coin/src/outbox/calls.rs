@@ -8,7 +8,7 @@ use std::{
 };
 
 use alloy_consensus::TxEip1559;
-use alloy_primitives::B256;
+use alloy_primitives::{B256, U256};
 use parking_lot::Mutex;
 use warpline_primitives::Key;
 
@@ -299,6 +299,14 @@ impl IntentStore for Memory {
     fn replace(&self, id: B256, intent: Intent) -> Result<bool, StoreFault> {
         let mut all = self.0.lock();
         Ok(all.get_mut(&id).filter(|it| intent.follows(it)).map(|it| *it = intent).is_some())
+    }
+
+    fn budget(&self, _: B256) -> Result<U256, StoreFault> {
+        Ok(U256::MAX)
+    }
+
+    fn may_own(&self, _: B256) -> Result<bool, StoreFault> {
+        Ok(false)
     }
 }
 

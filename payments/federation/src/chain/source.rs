@@ -79,10 +79,8 @@ pub(crate) trait ChainSource: fmt::Debug + Send + Sync {
         Err(ChainNodeError::Format("eth_getCandidate"))
     }
 
-    /// The node's certificates after a height.
-    fn certificates(&self, _after: u64) -> Result<Vec<Certificate>, ChainNodeError> {
-        Ok(Vec::new())
-    }
+    /// The node's certificates after a height. A node whose peg has no certificates lists none.
+    fn certificates(&self, after: u64) -> Result<Vec<Certificate>, ChainNodeError>;
 
     fn send_certificates(&self, _: &[Certificate]) -> Result<(), ChainNodeError> {
         Err(ChainNodeError::Format("eth_sendCertificates"))
@@ -94,9 +92,7 @@ pub(crate) trait ChainSource: fmt::Debug + Send + Sync {
     }
 
     /// The last block that the node lacks because it has started from a snapshot; 0 if it has all blocks.
-    fn last_missing_block(&self) -> Result<u64, ChainNodeError> {
-        Ok(0)
-    }
+    fn last_missing_block(&self) -> Result<u64, ChainNodeError>;
 
     /// The blocks with these numbers, up to the first missing one.
     fn blocks(&self, numbers: RangeInclusive<u64>) -> Result<Vec<ChainBlock>, ChainNodeError>;
@@ -115,9 +111,7 @@ pub(crate) trait ChainSource: fmt::Debug + Send + Sync {
 
     /// Repeats the lost transactions of the account of `key`, and raises the fees that have become too low. Returns
     /// the concerns of its outbox, which include a failure that lasts.
-    fn tend(&self, _: &Key) -> Vec<String> {
-        Vec::new()
-    }
+    fn tend(&self, key: &Key) -> Vec<String>;
 
     /// The nonce and the wei of each account after `at`.
     fn accounts(

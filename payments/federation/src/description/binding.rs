@@ -3,7 +3,7 @@
 use alloy_primitives::{B256, U256};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use warpline_chain::{OperatorChange, PegError, PeggedChain};
+use warpline_chain::{ChainSpec, OperatorChange, PegError, PeggedChain};
 use warpline_coin::{Block, ChainNode, ChainNodeError};
 use warpline_contracts::PEG;
 
@@ -183,6 +183,10 @@ impl PeggedChain for RpcChain<'_> {
     }
 
     fn record(&self) -> Option<&str> {
+        None
+    }
+
+    fn rules(&self) -> Option<&ChainSpec> {
         None
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use alloy_primitives::{B256, U256};
 use bitcoin::{Amount, Network, OutPoint, XOnlyPublicKey, key::Keypair};
-use warpline_chain::{PegError, PeggedChain};
+use warpline_chain::{ChainSpec, PegError, PeggedChain};
 use warpline_peg::Group;
 
 use crate::{Description, FirstTreasury, PEG_ADDRESS, PegConfig, description::SECP};
@@ -77,6 +77,10 @@ impl PeggedChain for MockChain {
 
     fn record(&self) -> Option<&str> {
         self.record.as_deref()
+    }
+
+    fn rules(&self) -> Option<&ChainSpec> {
+        None
     }
 }
 

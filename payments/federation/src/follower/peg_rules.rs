@@ -32,8 +32,8 @@ impl CreditSource for Follower {
         self.history_unless_corrupt().ok_or(unknown)?.check(parent, credits)
     }
 
-    fn peg_rules(&self) -> Option<&dyn PegRules> {
-        Some(self)
+    fn peg_rules(&self) -> &dyn PegRules {
+        self
     }
 }
 

@@ -9,7 +9,7 @@ use alloy_consensus::{Transaction as _, transaction::Recovered};
 use alloy_eips::BlockNumHash;
 use alloy_primitives::{B256, U256};
 use bitcoin::key::Keypair;
-use warpline_chain::{Credits, PegError, PeggedChain};
+use warpline_chain::{ChainSpec, Credits, PegError, PeggedChain};
 use warpline_node::peg::{
     Blocks, CatchUp, Guard, Link, Parent, Peer, QUEUE_SLOT, Record, Refusal, Standing,
     after_import, catch_up, has_acceptance,
@@ -105,6 +105,10 @@ impl PeggedChain for Disk {
 
     fn record(&self) -> Option<&str> {
         self.record.description()
+    }
+
+    fn rules(&self) -> Option<&ChainSpec> {
+        None
     }
 }
 

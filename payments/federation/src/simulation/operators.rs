@@ -132,6 +132,14 @@ impl ChainSource for Rpc {
         Ok(self.block(at.hash.into())?.state.storage.get(&slot).copied().unwrap_or_default())
     }
 
+    fn last_missing_block(&self) -> Result<u64, ChainNodeError> {
+        Ok(0)
+    }
+
+    fn tend(&self, _: &Key) -> Vec<String> {
+        Vec::new()
+    }
+
     fn transact(&self, key: &Key, input: Bytes) -> RpcResult<B256> {
         // A client estimates the gas first, so the signatures are valid for the requests at this head.
         let head = self.head()?;

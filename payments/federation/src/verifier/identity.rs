@@ -1,7 +1,7 @@
 //! Checks that a node's chain belongs to the [description](crate::Description) of the peg.
 
 use alloy_primitives::{B256, U256};
-use warpline_chain::{PegError, PeggedChain};
+use warpline_chain::{ChainSpec, PegError, PeggedChain};
 use warpline_contracts::PEG_V2;
 use warpline_peg::Anchor;
 
@@ -69,6 +69,10 @@ impl PeggedChain for UnverifiedChain<'_> {
     }
 
     fn record(&self) -> Option<&str> {
+        None
+    }
+
+    fn rules(&self) -> Option<&ChainSpec> {
         None
     }
 }

@@ -214,6 +214,10 @@ impl IntentStore for Intents {
     fn remedy(&self) -> &'static str {
         "Raise `daily_fee_budget_sat`, or `--daily-fee-budget-sat` of `till gate`"
     }
+
+    fn may_own(&self, _: B256) -> Result<bool, StoreFault> {
+        Ok(false)
+    }
 }
 
 /// Books the entry whose first transaction is `hash`. It is idempotent. `receipt` is `None` if

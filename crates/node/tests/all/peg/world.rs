@@ -8,7 +8,7 @@ use alloy_primitives::{Address, B256, B512, Bytes, keccak256};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use warpline_chain::{
-    ContractUpgrade, CreditError, CreditSource, Credits, PEG_ADDRESS, PegError, PegRules,
+    ContractUpgrade, CreditError, CreditSource, Credits, Forced, PEG_ADDRESS, PegError, PegRules,
     PeggedChain,
 };
 use warpline_engine::{Budget, EngineConfig};
@@ -66,8 +66,8 @@ impl CreditSource for Bitcoin {
         is_right.then_some(()).ok_or(CreditError::Wrong { up_to })
     }
 
-    fn peg_rules(&self) -> Option<&dyn PegRules> {
-        Some(self)
+    fn peg_rules(&self) -> &dyn PegRules {
+        self
     }
 }
 
@@ -96,6 +96,34 @@ impl PegRules for Bitcoin {
 
     fn last_anchor(&self) -> Option<BlockNumHash> {
         *self.anchor.lock()
+    }
+
+    fn is_countersigned(&self) -> bool {
+        false
+    }
+
+    fn decided(&self) -> Option<(u64, BlockNumHash)> {
+        None
+    }
+
+    fn certificates(&self, _: u64) -> Value {
+        json!([])
+    }
+
+    fn add_certificates(&self, _: &Value) -> Result<(), PegError> {
+        Err("this peg has no certificates".into())
+    }
+
+    fn due_requests(&self, _: &Header, _: B256) -> Vec<Forced> {
+        Vec::new()
+    }
+
+    fn open_requests(&self, _: &Header) -> Vec<Forced> {
+        Vec::new()
+    }
+
+    fn overdue_requests(&self, _: &Header) -> Vec<Forced> {
+        Vec::new()
     }
 
     fn needs_signature(&self, _: u64) -> bool {

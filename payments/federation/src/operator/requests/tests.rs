@@ -9,6 +9,7 @@ use warpline_peg::{Facts, Group, Limits, Peg, Terms, Treasury};
 use warpline_primitives::Key;
 
 use super::*;
+use crate::certificate::Certificate;
 use crate::chain::{
     contract::{Request, State, requestsFromCall},
     source::ChainBlock,
@@ -60,6 +61,18 @@ impl ChainSource for MockContract {
 
     fn slot(&self, _: U256, _: &Anchor) -> Result<U256, ChainNodeError> {
         Err(UNUSED)
+    }
+
+    fn certificates(&self, _: u64) -> Result<Vec<Certificate>, ChainNodeError> {
+        Ok(Vec::new())
+    }
+
+    fn last_missing_block(&self) -> Result<u64, ChainNodeError> {
+        Ok(0)
+    }
+
+    fn tend(&self, _: &Key) -> Vec<String> {
+        Vec::new()
     }
 
     fn transact(&self, _: &Key, _: Bytes) -> Result<B256, ChainNodeError> {

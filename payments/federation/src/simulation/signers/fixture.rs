@@ -16,6 +16,7 @@ use warpline_primitives::Key;
 
 use crate::{
     Acceptance, AddressBook, Description, FirstTreasury, Follower, Notice, Operator, PegConfig,
+    certificate::Certificate,
     chain::{
         contract::{acceptCall, withdrawCall},
         source::{ChainBlock, ChainSource},
@@ -103,6 +104,18 @@ impl ChainSource for Mutex<Node> {
 
     fn slot(&self, slot: U256, at: &Anchor) -> Result<U256, ChainNodeError> {
         Ok(self.lock().by_hash(&at.hash).state.storage.get(&slot).copied().unwrap_or_default())
+    }
+
+    fn certificates(&self, _: u64) -> Result<Vec<Certificate>, ChainNodeError> {
+        Ok(Vec::new())
+    }
+
+    fn last_missing_block(&self) -> Result<u64, ChainNodeError> {
+        Ok(0)
+    }
+
+    fn tend(&self, _: &Key) -> Vec<String> {
+        Vec::new()
     }
 
     fn transact(&self, _: &Key, _: Bytes) -> Result<B256, ChainNodeError> {
