@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 use warpline_coin::{ChainNode, gas::GasBudget};
-use warpline_contracts::{PEG, PEG_V2};
+use warpline_contracts::{PEG, PEG_V1};
 use warpline_money::{Msat, TransferState};
 use warpline_till::{CoinWallet, Payout};
 
@@ -108,7 +108,7 @@ async fn check_contract(node: ChainNode) -> anyhow::Result<()> {
         "the chain at {url} has no peg, so its coins cannot become bitcoin. `till send` pays an account"
     );
     ensure!(
-        [&PEG, &PEG_V2].iter().any(|it| it.deployed_bytecode == code),
+        [&PEG_V1, &PEG].iter().any(|it| it.deployed_bytecode == code),
         "this program does not know the peg's contract at {url}: check the node, or install a newer release"
     );
     Ok(())

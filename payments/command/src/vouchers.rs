@@ -11,7 +11,7 @@ use bitcoin::Network;
 use clap::Args;
 use tokio::task::spawn_blocking;
 use warpline_coin::{Accounts, ChainNode, ChainNodeError, issued};
-use warpline_contracts::{ISSUED_MONEY, payment_accounts_json, payment_accounts_v2};
+use warpline_contracts::{ISSUED_MONEY, accounts_json, payment_accounts, payment_accounts_v1};
 use warpline_input::CheckedAddress;
 use warpline_money::Msat;
 use warpline_till::{Clock, Shop, sponsor::Sponsor, store::Store};
@@ -49,7 +49,7 @@ pub(crate) struct VoucherArgs {
 /// Reads an account that can spend what it receives.
 fn receiver(text: &str) -> anyhow::Result<Address> {
     let address = CheckedAddress::parse(text)?;
-    let is_contract = payment_accounts_v2().any(|(contract, _)| contract == address);
+    let is_contract = payment_accounts().any(|(contract, _)| contract == address);
     ensure!(
         !address.is_zero() && !is_contract && issued::tag(address).is_none(),
         "nobody has the key of this address, so the income would be lost: name your own account"
@@ -223,13 +223,9 @@ pub(crate) fn contracts(is_issued_money: bool, set: Option<u8>) {
         anstream::println!("{}", ISSUED_MONEY.bytecode);
         return;
     }
-    let account = |(address, code)| {
-        format!("\"{address}\": {{ \"balance\": \"0x0\", \"code\": \"{code}\" }}")
-    };
-    let accounts = if set == Some(1) {
-        payment_accounts_json()
-    } else {
-        format!("{{\n{}\n}}", Vec::from_iter(payment_accounts_v2().map(account)).join(",\n"))
+    let accounts = match set {
+        Some(1) => accounts_json(payment_accounts_v1()),
+        _ => accounts_json(payment_accounts()),
     };
     anstream::println!("{{ \"accounts\": {accounts} }}");
 }

@@ -18,12 +18,12 @@ macro_rules! embedded {
 }
 
 /// Version 1 of `Peg.sol`. It never changes, because the genesis blocks of running chains contain it.
-pub static PEG: LazyLock<Artifact> = embedded!("PegV1");
+pub static PEG_V1: LazyLock<Artifact> = embedded!("PegV1");
 
-/// `Peg.sol`: the queue of peg-out requests. It keeps the functions and the storage layout of [`PEG`]. The peg's
+/// `Peg.sol`: the queue of peg-out requests. It keeps the functions and the storage layout of [`PEG_V1`]. The peg's
 /// operators, who hold its bitcoin in a multisig, sign to approve requests. In this version, their signatures also
 /// cover the content of the requests, the peg and the chain's history.
-pub static PEG_V2: LazyLock<Artifact> = embedded!("Peg");
+pub static PEG: LazyLock<Artifact> = embedded!("Peg");
 
 /// `Swap.sol`: HTLCs for submarine swaps.
 pub static SWAP: LazyLock<Artifact> = embedded!("Swap");
@@ -35,20 +35,20 @@ pub const SWAP_ADDRESS: Address = address!("000000000000000000000000000000005357
 pub static CHANNELS: LazyLock<Artifact> = embedded!("Channels");
 
 /// Version 1 of `Collector.sol`, which moves tokens into a payment channel.
-pub static COLLECTOR: LazyLock<Artifact> = embedded!("CollectorV1");
-static COLLECTOR_V2: LazyLock<Artifact> = embedded!("Collector");
+static COLLECTOR_V1: LazyLock<Artifact> = embedded!("CollectorV1");
+static COLLECTOR: LazyLock<Artifact> = embedded!("Collector");
 
 /// Version 1 of `Sat.sol`, the chain's coin as a token.
-pub static SAT: LazyLock<Artifact> = embedded!("SatV1");
-static SAT_V2: LazyLock<Artifact> = embedded!("Sat");
+static SAT_V1: LazyLock<Artifact> = embedded!("SatV1");
+static SAT: LazyLock<Artifact> = embedded!("Sat");
 
 static MULTICALL: LazyLock<Artifact> = embedded!("Multicall");
 
 /// Version 1 of `ConfidentialMoney.sol`: a stablecoin pool with encrypted balances. Its creation code needs arguments.
-pub static CONFIDENTIAL_MONEY: LazyLock<Artifact> = embedded!("ConfidentialMoneyV1");
+pub static CONFIDENTIAL_MONEY_V1: LazyLock<Artifact> = embedded!("ConfidentialMoneyV1");
 /// Version 2, with the same arguments. It takes meta-transactions, and the decryption keys of its users and its auditor
 /// can be rotated.
-pub static CONFIDENTIAL_MONEY_V2: LazyLock<Artifact> = embedded!("ConfidentialMoney");
+pub static CONFIDENTIAL_MONEY: LazyLock<Artifact> = embedded!("ConfidentialMoney");
 
 /// `IssuedMoney.sol`: an ERC-20 stablecoin. Its creation code needs arguments.
 pub static ISSUED_MONEY: LazyLock<Artifact> = embedded!("IssuedMoney");
@@ -63,35 +63,30 @@ pub fn issued_money(name: &str, symbol: &str, decimals: u8, is_open: bool) -> By
 /// The address of [`CHANNELS`]. Clients for x402 expect it there on every chain.
 pub const CHANNELS_ADDRESS: Address = address!("0x4020074e9dF2ce1deE5A9C1b5c3f541D02a10003");
 
-/// The address of [`COLLECTOR`]. Clients for x402 expect it there on every chain.
+/// The address of `Collector.sol`. Clients for x402 expect it there on every chain.
 pub const COLLECTOR_ADDRESS: Address = address!("0x4020806089470a89826cB9fB1f4059150b550004");
 
-/// The address of [`SAT`].
+/// The address of `Sat.sol`.
 pub const SAT_ADDRESS: Address = address!("0x5A70000000000000000000000000000000000000");
 
-/// The accounts in a genesis file that payments need: addresses, and contracts with their code. Their storage is
-/// empty. [`PEG`] is not among them, because its storage contains the operators.
-///
-/// Running chains have started with these. For a new chain, use [`payment_accounts_v2`].
-pub fn payment_accounts() -> [(Address, &'static Artifact); 4] {
-    [
+/// The first set of [`payment_accounts`]. It never changes, because the genesis blocks of running chains contain it.
+pub fn payment_accounts_v1() -> impl Iterator<Item = (Address, Bytes)> {
+    let contracts = [
         (SWAP_ADDRESS, &SWAP),
         (CHANNELS_ADDRESS, &CHANNELS),
-        (COLLECTOR_ADDRESS, &COLLECTOR),
-        (SAT_ADDRESS, &SAT),
-    ]
+        (COLLECTOR_ADDRESS, &COLLECTOR_V1),
+        (SAT_ADDRESS, &SAT_V1),
+    ];
+    contracts.map(|(address, artifact)| (address, artifact.deployed_bytecode.clone())).into_iter()
 }
 
-/// The same accounts as a JSON object. It belongs into `alloc` of a genesis file, and into `accounts` of a
+/// Accounts with their code as a JSON object. It belongs into `alloc` of a genesis file, and into `accounts` of a
 /// state file for `warpline dev --load-state`.
-pub fn payment_accounts_json() -> String {
-    let account = |(address, artifact): (Address, &Artifact)| {
-        format!(
-            "\"{address}\": {{ \"balance\": \"0x0\", \"code\": \"{}\" }}",
-            artifact.deployed_bytecode
-        )
+pub fn accounts_json(accounts: impl Iterator<Item = (Address, Bytes)>) -> String {
+    let member = |(address, code)| {
+        format!("\"{address}\": {{ \"balance\": \"0x0\", \"code\": \"{code}\" }}")
     };
-    format!("{{\n{}\n}}", payment_accounts().map(account).join(",\n"))
+    format!("{{\n{}\n}}", Vec::from_iter(accounts.map(member)).join(",\n"))
 }
 
 /// The contracts of x402 that the chain lacks. They get code that reverts, because a call of an
@@ -112,15 +107,18 @@ const UNSUPPORTED_X402_CONTRACTS: [Address; 11] = [
     address!("0x7a03443724d14798c4AB4622F1DAAcA761Fea486"),
 ];
 
-/// The addresses and the code for a new genesis file. Beyond [`payment_accounts`], they support token permits and
-/// signatures of contract wallets, have the interface of Multicall3, and revert where x402 expects other contracts.
-pub fn payment_accounts_v2() -> impl Iterator<Item = (Address, Bytes)> {
+/// The addresses and the code that payments need in a new genesis file. Their storage is empty. [`PEG`] is not among
+/// them, because its storage contains the operators.
+///
+/// Beyond [`payment_accounts_v1`], they support token permits and signatures of contract wallets, have the interface
+/// of Multicall3, and revert where x402 expects other contracts.
+pub fn payment_accounts() -> impl Iterator<Item = (Address, Bytes)> {
     const REVERT: Bytes = alloy_primitives::bytes!("600080fd");
     let contracts = [
         (SWAP_ADDRESS, &SWAP),
         (CHANNELS_ADDRESS, &CHANNELS),
-        (COLLECTOR_ADDRESS, &COLLECTOR_V2),
-        (SAT_ADDRESS, &SAT_V2),
+        (COLLECTOR_ADDRESS, &COLLECTOR),
+        (SAT_ADDRESS, &SAT),
         (address!("0xcA11bde05977b3631167028862bE2a173976CA11"), &MULTICALL),
     ];
     contracts
@@ -137,12 +135,12 @@ mod tests {
 
     #[test]
     fn the_second_peg_can_replace_the_first() {
-        for old in &PEG.storage_layout {
-            let new = PEG_V2.variable(&old.label);
+        for old in &PEG_V1.storage_layout {
+            let new = PEG.variable(&old.label);
             assert_eq!((new.slot, new.offset, &new.kind), (old.slot, old.offset, &old.kind));
         }
-        for old in PEG.signatures() {
-            assert!(PEG_V2.signatures().any(|new| new == old), "{old}");
+        for old in PEG_V1.signatures() {
+            assert!(PEG.signatures().any(|new| new == old), "{old}");
         }
     }
 
@@ -153,16 +151,14 @@ mod tests {
             "0x47ab6aad85a0d88ca5d71e07097f2f93e731377a3ec5e36ad52bb8b70aafcb51",
             "0xfc45656cc943b605544168ffb9a627b6c003b5b59890cd27051d8160cb820145",
         ];
-        assert_eq!([&PEG, &PEG_V2].map(|it| it.code_hash.to_string()), expected);
+        assert_eq!([&PEG_V1, &PEG].map(|it| it.code_hash.to_string()), expected);
     }
 
     #[test]
     fn the_code_of_both_genesis_sets_is_fixed() {
-        let first = payment_accounts()
-            .map(|(address, it)| (address, it.deployed_bytecode.clone()))
-            .to_vec();
-        let hashes = [first, payment_accounts_v2().collect()]
-            .map(|it| keccak256(it.abi_encode()).to_string());
+        let first = Vec::from_iter(payment_accounts_v1());
+        let hashes =
+            [first, payment_accounts().collect()].map(|it| keccak256(it.abi_encode()).to_string());
         assert_eq!(
             hashes,
             [
@@ -170,7 +166,7 @@ mod tests {
                 "0xbb17c2667fbfb3d815a9ead7675ac0e71ea63861e428aece701b010f34683d8a"
             ]
         );
-        assert_eq!(SAT.slot("balanceOf"), SAT_V2.slot("balanceOf"));
+        assert_eq!(SAT_V1.slot("balanceOf"), SAT.slot("balanceOf"));
     }
 
     #[test]
@@ -179,14 +175,14 @@ mod tests {
         let read =
             |name: &str| std::fs::read_to_string(sources.join(format!("{name}.sol"))).unwrap();
         for artifact in [
-            &PEG_V2,
+            &PEG,
             &SWAP,
             &CHANNELS,
-            &COLLECTOR_V2,
-            &SAT_V2,
+            &COLLECTOR,
+            &SAT,
             &MULTICALL,
             &ISSUED_MONEY,
-            &CONFIDENTIAL_MONEY_V2,
+            &CONFIDENTIAL_MONEY,
         ] {
             let name = &artifact.contract;
             let mut source = read(name);

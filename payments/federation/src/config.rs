@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use warpline_chain::{EthereumHardfork, new_genesis, peg_contract::OPERATOR_COINS_WEI};
 use warpline_coin::WEI_PER_SAT;
-use warpline_contracts::{PEG, payment_accounts};
+use warpline_contracts::{PEG, PEG_V1, payment_accounts_v1};
 use warpline_peg::{Group, Peg, Treasury};
 
-/// The address of the contract [`Peg.sol`](PEG) in the genesis block.
+/// The address of the contract [`Peg.sol`](PEG_V1) in the genesis block.
 pub const PEG_ADDRESS: Address = warpline_chain::PEG_ADDRESS;
 
 /// A peg: who holds the bitcoin, and where the first treasury is.
@@ -90,12 +90,13 @@ impl PegConfig {
     /// All forks up to Osaka are active from the start. The chain has the first version of the contract; for a
     /// new chain, use [`Description::genesis`](crate::Description::genesis).
     pub fn genesis(&self, chain_id: u64) -> Value {
-        let payments = payment_accounts().map(|(address, it)| (address, &it.deployed_bytecode));
-        let mut alloc = new_genesis::contracts(payments);
+        let payments = Vec::from_iter(payment_accounts_v1());
+        let mut alloc =
+            new_genesis::contracts(payments.iter().map(|(address, code)| (*address, code)));
         let peg = json!({
             "balance": "0x0",
             "nonce": "0x1",
-            "code": PEG.deployed_bytecode,
+            "code": PEG_V1.deployed_bytecode,
             "storage": self.storage(),
         });
         let coins = U256::from(OPERATOR_COINS_WEI);

@@ -23,7 +23,7 @@ use bitcoin::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use warpline_chain::{ContractUpgrade, PegError};
-use warpline_contracts::{PEG_V2, payment_accounts_v2};
+use warpline_contracts::{PEG, payment_accounts};
 use warpline_peg::{Group, Peg};
 
 pub use self::risks::Risk;
@@ -418,12 +418,12 @@ impl Description {
         let mut genesis = self.config.genesis(chain_id);
         if !self.starts_with_version_1() {
             let contract = &mut genesis["alloc"][PEG_ADDRESS.to_string()];
-            contract["code"] = json!(PEG_V2.deployed_bytecode);
+            contract["code"] = json!(PEG.deployed_bytecode);
             contract["storage"][B256::from(id_slot()).to_string()] = json!(self.id());
         }
         // Only a peg that has started with version 3 has a salt.
         if self.salt.is_some() {
-            for (address, code) in payment_accounts_v2() {
+            for (address, code) in payment_accounts() {
                 genesis["alloc"][address.to_string()] =
                     json!({ "balance": "0x0", "nonce": "0x1", "code": code });
             }
@@ -438,7 +438,7 @@ impl Description {
     pub fn contract_upgrade(&self) -> Option<ContractUpgrade> {
         Some(ContractUpgrade {
             block: self.upgrade?.block,
-            code: PEG_V2.deployed_bytecode.clone(),
+            code: PEG.deployed_bytecode.clone(),
             storage: vec![(id_slot(), self.id().into())],
         })
     }
@@ -473,7 +473,7 @@ impl Description {
 }
 
 pub(crate) fn id_slot() -> U256 {
-    PEG_V2.slot("pegId")
+    PEG.slot("pegId")
 }
 
 /// Keys as ABI words, sorted by their bytes. The ids must not depend on a library's `Ord`.

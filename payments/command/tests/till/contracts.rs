@@ -7,7 +7,7 @@ use alloy_primitives::Address;
 use bitcoin::hashes::{Hash as _, sha256};
 use serde_json::Value;
 use warpline_coin::issued::sub_address;
-use warpline_contracts::{SAT_ADDRESS, payment_accounts_v2};
+use warpline_contracts::{SAT_ADDRESS, payment_accounts};
 
 use crate::{printed, till};
 
@@ -23,7 +23,7 @@ fn a_new_chain_gets_the_newest_set() {
     let state = printed(Path::new("."), &["contracts"]);
     assert_eq!(state, printed(Path::new("."), &["contracts", "--set", "2"]));
     let state: Value = state.parse().unwrap();
-    for (address, code) in payment_accounts_v2() {
+    for (address, code) in payment_accounts() {
         assert_eq!(state["accounts"][address.to_string()]["code"], code.to_string());
     }
     for args in [&["contracts", "--set=3"][..], &["contracts", "--set=2", "--issued-money"]] {

@@ -12,7 +12,7 @@ use warpline_coin::confidential::{
     Contract::{collectCall, depositCall, payCall, registerCall, setLimitsCall, withdrawCall},
     Party, registration,
 };
-use warpline_contracts::{CONFIDENTIAL_MONEY, CONFIDENTIAL_MONEY_V2, ISSUED_MONEY};
+use warpline_contracts::{CONFIDENTIAL_MONEY, CONFIDENTIAL_MONEY_V1, ISSUED_MONEY};
 use warpline_primitives::StateSource as _;
 
 use crate::world::{FORK, START, World, account, key};
@@ -128,7 +128,7 @@ fn the_cap_and_the_daily_limit_bound_the_pool() {
 #[test]
 fn seeded_blocks_agree_with_a_plain_ledger() {
     for seed in 0..std::env::var("WARPLINE_POOL_SEEDS").map_or(3, |it| it.parse().unwrap()) {
-        let version = if seed % 2 == 0 { &CONFIDENTIAL_MONEY_V2 } else { &CONFIDENTIAL_MONEY };
+        let version = if seed % 2 == 0 { &CONFIDENTIAL_MONEY } else { &CONFIDENTIAL_MONEY_V1 };
         let (mut world, mut random, mut ledger) = (
             World::with_code(&version.bytecode, 1, 4),
             StdRng::seed_from_u64(seed),

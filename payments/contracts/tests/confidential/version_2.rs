@@ -13,7 +13,7 @@ use warpline_coin::{
     },
     issued::IssuedMoney::allowCall,
 };
-use warpline_contracts::CONFIDENTIAL_MONEY_V2;
+use warpline_contracts::CONFIDENTIAL_MONEY;
 
 use crate::{
     freezeCall,
@@ -43,7 +43,7 @@ fn a_strangers_pool_takes_no_money_until_the_issuer_accepts_it() {
     let mut world = World::new(1, 1);
     for (limit, is_deployed) in [(1_u64, false), (0, true)] {
         let arguments = (world.token, registration(&key(0)), limit, limit).abi_encode_params();
-        let code = [&CONFIDENTIAL_MONEY_V2.bytecode[..], &arguments].concat();
+        let code = [&CONFIDENTIAL_MONEY.bytecode[..], &arguments].concat();
         assert_eq!(world.execute(&world.block([(SPONSOR, TxKind::Create, code)])), [is_deployed]);
     }
     world.pool = account(SPONSOR).create(1);

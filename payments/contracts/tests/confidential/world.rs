@@ -8,7 +8,7 @@ use warpline_coin::{
     confidential::{Contract, Holding, MAX_UNITS, ViewKey, registration},
     issued::IssuedMoney,
 };
-use warpline_contracts::{CONFIDENTIAL_MONEY_V2, issued_money};
+use warpline_contracts::{CONFIDENTIAL_MONEY, issued_money};
 use warpline_engine::{Engine, EngineConfig, Ethereum};
 use warpline_primitives::{Key, MemoryState, RecoveredBlock, StateSource as _};
 
@@ -43,7 +43,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(chain_id: u64, users: u8) -> Self {
-        Self::with_code(&CONFIDENTIAL_MONEY_V2.bytecode, chain_id, users)
+        Self::with_code(&CONFIDENTIAL_MONEY.bytecode, chain_id, users)
     }
 
     pub(crate) fn with_code(pool_code: &[u8], chain_id: u64, users: u8) -> Self {
@@ -133,7 +133,7 @@ impl World {
     /// What `holdingOf` would return.
     pub(crate) fn stored(&self, user: u8) -> Vec<u8> {
         let first: U256 =
-            keccak256((account(user), CONFIDENTIAL_MONEY_V2.slot("holdings")).abi_encode()).into();
+            keccak256((account(user), CONFIDENTIAL_MONEY.slot("holdings")).abi_encode()).into();
         (0..11)
             .flat_map(|it| {
                 self.state.storage(self.pool, first + U256::from(it)).unwrap().to_be_bytes::<32>()

@@ -2,7 +2,7 @@
 
 use alloy_primitives::{B256, U256};
 use warpline_chain::{ChainSpec, PegError, PeggedChain};
-use warpline_contracts::PEG_V2;
+use warpline_contracts::PEG;
 use warpline_peg::Anchor;
 
 use crate::{
@@ -30,7 +30,7 @@ impl Identity {
         known: Option<Self>,
     ) -> Result<Self, OperatorFailure> {
         let (chain, description) = (nodes.chain, nodes.bitcoin.description());
-        let peg_id = B256::from(chain.slot(PEG_V2.slot("pegId"), at)?);
+        let peg_id = B256::from(chain.slot(PEG.slot("pegId"), at)?);
         let identity = Self {
             genesis: chain.block(0)?.ok_or(ChainFault::Broken(0))?.anchor(),
             chain_id: chain.chain_id()?,

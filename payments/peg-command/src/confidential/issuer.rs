@@ -14,7 +14,7 @@ use warpline_coin::{
     issued::IssuedMoney::{accountOfCall, allowCall},
     outbox::Call,
 };
-use warpline_contracts::CONFIDENTIAL_MONEY_V2;
+use warpline_contracts::CONFIDENTIAL_MONEY;
 use warpline_primitives::Key;
 
 use super::{
@@ -114,7 +114,7 @@ fn earlier_pool(
 }
 
 fn create_pool(node: &ChainNode, key: &Key, arguments: &[u8]) -> anyhow::Result<Address> {
-    let code = [&CONFIDENTIAL_MONEY_V2.bytecode[..], arguments].concat();
+    let code = [&CONFIDENTIAL_MONEY.bytecode[..], arguments].concat();
     let tx_hash =
         Sent::new(node, key, Call::new(TxKind::Create, U256::ZERO, code), explain)?.succeed()?;
     let receipt: serde_json::Value = node.ask("eth_getTransactionReceipt", json!([tx_hash]))?;

@@ -7,7 +7,7 @@ use alloy_sol_types::{Eip712Domain, SolCall, SolValue as _, eip712_domain, sol};
 use anyhow::{Result, ensure};
 use serde_json::json;
 use warpline_coin::ChainNode;
-use warpline_contracts::{SAT_ADDRESS, payment_accounts_json};
+use warpline_contracts::{SAT_ADDRESS, accounts_json, payment_accounts_v1};
 use warpline_primitives::Key;
 use warpline_regtest::DevNode;
 use warpline_solidity::Artifact;
@@ -54,7 +54,7 @@ impl Market {
         deposit: u64,
     ) -> Result<(DevNode, Self)> {
         let state = folder.join("state.json");
-        fs::write(&state, format!("{{ \"accounts\": {} }}", payment_accounts_json()))?;
+        fs::write(&state, format!("{{ \"accounts\": {} }}", accounts_json(payment_accounts_v1())))?;
         // At a higher fee, the paywall refuses the deposits as too small.
         let fees = ["--base-fee", "500000", "--no-priority-fee"];
         let dev =

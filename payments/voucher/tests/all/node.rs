@@ -3,7 +3,7 @@
 use alloy_primitives::{Address, B256, Bytes, U256, b256};
 use alloy_sol_types::{SolCall as _, sol};
 use serde_json::{Value, json};
-use warpline_contracts::{SAT_ADDRESS, payment_accounts_json};
+use warpline_contracts::{SAT_ADDRESS, accounts_json, payment_accounts_v1};
 use warpline_primitives::Key;
 use warpline_regtest::DevNode;
 use warpline_voucher::Chain;
@@ -31,7 +31,11 @@ impl Node {
         warpline_harness::set_deadline();
         let directory = tempfile::tempdir().unwrap();
         let state = directory.path().join("state.json");
-        std::fs::write(&state, format!("{{ \"accounts\": {} }}", payment_accounts_json())).unwrap();
+        std::fs::write(
+            &state,
+            format!("{{ \"accounts\": {} }}", accounts_json(payment_accounts_v1())),
+        )
+        .unwrap();
         // The lowest fee of a chain whose coin is bitcoin.
         let options =
             ["--base-fee", "500000", "--no-priority-fee", "--load-state", state.to_str().unwrap()];

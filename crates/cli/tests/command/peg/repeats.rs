@@ -149,7 +149,7 @@ fn a_repeated_deployment_makes_no_second_pool() {
     let issuer = Issuer::new();
     let deploy = issuer.deploy_line();
     issuer.refuses(&deploy.replace("deploy", "create"), "unrecognized subcommand");
-    let interrupted = issuer.create_pool(&warpline_contracts::CONFIDENTIAL_MONEY_V2.bytecode);
+    let interrupted = issuer.create_pool(&warpline_contracts::CONFIDENTIAL_MONEY.bytecode);
     assert_eq!(issuer.run(&deploy), interrupted.to_string());
     issuer.refuses(&deploy, &format!("has deployed the pool {interrupted}"));
     assert_ne!(issuer.run(&format!("{deploy} --again")), interrupted.to_string());
@@ -158,7 +158,7 @@ fn a_repeated_deployment_makes_no_second_pool() {
 #[test]
 fn both_versions_of_a_pool_move_money_once_a_day_unless_told_again() {
     let issuer = Issuer::new();
-    let old = issuer.create_pool(&warpline_contracts::CONFIDENTIAL_MONEY.bytecode).to_string();
+    let old = issuer.create_pool(&warpline_contracts::CONFIDENTIAL_MONEY_V1.bytecode).to_string();
     let new = issuer.run(&issuer.deploy_line());
     issuer.refuses(&format!("replace-key --key own --pool {old}"), "version 1");
     for pool in [old, new] {

@@ -12,7 +12,7 @@ use bitcoin::{Amount, Network};
 use rust_decimal::Decimal;
 use serde_json::json;
 use warpline_coin::WEI_PER_SAT;
-use warpline_contracts::{CHANNELS_ADDRESS, PEG_V2};
+use warpline_contracts::{CHANNELS_ADDRESS, PEG};
 use warpline_harness::{Fault, Service, free_port, wait_for, wait_until};
 use warpline_till::{CoinWallet, Payout};
 
@@ -193,7 +193,7 @@ async fn a_withdrawal_is_checked_before_coins_leave() {
         set_code(code);
         world.refuses("withdraw", reason);
     }
-    set_code(&PEG_V2.deployed_bytecode.to_string());
+    set_code(&PEG.deployed_bytecode.to_string());
     world.plan.lock().unwrap().network = Network::Bitcoin;
     world.refuses("withdraw", "no block of the shop's bitcoin network");
     world.plan.lock().unwrap().network = Network::Regtest;

@@ -13,7 +13,7 @@ use rust_decimal::Decimal;
 use serde_json::json;
 use tempfile::TempDir;
 use warpline_coin::{Accounts, ChainNode, WEI_PER_SAT};
-use warpline_contracts::PEG;
+use warpline_contracts::PEG_V1;
 use warpline_harness::{Call, Fault, FaultyProxy, Service, free_port, wait_for, wait_until};
 use warpline_primitives::Key;
 use warpline_regtest::{DevNode, Regtest};
@@ -56,7 +56,7 @@ impl World {
         let state = state.to_str().unwrap();
         let chain = DevNode::spawn(&["--hardfork", fork, "--base-fee", "7", "--load-state", state])
             .unwrap();
-        chain.ask("anvil_setCode", &json!([CoinWallet::PEG, PEG.deployed_bytecode]));
+        chain.ask("anvil_setCode", &json!([CoinWallet::PEG, PEG_V1.deployed_bytecode]));
         let plan =
             Arc::new(Mutex::new(Plan { next: None, has_struck: false, network: Network::Regtest }));
         let proxy = FaultyProxy::http(chain.url());

@@ -9,7 +9,7 @@ use revm::{
     state::{AccountInfo, Bytecode},
 };
 use warpline_coin::WEI_PER_SAT;
-use warpline_contracts::{PEG, PEG_V2};
+use warpline_contracts::{PEG, PEG_V1};
 use warpline_primitives::Key;
 use warpline_solidity::Artifact;
 
@@ -66,7 +66,7 @@ impl Chain {
     }
 
     fn send(&mut self, call: &impl SolCall, value: U256) -> ExecutionResult {
-        self.store(PEG_V2.slot("pegId"), self.peg_id.into());
+        self.store(PEG.slot("pegId"), self.peg_id.into());
         self.state.insert_account_info(self.sender, AccountInfo::from_balance(value));
         self.state.cache.block_hashes.insert(U256::ZERO, self.parent);
         let context = Context::mainnet()
@@ -125,11 +125,11 @@ fn reverts(result: &ExecutionResult, error: &str) -> bool {
 #[test]
 fn an_acceptance_is_worthless_for_another_request_history_or_chain() {
     type Change = fn(&mut Chain);
-    let mut signed = Chain::new(&PEG_V2);
+    let mut signed = Chain::new(&PEG);
     signed.withdraw();
     let digest = signed.digest(&[0]);
     let replay = |change: Change| {
-        let mut chain = Chain::new(&PEG_V2);
+        let mut chain = Chain::new(&PEG);
         change(&mut chain);
         assert!(chain.withdraw().is_success());
         chain.accept_with(&[0], digest)
@@ -152,7 +152,7 @@ fn an_acceptance_is_worthless_for_another_request_history_or_chain() {
 
 #[test]
 fn an_acceptance_counts_once_and_only_after_its_queue() {
-    let mut chain = Chain::new(&PEG_V2);
+    let mut chain = Chain::new(&PEG);
     for _ in 0..3 {
         chain.withdraw();
     }
@@ -166,7 +166,7 @@ fn an_acceptance_counts_once_and_only_after_its_queue() {
 
 #[test]
 fn an_acceptance_skips_cancelled_requests_and_refuses_bad_lists() {
-    let mut chain = Chain::new(&PEG_V2);
+    let mut chain = Chain::new(&PEG);
     chain.withdraw();
     chain.withdraw();
     assert!(reverts(&chain.accept(&[]), "NoRequests()"));
@@ -178,11 +178,11 @@ fn an_acceptance_skips_cancelled_requests_and_refuses_bad_lists() {
 
 #[test]
 fn the_upgrade_keeps_requests_and_voids_old_signatures() {
-    let mut chain = Chain::new(&PEG);
+    let mut chain = Chain::new(&PEG_V1);
     chain.withdraw();
     chain.withdraw();
     assert!(chain.accept_with(&[0], digest_v1(chain.id, 0, &[0])).is_success());
-    chain.install(&PEG_V2);
+    chain.install(&PEG);
     assert!(reverts(&chain.accept_with(&[1], digest_v1(chain.id, 1, &[1])), MISSING_SIGNATURES));
     chain.withdraw();
     assert!(chain.accept(&[2, 1]).is_success());
@@ -192,7 +192,7 @@ fn the_upgrade_keeps_requests_and_voids_old_signatures() {
 
 #[test]
 fn an_amount_is_never_truncated() {
-    let mut chain = Chain::new(&PEG_V2);
+    let mut chain = Chain::new(&PEG);
     chain.amount_sat = 1 << 64;
     assert!(reverts(&chain.withdraw(), "TooLarge(uint256)"));
     chain.amount_sat -= 1;
@@ -203,6 +203,6 @@ fn an_amount_is_never_truncated() {
 /// Programs send withdrawals with a fixed gas limit. The first request is the most expensive one.
 #[test]
 fn a_withdrawal_needs_less_than_200_000_gas() {
-    let result = Chain::new(&PEG_V2).withdraw();
+    let result = Chain::new(&PEG).withdraw();
     assert!(result.is_success() && result.tx_gas_used() < 200_000, "{result:?}");
 }

@@ -8,7 +8,7 @@ use warpline_coin::{
     confidential::{parse_view_key, registration},
     issued::IssuedMoney::{allowCall, issueCall},
 };
-use warpline_contracts::{CONFIDENTIAL_MONEY_V2, issued_money};
+use warpline_contracts::{CONFIDENTIAL_MONEY, issued_money};
 use warpline_limits::FileLimit;
 use warpline_peg_command::test_accounts;
 
@@ -53,7 +53,7 @@ impl Euros {
         let arguments = (self.token, registration(&auditor), LIMIT, LIMIT).abi_encode_params();
         let codes = [
             issued_money("Test euro", "EUR", 2, true).into(),
-            [&CONFIDENTIAL_MONEY_V2.bytecode[..], &arguments].concat(),
+            [&CONFIDENTIAL_MONEY.bytecode[..], &arguments].concat(),
         ];
         let issues = test_accounts()
             .map(|it| issueCall { to: it.address, amount: U256::from(POCKET) }.abi_encode());
