@@ -13,6 +13,13 @@ const RECENT_BLOCKS: u32 = 3;
 /// From this weight on, a block or the mempool counts as congested.
 const CONGESTED_WU: u64 = 3_000_000;
 
+/// An entry in the answer of `gettxspendingprevout`.
+#[derive(serde::Deserialize)]
+struct Spending {
+    /// Bitcoin Core leaves it out if no transaction in the mempool spends the output.
+    spendingtxid: Option<Txid>,
+}
+
 /// A transaction in the mempool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -76,14 +83,14 @@ impl BitcoinNode {
     fn spender(&self, output: OutPoint) -> Result<Option<(Txid, Value)>, BitcoinNodeError> {
         const METHOD: &str = "gettxspendingprevout";
         let outputs = json!([{ "txid": output.txid, "vout": output.vout }]);
-        let found: Value = match self.call(METHOD, json!([outputs])) {
+        let [found]: [Spending; 1] = match self.call(METHOD, json!([outputs])) {
             // Core 31 refuses the call while it builds `-txospenderindex`, and older versions refuse this option.
             Err(first @ BitcoinNodeError::Refused { .. }) => {
                 self.call(METHOD, json!([outputs, { "mempool_only": true }])).map_err(|_| first)?
             }
             found => found?,
         };
-        let Some(id) = found[0]["spendingtxid"].as_str().and_then(|id| id.parse().ok()) else {
+        let Some(id) = found.spendingtxid else {
             return Ok(None);
         };
         match self.call(GET_MEMPOOL_ENTRY, json!([id])) {

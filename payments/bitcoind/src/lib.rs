@@ -187,12 +187,7 @@ impl BitcoinNode {
         for outpoints in outpoints.chunks(MAX_BATCH) {
             let calls = outpoints.iter().map(|it| json!([it.txid, it.vout, false]));
             for response in self.batch(METHOD, calls)? {
-                let found: Value = parse_response(METHOD, response)?;
-                let confirmations = found["confirmations"].as_u64().unwrap_or(0);
-                let is_mature = found["coinbase"] != true || confirmations >= 100;
-                let confirmations = u32::try_from(confirmations).unwrap_or(u32::MAX);
-                let output = parse_output(&found).filter(|_| is_mature && confirmations > 0);
-                outputs.push(output.map(|output| (output, confirmations)));
+                outputs.push(parse_unspent(&parse_response(METHOD, response)?)?);
             }
         }
         Ok(outputs)
@@ -281,6 +276,23 @@ impl BitcoinNode {
     }
 }
 
+/// An answer of `gettxout`. Only `null` says that the output is unknown or spent, so an unreadable one is an error.
+fn parse_unspent(answer: &Value) -> Result<Option<(TxOut, u32)>, BitcoinNodeError> {
+    #[derive(Deserialize)]
+    struct Depth {
+        confirmations: u32,
+        coinbase: bool,
+    }
+    if answer.is_null() {
+        return Ok(None);
+    }
+    let (Some(output), Ok(depth)) = (parse_output(answer), Depth::deserialize(answer)) else {
+        return Err(BitcoinNodeError::Format("gettxout"));
+    };
+    let needed = if depth.coinbase { 100 } else { 1 };
+    Ok((depth.confirmations >= needed).then_some((output, depth.confirmations)))
+}
+
 /// An output as Bitcoin Core describes it. Its amounts have eight decimals, which `f64` can represent.
 fn parse_output(json: &Value) -> Option<TxOut> {
     Some(TxOut {
@@ -318,6 +330,21 @@ mod tests {
     };
 
     use super::*;
+
+    #[test]
+    fn an_unreadable_output_is_not_spent() {
+        let whole = json!({ "value": 1.0, "scriptPubKey": { "hex": "51" }, "confirmations": 3, "coinbase": false });
+        assert_eq!(parse_unspent(&whole).unwrap().unwrap().1, 3);
+        assert_eq!(parse_unspent(&Value::Null).unwrap(), None);
+        let mut immature = whole.clone();
+        immature["coinbase"] = json!(true);
+        assert_eq!(parse_unspent(&immature).unwrap(), None);
+        for member in ["value", "scriptPubKey", "confirmations", "coinbase"] {
+            let mut answer = whole.clone();
+            answer.as_object_mut().unwrap().remove(member);
+            assert!(parse_unspent(&answer).is_err(), "{member}");
+        }
+    }
 
     #[test]
     fn a_call_leaves_no_connection_open() {

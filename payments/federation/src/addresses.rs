@@ -263,6 +263,8 @@ fn catch_up(tables: &mut Tables<'_>, journal: &Journal) -> IndexResult<()> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use warpline_peg::Version;
+
     use super::*;
 
     const OWNER: &str = "79be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798";
@@ -291,7 +293,7 @@ mod tests {
     }
 
     fn watched(book: &AddressBook) -> BTreeSet<u8> {
-        let peg = crate::description::tests::config().peg();
+        let peg = crate::Description::new(crate::description::tests::config(), Version::V2).peg();
         let scripts: Vec<_> =
             (0..=250).map(|user| peg.address(&terms(user)).script_pubkey()).collect();
         let scripts: Vec<_> = scripts.iter().map(|it| it.as_script()).collect();
@@ -386,15 +388,12 @@ mod tests {
     }
 
     #[test]
-    fn the_lines_are_notices_and_survive_a_torn_write() {
+    fn old_and_new_lines_survive_a_torn_write() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("addresses.jsonl");
         let old = serde_json::to_vec(&Notice { terms: terms(1), paid: None }).unwrap();
         fs::write(&path, [&old[..], b"\n{\"terms\xff"].concat()).unwrap();
         AddressBook::open(&path).unwrap().add(&[line(2, 5, None)]).unwrap();
         assert_eq!(users(&AddressBook::open(&path).unwrap()), [1, 2].into());
-        let text = String::from_utf8_lossy(&fs::read(&path).unwrap()).into_owned();
-        let notice: Notice = serde_json::from_str(text.lines().last().unwrap()).unwrap();
-        assert_eq!(notice.terms, terms(2));
     }
 }

@@ -9,6 +9,7 @@ mod rank;
 
 use std::collections::BTreeMap;
 
+use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::{B256, keccak256};
 use alloy_sol_types::SolValue as _;
 use bitcoin::{
@@ -20,10 +21,19 @@ use serde::{Deserialize, Serialize};
 use warpline_peg::{Anchor, Group};
 
 pub(crate) use self::rank::Rank;
-use crate::{
-    description::{Description, SECP, sorted_key_words},
-    history::credits::Reorg,
-};
+use crate::description::{Description, SECP, sorted_key_words};
+
+/// A deep Bitcoin reorg: the stale bitcoin blocks that finalized sidechain blocks reference.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Reorg {
+    /// The last referenced block that is still in Bitcoin's best chain; zero if there is none.
+    pub(crate) base: B256,
+    /// The height after `base`. Each stale block counts as this height.
+    pub(crate) height: u32,
+    /// Each stale block, with the credits of the first sidechain block that references it.
+    pub(crate) stale: Vec<(B256, Vec<Withdrawal>)>,
+}
 
 /// The operators that vote.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

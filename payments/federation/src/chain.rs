@@ -66,7 +66,7 @@ impl ChainNode {
         self.1.lock().entry(key.address).or_insert_with(new).clone()
     }
 
-    /// The call of [`withdraw`](Self::withdraw).
+    /// The call that asks for a payment of `amount` to a bitcoin address, less a fee of at most `max_fee`.
     #[doc(hidden)]
     pub fn withdrawal(to: &bitcoin::Address, amount: Amount, max_fee: Amount) -> Call {
         let script = to.script_pubkey().into_bytes().into();
@@ -74,7 +74,7 @@ impl ChainNode {
         Call::new(PEG_ADDRESS, wei(amount), input)
     }
 
-    /// The call of [`cancel`](Self::cancel).
+    /// The call that takes back a request that the operators have not accepted.
     #[doc(hidden)]
     pub fn cancellation(request: u64) -> Call {
         Call::new(PEG_ADDRESS, U256::ZERO, cancelCall { id: U256::from(request) }.abi_encode())
@@ -84,31 +84,6 @@ impl ChainNode {
     #[doc(hidden)]
     pub fn explain(error: ChainNodeError) -> ChainNodeError {
         decode_revert(error)
-    }
-
-    /// Asks for a payment of `amount` to a bitcoin address, less a fee of at most `max_fee`. Returns the hash
-    /// of the transaction.
-    ///
-    /// # Errors
-    /// Fails if the node does not answer or refuses the transaction.
-    pub fn withdraw(
-        &self,
-        key: &Key,
-        to: &bitcoin::Address,
-        amount: Amount,
-        max_fee: Amount,
-    ) -> Result<B256, ChainNodeError> {
-        let Call { value, input, .. } = Self::withdrawal(to, amount, max_fee);
-        self.send(key, PEG_ADDRESS, value, input).map_err(decode_revert)
-    }
-
-    /// Takes back a request that the operators have not accepted. Returns the hash of the transaction.
-    ///
-    /// # Errors
-    /// Fails if the node does not answer, or if the request is not open.
-    pub fn cancel(&self, key: &Key, request: u64) -> Result<B256, ChainNodeError> {
-        self.send(key, PEG_ADDRESS, U256::ZERO, Self::cancellation(request).input)
-            .map_err(decode_revert)
     }
 
     /// The number of the request that a transaction has made; `None` if it has made none.
@@ -160,11 +135,20 @@ impl ChainSource for ChainNode {
     }
 
     fn last_missing_block(&self) -> Result<u64, ChainNodeError> {
-        let oldest = match self.ask::<Value>("eth_capabilities", json!([])) {
-            Err(ChainNodeError::Refused { .. }) => None,
-            answer => serde_json::from_value::<U64>(answer?["blocks"]["oldestBlock"].take()).ok(),
-        };
-        Ok(oldest.map_or(0, |number| number.to::<u64>().saturating_sub(1)))
+        #[derive(serde::Deserialize)]
+        struct Capabilities {
+            blocks: Available,
+        }
+        #[derive(serde::Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Available {
+            oldest_block: U64,
+        }
+        match self.ask::<Capabilities>("eth_capabilities", json!([])) {
+            // A gateway may lack the method. Its node is then excused from no block.
+            Err(ChainNodeError::Refused { .. }) => Ok(0),
+            answer => Ok(answer?.blocks.oldest_block.to::<u64>().saturating_sub(1)),
+        }
     }
 
     fn blocks(&self, numbers: RangeInclusive<u64>) -> Result<Vec<ChainBlock>, ChainNodeError> {
@@ -188,12 +172,12 @@ impl ChainSource for ChainNode {
         self.ask("eth_getStorageAt", json!([PEG_ADDRESS, B256::from(slot), by_hash(at)]))
     }
 
-    fn transact(&self, key: &Key, input: Bytes) -> Result<B256, ChainNodeError> {
+    fn transact(&self, key: &Key, input: Bytes) -> Result<B256, OutboxError> {
         let (calls, call) = (self.acceptances(key), Call::new(PEG_ADDRESS, U256::ZERO, input));
         // A copy with other signatures would queue behind the pending acceptance, and fail.
-        let (ids, pending) = (accepted_by(&call), calls.pending().map_err(of_node)?);
+        let (ids, pending) = (accepted_by(&call), calls.pending()?);
         let same = pending.into_iter().find(|(_, it)| ids.is_some() && accepted_by(it) == ids);
-        same.map_or_else(|| calls.send(call).map_err(of_node), |(id, _)| Ok(id))
+        same.map_or_else(|| calls.send(call), |(id, _)| Ok(id))
     }
 
     fn tend(&self, key: &Key) -> Vec<String> {
@@ -227,18 +211,6 @@ fn accepted_by(call: &Call) -> Option<Vec<u64>> {
         .map(|it| it.ids)
 }
 
-fn of_node(error: OutboxError) -> ChainNodeError {
-    match error {
-        OutboxError::Node(error) => error,
-        // Acceptances are in memory, so this is the store of another sender on the same connection.
-        OutboxError::Store(fault) => ChainNodeError::Refused {
-            method: "eth_sendRawTransaction",
-            message: fault.to_string(),
-            reason: Bytes::new(),
-        },
-    }
-}
-
 /// A block as a parameter (EIP-1898).
 fn by_hash(block: &Anchor) -> Value {
     json!({ "blockHash": B256::new(block.hash) })
@@ -261,3 +233,6 @@ fn decode_revert(error: ChainNodeError) -> ChainNodeError {
     };
     ChainNodeError::Refused { method, message, reason: reason.clone() }
 }
+
+#[cfg(test)]
+mod tests;

@@ -13,8 +13,8 @@ use crate::{Description, Notice, Peers, Vote, Wait};
 pub struct DepositAddress {
     /// The address that the operator watches. Compare it with your own result before you pay.
     pub address: String,
-    /// The [`custody_id`](crate::Description::custody_id) of its description. Release 420feae sends none.
-    pub custody: Option<B256>,
+    /// The [`custody_id`](crate::Description::custody_id) of its description.
+    pub custody: B256,
     /// Why the reported payment waits, if the operator can tell.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits: Option<Explanation>,
@@ -38,7 +38,7 @@ pub struct Explanation {
     /// The amount of a paid request less its fee. The operator knows it until the receiver spends the output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub received_sat: Option<u64>,
-    /// The fee that a request needs now, if the reason is `fee`. Operators up to release 44ca2118 send none.
+    /// The fee that a request needs now, if the reason is `fee`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub needed_sat: Option<u64>,
 }

@@ -6,6 +6,7 @@
 mod binding;
 mod caps;
 mod file;
+mod genesis;
 mod risks;
 mod sequencers;
 #[cfg(test)]
@@ -21,13 +22,12 @@ use bitcoin::{
     secp256k1::{All, Message, Secp256k1, schnorr::Signature},
 };
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use warpline_chain::{ContractUpgrade, PegError};
-use warpline_contracts::{PEG, payment_accounts};
-use warpline_peg::{Group, Peg};
+use warpline_chain::{ContractUpgrade, PEG_ADDRESS, PegError};
+use warpline_contracts::PEG;
+use warpline_peg::{Group, Peg, Rules, Version};
 
 pub use self::risks::Risk;
-use crate::config::{FirstTreasury, PEG_ADDRESS, PegConfig, Replaced};
+use crate::config::{FirstTreasury, PegConfig};
 
 /// The largest integer of TOML.
 const MAX_TOML_INTEGER: u64 = u64::MAX >> 1;
@@ -36,13 +36,12 @@ pub(crate) static SECP: LazyLock<Secp256k1<All>> = LazyLock::new(Secp256k1::new)
 
 /// The contents of `peg.toml`. All nodes and operators of a chain need the same description.
 ///
-/// A chain of version 1 has the first contract and unsigned blocks. A chain of version 2 has the
-/// [`id`](Self::id) in its contract, from the genesis block or from an [upgrade](Self::with_upgrade) on.
-/// In [version 3](Self::with_version_3), the operators also countersign blocks.
+/// Its version selects the [`rules`](Self::rules). A running peg changes them only by a
+/// [hard fork](Self::with_upgrade) to version 2, and then by a [move](Self::with_version_3) to version 3.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     config: PegConfig,
-    version: u32,
+    version: Version,
     /// Gives a peg that has started with version 3 its own addresses.
     salt: Option<B256>,
     confidential_time: Option<u64>,
@@ -79,7 +78,6 @@ pub(crate) fn sequencers_at(epochs: &[SequencerEpoch], number: u64) -> &[XOnlyPu
 /// the new branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Replacement {
     /// The block that no longer exists.
     pub block: BlockHash,
@@ -88,12 +86,6 @@ pub struct Replacement {
     /// The number of all credits until then, if the new block at `height` also has later ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credits: Option<u64>,
-}
-
-impl From<Replaced> for Replacement {
-    fn from(Replaced { block, height }: Replaced) -> Self {
-        Self { block, height, credits: None }
-    }
 }
 
 /// A description is invalid, or does not fit a chain, a block or a key.
@@ -181,25 +173,6 @@ fn require(holds: bool, key: &'static str, rule: &'static str) -> Result<(), Des
     if holds { Ok(()) } else { Err(DescriptionError::Invalid { key, rule }) }
 }
 
-impl From<PegConfig> for Description {
-    /// A description of version 1.
-    fn from(config: PegConfig) -> Self {
-        let replacements = config.replaced.iter().copied().map(Into::into).collect();
-        Self {
-            config,
-            version: 1,
-            salt: None,
-            confidential_time: None,
-            chain_id: None,
-            upgrade: None,
-            sequencers: Vec::new(),
-            replacements,
-            caps: None,
-            accepted_risks: BTreeSet::new(),
-        }
-    }
-}
-
 impl Deref for Description {
     type Target = PegConfig;
 
@@ -209,25 +182,43 @@ impl Deref for Description {
 }
 
 impl Description {
-    /// The description of a new chain, of version 2.
-    pub fn new(config: PegConfig) -> Self {
-        Self { version: 2, ..config.into() }
+    /// The description of a chain that starts with `version`. A new chain takes [`Version::NEWEST`].
+    pub const fn new(config: PegConfig, version: Version) -> Self {
+        Self {
+            config,
+            version,
+            salt: None,
+            confidential_time: None,
+            chain_id: None,
+            upgrade: None,
+            sequencers: Vec::new(),
+            replacements: Vec::new(),
+            caps: None,
+            accepted_risks: BTreeSet::new(),
+        }
     }
 
-    /// Lets the operators countersign blocks (`docs/design/finality.md#the-protocol`), and gives sweeps the rules of `docs/design/peg.md`.
-    ///
-    /// A new peg needs a random `salt`, so that it shares no address with another one. A running peg keeps its addresses.
+    /// Moves a running peg to version 3. It keeps its addresses, and needs no hard fork.
     ///
     /// # Errors
-    /// Fails for a description of version 1, and for a salt after the first treasury.
-    pub fn with_version_3(self, salt: Option<B256>) -> Result<Self, DescriptionError> {
-        require(self.version > 1, "version", "must be 2 first: run `warpline peg upgrade`")?;
+    /// Fails for a description of version 1.
+    pub fn with_version_3(self) -> Result<Self, DescriptionError> {
         require(
-            salt.is_none() || self.treasury.is_none(),
-            "salt",
-            "is only for a peg without a treasury",
+            self.rules().binds_contract,
+            "version",
+            "must be 2 first: run `warpline peg upgrade`",
         )?;
-        Ok(Self { version: 3, salt: salt.or(self.salt), ..self })
+        Ok(Self { version: Version::V3, ..self })
+    }
+
+    /// Gives a new peg its own addresses. With a random `salt`, it shares none with another peg.
+    ///
+    /// # Errors
+    /// Fails below version 3, and after the first treasury, whose address must stay.
+    pub fn with_salt(self, salt: B256) -> Result<Self, DescriptionError> {
+        require(self.rules().allows_salt, "salt", "needs `version = 3`")?;
+        require(self.treasury.is_none(), "salt", "is only for a peg without a treasury")?;
+        Ok(Self { salt: Some(salt), ..self })
     }
 
     /// Gives the chain the precompile for confidential payments from `time` on, in Unix seconds.
@@ -235,7 +226,11 @@ impl Description {
     /// # Errors
     /// Fails below version 3.
     pub fn with_confidential_time(self, time: u64) -> Result<Self, DescriptionError> {
-        require(self.version > 2, "confidential_time", "needs `version = 3`")?;
+        require(
+            self.rules().allows_confidential_payments,
+            "confidential_time",
+            "needs `version = 3`",
+        )?;
         require(time <= MAX_TOML_INTEGER, "confidential_time", "must be below 2^63")?;
         Ok(Self { confidential_time: Some(time), ..self })
     }
@@ -245,15 +240,33 @@ impl Description {
         self.confidential_time
     }
 
-    /// Whether the operators finalize blocks by consensus.
-    pub(crate) const fn is_countersigned(&self) -> bool {
-        self.version >= 3
+    /// The rules of the description's version. During a planned hard fork, see [`rules_after`](Self::rules_after).
+    pub const fn rules(&self) -> Rules {
+        self.version.rules()
     }
 
-    /// The rules for the outputs of the first operators.
+    /// The rules of the chain after the block with this number. Until its hard fork, they are those of version 1.
+    pub fn rules_after(&self, number: u64) -> Rules {
+        match self.upgrade {
+            Some(upgrade) if number < upgrade.block => Version::V1.rules(),
+            _ => self.rules(),
+        }
+    }
+
+    /// The first block whose anchor is final, and proves that the operators have verified the chain. `None` if no
+    /// anchor does (`docs/design/peg.md#signers-verify-the-chain`).
+    pub fn verified_anchors_from(&self) -> Option<u64> {
+        self.rules().verifies_anchors.then(|| self.upgrade_block().unwrap_or(0))
+    }
+
+    /// The scripts and transactions of the first operators.
     pub fn peg(&self) -> Peg {
-        let peg = self.config.peg();
-        if self.is_countersigned() { peg.with_version_3(self.salt.map(Into::into)) } else { peg }
+        let peg =
+            Peg::new(self.operators.clone(), self.emergency.clone(), self.network, self.rules());
+        match self.salt {
+            Some(salt) => peg.with_salt(salt.into()),
+            None => peg,
+        }
     }
 
     /// Restricts the description to the chain with this id (EIP-155).
@@ -274,9 +287,6 @@ impl Description {
     pub fn with_replaced(mut self, entries: &[Replacement]) -> Self {
         self.replacements.retain(|old| entries.iter().all(|it| it.block != old.block));
         self.replacements.extend(entries);
-        let without_credits = self.replacements.iter().filter(|it| it.credits.is_none());
-        self.config.replaced =
-            without_credits.map(|it| Replaced { block: it.block, height: it.height }).collect();
         self
     }
 
@@ -289,7 +299,11 @@ impl Description {
         from: u64,
         mut keys: Vec<XOnlyPublicKey>,
     ) -> Result<Self, DescriptionError> {
-        require(self.version > 1, "makers", "needs version 2: run `warpline peg upgrade`")?;
+        require(
+            self.rules().allows_sequencer_keys,
+            "makers",
+            "needs version 2: run `warpline peg upgrade`",
+        )?;
         let is_possible = (self.first_signed_block()..=MAX_TOML_INTEGER).contains(&from);
         require(
             is_possible,
@@ -310,7 +324,7 @@ impl Description {
     /// # Errors
     /// Fails for block 0, without a first treasury, and if the chain has started with version 2.
     pub fn with_upgrade(self, block: u64, genesis: B256) -> Result<Self, DescriptionError> {
-        require(self.starts_with_version_1(), "upgrade", "is only for chains of version 1")?;
+        require(!self.rules_after(0).binds_contract, "upgrade", "is only for chains of version 1")?;
         require(self.treasury.is_some(), "upgrade", "needs a treasury: run `warpline peg start`")?;
         require(
             (1..=MAX_TOML_INTEGER).contains(&block),
@@ -318,16 +332,11 @@ impl Description {
             "needs a block from 1 to 2^63 - 1",
         )?;
         let upgrade = Some(Upgrade { block, genesis });
-        Ok(Self { version: 2, upgrade, sequencers: Vec::new(), ..self })
+        Ok(Self { version: Version::V2, upgrade, sequencers: Vec::new(), ..self })
     }
 
-    /// The part that all versions have.
-    pub const fn config(&self) -> &PegConfig {
-        &self.config
-    }
-
-    /// The version: 1, 2 or 3.
-    pub const fn version(&self) -> u32 {
+    /// The version, for messages and files. Decisions depend on its [`rules`](Self::rules).
+    pub const fn version(&self) -> Version {
         self.version
     }
 
@@ -352,15 +361,6 @@ impl Description {
 
     pub(crate) fn sequencer_epochs(&self) -> &[SequencerEpoch] {
         &self.sequencers
-    }
-
-    pub(crate) const fn starts_with_version_1(&self) -> bool {
-        self.version == 1 || self.upgrade.is_some()
-    }
-
-    /// Whether the chain has the second contract after the block with this number.
-    pub(crate) fn has_version_2_after(&self, number: u64) -> bool {
-        self.version > 1 && self.upgrade_block().is_none_or(|block| block <= number)
     }
 
     /// The first block that can have a signature.
@@ -411,27 +411,6 @@ impl Description {
     /// first treasury has the id without it.
     pub fn has_id(&self, id: B256) -> bool {
         id == self.id() || id == self.id_with(None)
-    }
-
-    /// The genesis file in geth's format. An upgrade does not change it.
-    pub fn genesis(&self, chain_id: u64) -> Value {
-        let mut genesis = self.config.genesis(chain_id);
-        if !self.starts_with_version_1() {
-            let contract = &mut genesis["alloc"][PEG_ADDRESS.to_string()];
-            contract["code"] = json!(PEG.deployed_bytecode);
-            contract["storage"][B256::from(id_slot()).to_string()] = json!(self.id());
-        }
-        // Only a peg that has started with version 3 has a salt.
-        if self.salt.is_some() {
-            for (address, code) in payment_accounts() {
-                genesis["alloc"][address.to_string()] =
-                    json!({ "balance": "0x0", "nonce": "0x1", "code": code });
-            }
-        }
-        if let Some(time) = self.confidential_time {
-            genesis["config"]["confidentialTime"] = time.into();
-        }
-        genesis
     }
 
     /// What the upgrade changes in the state of the chain.

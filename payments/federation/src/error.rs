@@ -4,18 +4,21 @@ use std::io;
 
 use bitcoin::{BlockHash, OutPoint, XOnlyPublicKey};
 use warpline_bitcoind::BitcoinNodeError;
-use warpline_coin::ChainNodeError;
-use warpline_peg::{ANCHOR_BLOCKS, BuildError, Group, Objection, Refusal, SignatureError};
+use warpline_coin::{
+    ChainNodeError,
+    outbox::{OutboxError, StoreFault},
+};
+use warpline_peg::{BuildError, Group, Refusal, SignatureError};
 
-use crate::{fault::ChainFault, history::check::FollowFailure, peer_error::PeerErrors};
+use crate::{fault::ChainFault, history::check::FollowError, peer_error::PeerErrors};
 
-/// Why an operator does not sign. Public functions convert this to `OperatorError`, which cannot
-/// gain variants.
+/// An operator does not sign, or cannot tell.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum OperatorFailure {
+pub enum OperatorError {
+    /// The plan breaks a rule.
     #[error(transparent)]
     Refusal(#[from] Refusal),
-    /// The treasury was spent outside the protocol.
+    /// The treasury was spent outside the protocol. No operator signs anything any more.
     #[error("{0}")]
     Gone(String),
     /// The sidechain references a bitcoin block that was reorged, or that the bitcoin node lacks.
@@ -24,39 +27,71 @@ pub(crate) enum OperatorFailure {
          this bitcoin node. If Bitcoin has replaced it, operators of version 3 settle that by themselves. On an older \
          peg, run `warpline peg replaced`, and start all nodes and operators with the changed description"
     )]
-    Replaced { block: BlockHash },
+    Replaced {
+        /// The block that the chain names.
+        block: BlockHash,
+    },
     /// The withdrawal request with this id cannot join the payment queue.
     #[error("request {0} is not open, or cannot be paid now")]
     Request(u64),
+    /// Other requests were accepted meanwhile.
     #[error("the next position in the queue is {expected}, not {found}")]
-    Position { expected: u64, found: u64 },
-    #[error("the sweep does nothing, and the last one is less than {ANCHOR_BLOCKS} blocks old")]
-    Useless,
+    Position {
+        /// The next position according to this operator's node.
+        expected: u64,
+        /// The position in the proposal.
+        found: u64,
+    },
+    /// Too few operators have signed.
     #[error("{signed} of {needed} operators have signed; the others say: {refusals}")]
-    Signatures { signed: usize, needed: usize, refusals: PeerErrors },
+    Signatures {
+        /// The number of signatures.
+        signed: usize,
+        /// The number of signatures that are needed.
+        needed: usize,
+        /// The answers of the others.
+        refusals: PeerErrors,
+    },
+    /// A signature of another operator is wrong.
     #[error(transparent)]
     WrongSignature(#[from] SignatureError),
+    /// The bitcoin node does not answer as expected.
     #[error(transparent)]
     Bitcoin(#[from] BitcoinNodeError),
+    /// The history cannot be updated.
     #[error(transparent)]
-    Follow(#[from] FollowFailure),
+    Follow(#[from] FollowError),
+    /// The chain's node does not answer as expected.
     #[error(transparent)]
     Chain(#[from] ChainNodeError),
+    /// The outbox of the operator's account cannot read or store a transaction.
+    #[error(transparent)]
+    Outbox(StoreFault),
+    /// A user reports a payment that does not exist.
     #[error("{payment} is no unspent output in a block that pays to {address}")]
-    NotPaid { payment: OutPoint, address: bitcoin::Address },
+    NotPaid {
+        /// The output.
+        payment: OutPoint,
+        /// The address with the reported terms.
+        address: bitcoin::Address,
+    },
+    /// The verification of the chain has found a fault.
     #[error(transparent)]
     Fault(#[from] ChainFault),
+    /// A vote or a handover is refused.
     #[error(transparent)]
     Handover(#[from] HandoverError),
-    #[error(transparent)]
-    Objection(Objection),
+    /// The list of addresses cannot be read or written.
     #[error("the list of addresses: {0}")]
-    File(#[from] io::Error),
+    AddressBook(#[from] io::Error),
+    /// The list of addresses has no room for a new one in this bitcoin block.
+    #[error("the list of addresses: it is full: ask again after the next block")]
+    AddressBookFull,
 }
 
-impl OperatorFailure {
+impl OperatorError {
     /// What the verification of the chain has found; `None` for other errors.
-    pub(crate) const fn fault(&self) -> Option<&ChainFault> {
+    pub const fn fault(&self) -> Option<&ChainFault> {
         match self {
             Self::Fault(fault) => Some(fault),
             _ => None,
@@ -120,18 +155,17 @@ pub enum HandoverError {
     },
 }
 
-impl From<Objection> for OperatorFailure {
-    fn from(objection: Objection) -> Self {
-        match objection {
-            Objection::Rule(refusal) => Self::Refusal(refusal),
-            Objection::Useless => Self::Useless,
-            other => Self::Objection(other),
+impl From<OutboxError> for OperatorError {
+    fn from(error: OutboxError) -> Self {
+        match error {
+            OutboxError::Node(error) => Self::Chain(error),
+            OutboxError::Store(fault) => Self::Outbox(fault),
         }
     }
 }
 
 /// The error of a plan that cannot be built.
-impl From<BuildError> for OperatorFailure {
+impl From<BuildError> for OperatorError {
     fn from(error: BuildError) -> Self {
         Self::Refusal(error.into())
     }

@@ -26,18 +26,17 @@ use warpline_chain::ContractUpgrade;
 use warpline_peg::{Anchor, HandoverProof, Peg, PegIn, Terms, Treasury};
 
 use crate::{
-    FollowError,
     addresses::AddressBook,
     bitcoin_source::BitcoinSource,
     certificate::{Certificate, Certificates, Uncertified},
-    config::PegConfig,
     description::{Description, DescriptionError},
     forced::PublishedRequest,
     history::{
         History,
-        check::{Comparison, FollowFailure, Mismatch},
+        check::{Comparison, FollowError, Mismatch},
         file::{BlockChanges, HistoryFile, TreasurySpend},
     },
+    migrate::{self, Rescan, StoredBlock},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,8 +60,8 @@ pub struct Follower {
     pub(crate) certificates: RwLock<Certificates>,
     /// The addresses that users may pay.
     addresses: RwLock<Vec<Arc<AddressBook>>>,
-    /// Held while blocks are read.
-    sync_lock: Mutex<()>,
+    /// Held while blocks are read. The first reader takes the rescan that an old history needs.
+    sync_lock: Mutex<Option<Rescan>>,
     progress: Mutex<Progress>,
 }
 
@@ -81,24 +80,16 @@ pub(crate) struct Progress {
 }
 
 impl Follower {
-    /// Does [`open_described`](Self::open_described) for a peg without sequencers or an upgrade.
-    ///
-    /// # Errors
-    /// The errors of [`open_described`](Self::open_described).
-    pub fn open(config: &PegConfig, node: BitcoinNode, path: &Path) -> Result<Self, FollowError> {
-        Self::open_described(&config.clone().into(), node, path)
-    }
-
     /// Reads the history of the treasury from the file at `path`, which is created if necessary.
     ///
     /// # Errors
     /// Fails if the file cannot be read or belongs to another peg, or if the peg has no treasury yet.
-    pub fn open_described(
+    pub fn open(
         description: &Description,
         node: BitcoinNode,
         path: &Path,
     ) -> Result<Self, FollowError> {
-        Ok(Self::new(description, Arc::new(node), || HistoryFile::open(path))?)
+        Self::new(description, Arc::new(node), || HistoryFile::open(path))
     }
 
     #[cfg(test)]
@@ -106,8 +97,9 @@ impl Follower {
         description: &Description,
         node: Arc<dyn BitcoinSource>,
         saved: Vec<BlockChanges>,
-    ) -> Result<Self, FollowFailure> {
-        Self::new(description, node, || Ok((HistoryFile::Memory(saved.clone()), saved)))
+    ) -> Result<Self, FollowError> {
+        let lines = saved.iter().cloned().map(StoredBlock::from).collect();
+        Self::new(description, node, || Ok((HistoryFile::Memory(saved), lines)))
     }
 
     /// The lines from which a restart would continue.
@@ -115,34 +107,21 @@ impl Follower {
     pub(crate) fn saved(&self) -> Vec<BlockChanges> {
         match self.history().file() {
             HistoryFile::Memory(lines) => lines.clone(),
-            HistoryFile::Disk { path, .. } => HistoryFile::open(path).unwrap().1,
+            HistoryFile::Disk { path, .. } => {
+                HistoryFile::open(path).unwrap().1.into_iter().map(|line| line.changes).collect()
+            }
         }
     }
 
     fn new(
         description: &Description,
         node: Arc<dyn BitcoinSource>,
-        open: impl FnOnce() -> io::Result<(HistoryFile, Vec<BlockChanges>)>,
-    ) -> Result<Self, FollowFailure> {
-        let first = description.treasury.ok_or(FollowFailure::NoTreasury)?;
+        open: impl FnOnce() -> io::Result<(HistoryFile, Vec<StoredBlock>)>,
+    ) -> Result<Self, FollowError> {
+        let first = description.treasury.ok_or(FollowError::NoTreasury)?;
         let (file, lines) = open()?;
         let mut history = History::new(description, first, file);
-        // A release without handovers records one as an invalid spend of the treasury. If a line
-        // may be such a record, the blocks from its height on are read again.
-        let mut rescan_from = None;
-        for line in lines {
-            let height = line.height;
-            if rescan_from.is_some_and(|it| it < height) {
-                continue;
-            }
-            rescan_from = history.may_be_misread_handover(&line).then_some(height);
-            if !history.restore(line) {
-                return Err(Mismatch::History { height, file: history.file().name() }.into());
-            }
-        }
-        if let Some(height) = rescan_from {
-            history.truncate(height);
-        }
+        let rescan = migrate::restore(&mut history, lines, description.confirmations)?;
         Ok(Self {
             node,
             description: description.clone(),
@@ -154,7 +133,7 @@ impl Follower {
             history: RwLock::new(history),
             certificates: RwLock::new(Certificates::new(description)),
             addresses: RwLock::default(),
-            sync_lock: Mutex::default(),
+            sync_lock: Mutex::new(rescan),
             progress: Mutex::default(),
         })
     }
@@ -189,7 +168,7 @@ impl Follower {
         let _guard = self.sync_lock.lock();
         let is_lasting = |it: &Mismatch| !matches!(it, Mismatch::Behind { .. });
         match self.compare() {
-            Err(error) if error.mismatch().is_some_and(is_lasting) => Err(error.into()),
+            Err(error) if error.mismatch().is_some_and(is_lasting) => Err(error),
             _ => Ok(()),
         }
     }
@@ -203,7 +182,7 @@ impl Follower {
         let thread = thread::Builder::new().name("bitcoin".into());
         thread.spawn(move || {
             let mut reported = None;
-            while let Some(updated) = follower.upgrade().map(|it| it.try_update()) {
+            while let Some(updated) = follower.upgrade().map(|it| it.update()) {
                 // The log has each kind of failure once, because a failure may last for hours.
                 let failure = updated.err();
                 let kind =
@@ -215,7 +194,7 @@ impl Follower {
                 }
                 reported = kind;
                 let is_behind =
-                    |it: FollowFailure| matches!(it.mismatch(), Some(Mismatch::Behind { .. }));
+                    |it: FollowError| matches!(it.mismatch(), Some(Mismatch::Behind { .. }));
                 thread::sleep(if failure.is_none_or(is_behind) {
                     POLL_INTERVAL
                 } else {
@@ -232,17 +211,12 @@ impl Follower {
     /// Fails if the node does not answer, if the history cannot be written, or with a [`Mismatch`]. Blocks
     /// read so far stay.
     pub fn update(&self) -> Result<(), FollowError> {
-        Ok(self.try_update()?)
-    }
-
-    pub(crate) fn try_update(&self) -> Result<(), FollowFailure> {
-        let _guard = self.sync_lock.lock();
-        let result = self.read_all();
+        let mut rescan = self.sync_lock.lock();
+        let result = self.read_all(&mut rescan);
         let mut progress = self.progress();
         progress.has_caught_up |= result.is_ok();
         progress.failure = result.as_ref().err().map(ToString::to_string);
-        if let Err(Some(Mismatch::History { .. })) =
-            result.as_ref().map_err(FollowFailure::mismatch)
+        if let Err(Some(Mismatch::History { .. })) = result.as_ref().map_err(FollowError::mismatch)
         {
             progress.is_history_valid = Some(false);
         } else if result.is_ok() {
@@ -251,11 +225,14 @@ impl Follower {
         result
     }
 
-    fn read_all(&self) -> Result<(), FollowFailure> {
+    fn read_all(&self, rescan: &mut Option<Rescan>) -> Result<(), FollowError> {
         let has_caught_up = self.progress().has_caught_up;
         for _ in 0..MAX_PASSES {
             let (comparison, next) = self.compare()?;
-            let known = self.history.write().drop_unscanned(comparison.state.first_block);
+            if let Some(rescan) = rescan.take() {
+                rescan.start(&mut self.history.write(), comparison.state.first_block);
+            }
+            let known = self.history().next_height();
             let (tip, next) = (comparison.state.height, next.min(known));
             if next < known {
                 tracing::warn!(
@@ -280,7 +257,7 @@ impl Follower {
     }
 
     /// Compares the history with the node, and returns the height of the first block to read.
-    fn compare(&self) -> Result<(Comparison<'_>, u32), FollowFailure> {
+    fn compare(&self) -> Result<(Comparison<'_>, u32), FollowError> {
         let state = self.node.state()?;
         let (expected, found) = (self.description.network, state.network);
         if expected != found {
@@ -303,7 +280,7 @@ impl Follower {
     }
 
     /// Adds blocks. Returns false if the node's chain changes meanwhile.
-    fn read(&self, heights: Range<u32>) -> Result<bool, FollowFailure> {
+    fn read(&self, heights: Range<u32>) -> Result<bool, FollowError> {
         for height in heights {
             let block = match self.node.block_at(height) {
                 Err(_) if self.node.block_hash(height)?.is_none() => return Ok(false),
@@ -318,7 +295,7 @@ impl Follower {
         Ok(true)
     }
 
-    fn changes(&self, height: u32, block: &Block) -> Result<BlockChanges, FollowFailure> {
+    fn changes(&self, height: u32, block: &Block) -> Result<BlockChanges, FollowError> {
         let (mut treasury, mut peg, mut is_treasury_lost) = {
             let history = self.history.read();
             (history.treasury(), Arc::clone(history.peg()), history.invalid_spend().is_some())
@@ -345,9 +322,8 @@ impl Follower {
         }
         let mut peg_ins = self.payments_in(block)?;
         peg_ins.retain(|it| !treasuries.contains(&it.outpoint) && Some(it.outpoint.txid) != payout);
-        let requests = Some(
-            block.txdata.iter().filter_map(|it| PublishedRequest::of(it, self.custody)).collect(),
-        );
+        let requests =
+            block.txdata.iter().filter_map(|it| PublishedRequest::of(it, self.custody)).collect();
         Ok(BlockChanges {
             sweeps,
             peg_ins,
@@ -396,7 +372,7 @@ impl Follower {
         peg: &Peg,
         treasury: &Treasury,
         transaction: &Transaction,
-    ) -> Result<TreasurySpend, FollowFailure> {
+    ) -> Result<TreasurySpend, FollowError> {
         let id = transaction.compute_txid();
         let outputs: Vec<TxOut> = self.node.spent_outputs(height, id)?;
         Ok(match peg.settle(treasury, transaction, &outputs) {

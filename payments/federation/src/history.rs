@@ -20,17 +20,16 @@ use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::B256;
 use bitcoin::{Amount, BlockHash, OutPoint, hashes::Hash as _};
 use warpline_chain::{CreditError, Credits};
-use warpline_peg::{
-    Anchor, Credit, EMERGENCY_BLOCKS, NotASweep, Peg, PegIn, Settlement, Terms, Treasury,
-};
+use warpline_peg::{Anchor, Credit, Peg, PegIn, Settlement, Terms, Treasury};
 
 pub(crate) use crate::history::{credits::GWEI_PER_SAT, file::BlockChanges};
 use crate::{
+    certificate::Reorg,
     config::FirstTreasury,
     description::{Description, Replacement},
     forced::PublishedRequest,
     history::{
-        credits::{CreditLedger, Reorg},
+        credits::CreditLedger,
         file::{HistoryFile, TreasurySpend},
         operators::MinedHandover,
     },
@@ -67,8 +66,6 @@ pub(crate) struct History {
     /// The forced withdrawals that users have published on Bitcoin, by the bitcoin height of their
     /// deadline.
     requests: BTreeMap<u32, Vec<PublishedRequest>>,
-    /// Whether the last block was scanned for forced withdrawals. Older releases do not scan.
-    is_scanned_for_requests: bool,
     /// The height at which the treasury was spent against the rules, and how.
     invalid_spend: Option<(u32, String)>,
     peg_ins: BTreeMap<OutPoint, TrackedPegIn>,
@@ -109,14 +106,13 @@ struct TrackedPegIn {
 impl History {
     /// A history without blocks.
     pub(crate) fn new(description: &Description, first: FirstTreasury, file: HistoryFile) -> Self {
-        let without_upgrade = if description.version() == 1 { u64::MAX } else { 0 };
         Self {
             first,
             confirmations: description.confirmations.max(1),
             genesis_coins: description.genesis_coins(),
             custody: description.custody_id(),
             replaced: description.replacements().to_vec(),
-            final_from: description.upgrade_block().unwrap_or(without_upgrade),
+            final_from: description.verified_anchors_from().unwrap_or(u64::MAX),
             anchors: BTreeMap::new(),
             hashes: Vec::new(),
             heights: HashMap::new(),
@@ -127,7 +123,6 @@ impl History {
             handovers: Vec::new(),
             reorged_handovers: Vec::new(),
             requests: BTreeMap::new(),
-            is_scanned_for_requests: true,
             invalid_spend: None,
             peg_ins: BTreeMap::new(),
             file,
@@ -168,19 +163,6 @@ impl History {
         }
         self.apply(line);
         true
-    }
-
-    /// Whether this line may come from an older release that has recorded a handover as an invalid
-    /// spend. A spend after the emergency timelock (90 days without a sweep) is attributed to the
-    /// emergency keys instead.
-    pub(crate) fn may_be_misread_handover(&self, line: &BlockChanges) -> bool {
-        let reason = NotASweep::NoTreasury.to_string();
-        line.version.is_none()
-            && line.height.saturating_sub(self.last_sweep()) < EMERGENCY_BLOCKS.into()
-            && line
-                .sweeps
-                .iter()
-                .any(|it| matches!(it, TreasurySpend::Gone(text) if text.ends_with(&reason)))
     }
 
     pub(crate) const fn file(&self) -> &HistoryFile {
@@ -228,8 +210,7 @@ impl History {
         );
         self.heights.insert(hash, height);
         self.hashes.push(hash);
-        self.is_scanned_for_requests = requests.is_some();
-        if let Some(requests) = requests.filter(|it| !it.is_empty()) {
+        if !requests.is_empty() {
             self.requests.insert(requests::deadline(height), requests);
         }
         for peg_in in peg_ins {

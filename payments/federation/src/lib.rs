@@ -11,7 +11,7 @@
 //! - A [`Follower`] reads the bitcoin blocks, and knows every [sweep](warpline_peg::Sweep) of the
 //!   [treasury](warpline_peg::Treasury). For the chain's node it is the
 //!   [source of credits](warpline_chain::CreditSource).
-//! - An [`Operator`] checks the plans of the others with its own two nodes. [`warpline_peg::judge`] has the rules.
+//! - An [`Operator`] checks the plans of the others with its own two nodes. [`warpline_peg::Policy`] has the rules.
 //! - [`verify_chain`] compares the coins of a chain with the treasury, as an operator does before each signature.
 //! - A [`Description`] with its [`PegConfig`] describes the peg. All nodes and operators need the same description.
 //!
@@ -20,6 +20,7 @@
 //! - **The node enforces the peg, but has no Bitcoin client.** [`Follower`] implements
 //!   [`warpline_chain::CreditSource`] and [`warpline_chain::PegRules`] for it (`docs/design/peg.md#the-peg-is-a-consensus-rule`). This
 //!   crate knows neither the node's internals nor the command line.
+//! - **No code compares versions of a peg.** It asks [`Description::rules`] for a named rule.
 //! - **Signers verify the chain again** before each signature (`docs/design/peg.md#signers-verify-the-chain`).
 //! - **The operators finalize blocks** with Tendermint, from version 3 of a peg on (`docs/design/finality.md#the-protocol`).
 //! - **Bitcoin alone says who the operators are.** A [handover](warpline_peg::Handover) reaches the
@@ -36,6 +37,7 @@
 //! |---|---|
 //! | `description`, `config` | `peg.toml` and the genesis file |
 //! | `follower`, `history`, `addresses`, `forced` | the index of Bitcoin: sweeps, deposits and forced withdrawals |
+//! | `version`, `migrate` | the versions of the peg's files, and their old forms |
 //! | `chain`, `verifier`, `cover` | the sidechain's client, its verification, and the proof of reserves |
 //! | `operator`, `proposal`, `rounds` | signing and proposing |
 //! | `voter`, `certificate` | finality |
@@ -55,6 +57,7 @@ mod fault;
 mod follower;
 mod forced;
 mod history;
+mod migrate;
 #[cfg(test)]
 mod model;
 mod operator;
@@ -62,7 +65,6 @@ mod paid;
 mod peer_error;
 mod peers;
 mod proposal;
-mod released;
 mod rounds;
 mod server;
 #[cfg(test)]
@@ -74,14 +76,17 @@ mod voter;
 pub use addresses::{AddressBook, Notice};
 pub use chain::{ChainNode, ChainNodeError};
 pub use client::{DepositAddress, Explanation};
-pub use config::{FirstTreasury, PEG_ADDRESS, PegConfig, Replaced, account};
+pub use config::{FirstTreasury, PegConfig, account};
 pub use cover::{Cover, ParseWriteOffError, WriteOff};
 pub use description::{Description, DescriptionError, Replacement, Risk};
-pub use error::HandoverError;
+pub use error::{HandoverError, OperatorError};
 pub use fault::ChainFault;
 pub use follower::{Follower, replaced::ReplacedError, treasury_record::TreasuryRecord};
 pub use forced::ForcedRequest;
-pub use history::{check::Mismatch, file::stored_anchor};
+pub use history::{
+    check::{FollowError, Mismatch},
+    file::stored_anchor,
+};
 pub use operator::countersigning::OwnNode;
 pub use operator::{
     Operator, account_key,
@@ -89,9 +94,10 @@ pub use operator::{
     replacement::Vote,
     waits::{Quote, Wait},
 };
-pub use peers::{Acceptance, PeerResult, Peers};
-pub use released::{FollowError, OperatorError};
+pub use peer_error::PeerErrors;
+pub use peers::{Acceptance, PeerResult, Peers, Signers};
 pub use rounds::Rounds;
 pub use server::routes;
-pub use verifier::{verify_blocks, verify_chain};
+pub use verifier::verify_chain;
 pub use version::check_version;
+pub use warpline_chain::PEG_ADDRESS;

@@ -33,7 +33,6 @@ use warpline_peg::{Anchor, Coin, Facts, Limits, MAX_ACCEPTED, Peg, PegIn, Sweep,
 use warpline_primitives::Key;
 
 use crate::{
-    OperatorError,
     addresses::AddressBook,
     chain::{
         ChainNode,
@@ -43,7 +42,7 @@ use crate::{
         source::ChainSource,
     },
     cover::{Cover, WriteOff, sum},
-    error::OperatorFailure,
+    error::OperatorError,
     fault::ChainFault,
     follower::Follower,
     operator::{countersigning::Countersigner, replacement::VoteStore, requests::ProposerState},
@@ -55,7 +54,7 @@ use crate::{
 const CONFIRMATION_TARGET_BLOCKS: u32 = 6;
 /// The number of bitcoin blocks over which the outflow is limited.
 const OUTFLOW_BLOCKS: u32 = 144;
-/// A chain of version 3 counts as stalled if its finalized block lags Bitcoin by more confirmed
+/// A chain counts as stalled if its finalized block lags Bitcoin by more confirmed
 /// blocks than this.
 const MAX_LAG_BLOCKS: u32 = 6;
 
@@ -172,23 +171,20 @@ impl Operator {
     }
 
     /// The block for a new proposal.
-    pub(crate) fn newest(&self) -> Result<Anchor, OperatorFailure> {
+    pub(crate) fn newest(&self) -> Result<Anchor, OperatorError> {
         self.verifier.newest(self.nodes())
     }
 
     /// Verifies the chain, and compares its coins with the treasury.
-    pub(crate) fn cover(&self) -> Result<Cover, OperatorFailure> {
+    pub(crate) fn cover(&self) -> Result<Cover, OperatorError> {
         Ok(self.verifier.verify(self.nodes(), None)?.cover)
     }
 
     /// Verifies all new blocks, unless `is_stopped` returns true first. Fails if the chain allows no signature.
-    pub(crate) fn follow_chain(
-        &self,
-        is_stopped: impl Fn() -> bool,
-    ) -> Result<(), OperatorFailure> {
+    pub(crate) fn follow_chain(&self, is_stopped: impl Fn() -> bool) -> Result<(), OperatorError> {
         loop {
             let cover = self.cover();
-            match cover.as_ref().err().and_then(OperatorFailure::fault) {
+            match cover.as_ref().err().and_then(OperatorError::fault) {
                 Some(ChainFault::Verifying { verified, head }) if !is_stopped() => {
                     tracing::info!(verified, head, "verifying the chain");
                 }
@@ -202,16 +198,12 @@ impl Operator {
     /// # Errors
     /// Fails with the first broken rule, or if a node does not answer.
     pub fn sign(&self, sweep: &Sweep) -> Result<Vec<Signature>, OperatorError> {
-        Ok(self.try_sign(sweep)?)
-    }
-
-    pub(crate) fn try_sign(&self, sweep: &Sweep) -> Result<Vec<Signature>, OperatorFailure> {
         Ok(self.approve_sweep(sweep)?.sign(&self.key))
     }
 
     /// Validates a sweep against this operator's nodes, and durably pins its anchor block. The
     /// caller may then sign.
-    pub(crate) fn approve_sweep(&self, sweep: &Sweep) -> Result<Unsigned, OperatorFailure> {
+    pub(crate) fn approve_sweep(&self, sweep: &Sweep) -> Result<Unsigned, OperatorError> {
         let verified = self.verifier.verify(self.nodes(), Some(&sweep.anchor))?;
         // `Cover::check` is left out on purpose: the policy checks solvency after the sweep. A
         // check before the sweep would reject the very deposit that makes an insolvent treasury
@@ -227,7 +219,7 @@ impl Operator {
         &self,
         anchor: &Anchor,
         peg_ins: &[PegIn],
-    ) -> Result<PolicyInputs, OperatorFailure> {
+    ) -> Result<PolicyInputs, OperatorError> {
         self.policy_inputs_at(&self.verifier.verify(self.nodes(), Some(anchor))?, peg_ins)
     }
 
@@ -235,10 +227,10 @@ impl Operator {
         &self,
         verified: &Verified,
         peg_ins: &[PegIn],
-    ) -> Result<PolicyInputs, OperatorFailure> {
+    ) -> Result<PolicyInputs, OperatorError> {
         let Verified { cover, height, invalid_spend, peg, paid, .. } = verified;
         if let Some(reason) = invalid_spend {
-            return Err(OperatorFailure::Gone(reason.clone()));
+            return Err(OperatorError::Gone(reason.clone()));
         }
         cover.check_coins()?;
         let (node, deposits_paused) = (self.bitcoin.node(), self.deposit_pause_reason(verified));
@@ -287,10 +279,9 @@ impl Operator {
         })
     }
 
-    /// Why deposits are not swept, if the chain has stalled. A sweep ends the owner's refund path,
-    /// and a stalled chain mints no coins in return.
+    /// Why deposits are not swept, if the chain has stalled.
     fn deposit_pause_reason(&self, Verified { lag, .. }: &Verified) -> Option<String> {
-        (self.bitcoin.description().is_countersigned() && *lag > MAX_LAG_BLOCKS).then(|| {
+        (self.bitcoin.description().rules().pauses_deposits && *lag > MAX_LAG_BLOCKS).then(|| {
             format!("the chain's final block is {lag} bitcoin blocks behind, so no deposit is swept until the sequencer and a quorum of operators work")
         })
     }
@@ -301,10 +292,6 @@ impl Operator {
     /// Fails if a request is not open or cannot be paid, if the list is empty or repeats a request, if the chain
     /// has a [fault](ChainFault), or if a node does not answer.
     pub fn accept(&self, acceptance: &Acceptance) -> Result<Bytes, OperatorError> {
-        Ok(self.try_accept(acceptance)?)
-    }
-
-    pub(crate) fn try_accept(&self, acceptance: &Acceptance) -> Result<Bytes, OperatorFailure> {
         Ok(self.sign_acceptance(acceptance)?.1)
     }
 
@@ -312,22 +299,22 @@ impl Operator {
     pub(crate) fn sign_acceptance(
         &self,
         acceptance: &Acceptance,
-    ) -> Result<(B256, Bytes), OperatorFailure> {
+    ) -> Result<(B256, Bytes), OperatorError> {
         let Acceptance { position, ids } = acceptance;
         if ids.is_empty() || BTreeSet::from_iter(ids).len() < ids.len() {
             return Err(ChainFault::RequestList.into());
         }
         if let Some(surplus) = ids.get(MAX_ACCEPTED) {
-            return Err(OperatorFailure::Request(*surplus));
+            return Err(OperatorError::Request(*surplus));
         }
         let verified = self.verifier.verify(self.nodes(), None)?;
         let inputs = self.policy_inputs_at(&verified, &[])?;
         let Cover { block: at, accepted_requests: expected, accepted, .. } = verified.cover;
         if expected != *position {
-            return Err(OperatorFailure::Position { expected, found: *position });
+            return Err(OperatorError::Position { expected, found: *position });
         }
         let requests = ids.iter().map(|id| Ok((*id, self.open_request(*id, &at)?)));
-        let requests = requests.collect::<Result<Vec<_>, OperatorFailure>>()?;
+        let requests = requests.collect::<Result<Vec<_>, OperatorError>>()?;
         let peg_outs: Vec<_> = requests.iter().map(|(id, it)| (*id, peg_out(it))).collect();
         let accepted = sum(peg_outs.iter().map(|(_, it)| it.amount).chain([accepted]))?;
         Cover { accepted, ..verified.cover }.check()?;
@@ -354,10 +341,10 @@ impl Operator {
         Ok((digest, Bytes::from(self.account.sign_hash(digest).as_bytes())))
     }
 
-    fn open_request(&self, id: u64, at: &Anchor) -> Result<Request, OperatorFailure> {
+    fn open_request(&self, id: u64, at: &Anchor) -> Result<Request, OperatorError> {
         let call = requestsFromCall { id: U256::from(id), count: U256::ONE };
         let found = self.chain.view(&call, at)?.pop();
-        found.filter(|it| it.state == State::Open).ok_or(OperatorFailure::Request(id))
+        found.filter(|it| it.state == State::Open).ok_or(OperatorError::Request(id))
     }
 }
 

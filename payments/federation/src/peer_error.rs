@@ -17,6 +17,8 @@ pub(crate) enum RefusalCode {
     FeeRate { min_sat_per_kwu: u64, max_sat_per_kwu: u64 },
     /// The peer's node seems to have other blocks.
     OtherBranch,
+    /// The peer's `peg.toml` has a version without finality votes.
+    OtherRules,
     /// Any other cause, or a code of a later release.
     #[serde(other)]
     Other,
@@ -33,24 +35,11 @@ impl RefusalCode {
             _ => Self::Other,
         }
     }
-
-    /// Parses the message of an operator up to release 44ca2118, which sends no code.
-    fn of_older_peer(message: &str) -> Option<Self> {
-        if message.contains("of the anchor is unknown") {
-            return Some(Self::OtherBranch);
-        }
-        let (_, rest) = message.split_once("the fee rate must be between ")?;
-        let (min, max) = rest.split_once(" sat/kwu")?.0.split_once(" and ")?;
-        Some(Self::FeeRate {
-            min_sat_per_kwu: min.parse().ok()?,
-            max_sat_per_kwu: max.parse().ok()?,
-        })
-    }
 }
 
 /// A peer has refused, has not answered, or has sent an unusable signature.
 #[derive(Debug)]
-pub(crate) struct PeerError {
+pub struct PeerError {
     pub(crate) message: String,
     pub(crate) code: RefusalCode,
 }
@@ -58,9 +47,8 @@ pub(crate) struct PeerError {
 impl PeerError {
     /// Reads the code in the `body` of a refusal.
     pub(crate) fn read(message: String, body: &[u8]) -> Self {
-        let code =
-            serde_json::from_slice(body).ok().or_else(|| RefusalCode::of_older_peer(&message));
-        Self { message, code: code.unwrap_or(RefusalCode::Other) }
+        // A reverse proxy in front of the peer answers without a code.
+        Self { message, code: serde_json::from_slice(body).unwrap_or(RefusalCode::Other) }
     }
 }
 
@@ -72,7 +60,7 @@ impl From<String> for PeerError {
 
 /// The refusals of one round.
 #[derive(Debug)]
-pub(crate) struct PeerErrors(pub(crate) Vec<PeerError>);
+pub struct PeerErrors(pub(crate) Vec<PeerError>);
 
 impl PeerErrors {
     pub(crate) fn codes(&self) -> impl Iterator<Item = RefusalCode> {
@@ -89,14 +77,12 @@ impl fmt::Display for PeerErrors {
 
 #[cfg(test)]
 mod tests {
-    use bitcoin::FeeRate;
-
     use super::*;
 
     const FEE: &str = "the fee rate must be between 300 and 1500 sat/kwu, found 5000";
 
     #[test]
-    fn the_sentence_counts_only_without_a_code() {
+    fn only_the_code_of_a_refusal_counts() {
         let range = RefusalCode::FeeRate { min_sat_per_kwu: 300, max_sat_per_kwu: 1_500 };
         let coded =
             r#"{"error":"no","code":"fee_rate","min_sat_per_kwu":300,"max_sat_per_kwu":1500}"#;
@@ -104,8 +90,8 @@ mod tests {
             ("no", coded, range),
             ("no", r#"{"error":"no","code":"other_branch"}"#, RefusalCode::OtherBranch),
             (FEE, r#"{"code":"of_a_later_release","more":1}"#, RefusalCode::Other),
-            (FEE, "{}", range),
-            ("block 2 of the anchor is unknown here or too old", "{}", RefusalCode::OtherBranch),
+            ("no", r#"{"error":"no","code":"other_rules"}"#, RefusalCode::OtherRules),
+            (FEE, "{}", RefusalCode::Other),
             ("Bad Gateway", "<html>", RefusalCode::Other),
         ] {
             assert_eq!(
@@ -114,11 +100,5 @@ mod tests {
                 "{body}"
             );
         }
-    }
-
-    #[test]
-    fn an_older_proposer_still_gets_its_sentence() {
-        let [min, max, found] = [300, 1_500, 5_000].map(FeeRate::from_sat_per_kwu);
-        assert_eq!(Refusal::FeeRate { min, max, found }.to_string(), FEE);
     }
 }

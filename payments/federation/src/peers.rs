@@ -26,7 +26,7 @@ use serde_json::Value;
 use warpline_http::{Client, Failure, Header, Reach, Request, Settings, shown};
 use warpline_peg::{Handover, Sweep};
 
-use crate::{addresses::Notice, description::SECP, peer_error::PeerError};
+use crate::{description::SECP, peer_error::PeerError};
 
 /// The header with the key of the asking operator, and its signature over path and body.
 pub(crate) const SIGNATURE_HEADER: &str = "x-operator";
@@ -51,14 +51,14 @@ pub struct Acceptance {
 
 /// An operator's signatures for a sweep.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SignedSweep {
+pub struct SignedSweep {
     pub(crate) operator: XOnlyPublicKey,
     pub(crate) signatures: Vec<Signature>,
 }
 
 /// An operator's signature for an acceptance.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SignedAcceptance {
+pub struct SignedAcceptance {
     pub(crate) operator: XOnlyPublicKey,
     pub(crate) signature: Bytes,
 }
@@ -67,14 +67,19 @@ pub(crate) struct SignedAcceptance {
 pub(crate) type OnResponse<'a, T> = &'a mut dyn FnMut(Result<T, PeerError>) -> bool;
 
 /// The operators that the owner of `key` asks for signatures. A call ends when `on_response` has enough.
-pub(crate) trait Signers {
+pub trait Signers {
+    /// Asks for the signatures of a sweep.
     fn sign(&self, key: &Keypair, sweep: &Sweep, on_response: OnResponse<'_, SignedSweep>);
+
+    /// Asks for the signatures of an acceptance.
     fn accept(
         &self,
         key: &Keypair,
         acceptance: &Acceptance,
         on_response: OnResponse<'_, SignedAcceptance>,
     );
+
+    /// Asks for the signatures of a handover.
     fn hand_over(
         &self,
         key: &Keypair,
@@ -160,12 +165,6 @@ impl Peers {
         self.peers.iter().map(result).collect()
     }
 
-    /// Tells the operators about a peg-in. An error is a message for the user.
-    pub fn notice(&self, notice: &Notice) -> Vec<Result<(), String>> {
-        let responses = self.request_all(None, "/addresses", Some(json(notice)));
-        responses.into_iter().map(|response: Result<Value, _>| response.map(drop)).collect()
-    }
-
     /// What the operators know: their treasury, and what waits. An error is a message for the user.
     pub fn status(&self) -> Vec<Result<Value, String>> {
         self.request_all(None, "/status", None)
@@ -189,10 +188,8 @@ impl Peers {
         key: &Keypair,
         path: &str,
         body: &impl Serialize,
-    ) -> Result<T, String> {
-        self.peers[0]
-            .call(&self.client, &PeerRequest::new(Some(key), path, Some(json(body))))
-            .map_err(|it| it.message)
+    ) -> Result<T, PeerError> {
+        self.peers[0].call(&self.client, &PeerRequest::new(Some(key), path, Some(json(body))))
     }
 
     /// These peers, followed by those of `others` that have another URL.

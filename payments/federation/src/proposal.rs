@@ -16,11 +16,11 @@ use warpline_chain::OperatorChange;
 use warpline_peg::{Anchor, Group, PegIn, RECLAIM_BLOCKS, Terms, Unsigned};
 
 use crate::{
-    Acceptance, ChainFault, Operator, OperatorError,
-    error::OperatorFailure,
+    Acceptance, ChainFault, Operator,
+    error::OperatorError,
     operator::requests::SentAcceptance,
     peer_error::{PeerError, PeerErrors, RefusalCode},
-    peers::{OnResponse, Peers, SignedAcceptance, SignedSweep, Signers},
+    peers::{OnResponse, SignedAcceptance, SignedSweep, Signers},
 };
 
 /// The most peg-ins that are considered for a sweep. No transaction has room for more.
@@ -34,23 +34,7 @@ impl Operator {
     ///
     /// # Errors
     /// Fails if too few operators agree, or if a node does not answer.
-    pub fn propose_acceptance(&self, peers: &Peers) -> Result<Option<B256>, OperatorError> {
-        Ok(self.acceptance_round(peers)?)
-    }
-
-    /// Lets the operators sign the next sweep, and sends it. Returns the identifier of the transaction, or
-    /// `None` if there is nothing to do.
-    ///
-    /// # Errors
-    /// Fails if too few operators agree, or if a node does not answer.
-    pub fn propose_sweep(&self, peers: &Peers) -> Result<Option<Txid>, OperatorError> {
-        Ok(self.sweep_round(peers)?)
-    }
-
-    pub(crate) fn acceptance_round(
-        &self,
-        peers: &dyn Signers,
-    ) -> Result<Option<B256>, OperatorFailure> {
+    pub fn propose_acceptance(&self, peers: &dyn Signers) -> Result<Option<B256>, OperatorError> {
         self.chain.tend(&self.account);
         let at = self.newest()?;
         let (position, ids) = {
@@ -105,16 +89,21 @@ impl Operator {
     }
 
     /// The operators that the contract knows. It learns of a handover only after the confirmations.
-    fn accepting_group(&self, at: &Anchor) -> Result<Group, OperatorFailure> {
+    fn accepting_group(&self, at: &Anchor) -> Result<Group, OperatorError> {
         let (generation, peg) =
             (self.chain.slot(OperatorChange::generation_slot(), at)?, self.bitcoin.present_peg());
         let found = peg.generations().find(|it| U256::from(it.generation()) == generation);
         Ok(found.ok_or(ChainFault::Unconfirmed(at.block))?.operators().clone())
     }
 
-    pub(crate) fn sweep_round(&self, peers: &dyn Signers) -> Result<Option<Txid>, OperatorFailure> {
+    /// Lets the operators sign the next sweep, and sends it. Returns the identifier of the transaction, or
+    /// `None` if there is nothing to do.
+    ///
+    /// # Errors
+    /// Fails if too few operators agree, or if a node does not answer.
+    pub fn propose_sweep(&self, peers: &dyn Signers) -> Result<Option<Txid>, OperatorError> {
         let anchor = self.newest()?;
-        self.bitcoin.try_update()?;
+        self.bitcoin.update()?;
         let mut waiting = self.sweepable_peg_ins()?;
         let inputs = self.policy_inputs(&anchor, &waiting)?;
         let policy = self.sweep_policy(&inputs)?;
@@ -134,14 +123,14 @@ impl Operator {
             let peg = &inputs.peg;
             match &error {
                 // Offline former operators block only the deposits to their addresses.
-                OperatorFailure::Signatures { .. }
+                OperatorError::Signatures { .. }
                     if unsigned.signers().is_met_by(unsigned.signed()) =>
                 {
                     waiting.retain(|it| peg.holder(it).operators().is_met_by(unsigned.signed()));
                 }
                 // The peers may estimate other fees, or run a release that refuses to sweep direct
                 // payments to the treasury's address. The retry adapts to both.
-                OperatorFailure::Signatures { refusals, .. } => {
+                OperatorError::Signatures { refusals, .. } => {
                     rate = compromise_fee_rate(sweep.fee_rate, refusals.codes());
                     waiting.retain(|it| it.terms != Terms::treasury());
                 }
@@ -165,7 +154,7 @@ impl Operator {
         &self,
         unsigned: &mut Unsigned,
         request_peers: impl FnOnce(OnResponse<'_, SignedSweep>),
-    ) -> Result<(), OperatorFailure> {
+    ) -> Result<(), OperatorError> {
         let own = SignedSweep { operator: self.public_key(), signatures: unsigned.sign(&self.key) };
         let groups: Vec<_> = unsigned.groups().to_vec();
         collect_quorum(&groups, own, request_peers, |SignedSweep { operator, signatures }| {
@@ -177,7 +166,7 @@ impl Operator {
     }
 
     /// The candidate peg-ins for the next sweep. Dust must not displace the others.
-    fn sweepable_peg_ins(&self) -> Result<Vec<PegIn>, OperatorFailure> {
+    fn sweepable_peg_ins(&self) -> Result<Vec<PegIn>, OperatorError> {
         let mut waiting = {
             let history = self.bitcoin.history();
             history.waiting(history.next_height().saturating_sub(RECLAIM_BLOCKS.into()))
@@ -213,7 +202,7 @@ pub(crate) fn collect_quorum<T>(
     own: T,
     request_peers: impl FnOnce(OnResponse<'_, T>),
     mut add: impl FnMut(T) -> Result<XOnlyPublicKey, PeerError>,
-) -> Result<(), OperatorFailure> {
+) -> Result<(), OperatorError> {
     let (mut signers, mut refusals) = (BTreeSet::new(), Vec::<PeerError>::new());
     let mut on_response = |response: Result<T, PeerError>| {
         match response.and_then(&mut add) {
@@ -234,7 +223,7 @@ pub(crate) fn collect_quorum<T>(
         refusals.extend(absent.iter().map(|key| PeerError::from(format!("{key} has not signed"))));
     }
     let (signed, needed) = (signed.len(), groups[index].threshold());
-    Err(OperatorFailure::Signatures { signed, needed, refusals: PeerErrors(refusals) })
+    Err(OperatorError::Signatures { signed, needed, refusals: PeerErrors(refusals) })
 }
 
 /// The rate that most of the refusing operators would sign, as close to `own` as possible. It is only a

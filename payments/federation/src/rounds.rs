@@ -15,7 +15,7 @@ use warpline_peg::URGENT_BLOCKS;
 
 use crate::{
     Operator,
-    error::OperatorFailure,
+    error::OperatorError,
     operator::requests::SentAcceptance,
     peer_error::RefusalCode,
     peers::{PeerResult, Peers, Signers},
@@ -48,8 +48,8 @@ impl Default for Rounds {
 /// What a turn has sent.
 #[derive(Debug)]
 pub(crate) struct TurnOutcome {
-    pub(crate) acceptance: Result<Option<B256>, OperatorFailure>,
-    pub(crate) sweep: Result<Option<Txid>, OperatorFailure>,
+    pub(crate) acceptance: Result<Option<B256>, OperatorError>,
+    pub(crate) sweep: Result<Option<Txid>, OperatorError>,
 }
 
 impl Operator {
@@ -60,7 +60,7 @@ impl Operator {
     /// blocks.
     pub fn work(&self, peers: &Peers, rounds: Rounds, is_stopped: impl Fn() -> bool) {
         *self.proposer.peers.lock() = Some(peers.clone());
-        if !self.bitcoin.description().is_countersigned() {
+        if !self.bitcoin.description().rules().is_countersigned {
             return self.take_turns(peers, rounds, is_stopped);
         }
         thread::scope(|scope| {
@@ -113,9 +113,9 @@ impl Operator {
 
     /// Proposes an acceptance, and a handover or a sweep if one is due. Reads no clock.
     pub(crate) fn turn(&self, peers: &dyn Signers, rounds: Rounds) -> TurnOutcome {
-        let acceptance = self.acceptance_round(peers);
-        let sweep = self.bitcoin.try_update().map_err(OperatorFailure::from).and_then(|()| {
-            if let Some(handover) = self.handover_round(peers) {
+        let acceptance = self.propose_acceptance(peers);
+        let sweep = self.bitcoin.update().map_err(OperatorError::from).and_then(|()| {
+            if let Some(handover) = self.propose_handover(peers) {
                 tracing::info!(transaction = %handover, "handing the treasury over");
                 return Ok(Some(handover));
             }
@@ -125,7 +125,7 @@ impl Operator {
             };
             let is_due = confirmations >= rounds.blocks.min(URGENT_BLOCKS);
             let is_due = is_due && self.proposers().contains(&self.public_key());
-            if is_due { self.sweep_round(peers) } else { Ok(None) }
+            if is_due { self.propose_sweep(peers) } else { Ok(None) }
         });
         TurnOutcome { acceptance, sweep }
     }
@@ -161,7 +161,7 @@ impl Operator {
     /// The treasury, and its spender in the mempool; `None` if the node does not answer.
     fn treasury_state(&self) -> Option<(OutPoint, Option<Txid>)> {
         let treasury =
-            || self.bitcoin.try_update().ok().map(|()| self.bitcoin.history().treasury().outpoint);
+            || self.bitcoin.update().ok().map(|()| self.bitcoin.history().treasury().outpoint);
         let spender = self.bitcoin.node().mempool_spender(treasury()?).ok()?;
         // Read the treasury again: a block may have confirmed its spender since the first read.
         Some((treasury()?, spender.map(|it| it.transaction.compute_txid())))
@@ -170,7 +170,7 @@ impl Operator {
 
 /// Logs the result of a proposal. Returns the reason of a failure, unless another operator was faster.
 fn report(
-    result: Result<Option<impl Display>, OperatorFailure>,
+    result: Result<Option<impl Display>, OperatorError>,
     sent: &str,
     failed: &str,
     is_overtaken: impl FnOnce() -> bool,
@@ -191,9 +191,9 @@ fn report(
 }
 
 /// Adds the likely cause to the refusals of operators that see another chain.
-fn explain(error: &OperatorFailure) -> String {
+fn explain(error: &OperatorError) -> String {
     match error {
-        OperatorFailure::Signatures { refusals, .. }
+        OperatorError::Signatures { refusals, .. }
             if refusals.codes().any(|it| it == RefusalCode::OtherBranch) =>
         {
             format!(

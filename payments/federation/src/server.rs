@@ -46,7 +46,7 @@ use warpline_peg::HandoverProof;
 
 use crate::{
     DepositAddress, Explanation, Notice, Operator,
-    error::OperatorFailure,
+    error::OperatorError,
     operator::{
         gossip,
         sharing::{self, SignedPage},
@@ -67,14 +67,14 @@ const READY_TIMEOUT: Duration = Duration::from_secs(5);
 enum ApiError {
     #[error("only operators may ask this")]
     NotOperator,
-    #[error("{}", gossip::OLDER_RULES)]
+    #[error("this operator runs without version 3 of peg.toml")]
     OlderRules,
     #[error("the body of the request is not the expected JSON: {0}")]
     Format(#[from] serde_json::Error),
     #[error(transparent)]
     Limit(#[from] JsonLimitError),
     #[error(transparent)]
-    Operator(#[from] OperatorFailure),
+    Operator(#[from] OperatorError),
     #[error(
         "the operator cannot answer, because its task has panicked or was cancelled: see its log"
     )]
@@ -88,15 +88,14 @@ impl IntoResponse for ApiError {
             Self::Limit(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Format(_) => StatusCode::BAD_REQUEST,
             Self::Operator(
-                OperatorFailure::Bitcoin(_)
-                | OperatorFailure::Chain(_)
-                | OperatorFailure::Follow(_),
+                OperatorError::Bitcoin(_) | OperatorError::Chain(_) | OperatorError::Follow(_),
             ) => StatusCode::SERVICE_UNAVAILABLE,
             Self::Operator(_) | Self::OlderRules => StatusCode::CONFLICT,
             Self::Task(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         let mut body = json!(match &self {
-            Self::Operator(OperatorFailure::Refusal(refusal)) => RefusalCode::of(refusal),
+            Self::Operator(OperatorError::Refusal(refusal)) => RefusalCode::of(refusal),
+            Self::OlderRules => RefusalCode::OtherRules,
             _ => RefusalCode::Other,
         });
         body["error"] = self.to_string().into();
@@ -159,7 +158,7 @@ impl ServerState {
 
     async fn run_limited<A: Send + 'static>(
         self,
-        handler: impl FnOnce(&Operator) -> Result<A, OperatorFailure> + Send + 'static,
+        handler: impl FnOnce(&Operator) -> Result<A, OperatorError> + Send + 'static,
     ) -> Result<Json<A>, ApiError> {
         let permit = self.permits.acquire_owned().await;
         let task = spawn_blocking(move || {
@@ -208,17 +207,17 @@ async fn address(
     JsonLimit::PAYMENT.check(&body)?;
     let notice: Notice = serde_json::from_slice(&body)?;
     let handler = move |operator: &Operator| {
-        let ((address, peg_in), swept) = match operator.register_notice(&notice) {
-            Err(error @ OperatorFailure::NotPaid { payment, .. }) => {
-                operator.bitcoin.try_update()?;
+        let ((address, peg_in), swept) = match operator.notice(&notice) {
+            Err(error @ OperatorError::NotPaid { payment, .. }) => {
+                operator.bitcoin.update()?;
                 let swept = operator.explain_swept(payment, &notice.terms).ok_or(error)?;
-                (operator.register_notice(&Notice { paid: None, ..notice })?, Some(swept))
+                (operator.notice(&Notice { paid: None, ..notice })?, Some(swept))
             }
             registered => (registered?, None),
         };
         // The address is stored, so the request succeeds even if the chain's node is down.
-        let waits = peg_in.and_then(|it| operator.try_why_deposit_waits(&it).ok()).map(Into::into);
-        let custody = Some(operator.bitcoin.description().custody_id());
+        let waits = peg_in.and_then(|it| operator.why_deposit_waits(&it).ok()).map(Into::into);
+        let custody = operator.bitcoin.description().custody_id();
         Ok(DepositAddress { address: address.to_string(), custody, waits: swept.or(waits) })
     };
     state.run_limited(handler).await
@@ -233,7 +232,7 @@ async fn address_book(signed: SignedRequest) -> Result<Json<SignedPage>, ApiErro
 
 async fn ballots(signed: SignedRequest) -> Result<Json<Gossip>, ApiError> {
     let (State(operator), _, headers, _) = &signed;
-    if !operator.bitcoin.description().is_countersigned() {
+    if !operator.bitcoin.description().rules().is_countersigned {
         return Err(ApiError::OlderRules);
     }
     let header = headers.get(SIGNATURE_HEADER).and_then(|it| it.to_str().ok()?.split(' ').next());
@@ -255,7 +254,7 @@ async fn ballots(signed: SignedRequest) -> Result<Json<Gossip>, ApiError> {
 
 async fn sweep(signed: SignedRequest) -> Result<Json<SignedSweep>, ApiError> {
     handle_signed(signed, Operator::proposers, |operator, sweep| {
-        let signatures = operator.try_sign(&sweep)?;
+        let signatures = operator.sign(&sweep)?;
         Ok(SignedSweep { operator: operator.public_key(), signatures })
     })
     .await
@@ -263,7 +262,7 @@ async fn sweep(signed: SignedRequest) -> Result<Json<SignedSweep>, ApiError> {
 
 async fn acceptance(signed: SignedRequest) -> Result<Json<SignedAcceptance>, ApiError> {
     handle_signed(signed, current_operators, |operator, acceptance| {
-        let signature = operator.try_accept(&acceptance)?;
+        let signature = operator.accept(&acceptance)?;
         Ok(SignedAcceptance { operator: operator.public_key(), signature })
     })
     .await
@@ -282,7 +281,7 @@ async fn handover(signed: SignedRequest) -> Result<Json<SignedSweep>, ApiError> 
 }
 
 async fn vote(signed: SignedRequest) -> Result<Json<()>, ApiError> {
-    handle_signed(signed, |operator| vec![operator.public_key()], Operator::try_vote).await
+    handle_signed(signed, |operator| vec![operator.public_key()], Operator::vote).await
 }
 
 /// The keys that may propose.
@@ -294,7 +293,7 @@ fn current_operators(operator: &Operator) -> Vec<XOnlyPublicKey> {
 async fn handle_signed<Q, A>(
     (State(operator), uri, headers, body): SignedRequest,
     allowed_keys: fn(&Operator) -> Vec<XOnlyPublicKey>,
-    handler: impl FnOnce(&Operator, Q) -> Result<A, OperatorFailure> + Send + 'static,
+    handler: impl FnOnce(&Operator, Q) -> Result<A, OperatorError> + Send + 'static,
 ) -> Result<Json<A>, ApiError>
 where
     Q: DeserializeOwned + Send + 'static,
@@ -316,6 +315,7 @@ mod tests {
     use warpline_peg::Refusal;
 
     use super::*;
+    use crate::peer_error::PeerError;
 
     #[tokio::test]
     async fn a_refusal_has_its_code_beside_its_sentence() {
@@ -325,5 +325,12 @@ mod tests {
         let body = ApiError::Operator(refusal.into()).into_response().into_body();
         let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
         assert_eq!(serde_json::from_slice::<serde_json::Value>(&body).unwrap(), expected);
+    }
+
+    #[tokio::test]
+    async fn a_peer_learns_of_other_rules_from_the_code() {
+        let body = ApiError::OlderRules.into_response().into_body();
+        let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+        assert_eq!(PeerError::read(String::new(), &body).code, RefusalCode::OtherRules);
     }
 }

@@ -35,7 +35,7 @@ use std::{
 
 use bitcoin::{Amount, ScriptBuf, WPubkeyHash, hashes::Hash as _};
 use rand::Rng as _;
-use warpline_peg::{PegOut, Sweep};
+use warpline_peg::{PegOut, Sweep, Version};
 
 use self::{
     bitcoin_network::Bitcoin,
@@ -108,8 +108,10 @@ fn run(world: &mut World) -> Result<(), Violation> {
     // Each run enables only a few kinds of faults, so that they interact more often (swarm
     // testing).
     let mut faults = Fault::all(world.setup.version);
-    if world.setup.version == 3 && world.options.description.version() == 2 {
-        world.options.description = world.options.description.clone().with_version_3(None).unwrap();
+    if world.setup.version.rules().is_countersigned
+        && !world.options.description.rules().is_countersigned
+    {
+        world.options.description = world.options.description.clone().with_version_3().unwrap();
         world.event_log.add("work moves to version 3", 1);
         world.restart_all();
     }
@@ -127,7 +129,7 @@ fn run(world: &mut World) -> Result<(), Violation> {
         if faults.contains(&Fault::Replacement) && world.rng.random_ratio(1, 8) {
             world.inject(Fault::Replacement);
         }
-        if world.setup.version < 3
+        if !world.setup.version.rules().is_countersigned
             && world.names_replaced_block(world.sequencer)
             && world.rng.random_ratio(1, 3)
         {
@@ -208,7 +210,7 @@ fn count_work(world: &mut World) {
 
 /// Runs one seed. The verdict is `None` after a panic.
 fn simulate(
-    (version, seed): (u32, u64),
+    (version, seed): (Version, u64),
     bug: Option<Bug>,
     keeps_text: bool,
 ) -> (Option<Result<(), Violation>>, EventLog) {
@@ -228,7 +230,7 @@ fn chosen_seeds(quick: Range<u64>) -> Range<u64> {
 
 #[test]
 fn no_satoshi_is_made_or_lost() {
-    run_seeds(2, QUICK_SEEDS, EXPECTED);
+    run_seeds(Version::V2, QUICK_SEEDS, EXPECTED);
 }
 
 #[test]
@@ -240,34 +242,34 @@ fn no_final_block_is_lost() {
         "work certified reorganisations",
         "work moves to version 3",
     ];
-    run_seeds(3, 0..60, &expected);
+    run_seeds(Version::V3, 0..60, &expected);
 }
 
 /// Uses a fixed seed, because few seeds make a sweep skip a withdrawal.
 #[test]
 fn a_sweep_passes_over_a_withdrawal() {
-    let (verdict, event_log) = simulate((3, 189), None, false);
+    let (verdict, event_log) = simulate((Version::V3, 189), None, false);
     assert_eq!(verdict, Some(Ok(())));
     assert!(event_log.counts["work sweeps that pass over a withdrawal"] > 0);
 }
 
 #[test]
 fn a_deposit_is_swept_if_a_reorganisation_puts_it_before_its_handover() {
-    assert_eq!(simulate((3, 1189), None, false).0, Some(Ok(())));
+    assert_eq!(simulate((Version::V3, 1189), None, false).0, Some(Ok(())));
 }
 
 #[test]
 fn a_sequencer_does_not_wait_for_a_stale_branch_of_its_peers() {
-    assert_eq!(simulate((3, 3261), None, false).0, Some(Ok(())));
+    assert_eq!(simulate((Version::V3, 3261), None, false).0, Some(Ok(())));
 }
 
 #[test]
 fn a_restored_operator_verifies_again_when_it_learns_of_a_reorganisation() {
-    assert_eq!(simulate((3, 8187), None, false).0, Some(Ok(())));
+    assert_eq!(simulate((Version::V3, 8187), None, false).0, Some(Ok(())));
 }
 
 /// The `quick` seeds must show all faults, all attacks and the `events`.
-fn run_seeds(version: u32, quick: Range<u64>, events: &[&str]) {
+fn run_seeds(version: Version, quick: Range<u64>, events: &[&str]) {
     let seeds = chosen_seeds(quick.clone());
     assert!(!seeds.is_empty(), "{SEEDS} names no seed");
     let (mut total, mut failed) = (EventLog::default(), Vec::new());
@@ -299,17 +301,18 @@ fn run_seeds(version: u32, quick: Range<u64>, events: &[&str]) {
 
 #[test]
 fn a_seed_always_gives_the_same_events() {
-    for seed in [(2, 0), (2, 1), (2, 2), (3, 0)] {
+    for seed in [(Version::V2, 0), (Version::V2, 1), (Version::V2, 2), (Version::V3, 0)] {
         assert_eq!(simulate(seed, None, true), simulate(seed, None, true), "seed {seed:?}");
     }
 }
 
 /// Checks that one of the quick seeds shows the violation with the bug, and none without it.
 fn assert_found(bug: Bug, violation: Violation) {
-    let finds = |seed: &u64| simulate((2, *seed), Some(bug), false).0 == Some(Err(violation));
+    let finds =
+        |seed: &u64| simulate((Version::V2, *seed), Some(bug), false).0 == Some(Err(violation));
     let seed = QUICK_SEEDS.into_iter().find(finds).expect("a seed finds the bug");
     println!("seed {seed} finds {bug:?}");
-    assert_eq!(simulate((2, seed), None, false).0, Some(Ok(())));
+    assert_eq!(simulate((Version::V2, seed), None, false).0, Some(Ok(())));
 }
 
 #[test]
@@ -334,7 +337,7 @@ fn the_oracle_finds_that_a_follower_ignores_a_deadline() {
 
 #[test]
 fn the_oracle_finds_thefts_with_the_keys_of_the_operators() {
-    let mut world = World::new(2, 0, None, EventLog::default());
+    let mut world = World::new(Version::V2, 0, None, EventLog::default());
     run(&mut world).unwrap();
     let operator = world.signers[0].operator.clone().unwrap();
     let (cover, honest) = (operator.cover().unwrap(), world.bitcoin.lock().clone());

@@ -27,10 +27,9 @@ use parking_lot::Mutex;
 use warpline_peg::{Anchor, Peg, Refusal, Treasury};
 
 use crate::{
-    OperatorError,
     chain::{ChainNode, source::ChainSource as _},
     cover::{Cover, WriteOff, sum},
-    error::OperatorFailure,
+    error::OperatorError,
     fault::ChainFault,
     follower::Follower,
     paid::PaidPositions,
@@ -53,7 +52,9 @@ pub(crate) const PIN_BLOCKS: u32 = 3;
 /// the mempool.
 const MAX_UNCONFIRMED: usize = 64;
 
-/// Verifies all blocks of a node's chain against Bitcoin, and returns the figures after the newest one.
+/// Verifies a node's chain against Bitcoin, and returns the figures after its newest block. Unless the call
+/// `reads_all_blocks`, it starts at an anchor, as an operator does.
+///
 /// [`Cover::check`] tells whether they are sound. A long walk calls `progress` with the numbers of the last
 /// verified block and the newest block.
 ///
@@ -64,29 +65,18 @@ pub fn verify_chain(
     bitcoin: &Follower,
     node: &ChainNode,
     write_off: Option<WriteOff>,
-    progress: impl FnMut(u64, u64),
-) -> Result<Cover, OperatorError> {
-    verify_blocks(bitcoin, node, write_off, true, progress)
-}
-
-/// As [`verify_chain`]. Unless it `reads_all_blocks`, it starts at an anchor, as an operator does.
-#[doc(hidden)]
-pub fn verify_blocks(
-    bitcoin: &Follower,
-    node: &ChainNode,
-    write_off: Option<WriteOff>,
     reads_all_blocks: bool,
     mut progress: impl FnMut(u64, u64),
 ) -> Result<Cover, OperatorError> {
     let verifier = Verifier { write_off, reads_all_blocks, ..Verifier::default() };
     loop {
-        if bitcoin.description().is_countersigned() {
+        if bitcoin.description().rules().is_countersigned {
             bitcoin
                 .certify(&node.certificates(0)?)
-                .map_err(|it| OperatorFailure::Fault(it.into()))?;
+                .map_err(|it| OperatorError::Fault(it.into()))?;
         }
         let result = verifier.verify(Nodes { bitcoin, chain: node }, None);
-        match result.as_ref().err().and_then(OperatorFailure::fault) {
+        match result.as_ref().err().and_then(OperatorError::fault) {
             Some(ChainFault::Verifying { verified, head }) => progress(*verified, *head),
             _ => return Ok(result?.cover),
         }
@@ -146,8 +136,8 @@ struct BitcoinView {
 }
 
 impl BitcoinView {
-    fn read(bitcoin: &Follower) -> Result<Self, OperatorFailure> {
-        bitcoin.try_update()?;
+    fn read(bitcoin: &Follower) -> Result<Self, OperatorError> {
+        bitcoin.update()?;
         let history = bitcoin.history();
         let mut view = Self {
             height: history.next_height().saturating_sub(1),
@@ -189,8 +179,8 @@ impl BitcoinView {
     fn check_required_blocks(
         &self,
         held: &PinnedBlocks,
-        contains: impl Fn(&Anchor) -> Result<bool, OperatorFailure>,
-    ) -> Result<(), OperatorFailure> {
+        contains: impl Fn(&Anchor) -> Result<bool, OperatorError>,
+    ) -> Result<(), OperatorError> {
         let anchors = self.anchors().map(|it| (it, ChainFault::MissingAnchor(it)));
         let final_block = held.final_block.map(|it| (it, ChainFault::LeftFinalBlock(it)));
         let signed = held
@@ -218,12 +208,12 @@ impl Verifier {
     }
 
     /// The node's newest block, after the node has had time to reach Bitcoin's anchors.
-    pub(crate) fn newest(&self, nodes: Nodes<'_>) -> Result<Anchor, OperatorFailure> {
+    pub(crate) fn newest(&self, nodes: Nodes<'_>) -> Result<Anchor, OperatorError> {
         self.await_block(nodes, BitcoinView::read(nodes.bitcoin)?.min_anchor_block())?;
         Ok(nodes.chain.newest()?)
     }
 
-    fn await_block(&self, nodes: Nodes<'_>, number: u64) -> Result<(), OperatorFailure> {
+    fn await_block(&self, nodes: Nodes<'_>, number: u64) -> Result<(), OperatorError> {
         if self.awaited.load(Ordering::Acquire) != number {
             nodes.chain.await_block(number)?;
             self.awaited.store(number, Ordering::Release);
@@ -236,7 +226,7 @@ impl Verifier {
         &self,
         nodes: Nodes<'_>,
         at: Option<&Anchor>,
-    ) -> Result<Verified, OperatorFailure> {
+    ) -> Result<Verified, OperatorError> {
         // A proposal that names a future block must not hold the lock while it waits.
         if let Some(at) = at {
             nodes.chain.await_block(at.block)?;
@@ -256,11 +246,11 @@ impl Verifier {
             view.min_anchor_block().max(head.block.saturating_sub(MAX_ANCHOR_AGE))..=head.block;
         let number = if allowed.contains(&at.block) { at.block } else { head.block };
         let followed = self.follow(&mut state, nodes, &view, &head, number);
-        if let Err(OperatorFailure::Replaced { .. }) = followed
-            && !nodes.bitcoin.description().is_countersigned()
+        if let Err(OperatorError::Replaced { .. }) = followed
+            && !nodes.bitcoin.description().rules().settles_reorgs
         {
             nodes.bitcoin.report_replaced(head.block, |number| {
-                Ok::<_, OperatorFailure>(
+                Ok::<_, OperatorError>(
                     nodes.chain.block(number)?.ok_or(ChainFault::Broken(number))?.up_to(),
                 )
             })?;
@@ -297,7 +287,7 @@ impl Verifier {
         view: &BitcoinView,
         head: &Anchor,
         number: u64,
-    ) -> Result<(), OperatorFailure> {
+    ) -> Result<(), OperatorError> {
         let (mut held, anchored) = (state.store.record().held, view.anchored());
         held.signed.take_if(|it| it.until <= view.height || it.block.block <= anchored);
         // Ask the node for the required blocks first. Otherwise, a node with an empty database
@@ -322,7 +312,7 @@ impl Verifier {
         let proven_from = self.proven_from(nodes);
         if self.has_own_node
             && proven_from == Some(0)
-            && nodes.bitcoin.description().is_countersigned()
+            && nodes.bitcoin.description().rules().is_countersigned
         {
             state.checkpoints.adopt(nodes, head, &wanted, last_missing_block)?;
         }
@@ -347,13 +337,11 @@ impl Verifier {
     }
 
     /// The block number from which an anchor proves that the operators have verified the credits
-    /// before it, so that a walk may skip ahead. `None` in an audit, and in version 1 of the peg:
-    /// operators of release 420feae anchor blocks without that check.
+    /// before it, so that a walk may skip ahead. `None` in an audit, and if anchors prove nothing.
     fn proven_from(&self, nodes: Nodes<'_>) -> Option<u64> {
-        let description = nodes.bitcoin.description();
-        let first = description.upgrade_block().unwrap_or(0);
+        let first = nodes.bitcoin.description().verified_anchors_from()?;
         let written_off = self.write_off.map_or(0, |it| it.block);
-        (description.version() > 1 && !self.reads_all_blocks).then_some(first.max(written_off))
+        (!self.reads_all_blocks).then_some(first.max(written_off))
     }
 
     /// Whether each block with wrong credits up to the checkpoint is anchored or written off, and
@@ -369,7 +357,7 @@ impl Verifier {
         nodes: Nodes<'_>,
         view: &BitcoinView,
         checkpoint: &Checkpoint,
-    ) -> Result<Cover, OperatorFailure> {
+    ) -> Result<Cover, OperatorError> {
         let (block, treasury) = (checkpoint.block, view.treasury);
         let (backed, unbacked) = checkpoint.credited(&nodes.bitcoin.history())?;
         let backed = sum([nodes.bitcoin.description().genesis_coins(), backed])?;
@@ -415,7 +403,7 @@ impl Verifier {
         &self,
         nodes: Nodes<'_>,
         verified: &Verified,
-    ) -> Result<(), OperatorFailure> {
+    ) -> Result<(), OperatorError> {
         let state = &mut *self.state.lock();
         let (held, block) = (state.store.record().held, verified.cover.block);
         let earlier = held.signed.map_or(block, |it| it.block);
@@ -453,7 +441,7 @@ fn check_overdue(
     nodes: Nodes<'_>,
     at: &Checkpoint,
     identity: Identity,
-) -> Result<(), OperatorFailure> {
+) -> Result<(), OperatorError> {
     let overdue = nodes.bitcoin.history().overdue_requests(at.up_to, identity.chain_id);
     if overdue.is_empty() || identity.peg_id.is_none() {
         return Ok(());
@@ -469,7 +457,7 @@ fn check_overdue(
     };
     // While finality stalls, an honest sequencer may have included the request in a block that is
     // not final. The sender's nonce at the newest block tells the two cases apart.
-    let is_included = nodes.bitcoin.description().is_countersigned()
+    let is_included = nodes.bitcoin.description().rules().is_countersigned
         && nodes
             .chain
             .accounts(&[request.transaction.signer()], &nodes.chain.candidate(None)?.candidate)?

@@ -2,8 +2,7 @@
 //! [history](crate::history::History) and the journal of deposit addresses.
 //!
 //! The description names its version with the key `version`. In the other files, any line can have
-//! this member. Version 1 is never written: release 420feae refuses a description with the key, and
-//! operators upgrade one at a time.
+//! this member. A line without it has version 1. [`migrate`](crate::migrate) reads the old forms.
 
 use std::{
     fs::File,

@@ -10,13 +10,13 @@ use clap::Args;
 use warpline_federation::{Description, Explanation, Notice, Peers};
 use warpline_http::shown;
 use warpline_input::CheckedAddress;
-use warpline_peg::{Limits, Peg, RECLAIM_BLOCKS, Terms};
+use warpline_peg::{Peg, RECLAIM_BLOCKS, Terms};
 use warpline_terminal::{Printer, complain};
 
 use super::{
     advice::{note, quoted, warn},
     key::{Accounts, public::checked_list, read_key},
-    operators::{COMPARE_ADVICE, Status, check_started},
+    operators::{COMPARE_ADVICE, Caps, Status, check_started},
     weakness,
 };
 
@@ -92,8 +92,8 @@ fn present_peg(peg: &Description, urls: &[String], statuses: &[Status]) -> anyho
     let mut found = Vec::new();
     for (url, status) in urls.iter().zip(statuses) {
         found.push(match status.handovers {
-            None | Some(0) => peg.peg(),
-            Some(_) => Peers::new(vec![url.clone()])
+            0 => peg.peg(),
+            _ => Peers::new(vec![url.clone()])
                 .present_peg(peg)
                 .remove(0)
                 .map_err(|it| anyhow!("{it}. {COMPARE_ADVICE}"))?,
@@ -145,8 +145,7 @@ fn register_address(
         match answer {
             Ok(answer) => {
                 ensure!(
-                    answer.address == address.to_string()
-                        && answer.custody.is_none_or(|it| it == peg.custody_id()),
+                    answer.address == address.to_string() && answer.custody == peg.custody_id(),
                     "{} has another description of the peg, and watches another address. {COMPARE_ADVICE}",
                     shown(url)
                 );
@@ -175,11 +174,8 @@ fn register_address(
 /// Fails if the peg takes no deposits, and prints the deposit limits.
 fn check_state(args: &AddressArgs, peg: &Description, statuses: &[Status]) -> anyhow::Result<()> {
     // Use the status of an operator that signs, if there is one. One operator with a broken node does not stop the peg.
-    let status = statuses.iter().min_by_key(|it| match (&it.not_signing, it.custody) {
-        (None, Some(_)) => 0,
-        (Some(_), _) if it.is_stopped => 1,
-        _ => 2,
-    });
+    let status =
+        statuses.iter().min_by_key(|status| (status.not_signing.is_some(), !status.is_stopped));
     let status = status.context("no operator knows the address: do not pay to it")?;
     // A stopped peg refuses only new deposits. A refill of the reserve can restore solvency, and `--paid` only reports
     // an earlier payment.
@@ -195,14 +191,9 @@ fn check_state(args: &AddressArgs, peg: &Description, statuses: &[Status]) -> an
     {
         warn(format_args!("a deposit gets no coins now: {reason}"));
     }
-    if statuses.iter().all(|it| it.custody.is_none()) {
-        warn("these operators run an older program, which cannot confirm your emergency keys");
-    }
-    let Limits { min_peg_in, max_peg_in, max_treasury, .. } = peg.limits();
-    let [min, max, max_treasury_sat] = [min_peg_in, max_peg_in, max_treasury].map(|it| it.to_sat());
+    let min = peg.limits().min_peg_in.to_sat();
     // The operators may have changed the limits since the user has got the file.
-    let (max, max_treasury_sat) =
-        status.limits.map_or((max, max_treasury_sat), |it| (it.max_peg_in, it.max_treasury));
+    let Caps { max_peg_in: max, max_treasury: max_treasury_sat } = status.limits;
     note(format_args!("a deposit must have at least {min} and at most {max} satoshis"));
     if let Some(current_min_sat) =
         status.quote.as_ref().map(|it| it.min_deposit_sat).filter(|it| *it > min)

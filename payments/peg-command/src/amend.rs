@@ -66,7 +66,7 @@ pub(super) fn upgrade(args: &UpgradeArgs) -> anyhow::Result<()> {
             old.check_node(&node)?.is_some(),
             "the chain has version 1: run this command without --rules, and wait for its block"
         );
-        rewrite(file, &args.risks.accept(old.with_version_3(None)?, &[])?)?;
+        rewrite(file, &args.risks.accept(old.with_version_3()?, &[])?)?;
         return Ok(Printer::new(true).line(format_args!(
             "{} has version 3. Restart all nodes with it, and then all operators. Payments become final again when a quorum of them runs.", file.display()
         ))?);
@@ -188,7 +188,7 @@ pub(super) fn replaced(args: &ReplacedArgs) -> anyhow::Result<()> {
     let (file, node) = (&args.chain.file, ChainNode::new(&args.chain.rpc));
     let old = Description::read(file)?;
     old.check_node(&node)?;
-    if old.version() > 2 {
+    if old.rules().settles_reorgs {
         note(
             "the operators of this peg settle a reorganisation by themselves. Use a changed file only if they cannot: see docs/sidechain/repair.md",
         );
@@ -196,13 +196,10 @@ pub(super) fn replaced(args: &ReplacedArgs) -> anyhow::Result<()> {
     // Read the sidechain's head before the `Follower` scans Bitcoin. A later head could reference a bitcoin block that
     // the follower has not read, and that block would look reorged.
     let head = head(&node)?;
-    let bitcoin = Follower::open_described(
-        &old,
-        args.bitcoin.node(old.network)?,
-        &file.with_extension("history"),
-    )?;
+    let bitcoin =
+        Follower::open(&old, args.bitcoin.node(old.network)?, &file.with_extension("history"))?;
     bitcoin.update()?;
-    let entries = bitcoin.replacements_at(&node, head)?;
+    let entries = bitcoin.replacements(&node, head)?;
     let (printer, name) = (Printer::new(true), file.display());
     printer.line(format_args!("Bitcoin confirms all credits up to block {head} of the chain."))?;
     if entries.iter().all(|it| old.replacements().contains(it)) {

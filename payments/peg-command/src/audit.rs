@@ -22,7 +22,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use warpline_chain::{Genesis, PegRules as _};
 use warpline_federation::{
-    ChainNode, Description, Follower, OperatorError, TreasuryRecord, WriteOff, verify_blocks,
+    ChainNode, Description, Follower, OperatorError, TreasuryRecord, WriteOff, verify_chain,
 };
 use warpline_limits::FileLimit;
 use warpline_terminal::{FAILURE, Printer, SUCCESS, Target, ensure_other, is_broken_pipe};
@@ -92,12 +92,11 @@ fn audit(args: &AuditArgs, description: &Description) -> anyhow::Result<Report> 
             .context("cannot read block 1: choose a node with all blocks, or add --snapshot")?;
     }
     let history = args.file.with_extension("history");
-    let bitcoin =
-        Follower::open_described(description, args.bitcoin.node(description.network)?, &history)?;
+    let bitcoin = Follower::open(description, args.bitcoin.node(description.network)?, &history)?;
     // The bar appears only on a terminal.
     let bar = ProgressBar::no_length().with_finish(indicatif::ProgressFinish::AndClear);
     let cover =
-        verify_blocks(&bitcoin, &node, args.write_off, args.snapshot.is_none(), |done, head| {
+        verify_chain(&bitcoin, &node, args.write_off, args.snapshot.is_none(), |done, head| {
             bar.set_length(head);
             bar.set_position(done);
         });
@@ -202,7 +201,7 @@ fn final_block(
     }
     // Without a certificate, any block after the anchor may have a final payment.
     ensure!(
-        description.version() < 3 || node.latest()?.number.to::<u64>() <= anchor_number,
+        !description.rules().is_countersigned || node.latest()?.number.to::<u64>() <= anchor_number,
         "the node shows no valid certificate, so the last final block is unknown: choose a node with \
          --peg.config. --anchor lists the balances without the later payments"
     );

@@ -136,8 +136,7 @@ pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
         }
     }
     let [history, ..] = args.files();
-    let bitcoin =
-        Follower::open_described(&signer.peg, args.bitcoin.node(signer.peg.network)?, &history)?;
+    let bitcoin = Follower::open(&signer.peg, args.bitcoin.node(signer.peg.network)?, &history)?;
     let opened = signer.open(Arc::new(bitcoin), rpc, None)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async { opened.serve(signals::first()?).await })
@@ -189,7 +188,7 @@ impl<'a> Signer<'a> {
         if !from.exists() {
             return Ok(());
         }
-        Follower::open_described(&self.peg, self.args.bitcoin.node(self.peg.network)?, &from)?
+        Follower::open(&self.peg, self.args.bitcoin.node(self.peg.network)?, &from)?
             .check_start()?;
         let copy = |new: &mut fs::File| io::copy(&mut fs::File::open(&from)?, new).map(drop);
         let moved = warpline_format::disk::replace(to, copy).and_then(|()| fs::remove_file(&from));

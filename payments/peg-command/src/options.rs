@@ -36,11 +36,8 @@ impl BitcoinArgs {
     /// Reads the sweeps from Bitcoin, and caches them beside `file`, so that the next run continues
     /// there.
     pub(crate) fn history(&self, peg: &Description, file: &Path) -> anyhow::Result<Follower> {
-        let history = Follower::open_described(
-            peg,
-            self.node(peg.network)?,
-            &file.with_extension("history"),
-        )?;
+        let history =
+            Follower::open(peg, self.node(peg.network)?, &file.with_extension("history"))?;
         history.update()?;
         Ok(history)
     }
@@ -80,7 +77,7 @@ impl BitcoinArgs {
     fn present_peg(&self, peg: &Description, file: &Path) -> anyhow::Result<Peg> {
         let read = |file: &Path| anyhow::Ok(Peg::clone(&self.history(peg, file)?.present_peg()));
         read(file).or_else(|error| match error.downcast_ref() {
-            Some(FollowError::File(_)) if !is_pruned(&error) => {
+            Some(FollowError::File(_) | FollowError::Mismatch(_)) if !is_pruned(&error) => {
                 read(&tempfile::tempdir()?.path().join("peg"))
             }
             _ => Err(error),

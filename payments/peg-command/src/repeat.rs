@@ -16,7 +16,7 @@ use alloy_primitives::{Address, B256};
 use anyhow::Context as _;
 use clap::Args;
 use serde_json::Value;
-use warpline_coin::{ChainNode, issued::Log};
+use warpline_coin::{ChainNode, ChainNodeError, issued::Log};
 
 use super::{
     advice::{note, warn},
@@ -105,10 +105,13 @@ impl RepeatGuard {
             let middle = old.midpoint(recent);
             match self.node.block(middle) {
                 Ok(Some(block)) if block.timestamp.to::<u64>() > since => recent = middle,
-                Err(error @ warpline_coin::ChainNodeError::Connection { .. }) => {
-                    return Err(error.into());
+                Ok(Some(_)) => (old, lacks_blocks) = (middle, false),
+                // A node from a snapshot lacks the old blocks.
+                Ok(None) | Err(ChainNodeError::Refused { .. }) => {
+                    (old, lacks_blocks) = (middle, true)
                 }
-                answer => (old, lacks_blocks) = (middle, !matches!(answer, Ok(Some(_)))),
+                // An unreadable block may be recent, and skipping it would hide a payment.
+                Err(error) => return Err(error).context(CANNOT_SEARCH),
             }
         }
         if lacks_blocks {
@@ -161,5 +164,42 @@ impl RepeatGuard {
         let is_final = self.node.wait(hash, Duration::ZERO)?.is_some();
         let age_s = now.saturating_sub(made_at);
         Err(Repeated { hash, is_final, action: action.to_owned(), age_s }.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::{Json, Router, routing::post};
+    use serde_json::json;
+
+    use super::*;
+
+    /// Where the search starts, if the node has the final block 8 and gives this answer for each older one.
+    async fn search_after(old_block: Value) -> anyhow::Result<u64> {
+        let newest = json!({
+            "number": "0x8", "hash": B256::ZERO, "timestamp": "0x1", "baseFeePerGas": "0x7",
+            "parentBeaconBlockRoot": B256::ZERO,
+        });
+        let answer = move |call: &Value| {
+            let block = if call["params"][0] == "finalized" { &newest } else { &old_block };
+            json!({ "jsonrpc": "2.0", "id": call["id"], "result": block })
+        };
+        let handler = async move |Json(body): Json<Value>| match body.as_array() {
+            Some(calls) => Json(calls.iter().map(&answer).collect::<Value>()),
+            None => Json(answer(&body)),
+        };
+        let url = warpline_testkit::harness::serve!(Router::new().route("/", post(handler)));
+        let search = move || {
+            let guard = RepeatGuard { node: ChainNode::new(&url), start_block: 8 };
+            guard.search_after(AgainArg { again: false })
+        };
+        tokio::task::spawn_blocking(search).await?
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_search_skips_a_missing_block_but_no_unreadable_one() {
+        assert_eq!(search_after(Value::Null).await.unwrap(), 7);
+        let error = search_after(json!({ "timestamp": "yesterday" })).await.unwrap_err();
+        assert_eq!(error.to_string(), CANNOT_SEARCH);
     }
 }

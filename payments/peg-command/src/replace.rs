@@ -6,7 +6,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use clap::Args;
 use warpline_federation::{Description, Peers, Vote, account};
 use warpline_http::shown;
@@ -80,10 +80,7 @@ pub(super) fn replace(args: &ReplaceArgs) -> anyhow::Result<()> {
         status.operator == public,
         "{url} runs with another key: check --key, and name your own operator with --operator"
     );
-    let (handovers, present) = status
-        .handovers
-        .zip(status.operators)
-        .with_context(|| format!("{url} runs an older program: upgrade it"))?;
+    let Status { handovers, operators: present, coins, .. } = status;
 
     // The file comes first, so that no vote exists without its record.
     if accepted != peg {
@@ -122,7 +119,7 @@ pub(super) fn replace(args: &ReplaceArgs) -> anyhow::Result<()> {
             ));
         }
     }
-    if successors.keys().contains(&public) && status.coins.is_some_and(|it| it < LOW_COINS_SAT) {
+    if successors.keys().contains(&public) && coins.is_some_and(|it| it < LOW_COINS_SAT) {
         warn(format_args!(
             "your operator needs coins for gas: send 10000 satoshis to {}",
             account(&public)

@@ -13,7 +13,7 @@ use anyhow::{Context as _, bail, ensure};
 use bitcoin::{Amount, Network, OutPoint};
 use clap::Args;
 use warpline_federation::{Description, FirstTreasury, PegConfig};
-use warpline_peg::Group;
+use warpline_peg::{Group, Version};
 use warpline_terminal::{Printer, write_new};
 
 use super::{
@@ -69,13 +69,12 @@ pub(super) fn init(args: &InitArgs) -> anyhow::Result<()> {
         confirmations: args.confirmations,
         operators: Group::new(args.threshold, operators).context("--operators")?,
         emergency: Group::new(emergency_threshold, emergency).context("--emergency")?,
-        replaced: Vec::new(),
         treasury: None,
     };
-    let mut description = Description::new(config)
+    let mut description = Description::new(config, Version::NEWEST)
         .with_chain_id(args.chain_id)
         .with_makers(1, public_keys("--makers", &args.makers)?)?
-        .with_version_3(Some(rand::random::<[u8; 32]>().into()))?;
+        .with_salt(rand::random::<[u8; 32]>().into())?;
     if args.confidential {
         description = description.with_confidential_time(0)?;
     }
@@ -101,8 +100,8 @@ pub(super) fn init(args: &InitArgs) -> anyhow::Result<()> {
 
 /// The first treasury must back the coins that the genesis block gives the operators for gas, and hold as much again
 /// for fees.
-fn smallest_reserve(config: &PegConfig) -> Amount {
-    config.genesis_coins() * 2
+fn smallest_reserve(description: &Description) -> Amount {
+    description.genesis_coins() * 2
 }
 
 /// Replaces the file atomically, so that a crash or a full disk leaves the former description.
@@ -202,7 +201,7 @@ pub(super) fn genesis(args: &GenesisArgs) -> anyhow::Result<()> {
         "--chain-id {chain_id}: {file} names the chain id {described_id}"
     );
     weakness::of_chain_id(&description, chain_id).into_iter().for_each(warn);
-    if description.version() > 1 && description.treasury.is_none() {
+    if description.rules().binds_contract && description.treasury.is_none() {
         warn(
             "after `peg start`, this command prints another genesis file, which also names the first \
              treasury. Both work, but all nodes need the same one",

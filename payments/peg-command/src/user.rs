@@ -171,12 +171,8 @@ fn check_limits(args: &WithdrawArgs, amount: Amount, peg: &Description) -> anyho
         if let Some(reason) = &status.not_signing {
             ensure!(!status.is_stopped, "the peg has stopped: {reason}");
             warn(format_args!("the operator signs nothing now: {reason}"));
-        } else if status.quote.is_none() {
-            warn("the operator runs an older program, which does not tell its fees");
         }
-        if let Some(operators) = status.operators {
-            payee(&args.to, &peg.peg().handed_to(operators))?;
-        }
+        payee(&args.to, &peg.peg().handed_to(status.operators))?;
         (treasury, quote) = (Some(status.treasury.value), status.quote);
     }
     let (percent, min_daily_limit_sat) = (limits.outflow_percent, limits.max_peg_in.to_sat());

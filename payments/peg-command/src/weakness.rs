@@ -204,7 +204,7 @@ pub(super) fn of_version(peg: &Description) -> Option<Weakness> {
     let harm =
         format!("this peg has version {}, where the sequencer can undo payments", peg.version());
     let remedy = "describe it again with `warpline peg init`";
-    (peg.version() < 3).then(|| Weakness::new(peg, Risk::NoFinality, harm, remedy))
+    (!peg.rules().is_countersigned).then(|| Weakness::new(peg, Risk::NoFinality, harm, remedy))
 }
 
 fn of_unsigned_blocks(peg: &Description) -> Option<Weakness> {
@@ -245,15 +245,8 @@ mod tests {
 
     fn version_2(network: Network, emergency: Group, confirmations: u32) -> Description {
         let operators = group((3, 1..5));
-        let replaced = Vec::new();
-        Description::new(PegConfig {
-            network,
-            confirmations,
-            operators,
-            emergency,
-            replaced,
-            treasury: None,
-        })
+        let config = PegConfig { network, confirmations, operators, emergency, treasury: None };
+        Description::new(config, warpline_peg::Version::V2)
     }
 
     fn risks(weaknesses: &[Weakness]) -> Vec<Risk> {
@@ -279,7 +272,7 @@ mod tests {
             for network in [Network::Bitcoin, Network::Signet] {
                 let peg = version_2(network, group(emergency.clone()), confirmations);
                 let peg = peg.with_makers(1, group((1, 20..21)).keys().to_vec()).unwrap();
-                let peg = peg.with_version_3(None).unwrap();
+                let peg = peg.with_version_3().unwrap();
                 let found = of_peg(&peg, &group(operators.clone()));
                 assert_eq!(risks(&found), expected.as_slice());
 

@@ -12,7 +12,7 @@ use bitcoin::{
     key::{Keypair, Secp256k1},
 };
 use warpline_peg::{
-    Anchor, Coin, Facts, Group, Limits, Peg, PegIn, PegOut, Sweep, Terms, Treasury, judge,
+    Anchor, Coin, Facts, Group, Limits, Peg, PegIn, PegOut, Policy, Sweep, Terms, Treasury, Version,
 };
 
 const PEG_INS: u8 = 200;
@@ -39,7 +39,12 @@ fn main() {
     let key = |byte: u8| Keypair::from_seckey_slice(&secp, &[byte; 32]).unwrap();
     let public = |byte: u8| key(byte).x_only_public_key().0;
     let operators = Group::new(3, (1..=OPERATORS).map(public).collect()).unwrap();
-    let peg = Peg::new(operators, Group::new(1, vec![public(9)]).unwrap(), Network::Regtest);
+    let peg = Peg::new(
+        operators,
+        Group::new(1, vec![public(9)]).unwrap(),
+        Network::Regtest,
+        Version::V2.rules(),
+    );
 
     let coin = |byte: u8| OutPoint::new(Txid::from_byte_array([byte; 32]), 0);
     let treasury = Treasury::first(coin(255), Amount::ONE_BTC);
@@ -74,7 +79,8 @@ fn main() {
     };
     let sweep = Sweep { treasury, peg_ins, peg_outs, anchor, fee_rate };
 
-    let judge = || judge(&sweep, &peg, &facts, &Limits::default()).unwrap();
+    let limits = Limits::default();
+    let judge = || Policy::new(&peg, &facts, &limits).judge(&sweep).unwrap();
     let unsigned = time("one operator judges", judge);
     time("one operator signs", || unsigned.sign(&key(1)));
     let sign = || {

@@ -132,7 +132,7 @@ impl Policy<'_> {
     /// that their senders can cancel them. From version 3 of the peg on, a sweep can skip peg-outs,
     /// so only the daily limit counts.
     fn is_payable_after_queue(&self, requests: &[PegOut]) -> bool {
-        if self.peg.has_version_3 {
+        if self.peg.rules.skips_peg_outs {
             return sum(requests.iter().map(|it| it.amount)).is_ok_and(|it| it <= self.available());
         }
         let peg_outs = [&self.facts.peg_outs, requests].concat();

@@ -23,6 +23,8 @@ use bitcoin::{
 use miniscript::descriptor::{Tr, checksum::desc_checksum};
 use serde::{Deserialize, Serialize};
 
+use crate::version::Rules;
+
 pub(crate) static SECP: LazyLock<Secp256k1<All>> = LazyLock::new(Secp256k1::new);
 
 /// The NUMS point of BIP 341. As the internal key, it disables key path spends.
@@ -196,9 +198,7 @@ pub struct Peg {
     pub(crate) generation: u32,
     /// The generation of each known peg-in that former operators hold.
     pub(crate) peg_in_generations: HashMap<OutPoint, u32>,
-    /// Whether the peg uses version 3 of the sweep rules: sweeps are TRUC transactions, and may
-    /// skip peg-outs (`docs/design/peg.md`).
-    pub(crate) has_version_3: bool,
+    pub(crate) rules: Rules,
     /// The unpaid peg-outs, with their positions in the sidechain's payment queue.
     pub(crate) queue: Arc<[(u64, PegOut)]>,
 }
@@ -208,55 +208,43 @@ impl Peg {
     ///
     /// # Panics
     /// Never: all groups have a valid script.
-    pub fn new(operators: Group, emergency: Group, network: Network) -> Self {
-        Self::with_internal_key(
-            operators,
-            emergency,
-            network,
-            NUMS_POINT.parse().expect("a point on the curve"),
-        )
+    pub fn new(operators: Group, emergency: Group, network: Network, rules: Rules) -> Self {
+        let key = NUMS_POINT.parse().expect("a point on the curve");
+        Self::with_internal_key(operators, emergency, network, rules, key)
     }
 
-    /// A new peg with the rules of version 3 (`docs/design/peg.md`). Pegs with different salts share no address.
+    /// Gives a new peg its own addresses: pegs with different salts share none.
     ///
     /// The salt tweaks the internal key, whose private key stays unknown (BIP 341).
-    #[doc(hidden)]
     #[must_use]
-    pub fn with_version_3(self, salt: Option<[u8; 32]>) -> Self {
-        let key = *self.treasury.internal_key();
-        let tweak = |salt: [u8; 32]| key.tap_tweak(&SECP, Some(TapNodeHash::hash(&salt))).0.into();
-        Self {
-            has_version_3: true,
-            ..Self::with_internal_key(
-                self.operators,
-                self.emergency,
-                self.network,
-                salt.map_or(key, tweak),
-            )
-        }
+    pub fn with_salt(self, salt: [u8; 32]) -> Self {
+        let (key, _) =
+            self.treasury.internal_key().tap_tweak(&SECP, Some(TapNodeHash::hash(&salt)));
+        Self::with_internal_key(
+            self.operators,
+            self.emergency,
+            self.network,
+            self.rules,
+            key.into(),
+        )
     }
 
     /// A peg with the same parameters, other operators and no handover history.
     pub(crate) fn with_operators(&self, operators: Group) -> Self {
-        let peg = Self::with_internal_key(
-            operators,
-            self.emergency.clone(),
-            self.network,
-            *self.treasury.internal_key(),
-        );
-        Self { has_version_3: self.has_version_3, ..peg }
+        let key = *self.treasury.internal_key();
+        Self::with_internal_key(operators, self.emergency.clone(), self.network, self.rules, key)
     }
 
-    /// The `nVersion` of sweeps and handovers. TRUC (version 3, BIP 431) limits an unconfirmed
-    /// child to 1,000 vB, which bounds pinning.
+    /// The `nVersion` of sweeps and handovers. TRUC transactions have version 3 (BIP 431).
     pub(crate) const fn transaction_version(&self) -> Version {
-        if self.has_version_3 { Version(3) } else { Version::TWO }
+        if self.rules.bounds_pinning { Version(3) } else { Version::TWO }
     }
 
     fn with_internal_key(
         operators: Group,
         emergency: Group,
         network: Network,
+        rules: Rules,
         key: XOnlyPublicKey,
     ) -> Self {
         let timelocked = format!("and_v(v:older({EMERGENCY_BLOCKS}),{emergency})");
@@ -280,7 +268,7 @@ impl Peg {
             former: None,
             generation: 0,
             peg_in_generations: HashMap::new(),
-            has_version_3: false,
+            rules,
             queue: Arc::default(),
         }
     }

@@ -26,8 +26,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     custody::{Group, Peg, SECP},
-    policy::{Objection, Policy},
-    rules::{Coin, check_fee_rate, check_treasury_and_anchor},
+    policy::Policy,
+    rules::{Coin, Refusal, check_fee_rate, check_treasury_and_anchor},
     signing::Unsigned,
     sweep::{
         Anchor, BuildError, HANDOVER_BYTES, PegIn, Sweep, Treasury, change_value, fee_at, fraction,
@@ -256,14 +256,10 @@ impl Policy<'_> {
     ///
     /// # Errors
     /// Fails with the first broken rule.
-    pub fn judge_handover(
-        &self,
-        handover: &Handover,
-        tag: [u8; 16],
-    ) -> Result<Unsigned, Objection> {
+    pub fn judge_handover(&self, handover: &Handover, tag: [u8; 16]) -> Result<Unsigned, Refusal> {
         let Handover { treasury, anchor, fee_rate, .. } = *handover;
         if handover.operators == *self.peg.operators() {
-            return Err(Objection::SameOperators);
+            return Err(Refusal::SameOperators);
         }
         check_treasury_and_anchor(
             &Sweep { treasury, anchor, ..self.empty_sweep(fee_rate) },
@@ -273,7 +269,7 @@ impl Policy<'_> {
         let unsigned = handover.build(self.peg, tag)?;
         let found = saturating_sub(treasury.value, unsigned.transaction().output[0].value);
         let max = fraction(self.reserve(), 1, 2);
-        if found > max { Err(Objection::Subsidy { max, found }) } else { Ok(unsigned) }
+        if found > max { Err(Refusal::Subsidy { max, found }) } else { Ok(unsigned) }
     }
 
     /// The handover to `operators`; `None` while a sweep in the mempool is not yet due for a fee
@@ -285,7 +281,7 @@ impl Policy<'_> {
         &self,
         anchor: Anchor,
         operators: Group,
-    ) -> Result<Option<Handover>, Objection> {
+    ) -> Result<Option<Handover>, Refusal> {
         let Some(rate) = self.next_fee_rate() else { return Ok(None) };
         let rate = rate.min(self.fee_rate_cap()).max(self.min_proposed_fee_rate());
         let mut handover = Handover::new(self.facts.treasury, operators, anchor, rate);

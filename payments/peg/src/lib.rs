@@ -20,6 +20,7 @@
 //!
 //! | Modules | Content |
 //! |---|---|
+//! | `version` | the [`Rules`] of each version of a peg |
 //! | `custody`, `signing` | taproot scripts, sighashes and witnesses |
 //! | `sweep`, `handover`, `exit` | the transactions |
 //! | `credits` | the credits of a confirmed sweep |
@@ -45,7 +46,7 @@
 //!     Amount, FeeRate, Network, OutPoint, Transaction,
 //!     key::{Keypair, Secp256k1},
 //! };
-//! use warpline_peg::{Anchor, Group, Peg, PegIn, PegOut, Sweep, Terms, Treasury, Unsigned};
+//! use warpline_peg::{Anchor, Group, Peg, PegIn, PegOut, Sweep, Terms, Treasury, Unsigned, Version};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let secp = Secp256k1::new();
@@ -55,7 +56,7 @@
 //! // Two of three operators must sign.
 //! let operators = Group::new(2, vec![public(1), public(2), public(3)])?;
 //! let emergency_keys = Group::new(1, vec![public(4)])?;
-//! let peg = Peg::new(operators, emergency_keys, Network::Regtest);
+//! let peg = Peg::new(operators, emergency_keys, Network::Regtest, Version::NEWEST.rules());
 //! let sign = |mut sweep: Unsigned| -> Result<Transaction, Box<dyn std::error::Error>> {
 //!     sweep.add(public(1), sweep.sign(&key(1)))?;
 //!     sweep.add(public(3), sweep.sign(&key(3)))?;
@@ -69,7 +70,7 @@
 //! println!("pay to {}", peg.address(&terms));
 //! let paid_by_user = OutPoint::new("22".repeat(32).parse()?, 0);
 //!
-//! // The first sweep takes the payment in. The operators sign what `judge` returns.
+//! // The first sweep takes the payment in. The operators sign what `Policy::judge` returns.
 //! let sweep = Sweep {
 //!     treasury,
 //!     peg_ins: vec![PegIn { outpoint: paid_by_user, value: Amount::from_sat(500_000), terms }],
@@ -117,13 +118,15 @@ mod rules;
 mod serde_hex;
 mod signing;
 mod sweep;
+mod version;
 
 pub use acceptance::{MAX_ACCEPTED, Selection};
 pub use credits::{Credit, NotASweep, Settlement};
 pub use custody::{EMERGENCY_BLOCKS, Group, GroupError, Peg, RECLAIM_BLOCKS, Terms};
 pub use exit::Signers;
 pub use handover::{FORMER_BLOCKS, Handover, HandoverProof};
-pub use policy::{ANCHOR_BLOCKS, Objection, Policy, URGENT_BLOCKS, Unconfirmed};
-pub use rules::{Coin, Facts, Limits, MAX_PEG_OUTS, Refusal, judge};
+pub use policy::{ANCHOR_BLOCKS, Policy, URGENT_BLOCKS, Unconfirmed};
+pub use rules::{Coin, Facts, Limits, MAX_PEG_OUTS, Refusal};
 pub use signing::{SignatureError, Unsigned};
 pub use sweep::{Anchor, BuildError, PegIn, PegOut, Sweep, Treasury};
+pub use version::{Rules, UnknownVersion, Version};

@@ -8,7 +8,7 @@ use bitcoin::{Amount, FeeRate, Weight};
 
 use crate::{
     custody::Peg,
-    policy::{Objection, Policy, is_empty},
+    policy::{Policy, is_empty},
     rules::{Refusal, add_fraction, check_inflow, check_peg_in},
     signing::max_weight,
     sweep::{Anchor, PegIn, PegOut, Sweep, fee_at, rate_of, saturating_sub, sum},
@@ -41,7 +41,7 @@ impl Policy<'_> {
         anchor: Anchor,
         waiting: &[PegIn],
         fee_rate: FeeRate,
-    ) -> Result<Option<Sweep>, Objection> {
+    ) -> Result<Option<Sweep>, Refusal> {
         let mut seen = HashSet::from([self.facts.treasury.outpoint]);
         let mut waiting = waiting.to_vec();
         waiting.retain(|it| {
@@ -101,7 +101,7 @@ impl Policy<'_> {
         &self,
         mut sweep: Sweep,
         waiting: &[PegIn],
-    ) -> Result<Option<Sweep>, Objection> {
+    ) -> Result<Option<Sweep>, Refusal> {
         let mut waiting = waiting.to_vec();
         // A higher rate drops the peg-ins that cannot afford it. The smaller transaction then needs
         // a still higher rate to exceed the absolute fee of the sweep that it replaces (BIP 125).
@@ -142,7 +142,7 @@ impl Policy<'_> {
         &self,
         sweep: &mut Sweep,
         mut waiting: Vec<PegIn>,
-    ) -> Result<Weight, Objection> {
+    ) -> Result<Weight, Refusal> {
         let Self { peg, facts, limits, .. } = *self;
         let without_fee = Sweep { fee_rate: FeeRate::ZERO, ..sweep.clone() }.price(peg)?;
         let spare_wu = max_weight(peg.transaction_version())

@@ -12,7 +12,7 @@
 //! | the reserve, for the child of a replaced sweep, from version 3 on | the child's fee; at most a tenth |
 //!
 //! The bounds follow from block heights, so operators agree on them without stored state.
-//! `docs/design/peg.md` describes the versions of a peg.
+//! The [`Rules`](crate::Rules) say where the versions of a peg differ.
 
 #![deny(clippy::arithmetic_side_effects)]
 
@@ -25,7 +25,7 @@ use crate::{
         check_peg_in, check_peg_outs, check_solvency, check_treasury_and_anchor,
     },
     signing::Unsigned,
-    sweep::{Anchor, BuildError, PricedSweep, Sweep, fee_at, fraction, rate_of, saturating_sub},
+    sweep::{Anchor, PricedSweep, Sweep, fee_at, fraction, rate_of, saturating_sub},
 };
 
 /// The number of blocks after which a sweep is useful without any payment: a week. Such a sweep names a
@@ -75,39 +75,6 @@ impl Unconfirmed {
     }
 }
 
-/// A violation of the [`Policy`].
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum Objection {
-    /// The sweep breaks a rule.
-    #[error(transparent)]
-    Rule(#[from] Refusal),
-    /// The sweep has no payments, and no anchor is due.
-    #[error("the sweep does nothing, and the last one is less than {ANCHOR_BLOCKS} blocks old")]
-    Useless,
-    /// The reserve would pay too much of the fee.
-    #[error(
-        "the reserve would pay {} sat of the fee, at most {} sat now: wait for lower fees, or add \
-         bitcoin to the reserve",
-        found.to_sat(), max.to_sat()
-    )]
-    Subsidy {
-        /// The most that the reserve pays now.
-        max: Amount,
-        /// The reserve's part of the fee.
-        found: Amount,
-    },
-    /// A handover names the present operators and threshold.
-    #[error("these operators hold the treasury already, with this threshold")]
-    SameOperators,
-}
-
-impl From<BuildError> for Objection {
-    fn from(error: BuildError) -> Self {
-        Self::Rule(error.into())
-    }
-}
-
 /// Decides which sweeps and acceptances an operator proposes and signs, from what its own nodes say.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -151,11 +118,9 @@ impl<'a> Policy<'a> {
         add_fraction(self.facts.lowest_fee_rate, 4).max(self.min_fee_rate())
     }
 
-    /// The lowest rate that the operator signs. From version 3 on, it follows the operator's own
-    /// estimate unless a sweep is urgent, so that a proposer with a low estimate cannot get a sweep
-    /// stuck in the mempool.
+    /// The lowest rate that the operator signs. An urgent sweep may have any rate that the node relays.
     pub(crate) fn min_fee_rate(&self) -> FeeRate {
-        if self.peg.has_version_3 && !self.is_urgent() {
+        if self.peg.rules.follows_fee_estimate && !self.is_urgent() {
             self.lowest_plausible_fee_rate()
         } else {
             self.facts.min_fee_rate()
@@ -177,7 +142,7 @@ impl<'a> Policy<'a> {
     ///
     /// # Errors
     /// Fails with the first broken rule.
-    pub fn judge(&self, sweep: &Sweep) -> Result<Unsigned, Objection> {
+    pub fn judge(&self, sweep: &Sweep) -> Result<Unsigned, Refusal> {
         let Self { peg, facts, limits, .. } = *self;
         check_treasury_and_anchor(sweep, facts)?;
         // Amounts come first: their weight limit bounds the number of peg-ins, whose checks are
@@ -189,11 +154,11 @@ impl<'a> Policy<'a> {
 
     /// The rules that depend on the fee rate. They need no elliptic-curve operation, so the planner
     /// can repeat them.
-    pub(crate) fn check_amounts(&self, sweep: &Sweep) -> Result<PricedSweep, Objection> {
+    pub(crate) fn check_amounts(&self, sweep: &Sweep) -> Result<PricedSweep, Refusal> {
         if is_empty(sweep) && self.blocks_since_sweep < ANCHOR_BLOCKS {
-            return Err(Objection::Useless);
+            return Err(Refusal::Useless);
         }
-        if self.peg.has_version_3 {
+        if self.peg.rules.skips_peg_outs {
             self.check_peg_out_selection(&sweep.peg_outs)?;
         } else if !sweep.peg_outs.is_empty() || (!self.is_urgent() && self.can_pay_queue()) {
             check_peg_outs(&sweep.peg_outs, self.facts.due_peg_outs())?;
@@ -218,12 +183,12 @@ impl<'a> Policy<'a> {
     }
 
     /// Checks the daily outflow limit, the treasury's solvency, and the reserve's share of the fee.
-    fn check_payment(&self, sweep: &Sweep, priced: &PricedSweep) -> Result<(), Objection> {
-        // In version 3, the daily outflow limit is enforced when a peg-out is accepted. The limit
+    fn check_payment(&self, sweep: &Sweep, priced: &PricedSweep) -> Result<(), Refusal> {
+        // If sweeps skip peg-outs, the outflow limit is enforced when a peg-out is accepted. The limit
         // is a share of the treasury, so it can shrink before the payment. Twice the limit keeps
         // accepted peg-outs payable, and still bounds the loss if the sidechain node invents
         // peg-outs.
-        let factor = if self.peg.has_version_3 { 2 } else { 1 };
+        let factor = if self.peg.rules.skips_peg_outs { 2 } else { 1 };
         let limits = Limits {
             outflow_percent: self.limits.outflow_percent.saturating_mul(factor),
             ..*self.limits
@@ -231,7 +196,7 @@ impl<'a> Policy<'a> {
         check_outflow(&sweep.peg_outs, self.facts, &limits)?;
         check_solvency(sweep, priced, self.facts)?;
         let (max, found) = (self.max_subsidy(sweep), priced.reserve_fee);
-        if found > max { Err(Objection::Subsidy { max, found }) } else { Ok(()) }
+        if found > max { Err(Refusal::Subsidy { max, found }) } else { Ok(()) }
     }
 
     /// The most that the reserve pays for this sweep.
@@ -253,7 +218,7 @@ impl<'a> Policy<'a> {
         };
         let child_fee = self
             .unconfirmed
-            .filter(|_| self.peg.has_version_3)
+            .filter(|_| self.peg.rules.bounds_pinning)
             .map(|it| saturating_sub(it.descendant_fee, it.fee));
         let child_fee = child_fee.unwrap_or_default().min(fraction(reserve, 1, 10));
         let accrued =

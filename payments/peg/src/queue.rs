@@ -46,7 +46,8 @@ impl Peg {
 
     /// Encodes the queue positions of `peg_outs` for the anchor. Empty if they are the oldest ones.
     pub(crate) fn paid_bitmap(&self, peg_outs: &[PegOut]) -> Vec<u8> {
-        let positions = self.positions(peg_outs).filter(|_| self.has_version_3).unwrap_or_default();
+        let positions =
+            self.positions(peg_outs).filter(|_| self.rules.skips_peg_outs).unwrap_or_default();
         if positions.iter().zip(self.queue.iter()).all(|(paid, (oldest, _))| paid == oldest) {
             return Vec::new();
         }
@@ -104,7 +105,7 @@ impl Policy<'_> {
     pub(crate) fn candidate_selections(&self, rate: FeeRate) -> Vec<Vec<PegOut>> {
         let (queue, covers_whole_fee) = (&self.peg.queue, self.covers_whole_fee());
         let (Some((_, oldest)), Some((last, _)), true) =
-            (queue.first(), queue.last(), self.peg.has_version_3)
+            (queue.first(), queue.last(), self.peg.rules.skips_peg_outs)
         else {
             return vec![self.facts.due_peg_outs().to_vec()];
         };
@@ -149,7 +150,7 @@ impl Policy<'_> {
     /// The weight of a sweep without payments, plus that of the bitmap from version 3 on.
     pub(crate) fn empty_weight_with_bitmap(&self) -> Weight {
         self.empty_weight()
-            + Weight::from_non_witness_data_size(if self.peg.has_version_3 {
+            + Weight::from_non_witness_data_size(if self.peg.rules.skips_peg_outs {
                 BITMAP_BYTES as u64
             } else {
                 0

@@ -11,7 +11,7 @@ use bitcoin::{Amount, FeeRate, OutPoint, ScriptBuf, TxOut};
 
 use crate::{
     custody::{Peg, RECLAIM_BLOCKS, Terms},
-    signing::Unsigned,
+    policy::ANCHOR_BLOCKS,
     sweep::{
         Anchor, BuildError, PegIn, PegOut, PricedSweep, Sweep, Treasury, fraction, saturating_sub,
         sum,
@@ -305,37 +305,27 @@ pub enum Refusal {
         /// The new treasury.
         found: Amount,
     },
+    /// The sweep has no payments, and no anchor is due.
+    #[error("the sweep does nothing, and the last one is less than {ANCHOR_BLOCKS} blocks old")]
+    Useless,
+    /// The reserve would pay too much of the fee.
+    #[error(
+        "the reserve would pay {} sat of the fee, at most {} sat now: wait for lower fees, or add \
+         bitcoin to the reserve",
+        found.to_sat(), max.to_sat()
+    )]
+    Subsidy {
+        /// The most that the reserve pays now.
+        max: Amount,
+        /// The reserve's part of the fee.
+        found: Amount,
+    },
+    /// A handover names the present operators and threshold.
+    #[error("these operators hold the treasury already, with this threshold")]
+    SameOperators,
     /// The transaction cannot be built.
     #[error(transparent)]
     Build(#[from] BuildError),
-}
-
-/// Checks a sweep without regard to the mempool or earlier sweeps, and returns the transaction to sign.
-///
-/// Operators use [`Policy::judge`](crate::Policy::judge), which also limits the reserve's part of the fee.
-///
-/// # Errors
-/// Fails with the first broken rule.
-pub fn judge(
-    sweep: &Sweep,
-    peg: &Peg,
-    facts: &Facts,
-    limits: &Limits,
-) -> Result<Unsigned, Refusal> {
-    check_treasury_and_anchor(sweep, facts)?;
-    check_peg_outs(&sweep.peg_outs, facts.due_peg_outs())?;
-    // Pricing comes first: its weight limit bounds the number of peg-ins, whose checks are slow.
-    let priced = sweep.price(peg)?;
-    check_fee_rate(
-        sweep.fee_rate,
-        facts.min_fee_rate(),
-        facts.highest_plausible_fee_rate().min(limits.max_fee_rate),
-    )?;
-    sweep.peg_ins.iter().try_for_each(|it| check_peg_in(it, peg, facts, limits))?;
-    check_inflow(sweep, &priced, facts, limits)?;
-    check_outflow(&sweep.peg_outs, facts, limits)?;
-    check_solvency(sweep, &priced, facts)?;
-    Ok(sweep.build_priced(peg, priced)?)
 }
 
 pub(crate) fn check_treasury_and_anchor(sweep: &Sweep, facts: &Facts) -> Result<(), Refusal> {

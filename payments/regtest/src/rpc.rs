@@ -94,6 +94,7 @@ fn dispatch(chain: &mut Chain, method: &str, params: &Value) -> Result<Value, Rp
             Ok(found.map_or(Value::Null, |(output, confirmations)| {
                 let mut answer = output_json(&output);
                 answer["confirmations"] = json!(confirmations);
+                answer["coinbase"] = json!(false);
                 answer
             }))
         }

@@ -96,7 +96,7 @@ impl PegArgs {
     /// The first block whose anchor proves that the operators have verified it (`docs/design/peg.md#signers-verify-the-chain`).
     pub(crate) fn anchors_from(&self) -> anyhow::Result<Option<u64>> {
         let description = self.peg_config.as_deref().map(Description::read).transpose()?;
-        Ok(description.filter(|it| it.version() > 1).map(|it| it.upgrade_block().unwrap_or(0)))
+        Ok(description.and_then(|description| description.verified_anchors_from()))
     }
 
     /// `begins` says whether this node would make the first block of a chain that has none.
@@ -119,7 +119,7 @@ impl PegArgs {
             description.network,
         )?;
         let history = chain.database().path().with_file_name(TREASURY_HISTORY);
-        let mut follower = Follower::open_described(&description, node, &history)?;
+        let mut follower = Follower::open(&description, node, &history)?;
         for path in keys {
             let named = || format!("--peg.maker-key {}", path.display());
             follower = follower.with_maker_key(read_key(path)?).with_context(named)?;
@@ -157,7 +157,7 @@ impl NodePegArgs {
     }
 }
 
-/// Refuses a new chain with coins that no bitcoin covers. A node may still join a chain of release 420feae.
+/// Refuses a new chain with coins that no bitcoin covers. A node may still join a chain that has started with version 1.
 fn check_genesis_coins(
     chain: &Chain,
     description: &Description,
@@ -168,7 +168,7 @@ fn check_genesis_coins(
         return Ok(());
     }
     let problem = format!("the genesis file gives away {wei} wei that no bitcoin covers");
-    let may_be_old = description.version() == 1 || description.upgrade_block().is_some();
+    let may_be_old = !description.rules_after(0).backs_genesis_coins;
     ensure!(
         may_be_old && !begins,
         "{problem}: start a new --datadir with the accounts that `warpline peg genesis` prints"

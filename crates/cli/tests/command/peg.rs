@@ -190,6 +190,8 @@ fn pay_withdrawals(world: &World, other: &Path) {
     assert_eq!(cancelled, 0);
     let status = world.status(&b);
     assert!(status["treasury"]["paid"] == 2 && status["waiting_peg_outs"] == 0, "{status}");
+    // The audit executes each block since the genesis, and compares the coins with the treasury.
+    world.peg(&format!("audit peg.toml {} --rpc {}", world.bitcoin_options(), node.url));
 }
 
 #[track_caller]

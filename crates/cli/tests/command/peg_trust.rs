@@ -63,7 +63,7 @@ impl Sidechain {
         let World { folder, bitcoin, .. } = &self.world;
         let description = Description::read(&folder.join("peg.toml")).unwrap();
         let node = BitcoinNode::new(&format!("http://{}", bitcoin.address()), "user", "password");
-        let history = Follower::open_described(&description, node, &folder.join("seen")).unwrap();
+        let history = Follower::open(&description, node, &folder.join("seen")).unwrap();
         history.update().unwrap();
         history
     }
@@ -220,7 +220,8 @@ fn a_block_maker_can_stop_payments_but_cannot_take_bitcoin() {
     let _operators = start(world, &chain.node, ["a", "b", "c"], 2);
     let node = ChainNode::new(&chain.node.url);
     let key = warpline_federation::account_key(&chain.key("thief"));
-    let sent = node.withdraw(&key, &wallet(THIEF), DEPOSIT / 2, Amount::from_sat(5_000)).unwrap();
+    let call = ChainNode::withdrawal(&wallet(THIEF), DEPOSIT / 2, Amount::from_sat(5_000));
+    let sent = node.send(&key, warpline_chain::PEG_ADDRESS, call.value, call.input).unwrap();
     assert!(wait_for("the request", || node.receipt(sent).unwrap()).has_succeeded());
     chain.node.await_final();
     let acceptance = warpline_federation::Acceptance { position: 0, ids: vec![0] };

@@ -315,19 +315,32 @@ async fn operators_and_nodes_show_their_state_and_serve_the_metrics_of_the_alert
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_answer_of_an_operator_of_420feae_is_compared() {
-    let folder = warpline_testkit::sample("420feae/peg");
+async fn an_operator_must_name_its_peg_and_watch_the_same_address() {
+    let folder = warpline_testkit::sample("6428e37b/peg");
     let world = World::restore(folder.path()).await;
     let recorded: Value = serde_json::from_str(&world.read("expected.json")).unwrap();
-    let (status, watched) = (recorded["status"].to_string(), world.read("address.txt"));
-    let routes = axum::Router::new().route("/status", axum::routing::get(status));
-    let answer = axum::routing::post(json!({ "address": watched.trim() }).to_string());
-    let (account, operator) = (world.account(), serve!(routes.route("/addresses", answer)));
-    let line = format!("address peg.toml {account} --key user.key --operator {operator}");
-    assert_eq!(world.peg(&line), watched);
-    let [b, user] = ["b", "user"].map(|name| world.plain_key(name).to_string());
-    world.write("peg.toml", &world.read("peg.toml").replace(&b, &user));
-    refused(&world, &line, "watches another address");
+    let watched = world.read("address.txt");
+    let custody = &recorded["status"]["custody"];
+    for (answer, cause) in [
+        (json!({ "address": watched.trim(), "custody": custody }), None),
+        (json!({ "address": watched.trim() }), Some("missing field `custody`")),
+        (json!({ "address": watched.trim(), "custody": B256::ZERO }), Some("another description")),
+        (
+            json!({ "address": wallet(0).to_string(), "custody": custody }),
+            Some("watches another address"),
+        ),
+    ] {
+        let routes = axum::Router::new()
+            .route("/status", axum::routing::get(recorded["status"].to_string()))
+            .route("/addresses", axum::routing::post(answer.to_string()));
+        let operator = serve!(routes);
+        let line =
+            format!("address peg.toml {} --key user.key --operator {operator}", world.account());
+        match cause {
+            None => assert_eq!(world.peg(&line), watched),
+            Some(cause) => _ = refused(&world, &line, cause),
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -140,7 +140,7 @@ fn a_new_peg_has_the_newest_version_and_a_majority_of_emergency_keys() {
         let created = folder.peg(&format!("{init} {file} {more}")).success();
         assert!(!stderr(&created).contains("warning"), "{}", stderr(&created));
         let peg = Description::read(&folder.0.path().join(file)).unwrap();
-        assert_eq!((peg.version(), peg.emergency.threshold()), (3, threshold));
+        assert_eq!((u32::from(peg.version()), peg.emergency.threshold()), (3, threshold));
     }
     let refused = folder.peg(&format!("{} old.toml", init.replace("init", "create"))).code(2);
     assert!(stderr(&refused).contains("unrecognized subcommand"));

@@ -11,18 +11,14 @@ pub(crate) struct Entry {
     #[serde(flatten)]
     pub(crate) terms: Terms,
     /// The height of the next bitcoin block when a user first asked for the address.
-    #[serde(default)]
     pub(crate) since: u32,
     /// The height of the next bitcoin block when a user last asked for it.
-    #[serde(default)]
     pub(crate) asked: u32,
     /// Whether the address has received a deposit.
-    #[serde(default)]
     pub(crate) is_used: bool,
 }
 
-/// A line of the journal. The format stays readable for release 420feae, which takes the terms and
-/// `paid` from an `Address` line, and skips a `Search` line.
+/// A line of the journal.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum Line {

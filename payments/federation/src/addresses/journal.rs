@@ -119,7 +119,7 @@ fn read<E: From<io::Error>>(
         let bytes = bytes?;
         check_line(path, &bytes, ADDRESSES_VERSION)?;
         // Skip a torn line. Its write was never acknowledged.
-        if let Ok(line) = serde_json::from_slice(&bytes) {
+        if let Some(line) = crate::migrate::address_line(&bytes) {
             visit(line)?;
             lines += 1;
         }

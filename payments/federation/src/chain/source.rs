@@ -8,7 +8,7 @@ use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_sol_types::SolCall;
 use bitcoin::Amount;
 use serde::Deserialize;
-use warpline_coin::ChainNodeError;
+use warpline_coin::{ChainNodeError, outbox::OutboxError};
 use warpline_peg::{Anchor, MAX_PEG_OUTS, PegOut};
 use warpline_primitives::Key;
 
@@ -41,7 +41,6 @@ pub(crate) struct ChainBlock {
     #[serde(flatten)]
     pub(crate) header: Header,
     /// The credits, and then the signature of the sequencer, if any.
-    #[serde(default)]
     pub(crate) withdrawals: Vec<Withdrawal>,
 }
 
@@ -107,7 +106,7 @@ pub(crate) trait ChainSource: fmt::Debug + Send + Sync {
     fn slot(&self, slot: U256, at: &Anchor) -> Result<U256, ChainNodeError>;
 
     /// Sends a transaction to the contract, and returns its hash.
-    fn transact(&self, key: &Key, input: Bytes) -> Result<B256, ChainNodeError>;
+    fn transact(&self, key: &Key, input: Bytes) -> Result<B256, OutboxError>;
 
     /// Repeats the lost transactions of the account of `key`, and raises the fees that have become too low. Returns
     /// the concerns of its outbox, which include a failure that lasts.
@@ -219,7 +218,7 @@ impl dyn ChainSource + '_ {
         key: &Key,
         ids: Vec<u64>,
         signatures: Vec<Bytes>,
-    ) -> Result<B256, ChainNodeError> {
+    ) -> Result<B256, OutboxError> {
         let input = acceptCall { ids, signatures }.abi_encode();
         self.transact(key, input.into())
     }

@@ -3,13 +3,12 @@
 use alloy_primitives::{B256, U256};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use warpline_chain::{ChainSpec, OperatorChange, PegError, PeggedChain};
+use warpline_chain::{ChainSpec, OperatorChange, PEG_ADDRESS, PegError, PeggedChain};
 use warpline_coin::{Block, ChainNode, ChainNodeError};
 use warpline_contracts::PEG;
 
-use crate::{
-    config::PEG_ADDRESS,
-    description::{Description, DescriptionError, SequencerEpoch, Upgrade, id_slot, sequencers_at},
+use crate::description::{
+    Description, DescriptionError, SequencerEpoch, Upgrade, id_slot, sequencers_at,
 };
 
 /// The parts of the last description that a node stores in its database, because the contract does
@@ -67,10 +66,12 @@ impl Description {
             (B256::ZERO, Some(block)) if block <= chain.head() => {
                 Err(DescriptionError::MissedUpgrade(block))
             }
-            (B256::ZERO, _) if self.starts_with_version_1() => Ok(None),
+            (B256::ZERO, _) if !self.rules_after(0).binds_contract => Ok(None),
             (B256::ZERO, _) => Err(OtherPeg("the contract of a description without `version = 2`")),
             (id, _) if self.has_id(id) => Ok(Some(id)),
-            _ if self.version() == 1 => Err(OtherPeg("version 2, such as after `peg upgrade`")),
+            _ if !self.rules().binds_contract => {
+                Err(OtherPeg("version 2, such as after `peg upgrade`"))
+            }
             _ => Err(OtherPeg(
                 "another network, first treasury or upgrade, or other confirmations, emergency keys \
                  or first sequencers",
@@ -84,7 +85,7 @@ impl Description {
     /// # Errors
     /// The errors of [`check_chain`](Self::check_chain).
     pub fn check_node(&self, node: &ChainNode) -> Result<Option<B256>, DescriptionError> {
-        if self.is_countersigned() {
+        if self.rules().is_countersigned {
             node.expect_certificates();
         }
         self.check_chain(
@@ -109,7 +110,7 @@ impl Description {
             custody,
             upgrade: self.upgrade(),
             makers,
-            is_countersigned: self.is_countersigned(),
+            is_countersigned: self.rules().is_countersigned,
         })?)
     }
 
@@ -126,7 +127,7 @@ impl Description {
         if record.upgrade.is_some() && self.upgrade().is_none() {
             return Err(DescriptionError::Stale("[upgrade]"));
         }
-        if record.is_countersigned && !self.is_countersigned() {
+        if record.is_countersigned && !self.rules().is_countersigned {
             return Err(DescriptionError::Downgrade);
         }
         let (old, new) = (record.makers.as_slice(), self.sequencer_epochs());

@@ -60,12 +60,14 @@ impl Description {
 
 #[cfg(test)]
 mod tests {
+    use warpline_peg::Version;
+
     use super::*;
-    use crate::{PegConfig, description::tests::config};
+    use crate::description::tests::config;
 
     #[test]
     fn the_file_sets_the_limits_and_keeps_its_id() {
-        let plain = Description::new(config());
+        let plain = Description::new(config(), Version::V2);
         assert_eq!(plain.limits(), Limits::default());
         let text = |table: &str| format!("{}[limits]\n{table}", plain.to_toml());
         for (table, expected) in [
@@ -88,7 +90,6 @@ mod tests {
                     assert!(found.unwrap_err().to_string().contains(expected.unwrap_err()));
                 }
             }
-            assert!(toml::from_str::<PegConfig>(&text(table)).is_err(), "{table}");
         }
     }
 }

@@ -5,15 +5,12 @@ use std::{collections::BTreeSet, io, path::Path};
 use alloy_primitives::B256;
 use bitcoin::Network;
 use serde::{Deserialize, Serialize};
-use warpline_peg::Group;
+use warpline_peg::{Group, Version};
 
 use super::{
     Description, DescriptionError, Replacement, Risk, SequencerEpoch, Upgrade, caps::Caps, require,
 };
 use crate::config::{FirstTreasury, PegConfig};
-
-/// The newest format of the file.
-const VERSION: u32 = 3;
 
 impl Description {
     /// Reads a file of any version.
@@ -21,7 +18,7 @@ impl Description {
     /// # Errors
     /// Fails if the file cannot be read, is invalid, or has a newer format. The error names the file.
     pub fn read(path: &Path) -> io::Result<Self> {
-        let raw: RawDescription = crate::version::read_toml(path, VERSION)?;
+        let raw: RawDescription = crate::version::read_toml(path, Version::NEWEST.into())?;
         let with_path = |error| format!("{}: {error}", path.display());
         raw.try_into().map_err(|it| io::Error::new(io::ErrorKind::InvalidData, with_path(it)))
     }
@@ -51,8 +48,8 @@ impl<'de> Deserialize<'de> for Description {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawDescription {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<u32>,
+    #[serde(default = "crate::migrate::unnamed_version")]
+    version: Version,
     /// Tweaks the taproot key, so that pegs with the same keys share no address.
     #[serde(skip_serializing_if = "Option::is_none")]
     salt: Option<B256>,
@@ -104,8 +101,7 @@ impl From<Description> for RawDescription {
             accepted_risks,
         } = description;
         Self {
-            // Version 1 omits this key, because release 420feae rejects it.
-            version: (version > 1).then_some(version),
+            version,
             salt,
             confidential_time,
             network: config.network,
@@ -130,10 +126,10 @@ impl TryFrom<RawDescription> for Description {
         let RawDescription {
             network, confirmations, operators, emergency, treasury, chain_id, ..
         } = file;
-        let version = file.version.unwrap_or(1);
-        require((1..=VERSION).contains(&version), "version", "must be 1, 2 or 3")?;
-        require(version > 1 || file.upgrade.is_none(), "upgrade", "needs `version = 2`")?;
-        require(version > 2 || file.salt.is_none(), "salt", "needs `version = 3`")?;
+        let version = file.version;
+        let rules = version.rules();
+        require(rules.binds_contract || file.upgrade.is_none(), "upgrade", "needs `version = 2`")?;
+        require(rules.allows_salt || file.salt.is_none(), "salt", "needs `version = 3`")?;
         file.limits.map_or(Ok(()), Caps::check)?;
         let is_ordered = file.makers.is_sorted_by(|a, b| a.from < b.from);
         require(is_ordered, "makers", "must be in ascending order of `from`")?;
@@ -142,60 +138,27 @@ impl TryFrom<RawDescription> for Description {
         let is_unambiguous = entries.is_sorted_by(|a, b| a.block != b.block || a == b);
         require(is_unambiguous, "replaced", "has two different entries for one block: remove one")?;
 
-        let replaced = Vec::new();
-        let config = PegConfig { network, confirmations, operators, emergency, replaced, treasury };
-        let base = Self { chain_id, ..config.into() }.with_replaced(&file.replaced);
+        let config = PegConfig { network, confirmations, operators, emergency, treasury };
         let description = match file.upgrade {
-            Some(Upgrade { block, genesis }) => base.with_upgrade(block, genesis)?,
-            None => base,
+            Some(Upgrade { block, genesis }) => {
+                Self::new(config, Version::V1).with_upgrade(block, genesis)?
+            }
+            None => Self::new(config, version),
         };
         let description = Self {
             version,
+            chain_id,
             salt: file.salt,
             caps: file.limits,
             accepted_risks: file.accepted_risks,
-            ..description
+            ..description.with_replaced(&file.replaced)
         };
         let description = match file.confidential_time {
             Some(time) => description.with_confidential_time(time)?,
             None => description,
         };
-        let is_confirmed = confirmations > 0 || description.starts_with_version_1();
+        let is_confirmed = confirmations > 0 || !description.rules_after(0).requires_confirmations;
         require(is_confirmed, "confirmations", "must be at least 1")?;
         file.makers.into_iter().try_fold(description, |all, it| all.with_makers(it.from, it.keys))
-    }
-}
-
-impl PegConfig {
-    /// Reads the description in a file.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read, is invalid, or has a newer format. It also fails if the file has rules
-    /// that only a [`Description`] can hold. The error names the file.
-    pub fn read(path: &Path) -> io::Result<Self> {
-        crate::version::read_toml(path, VERSION)
-    }
-}
-
-impl<'de> Deserialize<'de> for PegConfig {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let all = Description::deserialize(deserializer)?;
-        // A program that dropped these rules would take blocks that other nodes refuse.
-        for (key, is_absent) in [
-            ("makers", all.sequencers.is_empty()),
-            ("upgrade", all.upgrade.is_none()),
-            ("limits", all.caps.is_none()),
-            ("chain_id", all.chain_id.is_none()),
-            ("version = 3", !all.is_countersigned()),
-            ("credits", all.replacements.iter().all(|it| it.credits.is_none())),
-        ] {
-            require(
-                is_absent,
-                key,
-                "is not part of a `PegConfig`: read the file as a `Description`",
-            )
-            .map_err(serde::de::Error::custom)?;
-        }
-        Ok(all.config)
     }
 }

@@ -65,12 +65,14 @@ impl Description {
 
 #[cfg(test)]
 mod tests {
+    use warpline_peg::Version;
+
     use super::*;
     use crate::description::tests::config;
 
     #[test]
     fn accepted_risks_are_stored_and_change_no_id_or_address() {
-        let plain = Description::new(config()).with_version_3(None).unwrap();
+        let plain = Description::new(config(), Version::NEWEST);
         let text = plain.clone().with_accepted_risks(&Risk::ALL).to_toml();
         let weak: Description = toml::from_str(&text).unwrap();
         assert!(weak.accepted_risks().iter().eq(&Risk::ALL));

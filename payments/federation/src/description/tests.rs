@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use alloy_primitives::{B256, U256};
 use bitcoin::{Amount, Network, OutPoint, XOnlyPublicKey, key::Keypair};
 use warpline_chain::{ChainSpec, PegError, PeggedChain};
-use warpline_peg::Group;
+use warpline_peg::{Group, Version};
 
 use crate::{Description, FirstTreasury, PEG_ADDRESS, PegConfig, description::SECP};
 
@@ -25,7 +25,6 @@ pub(crate) fn config() -> PegConfig {
         confirmations: 2,
         operators: Group::new(1, keys(&[1, 2])).unwrap(),
         emergency: Group::new(1, keys(&[3])).unwrap(),
-        replaced: Vec::new(),
         treasury: Some(first_treasury(100_000)),
     }
 }
@@ -87,7 +86,8 @@ impl PeggedChain for MockChain {
 /// Contracts and files store these hashes.
 #[test]
 fn the_ids_never_change() {
-    let description = Description::new(config()).with_makers(1, keys(&[5, 4])).unwrap();
+    let description =
+        Description::new(config(), Version::V2).with_makers(1, keys(&[5, 4])).unwrap();
     assert_eq!(
         [description.custody_id(), description.id()].map(|it| it.to_string()),
         [
@@ -99,7 +99,7 @@ fn the_ids_never_change() {
 
 #[test]
 fn a_chain_refuses_every_other_description() {
-    let own = Description::new(config());
+    let own = Description::new(config(), Version::V2);
     let mut chain = MockChain::new(&own);
     for other in [
         PegConfig { network: Network::Signet, ..config() },
@@ -109,11 +109,11 @@ fn a_chain_refuses_every_other_description() {
         PegConfig { emergency: Group::new(1, keys(&[4])).unwrap(), ..config() },
         PegConfig { treasury: Some(first_treasury(100_001)), ..config() },
     ] {
-        chain.assert_rejects(&Description::new(other), "does not belong");
+        chain.assert_rejects(&Description::new(other, Version::V2), "does not belong");
     }
     chain.assert_rejects(&own.clone().with_makers(1, keys(&[4])).unwrap(), "does not belong");
     chain.assert_rejects(&own.clone().with_chain_id(1), "chain id 1");
-    chain.assert_accepts(&config().into());
+    chain.assert_accepts(&Description::new(config(), Version::V1));
     chain.assert_accepts(&own);
     chain.storage.clear();
     chain.assert_rejects(&own, "no peg");
@@ -122,7 +122,9 @@ fn a_chain_refuses_every_other_description() {
 #[test]
 fn the_database_knows_a_treasury_that_the_genesis_lacks() {
     let early = PegConfig { treasury: None, ..config() };
-    for early in [early.clone().into(), Description::new(early)] {
+    for early in
+        [Description::new(early.clone(), Version::V1), Description::new(early, Version::V2)]
+    {
         let mut chain = MockChain::new(&early);
         chain.assert_accepts(&early.clone().with_treasury(first_treasury(100_000)));
         chain.assert_rejects(&early.with_treasury(first_treasury(100_001)), "first treasury");
@@ -131,11 +133,11 @@ fn the_database_knows_a_treasury_that_the_genesis_lacks() {
 
 #[test]
 fn an_upgrade_can_move_only_until_it_happens() {
-    let old = Description::from(config());
+    let old = Description::new(config(), Version::V1);
     let at = |block| old.clone().with_upgrade(block, GENESIS).unwrap();
     let mut chain = MockChain::new(&old);
-    assert_eq!(at(11).genesis(1), config().genesis(1));
-    chain.assert_rejects(&Description::new(config()), "without `version = 2`");
+    assert_eq!(at(11).genesis(1), old.genesis(1));
+    chain.assert_rejects(&Description::new(config(), Version::V2), "without `version = 2`");
     chain.assert_rejects(&old.clone().with_upgrade(11, B256::ZERO).unwrap(), "another genesis");
     chain.assert_rejects(&at(10), "has passed block 10");
     chain.assert_accepts(&at(11));
@@ -149,8 +151,24 @@ fn an_upgrade_can_move_only_until_it_happens() {
 }
 
 #[test]
+fn the_rules_of_a_hard_fork_start_after_its_block() {
+    let old = Description::new(config(), Version::V1);
+    let forked = old.clone().with_upgrade(11, GENESIS).unwrap();
+    let moved = forked.clone().with_version_3().unwrap();
+    assert_eq!(
+        [10, 11].map(|number| forked.rules_after(number)),
+        [Version::V1.rules(), Version::V2.rules()]
+    );
+    assert_eq!(moved.rules_after(11), Version::V3.rules());
+    assert_eq!(moved.genesis(1), old.genesis(1));
+    assert_eq!(moved.peg().treasury_address(), old.peg().treasury_address());
+    let all = [old, forked, moved, Description::new(config(), Version::V2)];
+    assert_eq!(all.map(|peg| peg.verified_anchors_from()), [None, Some(11), Some(11), Some(0)]);
+}
+
+#[test]
 fn sequencers_change_only_for_later_blocks() {
-    let old = Description::new(config()).with_makers(1, keys(&[4])).unwrap();
+    let old = Description::new(config(), Version::V2).with_makers(1, keys(&[4])).unwrap();
     let from = |block, sequencers: &[u8]| old.clone().with_makers(block, keys(sequencers)).unwrap();
     let mut chain = MockChain::new(&old);
     chain.assert_accepts(&old);
@@ -162,17 +180,18 @@ fn sequencers_change_only_for_later_blocks() {
 
 #[test]
 fn files_are_obeyed_or_refused() {
-    let plain = Description::new(config()).to_toml();
-    assert_eq!(toml::from_str::<PegConfig>(&plain).unwrap(), config());
-    assert_eq!(Description::from(config()).to_toml(), toml::to_string(&config()).unwrap());
-    let full = Description::from(config()).with_chain_id(1).with_upgrade(5, GENESIS).unwrap();
+    let plain = Description::new(config(), Version::V2).to_toml();
+    let unnamed = toml::from_str(&plain.replace("version = 2", ""));
+    assert_eq!(unnamed, Ok(Description::new(config(), Version::V1)));
+    let full =
+        Description::new(config(), Version::V1).with_chain_id(1).with_upgrade(5, GENESIS).unwrap();
     let full = full.with_makers(5, keys(&[4])).unwrap().with_makers(9, keys(&[5, 6])).unwrap();
     let text = full.to_toml();
     assert_eq!(toml::from_str::<Description>(&text).unwrap(), full);
-    assert!(toml::from_str::<PegConfig>(&text).unwrap_err().to_string().contains("`makers`"));
     let entry = |height| format!("[[replaced]]\nblock = \"{:064}\"\nheight = {height}\n", 1);
     for (wrong, cause) in [
         (text.replace("version = 2", ""), "needs `version = 2`"),
+        (text.replace("version = 2", "version = 0"), "must be 1, 2 or 3"),
         (text.replace("from = 9", "from = 5"), "ascending"),
         (text.replace("from = 5", "from = 4"), "not before the upgrade"),
         (format!("{text}[[makers]]\nfrom = 20\nkeys = []"), "1 to 32 keys"),

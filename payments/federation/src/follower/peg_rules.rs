@@ -71,7 +71,7 @@ impl PegRules for Follower {
     }
 
     fn is_countersigned(&self) -> bool {
-        self.description().is_countersigned()
+        self.description().rules().is_countersigned
     }
 
     fn decided(&self) -> Option<(u64, BlockNumHash)> {
@@ -124,16 +124,18 @@ impl PegRules for Follower {
 }
 
 impl Follower {
-    /// Calls `find` with the history, the parent's bitcoin block and the chain id. Empty before
-    /// version 2 of the contract.
+    /// Calls `find` with the history, the parent's bitcoin block and the chain id. Empty while
+    /// the rules force no withdrawals.
     fn forced_requests(
         &self,
         parent: &Header,
         find: impl FnOnce(&History, B256, u64) -> Vec<Forced>,
     ) -> Vec<Forced> {
         let before = parent.parent_beacon_block_root.unwrap_or_default();
-        let chain_id =
-            self.chain_id.get().filter(|_| self.description().has_version_2_after(parent.number));
+        let chain_id = self
+            .chain_id
+            .get()
+            .filter(|_| self.description().rules_after(parent.number).forces_withdrawals);
         let found = self
             .history_unless_corrupt()
             .zip(chain_id)

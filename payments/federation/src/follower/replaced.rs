@@ -67,23 +67,11 @@ impl Follower {
     /// Compares the credits of the chain up to block `head` with Bitcoin, and returns an entry for each
     /// replaced block that the chain names. Entries in the description do not affect the result.
     ///
-    /// `credits_of` returns the withdrawals and the parent beacon block root of a block. Call
-    /// [`update`](Self::update) first.
+    /// The credits before a node's snapshot are assumed to be right. Call [`update`](Self::update) first.
     ///
     /// # Errors
-    /// Fails if `credits_of` fails, or if the chain has a credit that Bitcoin does not confirm.
+    /// Fails if the node does not answer, or if the chain has a credit that Bitcoin does not confirm.
     pub fn replacements(
-        &self,
-        head: u64,
-        credits_of: impl FnMut(u64) -> Result<Credits, PegError>,
-    ) -> Result<Vec<Replacement>, ReplacedError> {
-        self.replacements_after(0, head, credits_of)
-    }
-
-    /// Like [`replacements`](Self::replacements), over JSON-RPC. The credits before a node's
-    /// snapshot are assumed to be right.
-    #[doc(hidden)]
-    pub fn replacements_at(
         &self,
         node: &ChainNode,
         head: u64,
@@ -101,8 +89,8 @@ impl Follower {
         )
     }
 
-    /// Like `replacements`, but trusts the credits up to the sidechain block `base`.
-    fn replacements_after(
+    /// Compares the credits after the sidechain block `base`. `credits_of` reads those of one block.
+    pub(crate) fn replacements_after(
         &self,
         base: u64,
         head: u64,

@@ -1,6 +1,6 @@
 //! A follower with a bitcoin node that reorganises, lags and prunes.
 
-use std::sync::Arc;
+use std::{fs, sync::Arc};
 
 use alloy_consensus::Header;
 use alloy_primitives::B256;
@@ -12,14 +12,14 @@ use parking_lot::Mutex;
 use warpline_bitcoind::{BitcoinNodeError, MempoolEntry, NodeState};
 use warpline_chain::{CreditSource as _, Credits, OperatorChange, PegRules as _};
 use warpline_peg::{
-    Anchor, FORMER_BLOCKS, Group, Handover, NotASweep, Peg, PegIn, Sweep, Terms, Treasury,
+    Anchor, FORMER_BLOCKS, Group, Handover, NotASweep, Peg, PegIn, Sweep, Terms, Treasury, Version,
 };
 
 use crate::{
     Description, FirstTreasury, Follower, ForcedRequest, PegConfig, ReplacedError,
     bitcoin_source::BitcoinSource,
     description::tests::{config, key, keys},
-    history::file::{BlockChanges, TreasurySpend},
+    history::file::{BlockChanges, HistoryFile, TreasurySpend},
 };
 
 type RpcResult<T> = Result<T, BitcoinNodeError>;
@@ -112,7 +112,8 @@ fn terms() -> Terms {
 
 impl World {
     fn new() -> Self {
-        let (genesis, peg) = (genesis_block(Network::Regtest), config().peg());
+        let (genesis, peg) =
+            (genesis_block(Network::Regtest), Description::new(config(), Version::V2).peg());
         let outputs = [Terms::treasury(), terms(), terms(), terms(), Terms::treasury()]
             .map(|it| TxOut { value: VALUE, script_pubkey: peg.address(&it).script_pubkey() });
         let paid = Transaction { output: outputs.into(), ..genesis.txdata[0].clone() };
@@ -155,7 +156,7 @@ impl World {
 
     /// Takes in the next deposit.
     fn sweep(&mut self, anchor: u8, sat_per_vb: u32) -> Transaction {
-        let (peg, treasury) = (self.config.peg(), self.treasury);
+        let (peg, treasury) = (self.description().peg(), self.treasury);
         let outpoint =
             OutPoint { vout: treasury.sweep + 1, ..self.config.treasury.unwrap().output };
         let sweep = Sweep {
@@ -173,7 +174,7 @@ impl World {
     }
 
     fn description(&self) -> Description {
-        Description::new(self.config.clone())
+        Description::new(self.config.clone(), Version::V2)
     }
 
     fn open(
@@ -183,7 +184,6 @@ impl World {
     ) -> Result<Follower, String> {
         let node = Arc::clone(&self.node);
         let follower = Follower::in_memory(description, node, saved);
-        let follower = follower.map_err(crate::FollowError::from);
         follower.and_then(|it| it.check_start().map(|()| it)).map_err(|it| it.to_string())
     }
 
@@ -207,7 +207,7 @@ fn before_version_2_only_the_newest_anchor_counts() {
         (Some(9), [3, 7, 5], &[5]),
     ] {
         let world = World::swept(anchors);
-        let old = Description::from(world.config.clone());
+        let old = Description::new(world.config.clone(), Version::V1);
         let upgraded = upgrade.map(|it| old.clone().with_upgrade(it, B256::ZERO).unwrap());
         let follower = world.follower(&upgraded.unwrap_or(old));
         let found: Vec<_> = (0..10).filter(|it| follower.anchor_at(*it).is_some()).collect();
@@ -247,7 +247,13 @@ fn the_network_and_the_first_treasury_are_checked() {
     let first = world.config.treasury.unwrap();
     let with = |first| world.description().with_treasury(first);
     for (description, cause) in [
-        (PegConfig { network: Network::Signet, ..world.config.clone() }.into(), "`signet`"),
+        (
+            Description::new(
+                PegConfig { network: Network::Signet, ..world.config.clone() },
+                Version::V1,
+            ),
+            "`signet`",
+        ),
         (with(FirstTreasury { value: VALUE * 2, ..first }), "has no output"),
         (with(FirstTreasury { height: 2, ..first }), "has no output"),
         (
@@ -321,7 +327,7 @@ fn entries_for_replaced_blocks_give_each_credit_once() {
     }
     let compare = |world: &World| {
         let credits_of = |it| Ok(chain[usize::try_from(it)?].clone());
-        world.follower(&world.description()).replacements(5, credits_of)
+        world.follower(&world.description()).replacements_after(0, 5, credits_of)
     };
     assert_eq!(compare(&world).unwrap(), []);
     for (a, b) in (0..=3).flat_map(|a| (a..=3).map(move |b| (a, b))) {
@@ -368,12 +374,13 @@ fn hand_over(world: &World) -> Peg {
     let (anchor, rate) = (Anchor { block: 1, hash: [1; 32] }, FeeRate::from_sat_per_vb_u32(2));
     let handover =
         Handover::new(world.treasury, Group::new(2, keys(&[7, 8])).unwrap(), anchor, rate);
-    let mut unsigned = handover.build(&world.config.peg(), world.description().tag()).unwrap();
+    let mut unsigned =
+        handover.build(&world.description().peg(), world.description().tag()).unwrap();
     [1, 7, 8]
         .into_iter()
         .for_each(|it| unsigned.add(keys(&[it])[0], unsigned.sign(&key(it))).unwrap());
     world.mine(&[unsigned.complete().unwrap()]);
-    world.config.peg().handed_to(handover.operators)
+    world.description().peg().handed_to(handover.operators)
 }
 
 #[test]
@@ -417,7 +424,7 @@ fn a_handover_that_an_older_program_took_for_a_theft_is_read_again() {
 #[test]
 fn an_old_address_is_watched_for_the_stated_time() {
     let world = World::new();
-    let (old, new) = (world.config.peg(), hand_over(&world));
+    let (old, new) = (world.description().peg(), hand_over(&world));
     let follower = world.follower(&world.description());
     let line = serde_json::to_vec(&crate::Notice { terms: terms(), paid: None }).unwrap();
     follower.watch(&crate::AddressBook::in_memory(line).into());
@@ -454,17 +461,27 @@ fn the_newest_blocks_of_an_older_program_are_searched_for_requests() {
     (0..100).for_each(|_| world.mine(&[]));
     world.mine(&[publication]);
     (0..10).for_each(|_| world.mine(&[]));
-    let mut saved = world.follower(&description).saved();
-    saved.iter_mut().for_each(|it| it.requests = None);
+    let mut old = String::new();
+    for block in world.follower(&description).saved() {
+        let mut line = serde_json::json!(block);
+        line.as_object_mut().unwrap().remove("requests");
+        old += &format!("{line}\n");
+    }
     world.node.lock().pruned = 90;
-    let mut lengths = Vec::new();
-    for _ in 0..2 {
-        let follower = world.open(&description, saved).unwrap();
+    let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+    let start_with = |file: &[u8]| {
+        fs::write(&path, file).unwrap();
+        let node = Arc::clone(&world.node);
+        let follower = Follower::new(&description, node, || HistoryFile::open(&path)).unwrap();
         follower.update().unwrap();
         let found = follower.history().open_requests(B256::ZERO, 0, 7);
         assert_eq!(found.iter().map(|it| *it.transaction.tx_hash()).collect::<Vec<_>>(), [hash]);
-        saved = follower.saved();
-        lengths.push(saved.len());
+        fs::read(&path).unwrap()
+    };
+    let migrated = start_with(old.as_bytes());
+    assert!(migrated.len() > old.len() && migrated.starts_with(old.as_bytes()));
+    // A kill can end the file anywhere. The next start continues there, and reads no block twice.
+    for length in (old.len()..migrated.len()).step_by(61).chain([migrated.len()]) {
+        assert_eq!(start_with(&migrated[..length]), migrated, "killed at byte {length}");
     }
-    assert_eq!(lengths[0], lengths[1], "the second start reads nothing again");
 }

@@ -17,7 +17,7 @@ const MAX_REORG_SHIFT_BLOCKS: u32 = 144;
 
 /// Why the bitcoin network cannot be followed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum FollowFailure {
+pub enum FollowError {
     /// The bitcoin node does not answer as expected.
     #[error(transparent)]
     Node(#[from] BitcoinNodeError),
@@ -37,9 +37,9 @@ pub(crate) enum FollowFailure {
     OtherChain,
 }
 
-impl FollowFailure {
+impl FollowError {
     /// How description, history and bitcoin node disagree, if that is the cause.
-    pub(crate) const fn mismatch(&self) -> Option<&Mismatch> {
+    pub const fn mismatch(&self) -> Option<&Mismatch> {
         match self {
             Self::Mismatch(mismatch) => Some(mismatch),
             _ => None,
@@ -47,13 +47,13 @@ impl FollowFailure {
     }
 }
 
-impl From<io::Error> for FollowFailure {
+impl From<io::Error> for FollowError {
     fn from(error: io::Error) -> Self {
         Self::File(error)
     }
 }
 
-impl From<Mismatch> for FollowFailure {
+impl From<Mismatch> for FollowError {
     fn from(mismatch: Mismatch) -> Self {
         Self::Mismatch(mismatch)
     }
@@ -131,16 +131,16 @@ impl Comparison<'_> {
             || state.headers > state.height.saturating_add(tolerated)
     }
 
-    pub(crate) fn behind(&self) -> FollowFailure {
+    pub(crate) fn behind(&self) -> FollowError {
         Mismatch::Behind { height: self.state.height }.into()
     }
 
-    fn damaged(&self, height: u32) -> FollowFailure {
+    fn damaged(&self, height: u32) -> FollowError {
         Mismatch::History { height, file: self.history.read().file().name() }.into()
     }
 
     /// The height from which the node's blocks must be read. The history agrees with the node below it.
-    pub(crate) fn first_to_read(&self) -> Result<u32, FollowFailure> {
+    pub(crate) fn first_to_read(&self) -> Result<u32, FollowError> {
         let (first, newest) = {
             let history = self.history.read();
             (history.first().height, history.newest())
@@ -158,7 +158,7 @@ impl Comparison<'_> {
             return Err(self.behind());
         }
         if tip < first {
-            return Err(if self.is_syncing(0) { self.behind() } else { FollowFailure::OtherChain });
+            return Err(if self.is_syncing(0) { self.behind() } else { FollowError::OtherChain });
         }
         let mut next = newest.map_or(first, |(height, _)| height.min(tip) + 1);
         while next > first {
@@ -177,7 +177,7 @@ impl Comparison<'_> {
     }
 
     /// Checks the value and the script of the first treasury, unless its block is pruned.
-    pub(crate) fn check_first_treasury(&self) -> Result<(), FollowFailure> {
+    pub(crate) fn check_first_treasury(&self) -> Result<(), FollowError> {
         let first = self.history.read().first();
         if first.height < self.state.first_block {
             return Ok(());
@@ -199,9 +199,14 @@ impl Comparison<'_> {
     }
 
     /// Checks the stored blocks below `end`: all hashes, and the oldest and newest sweep that the node has.
-    pub(crate) fn check_stored(&self, end: u32) -> Result<(), FollowFailure> {
+    pub(crate) fn check_stored(&self, end: u32) -> Result<(), FollowError> {
         let first = self.history.read().first();
-        for (height, hash) in (first.height..).zip(self.node.block_hashes(first.height..end)?) {
+        let hashes = self.node.block_hashes(first.height..end)?;
+        // The node's chain has shrunk meanwhile, so the missing blocks would stay unchecked.
+        if hashes.len() < (first.height..end).len() {
+            return Err(self.behind());
+        }
+        for (height, hash) in (first.height..).zip(hashes) {
             if self.history.read().hash_at(height) != Some(hash) {
                 return Err(self.damaged(height));
             }
@@ -228,7 +233,7 @@ impl Comparison<'_> {
     }
 
     /// Checks the current treasury against the UTXO set. The history must end with the node's newest block.
-    pub(crate) fn check_treasury(&self) -> Result<(), FollowFailure> {
+    pub(crate) fn check_treasury(&self) -> Result<(), FollowError> {
         let (treasury, height, is_gone) = {
             let history = self.history.read();
             (history.treasury(), history.last_sweep(), history.invalid_spend().is_some())

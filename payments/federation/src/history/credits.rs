@@ -10,22 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::{Address, B256};
 use bitcoin::Amount;
-use serde::{Deserialize, Serialize};
+
+use crate::certificate::Reorg;
 
 /// A satoshi in the unit of withdrawals (EIP-4895), 10^9 wei.
 pub(crate) const GWEI_PER_SAT: u64 = 10;
-
-/// A deep Bitcoin reorg: the stale bitcoin blocks that finalized sidechain blocks reference.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Reorg {
-    /// The last referenced block that is still in Bitcoin's best chain; zero if there is none.
-    pub(crate) base: B256,
-    /// The height after `base`. Each stale block counts as this height.
-    pub(crate) height: u32,
-    /// Each stale block, with the credits of the first sidechain block that references it.
-    pub(crate) stale: Vec<(B256, Vec<Withdrawal>)>,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct CreditLedger {

@@ -16,6 +16,7 @@ use warpline_peg::{Anchor, HandoverProof, PegIn, Settlement};
 
 use crate::{
     forced::PublishedRequest,
+    migrate::{self, StoredBlock},
     version::{HISTORY_VERSION, check_version, with_path},
 };
 
@@ -27,8 +28,7 @@ pub(crate) struct BlockChanges {
     /// The format version, in the lines that an older program would misread.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) version: Option<u32>,
-    /// A hash that identifies the peg, in the first block and in those with sweeps. Release 420feae
-    /// omits it.
+    /// A hash that identifies the peg, in the first block and in those with sweeps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) peg: Option<B256>,
     /// The sweeps in this block. After a reorganisation, a block can have several.
@@ -37,10 +37,8 @@ pub(crate) struct BlockChanges {
     /// New peg-ins to known addresses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) peg_ins: Vec<PegIn>,
-    /// The forced withdrawals; `None` if a release that does not scan for them has written the
-    /// line.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) requests: Option<Vec<PublishedRequest>>,
+    /// The forced withdrawals. An empty list is written too: it says that the block was searched.
+    pub(crate) requests: Vec<PublishedRequest>,
 }
 
 impl BlockChanges {
@@ -99,18 +97,18 @@ pub(crate) enum HistoryFile {
 
 impl HistoryFile {
     /// Opens or creates the file, and returns its lines up to the first incomplete one. It changes no byte.
-    pub(crate) fn open(path: &Path) -> io::Result<(Self, Vec<BlockChanges>)> {
+    pub(crate) fn open(path: &Path) -> io::Result<(Self, Vec<StoredBlock>)> {
         check_version(path)?;
         Self::read(path).map_err(|error| with_path(path, &error))
     }
 
-    fn read(path: &Path) -> io::Result<(Self, Vec<BlockChanges>)> {
+    fn read(path: &Path) -> io::Result<(Self, Vec<StoredBlock>)> {
         let file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         let (mut reader, mut line) = (BufReader::new(&file), Vec::new());
         let (mut lines, mut length) = (Vec::new(), 0);
         while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
-            let Ok(changes) = serde_json::from_slice(&line) else { break };
-            lines.push(changes);
+            let Some(block) = migrate::history_line(&line) else { break };
+            lines.push(block);
             length += line.len() as u64;
             line.clear();
         }
@@ -167,7 +165,8 @@ pub fn stored_anchor(path: &Path) -> io::Result<Option<Anchor>> {
     let file = File::open(path).map_err(|error| with_path(path, &error))?;
     let mut anchors: Vec<(u32, Anchor)> = Vec::new();
     for line in BufReader::new(file).split(b'\n') {
-        let Ok(BlockChanges { height, sweeps, .. }) = serde_json::from_slice(&line?) else { break };
+        let Some(block) = migrate::history_line(&line?) else { break };
+        let BlockChanges { height, sweeps, .. } = block.changes;
         anchors.truncate(anchors.partition_point(|(earlier, _)| *earlier < height));
         for sweep in sweeps {
             if let TreasurySpend::Sweep { settlement, .. } = sweep {
@@ -204,7 +203,8 @@ mod tests {
         swap(&mut history, writable);
         history.append(&block(2)).unwrap();
         history.append(&block(3)).unwrap();
-        assert_eq!(HistoryFile::open(&path).unwrap().1, [1, 2, 3].map(block));
+        let (_, lines) = HistoryFile::open(&path).unwrap();
+        assert!(lines.into_iter().map(|line| line.changes).eq([1, 2, 3].map(block)));
     }
 
     #[test]

@@ -17,23 +17,8 @@ const LAG_BLOCKS: u32 = 3;
 /// The most requests that one sidechain block considers ahead of their deadline. Successive blocks
 /// rotate through the pages.
 const PAGE_SIZE: usize = 256;
-/// The extra bitcoin blocks that are rescanned after a software upgrade. If the sidechain lags
-/// Bitcoin by at most this many, the node finds every request whose deadline is still ahead.
-const UPGRADE_LAG_BLOCKS: u32 = 36;
 
 impl History {
-    /// Drops the newest blocks if an older release has read them without a scan for requests, whose
-    /// deadlines may still be ahead. It keeps the blocks below `oldest`, which the bitcoin node has
-    /// pruned. Returns the height of the next block.
-    pub(crate) fn drop_unscanned(&mut self, oldest: u32) -> u32 {
-        if !self.is_scanned_for_requests {
-            self.is_scanned_for_requests = true;
-            let blocks = deadline(self.confirmations).saturating_add(UPGRADE_LAG_BLOCKS);
-            self.truncate(self.next_height().saturating_sub(blocks).max(oldest));
-        }
-        self.next_height()
-    }
-
     /// The requests with a deadline after the bitcoin block `before`, up to the height `last`.
     fn published(
         &self,

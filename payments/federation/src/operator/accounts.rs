@@ -71,7 +71,7 @@ impl Operator {
         // Largest first, so that a dust attack cannot hide a deposit.
         waiting.sort_by_key(|it| std::cmp::Reverse(it.value));
         let waiting = waiting.iter().take(MAX_DEPOSITS).filter_map(|peg_in| {
-            match self.try_why_deposit_waits(peg_in).ok() {
+            match self.why_deposit_waits(peg_in).ok() {
                 // The owner has reclaimed it, or a sweep is in a block that the operator has not read.
                 Some(Wait::Unconfirmed) => None,
                 wait => Some(Deposit { waits: wait.map(Into::into), ..new_deposit(peg_in) }),

@@ -13,12 +13,12 @@ use warpline_peg::Anchor;
 
 use super::lateness::Objection;
 use crate::{
-    certificate::{Certificates, Decision, Validators},
+    certificate::{Certificates, Decision, Reorg, Validators},
     chain::source::Candidate,
-    error::OperatorFailure,
+    error::OperatorError,
     fault::ChainFault,
     follower::replaced::referenced_blocks,
-    history::{credits::Reorg, operators::change_to},
+    history::operators::change_to,
     verifier::{identity::Identity, walk::Nodes},
     voter::DecisionSource,
 };
@@ -42,7 +42,7 @@ pub(super) struct Candidates<'a> {
 impl Candidates<'_> {
     /// Checks that the node's candidate descends from all finalized blocks and from no refused one,
     /// and that its timestamp is close to the operator's clock.
-    pub(super) fn check(&self, it: &Candidate) -> Result<(), OperatorFailure> {
+    pub(super) fn check(&self, it: &Candidate) -> Result<(), OperatorError> {
         let (decided, anchored) =
             (self.certificates.finalized(), self.nodes.bitcoin.history().last_anchor());
         if let Some(missing) = decided
@@ -85,7 +85,7 @@ impl Candidates<'_> {
     /// Each decision applies one handover, so that all certificates agree on the epoch. Only the
     /// first decision jumps to the newest set: after an upgrade to version 3, the sets in between
     /// may be offline.
-    fn successors(&self, block: &Anchor) -> Result<Option<Validators>, OperatorFailure> {
+    fn successors(&self, block: &Anchor) -> Result<Option<Validators>, OperatorError> {
         let (present, peg) = (self.certificates.validators(), self.nodes.bitcoin.present_peg());
         let groups = peg
             .generations()
@@ -107,7 +107,7 @@ impl Candidates<'_> {
         Ok(None)
     }
 
-    fn is_in_contract(&self, group: &Validators, block: &Anchor) -> Result<bool, OperatorFailure> {
+    fn is_in_contract(&self, group: &Validators, block: &Anchor) -> Result<bool, OperatorError> {
         // Start with the last slot, the handover count, which is the most likely to differ.
         for (slot, value) in
             Vec::from_iter(change_to(group.handovers, &group.operators).storage()).into_iter().rev()
@@ -126,7 +126,7 @@ impl Candidates<'_> {
 
     /// The deep Bitcoin reorg that finalized blocks are affected by, unless a certificate has it
     /// already.
-    fn find_reorg(&self) -> Result<Option<Reorg>, OperatorFailure> {
+    fn find_reorg(&self) -> Result<Option<Reorg>, OperatorError> {
         let (Nodes { bitcoin, chain }, referenced) = (self.nodes, self.newest.bitcoin_block);
         let is_known = || bitcoin.history().height_of(referenced).is_some();
         if is_known() || bitcoin.progress().failure.is_some() {
@@ -137,7 +137,7 @@ impl Candidates<'_> {
             return Ok(None);
         }
         let block = |number| {
-            Ok::<_, OperatorFailure>(chain.block(number)?.ok_or(ChainFault::Broken(number))?)
+            Ok::<_, OperatorError>(chain.block(number)?.ok_or(ChainFault::Broken(number))?)
         };
         // The zero hash references no bitcoin block, so it cannot be the reorg's base.
         let is_stale =

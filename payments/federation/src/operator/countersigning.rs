@@ -25,7 +25,7 @@ use crate::{
     certificate::Certificates,
     chain::source::Candidate,
     description::Description,
-    error::OperatorFailure,
+    error::OperatorError,
     fault::ChainFault,
     verifier::record::{read_record, write_record},
     voter::{Gossip, Voter, VoterStatus},
@@ -112,7 +112,7 @@ impl Operator {
         let invalid = |text| {
             io::Error::new(io::ErrorKind::InvalidData, format!("{}: {text}", path.display()))
         };
-        if !self.bitcoin.description().is_countersigned() {
+        if !self.bitcoin.description().rules().is_countersigned {
             return Err(invalid(
                 "this operator has used version 3 of peg.toml: get the current file".to_owned(),
             ));
@@ -121,7 +121,7 @@ impl Operator {
             .map_err(|error| invalid(format!("{error}, or move this file aside")))
     }
 
-    pub(crate) fn resume_ballots(&self, stored: &Gossip) -> Result<(), OperatorFailure> {
+    pub(crate) fn resume_ballots(&self, stored: &Gossip) -> Result<(), OperatorError> {
         let voter = &mut *self.countersigner.voter.lock();
         voter.receive(stored, Duration::ZERO).map_err(ChainFault::from)?;
         self.publish(voter)
@@ -184,11 +184,7 @@ impl Operator {
 
     /// Reads the peers' messages, and signs the due ballots. `now` is monotonic, and `time` is in
     /// Unix seconds. Returns the node's candidate.
-    pub(crate) fn countersign(
-        &self,
-        now: Duration,
-        time: u64,
-    ) -> Result<Candidate, OperatorFailure> {
+    pub(crate) fn countersign(&self, now: Duration, time: u64) -> Result<Candidate, OperatorError> {
         let voter = &mut *self.countersigner.voter.lock();
         for gossip in self.countersigner.mailbox.take() {
             // A peer with wrong certificates counts as absent, and the voter reports it.
@@ -228,7 +224,7 @@ impl Operator {
         polled.map(|(newest, _)| newest)
     }
 
-    fn watch_node(&self, poll: Poll) -> Result<Option<Objection>, OperatorFailure> {
+    fn watch_node(&self, poll: Poll) -> Result<Option<Objection>, OperatorError> {
         let mut watch = self.countersigner.watch.lock();
         let objection = watch.observe(&*self.chain, poll)?;
         watch.store(|lack| {
@@ -241,11 +237,7 @@ impl Operator {
 
     /// Periodically exchanges all certificates with the node, which resolves conflicting decisions
     /// at one height.
-    fn sync_all_certificates(
-        &self,
-        voter: &mut Voter,
-        now: Duration,
-    ) -> Result<(), OperatorFailure> {
+    fn sync_all_certificates(&self, voter: &mut Voter, now: Duration) -> Result<(), OperatorError> {
         let mut synced_at = self.countersigner.synced_at.lock();
         if now > *synced_at + FULL_SYNC_INTERVAL {
             *synced_at = now;
@@ -256,7 +248,7 @@ impl Operator {
     }
 
     /// Polls the node's candidate, and syncs new certificates in both directions.
-    fn poll_node(&self, voter: &mut Voter) -> Result<Candidate, OperatorFailure> {
+    fn poll_node(&self, voter: &mut Voter) -> Result<Candidate, OperatorError> {
         let Countersigner { own_node, sent_height, .. } = &self.countersigner;
         let found = own_node
             .as_ref()
@@ -279,7 +271,7 @@ impl Operator {
 
     /// Fsyncs new ballots, and only then publishes the voter's state. A ballot that is sent but
     /// lost in a crash would let the operator equivocate (`docs/design/finality.md#the-protocol`).
-    fn publish(&self, voter: &mut Voter) -> Result<(), OperatorFailure> {
+    fn publish(&self, voter: &mut Voter) -> Result<(), OperatorError> {
         let gossip = voter.gossip();
         *self.countersigner.members.lock() = voter.members();
         if let Some(path) = self.countersigner.path.as_ref().filter(|_| voter.is_unsaved) {

@@ -4,19 +4,16 @@
 //! derives it from its [terms](warpline_peg::Terms). A payment counts only if the operator's own
 //! bitcoin node shows it. This module opens no connection, and has no thread or clock.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    io,
-};
+use std::collections::{BTreeMap, HashSet};
 
 use bitcoin::{Address, OutPoint, TxOut};
 use serde::{Deserialize, Serialize};
 use warpline_peg::{PegIn, RECLAIM_BLOCKS, Terms};
 
 use crate::{
-    HandoverError, Notice, Operator, OperatorError,
+    HandoverError, Notice, Operator,
     addresses::{Entry, Line, Position},
-    error::OperatorFailure,
+    error::OperatorError,
 };
 
 /// The most addresses in a page, and the most payments.
@@ -42,23 +39,15 @@ pub(crate) struct Page {
 }
 
 impl Operator {
-    /// Takes a user's notice, and returns the address with its terms. The next sweeps take in what is paid to the
-    /// address from now on, and the payment in the notice.
+    /// Takes a user's notice, and returns the address with its terms and the reported payment. The next sweeps take in
+    /// that payment, and what is paid to the address from now on.
     ///
     /// # Errors
     /// Fails if the treasury is gone, if there is no such payment or its size is outside the limits, if the
     /// bitcoin node does not answer, or if the disk fails.
-    pub fn notice(&self, notice: &Notice) -> Result<Address, OperatorError> {
-        Ok(self.register_notice(notice)?.0)
-    }
-
-    /// Like [`notice`](Self::notice), and also returns the reported payment.
-    pub(crate) fn register_notice(
-        &self,
-        notice: &Notice,
-    ) -> Result<(Address, Option<PegIn>), OperatorFailure> {
+    pub fn notice(&self, notice: &Notice) -> Result<(Address, Option<PegIn>), OperatorError> {
         if let Some(reason) = self.bitcoin.history().invalid_spend() {
-            return Err(OperatorFailure::Gone(format!("the peg has stopped: {reason}")));
+            return Err(OperatorError::Gone(format!("the peg has stopped: {reason}")));
         }
         self.check_is_member()?;
         let Notice { terms, paid } = *notice;
@@ -67,24 +56,24 @@ impl Operator {
             let found = self.bitcoin.node().unspent(&[payment])?.pop().flatten();
             let found = found.filter(|(it, _)| self.pays(it, &terms));
             let Some((output, _)) = found else {
-                return Err(OperatorFailure::NotPaid { payment, address });
+                return Err(OperatorError::NotPaid { payment, address });
             };
             let found = peg_in.insert(PegIn { outpoint: payment, value: output.value, terms });
             found.check_size(&self.limits)?;
         }
         self.addresses.add(&[Line::Address { entry: self.entry(terms, paid.is_some()), paid }])?;
         if !self.addresses.contains(&terms) {
-            return Err(io::Error::other("it is full: ask again after the next block").into());
+            return Err(OperatorError::AddressBookFull);
         }
         Ok((address, peg_in))
     }
 
     /// Checks that the operator has synced, and is a member. Peers would not sync the addresses of
     /// a non-member.
-    fn check_is_member(&self) -> Result<(), OperatorFailure> {
+    fn check_is_member(&self) -> Result<(), OperatorError> {
         let has_caught_up = self.bitcoin.progress().has_caught_up;
-        if !has_caught_up && self.bitcoin.description().version() > 1 {
-            self.bitcoin.try_update()?;
+        if !has_caught_up && self.bitcoin.description().rules().allows_handovers {
+            self.bitcoin.update()?;
         }
         let (history, key) = (self.bitcoin.history(), self.public_key());
         let is_member =
@@ -106,7 +95,7 @@ impl Operator {
         &self,
         page: &Page,
         cursor: &mut Cursor,
-    ) -> Result<bool, OperatorFailure> {
+    ) -> Result<bool, OperatorError> {
         if !page.addresses.is_empty() {
             self.import_addresses(&page.addresses[..page.addresses.len().min(PAGE_SIZE)])?;
         }
@@ -119,7 +108,7 @@ impl Operator {
 
     /// Searches earlier blocks for payments to addresses from peers. After each new bitcoin block, it also
     /// checks the reported payments again. Returns whether more blocks must be searched.
-    pub(crate) fn rescan_deposits(&self) -> Result<bool, OperatorFailure> {
+    pub(crate) fn rescan_deposits(&self) -> Result<bool, OperatorError> {
         let mut rescanned_at = self.addresses.rescanned_at.lock();
         let newest = self.bitcoin.history().newest().map(|(_, hash)| hash);
         if *rescanned_at != newest {
@@ -147,7 +136,7 @@ impl Operator {
         seen.map(|it| (it.outpoint, it.terms)).chain(self.addresses.paid()).collect()
     }
 
-    fn import_addresses(&self, entries: &[Entry]) -> Result<(), OperatorFailure> {
+    fn import_addresses(&self, entries: &[Entry]) -> Result<(), OperatorError> {
         // Cap the peer's request heights. A future height would protect its addresses from
         // eviction.
         let next = self.bitcoin.node().state()?.height.saturating_add(1);
@@ -164,7 +153,7 @@ impl Operator {
 
     /// Rescans a batch of blocks, and returns whether more remain. The rescan includes the node's
     /// tip, because the indexing thread may be scanning that block without the new addresses.
-    fn rescan_blocks(&self, from: u32) -> Result<bool, OperatorFailure> {
+    fn rescan_blocks(&self, from: u32) -> Result<bool, OperatorError> {
         let node = self.bitcoin.node();
         let state = node.state()?;
         let oldest = state.height.saturating_sub(RECLAIM_BLOCKS.into()).max(state.first_block);
@@ -187,7 +176,7 @@ impl Operator {
     fn add_payments(
         &self,
         payments: &[(OutPoint, Terms)],
-    ) -> Result<HashSet<OutPoint>, OperatorFailure> {
+    ) -> Result<HashSet<OutPoint>, OperatorError> {
         let outpoints: Vec<_> = payments.iter().map(|(outpoint, _)| *outpoint).collect();
         let found = self.bitcoin.node().unspent(&outpoints)?;
         let (mut lines, mut added) = (Vec::new(), HashSet::new());

@@ -13,7 +13,11 @@ use bitcoin::{XOnlyPublicKey, key::Keypair};
 use parking_lot::{Condvar, Mutex};
 use serde::Serialize;
 
-use crate::{peers::Peers, voter::Gossip};
+use crate::{
+    peer_error::{PeerError, RefusalCode},
+    peers::Peers,
+    voter::Gossip,
+};
 
 pub(crate) const PATH: &str = "/ballots";
 /// The longest time between two messages to a peer.
@@ -25,9 +29,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between exchanges of all certificates. Heights alone do not reveal conflicting
 /// decisions.
 pub(super) const FULL_SYNC_INTERVAL: Duration = Duration::from_secs(3);
-/// The error of an operator whose `peg.toml` is below version 3. Released operators send no code
-/// with it, so peers match the text.
-pub(crate) const OLDER_RULES: &str = "this operator runs without version 3 of peg.toml";
 
 /// Why a peer adds no vote.
 #[derive(Clone, Debug, Serialize)]
@@ -47,17 +48,17 @@ pub(crate) enum FaultKind {
 }
 
 impl PeerFault {
-    fn of(response: &Result<Gossip, String>, own: XOnlyPublicKey) -> Option<Self> {
+    fn of(response: &Result<Gossip, PeerError>, own: XOnlyPublicKey) -> Option<Self> {
         let (kind, message) = match response {
             Ok(it) if it.from == own => (
                 FaultKind::OwnKey,
                 "a peer has this operator's key: stop the second process, or remove this operator from its own --peer",
             ),
             Ok(_) => return None,
-            Err(it) => (
-                if it.contains(OLDER_RULES) { FaultKind::OtherRules } else { FaultKind::NoAnswer },
-                it.as_str(),
-            ),
+            Err(PeerError { code: RefusalCode::OtherRules, message }) => {
+                (FaultKind::OtherRules, message.as_str())
+            }
+            Err(PeerError { message, .. }) => (FaultKind::NoAnswer, message.as_str()),
         };
         Some(Self { kind, message: message.to_owned() })
     }

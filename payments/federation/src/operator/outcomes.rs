@@ -8,7 +8,7 @@ use warpline_peg::{Anchor, Terms};
 use crate::{
     Explanation, Operator,
     chain::contract::{Request, State, requestsFromCall},
-    error::OperatorFailure,
+    error::OperatorError,
 };
 
 /// Solidity packs this many `uint64` request ids into one storage slot of the queue.
@@ -18,11 +18,11 @@ const SEARCH_SLOTS: usize = 32;
 
 impl Operator {
     /// Why a request waits, or how it has ended.
-    pub(crate) fn explain_request(&self, id: u64) -> Result<Explanation, OperatorFailure> {
+    pub(crate) fn explain_request(&self, id: u64) -> Result<Explanation, OperatorError> {
         let at = self.newest()?;
         let call = requestsFromCall { id: U256::from(id), count: U256::ONE };
         let (state, outcome) = match self.chain.view(&call, &at)?.pop() {
-            Some(Request { state: State::Open, .. }) => match self.try_why_request_waits(id)? {
+            Some(Request { state: State::Open, .. }) => match self.why_request_waits(id)? {
                 Some(wait) => return Ok(Explanation::from(wait).in_state("open")),
                 None => ("unknown", "has closed just now: ask again".to_owned()),
             },
@@ -43,7 +43,7 @@ impl Operator {
         id: u64,
         script: &[u8],
         at: &Anchor,
-    ) -> Result<Explanation, OperatorFailure> {
+    ) -> Result<Explanation, OperatorError> {
         let Some(position) = self.position_of(id, at)? else {
             let outcome = "is accepted, and too old for a search: look for the payment at its bitcoin address";
             return Ok(closed(id, "accepted", outcome));
@@ -67,7 +67,7 @@ impl Operator {
     }
 
     /// The position of a request in the queue, if it is among the newest.
-    fn position_of(&self, id: u64, at: &Anchor) -> Result<Option<u64>, OperatorFailure> {
+    fn position_of(&self, id: u64, at: &Anchor) -> Result<Option<u64>, OperatorError> {
         let (length, _) = self.chain.lengths(at)?;
         let first = U256::from_be_bytes(keccak256(B256::from(QUEUE)).0);
         for slot in (0..length.div_ceil(IDS_PER_SLOT)).rev().take(SEARCH_SLOTS) {

@@ -2,7 +2,7 @@
 
 use warpline_peg::{PegOut, Policy, Unconfirmed};
 
-use crate::{Operator, error::OperatorFailure, operator::PolicyInputs};
+use crate::{Operator, error::OperatorError, operator::PolicyInputs};
 
 impl Operator {
     /// The policy for the acceptance of withdrawal requests, which does not depend on the mempool.
@@ -21,7 +21,7 @@ impl Operator {
     pub(crate) fn sweep_policy<'a>(
         &'a self,
         inputs: &'a PolicyInputs,
-    ) -> Result<Policy<'a>, OperatorFailure> {
+    ) -> Result<Policy<'a>, OperatorError> {
         let facts = &inputs.facts;
         let entry = self.bitcoin.node().mempool_spender(facts.treasury.outpoint)?;
         let mut policy = self.policy(inputs);
@@ -41,11 +41,11 @@ impl Operator {
         &self,
         inputs: &PolicyInputs,
         requests: &[(u64, PegOut)],
-    ) -> Result<(), OperatorFailure> {
+    ) -> Result<(), OperatorError> {
         let peg_outs: Vec<_> = requests.iter().map(|(_, it)| it.clone()).collect();
         match requests.iter().min_by_key(|(_, it)| it.max_fee) {
             Some((id, _)) if !self.policy(inputs).accepts(&peg_outs) => {
-                Err(OperatorFailure::Request(*id))
+                Err(OperatorError::Request(*id))
             }
             _ => Ok(()),
         }

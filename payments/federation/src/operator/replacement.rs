@@ -19,8 +19,8 @@ use warpline_limits::FileLimit;
 use warpline_peg::{Group, Handover, Peg, Unsigned};
 
 use crate::{
-    HandoverError, Operator, OperatorError, Peers,
-    error::OperatorFailure,
+    HandoverError, Operator, Peers,
+    error::OperatorError,
     peers::{SignedSweep, Signers, is_same_url},
     proposal::collect_quorum,
     verifier::{Verified, record::replace_file},
@@ -109,12 +109,8 @@ impl Operator {
     ///
     /// # Errors
     /// Fails with a [`HandoverError`], or if this operator could not sign the handover now.
-    pub fn vote(&self, vote: Vote) -> Result<(), OperatorError> {
-        Ok(self.try_vote(vote)?)
-    }
-
-    pub(crate) fn try_vote(&self, mut vote: Vote) -> Result<(), OperatorFailure> {
-        self.bitcoin.try_update()?;
+    pub fn vote(&self, mut vote: Vote) -> Result<(), OperatorError> {
+        self.bitcoin.update()?;
         let peg = self.bitcoin.present_peg();
         if let Some(operators) = &vote.operators {
             let key = self.public_key();
@@ -186,7 +182,7 @@ impl Operator {
     pub(crate) fn sign_handover(
         &self,
         handover: &Handover,
-    ) -> Result<Vec<Signature>, OperatorFailure> {
+    ) -> Result<Vec<Signature>, OperatorError> {
         let (mut unsigned, peg) = self.approve_handover(handover)?;
         if peg.operators().keys().contains(&self.public_key()) {
             for key in handover.newcomers(&peg).iter().flat_map(Group::keys) {
@@ -200,10 +196,7 @@ impl Operator {
     /// Validates a handover against the vote and the nodes. It records the anchored block on disk,
     /// so that a restart cannot make the operator sign on a conflicting branch. Also returns the
     /// current peg.
-    fn approve_handover(
-        &self,
-        handover: &Handover,
-    ) -> Result<(Unsigned, Arc<Peg>), OperatorFailure> {
+    fn approve_handover(&self, handover: &Handover) -> Result<(Unsigned, Arc<Peg>), OperatorError> {
         let (unsigned, verified) = self.check_handover(handover)?;
         let vote = self.vote_store.vote.lock().clone();
         let wanted = vote.operators.filter(|_| vote.handovers == verified.peg.generation());
@@ -214,7 +207,7 @@ impl Operator {
         Ok((unsigned, verified.peg))
     }
 
-    fn check_handover(&self, handover: &Handover) -> Result<(Unsigned, Verified), OperatorFailure> {
+    fn check_handover(&self, handover: &Handover) -> Result<(Unsigned, Verified), OperatorError> {
         let verified = self.verifier.verify(self.nodes(), Some(&handover.anchor))?;
         verified.identity.peg_id.ok_or(HandoverError::OldChain)?;
         let inputs = self.policy_inputs_at(&verified, &[])?;
@@ -226,11 +219,7 @@ impl Operator {
 
     /// Lets the operators sign the handover for which this one has voted, and sends it. Returns its identifier;
     /// `None` without a vote, or if the handover must wait. The status then has the reason.
-    pub fn propose_handover(&self, peers: &Peers) -> Option<Txid> {
-        self.handover_round(peers)
-    }
-
-    pub(crate) fn handover_round(&self, peers: &dyn Signers) -> Option<Txid> {
+    pub fn propose_handover(&self, peers: &dyn Signers) -> Option<Txid> {
         let voted_ms = self.vote_store.vote.lock().time_ms;
         let operators = self.voted_operators()?;
         let send = || {
@@ -248,7 +237,7 @@ impl Operator {
             })?;
             Ok(Some(self.bitcoin.node().send(&unsigned.complete()?)?))
         };
-        let sent: Result<_, OperatorFailure> = send();
+        let sent: Result<_, OperatorError> = send();
         // A vote that has arrived during the round must not show the failure of the earlier one.
         let vote = self.vote_store.vote.lock();
         if vote.time_ms == voted_ms {
@@ -264,7 +253,7 @@ impl Operator {
         handover: &Handover,
         newcomers: Group,
         unsigned: &mut Unsigned,
-    ) -> Result<Vec<(XOnlyPublicKey, Signature)>, OperatorFailure> {
+    ) -> Result<Vec<(XOnlyPublicKey, Signature)>, OperatorError> {
         let own = SignedSweep { operator: self.public_key(), signatures: unsigned.sign(&self.key) };
         let mut consents = Vec::new();
         let add = |SignedSweep { operator, signatures }| {
@@ -283,7 +272,7 @@ impl Operator {
             add,
         )
         .map_err(|error| match error {
-            OperatorFailure::Signatures { signed, needed, refusals } => {
+            OperatorError::Signatures { signed, needed, refusals } => {
                 HandoverError::Newcomers { signed, needed, refusals: refusals.to_string() }.into()
             }
             other => other,

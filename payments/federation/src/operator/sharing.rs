@@ -20,7 +20,7 @@ const PAGE_INTERVAL: Duration = Duration::from_millis(50);
 /// A page of deposit addresses, signed together with the cursor that it answers.
 ///
 /// The reader serializes the page again to check the signature. A new field would break that check
-/// in older releases, so a new format needs a new HTTP path.
+/// during a rolling upgrade, so a new format needs a new HTTP path.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SignedPage {
     page: Page,

@@ -4,7 +4,7 @@
 use alloy_primitives::{Address, B256};
 use bitcoin::{Amount, Network, XOnlyPublicKey};
 use serde::Serialize;
-use warpline_peg::{Anchor, Group, Treasury};
+use warpline_peg::{Anchor, Group, Treasury, Version};
 
 use super::gossip::PeerFault;
 use crate::{Cover, Explanation, Operator, PeerResult, Quote, voter::VoterStatus};
@@ -66,7 +66,7 @@ pub(crate) struct Status {
     /// Why payments on a chain of version 3 do not become final, or deposits are not swept.
     pub(crate) stalled: Option<String>,
     /// The version of the description.
-    rules: u32,
+    rules: Version,
     /// The keys that make blocks final. Both lists are empty before version 3.
     pub(crate) voters: Vec<VoterStatus>,
     pub(crate) peer_faults: Vec<PeerFault>,
@@ -133,12 +133,11 @@ impl Operator {
             status.stalled = status.stalled.take().or_else(|| self.deposit_pause_reason(&verified));
             status.add_cover(&cover);
             cover.check()?;
-            status.quote = Some(self.try_quote()?);
-            let open =
-                self.try_waiting_requests(LISTED_REQUESTS)?.into_iter().map(|(id, it, wait)| {
-                    let (amount, max_fee) = (it.amount.to_sat(), it.max_fee.to_sat());
-                    OpenRequest { id, amount, max_fee, waits: wait.into() }
-                });
+            status.quote = Some(self.quote()?);
+            let open = self.waiting_requests(LISTED_REQUESTS)?.into_iter().map(|(id, it, wait)| {
+                let (amount, max_fee) = (it.amount.to_sat(), it.max_fee.to_sat());
+                OpenRequest { id, amount, max_fee, waits: wait.into() }
+            });
             status.open_requests = Some(open.collect());
             Ok(())
         });
@@ -195,7 +194,7 @@ impl Operator {
             network: description.network,
             chain_id: description.chain_id(),
             custody: description.custody_id(),
-            description: (description.version() > 1).then(|| description.id()),
+            description: description.rules().binds_contract.then(|| description.id()),
             confirmations: description.confirmations,
             threshold: peg.operators().threshold(),
             operators: peg.operators().clone(),

@@ -8,7 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use warpline_peg::{PegIn, PegOut, Policy, Refusal, Selection};
 
-use crate::{Operator, OperatorError, error::OperatorFailure, operator::requests::RequestIndex};
+use crate::{Operator, error::OperatorError, operator::requests::RequestIndex};
 
 /// Why a request or a deposit waits. The text form says what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,8 +126,7 @@ pub struct Quote {
     pub fee_rate_sat_per_kwu: u64,
     /// The highest fee that suffices for a lone withdrawal to any address.
     pub withdrawal_fee_sat: u64,
-    /// The fee of a lone deposit. It is 0 in the answers of older operators.
-    #[serde(default)]
+    /// The fee of a lone deposit.
     pub deposit_fee_sat: u64,
     /// The smallest deposit that can pay for a sweep alone.
     pub min_deposit_sat: u64,
@@ -147,10 +146,6 @@ impl Operator {
     /// # Errors
     /// Fails if a node does not answer, or if the operator signs nothing.
     pub fn quote(&self) -> Result<Quote, OperatorError> {
-        Ok(self.try_quote()?)
-    }
-
-    pub(crate) fn try_quote(&self) -> Result<Quote, OperatorFailure> {
         // Quote for a P2TR script as the worst case: no supported address has a longer one.
         let taproot = self.bitcoin.peg().treasury_address().script_pubkey();
         self.with_selection(|policy, requests, _| Quote {
@@ -170,10 +165,6 @@ impl Operator {
     /// # Errors
     /// Fails as [`quote`](Self::quote).
     pub fn why_request_waits(&self, id: u64) -> Result<Option<Wait>, OperatorError> {
-        Ok(self.try_why_request_waits(id)?)
-    }
-
-    pub(crate) fn try_why_request_waits(&self, id: u64) -> Result<Option<Wait>, OperatorFailure> {
         let found = self.chain.open_requests(id, 1, &self.newest()?)?.pop().flatten();
         found
             .map(|it| self.with_selection(|policy, _, chosen| reason(id, &it, policy, chosen)))
@@ -185,13 +176,6 @@ impl Operator {
     /// # Errors
     /// Fails as [`quote`](Self::quote).
     pub fn waiting_requests(&self, max: usize) -> Result<Vec<(u64, PegOut, Wait)>, OperatorError> {
-        Ok(self.try_waiting_requests(max)?)
-    }
-
-    pub(crate) fn try_waiting_requests(
-        &self,
-        max: usize,
-    ) -> Result<Vec<(u64, PegOut, Wait)>, OperatorFailure> {
         self.with_selection(|policy, requests, chosen| {
             let oldest = requests.open().take(max);
             oldest.map(|(id, it)| (id, it.clone(), reason(id, it, policy, chosen))).collect()
@@ -203,10 +187,6 @@ impl Operator {
     /// # Errors
     /// Fails as [`quote`](Self::quote).
     pub fn why_deposit_waits(&self, deposit: &PegIn) -> Result<Wait, OperatorError> {
-        Ok(self.try_why_deposit_waits(deposit)?)
-    }
-
-    pub(crate) fn try_why_deposit_waits(&self, deposit: &PegIn) -> Result<Wait, OperatorFailure> {
         let inputs = self.policy_inputs(&self.newest()?, &[*deposit])?;
         if let Some(rule) = inputs.deposits_paused.clone().filter(|_| !deposit.is_refill()) {
             return Ok(Wait::Other { rule });
@@ -232,7 +212,7 @@ impl Operator {
     fn with_selection<T>(
         &self,
         read: impl FnOnce(&Policy<'_>, &RequestIndex, &Selection) -> T,
-    ) -> Result<T, OperatorFailure> {
+    ) -> Result<T, OperatorError> {
         let at = self.newest()?;
         let inputs = self.policy_inputs(&at, &[])?;
         let policy = self.policy(&inputs);

@@ -4,6 +4,7 @@ use std::{array, sync::Arc};
 
 use bitcoin::{BlockHash, FeeRate, hashes::Hash as _};
 use rand::{Rng as _, seq::IndexedRandom as _};
+use warpline_peg::Version;
 
 use super::{
     bitcoin_network::{Bitcoin, Link},
@@ -11,7 +12,7 @@ use super::{
     operators::{Folder, SIGNERS},
     world::{MACHINES, SEQUENCER_KEYS, World},
 };
-use crate::Replaced;
+use crate::Replacement;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -66,7 +67,7 @@ pub(super) enum ProcessFault {
 }
 
 impl Fault {
-    pub(super) fn all(version: u32) -> Vec<Self> {
+    pub(super) fn all(version: Version) -> Vec<Self> {
         let mishaps = [
             ProcessFault::Crash,
             ProcessFault::Restored,
@@ -96,7 +97,7 @@ impl Fault {
             Self::Censorship,
         ];
         let mut all = [mishaps.as_flattened(), &others].concat();
-        if version == 3 {
+        if version.rules().is_countersigned {
             all.retain(|it| *it != Self::WrongHeight);
             all.extend([Self::WrongClock, Self::Pinning, Self::OtherSweeps]);
         }
@@ -239,7 +240,7 @@ impl World {
             }
             _ => fault == Fault::RestoredAlone,
         };
-        if self.setup.version == 3 && loses_disk && !self.tolerates_loss(at) {
+        if self.setup.version.rules().is_countersigned && loses_disk && !self.tolerates_loss(at) {
             return;
         }
         self.event_log.count("fault", at, &fault);
@@ -309,7 +310,7 @@ impl World {
         let block = BlockHash::from_byte_array(self.nodes[at].disk.head.credits().up_to.0);
         let height = self.rng.random_range(1..=self.bitcoin.lock().height());
         options.description =
-            options.description.with_replaced(&[Replaced { block, height }.into()]);
+            options.description.with_replaced(&[Replacement { block, height, credits: None }]);
         if self.rng.random() {
             self.restart_with(at, Some(&options));
         } else {

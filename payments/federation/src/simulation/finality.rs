@@ -70,7 +70,7 @@ impl World {
             world.signers[at]
                 .operator
                 .clone()
-                .filter(|it| it.bitcoin.description().is_countersigned())
+                .filter(|it| it.bitcoin.description().rules().is_countersigned)
         };
         let Some(operator) = voting_operator(self, at) else { return Ok(false) };
         for peer in (0..SIGNERS).filter(|it| *it != at) {

@@ -212,9 +212,7 @@ impl World {
         let Some(operator) = self.signers[at].operator.clone() else { return };
         let answer = match self.signing_requests.choose(&mut self.rng).cloned() {
             None => return,
-            Some(SigningRequest::Acceptance(acceptance)) => {
-                operator.try_accept(&acceptance).map(drop)
-            }
+            Some(SigningRequest::Acceptance(acceptance)) => operator.accept(&acceptance).map(drop),
             Some(SigningRequest::Sweep(mut sweep)) => {
                 if self.rng.random_ratio(3, 4) {
                     sweep.treasury = operator.bitcoin.treasury();

@@ -173,7 +173,7 @@ impl Node {
             let follower = Arc::new(follower);
             self.guard.bind(Arc::clone(&follower) as _, &self.disk)?;
             self.follower = Some(follower);
-            self.disk.is_countersigned = description.is_countersigned();
+            self.disk.is_countersigned = description.rules().is_countersigned;
         }
         self.is_running = true;
         self.await_peers();
@@ -182,7 +182,7 @@ impl Node {
 
     /// The node's Bitcoin follower, if the peg has finality certificates.
     pub(super) fn countersigned(&self) -> Option<Arc<Follower>> {
-        self.follower.clone().filter(|it| it.description().is_countersigned())
+        self.follower.clone().filter(|it| it.description().rules().is_countersigned)
     }
 
     pub(super) fn finalized(&self) -> Arc<Block> {
@@ -197,7 +197,7 @@ impl Node {
     }
 
     pub(super) fn read_bitcoin(&mut self) {
-        if self.follower.as_ref().is_some_and(|it| it.try_update().is_ok()) {
+        if self.follower.as_ref().is_some_and(|it| it.update().is_ok()) {
             self.seen = self.bitcoind.read(Bitcoin::sweeps).unwrap();
             self.guard.note_anchor(&Branch(&self.disk.head)).unwrap();
         }

@@ -7,6 +7,7 @@ use alloy_sol_types::SolCall as _;
 use bitcoin::{Amount, OutPoint, key::Keypair};
 use parking_lot::Mutex;
 use warpline_chain::PEG_ADDRESS;
+use warpline_coin::outbox::OutboxError;
 use warpline_coin::satoshis;
 use warpline_peg::{Anchor, Handover, Limits, Sweep};
 use warpline_primitives::Key;
@@ -23,7 +24,7 @@ use crate::{
         contract::acceptCall,
         source::{Candidate, ChainBlock, ChainSource},
     },
-    error::OperatorFailure,
+    error::OperatorError,
     history::BlockChanges,
     operator::deposits::Cursor,
     operator::lateness::{Lack, Watch},
@@ -140,7 +141,7 @@ impl ChainSource for Rpc {
         Vec::new()
     }
 
-    fn transact(&self, key: &Key, input: Bytes) -> RpcResult<B256> {
+    fn transact(&self, key: &Key, input: Bytes) -> Result<B256, OutboxError> {
         // A client estimates the gas first, so the signatures are valid for the requests at this head.
         let head = self.head()?;
         head.call(input.clone()).map_err(|it| refused("execution reverted", it))?;
@@ -221,7 +222,8 @@ impl Signer {
                 ballots: it
                     .bitcoin
                     .description()
-                    .is_countersigned()
+                    .rules()
+                    .is_countersigned
                     .then(|| it.countersigner.mailbox.state_after(0, false)),
                 stall: it.countersigner.watch.lock().stored,
                 vote: it.vote_store.vote.lock().clone(),
@@ -237,7 +239,7 @@ impl Signer {
     pub(super) fn start(&mut self, description: &Description) {
         self.stop();
         let Folder { history, addresses, record, vote, ballots, stall } = self.folder.clone();
-        if ballots.is_some() && !description.is_countersigned() {
+        if ballots.is_some() && !description.rules().is_countersigned {
             return;
         }
         let (bitcoind, rpc) = (Arc::clone(&self.bitcoind), Arc::clone(&self.rpc));
@@ -264,14 +266,14 @@ pub(super) enum SigningRequest {
 pub(super) struct ReachablePeers {
     pub(super) operators: Vec<(usize, Arc<Operator>)>,
     pub(super) signing_requests: RefCell<Vec<SigningRequest>>,
-    pub(super) refusals: RefCell<Vec<(usize, OperatorFailure)>>,
+    pub(super) refusals: RefCell<Vec<(usize, OperatorError)>>,
 }
 
 impl ReachablePeers {
     fn request<T>(
         &self,
         on_response: OnResponse<'_, T>,
-        request: impl Fn(&Operator) -> Result<T, OperatorFailure>,
+        request: impl Fn(&Operator) -> Result<T, OperatorError>,
     ) {
         for (index, operator) in &self.operators {
             let answer = request(operator).map_err(|error| {
@@ -292,7 +294,7 @@ impl Signers for ReachablePeers {
             if !it.proposers().contains(&key.x_only_public_key().0) {
                 return Err(HandoverError::NoOperator.into());
             }
-            Ok(SignedSweep { operator: it.public_key(), signatures: it.try_sign(sweep)? })
+            Ok(SignedSweep { operator: it.public_key(), signatures: it.sign(sweep)? })
         });
     }
 
@@ -304,10 +306,7 @@ impl Signers for ReachablePeers {
     ) {
         self.signing_requests.borrow_mut().push(SigningRequest::Acceptance(acceptance.clone()));
         self.request(on_response, |it| {
-            Ok(SignedAcceptance {
-                operator: it.public_key(),
-                signature: it.try_accept(acceptance)?,
-            })
+            Ok(SignedAcceptance { operator: it.public_key(), signature: it.accept(acceptance)? })
         });
     }
 

@@ -85,7 +85,7 @@ impl World {
             }
             if step % REPAIR_INTERVAL_STEPS == 0 {
                 self.nodes.iter_mut().for_each(|it| it.read_bitcoin());
-                if self.setup.version == 3 {
+                if self.setup.version.rules().is_countersigned {
                     self.repair_finality();
                 } else {
                     self.list_replaced_blocks();
@@ -126,7 +126,8 @@ impl World {
     fn list_replaced_of(&mut self, at: usize, head: &Arc<Block>) {
         self.nodes[at].read_bitcoin();
         let Some(follower) = self.nodes[at].follower.clone() else { return };
-        match follower.replacements(head.number(), |it| Ok(head.at(it).unwrap().credits())) {
+        match follower.replacements_after(0, head.number(), |it| Ok(head.at(it).unwrap().credits()))
+        {
             Ok(found) => {
                 let description = self.options.description.clone().with_replaced(&found);
                 if !found.iter().all(|it| self.options.description.replacements().contains(it)) {

@@ -78,7 +78,7 @@ impl World {
             }
             let (custody, handovers) = (self.options.description.custody_id(), peg.generation());
             let vote = Vote { custody, handovers, operators, peers: Vec::new(), time_ms: self.now };
-            match operator.try_vote(vote) {
+            match operator.vote(vote) {
                 Ok(()) => _ = self.oracle.elections.last_mut().unwrap().voters.insert(at),
                 Err(error) => self.report_signer(at, &error),
             }

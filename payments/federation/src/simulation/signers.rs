@@ -10,7 +10,7 @@ use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::{B256, Bloom};
 use alloy_sol_types::{SolCall as _, SolValue as _};
 use warpline_chain::Credits;
-use warpline_peg::{Anchor, Refusal, Sweep, Terms};
+use warpline_peg::{Anchor, Refusal, Sweep, Terms, Version};
 
 use self::fixture::{Fixture, SEQUENCER, USER, public};
 use super::ledger::{Block, CHAIN_ID};
@@ -19,14 +19,14 @@ use crate::{
     chain::contract::{
         Request, State, acceptedCall, digestCall, digestInputsCall, requestsFromCall,
     },
-    error::OperatorFailure,
+    error::OperatorError,
     verifier::{
         PIN_BLOCKS,
         walk::{BATCH_BLOCKS, MAX_WALK_BLOCKS},
     },
 };
 
-const BOTH_VERSIONS: [fn(PegConfig) -> Description; 2] = [Description::from, Description::new];
+const BOTH_VERSIONS: [Version; 2] = [Version::V1, Version::V2];
 
 macro_rules! assert_fault {
     ($result:expr, $($fault:tt)+) => {{
@@ -68,8 +68,8 @@ fn wrong_credits_stop_a_signer_until_its_node_leaves_them() {
             cheat(&mut fixture);
             let sweep = Sweep { anchor: fixture.operator.newest().unwrap(), ..sweep.clone() };
             for operator in [&fixture.operator, &fixture.wiped()] {
-                assert_fault!(operator.try_accept(&acceptance), WrongCredits { .. });
-                assert_fault!(operator.try_sign(&sweep), WrongCredits { .. });
+                assert_fault!(operator.accept(&acceptance), WrongCredits { .. });
+                assert_fault!(operator.sign(&sweep), WrongCredits { .. });
             }
             fixture.fork(&honest);
             fixture.check().unwrap();
@@ -79,7 +79,7 @@ fn wrong_credits_stop_a_signer_until_its_node_leaves_them() {
 
 #[test]
 fn a_changed_or_hidden_credit_is_noticed() {
-    let mut fixture = Fixture::new(Description::new);
+    let mut fixture = Fixture::new(Version::V2);
     let before = fixture.head().parent.clone().unwrap();
     let cheats: [fn(&mut Credits); 4] = [
         |it| it.withdrawals.clear(),
@@ -98,7 +98,7 @@ fn a_changed_or_hidden_credit_is_noticed() {
 
 #[test]
 fn a_chain_with_repeated_credits_continues_after_a_write_off_and_a_top_up() {
-    let mut fixture = Fixture::new(Description::from);
+    let mut fixture = Fixture::new(Version::V1);
     let credit = fixture.head().withdrawals[0].amount / 10;
     (0..3).for_each(|_| credit_again(&mut fixture));
     let loss = write_off(&fixture);
@@ -113,10 +113,10 @@ fn a_chain_with_repeated_credits_continues_after_a_write_off_and_a_top_up() {
     }
     fixture.operator = fixture.wiped().with_write_off(loss);
     let acceptance = fixture.request(1_900_000);
-    assert_fault!(fixture.operator.try_accept(&acceptance), Uncovered { .. });
+    assert_fault!(fixture.operator.accept(&acceptance), Uncovered { .. });
     fixture.deposit(Terms::RESERVE, 600_000);
     fixture.settle();
-    assert!(fixture.submit(&acceptance, fixture.operator.try_accept(&acceptance).unwrap()));
+    assert!(fixture.submit(&acceptance, fixture.operator.accept(&acceptance).unwrap()));
     fixture.settle();
     assert_eq!(fixture.operator.cover().unwrap().paid.to_sat(), 1_900_000);
 
@@ -135,33 +135,36 @@ fn a_wiped_signer_and_old_messages_pay_nothing_twice() {
         let (sweep, honest) = (fixture.sweep().unwrap(), fixture.head());
         fixture.fork(&backup);
         let acceptance = fixture.request(400_000);
-        assert_eq!(fixture.submit(&acceptance, signature), fixture.description.version() == 1);
+        assert_eq!(
+            fixture.submit(&acceptance, signature),
+            !fixture.description.rules().binds_contract
+        );
         // The sweep is in the mempool first, and then in a block.
         for _ in 0..2 {
             let wiped = fixture.wiped();
             let (anchor, treasury) = (wiped.newest().unwrap(), wiped.bitcoin.treasury());
-            assert_fault!(wiped.try_accept(&acceptance), MissingAnchor(_));
+            assert_fault!(wiped.accept(&acceptance), MissingAnchor(_));
             assert_fault!(
-                wiped.try_sign(&Sweep { anchor, treasury, ..sweep.clone() }),
+                wiped.sign(&Sweep { anchor, treasury, ..sweep.clone() }),
                 MissingAnchor(_)
             );
             fixture.bitcoin.lock().mine();
         }
         fixture.show(&honest);
         let wiped = fixture.wiped();
-        assert!(matches!(wiped.try_accept(&acceptance), Err(OperatorFailure::Position { .. })));
+        assert!(matches!(wiped.accept(&acceptance), Err(OperatorError::Position { .. })));
         assert!(matches!(
-            wiped.try_sign(&sweep),
-            Err(OperatorFailure::Refusal(Refusal::Treasury { .. }))
+            wiped.sign(&sweep),
+            Err(OperatorError::Refusal(Refusal::Treasury { .. }))
         ));
-        let again = wiped.try_sign(&Sweep { treasury: wiped.bitcoin.treasury(), ..sweep });
-        assert!(matches!(again, Err(OperatorFailure::Refusal(Refusal::UnknownPegOut { .. }))));
+        let again = wiped.sign(&Sweep { treasury: wiped.bitcoin.treasury(), ..sweep });
+        assert!(matches!(again, Err(OperatorError::Refusal(Refusal::UnknownPegOut { .. }))));
     }
 }
 
 #[test]
 fn a_node_cannot_splice_the_anchor_into_another_branch() {
-    let mut fixture = Fixture::new(Description::new);
+    let mut fixture = Fixture::new(Version::V2);
     let backup = fixture.head();
     fixture.withdraw(400_000);
     let anchored = fixture.head();
@@ -179,16 +182,16 @@ fn a_node_cannot_splice_the_anchor_into_another_branch() {
 
 #[test]
 fn anchors_never_go_back() {
-    let mut fixture = Fixture::new(Description::new);
+    let mut fixture = Fixture::new(Version::V2);
     fixture.deposit(USER.into(), 100_000);
     let anchor = Anchor { block: 0, hash: fixture.head().at(0).unwrap().hash.0 };
-    let signed = fixture.operator.try_sign(&Sweep { anchor, ..fixture.plan() });
-    assert!(matches!(signed, Err(OperatorFailure::Refusal(Refusal::Anchor { .. }))), "{signed:?}");
+    let signed = fixture.operator.sign(&Sweep { anchor, ..fixture.plan() });
+    assert!(matches!(signed, Err(OperatorError::Refusal(Refusal::Anchor { .. }))), "{signed:?}");
 }
 
 #[test]
 fn an_acceptance_is_final_and_later_blocks_are_not() {
-    let mut fixture = Fixture::new(Description::new);
+    let mut fixture = Fixture::new(Version::V2);
     fixture.withdraw(400_000);
     let accepted = fixture.head();
     fixture.make(&[], |_| {}, |it| it.header.logs_bloom = Bloom::repeat_byte(0xff));
@@ -208,9 +211,9 @@ fn an_acceptance_is_final_and_later_blocks_are_not() {
 
 #[test]
 fn an_unused_signature_holds_a_signer_for_a_few_bitcoin_blocks() {
-    let mut fixture = Fixture::new(Description::new);
+    let mut fixture = Fixture::new(Version::V2);
     let (backup, acceptance) = (fixture.head(), fixture.request(400_000));
-    fixture.operator.try_accept(&acceptance).unwrap();
+    fixture.operator.accept(&acceptance).unwrap();
     fixture.fork(&backup);
     fixture.restart();
     for _ in 0..PIN_BLOCKS {
@@ -226,13 +229,13 @@ fn a_signer_ignores_the_digest_of_its_node() {
     for mut fixture in BOTH_VERSIONS.map(Fixture::new) {
         fixture.node.lock().lie = Some((digestCall::SELECTOR, vec![7; 32]));
         let acceptance = fixture.request(400_000);
-        assert!(fixture.submit(&acceptance, fixture.operator.try_accept(&acceptance).unwrap()));
+        assert!(fixture.submit(&acceptance, fixture.operator.accept(&acceptance).unwrap()));
     }
 }
 
 #[test]
 fn lies_about_the_contract_give_no_usable_signature() {
-    let mut fixture = Fixture::new(Description::new);
+    let mut fixture = Fixture::new(Version::V2);
     let acceptance = fixture.request(400_000);
     let script = fixture.head().state.requests[0].script.clone();
     let requests = |amount| {
@@ -246,7 +249,7 @@ fn lies_about_the_contract_give_no_usable_signature() {
     };
     let accept = |selector, answer| {
         fixture.node.lock().lie = Some((selector, answer));
-        fixture.operator.try_accept(&acceptance)
+        fixture.operator.accept(&acceptance)
     };
     assert_fault!(
         accept(requestsFromCall::SELECTOR, requests(600_000).abi_encode()),
@@ -268,16 +271,16 @@ fn lies_about_the_contract_give_no_usable_signature() {
 
 #[test]
 fn an_empty_or_repeating_list_is_refused() {
-    let mut fixture = Fixture::new(Description::from);
+    let mut fixture = Fixture::new(Version::V1);
     fixture.request(50_000);
     for ids in [vec![], vec![0, 0]] {
-        assert_fault!(fixture.operator.try_accept(&Acceptance { position: 0, ids }), RequestList);
+        assert_fault!(fixture.operator.accept(&Acceptance { position: 0, ids }), RequestList);
     }
 }
 
 #[test]
 fn a_signer_crosses_the_upgrade_and_then_wants_signed_blocks() {
-    let mut fixture = Fixture::new(Description::from);
+    let mut fixture = Fixture::new(Version::V1);
     let (stale, genesis) = (fixture.wiped(), fixture.head().at(0).unwrap().hash);
     let upgraded = fixture.description.clone().with_upgrade(6, genesis).unwrap();
     fixture.description = upgraded.with_makers(6, vec![public(SEQUENCER)]).unwrap();
@@ -300,10 +303,12 @@ fn a_signer_crosses_the_upgrade_and_then_wants_signed_blocks() {
 
 #[test]
 fn a_node_of_another_peg_is_refused() {
-    let fixture = Fixture::new(Description::new);
-    let config = fixture.description.config().clone();
+    let fixture = Fixture::new(Version::V2);
+    let config = PegConfig::clone(&fixture.description);
     let other_operators = PegConfig { operators: config.emergency.clone(), ..config.clone() };
-    for other in [Description::from(config), Description::new(other_operators)] {
+    for other in
+        [Description::new(config, Version::V1), Description::new(other_operators, Version::V2)]
+    {
         fixture.show(&Block::genesis(&other.genesis(CHAIN_ID)));
         assert_fault!(fixture.check(), Description(_));
     }
@@ -318,7 +323,7 @@ fn served(fixture: &Fixture, work: impl FnOnce()) -> u64 {
 
 #[test]
 fn a_wiped_signer_starts_at_the_last_anchor() {
-    let mut fixture = Fixture::new(Description::new);
+    let mut fixture = Fixture::new(Version::V2);
     fixture.grow(BATCH_BLOCKS);
     fixture.deposit(USER.into(), 100_000);
     fixture.settle();
@@ -339,7 +344,7 @@ fn a_wiped_signer_starts_at_the_last_anchor() {
 
 #[test]
 fn anchors_before_the_upgrade_hide_no_credits() {
-    let mut fixture = Fixture::new(Description::from);
+    let mut fixture = Fixture::new(Version::V1);
     credit_again(&mut fixture);
     let (loss, genesis) = (write_off(&fixture), fixture.head().at(0).unwrap().hash);
     fixture.description = fixture.description.clone().with_upgrade(5, genesis).unwrap();
@@ -355,7 +360,7 @@ fn anchors_before_the_upgrade_hide_no_credits() {
 
 #[test]
 fn a_long_walk_resumes_after_a_restart() {
-    let mut fixture = Fixture::new(Description::from);
+    let mut fixture = Fixture::new(Version::V1);
     fixture.grow(MAX_WALK_BLOCKS + 100);
     assert_fault!(fixture.operator.cover(), Verifying { .. });
     fixture.restart();
@@ -369,7 +374,7 @@ fn a_long_walk_resumes_after_a_restart() {
 
 #[test]
 fn no_signature_leaves_before_its_record_is_on_disk() {
-    let mut fixture = Fixture::new(Description::new);
+    let mut fixture = Fixture::new(Version::V2);
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("signer.json");
     let away = folder.path().with_extension("away");
@@ -378,10 +383,10 @@ fn no_signature_leaves_before_its_record_is_on_disk() {
     fixture.check().unwrap();
     fs::rename(&folder, &away).unwrap();
     for _ in 0..2 {
-        assert_fault!(fixture.operator.try_accept(&acceptance), Record { .. });
+        assert_fault!(fixture.operator.accept(&acceptance), Record { .. });
     }
     fs::rename(&away, &folder).unwrap();
-    fixture.operator.try_accept(&acceptance).unwrap();
+    fixture.operator.accept(&acceptance).unwrap();
     fixture.fork(&backup);
     assert_fault!(fixture.wiped().with_record(&path).unwrap().cover(), LeftSignedBlock { .. });
 

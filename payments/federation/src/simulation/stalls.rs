@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use warpline_peg::Version;
+
 use super::{
     event_log::EventLog,
     ledger::{Block, Transaction},
@@ -19,8 +21,8 @@ const HOURS: u64 = LATE_S + 600;
 
 impl World {
     fn working() -> Self {
-        let mut worlds = (0..).map(|seed| Self::new(3, seed, None, EventLog::default()));
-        let mut world = worlds.find(|it| it.options.description.is_countersigned()).unwrap();
+        let mut worlds = (0..).map(|seed| Self::new(Version::V3, seed, None, EventLog::default()));
+        let mut world = worlds.find(|it| it.options.description.rules().is_countersigned).unwrap();
         assert!(world.finalizes_within(8));
         world
     }

@@ -68,7 +68,7 @@ impl World {
     pub(super) fn deposit(&mut self, user: Address) {
         let signer = self.signers.choose_mut(&mut self.rng).unwrap();
         let Some(operator) = &signer.operator else { return };
-        let Ok(address) = operator.notice(&Notice { terms: terms(user), paid: None }) else {
+        let Ok((address, _)) = operator.notice(&Notice { terms: terms(user), paid: None }) else {
             return;
         };
         let first = self.first_addresses.entry(user).or_insert_with(|| address.clone());
@@ -87,9 +87,10 @@ impl World {
             return;
         }
         let script = [&[0, 20][..], &self.rng.random::<[u8; 20]>()].concat().into();
-        let max_fee = match self.setup.version {
-            3 => *[700, MAX_FEE_SAT, satoshis.to::<u64>() / 2].choose(&mut self.rng).unwrap(),
-            _ => MAX_FEE_SAT,
+        let max_fee = if self.setup.version.rules().skips_peg_outs {
+            *[700, MAX_FEE_SAT, satoshis.to::<u64>() / 2].choose(&mut self.rng).unwrap()
+        } else {
+            MAX_FEE_SAT
         };
         let input = withdrawCall { script, maxFee: max_fee }.abi_encode().into();
         self.event_log.note(format_args!("  {from:#} withdraws {satoshis} sat"));

@@ -16,7 +16,7 @@ use bitcoin::{
 use parking_lot::Mutex;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use warpline_node::peg::Refusal;
-use warpline_peg::Group;
+use warpline_peg::{Group, Version};
 
 use super::{
     bitcoin_network::{Bitcoin, Bitcoind},
@@ -28,7 +28,7 @@ use super::{
     operators::{ReachablePeers, SIGNERS, Signer, SigningRequest},
     oracle::{Oracle, Violation},
 };
-use crate::{ChainFault, Description, FirstTreasury, PegConfig, Rounds, error::OperatorFailure};
+use crate::{ChainFault, Description, FirstTreasury, PegConfig, Rounds, error::OperatorError};
 
 pub(super) const MACHINES: usize = 4;
 /// The operators' initial funding of the treasury, which pays fees.
@@ -51,12 +51,12 @@ pub(super) fn public_key(index: usize) -> XOnlyPublicKey {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Setup {
     /// The version of the peg at the end.
-    pub(super) version: u32,
+    pub(super) version: Version,
     pub(super) confirmations: u32,
     pub(super) has_sequencer_keys: bool,
     /// Whether operators ask the sequencer's node instead of their own.
     pub(super) trusts_sequencer: bool,
-    /// Whether the chain starts with the contract and the description of release 420feae.
+    /// Whether the chain starts with the first contract.
     pub(super) starts_at_version_1: bool,
 }
 
@@ -131,16 +131,15 @@ fn create_peg(setup: Setup, begins_with_3: bool, bitcoin: &mut Bitcoin) -> Optio
         confirmations: setup.confirmations,
         operators: Group::new(2, (0..SIGNERS - 1).map(public_key).collect()).unwrap(),
         emergency: Group::new(1, vec![public_key(EMERGENCY_KEY)]).unwrap(),
-        replaced: Vec::new(),
         treasury: None,
     };
     let mut description = if setup.starts_at_version_1 {
-        config.into()
+        Description::new(config, Version::V1)
     } else {
-        Description::new(config).with_chain_id(CHAIN_ID)
+        Description::new(config, Version::V2).with_chain_id(CHAIN_ID)
     };
     if begins_with_3 {
-        description = description.with_version_3(Some([1; 32].into())).unwrap();
+        description = description.with_version_3().unwrap().with_salt([1; 32].into()).unwrap();
     }
     let output = bitcoin.pay(description.peg().treasury_address().script_pubkey(), RESERVE);
     bitcoin.mine();
@@ -157,18 +156,27 @@ fn create_peg(setup: Setup, begins_with_3: bool, bitcoin: &mut Bitcoin) -> Optio
 }
 
 impl World {
-    pub(super) fn new(version: u32, seed: u64, bug: Option<Bug>, mut event_log: EventLog) -> Self {
+    pub(super) fn new(
+        version: Version,
+        seed: u64,
+        bug: Option<Bug>,
+        mut event_log: EventLog,
+    ) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let setup = Setup {
             version,
             confirmations: rng.random_range(1..=3),
-            has_sequencer_keys: version == 3 || rng.random(),
-            trusts_sequencer: version < 3 && rng.random_ratio(1, 3),
-            starts_at_version_1: version < 3 && rng.random_ratio(1, 4),
+            has_sequencer_keys: version.rules().is_countersigned || rng.random(),
+            trusts_sequencer: !version.rules().is_countersigned && rng.random_ratio(1, 3),
+            starts_at_version_1: !version.rules().is_countersigned && rng.random_ratio(1, 4),
         };
         event_log.note(format_args!("seed {seed}: {setup:?}"));
         let mut bitcoin = Bitcoin::new();
-        let options = create_peg(setup, version == 3 && rng.random_ratio(3, 4), &mut bitcoin);
+        let options = create_peg(
+            setup,
+            version.rules().is_countersigned && rng.random_ratio(3, 4),
+            &mut bitcoin,
+        );
         let bitcoin = Arc::new(Mutex::new(bitcoin));
         let genesis = Block::genesis(&options.description.genesis(CHAIN_ID));
         let nodes: [_; MACHINES] =
@@ -194,7 +202,11 @@ impl World {
             pending: 0,
             signing_requests: Vec::new(),
             finality: Finality::default(),
-            oracle: Oracle::new(&genesis, setup.starts_at_version_1, version == 3),
+            oracle: Oracle::new(
+                &genesis,
+                setup.starts_at_version_1,
+                version.rules().is_countersigned,
+            ),
             event_log,
         };
 
@@ -230,7 +242,7 @@ impl World {
         self.machines[at].refusal = refusal;
     }
 
-    pub(super) fn report_signer(&mut self, at: usize, error: &OperatorFailure) {
+    pub(super) fn report_signer(&mut self, at: usize, error: &OperatorError) {
         self.is_censor_reported |= matches!(error.fault(), Some(ChainFault::Ignored(_)));
         match error.fault() {
             Some(fault) => self.event_log.count("signer", at, fault),
@@ -270,7 +282,7 @@ impl World {
                 self.run_node(at)?;
             }
         }
-        if self.setup.version == 3 {
+        if self.setup.version.rules().is_countersigned {
             self.connect_operators();
             self.run_votes()?;
         }
@@ -356,7 +368,7 @@ impl World {
     /// Connects each operator to its node. A hostile node may change its branch between two answers.
     pub(super) fn connect_operators(&mut self) {
         for at in 0..SIGNERS {
-            if self.setup.version == 3 {
+            if self.setup.version.rules().is_countersigned {
                 let (node, rpc) = (&self.nodes[at], &self.signers[at].rpc);
                 *rpc.head.lock() = node.is_running.then(|| Arc::clone(&node.disk.head));
                 *rpc.finalized.lock() =

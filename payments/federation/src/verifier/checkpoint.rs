@@ -16,7 +16,7 @@ use crate::{
     chain::source::ChainBlock,
     cover::sum,
     description::Description,
-    error::OperatorFailure,
+    error::OperatorError,
     fault::ChainFault,
     history::{GWEI_PER_SAT, History},
 };
@@ -62,7 +62,7 @@ impl Checkpoint {
         block: &ChainBlock,
         description: &Description,
         history: &History,
-    ) -> Result<Self, OperatorFailure> {
+    ) -> Result<Self, OperatorError> {
         let (number, header) = (self.block.block + 1, &block.header);
         if header.number != number
             || header.parent_hash != self.block.hash
@@ -76,8 +76,8 @@ impl Checkpoint {
             let digest = BlockSignature::digest(header, credits);
             description.verify_block(number, digest, &signature.0).map_err(ChainFault::from)?;
         }
-        // Release 420feae writes the zero hash if it runs without the peg's options. Such a block
-        // inherits its parent's bitcoin block.
+        // A chain of version 1 has the zero hash where its sequencer ran without the peg's options. Such a
+        // block inherits its parent's bitcoin block.
         let is_unchanged = block.withdrawals.is_empty() && block.up_to().is_zero();
         let up_to = if is_unchanged { self.up_to } else { block.up_to() };
         let mut child = Self { block: block.anchor(), up_to, ..*self };
@@ -148,9 +148,9 @@ impl Checkpoint {
 }
 
 /// Checks that the history has the bitcoin block that a block of the chain names.
-pub(crate) fn check_known(history: &History, up_to: B256) -> Result<(), OperatorFailure> {
+pub(crate) fn check_known(history: &History, up_to: B256) -> Result<(), OperatorError> {
     let block = BlockHash::from_byte_array(up_to.0);
-    history.height_of(up_to).map(drop).ok_or(OperatorFailure::Replaced { block })
+    history.height_of(up_to).map(drop).ok_or(OperatorError::Replaced { block })
 }
 
 /// The amount of a credit, rounded up.

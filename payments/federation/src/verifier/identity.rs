@@ -6,7 +6,7 @@ use warpline_contracts::PEG;
 use warpline_peg::Anchor;
 
 use crate::{
-    chain::source::ChainSource, error::OperatorFailure, fault::ChainFault, verifier::walk::Nodes,
+    chain::source::ChainSource, error::OperatorError, fault::ChainFault, verifier::walk::Nodes,
 };
 
 /// A chain that has passed the check.
@@ -28,7 +28,7 @@ impl Identity {
         nodes: Nodes<'_>,
         at: &Anchor,
         known: Option<Self>,
-    ) -> Result<Self, OperatorFailure> {
+    ) -> Result<Self, OperatorError> {
         let (chain, description) = (nodes.chain, nodes.bitcoin.description());
         let peg_id = B256::from(chain.slot(PEG.slot("pegId"), at)?);
         let identity = Self {

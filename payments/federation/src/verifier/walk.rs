@@ -13,7 +13,7 @@ use crate::{
         contract::Accepted,
         source::{ChainBlock, ChainSource},
     },
-    error::OperatorFailure,
+    error::OperatorError,
     fault::ChainFault,
     follower::Follower,
     history::History,
@@ -76,7 +76,7 @@ impl Checkpoints {
         wanted: &[u64],
         proven_from: Option<u64>,
         last_missing_block: u64,
-    ) -> Result<Checkpoint, OperatorFailure> {
+    ) -> Result<Checkpoint, OperatorError> {
         let missing = wanted.iter().filter(|it| self.get(**it).is_none()).min();
         let end = missing.map_or(head.block, |it| head.block.min(*it));
         self.0.retain(|number, _| *number <= end);
@@ -108,7 +108,7 @@ impl Checkpoints {
         head: &Anchor,
         wanted: &[u64],
         last_missing_block: u64,
-    ) -> Result<(), OperatorFailure> {
+    ) -> Result<(), OperatorError> {
         let last = self.rewind(nodes.chain, head, last_missing_block)?;
         for &number in wanted.iter().chain([&head.block]).filter(|_| last.wrong_block.is_none()) {
             if self.get(number).is_none()
@@ -132,7 +132,7 @@ impl Checkpoints {
         chain: &dyn ChainSource,
         head: &Anchor,
         last_missing_block: u64,
-    ) -> Result<Checkpoint, OperatorFailure> {
+    ) -> Result<Checkpoint, OperatorError> {
         while let Some(last) = self.last() {
             let is_missing = (1..=last_missing_block).contains(&last.block.block);
             if last.block == *head || is_missing || chain.contains(&last.block)? {
@@ -154,7 +154,7 @@ impl Checkpoints {
         last: &Checkpoint,
         proven_from: u64,
         last_missing_block: u64,
-    ) -> Result<Option<Checkpoint>, OperatorFailure> {
+    ) -> Result<Option<Checkpoint>, OperatorError> {
         let (start, anchor) = {
             let history = nodes.bitcoin.history();
             let min_distance = if last.block.block < last_missing_block { 0 } else { BATCH_BLOCKS };
@@ -188,7 +188,7 @@ impl Checkpoints {
         nodes: Nodes<'_>,
         mut last: Checkpoint,
         head: u64,
-    ) -> Result<Checkpoint, OperatorFailure> {
+    ) -> Result<Checkpoint, OperatorError> {
         let (first, end) = (last.block.block + 1, head.min(last.block.block + BATCH_BLOCKS));
         if first > end {
             return Ok(last);
@@ -241,10 +241,7 @@ fn is_anchored(history: &History, checkpoint: &Checkpoint) -> bool {
 
 /// The hashes of the blocks with an acceptance. The bloom filter is only a hint, because any contract can set
 /// its bits.
-fn acceptances(
-    chain: &dyn ChainSource,
-    blocks: &[ChainBlock],
-) -> Result<Vec<B256>, OperatorFailure> {
+fn acceptances(chain: &dyn ChainSource, blocks: &[ChainBlock]) -> Result<Vec<B256>, OperatorError> {
     let mut bits = Bloom::from(BloomInput::Raw(PEG_ADDRESS.as_slice()));
     bits.accrue(BloomInput::Raw(Accepted::SIGNATURE_HASH.as_slice()));
     let hinted = blocks.iter().filter(|it| it.header.logs_bloom.contains(&bits));

@@ -5,7 +5,7 @@
 mod handovers;
 
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
-use warpline_peg::{Anchor, Group};
+use warpline_peg::{Anchor, Group, Version};
 
 use super::*;
 use crate::{
@@ -36,7 +36,7 @@ impl DecisionSource for Node {
 
 fn group(threshold: usize, count: u8) -> Certificates {
     let operators = Group::new(threshold, keys(&Vec::from_iter(1..=count))).unwrap();
-    Certificates::new(&Description::new(PegConfig { operators, ..config() }))
+    Certificates::new(&Description::new(PegConfig { operators, ..config() }, Version::V2))
 }
 
 /// Returns whether two decisions of one height differ. Afterwards, a bare quorum must go on deciding.

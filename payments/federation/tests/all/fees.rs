@@ -127,7 +127,13 @@ async fn a_proposer_meets_an_operator_with_another_estimate() {
         let sweep: Sweep = serde_json::from_str(&body).unwrap();
         if sweep.fee_rate > rate(6) {
             let refusal = Refusal::FeeRate { min: rate(1), max: rate(6), found: sweep.fee_rate };
-            return Err((StatusCode::CONFLICT, Json(json!({ "error": refusal.to_string() }))));
+            let body = json!({
+                "error": refusal.to_string(),
+                "code": "fee_rate",
+                "min_sat_per_kwu": rate(1).to_sat_per_kwu(),
+                "max_sat_per_kwu": rate(6).to_sat_per_kwu(),
+            });
+            return Err((StatusCode::CONFLICT, Json(body)));
         }
         let signatures = sweep.build(&peg).unwrap().sign(&key(2));
         Ok(Json(json!({ "operator": public(2), "signatures": signatures })))

@@ -12,8 +12,8 @@ use axum::{
     response::Response,
 };
 use bitcoin::OutPoint;
-use warpline_federation::{Description, Notice, Peers, Vote, routes};
-use warpline_peg::Group;
+use warpline_federation::{Notice, Peers, Vote, routes};
+use warpline_peg::{Group, Version};
 use warpline_regtest::Regtest;
 use warpline_testkit::{
     Interface,
@@ -50,8 +50,8 @@ async fn use_the_peg(world: &World) {
         assert_eq!(peers.request(0)[0].as_ref().unwrap().reason, "closed");
         wait_for("the payment", || peers.request(0).remove(0).unwrap().received_sat);
         assert!(peers.status()[0].is_ok());
-        assert!(peers.notice(&Notice { terms, paid: None })[0].is_ok());
-        assert!(peers.notice(&Notice { terms, paid: Some(OutPoint::null()) })[0].is_err());
+        assert!(peers.deposit_address(&Notice { terms, paid: None })[0].is_ok());
+        assert!(peers.deposit_address(&Notice { terms, paid: Some(OutPoint::null()) })[0].is_err());
     };
     world.run(ask).await;
 }
@@ -59,10 +59,8 @@ async fn use_the_peg(world: &World) {
 /// The first operator proposes a handover to the same keys.
 async fn lower_the_threshold(world: &World) {
     let (operator, peers) = (Arc::clone(&world.operators[0]), world.peers[0].clone());
-    let (description, group) = (
-        Description::new(world.config.clone()),
-        Group::new(1, vec![public(1), public(2)]).unwrap(),
-    );
+    let (description, group) =
+        (world.description.clone(), Group::new(1, vec![public(1), public(2)]).unwrap());
     let mut vote = Vote::default();
     (vote.custody, vote.operators, vote.time_ms) =
         (description.custody_id(), Some(group.clone()), 1);
@@ -87,7 +85,7 @@ async fn lower_the_threshold(world: &World) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_keeps_its_interface() {
-    let mut world = World::described(Regtest::start().await.unwrap(), 2, 2, Description::new).await;
+    let mut world = World::described(Regtest::start().await.unwrap(), 2, 2, Version::V2).await;
     let routes = routes(Arc::clone(&world.operators[1]));
     let mut interface = Interface::default();
     let mut unused = interface.add_routes("route", &routes);

@@ -4,7 +4,7 @@ use alloy_consensus::Header;
 use alloy_primitives::B256;
 use bitcoin::{BlockHash, hashes::Hash as _};
 use warpline_chain::CreditSource as _;
-use warpline_federation::{OperatorError, Replaced};
+use warpline_federation::{OperatorError, Replacement};
 
 use crate::world::{CONFIRMATIONS, World, account, sat};
 
@@ -80,7 +80,8 @@ async fn replaced_blocks_with_credits_stop_the_operators() {
         let parent = Header { parent_beacon_block_root: Some(gone), ..Header::default() };
         let height = world.bitcoin.height();
         assert!(world.next_credits(&parent).await.withdrawals.is_empty());
-        world.config.replaced = vec![Replaced { block: expected, height }];
+        let entry = Replacement { block: expected, height, credits: None };
+        world.description = world.description.clone().with_replaced(&[entry]);
         world.bitcoin.mine(CONFIRMATIONS);
         let next = world.next_credits(&parent).await;
         assert!(next.withdrawals.is_empty() && next.up_to != gone && next.up_to != B256::ZERO);
@@ -109,9 +110,9 @@ async fn an_incomplete_history_is_read_again() {
     for length in (0..whole.len()).step_by(97) {
         let path = world.path("cut");
         std::fs::write(&path, &whole[..length]).unwrap();
-        let (config, node) = (world.config.clone(), node.clone());
+        let (description, node) = (world.description.clone(), node.clone());
         let found = world.run(move || {
-            let follower = warpline_federation::Follower::open(&config, node, &path).unwrap();
+            let follower = warpline_federation::Follower::open(&description, node, &path).unwrap();
             follower.update().unwrap();
             follower.next(&Header::default())
         });

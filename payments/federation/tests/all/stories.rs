@@ -176,7 +176,7 @@ async fn no_sweep_takes_the_treasury_of_another_peg_with_the_same_keys() {
     let outpoint = OutPoint::new(world.bitcoin.send(&unsigned.complete().unwrap()).unwrap(), 0);
     world.bitcoin.mine(1);
 
-    let (own, terms) = (world.config.treasury.unwrap(), Terms::treasury());
+    let (own, terms) = (world.description.treasury.unwrap(), Terms::treasury());
     let peg_ins = vec![PegIn { outpoint, value: unsigned.transaction().output[0].value, terms }];
     let theft = Sweep { treasury: Treasury::first(own.output, own.value), peg_ins, ..other };
     let refusal = world.run(move || {

@@ -54,7 +54,8 @@ async fn failed_turns_count_unless_another_operator_was_faster() {
     world.peg_in(owner, sat(500_000)).await;
     world.bitcoin.mine(1);
     let unknown = Refusal::Anchor { expected: None, found: Anchor { block: 9, hash: [0; 32] } };
-    let refusal = (StatusCode::CONFLICT, json!({ "error": unknown.to_string() }));
+    let refusal =
+        (StatusCode::CONFLICT, json!({ "error": unknown.to_string(), "code": "other_branch" }));
     for count in 1..=2 {
         turn(&world, first, &refusal, async {}).await;
         assert!(reason_after(count).await.contains("different branches"));

@@ -22,14 +22,14 @@ use warpline_chain::{CreditSource as _, Credits};
 use warpline_engine::EngineConfig;
 use warpline_federation::{
     AddressBook, ChainNode, Description, FirstTreasury, Follower, Notice, Operator, OperatorError,
-    Peers, PegConfig, routes,
+    PEG_ADDRESS, Peers, PegConfig, routes,
 };
 use warpline_node::{
     Chain, ChainOptions, ChainSource, Mining, SequencerConfig,
     config::{HttpConfig, Namespace, RpcConfig},
     service::{self, ServiceConfig},
 };
-use warpline_peg::{Group, Limits, Peg, Terms};
+use warpline_peg::{Group, Limits, Peg, Terms, Version};
 use warpline_primitives::Key;
 use warpline_regtest::Regtest;
 use warpline_replay::{JsonRpc, RpcAnswer, RpcRequest, TransportError};
@@ -60,8 +60,7 @@ pub(crate) fn account(byte: u8) -> Key {
 
 pub(crate) struct World {
     pub(crate) bitcoin: Regtest,
-    pub(crate) config: PegConfig,
-    pub(crate) describe: fn(PegConfig) -> Description,
+    pub(crate) description: Description,
     pub(crate) peg: Peg,
     pub(crate) nodes: Vec<ChainNode>,
     pub(crate) operators: Vec<Arc<Operator>>,
@@ -83,36 +82,36 @@ impl World {
 
     /// The same on a given bitcoin network.
     pub(crate) async fn on(bitcoin: Regtest, threshold: usize, count: u8) -> Self {
-        Self::described(bitcoin, threshold, count, Into::into).await
+        Self::described(bitcoin, threshold, count, Version::V1).await
     }
 
-    /// The same with the version of the peg that `describe` chooses.
+    /// The same with this version of the peg.
     pub(crate) async fn described(
         bitcoin: Regtest,
         threshold: usize,
         count: u8,
-        describe: fn(PegConfig) -> Description,
+        version: Version,
     ) -> Self {
         warpline_testkit::set_deadline();
-        let mut config = PegConfig {
+        let config = PegConfig {
             network: Network::Regtest,
             confirmations: CONFIRMATIONS,
             operators: Group::new(threshold, (1..=count).map(public).collect()).unwrap(),
             emergency: Group::new(1, vec![public(100)]).unwrap(),
-            replaced: Vec::new(),
             treasury: None,
         };
-        let peg = config.peg();
+        let description = Description::new(config, version);
+        let peg = description.peg();
         let paid = bitcoin.pay(&peg.treasury_address(), RESERVE);
         bitcoin.mine(1);
         let output = OutPoint::new(paid, 0);
         let height = bitcoin.height();
-        config.treasury = Some(FirstTreasury { output, value: RESERVE, height });
+        let description =
+            description.with_treasury(FirstTreasury { output, value: RESERVE, height });
         let folder = tempfile::tempdir().unwrap();
         let mut world = Self {
             bitcoin,
-            config,
-            describe,
+            description,
             peg,
             nodes: Vec::new(),
             operators: Vec::new(),
@@ -149,16 +148,13 @@ impl World {
     /// Opens the history in a file of its own.
     pub(crate) fn follower(&self, name: &str) -> Arc<Follower> {
         let path = self.folder.path().join(name);
-        Arc::new(
-            Follower::open_described(&(self.describe)(self.config.clone()), self.bitcoind(), &path)
-                .unwrap(),
-        )
+        Arc::new(Follower::open(&self.description, self.bitcoind(), &path).unwrap())
     }
 
     /// The first node makes blocks, and the others follow it.
     async fn start_node(&mut self) {
         let number = self.nodes.len();
-        let genesis = (self.describe)(self.config.clone()).genesis(7_001).to_string().into_bytes();
+        let genesis = self.description.genesis(7_001).to_string().into_bytes();
         let genesis = ChainSource::Json(genesis).genesis_block().unwrap();
         let database = Database::in_memory(&genesis).unwrap();
         let engine = EngineConfig::with_threads(1);
@@ -221,7 +217,7 @@ impl World {
         let terms = self.terms(recipient);
         for operator in &self.operators {
             let operator = Arc::clone(operator);
-            self.run(move || operator.notice(&Notice { terms, paid: None }).unwrap()).await;
+            self.run(move || operator.notice(&Notice { terms, paid: None }).unwrap().0).await;
         }
         self.bitcoin.pay(&self.peg.address(&terms), amount);
     }
@@ -234,8 +230,10 @@ impl World {
         amount: Amount,
         max_fee: Amount,
     ) {
-        let (node, to) = (self.nodes[1].clone(), to.clone());
-        let sent = self.run(move || node.withdraw(&account(from), &to, amount, max_fee).unwrap());
+        let node = self.nodes[1].clone();
+        let call = ChainNode::withdrawal(to, amount, max_fee);
+        let sent = self
+            .run(move || node.send(&account(from), PEG_ADDRESS, call.value, call.input).unwrap());
         self.succeeds(sent.await).await;
     }
 

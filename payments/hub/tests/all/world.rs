@@ -21,7 +21,7 @@ use tempfile::TempDir;
 use tokio::{runtime::Runtime, sync::oneshot, task::JoinHandle};
 use warpline_coin::{Accounts, ChainNode};
 use warpline_engine::EngineConfig;
-use warpline_federation::PegConfig;
+use warpline_federation::{Description, PegConfig};
 use warpline_hub::{Hub, HubClient, HubConfig, routes};
 use warpline_lightning::{LightningNode, LocalNetwork, Login, NodeOptions};
 use warpline_money::{Margin, Msat, Status};
@@ -260,10 +260,9 @@ async fn start_edited_chain(
         confirmations: 6,
         operators: group.clone(),
         emergency: group,
-        replaced: Vec::new(),
         treasury: None,
     };
-    let mut genesis = peg.genesis(CHAIN);
+    let mut genesis = Description::new(peg, warpline_peg::Version::V1).genesis(CHAIN);
     edit(&mut genesis);
     for owner in [HUB, CUSTOMER] {
         let bitcoin = serde_json::json!({ "balance": "0xde0b6b3a7640000" });

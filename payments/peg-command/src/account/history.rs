@@ -104,7 +104,6 @@ pub(crate) struct Search<'n> {
 struct Block {
     timestamp: U64,
     transactions: Vec<Transaction>,
-    #[serde(default)]
     withdrawals: Vec<alloy_eips::eip4895::Withdrawal>,
 }
 

@@ -64,7 +64,7 @@ struct NoParams {}
 fn settings(page: &Page, NoParams {}: NoParams) -> anyhow::Result<Value> {
     let test_accounts = test_accounts().map(|it| it.address.to_string());
     let cap = warpline_coin::chosen_gas_cap().map_err(anyhow::Error::msg)?;
-    let cap = cap.or((page.peg.version() > 2).then_some(warpline_coin::USUAL_CAP));
+    let cap = cap.or(page.peg.rules().caps_gas_price.then_some(warpline_coin::USUAL_CAP));
     let weaknesses = crate::weakness::disclosed(&page.peg, &page.operator.present_operators());
     Ok(json!({
         "weaknesses": weaknesses.iter().map(ToString::to_string).collect::<Vec<_>>(),
@@ -72,7 +72,7 @@ fn settings(page: &Page, NoParams {}: NoParams) -> anyhow::Result<Value> {
         "network": page.peg.network,
         "confirmations": page.peg.confirmations,
         "emergency": page.peg.emergency,
-        "block_tag": if page.peg.version() > 2 { "finalized" } else { "latest" },
+        "block_tag": if page.peg.rules().is_countersigned { "finalized" } else { "latest" },
         "max_gas_price": cap.map(|it| it.to_string()),
         "peg": PEG_ADDRESS,
         "swap": SWAP_ADDRESS,
@@ -99,7 +99,7 @@ fn history(
     HistoryParams { account: CheckedAddress(account), after, up_to }: HistoryParams,
 ) -> anyhow::Result<Value> {
     let up_to = match up_to {
-        None if page.peg.version() > 2 => Some(page.node.newest()?.number.to()),
+        None if page.peg.rules().is_countersigned => Some(page.node.newest()?.number.to()),
         chosen => chosen,
     };
     let search = Search {

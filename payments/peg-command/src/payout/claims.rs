@@ -51,8 +51,13 @@ impl Claims {
             report.treasury.output
         );
         let claims = report.balances.context("the audit has no balances: see its `problems`")?;
+        // Without the last final block, the balances may lack payments that their receivers rely on.
+        let final_block = report.final_block.context(
+            "the audit names no final block: audit again without --anchor, at a node with --peg.config. If no such \
+             node is left, use --unaudited",
+        )?;
         ensure!(
-            report.final_block.is_none_or(|final_block| final_block <= claims.block),
+            final_block <= claims.block,
             "the audit lacks the final payments after block {}: audit again without --anchor",
             claims.block
         );

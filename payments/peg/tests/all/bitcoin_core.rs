@@ -5,12 +5,12 @@ use std::{env, path::PathBuf};
 use bitcoin::{Address, Amount, OutPoint, ScriptBuf, TxOut};
 use warpline_peg::{
     Coin, EMERGENCY_BLOCKS, Facts, Limits, Peg, PegIn, PegOut, RECLAIM_BLOCKS, Settlement, Sweep,
-    Terms, Treasury, judge,
+    Terms, Treasury,
 };
 use warpline_regtest::Regtest;
 
 use crate::members::{
-    OWNER, anchor, emergency_signers, facts, peg, sat_per_vb, sign, terms, wallet,
+    OWNER, anchor, emergency_signers, facts, judge, peg, sat_per_vb, sign, terms, wallet,
 };
 
 const BITCOIN: Amount = Amount::ONE_BTC;

@@ -8,13 +8,13 @@ use bitcoin::{
     taproot::{self, LeafVersion, TapLeafHash},
 };
 use warpline_peg::{
-    Anchor, Coin, Facts, Group, Handover, HandoverProof, Limits, NotASweep, Objection, Peg, PegIn,
-    Policy, RECLAIM_BLOCKS, Refusal, SignatureError, Sweep, Treasury, Unsigned, judge,
+    Anchor, Coin, Facts, Group, Handover, HandoverProof, Limits, NotASweep, Peg, PegIn, Policy,
+    RECLAIM_BLOCKS, Refusal, SignatureError, Sweep, Treasury, Unsigned,
 };
 
 use crate::{
     bitcoin_core::{pay, peg_in, start},
-    members::{OWNER, anchor, facts, key, peg, public, sat_per_vb, sign, terms, wallet},
+    members::{OWNER, anchor, facts, judge, key, peg, public, sat_per_vb, sign, terms, wallet},
 };
 
 const TAG: [u8; 16] = [9; 16];
@@ -28,7 +28,7 @@ fn treasury() -> Treasury {
     Treasury::first(OutPoint::new(bitcoin::Txid::all_zeros(), 0), VALUE)
 }
 
-fn judged(peg: &Peg, facts: &Facts, operators: Group) -> Result<Unsigned, Objection> {
+fn judged(peg: &Peg, facts: &Facts, operators: Group) -> Result<Unsigned, Refusal> {
     let handover = Handover::new(facts.treasury, operators, anchor(1), sat_per_vb(2));
     Policy::new(peg, facts, &Limits::default()).judge_handover(&handover, TAG)
 }
@@ -75,12 +75,9 @@ fn old_operators_new_operators_and_each_newcomer_must_sign() {
 fn only_the_reserve_pays_for_a_handover() {
     let poor = Facts { owed: VALUE - Amount::from_sat(2_000), ..facts(treasury()) };
     let refused = judged(&peg(2, 3), &poor, group(2, &[3, 4, 5])).unwrap_err();
-    assert!(
-        matches!(refused, Objection::Subsidy { max, .. } if max.to_sat() == 1_000),
-        "{refused}"
-    );
+    assert!(matches!(refused, Refusal::Subsidy { max, .. } if max.to_sat() == 1_000), "{refused}");
     let same = judged(&peg(2, 3), &facts(treasury()), group(2, &[1, 2, 3]));
-    assert_eq!(same.unwrap_err(), Objection::SameOperators);
+    assert_eq!(same.unwrap_err(), Refusal::SameOperators);
 }
 
 #[test]

@@ -3,10 +3,12 @@
 use bitcoin::{Amount, OutPoint, ScriptBuf, Transaction, TxOut, Txid, Witness, hashes::Hash as _};
 use warpline_peg::{
     Coin, Facts, Group, GroupError, Limits, NotASweep, Peg, PegIn, PegOut, SignatureError, Sweep,
-    Terms, Treasury, judge,
+    Terms, Treasury,
 };
 
-use crate::members::{OWNER, anchor, facts, key, peg, public, sat_per_vb, sign, terms, wallet};
+use crate::members::{
+    OWNER, anchor, facts, judge, key, peg, public, sat_per_vb, sign, terms, wallet,
+};
 
 const HEIGHT: u32 = 1_000;
 

@@ -5,7 +5,10 @@ use bitcoin::{
     key::{Keypair, Secp256k1},
     secp256k1::XOnlyPublicKey,
 };
-use warpline_peg::{Anchor, Facts, Group, Peg, Terms, Treasury, Unsigned};
+use warpline_peg::{
+    ANCHOR_BLOCKS, Anchor, Facts, Group, Limits, Peg, Policy, Refusal, Sweep, Terms, Treasury,
+    Unsigned, Version,
+};
 
 const EMERGENCY: u8 = 100;
 pub(crate) const OWNER: u8 = 200;
@@ -22,7 +25,7 @@ pub(crate) fn public(number: u8) -> XOnlyPublicKey {
 pub(crate) fn peg(k: usize, n: u8) -> Peg {
     let emergency = (EMERGENCY..EMERGENCY + 3).map(public).collect();
     let operators = Group::new(k, (1..=n).map(public).collect()).unwrap();
-    Peg::new(operators, Group::new(2, emergency).unwrap(), Network::Regtest)
+    Peg::new(operators, Group::new(2, emergency).unwrap(), Network::Regtest, Version::V2.rules())
 }
 
 pub(crate) fn terms(recipient: u8) -> Terms {
@@ -68,4 +71,17 @@ pub(crate) fn facts(treasury: Treasury) -> Facts {
         lowest_fee_rate: sat_per_vb(1),
         usual_fee_rate: sat_per_vb(10),
     }
+}
+
+/// What an operator answers a week after the last sweep, when the reserve pays for an empty one.
+pub(crate) fn judge(
+    sweep: &Sweep,
+    peg: &Peg,
+    facts: &Facts,
+    limits: &Limits,
+) -> Result<Unsigned, Refusal> {
+    let mut policy = Policy::new(peg, facts, limits);
+    policy.blocks_since_sweep = ANCHOR_BLOCKS;
+    policy.blocks_since_peg_out = ANCHOR_BLOCKS;
+    policy.judge(sweep)
 }

@@ -3,8 +3,8 @@
 use bitcoin::{Amount, FeeRate, OutPoint, TxOut, Weight};
 use proptest::{collection::vec, option, prelude::*};
 use warpline_peg::{
-    ANCHOR_BLOCKS, Anchor, Coin, Facts, Limits, Objection, Peg, PegIn, PegOut, Policy, Refusal,
-    Sweep, Terms, Treasury, URGENT_BLOCKS, Unconfirmed, judge,
+    ANCHOR_BLOCKS, Anchor, Coin, Facts, Limits, Peg, PegIn, PegOut, Policy, Refusal, Sweep, Terms,
+    Treasury, URGENT_BLOCKS, Unconfirmed,
 };
 
 use crate::members::{anchor, facts, peg, sat_per_vb, sign, terms, wallet};
@@ -65,7 +65,7 @@ impl View {
     }
 
     /// The next sweep. An operator with the same view signs it.
-    fn plan(&self) -> Result<Option<Sweep>, Objection> {
+    fn plan(&self) -> Result<Option<Sweep>, Refusal> {
         let policy = self.policy();
         let plan = policy.plan(anchor(1), &self.waiting, policy.next_fee_rate().unwrap())?;
         Ok(plan.inspect(|sweep| drop(policy.judge(sweep).unwrap())))
@@ -108,8 +108,7 @@ fn no_sweep_pays_more_than_the_chain_owes() {
     let sweep = view.sweep();
     view.facts.owed = sat(500_000);
     let refusal = Refusal::Outflow { max: sat(500_000), found: sat(900_000) };
-    assert_eq!(judge(&sweep, &view.peg, &view.facts, &view.limits).unwrap_err(), refusal);
-    assert_eq!(view.policy().judge(&sweep).unwrap_err(), refusal.into());
+    assert_eq!(view.policy().judge(&sweep).unwrap_err(), refusal);
 }
 
 #[test]
@@ -192,7 +191,7 @@ fn a_rise_after_the_acceptance_costs_the_reserve_a_percent_a_day() {
     view.facts.peg_outs = vec![request(100_000, 5_000)];
     let mut sweep = view.sweep();
     let greedy = Sweep { fee_rate: sat_per_vb(100), ..sweep.clone() };
-    assert!(matches!(view.policy().judge(&greedy), Err(Objection::Subsidy { .. })));
+    assert!(matches!(view.policy().judge(&greedy), Err(Refusal::Subsidy { .. })));
     while sweep.fee_rate < sat_per_vb(100) {
         assert!(view.subsidy(&sweep) <= u64::from(view.age) * 10_000 / 144);
         assert!(view.age < 3 * 144, "the peg-out reaches the usual rate");
@@ -211,10 +210,7 @@ fn peg_outs_stay_behind_only_if_they_cannot_pay() {
     let sweep = view.sweep();
     assert_eq!((sweep.peg_ins.len(), sweep.peg_outs.len()), (1, 0));
     view.facts.peg_outs[0].max_fee = sat(50_000);
-    assert!(matches!(
-        view.policy().judge(&sweep),
-        Err(Objection::Rule(Refusal::MissingPegOut { .. }))
-    ));
+    assert!(matches!(view.policy().judge(&sweep), Err(Refusal::MissingPegOut { .. })));
 }
 
 #[test]

@@ -12,10 +12,9 @@ use bitcoin::{
 use proptest::{collection::vec, prelude::*};
 use warpline_peg::{
     Coin, Credit, Facts, Limits, Peg, PegIn, PegOut, Refusal, Settlement, Sweep, Terms, Treasury,
-    judge,
 };
 
-use crate::members::{anchor, facts, peg, sat_per_vb, sign, terms, wallet};
+use crate::members::{anchor, facts, judge, peg, sat_per_vb, sign, terms, wallet};
 
 /// The number of blocks after which the chain makes credits.
 const FINAL_BLOCKS: usize = 6;
@@ -208,6 +207,7 @@ impl World {
                     // fees.
                     Err(
                         Refusal::Reserve { .. }
+                        | Refusal::Subsidy { .. }
                         | Refusal::Expensive { .. }
                         | Refusal::FeeRate { .. },
                     ) => {}

@@ -73,6 +73,9 @@ async fn a_list_must_pay_what_the_audit_of_the_final_block_owes() {
     let report: Value = world.read("final").parse().unwrap();
     let owed_sat = report["balances"]["owed_sat"].as_u64().unwrap();
     let rest_sat = owed_sat - 100_000;
+    let mut unproven: Value = world.read("anchor").parse().unwrap();
+    unproven["final_block"] = Value::Null;
+    world.write("unproven", &unproven.to_string());
 
     let payout = format!("{} --payments list", payout_line(&world));
     let write_list = |friend_sat: u64, rest_sat: u64| {
@@ -83,6 +86,7 @@ async fn a_list_must_pay_what_the_audit_of_the_final_block_owes() {
         (100_000, rest_sat, "", "add --audit"),
         (100_000, rest_sat, "--audit early", "audit this peg again"),
         (100_000, rest_sat, "--audit anchor", "lacks the final payments"),
+        (100_000, rest_sat, "--audit unproven", "names no final block"),
         (100_000, rest_sat + 1, "--audit final", "correct the list"),
         (100_001, rest_sat - 1, "--audit final", "remaining claim is 100000"),
         (1_000, rest_sat, "--audit final", "`--unclaimed 99000`"),

@@ -5,7 +5,8 @@ use std::ops::RangeInclusive;
 use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_sol_types::{SolCall as _, SolValue as _};
 use bitcoin::{FeeRate, Network, OutPoint};
-use warpline_peg::{Facts, Group, Limits, Peg, Terms, Treasury};
+use warpline_coin::outbox::OutboxError;
+use warpline_peg::{Facts, Group, Limits, Peg, Terms, Treasury, Version};
 use warpline_primitives::Key;
 
 use super::*;
@@ -75,8 +76,8 @@ impl ChainSource for MockContract {
         Vec::new()
     }
 
-    fn transact(&self, _: &Key, _: Bytes) -> Result<B256, ChainNodeError> {
-        Err(UNUSED)
+    fn transact(&self, _: &Key, _: Bytes) -> Result<B256, OutboxError> {
+        Err(UNUSED.into())
     }
 
     fn accounts(&self, _: &[Address], _: &Anchor) -> Result<Vec<(u64, U256)>, ChainNodeError> {
@@ -91,7 +92,8 @@ impl ChainSource for MockContract {
 /// Runs one proposal round. Returns the selected requests, and the number of pages read.
 fn turn(requests: &mut RequestIndex, contract: &MockContract) -> (Vec<u64>, usize) {
     let group = Group::new(1, vec![Terms::treasury().owner]).unwrap();
-    let (peg, limits) = (Peg::new(group.clone(), group, Network::Regtest), Limits::default());
+    let (peg, limits) =
+        (Peg::new(group.clone(), group, Network::Regtest, Version::V2.rules()), Limits::default());
     let at = contract.newest().unwrap();
     let facts = Facts {
         height: 0,

@@ -10,8 +10,9 @@ use bitcoin::{
 };
 use parking_lot::Mutex;
 use warpline_chain::{BlockSignature, CreditSource as _, Credits, PEG_ADDRESS, PegRules as _};
+use warpline_coin::outbox::OutboxError;
 use warpline_coin::{ChainNodeError, satoshis, wei};
-use warpline_peg::{Anchor, Facts, Group, Limits, Sweep, Terms};
+use warpline_peg::{Anchor, Facts, Group, Limits, Sweep, Terms, Version};
 use warpline_primitives::Key;
 
 use crate::{
@@ -21,7 +22,7 @@ use crate::{
         contract::{acceptCall, withdrawCall},
         source::{ChainBlock, ChainSource},
     },
-    error::OperatorFailure,
+    error::OperatorError,
     simulation::{
         bitcoin_network::{Bitcoin, Bitcoind},
         ledger::{Block, CHAIN_ID, Transaction},
@@ -118,7 +119,7 @@ impl ChainSource for Mutex<Node> {
         Vec::new()
     }
 
-    fn transact(&self, _: &Key, _: Bytes) -> Result<B256, ChainNodeError> {
+    fn transact(&self, _: &Key, _: Bytes) -> Result<B256, OutboxError> {
         unreachable!("the tests put transactions into blocks themselves")
     }
 
@@ -147,20 +148,21 @@ pub(super) struct Fixture {
 impl Fixture {
     /// A peg whose operators have funded the treasury with 1,000,000 satoshis, and whose user has
     /// the credit for a deposit of 500,000.
-    pub(super) fn new(describe: fn(PegConfig) -> Description) -> Self {
-        let mut config = PegConfig {
+    pub(super) fn new(version: Version) -> Self {
+        let config = PegConfig {
             network: Network::Regtest,
             confirmations: 1,
             operators: Group::new(1, vec![public(1)]).unwrap(),
             emergency: Group::new(1, vec![public(100)]).unwrap(),
-            replaced: Vec::new(),
             treasury: None,
         };
         let (mut bitcoin, value) = (Bitcoin::new(), Amount::from_sat(1_000_000));
-        let output = bitcoin.pay(config.peg().treasury_address().script_pubkey(), value);
+        let description = Description::new(config, version);
+        let output = bitcoin.pay(description.peg().treasury_address().script_pubkey(), value);
         bitcoin.mine();
-        config.treasury = Some(FirstTreasury { output, value, height: bitcoin.height() });
-        let (description, bitcoin) = (describe(config), Arc::new(Mutex::new(bitcoin)));
+        let description =
+            description.with_treasury(FirstTreasury { output, value, height: bitcoin.height() });
+        let bitcoin = Arc::new(Mutex::new(bitcoin));
         let node = Arc::new(Mutex::new(Node::default()));
         node.lock().blocks.push(Block::genesis(&description.genesis(CHAIN_ID)));
         let operator = operator(&description, &bitcoin, &node);
@@ -232,7 +234,7 @@ impl Fixture {
 
     pub(super) fn deposit(&mut self, recipient: [u8; 20], amount_sat: u64) {
         let notice = Notice { terms: Terms { recipient, owner: public(50) }, paid: None };
-        let script = self.operator.notice(&notice).unwrap().script_pubkey();
+        let script = self.operator.notice(&notice).unwrap().0.script_pubkey();
         self.bitcoin.lock().pay(script, Amount::from_sat(amount_sat));
         self.bitcoin.lock().mine();
         self.grow(1);
@@ -259,7 +261,7 @@ impl Fixture {
     /// Requests a withdrawal, and lets the operator accept it. Returns the signature.
     pub(super) fn withdraw(&mut self, amount_sat: u64) -> Bytes {
         let acceptance = self.request(amount_sat);
-        let signature = self.operator.try_accept(&acceptance).unwrap();
+        let signature = self.operator.accept(&acceptance).unwrap();
         assert!(self.submit(&acceptance, signature.clone()));
         signature
     }
@@ -274,10 +276,10 @@ impl Fixture {
     }
 
     /// Puts the next sweep into the mempool.
-    pub(super) fn sweep(&self) -> Result<Sweep, OperatorFailure> {
+    pub(super) fn sweep(&self) -> Result<Sweep, OperatorError> {
         let sweep = self.plan();
         let mut unsigned = sweep.build(self.operator.bitcoin.peg())?;
-        unsigned.add(public(1), self.operator.try_sign(&sweep)?)?;
+        unsigned.add(public(1), self.operator.sign(&sweep)?)?;
         self.operator.bitcoin.node().send(&unsigned.complete()?)?;
         Ok(sweep)
     }
@@ -289,7 +291,7 @@ impl Fixture {
         self.grow(1);
     }
 
-    pub(super) fn check(&self) -> Result<(), OperatorFailure> {
+    pub(super) fn check(&self) -> Result<(), OperatorError> {
         self.operator.follow_chain(|| false)
     }
 }

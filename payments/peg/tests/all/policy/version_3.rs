@@ -1,12 +1,23 @@
 //! In version 3 of a peg, no payment holds up another.
 
+use warpline_peg::Version;
+
 use super::*;
+
+fn upgraded(peg: &Peg) -> Peg {
+    Peg::new(
+        peg.operators().clone(),
+        peg.emergency_keys().clone(),
+        peg.network(),
+        Version::V3.rules(),
+    )
+}
 
 /// The queue starts at position 40.
 fn view(usual: u64, peg_outs: Vec<PegOut>) -> View {
     let mut view = View::at(1, usual);
     view.peg =
-        view.peg.with_version_3(Some([1; 32])).with_queue((40..).zip(peg_outs.clone()).collect());
+        upgraded(&view.peg).with_salt([1; 32]).with_queue((40..).zip(peg_outs.clone()).collect());
     view.facts.peg_outs = peg_outs;
     view
 }
@@ -29,8 +40,9 @@ fn pegs_with_different_salts_share_no_address() {
             peg.handed_to(peg.emergency_keys().clone()).treasury_address(),
         ]
     };
-    let [moved, first, second] =
-        [None, Some([1; 32]), Some([2; 32])].map(|salt| addresses(peg(2, 3).with_version_3(salt)));
+    let moved = addresses(upgraded(&peg(2, 3)));
+    let [first, second] =
+        [[1; 32], [2; 32]].map(|salt| addresses(upgraded(&peg(2, 3)).with_salt(salt)));
     assert_eq!(moved, addresses(peg(2, 3)));
     assert!(first.iter().all(|it| !moved.contains(it) && !second.contains(it)));
 }
@@ -53,7 +65,7 @@ fn no_proposer_leaves_out_repeats_or_underprices_a_withdrawal() {
     let [first, second] = [100_000, 200_000].map(|amount| request(amount, 9_000));
     let view = view(20, vec![first.clone(), second.clone()]);
     let refusal = |sweep| match view.policy().judge(&sweep) {
-        Err(Objection::Rule(refusal)) => refusal,
+        Err(refusal) => refusal,
         other => panic!("{other:?}"),
     };
     let with = |peg_outs: &[&PegOut]| {
