@@ -30,7 +30,6 @@ use alloy_primitives::{Address, B256, U64};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use warpline_chain::CreditSource;
 use warpline_replay::{FetchError, JsonRpc, RpcAnswer, RpcRequest, TransportError};
 use warpline_storage::StorageError;
 
@@ -168,8 +167,6 @@ pub(crate) struct Peers {
     all: Arc<[Arc<Peer>]>,
     pub(crate) role: Role,
     active: Arc<Mutex<Active>>,
-    /// Checks the credits of a chain without a peg; `None` if anything is allowed.
-    credits: Option<Arc<dyn CreditSource>>,
     reader: ChainReader,
     sequencer: Sequencer,
     /// The last block that an upstream node has called final.
@@ -184,18 +181,12 @@ struct Active {
 }
 
 impl Peers {
-    pub(crate) fn new(
-        connections: &[Connection],
-        role: Role,
-        credits: Option<Arc<dyn CreditSource>>,
-        sequencer: &Sequencer,
-    ) -> Self {
+    pub(crate) fn new(connections: &[Connection], role: Role, sequencer: &Sequencer) -> Self {
         let peer = |it| Arc::new(Peer::new(Arc::clone(it), sequencer.chain_config().clone()));
         Self {
             all: connections.iter().map(peer).collect(),
             role,
             active: Arc::new(Mutex::new(Active { index: 0, healthy_at: Instant::now() })),
-            credits,
             reader: sequencer.shared.reader.clone(),
             sequencer: sequencer.clone(),
             last_final: Arc::default(),

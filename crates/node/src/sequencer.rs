@@ -49,7 +49,6 @@ use warpline_storage::StorageError;
 
 use crate::{
     Chain, ChainReader, ChainState, ChainView, Concern,
-    peg::Refusal,
     pool::{
         Decoder, Pool, PoolError, PooledTransaction, Rules, SenderAccount, SenderCode, WaitsFor,
     },
@@ -180,9 +179,6 @@ pub struct Stopped;
 /// Why a sequencer cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The source of credits does not fit the chain's peg.
-    #[error(transparent)]
-    Peg(Refusal),
     /// The state dump cannot be loaded.
     #[error("cannot load the state: {0}")]
     Load(#[source] Box<crate::ImportError>),
@@ -194,16 +190,10 @@ pub enum StartError {
 impl Sequencer {
     /// Starts the thread that owns `chain`. `prepare` runs before the first task.
     pub(crate) fn spawn(
-        mut chain: Chain,
+        chain: Chain,
         config: Settings,
         prepare: impl FnOnce(&mut Builder) -> Result<(), StartError>,
     ) -> Result<(Self, SequencerThread), StartError> {
-        match config.credits.clone().map(|source| chain.bind_peg(source)) {
-            // `NoPeg` is no error: a chain that is not a Bitcoin sidechain can still have a source of credits, which
-            // are withdrawals that mint coins.
-            None | Some(Ok(()) | Err(Refusal::NoPeg)) => {}
-            Some(Err(refusal)) => return Err(StartError::Peg(refusal)),
-        }
         let (messages, received) = channel();
         let decoder = Decoder::new(chain.engine().threads()).map_err(io::Error::other)?;
         let shared = Arc::new(Shared {
@@ -239,7 +229,6 @@ impl Sequencer {
             beneficiary: config.beneficiary,
             extra_data: config.extra_data,
             gas_limit: config.gas_limit,
-            credits: config.credits,
             awaits_agreement: config.awaits_agreement,
             proposal: None,
             client: payloads::Client::default(),

@@ -25,7 +25,6 @@ use tokio::{
     task::{JoinError, spawn_blocking},
 };
 use tracing::{error, info, warn};
-use warpline_chain::CreditSource;
 use warpline_engine::{Engine, EngineConfig, Ethereum, PoolError};
 use warpline_replay::ChainFile;
 use warpline_storage::StorageError;
@@ -72,9 +71,6 @@ pub struct ServiceConfig {
     pub sequencer: Option<SequencerConfig>,
     /// The lowest tip of transactions in wei for each unit of gas.
     pub min_tip: u128,
-    /// The source of credits in new blocks. The node also checks the credits of the blocks that it follows.
-    /// A chain with a peg needs it, unless the chain is [bound](Chain::bind_peg) or the node only reads.
-    pub credits: Option<Arc<dyn CreditSource>>,
     /// The node whose blocks this one imports. With the Engine API, it imports only those that the consensus client
     /// needs and does not send, and relays its transactions to that node.
     pub follow: Option<Connection>,
@@ -203,7 +199,6 @@ pub async fn run(
     let engine = engine_for_calls(&chain)?;
     let makes_blocks = config.sequencer.is_some();
     let mut sequencer_config = config.sequencer.clone().unwrap_or_default();
-    sequencer_config.credits.clone_from(&config.credits);
     sequencer_config.pool.min_tip = config.min_tip;
     sequencer_config.awaits_agreement = config.agreement.is_some();
     sequencer_config.awaits_peers = awaits_peers;
@@ -214,8 +209,7 @@ pub async fn run(
     if has_real_pool && let Some(directory) = reader.database().path().parent() {
         sequencer.restore_pool(directory)?;
     }
-    let peers =
-        Peers::new(&connections, role(&config, awaits_peers), config.credits.clone(), &sequencer);
+    let peers = Peers::new(&connections, role(&config, awaits_peers), &sequencer);
     let context = RpcContext {
         reader: reader.clone(),
         chain: rules,
@@ -356,13 +350,8 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
     Ok(())
 }
 
-/// Connects a sidechain to Bitcoin, and holds back new blocks until the imports and the sync from peers have ended.
+/// Holds back the new blocks of a sidechain until the imports and the sync from peers have ended.
 fn prepare_peg(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result<(), Refusal> {
-    if let Some(source) = &config.credits
-        && chain.has_peg_contract()?
-    {
-        chain.bind_peg(Arc::clone(source))?;
-    }
     // The sequencer also waits for imports, because a new block would fork from those in the files.
     chain.set_awaits_peers(has_peers || !config.imports.is_empty());
     if has_peers {

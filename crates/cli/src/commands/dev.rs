@@ -194,7 +194,6 @@ pub(super) fn run_with<T>(
     let loaded = loaded.filter(|height| *height > chain.reader().view().head().header.number);
     let config = ServiceConfig {
         min_tip: 0,
-        credits: None,
         rpc: args.rpc(&genesis),
         sequencer: Some(SequencerConfig { load, ..args.sequencer(&chain, &genesis, &wallet)? }),
         abis: Arc::new(read_abis(&args.abi)?),

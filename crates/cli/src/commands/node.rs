@@ -214,7 +214,6 @@ impl NodeArgs {
             metrics: self.metrics,
             sequencer: self.mining.sequencer(self.rpc.has_consensus(), beneficiary),
             min_tip: self.min_tip(),
-            credits: None,
             follow,
             peers,
             imports: self.import.clone(),

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use alloy_primitives::{B256, Bytes};
 use tokio::task::spawn_blocking;
-use warpline_chain::{CreditSource, Credits};
 use warpline_replay::{FetchError, Rejection, VerifyError};
 
 use super::{FollowError, Peers, finality::UpstreamStatus, peer::Peer, range::BlockRange};
@@ -85,7 +84,7 @@ impl Peers {
             (blocks, fetched)
         };
         let (blocks, fetched) = spawn_blocking(fetch).await?;
-        let (count, credits) = (blocks.len(), self.credits.clone());
+        let count = blocks.len();
         if count > 0 {
             let import_all = move |chain: &mut Chain| {
                 // The head has moved during the fetch, because another upstream node has supplied blocks. Those may be
@@ -93,7 +92,7 @@ impl Peers {
                 if chain.head().hash != head {
                     return Ok(());
                 }
-                blocks.into_iter().try_for_each(|block| import(chain, credits.as_deref(), block))
+                blocks.into_iter().try_for_each(|block| import(chain, block))
             };
             self.sequencer
                 .run(|builder| builder.change_chain(|it| it.with_group_commit(import_all)))
@@ -135,22 +134,8 @@ fn extends_head(range: &BlockRange, head: B256) -> bool {
         .is_some_and(|last| last != head || range.head_hash == head)
 }
 
-fn import(
-    chain: &mut Chain,
-    credits: Option<&dyn CreditSource>,
-    incoming: Arrival,
-) -> Result<(), FollowError> {
-    let (block, number) = (incoming.block(), incoming.block().number());
-    if let Some(source) = credits.filter(|_| chain.peg().is_none())
-        && let Some(parent) = chain.header_of(block.header.parent_hash)?
-    {
-        let credits = Credits {
-            withdrawals: block.withdrawals.as_ref().map(|it| it.to_vec()).unwrap_or_default(),
-            up_to: block.header.parent_beacon_block_root.unwrap_or_default(),
-        };
-        let checked = source.check(&parent, &credits).map_err(Refusal::Credits);
-        checked.map_err(|refusal| FollowError::Import { number, source: refusal.into() })?;
-    }
+fn import(chain: &mut Chain, incoming: Arrival) -> Result<(), FollowError> {
+    let number = incoming.block().number();
     chain.import_arrival(incoming).map(drop).map_err(|source| match source {
         ImportError::Rejected(Rejection::Verification(VerifyError::StateRoot { .. }))
             if chain.peg().is_some() =>

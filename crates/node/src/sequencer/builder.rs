@@ -16,7 +16,7 @@ use std::{
 use alloy_consensus::transaction::Recovered;
 use alloy_primitives::{Address, B256, Bytes, keccak256};
 use tokio::sync::oneshot;
-use warpline_chain::{ChainSpec, CreditSource, Credits, HeaderError};
+use warpline_chain::{ChainSpec, Credits, HeaderError};
 use warpline_engine::{Budget, Skipped};
 use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_storage::{StorageError, StoredHeader};
@@ -58,8 +58,6 @@ pub struct Builder {
     pub beneficiary: Address,
     pub(super) extra_data: Bytes,
     pub(crate) gas_limit: Option<u64>,
-    /// The source of peg-in credits in new blocks.
-    pub(super) credits: Option<Arc<dyn CreditSource>>,
     /// Whether a cluster must commit each block first: see
     /// [`SequencerConfig`](crate::SequencerConfig::awaits_agreement).
     pub(super) awaits_agreement: bool,
@@ -295,13 +293,10 @@ impl Builder {
 
     /// The credits that the source offers for the next block.
     fn offered_credits(&self) -> Credits {
-        if let Some(guard) = self.chain.peg() {
-            let next = guard.next_credits(&self.chain, &self.head().header, self.head().hash);
-            // After a failure, the chain refuses to build the block, and says why.
-            return next.map(|(credits, _)| credits).unwrap_or_default();
-        }
-        let next = self.credits.as_ref().map(|source| source.next(&self.head().header));
-        next.unwrap_or_default()
+        let Some(guard) = self.chain.peg() else { return Credits::default() };
+        let next = guard.next_credits(&self.chain, &self.head().header, self.head().hash);
+        // After a failure, the chain refuses to build the block, and says why.
+        next.map(|(credits, _)| credits).unwrap_or_default()
     }
 
     /// The credits of the next block. There are none while a forced withdrawal is at its deadline

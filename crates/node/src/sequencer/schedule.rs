@@ -79,8 +79,7 @@ impl Builder {
             }
             Mining::Automatic => {
                 self.chain.reader().health().clear(Concern::Mining);
-                (self.credits.is_some() || self.chain.peg().is_some())
-                    .then_some(CREDIT_POLL_INTERVAL)
+                self.chain.peg().is_some().then_some(CREDIT_POLL_INTERVAL)
             }
             Mining::Interval(_)
                 if self.mines_at_once() && self.shared.pool.lock().has_candidates() =>

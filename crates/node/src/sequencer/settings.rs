@@ -3,7 +3,6 @@
 use std::{any::Any, fmt::Debug, sync::Arc};
 
 use alloy_primitives::{Address, Bytes};
-use warpline_chain::CreditSource;
 
 use super::{AddError, Builder, Clock, Mining, Sequencer};
 use crate::{
@@ -21,8 +20,6 @@ pub(crate) struct Settings {
     pub(crate) gas_limit: Option<u64>,
     pub(crate) pool: PoolLimits,
     pub(crate) clock: Clock,
-    /// Supplies the withdrawals that mint coins in new blocks, such as the peg-ins of a sidechain.
-    pub(crate) credits: Option<Arc<dyn CreditSource>>,
     /// Whether a cluster must commit each block before it joins the chain.
     pub(crate) awaits_agreement: bool,
     pub(crate) behavior: DevBehavior,

@@ -4,7 +4,6 @@
 use std::{path::PathBuf, sync::Arc};
 
 use alloy_primitives::{Address, Bytes};
-use warpline_chain::CreditSource;
 
 use crate::{
     Chain, Clock, DevAccounts, Mining, Sequencer, SequencerThread, StartError, StateDump,
@@ -32,8 +31,6 @@ pub struct SequencerConfig {
     pub clock: Clock,
     /// The accounts of a development node; `None` for other nodes.
     pub dev: Option<Arc<DevAccounts>>,
-    /// The source of credits: the withdrawals that mint coins in new blocks, such as the peg-ins of a sidechain.
-    pub credits: Option<Arc<dyn CreditSource>>,
     /// Whether other machines must agree on each new block. The node then hands it to the caller of
     /// [`Sequencer::next_block`], and does not add it to the chain.
     pub awaits_agreement: bool,
@@ -56,7 +53,6 @@ impl Default for SequencerConfig {
             pool: PoolLimits::operator(),
             clock: Clock::default(),
             dev: None,
-            credits: None,
             awaits_agreement: false,
             awaits_peers: false,
             load: None,
@@ -82,7 +78,6 @@ impl Sequencer {
             gas_limit: config.gas_limit,
             pool: config.pool,
             clock: config.clock,
-            credits: config.credits,
             awaits_agreement: config.awaits_agreement,
             behavior: config.dev.as_ref().map(|dev| dev.options().behavior()).unwrap_or_default(),
             admission: config.dev.map(|dev| dev as _),

@@ -158,9 +158,10 @@ impl World {
         let genesis = ChainSource::Json(genesis).genesis_block().unwrap();
         let database = Database::in_memory(&genesis).unwrap();
         let engine = EngineConfig::with_threads(1);
-        let chain = Chain::in_database(database, engine, ChainOptions::default()).unwrap();
+        let mut chain = Chain::in_database(database, engine, ChainOptions::default()).unwrap();
         let credits = self.follower(&format!("node-{number}"));
         credits.follow().unwrap();
+        chain.bind_peg(credits).unwrap();
         let mining = Mining::Interval(Duration::from_millis(100));
         let config = ServiceConfig {
             rpc: RpcConfig {
@@ -175,7 +176,6 @@ impl World {
             sequencer: (number == 0).then(|| SequencerConfig { mining, ..Default::default() }),
             follow: self.nodes.first().map(|it| Arc::new(Remote(it.url().to_owned())) as _),
             min_tip: 500_000,
-            credits: Some(credits),
             ..ServiceConfig::default()
         };
         let (stop, stopped) = oneshot::channel();

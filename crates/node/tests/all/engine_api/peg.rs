@@ -18,9 +18,11 @@ const CHOOSE: &str = "engine_forkchoiceUpdatedV3";
 /// Without `bitcoin`, the node checks no credits.
 fn start(bitcoin: Option<&Arc<Bitcoin>>) -> Driven {
     let served = Served::new(&genesis(bitcoin.is_none()));
-    let (chain, credits) = (served.open(), bitcoin.map(|it| Arc::clone(it) as _));
-    let config = SequencerConfig { credits, ..SequencerConfig::default() };
-    Driven::start(served.sequenced(chain, config), FORKS[2])
+    let mut chain = served.open();
+    if let Some(bitcoin) = bitcoin {
+        chain.bind_peg(Arc::clone(bitcoin) as _).unwrap();
+    }
+    Driven::start(served.sequenced(chain, SequencerConfig::default()), FORKS[2])
 }
 
 /// The parameters that ask for a child of the head.
