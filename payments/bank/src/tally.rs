@@ -41,22 +41,6 @@ pub struct Sighting {
     pub(crate) amount: Decimal,
 }
 
-impl Sighting {
-    /// A [`Movement`](crate::Movement) of a `camt.053`. The `reference` is the account, a space and the
-    /// movement's reference; `None` for a payment in the sum of an order. The `day` is `YYYY-MM-DD` or empty.
-    pub fn in_statement(reference: Option<&str>, day: &str, amount: Decimal) -> Self {
-        Self {
-            source: if reference.is_some() { Source::Statement } else { Source::Unknown },
-            is_sum: reference.is_none(),
-            reference: reference.unwrap_or_default().to_owned(),
-            has_reference: false,
-            day: day.to_owned(),
-            booked: amount,
-            amount,
-        }
-    }
-}
-
 /// Whether a [`Sighting`] is a new booking or a duplicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DedupResult {

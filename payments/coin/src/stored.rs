@@ -41,6 +41,11 @@ impl SignedTransaction {
         self.fields().map(|it| U256::from(it.gas_limit) * U256::from(it.max_fee_per_gas))
     }
 
+    /// The account that has signed the transaction; `None` if it is damaged.
+    pub fn sender(&self) -> Option<Address> {
+        self.envelope()?.recover_signer().ok()
+    }
+
     pub(crate) fn sign(key: &Key, transaction: TxEip1559) -> Self {
         let (nonce, signed) = (transaction.nonce, key.sign(transaction));
         Self { encoded: signed.inner().encoded_2718().into(), hash: *signed.inner().hash(), nonce }

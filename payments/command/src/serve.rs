@@ -126,14 +126,9 @@ impl OpenedShop {
             }
             if shop.config().coins.is_some() {
                 tokio::spawn(watch_coins(shop.clone(), node.clone(), accounts.clone()));
-                let wallet = CoinWallet::new(
-                    shop.clone(),
-                    node,
-                    accounts,
-                    SAT_ADDRESS,
-                    settings.sources().ok(),
-                )
-                .taking_over(warpline_voucher::is_claim);
+                let sources = settings.sources().ok();
+                let wallet = CoinWallet::new(shop.clone(), node, accounts, SAT_ADDRESS, sources)
+                    .taking_over(warpline_voucher::is_claim);
                 (cashier, coins) = (cashier.with_coins(wallet.clone()), Some(wallet));
             }
         }

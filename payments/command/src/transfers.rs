@@ -417,7 +417,13 @@ pub(crate) fn transfers(args: &TransfersArgs, access: &ApiCredentials) -> anyhow
                 format!("`till withdraw` can send it to {to}")
             }
             "InProgress" => format!("on its way to {to}"),
-            "Completed" => format!("paid to {to}"),
+            "Completed" => {
+                let to = if to.is_empty() { String::new() } else { format!(" to {to}") };
+                match transfer["paymentProof"]["id"].as_str() {
+                    Some(id) if text("type") == "withdrawal" => format!("paid{to} in {id}"),
+                    _ => format!("paid{to}"),
+                }
+            }
             _ => format!("not paid. {}", text("problem")),
         };
         let invoice = transfer["metadata"]["invoiceId"].as_str();

@@ -81,7 +81,7 @@ impl VoucherArgs {
         };
         let node = shop_node.filter(|node| node.url() == url).cloned().unwrap_or(own_node);
         let key = Accounts::new(&seed(directory)?).key(0);
-        let connect_chain = move || match Chain::with_node(node.clone(), key) {
+        let connect_chain = move || match Chain::connect(node.clone(), key) {
             Err(missing_contract @ ChainError::Node(ChainNodeError::NoContract(_))) => {
                 Chain::without_channels(node, key).map(|it| (it, Some(missing_contract)))
             }
@@ -118,6 +118,7 @@ impl VoucherArgs {
                 settings.fee_budget(),
                 self.daily_fee_budget_sat,
             )?,
+            takes_bitcoin,
             ..config(&chain, self.receiver, directory)
         };
         show_funds(chain.clone()).await?;
@@ -127,9 +128,7 @@ impl VoucherArgs {
             config.daily_fee_budget
         );
         let sponsor = shared.cloned();
-        let vouchers =
-            Vouchers::open_with(config, store, chain, Clock::system(), sponsor, takes_bitcoin)
-                .await?;
+        let vouchers = Vouchers::open(config, store, chain, Clock::system(), sponsor).await?;
         Ok(Some(vouchers))
     }
 }
@@ -188,7 +187,7 @@ fn config(chain: &Chain, receiver: Option<Address>, directory: &Path) -> Voucher
 
 /// Opens the vouchers in a shop's database, to claim them.
 pub(crate) async fn open(chain: Chain, directory: &Path, store: Store) -> anyhow::Result<Vouchers> {
-    Ok(Vouchers::open(config(&chain, None, directory), store, chain, Clock::system()).await?)
+    Ok(Vouchers::open(config(&chain, None, directory), store, chain, Clock::system(), None).await?)
 }
 
 /// The node at `url`. Claims and the shop's payments use one account, so they share a connection if they can.
@@ -199,7 +198,7 @@ pub(crate) fn node(url: &str, shop_node: Option<&ChainNode>) -> ChainNode {
 /// Connects to a chain. The first account of the seed phrase in `directory` pays the fees.
 pub(crate) async fn connect(node: ChainNode, directory: &Path) -> anyhow::Result<Chain> {
     let key = Accounts::new(&seed(directory)?).key(0);
-    Ok(spawn_blocking(move || Chain::with_node(node, key)).await??)
+    Ok(spawn_blocking(move || Chain::connect(node, key)).await??)
 }
 
 /// Says how much money the account for fees has.

@@ -96,6 +96,8 @@ impl Send {
             Attempt::Ended(outcome) if self.state == SendState::Paying => Some(match outcome {
                 Outcome::Paid { preimage, .. } => SendState::Claiming((*preimage).into()),
                 Outcome::Failed { .. } => SendState::Refunding,
+                // Only a preimage opens the lock, and only a failure allows its refund.
+                Outcome::PaidOnChain { .. } => return None,
             }),
             _ => None,
         }

@@ -88,7 +88,7 @@ impl World {
         let key = KeyInfo::new("test", &[]);
         let refund =
             self.cashier.refund(invoice, params, Default::default(), &key, None).await.unwrap();
-        let TransferKind::Refund { key, .. } = refund.kind() else { panic!("{refund:?}") };
+        let TransferKind::Refund { key, .. } = refund.kind else { panic!("{refund:?}") };
         assert!(self.shop.take_refund(key, to, Default::default()).await.unwrap());
         refund.id
     }
@@ -159,7 +159,7 @@ async fn customers_get_money_back_to_any_wallet() {
     {
         let refund = world.refund(record.id, 10_000, &to).await;
         let state = world.until_sent(refund).await;
-        assert!(matches!(state, TransferState::Sent { preimage: Some(_), .. }), "{to}: {state:?}");
+        assert!(matches!(state, TransferState::Sent { proof: Some(_), .. }), "{to}: {state:?}");
     }
     let has_all = || customer.list_balances().total_lightning_balance_sats == before + 40_000;
     until("the customer has all refunds", has_all).await;

@@ -50,7 +50,7 @@ impl Moment<'_> {
 
     fn is_settled(&self, payment: &Payment) -> bool {
         let found = self.find(payment);
-        found.is_some_and(|it| self.invoice.terms.blocks_to_final(it.state, self.tip) == 0)
+        found.is_some_and(|it| self.invoice.terms.missing_confirmations(it, self.tip) == 0)
     }
 }
 
@@ -61,8 +61,7 @@ impl Moment<'_> {
 pub fn changes(before: Moment<'_>, after: Moment<'_>) -> Vec<Change> {
     let mut changes = Vec::new();
     for payment in &after.invoice.payments {
-        let (source, is_late) =
-            (payment.source, after.invoice.terms.is_late_at(payment.received_at));
+        let (source, is_late) = (payment.source, after.invoice.terms.is_late(payment));
         if before.find(payment).is_none() && after.find(payment).is_some() {
             changes.push(Change::PaymentReceived { source, is_late });
         }

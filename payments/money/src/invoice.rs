@@ -49,16 +49,14 @@ impl Terms {
         self.expires_at.saturating_add(GRACE_S)
     }
 
-    /// Whether a payment at this Unix time comes after the expiry.
-    #[doc(hidden)]
-    pub const fn is_late_at(&self, received_at: u64) -> bool {
-        received_at > self.last_second()
+    /// Whether a payment came after the expiry.
+    pub const fn is_late(&self, payment: &Payment) -> bool {
+        payment.received_at > self.last_second()
     }
 
     /// The number of blocks that a payment still needs, if the newest block has the height `tip`.
-    #[doc(hidden)]
-    pub const fn blocks_to_final(&self, state: PaymentState, tip: u32) -> u32 {
-        let confirmations = match state {
+    pub const fn missing_confirmations(&self, payment: &Payment, tip: u32) -> u32 {
+        let confirmations = match payment.state {
             PaymentState::Final => return 0,
             PaymentState::InBlock(height) => tip.saturating_add(1).saturating_sub(height),
             PaymentState::Unconfirmed | PaymentState::Gone => 0,
@@ -140,7 +138,7 @@ impl Payment {
     /// Whether this is one of the [final payments](Invoice::final_payments) of an invoice with these terms.
     pub fn is_final_bitcoin(&self, terms: Terms, tip: u32) -> bool {
         let confirmations = terms.confirmations.max(required_confirmations(self.amount));
-        !self.is_issued() && Terms { confirmations, ..terms }.blocks_to_final(self.state, tip) == 0
+        !self.is_issued() && Terms { confirmations, ..terms }.missing_confirmations(self, tip) == 0
     }
 }
 
@@ -240,7 +238,7 @@ impl Invoice {
     pub fn summary(&self, now: u64, tip: u32) -> Summary {
         let Self { terms, payments, decision } = self;
         let (late, timely): (Vec<&Payment>, Vec<_>) =
-            payments.iter().partition(|it| terms.is_late_at(it.received_at));
+            payments.iter().partition(|it| terms.is_late(it));
         let is_gone = |payment: &&Payment| payment.state == PaymentState::Gone;
         let (gone, timely): (Vec<&Payment>, Vec<&Payment>) = timely.into_iter().partition(is_gone);
         // A replacement (RBF) inherits the time of the payment that it replaces. Only one of them
@@ -259,7 +257,7 @@ impl Invoice {
         let late: Vec<_> = late.into_iter().filter(|it| !is_gone(it)).collect();
         let sum = |payments: &[&Payment]| payments.iter().map(|it| it.amount).sum::<Msat>();
         let (paid, paid_late) = (sum(&timely), sum(&late));
-        let missing = |payment: &&Payment| terms.blocks_to_final(payment.state, tip);
+        let missing = |payment: &&Payment| terms.missing_confirmations(payment, tip);
         let is_enough = |amount: Msat| amount.plus(terms.max_shortfall) >= terms.amount;
         let finalized: Vec<_> = timely.iter().copied().filter(|it| missing(it) == 0).collect();
         let status = match decision {

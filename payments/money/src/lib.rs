@@ -35,33 +35,23 @@ mod change;
 mod invoice;
 mod issued;
 mod ledger;
+mod proof;
 mod rate;
-mod released;
 mod remittance;
 mod transfer;
 
 pub use iso_currency::Currency;
 
-pub use amount::{AmountError, Msat, Price, Unit};
-pub use invoice::{Decision, PaymentState, Status, Summary, Terms};
-pub use issued::IssuedAmount;
-pub use rate::{Rate, RateError, SourcePrice, median};
-pub use released::{
-    Account, Booking, Change, Invoice, Moment, Payment, PaymentSource, balance, changes,
+pub use amount::{AmountError, Msat, Price, Unit, fine::FinePrice};
+pub use change::{Change, Moment, changes};
+pub use invoice::{
+    Decision, Invoice, Payment, PaymentSource, PaymentState, Status, Summary, Terms,
 };
+pub use issued::IssuedAmount;
+pub use ledger::{Account, Booking, balance};
+pub use proof::{Proof, Rail};
+pub use rate::{Rate, RateError, SourcePrice, median};
 pub use remittance::{Margin, MarginError, Split};
 pub use transfer::{
     MAX_FLIGHT_S, Refund, RefundError, RefundWish, TransferState, TransferStep, Verdict,
 };
-
-/// The types that grow with each new payment method. Only Warpline's crates use them, so they need not be stable, and
-/// the compiler finds each `match` that lacks a new method.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{
-        amount::fine::FinePrice,
-        change::{Change, Moment, changes},
-        invoice::{Invoice, Payment, PaymentSource},
-        ledger::{Account, Booking, balance},
-    };
-}

@@ -4,7 +4,7 @@ use bitcoin::hashes::sha256;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Msat, PaymentState, Price, Rate,
+    Msat, PaymentState, Price, Proof, Rate,
     invoice::{Invoice, Payment},
 };
 
@@ -38,7 +38,6 @@ pub enum TransferState {
         /// Why the last destination was not paid.
         problem: Option<String>,
         /// The id of the last payment attempt, if it has failed.
-        #[serde(default)]
         failed: Option<sha256::Hash>,
     },
     /// The receiver has named a destination, and the shop's policy has not decided yet.
@@ -76,14 +75,14 @@ pub enum TransferState {
     },
     /// The receiver has the money.
     Sent {
-        /// The receiver.
-        to: String,
+        /// The receiver; `None` if the payment was reported after the shop had lost its destination.
+        to: Option<String>,
         /// When the payment ended, in Unix seconds.
         at: u64,
         /// The fee of the network.
         fee: Msat,
-        /// The preimage of the Lightning payment; `None` if the merchant has paid by hand.
-        preimage: Option<String>,
+        /// `None` if only a person or a bank says that the money has arrived.
+        proof: Option<Proof>,
     },
     /// The AML policy has refused the transfer. Showing the reason to the receiver could tip off a
     /// suspect.
@@ -96,7 +95,6 @@ pub enum TransferState {
         /// The reason.
         problem: String,
         /// The id of the failed payment attempt, if there was one.
-        #[serde(default)]
         failed: Option<sha256::Hash>,
     },
     /// The receiver's bank has sent the money back to the partner that had paid it.
@@ -195,8 +193,8 @@ pub enum TransferStep {
         at: u64,
         /// The fee of the network.
         fee: Msat,
-        /// The preimage of the payment.
-        preimage: String,
+        /// What shows that it has arrived.
+        proof: Proof,
     },
     /// The payment has failed, and no money has left.
     Fail {
@@ -256,17 +254,17 @@ impl TransferState {
             }
             (Self::Allowed { .. }, Step::LeaveToMerchant { to }) => Self::ByHand { to },
             (Self::ByHand { to }, Step::PaidByHand { at }) => {
-                Self::Sent { to, at, fee: Msat::ZERO, preimage: None }
+                Self::Sent { to: Some(to), at, fee: Msat::ZERO, proof: None }
             }
             (
                 Self::ByHand { .. } | Self::Failed { .. } | Self::Returned { .. } | Self::Cancelled,
                 Step::PaidByBank { to, at },
-            ) if !is_refund => Self::Sent { to, at, fee: Msat::ZERO, preimage: None },
+            ) if !is_refund => Self::Sent { to: Some(to), at, fee: Msat::ZERO, proof: None },
             (Self::Open { failed, .. }, Step::Withdraw { problem }) => {
                 Self::Failed { problem, failed }
             }
             (
-                Self::Sent { to, at, preimage: None, .. },
+                Self::Sent { to: Some(to), at, proof: None, .. },
                 Step::Return { at: returned_at, problem },
             ) => Self::Returned { to, at, returned_at, problem },
             // The bank has returned the payment before it was recorded as sent. The statement has
@@ -277,18 +275,16 @@ impl TransferState {
             (Self::Allowed { to }, Step::Send { order, request, at }) => {
                 Self::Sending { to, order, request, since: at }
             }
-            (Self::Sending { to, order, .. }, Step::Succeed { order: paid, at, fee, preimage })
+            (Self::Sending { to, order, .. }, Step::Succeed { order: paid, at, fee, proof })
                 if order == paid =>
             {
-                Self::Sent { to, at, fee, preimage: Some(preimage) }
+                Self::Sent { to: Some(to), at, fee, proof: Some(proof) }
             }
             // In rare cases, a Lightning node reports a failure and then a success for one payment.
             (
                 Self::Open { failed, .. } | Self::Failed { failed, .. },
-                Step::Succeed { order, at, fee, preimage },
-            ) if failed == Some(order) => {
-                Self::Sent { to: order.to_string(), at, fee, preimage: Some(preimage) }
-            }
+                Step::Succeed { order, at, fee, proof },
+            ) if failed == Some(order) => Self::Sent { to: None, at, fee, proof: Some(proof) },
             (Self::Sending { order, .. }, Step::Fail { order: failed, problem })
                 if order == failed =>
             {
@@ -296,6 +292,50 @@ impl TransferState {
             }
             _ => return None,
         })
+    }
+
+    /// The destination, if the state has one.
+    pub fn receiver(&self) -> Option<&str> {
+        match self {
+            Self::Named { to }
+            | Self::Held { to, .. }
+            | Self::Allowed { to }
+            | Self::ByHand { to }
+            | Self::Sending { to, .. }
+            | Self::Returned { to, .. } => Some(to),
+            Self::Sent { to, .. } => to.as_deref(),
+            Self::Open { .. } | Self::Refused { .. } | Self::Failed { .. } | Self::Cancelled => {
+                None
+            }
+        }
+    }
+
+    /// The reason of a hold, a refusal or a failure.
+    pub fn reason(&self) -> Option<&str> {
+        match self {
+            Self::Open { problem, .. } => problem.as_deref(),
+            Self::Held { reason, .. } | Self::Refused { reason } => Some(reason),
+            Self::Failed { problem, .. } | Self::Returned { problem, .. } => Some(problem),
+            Self::Named { .. }
+            | Self::Allowed { .. }
+            | Self::ByHand { .. }
+            | Self::Sending { .. }
+            | Self::Sent { .. }
+            | Self::Cancelled => None,
+        }
+    }
+
+    /// What shows that the money has arrived.
+    pub const fn proof(&self) -> Option<Proof> {
+        match self {
+            Self::Sent { proof, .. } => *proof,
+            _ => None,
+        }
+    }
+
+    /// Whether the money has left, even if it has come back since.
+    pub const fn has_left(&self) -> bool {
+        matches!(self, Self::Sent { .. } | Self::Returned { .. })
     }
 
     /// Whether the shop advances the transfer without a person.
@@ -371,7 +411,7 @@ impl Invoice {
         today: Option<Rate>,
     ) -> Result<Refund, RefundError> {
         let (late, timely): (Vec<_>, Vec<_>) =
-            self.final_payments(tip).partition(|it| self.terms.is_late_at(it.received_at));
+            self.final_payments(tip).partition(|it| self.terms.is_late(it));
         let sum = |payments: Vec<&Payment>| payments.iter().map(|it| it.amount).sum::<Msat>();
         let (late, timely) = (sum(late), sum(timely));
         let received = timely.plus(late);
@@ -391,7 +431,7 @@ impl Invoice {
             RefundWish::AsPaid => Refund { amount: left, share: left },
             RefundWish::Excess => {
                 let issued = self.payments.iter().filter(|it| it.is_issued());
-                let is_timely = |it: &&Payment| !self.terms.is_late_at(it.received_at);
+                let is_timely = |it: &&Payment| !self.terms.is_late(it);
                 let issued = issued.filter(|it| it.state == PaymentState::Final);
                 let issued = issued.filter(is_timely).collect();
                 let price = self.terms.amount.minus(sum(issued));
@@ -459,7 +499,12 @@ mod tests {
             Just(Withdraw { problem: text() }),
             Just(Return { at: 1, problem: text() }),
             order().prop_map(move |order| Send { order, request: text(), at: 1 }),
-            order().prop_map(move |order| Succeed { order, at: 1, fee, preimage: text() }),
+            order().prop_map(move |order| Succeed {
+                order,
+                at: 1,
+                fee,
+                proof: Proof::Preimage([0; 32])
+            }),
             order().prop_map(move |order| Fail { order, problem: text() }),
             Just(Cancel { at: 2 }),
         ];

@@ -28,11 +28,11 @@ use tokio::{task::JoinSet, time::sleep};
 use warpline_money::{Msat, Price, RefundError, TransferState, TransferStep, Unit};
 
 pub use self::coin_wallet::{CoinError, CoinWallet};
-pub(crate) use self::refunds::RefundOptions;
+pub use self::refunds::RefundOptions;
 use crate::{
     Background, Balance, CashierError, KeyInfo, MarketRate, Once, Payee, Problem, Shop, Transfer,
     TransferId, TransferKind, Wallet,
-    destination::Destination,
+    destination::{self, Destination},
     ledger::{Cause, KeyStatus, TransferOptions, balance, idempotency, journal, transfers},
     shop::{MIN_OUTPUT, quarantine},
     store::StoreError,
@@ -66,7 +66,7 @@ pub struct Preview {
 
 /// The choices for a payment, beside its receiver and its amount.
 #[derive(Debug, Default)]
-pub(crate) struct PaymentOptions {
+pub struct PaymentOptions {
     /// The highest fee; `None` for the [usual limit](fee_limit).
     pub(crate) max_fee: Option<Msat>,
     /// What the API client tells the policy.
@@ -169,20 +169,6 @@ impl Cashier {
         &self,
         to: &str,
         amount: Option<Msat>,
-        max_fee: Option<Msat>,
-        metadata: Map<String, Value>,
-        by: &KeyInfo,
-        once: Once,
-    ) -> Result<Transfer, CashierError> {
-        let options = PaymentOptions { max_fee, metadata, awaits_approval: false };
-        self.pay_with(to, amount, options, by, once).await
-    }
-
-    /// The same as [`pay`](Self::pay), with more choices.
-    pub(crate) async fn pay_with(
-        &self,
-        to: &str,
-        amount: Option<Msat>,
         PaymentOptions { max_fee, metadata, awaits_approval }: PaymentOptions,
         by: &KeyInfo,
         once: Once,
@@ -209,6 +195,7 @@ impl Cashier {
             }
             order.amount
         };
+        let rail = Some(destination::rail(&to));
         let transfer = Transfer {
             id: TransferId::random(),
             amount,
@@ -219,7 +206,8 @@ impl Cashier {
             } else {
                 TransferState::Named { to }
             },
-            purpose: TransferKind::Payment.stored(),
+            kind: TransferKind::Payment,
+            rail,
             ordered_by: by.label.clone(),
             background: Background { metadata, ..Background::default() },
         };
@@ -362,16 +350,14 @@ impl Cashier {
             return Ok(());
         }
         let Transfer { id, amount, .. } = transfer;
-        let kind = transfer.kind();
+        let is_to_bank = transfer.is_to_bank();
         let now = self.shop.now().time;
         match transfer.state {
             TransferState::Named { to } if amount < MIN_OUTPUT && self.is_bitcoin(&to) => {
                 self.refuse(id, Problem::TooLittle).await?;
             }
             TransferState::Named { .. } => _ = self.screen(&transfer).await?,
-            TransferState::Allowed { to }
-                if matches!(kind, TransferKind::Remittance { is_bank: true, .. }) =>
-            {
+            TransferState::Allowed { to } if is_to_bank => {
                 self.change(id, TransferStep::LeaveToMerchant { to }).await?;
             }
             TransferState::Allowed { to } => {

@@ -13,7 +13,7 @@ use std::str::FromStr as _;
 use bech32::{Bech32, Hrp};
 use bitcoin::{Address, address::NetworkUnchecked};
 use warpline_input::CheckedAddress;
-use warpline_money::Msat;
+use warpline_money::{Msat, Rail};
 
 use self::link::Link;
 pub(crate) use self::{
@@ -88,13 +88,22 @@ impl Destination {
 
     /// The payment method that reaches this receiver.
     pub(crate) fn method(&self) -> Method {
-        if Address::<NetworkUnchecked>::from_str(&self.to).is_ok() {
-            Method::Bitcoin
-        } else if self.to.parse::<alloy_primitives::Address>().is_ok() {
-            Method::Coins
-        } else {
-            Method::Lightning
+        match rail(&self.to) {
+            Rail::Bitcoin => Method::Bitcoin,
+            Rail::Sidechain => Method::Coins,
+            Rail::Lightning | Rail::Bank => Method::Lightning,
         }
+    }
+}
+
+/// The network that reaches a [normalised receiver](Destination::to). No such text is a bank account.
+pub(crate) fn rail(to: &str) -> Rail {
+    if Address::<NetworkUnchecked>::from_str(to).is_ok() {
+        Rail::Bitcoin
+    } else if to.parse::<alloy_primitives::Address>().is_ok() {
+        Rail::Sidechain
+    } else {
+        Rail::Lightning
     }
 }
 

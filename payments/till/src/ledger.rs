@@ -35,7 +35,6 @@ pub(crate) mod idempotency;
 pub(crate) mod index;
 mod invariants;
 pub mod journal;
-pub(crate) mod migration;
 pub(crate) mod offers;
 pub(crate) mod payments;
 pub(crate) mod record;

@@ -68,7 +68,7 @@ mod waiting;
 mod wallet;
 mod web;
 
-pub use cashier::{Cashier, CoinError, CoinWallet, Preview};
+pub use cashier::{Cashier, CoinError, CoinWallet, PaymentOptions, Preview, RefundOptions};
 pub use clock::Clock;
 pub use id::{InvalidId, InvoiceId, QuoteId, RefundKey, TransferId};
 pub use ledger::audit::{AuditError, InvalidSeal, Seal, check as check_audit_log};
@@ -81,8 +81,6 @@ pub use ledger::remittances::{
     BankPayout, BankReceiver, Fee, Partner, Quote, QuoteError, Receiver, Remittance,
     RemittanceConfig,
 };
-#[expect(deprecated, reason = "released programs use it")]
-pub use ledger::transfers::Purpose;
 pub use ledger::transfers::{Background, PegRequest, Transfer, TransferKind};
 pub use ledger::webhooks::SHOP_ID;
 pub use options::InvoiceOptions;

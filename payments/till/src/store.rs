@@ -17,13 +17,13 @@
 //!    channel state can lose the channel's funds. For the same reason, no backup contains channels
 //!    (`docs/design/shop.md#backups`).
 //! 7. A file with a newer format is rejected. An older format is migrated before the first change
-//!    runs (`docs/design/storage.md#stored-formats`).
+//!    runs (`docs/design/storage.md#stored-formats`). Only the module `migrate` knows older formats.
 
 mod age;
 mod copy;
+pub(crate) mod migrate;
 mod outboxes;
 mod verified;
-mod version;
 
 use std::{
     io::ErrorKind,
@@ -42,7 +42,7 @@ use warpline_format::Newer;
 
 pub use self::{
     copy::{CopyError, forget_channels},
-    version::check_version,
+    migrate::check_version,
 };
 
 /// The name of the database in the folder of a shop.
@@ -180,7 +180,7 @@ impl Store {
     /// copy, or has a newer format.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         let damage_signal = verified::DamageSignal::default();
-        let database = Arc::new(version::open(path, version::STEPS, &damage_signal)?);
+        let database = Arc::new(migrate::open(path, migrate::STEPS, &damage_signal)?);
         let (jobs, waiting) = mpsc::channel();
         let (running, ended) = watch::channel(());
         let writer = Arc::clone(&database);

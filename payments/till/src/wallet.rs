@@ -101,12 +101,19 @@ impl Attempt {
 /// The final result of a payment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The receiver has the money.
+    /// The receiver has the money by Lightning.
     Paid {
         /// The fee of the network.
         fee: Msat,
         /// The proof of payment.
         preimage: [u8; 32],
+    },
+    /// The receiver's account on a Warpline chain has the money.
+    PaidOnChain {
+        /// The fee for the gas.
+        fee: Msat,
+        /// The hash of the transaction.
+        transaction: [u8; 32],
     },
     /// No money has left the wallet, and none will.
     Failed {

@@ -106,19 +106,12 @@ pub(crate) struct OnChainState {
 }
 
 impl Chain {
-    /// Connects to the node at `url`. The account of `key` pays for transactions.
+    /// Connects to a chain. The account of `key` pays for transactions. Senders that share `node` never take the
+    /// same nonce.
     ///
     /// # Errors
     /// Fails if the node does not answer, or if its chain lacks the contracts.
-    pub fn connect(url: &str, key: Key) -> Result<Self, ChainError> {
-        Self::with_node(ChainNode::new(url), key)
-    }
-
-    /// The same as [`connect`](Self::connect). Senders that share `node` never take the same nonce.
-    ///
-    /// # Errors
-    /// The errors of [`connect`](Self::connect).
-    pub fn with_node(node: ChainNode, key: Key) -> Result<Self, ChainError> {
+    pub fn connect(node: ChainNode, key: Key) -> Result<Self, ChainError> {
         let id = node.chain_id()?;
         for address in [CHANNELS_ADDRESS, SAT_ADDRESS] {
             node.require(address)?;

@@ -186,14 +186,10 @@ impl Channel {
         postcard::to_extend(self, Vec::with_capacity(320)).expect("each sequence has a length")
     }
 
-    /// Decodes a stored channel, which is JSON if a database before version 8 has it. Totals out of order are
-    /// corruption, which must not reach the assertion in [`Self::check_invariants`].
+    /// Decodes a stored channel. Totals out of order are corruption, which
+    /// must not reach the assertion in [`Self::check_invariants`].
     pub(crate) fn decode(entry: &[u8]) -> serde_json::Result<Self> {
-        // An entry in postcard starts with 20, the length of an address.
-        let channel: Self = match entry {
-            [b'{', ..] => serde_json::from_slice(entry)?,
-            _ => postcard::from_bytes(entry).map_err(serde::de::Error::custom)?,
-        };
+        let channel: Self = postcard::from_bytes(entry).map_err(serde::de::Error::custom)?;
         if !channel.is_ordered() {
             return Err(serde::de::Error::custom(format!("{ORDER_VIOLATION}: {channel:?}")));
         }
@@ -325,14 +321,12 @@ mod tests {
     fn stored_totals_that_cross_are_damage() {
         for (charged, is_valid) in [(4, false), (5, true), (6, false)] {
             let channel = Channel { charged, ..channel(100, 5) };
-            for entry in [channel.encode(), serde_json::to_vec(&channel).unwrap()] {
-                assert_eq!(Channel::decode(&entry).is_ok(), is_valid, "{charged}");
-            }
+            assert_eq!(Channel::decode(&channel.encode()).is_ok(), is_valid, "{charged}");
         }
     }
 
     #[test]
-    fn both_stored_formats_keep_their_meaning() {
+    fn the_stored_format_keeps_its_meaning() {
         let [a, b, c, d, e] = ["a1", "b2", "c3", "d4", "e5"].map(|it| it.repeat(20));
         let (salt, signature) = ("f6".repeat(32), "17".repeat(65));
         let json = format!(
@@ -346,7 +340,7 @@ mod tests {
             "ff".repeat(18)
         ))
         .unwrap();
-        let channel = Channel::decode(json.as_bytes()).unwrap();
+        let channel = serde_json::from_str::<Channel>(&json).unwrap();
         assert_eq!(channel.encode(), compact);
         assert_eq!(Channel::decode(&compact).unwrap(), channel);
         for length in 0..compact.len() {

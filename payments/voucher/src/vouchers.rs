@@ -36,6 +36,8 @@ pub struct VouchersConfig {
     pub delay_s: u64,
     /// The file to which signed claims are written, for watchtowers.
     pub claims: PathBuf,
+    /// Whether payers may pay with the chain's bitcoin, and not only with stablecoins.
+    pub takes_bitcoin: bool,
     /// The largest share of a deposit or a signed transfer that its gas may cost, in percent.
     pub max_gas_percent: NonZeroU8,
     /// The most that the seller spends on its payers' gas in 24 hours.
@@ -48,12 +50,13 @@ impl VouchersConfig {
     /// The default of [`daily_fee_budget`](Self::daily_fee_budget).
     pub const DAILY_FEE_BUDGET: Msat = Msat::from_sat(10_000);
 
-    /// A seller with the default limits on gas.
+    /// A seller that takes bitcoin, with the default limits on gas.
     pub const fn new(receiver: Address, delay_s: u64, claims: PathBuf) -> Self {
         Self {
             receiver,
             delay_s,
             claims,
+            takes_bitcoin: true,
             max_gas_percent: Self::MAX_GAS_PERCENT,
             daily_fee_budget: Self::DAILY_FEE_BUDGET,
         }
@@ -101,7 +104,8 @@ impl fmt::Debug for Vouchers {
 }
 
 impl Vouchers {
-    /// Reads the known channels from `store`. The key of `chain` signs the claims.
+    /// Reads the known channels from `store`. The key of `chain` signs the claims. `sponsor` is the shop's gas
+    /// sponsor, if it has one on this chain. That sponsor has its own budget.
     ///
     /// # Errors
     /// Fails if the contract does not allow the delay, or if the node or the database fails.
@@ -110,23 +114,16 @@ impl Vouchers {
         store: Store,
         chain: Chain,
         clock: Clock,
-    ) -> Result<Self, VouchersError> {
-        Self::open_with(config, store, chain, clock, None, true).await
-    }
-
-    /// As [`open`](Self::open), with the shop's gas sponsor, if it has one on this chain. That sponsor
-    /// has its own budget.
-    #[doc(hidden)]
-    pub async fn open_with(
-        config: VouchersConfig,
-        store: Store,
-        chain: Chain,
-        clock: Clock,
         sponsor: Option<Sponsor>,
-        takes_bitcoin: bool,
     ) -> Result<Self, VouchersError> {
-        let VouchersConfig { receiver, delay_s, claims, max_gas_percent, daily_fee_budget } =
-            config;
+        let VouchersConfig {
+            receiver,
+            delay_s,
+            claims,
+            takes_bitcoin,
+            max_gas_percent,
+            daily_fee_budget,
+        } = config;
         if !DELAYS_S.contains(&delay_s) {
             return Err(VouchersError::Delay(delay_s));
         }

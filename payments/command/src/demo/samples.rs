@@ -14,7 +14,9 @@ use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 use warpline_lightning::LocalNetwork;
 use warpline_money::RefundWish;
-use warpline_till::{Cashier, Clock, InvoiceId, KeyInfo, NewInvoice, Permission, Shop};
+use warpline_till::{
+    Cashier, Clock, InvoiceId, KeyInfo, NewInvoice, Permission, RefundOptions, Shop,
+};
 
 const DAY_S: u64 = 24 * 3_600;
 const SHOP_AGE_DAYS: u64 = 40;
@@ -86,7 +88,7 @@ pub(super) async fn make(
             let id = pay(invoice(goods).await?).await?;
             if (day, sale) == (2, 0) {
                 let by = KeyInfo::new("demo", &Permission::ALL);
-                cashier.refund(id, RefundWish::AsPaid, Map::new(), &by, None).await?;
+                cashier.refund(id, RefundWish::AsPaid, RefundOptions::default(), &by, None).await?;
             }
         }
     }

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use axum::{Router, http::Uri};
 use clap::Args;
 use tokio::net::TcpListener;
-use warpline_money::internal::FinePrice;
+use warpline_money::FinePrice;
 use warpline_till::gate::{self, GateConfig, Paths, Tariff};
 use warpline_voucher::Vouchers;
 

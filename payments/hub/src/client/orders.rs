@@ -190,8 +190,11 @@ impl HubClient {
         let fate = outbox.wait(id.to_byte_array().into(), Depth::Settled, Duration::ZERO);
         Ok(match fate.map_err(cause::<HubClientError>)? {
             Fate::Included(receipt) if receipt.has_succeeded() => {
-                let (fee, preimage) = (in_msat(receipt.fee()), receipt.transaction_hash.0);
-                Attempt::Ended(Outcome::Paid { fee, preimage })
+                let fee = in_msat(receipt.fee());
+                Attempt::Ended(Outcome::PaidOnChain {
+                    fee,
+                    transaction: receipt.transaction_hash.0,
+                })
             }
             Fate::Included(_) => failed("The account refuses coins."),
             Fate::Replaced => failed("The payment was not sent. Try again."),

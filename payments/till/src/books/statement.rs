@@ -3,7 +3,7 @@
 use jiff::civil::Date;
 use rust_decimal::Decimal;
 use warpline_bank::{BookingDays, Entry as Line, Kind, Statement};
-use warpline_money::{Currency, Msat, Unit, internal::Account};
+use warpline_money::{Account, Currency, Msat, Unit};
 
 use super::{Priced, Pricing};
 use crate::{

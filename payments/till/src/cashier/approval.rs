@@ -49,7 +49,7 @@ impl Cashier {
             let Some(mut transfer) = transfers::get_in(transaction, id)? else {
                 return Ok(Ok(None));
             };
-            let kind = transfer.kind();
+            let kind = transfer.kind;
             let (TransferState::Held { to, .. }, true) =
                 (transfer.state.clone(), options.awaits_approval)
             else {

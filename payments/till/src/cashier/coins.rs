@@ -68,7 +68,7 @@ impl Cashier {
             return Ok(true);
         }
         let (Some(coins), TransferKind::Payment, TransferState::Allowed { to }) =
-            (&self.coins, transfer.kind(), &transfer.state)
+            (&self.coins, transfer.kind, &transfer.state)
         else {
             return Ok(false);
         };

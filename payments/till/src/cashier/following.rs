@@ -36,7 +36,7 @@ impl Cashier {
             None => Attempt::Claimed(Claim::Unknown),
         };
         match (attempt, ledger.uncertain(uncertain::outgoing(order.id))?.map(|it| it.evidence)) {
-            (Attempt::Ended(paid @ Outcome::Paid { .. }), _) => {
+            (Attempt::Ended(paid), _) if !paid.is_failure() => {
                 return self.shop.finish(order.id, paid).await;
             }
             // Only a proven result or the owner overrides a reported success. `Unknown` overrides

@@ -63,7 +63,8 @@ impl Cashier {
             max_fee: transfers::fee_limit(amount),
             created_at: now,
             state: TransferState::OPEN,
-            purpose: TransferKind::PullPayment { amount, key: RefundKey::random() }.stored(),
+            kind: TransferKind::PullPayment { key: RefundKey::random() },
+            rail: None,
             ordered_by: by.label.clone(),
             background: Background { metadata, ..Background::default() },
         };

@@ -19,7 +19,7 @@ use crate::{
 
 /// The choices for a refund, beside its amount.
 #[derive(Debug, Default)]
-pub(crate) struct RefundOptions {
+pub struct RefundOptions {
     /// The part of the amount that the shop keeps, from 0 to 100 percent.
     pub(crate) kept_percent: Decimal,
     /// The payment methods that the receiver may choose. An empty list allows all.
@@ -40,19 +40,6 @@ impl Cashier {
         &self,
         invoice: InvoiceId,
         wish: RefundWish,
-        metadata: Map<String, Value>,
-        by: &KeyInfo,
-        once: Option<Once>,
-    ) -> Result<Transfer, CashierError> {
-        let options = RefundOptions { metadata, ..RefundOptions::default() };
-        self.refund_with(invoice, wish, options, by, once).await
-    }
-
-    /// The same as [`refund`](Self::refund), with more choices.
-    pub(crate) async fn refund_with(
-        &self,
-        invoice: InvoiceId,
-        wish: RefundWish,
         RefundOptions { kept_percent, methods, metadata, pull }: RefundOptions,
         by: &KeyInfo,
         once: Option<Once>,
@@ -65,7 +52,7 @@ impl Cashier {
                         it as `Invalid`";
             return Err(CashierError::WrongState(open));
         }
-        if record.final_payments(self.shop.height()).next().is_none()
+        if record.invoice.final_payments(self.shop.height()).next().is_none()
             && let Some(returns) = self.shop.issued().returns(invoice, wish).await?
         {
             return Err(CashierError::Issued(returns));
@@ -84,7 +71,7 @@ impl Cashier {
             };
             let returned =
                 transfers::committed_amount(transaction, invoice)?.max(record.assigned.refunded);
-            let refund = match record.whole_invoice().refund(
+            let refund = match record.invoice.refund(
                 wish,
                 returned,
                 shop.height(),
@@ -111,12 +98,12 @@ impl Cashier {
                 max_fee: transfers::fee_limit(refund.amount),
                 created_at: now.time,
                 state: TransferState::OPEN,
-                purpose: TransferKind::Refund {
+                kind: TransferKind::Refund {
                     invoice,
                     share: refund.share,
                     key: RefundKey::random(),
-                }
-                .stored(),
+                },
+                rail: None,
                 ordered_by: by.label.clone(),
                 background: Background { metadata, ..Background::default() },
             };

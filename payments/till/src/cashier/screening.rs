@@ -10,8 +10,12 @@ use warpline_money::{Msat, TransferState, TransferStep, Unit, Verdict};
 
 use super::{Cashier, CashierError};
 use crate::{
-    Background, KeyInfo, Record, Transfer, TransferId, TransferKind,
-    ledger::{Cause, Outgoing, TransferOptions, audit, remittances::bank, transfers},
+    KeyInfo, Record, Transfer, TransferId, TransferKind,
+    ledger::{
+        Cause, Outgoing, TransferOptions, audit,
+        remittances::bank,
+        transfers::{self, withdrawals},
+    },
     shop::quarantine,
     store::StoreError,
 };
@@ -59,15 +63,15 @@ impl Cashier {
             _ => None,
         };
         let invoice = transfer.invoice().map(|id| self.shop.get(id)).transpose()?.flatten();
-        let account = match (transfer.kind(), transfer.background.receiver.get("account")) {
-            (TransferKind::Remittance { is_bank: true, .. }, Some(Value::String(account))) => {
+        let account = match transfer.background.receiver.get("account") {
+            Some(Value::String(account)) if transfer.is_to_bank() => {
                 let number = account.chars().filter(|it| it.is_alphanumeric());
                 Some(number.collect::<String>().to_uppercase())
             }
             _ => None,
         };
         Ok(json!({
-            "type": transfer.kind().name(),
+            "type": transfer.kind.name(),
             "transfer": transfer.id,
             "satoshis": audit::satoshis(transfer.amount),
             "value": rate.map(|rate| rate.value(transfer.amount).to_string()),
@@ -110,7 +114,7 @@ impl Cashier {
             }
             // A withdrawal goes to the merchant's own wallet, and `till recover` needs it after a restore.
             let is_withdrawal = transfers::get_in(transaction, id)?
-                .is_some_and(|transfer| transfer.kind() == TransferKind::Withdrawal);
+                .is_some_and(|transfer| transfer.kind.is_withdrawal());
             if !is_withdrawal && quarantine::pays_nothing(transaction)? {
                 return Ok(Err(CashierError::WrongState(quarantine::PAYS_NOTHING)));
             }
@@ -172,7 +176,7 @@ impl Cashier {
         amount: Msat,
         to: &Address,
     ) -> Result<Transfer, StoreError> {
-        self.plan(amount, to, transfers::Withdrawal::Sweep).await
+        self.plan(amount, to, TransferKind::Sweep).await
     }
 
     /// The same as [`plan_withdrawal`](Self::plan_withdrawal) for coins, which
@@ -181,7 +185,7 @@ impl Cashier {
     /// # Errors
     /// Fails if the database fails.
     pub async fn plan_peg_out(&self, amount: Msat, to: &Address) -> Result<Transfer, StoreError> {
-        self.plan(amount, to, transfers::Withdrawal::PegOut).await
+        self.plan(amount, to, TransferKind::PegOut).await
     }
 
     /// Creates or reuses a withdrawal, and screens it.
@@ -189,21 +193,12 @@ impl Cashier {
         &self,
         amount: Msat,
         to: &Address,
-        kind: transfers::Withdrawal,
+        kind: TransferKind,
     ) -> Result<Transfer, StoreError> {
         let now = self.shop.now().time;
-        let new = Transfer {
-            id: TransferId::random(),
-            amount,
-            max_fee: amount,
-            created_at: now,
-            state: TransferState::Named { to: to.to_string() },
-            purpose: TransferKind::Withdrawal.stored(),
-            ordered_by: kind.stored(),
-            background: Background::default(),
-        };
+        let new = withdrawals::new(kind, amount, TransferState::Named { to: to.to_string() }, now);
         let plan = move |transaction: &WriteTransaction| {
-            if let Some(old) = transfers::planned_withdrawal(transaction, kind)? {
+            if let Some(old) = withdrawals::planned(transaction, kind)? {
                 if amount <= old.amount {
                     return Ok(old);
                 }

@@ -14,7 +14,7 @@ use bitcoin::hashes::{Hash as _, sha256};
 use jiff::Timestamp;
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use serde_json::{Map, Value, json};
-use warpline_money::{Decision, Msat, TransferState, TransferStep, Verdict, internal::Change};
+use warpline_money::{Change, Decision, Msat, TransferState, TransferStep, Verdict};
 
 pub use self::check::{AuditError, check};
 pub(crate) use self::export::{Format, Selection, escape_formula};
@@ -139,21 +139,9 @@ pub(crate) fn transfer(
     step: Option<&TransferStep>,
     cause: Cause,
 ) -> Result<(), StoreError> {
-    let (to, reason, fee, proof) = match &transfer.state {
-        TransferState::Open { problem, .. } => (None, problem.as_ref(), None, None),
-        TransferState::Held { to, reason } => (Some(to), Some(reason), None, None),
-        TransferState::Named { to }
-        | TransferState::Allowed { to }
-        | TransferState::ByHand { to }
-        | TransferState::Sending { to, .. } => (Some(to), None, None, None),
-        TransferState::Sent { to, fee, .. } => {
-            (Some(to), None, Some(satoshis(*fee)), transfer.proof().map(|it| it.to_string()))
-        }
-        TransferState::Refused { reason: problem } | TransferState::Failed { problem, .. } => {
-            (None, Some(problem), None, None)
-        }
-        TransferState::Returned { to, problem, .. } => (Some(to), Some(problem), None, None),
-        TransferState::Cancelled => (None, None, None, None),
+    let fee = match transfer.state {
+        TransferState::Sent { fee, .. } => Some(satoshis(fee)),
+        _ => None,
     };
     let invoice = match transfer.invoice() {
         Some(invoice) => record::get_in(transaction, invoice)?,
@@ -177,14 +165,14 @@ pub(crate) fn transfer(
         "needsApproval": needs_approval.then_some(true),
         "order": invoice.as_ref().and_then(Record::order_id),
         "price": price,
-        "proof": proof,
+        "proof": transfer.state.proof().map(|proof| proof.to_string()),
         "receiver": has_receiver_details.then_some(receiver),
-        "reason": cause.reason.as_ref().or(reason),
+        "reason": cause.reason.as_deref().or(transfer.state.reason()),
         "satoshis": satoshis(transfer.amount),
-        "to": to,
+        "to": transfer.state.receiver(),
         "transfer": transfer.id,
     });
-    let event = format!("{} {}", transfer.kind().name(), step.map_or("ordered", event_verb));
+    let event = format!("{} {}", transfer.kind.name(), step.map_or("ordered", event_verb));
     append(transaction, now, &event, details)
 }
 
@@ -216,7 +204,7 @@ pub(crate) fn received(
     change: &Change,
 ) -> Result<(), StoreError> {
     let Change::PaymentSettled { source, is_late } = change else { return Ok(()) };
-    let payment = record.payments().find(|it| it.source == *source);
+    let payment = record.invoice.payments.iter().find(|it| it.source == *source);
     let Some(payment) = payment else { return Ok(()) };
     let details = json!({
         "metadata": record.metadata,

@@ -41,7 +41,12 @@ impl Assigned {
 impl Record {
     /// The sum of all payments that are not `Gone`, including late and unconfirmed ones.
     pub(crate) fn total_received(&self) -> Msat {
-        self.payments().filter(|it| it.state != PaymentState::Gone).map(|it| it.amount).sum()
+        self.invoice
+            .payments
+            .iter()
+            .filter(|it| it.state != PaymentState::Gone)
+            .map(|it| it.amount)
+            .sum()
     }
 
     /// Takes all money that is not refunded as the price.
@@ -112,12 +117,11 @@ pub(super) fn on_invoice_changed(
         && matches!(before.summary(now).status, Status::Expired | Status::Invalid)
     {
         let terms = record.invoice.terms;
-        let counts =
-            |it: &Payment| it.state != PaymentState::Gone && !terms.is_late_at(it.received_at);
+        let counts = |it: &Payment| it.state != PaymentState::Gone && !terms.is_late(it);
         let is_new = |new: &Payment| {
             !before.invoice.payments.iter().any(|it| it.source == new.source && counts(it))
         };
-        let whole = record.whole_invoice().summary(now.time, now.tip).paid;
+        let whole = record.invoice.summary(now.time, now.tip).paid;
         if whole.minus(record.assigned.refunded).plus(terms.max_shortfall) < terms.amount
             && record.remittance.is_none()
         {

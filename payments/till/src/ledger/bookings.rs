@@ -4,17 +4,13 @@ use std::collections::HashSet;
 
 use alloy_primitives::B256;
 use rust_decimal::Decimal;
-use warpline_money::{
-    Msat, Split, TransferState,
-    internal::{Account, Payment, PaymentSource},
-};
+use warpline_money::{Account, Msat, Payment, PaymentSource, Proof, Rail, Split, TransferState};
 
 use super::{
     Now, TransferOptions, invariants,
     journal::{Amount, Movement, Sale, Source, Tag, Valuation, Writer},
     payments::payment_id,
     record,
-    transfers::{Proof, Rail, Withdrawal},
 };
 use crate::{Record, Remittance, Transfer, TransferKind, store::StoreError};
 
@@ -29,7 +25,8 @@ const fn customer(record: &Record) -> Account {
 
 /// Books the final bitcoin of an invoice. A payment stays booked until it leaves its block.
 pub(crate) fn invoice(journal: &Writer<'_>, record: &Record, now: Now) -> Result<(), StoreError> {
-    let known: HashSet<_> = record.payments().map(|it| payment_id(&it.source)).collect();
+    let known: HashSet<_> =
+        record.invoice.payments.iter().map(|it| payment_id(&it.source)).collect();
     // The stand-in of an unreadable invoice can lack payments.
     let is_known =
         |it: &Movement| it.source == Source::Invoice(record.id) && known.contains(&it.payment);
@@ -40,7 +37,8 @@ pub(crate) fn invoice(journal: &Writer<'_>, record: &Record, now: Now) -> Result
         it.is_final_bitcoin(record.invoice.terms, now.tip)
             || booked_ids.contains(&payment_id(&it.source))
     };
-    let payments: Vec<_> = record.final_payments(u32::MAX).filter(counts).collect();
+    let payments: Vec<_> =
+        record.invoice.final_payments(u32::MAX).copied().filter(counts).collect();
     let mut sale = Sale::of(record, now);
     let mut wanted: Vec<_> = payments
         .iter()
@@ -107,31 +105,29 @@ fn received(record: &Record, payment: &Payment, lightning_account: Account) -> [
 /// Books a transfer that has left, with its fee.
 pub(crate) fn transfer(journal: &Writer<'_>, transfer: &Transfer) -> Result<(), StoreError> {
     let source = Source::Transfer(transfer.id);
-    let (destination, at, fee) = match &transfer.state {
+    let (at, fee) = match &transfer.state {
         // Each step of a peg-out is a `Line`.
-        _ if transfer.withdrawal() == Some(Withdrawal::PegOut) => return Ok(()),
-        TransferState::Sent { to, at, fee, .. } => (to, *at, *fee),
-        TransferState::Returned { to, at, .. } => (to, *at, Msat::ZERO),
+        _ if transfer.is_peg_out() => return Ok(()),
+        TransferState::Sent { at, fee, .. } => (*at, *fee),
+        TransferState::Returned { at, .. } => (*at, Msat::ZERO),
         _ => return Ok(()),
     };
     let TransferOptions { pull, rate: own_rate, refund, .. } =
         TransferOptions::of(journal.transaction, transfer.id)?;
     let invoice =
         record::readable(journal.transaction, transfer.invoice().or(pull.order.map(|it| it.0)))?;
-    let from = match (transfer.kind(), transfer.rail()) {
+    let from = match (transfer.kind, transfer.rail) {
         // The shop owes the money to the partner that has paid.
         (_, Some(Rail::Bank)) => Account::Others,
         (_, Some(Rail::Sidechain)) => Account::Coins,
-        (TransferKind::Refund { .. } | TransferKind::PullPayment { .. }, Some(Rail::Bitcoin))
-            if transfer.proof().is_none() =>
-        {
+        (TransferKind::Refund { .. } | TransferKind::PullPayment { .. }, Some(Rail::Bitcoin)) => {
             Account::Wallet
         }
         _ => journal.state.lightning_account,
     };
-    let to = match transfer.kind() {
+    let to = match transfer.kind {
         TransferKind::Payment => Account::Others,
-        TransferKind::Withdrawal => Account::Wallet,
+        TransferKind::Sweep => Account::Wallet,
         _ => invoice.as_ref().map_or(Account::Customers, customer),
     };
     let (title, rate) = match (transfer.invoice(), &invoice) {
@@ -154,7 +150,8 @@ pub(crate) fn transfer(journal: &Writer<'_>, transfer: &Transfer) -> Result<(), 
             )
         }
     };
-    let payment = transfer.proof().map_or_else(|| destination.clone(), Proof::payment_id);
+    let destination = transfer.state.receiver().unwrap_or_default();
+    let payment = transfer.state.proof().map_or_else(|| destination.to_owned(), Proof::payment_id);
     let mut wanted = vec![
         movement((
             &payment,
@@ -188,7 +185,7 @@ fn remittance_earnings(
     let (income, loss) =
         ((Account::Customers, Account::Remittances), (Account::Remittances, Account::Customers));
     let amount = transfer.amount;
-    let parts = match transfer.kind() {
+    let parts = match transfer.kind {
         TransferKind::Remittance { share, .. } => {
             // The receiver may have got only a part.
             let [sent, whole] = [amount, split.sent].map(|it| Decimal::from(it.get()));
@@ -202,9 +199,10 @@ fn remittance_earnings(
             ("difference", income, amount, share.minus(amount)),
             ("difference", loss, share, amount.minus(share)),
         ],
-        TransferKind::PullPayment { .. } | TransferKind::Payment | TransferKind::Withdrawal => {
-            [("", income, Msat::ZERO, Msat::ZERO); 2]
-        }
+        TransferKind::PullPayment { .. }
+        | TransferKind::Payment
+        | TransferKind::Sweep
+        | TransferKind::PegOut => [("", income, Msat::ZERO, Msat::ZERO); 2],
     };
     parts.into_iter()
 }

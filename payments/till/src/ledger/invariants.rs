@@ -5,19 +5,24 @@
 
 use std::collections::HashSet;
 
-use warpline_money::{Msat, TransferState, internal::Payment};
+use warpline_money::{Msat, Payment, TransferState};
 
-use crate::{Record, Transfer, TransferKind};
+use crate::{Record, Transfer};
 
 /// An invoice keeps its identifier, its address and all its payments, and counts each payment once.
 pub(super) fn check_invoice_update(old: &Record, new: &Record) {
-    let (id, sources) = (old.id, new.payments().map(|it| it.source).collect::<HashSet<_>>());
+    let (id, sources) =
+        (old.id, new.invoice.payments.iter().map(|it| it.source).collect::<HashSet<_>>());
     assert_eq!(id, new.id, "an invoice keeps its identifier");
     assert!(
-        old.payments().all(|it| sources.contains(&it.source)),
+        old.invoice.payments.iter().all(|it| sources.contains(&it.source)),
         "invoice {id} has lost a payment"
     );
-    assert_eq!(sources.len(), new.payments().count(), "invoice {id} counts a payment twice");
+    assert_eq!(
+        sources.len(),
+        new.invoice.payments.iter().count(),
+        "invoice {id} counts a payment twice"
+    );
     assert!(
         old.address.is_none() || old.address == new.address,
         "invoice {id} has another address"
@@ -41,10 +46,7 @@ pub(super) fn check_transfer_update(old: &Transfer, new: &Transfer) {
     let id = old.id;
     assert_eq!(old.invoice(), new.invoice(), "transfer {id} keeps its invoice");
     // A withdrawal takes the whole balance at the time of sending, and a bank can pay in part.
-    let can_vary = matches!(
-        old.kind(),
-        TransferKind::Withdrawal | TransferKind::Remittance { is_bank: true, .. }
-    );
+    let can_vary = old.kind.is_withdrawal() || old.is_to_bank();
     assert!(can_vary || old.amount == new.amount, "transfer {id} has another amount");
     match (&old.state, &new.state) {
         (Sent { .. }, state) => assert!(
@@ -74,7 +76,7 @@ mod tests {
     use bitcoin::hashes::{Hash as _, sha256};
 
     use super::*;
-    use crate::{Background, TransferId};
+    use crate::{Background, TransferId, TransferKind};
 
     #[test]
     fn money_leaves_once_and_only_for_the_allowed_receiver() {
@@ -84,7 +86,8 @@ mod tests {
             max_fee: Msat::ZERO,
             created_at: 0,
             state,
-            purpose: TransferKind::Payment.stored(),
+            kind: TransferKind::Payment,
+            rail: Some(warpline_money::Rail::Lightning),
             ordered_by: String::new(),
             background: Background::default(),
         };
@@ -98,7 +101,7 @@ mod tests {
             (TransferState::Allowed { to: "a".into() }, true),
             (TransferState::Allowed { to: "b".into() }, false),
             (TransferState::Named { to: "a".into() }, false),
-            (TransferState::Sent { to: "a".into(), at: 0, fee: Msat::ZERO, preimage: None }, false),
+            (TransferState::Sent { to: None, at: 0, fee: Msat::ZERO, proof: None }, false),
         ] {
             assert_eq!(
                 catch_unwind(|| check_transfer_update(&transfer(before), &sending)).is_ok(),

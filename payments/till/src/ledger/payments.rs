@@ -4,10 +4,7 @@
 
 use alloy_primitives::{Address, B256};
 use serde_json::{Value, json};
-use warpline_money::{
-    Msat, PaymentState, Status, Summary,
-    internal::{Payment, PaymentSource},
-};
+use warpline_money::{Msat, Payment, PaymentSource, PaymentState, Status, Summary};
 
 use crate::{Record, options::Method};
 
@@ -31,8 +28,8 @@ pub(crate) fn method(record: &Record, source: &PaymentSource) -> Method {
 /// BTCPay's plugins deliver the goods then, so neither refunded money nor a replaceable payment may count.
 pub(crate) fn is_paid_late(record: &Record, summary: &Summary, tip: u32) -> bool {
     let terms = &record.invoice.terms;
-    let present = record.payments().filter(|it| it.state != PaymentState::Gone);
-    let certain = present.filter(|it| terms.blocks_to_final(it.state, tip) == 0);
+    let present = record.invoice.payments.iter().filter(|it| it.state != PaymentState::Gone);
+    let certain = present.filter(|it| terms.missing_confirmations(it, tip) == 0);
     summary.status == Status::Expired
         && summary.paid_late > Msat::ZERO
         && certain
@@ -80,7 +77,7 @@ pub(crate) fn payment(payment: &Payment, record: &Record, tip: u32) -> Value {
     };
     let status = match payment.state {
         PaymentState::Gone => "Invalid",
-        _ if record.invoice.terms.blocks_to_final(payment.state, tip) == 0 => "Settled",
+        _ if record.invoice.terms.missing_confirmations(payment, tip) == 0 => "Settled",
         _ => "Processing",
     };
     let value = match payment.source {

@@ -12,8 +12,7 @@ use bitcoin::{
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use warpline_money::{
-    Invoice, Msat, Price, Rate, Summary, Terms, Unit,
-    internal::{self, Moment, Payment, PaymentSource, changes},
+    Invoice, Moment, Msat, PaymentSource, Price, Rate, Summary, Terms, Unit, changes,
 };
 
 use super::{
@@ -75,10 +74,10 @@ pub struct Record {
     pub remittance: Option<Remittance>,
     /// The BOLT 11 description hash, if the payer's wallet already has the description, as with
     /// LNURL.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) description_hash: Option<sha256::Hash>,
     /// Whether an anonymous client has asked for the invoice.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_public: bool,
     /// What the API client has chosen for this invoice.
     #[serde(default, skip_serializing_if = "InvoiceOptions::is_default")]
@@ -137,25 +136,8 @@ impl Record {
         self.reported
     }
 
-    /// The payments of all methods. Read them here and not in `invoice.payments`: that public type
-    /// cannot be extended, so a new payment method must add a field to `Record` and chain it here.
-    pub(crate) fn payments(&self) -> impl DoubleEndedIterator<Item = Payment> + Clone {
-        self.invoice.payments.iter().map(Payment::of)
-    }
-
-    pub(crate) fn has_payments(&self) -> bool {
-        self.payments().next().is_some()
-    }
-
-    /// The bitcoin that the payer cannot take back any more.
-    pub(crate) fn final_payments(&self, tip: u32) -> impl Iterator<Item = Payment> {
-        self.payments().filter(move |it| it.is_final_bitcoin(self.invoice.terms, tip))
-    }
-
-    /// The invoice with the [payments of all methods](Self::payments).
-    pub(crate) fn whole_invoice(&self) -> internal::Invoice {
-        let Invoice { terms, decision, .. } = self.invoice;
-        internal::Invoice { terms, payments: self.payments().collect(), decision }
+    pub(crate) const fn has_payments(&self) -> bool {
+        !self.invoice.payments.is_empty()
     }
 
     /// The time at which to evaluate the invoice. It stops at the last payable second until all
@@ -177,7 +159,7 @@ impl Record {
 
     /// The state of the invoice at a moment.
     pub(crate) fn summary(&self, now: Now) -> Summary {
-        self.whole_invoice().summary(self.time_at(now.time), now.tip)
+        self.invoice.summary(self.time_at(now.time), now.tip)
     }
 
     /// Whether the price has a value in bitcoin. Otherwise only a stablecoin can pay it, and the
@@ -190,12 +172,6 @@ impl Record {
     /// Whether the payer may get a Lightning invoice.
     pub(crate) fn takes_lightning(&self) -> bool {
         self.has_bitcoin_price() && self.options.allows(Method::Lightning)
-    }
-
-    /// The order number or another reference of the API client, if it is a JSON string.
-    /// [`order_id`](Self::order_id) also reads JSON numbers.
-    pub fn order(&self) -> Option<&str> {
-        self.metadata.get("orderId")?.as_str()
     }
 
     /// The order number or another reference of the API client, as text.
@@ -221,7 +197,7 @@ impl Record {
         // Nodes on the route know the preimage of a paid invoice, and could keep a second payment.
         let is_paid = |request: &LightningRequest| {
             let source = PaymentSource::Lightning(request.payment_hash);
-            self.payments().any(|payment| payment.source == source)
+            self.invoice.payments.iter().any(|payment| payment.source == source)
         };
         let is_due = |it: &LightningRequest| it.amount == summary.due || self.awaits_amount();
         self.requests.iter().rfind(|it| is_due(it) && !is_paid(it))
@@ -317,10 +293,9 @@ pub(crate) fn update(
         watch_address(transaction, &mut record)?;
     }
     let (time, tip) = before.reported;
-    let (old, new) = (before.whole_invoice(), record.whole_invoice());
     let happened = changes(
-        Moment { invoice: &old, now: before.time_at(time), tip },
-        Moment { invoice: &new, now: record.time_at(now.time), tip: now.tip },
+        Moment { invoice: &before.invoice, now: before.time_at(time), tip },
+        Moment { invoice: &record.invoice, now: record.time_at(now.time), tip: now.tip },
     );
     record.has_ended = record.time_at(now.time) > record.invoice.terms.last_second();
     record.reported = (now.time, now.tip);
@@ -349,13 +324,13 @@ pub(crate) fn update(
 }
 
 /// Lets each block update an invoice until its payments are final.
-pub(super) fn await_confirmations(
+pub(crate) fn await_confirmations(
     transaction: &WriteTransaction,
     record: &Record,
     tip: u32,
 ) -> Result<(), StoreError> {
     let mut confirming = transaction.open_table(CONFIRMING)?;
-    match record.whole_invoice().is_final(tip) {
+    match record.invoice.is_final(tip) {
         true => confirming.remove(record.id.0)?,
         false => confirming.insert(record.id.0, ())?,
     };

@@ -20,8 +20,8 @@ use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 use warpline_money::{
-    Decision, Margin, Msat, Price, RefundWish, Split, Status, TransferState, TransferStep,
-    internal::Invoice,
+    Decision, Invoice, Margin, Msat, Price, Rail, RefundWish, Split, Status, TransferState,
+    TransferStep,
 };
 
 pub(crate) use self::quotes::Quotes;
@@ -32,7 +32,7 @@ pub use self::{
 use super::{Ledger, Now, record, transfers};
 use crate::{
     Background, InvoiceId, QuoteId, Rates, Record, RefundKey, Transfer, TransferId, TransferKind,
-    store::StoreError,
+    destination, store::StoreError,
 };
 
 /// Maps each accepted quote to its invoice.
@@ -83,21 +83,22 @@ pub(crate) fn advance(
     let Some(remittance) = &record.remittance else { return Ok(()) };
     // A merchant can mark an invoice as settled, but that moves no money.
     let decision = record.invoice.decision.filter(|it| *it == Decision::Invalid);
-    let invoice = Invoice { decision, ..record.whole_invoice() };
+    let invoice = Invoice { decision, ..record.invoice.clone() };
     let status = invoice.summary(record.time_at(now.time), now.tip).status;
     if matches!(status, Status::New | Status::Processing) {
         return Ok(());
     }
     let known = transfers::of_invoice(transaction, record.id)?;
     let received: Msat = invoice.final_payments(now.tip).map(|it| it.amount).sum();
-    let order = |amount, state, kind: TransferKind, receiver| {
+    let order = |amount, state, kind, rail, receiver| {
         let transfer = Transfer {
             id: TransferId::random(),
             amount,
             max_fee: transfers::fee_limit(amount),
             created_at: now.time,
             state,
-            purpose: kind.stored(),
+            kind,
+            rail,
             ordered_by: "remittances".to_owned(),
             background: Background { receiver, ..Background::default() },
         };
@@ -109,10 +110,11 @@ pub(crate) fn advance(
         // An excess below one satoshi cannot be refunded, so it joins the share.
         let excess = received.minus(split.paid());
         let share = split.paid().plus(if excess < MIN_REFUND { excess } else { Msat::ZERO });
-        let is_bank = bank.is_some();
-        let kind = TransferKind::Remittance { invoice: record.id, share, is_bank };
+        let rail = if bank.is_some() { Rail::Bank } else { destination::rail(to) };
+        let kind = TransferKind::Remittance { invoice: record.id, share };
         let receiver = bank.as_ref().map(BankPayout::receiver).unwrap_or_default();
-        let id = order(split.sent, TransferState::Named { to: to.clone() }, kind, receiver)?;
+        let id =
+            order(split.sent, TransferState::Named { to: to.clone() }, kind, Some(rail), receiver)?;
         if let Some(payout) = bank {
             bank::add(transaction, id, payout)?;
         }
@@ -121,7 +123,7 @@ pub(crate) fn advance(
     // refund, which must be retracted if the customer has not claimed it.
     let has_arrived = known.iter().any(|it| {
         matches!(
-            (it.kind(), &it.state),
+            (it.kind, &it.state),
             (TransferKind::Remittance { .. }, TransferState::Sent { .. })
         )
     });
@@ -138,7 +140,7 @@ pub(crate) fn advance(
     }
     // Refund the remainder, except for refunds that the merchant has cancelled.
     let cancelled = known.iter().filter(|it| it.state == TransferState::Cancelled);
-    let cancelled = cancelled.filter_map(|it| match it.kind() {
+    let cancelled = cancelled.filter_map(|it| match it.kind {
         TransferKind::Refund { share, .. } => Some(share),
         _ => None,
     });
@@ -146,7 +148,7 @@ pub(crate) fn advance(
     if let Ok(rest) = invoice.refund(RefundWish::AsPaid, returned, now.tip, None, None) {
         let (key, share) = (RefundKey::random(), rest.share);
         let kind = TransferKind::Refund { invoice: record.id, share, key };
-        order(rest.amount, TransferState::OPEN, kind, Map::new())?;
+        order(rest.amount, TransferState::OPEN, kind, None, Map::new())?;
     }
     Ok(())
 }

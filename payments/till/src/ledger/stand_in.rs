@@ -94,7 +94,7 @@ pub(crate) fn read(
 }
 
 /// As [`read`], but stores the stand-in.
-pub(super) fn read_or_replace(
+pub(crate) fn read_or_replace(
     transaction: &WriteTransaction,
     id: InvoiceId,
     now: Now,

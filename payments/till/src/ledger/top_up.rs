@@ -45,9 +45,8 @@ pub(super) fn set_price_from_payments(record: &mut Record) {
         return;
     }
     let old = record.invoice.terms;
-    let present = || record.payments().filter(|it| it.state != PaymentState::Gone);
-    let timely: Msat =
-        present().filter(|it| !old.is_late_at(it.received_at)).map(|it| it.amount).sum();
+    let present = || record.invoice.payments.iter().filter(|it| it.state != PaymentState::Gone);
+    let timely: Msat = present().filter(|it| !old.is_late(it)).map(|it| it.amount).sum();
     // Larger amounts need more confirmations. Late payments count for that, although they set no
     // price.
     let confirmations = Terms::new(present().map(|it| it.amount).sum(), 0, 0).confirmations;

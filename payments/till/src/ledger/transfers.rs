@@ -9,28 +9,21 @@ mod kind;
 mod lists;
 mod options;
 mod outgoing;
-mod proof;
 pub(crate) mod pulls;
+pub(crate) mod withdrawals;
 
-use bitcoin::{
-    Txid,
-    hashes::{Hash as _, sha256},
-};
+use bitcoin::hashes::{Hash as _, sha256};
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use warpline_money::{Msat, TransferState, TransferStep};
+use warpline_money::{Msat, Proof, Rail, TransferState, TransferStep};
 
-#[expect(deprecated, reason = "the field `purpose` has this type")]
-pub use self::kind::Purpose;
 pub use self::{kind::TransferKind, outgoing::PegRequest};
 pub(crate) use self::{
-    kind::Withdrawal,
-    lists::{attach_payment, index, planned_withdrawal},
+    lists::{attach_payment, index},
     options::TransferOptions,
     outgoing::{Outgoing, OutgoingIntents},
-    proof::{Proof, Rail, sent},
 };
 use super::{
     Cause, Ledger, audit, balance, bookings, invariants, journal::Writer, record, uncertain,
@@ -44,7 +37,7 @@ use crate::{
 const NAME: &str = "transfers";
 pub(crate) const TRANSFERS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
 /// The transfers in the order of their creation, by Unix time.
-pub(super) const TIMELINE: TableDefinition<'_, (u64, u128), ()> =
+pub(crate) const TIMELINE: TableDefinition<'_, (u64, u128), ()> =
     TableDefinition::new("transfers by time");
 /// The transfers that the cashier must process.
 const ACTIVE: TableDefinition<'_, u128, ()> = TableDefinition::new("active transfers");
@@ -71,12 +64,14 @@ pub struct Transfer {
     pub created_at: u64,
     /// The current state.
     pub state: TransferState,
-    /// The stored form of the [`kind`](Self::kind).
-    pub purpose: kind::Stored,
-    /// The label of the key that has ordered the transfer.
+    /// Why the shop sends the money.
+    pub kind: TransferKind,
+    /// The network of the last destination; `None` until a refund's receiver names one. It is set together with the
+    /// destination, and decides from which account the books take the money.
+    pub rail: Option<Rail>,
+    /// The label of the key, or the part of the shop, that has ordered the transfer.
     pub ordered_by: String,
     /// The context for AML screening.
-    #[serde(default)]
     pub background: Background,
 }
 
@@ -95,28 +90,24 @@ pub struct Background {
 }
 
 impl Transfer {
-    /// Why the shop sends the money.
-    pub const fn kind(&self) -> TransferKind {
-        TransferKind::of(self.purpose)
+    pub(crate) const fn is_peg_out(&self) -> bool {
+        matches!(self.kind, TransferKind::PegOut)
     }
 
-    pub(crate) fn withdrawal(&self) -> Option<Withdrawal> {
-        (self.kind() == TransferKind::Withdrawal).then(|| Withdrawal::of(&self.ordered_by))
-    }
-
-    pub(crate) fn is_peg_out(&self) -> bool {
-        self.withdrawal() == Some(Withdrawal::PegOut)
+    pub(crate) const fn is_to_bank(&self) -> bool {
+        matches!(self.rail, Some(Rail::Bank))
     }
 
     /// The invoice whose money this is.
-    pub fn invoice(&self) -> Option<InvoiceId> {
-        match self.kind() {
+    pub const fn invoice(&self) -> Option<InvoiceId> {
+        match self.kind {
             TransferKind::Refund { invoice, .. } | TransferKind::Remittance { invoice, .. } => {
                 Some(invoice)
             }
-            TransferKind::PullPayment { .. } | TransferKind::Payment | TransferKind::Withdrawal => {
-                None
-            }
+            TransferKind::PullPayment { .. }
+            | TransferKind::Payment
+            | TransferKind::Sweep
+            | TransferKind::PegOut => None,
         }
     }
 }
@@ -154,7 +145,7 @@ pub(crate) fn insert(
     if let Some(invoice) = transfer.invoice() {
         transaction.open_table(OF_INVOICES)?.insert((invoice.0, id), ())?;
     }
-    if let Some(key) = transfer.kind().claim_key() {
+    if let Some(key) = transfer.kind.claim_key() {
         transaction.open_table(KEYS)?.insert(key.0, id)?;
     }
     put_and_book(transaction, transfer, transfer.created_at)?;
@@ -164,7 +155,7 @@ pub(crate) fn insert(
 
 /// Writes a transfer whose money has not left.
 pub(crate) fn put(transaction: &WriteTransaction, transfer: &Transfer) -> Result<(), StoreError> {
-    assert!(transfer.rail().is_none(), "transfer {} leaves without a booking", transfer.id);
+    assert!(!transfer.state.has_left(), "transfer {} leaves without a booking", transfer.id);
     write(transaction, transfer)
 }
 
@@ -192,8 +183,7 @@ fn write(transaction: &WriteTransaction, transfer: &Transfer) -> Result<(), Stor
     // The command `till withdraw` starts a withdrawal, so the cashier sees it only once it is
     // `Sending`.
     let is_started = matches!(transfer.state, TransferState::Sending { .. });
-    if transfer.state.is_under_way() && (transfer.kind() != TransferKind::Withdrawal || is_started)
-    {
+    if transfer.state.is_under_way() && (!transfer.kind.is_withdrawal() || is_started) {
         active.insert(id, ())?;
     } else {
         active.remove(id)?;
@@ -245,7 +235,7 @@ pub(crate) fn step_by(
     cause: Cause,
 ) -> Result<Option<Transfer>, StoreError> {
     let Some(mut transfer) = get_in(transaction, id)? else { return Ok(None) };
-    let is_refund = transfer.kind().claim_key().is_some();
+    let is_refund = transfer.kind.claim_key().is_some();
     let Some(state) = transfer.state.after(step.clone(), is_refund) else { return Ok(None) };
     let old = std::mem::replace(&mut transfer.state, state);
     if step == TransferStep::Release {
@@ -265,7 +255,7 @@ pub(crate) fn pay_part(
     cause: Cause,
 ) -> Result<Option<Transfer>, StoreError> {
     let Some(mut transfer) = get_in(transaction, id)? else { return Ok(None) };
-    let TransferKind::Remittance { invoice, is_bank, .. } = transfer.kind() else {
+    let TransferKind::Remittance { invoice, .. } = transfer.kind else {
         return Ok(None);
     };
     let remittance = record::get_in(transaction, invoice)?.and_then(|record| record.remittance);
@@ -274,8 +264,7 @@ pub(crate) fn pay_part(
     let (old, next) = (transfer.state.clone(), transfer.state.after(step.clone(), false));
     if transfer.amount != split.sent {
         transfer.amount = split.sent;
-        transfer.purpose =
-            TransferKind::Remittance { invoice, share: split.paid(), is_bank }.stored();
+        transfer.kind = TransferKind::Remittance { invoice, share: split.paid() };
     } else if next.is_none() {
         return Ok(None);
     }
@@ -315,14 +304,17 @@ fn change(
 /// audit log shows `step`.
 pub(super) fn force_state(
     transaction: &WriteTransaction,
-    id: TransferId,
-    state: TransferState,
+    new: Transfer,
     now: u64,
     step: TransferStep,
     cause: Cause,
 ) -> Result<(), StoreError> {
-    let Some(old) = get_in(transaction, id)?.filter(|it| it.state != state) else { return Ok(()) };
-    change(transaction, &old.state, Transfer { state, ..old.clone() }, now, step, cause).map(drop)
+    match get_in(transaction, new.id)? {
+        Some(old) if old.state != new.state => {
+            change(transaction, &old.state, new, now, step, cause).map(drop)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Allows the wallet to pay `order`. Returns the transfer, or `None` if the transfer has changed
@@ -377,11 +369,12 @@ pub(crate) fn committed_amount(
     let transfers =
         of_invoice(transaction, invoice)?.into_iter().filter(|it| it.state.is_promised());
     Ok(transfers
-        .map(|transfer| match transfer.kind() {
+        .map(|transfer| match transfer.kind {
             TransferKind::Refund { share, .. } | TransferKind::Remittance { share, .. } => share,
-            TransferKind::PullPayment { .. } | TransferKind::Payment | TransferKind::Withdrawal => {
-                Msat::ZERO
-            }
+            TransferKind::PullPayment { .. }
+            | TransferKind::Payment
+            | TransferKind::Sweep
+            | TransferKind::PegOut => Msat::ZERO,
         })
         .sum())
 }
@@ -474,14 +467,18 @@ impl Ledger {
             let Some(transfer) = get_in(transaction, id)? else { return Ok(None) };
             let is_awaited =
                 matches!(transfer.state, TransferState::Sending { order: it, .. } if it == order);
+            let succeed = |fee, proof| {
+                if is_awaited {
+                    step(transaction, id, at, TransferStep::Succeed { order, at, fee, proof })
+                        .map(drop)
+                } else {
+                    uncertain::on_late_success(transaction, transfer.clone(), order, at, fee, proof)
+                }
+            };
             match outcome {
-                Outcome::Paid { fee, preimage } => {
-                    let proof = Proof::Preimage(preimage.into());
-                    if is_awaited {
-                        step(transaction, id, at, proof.step(order, at, fee))?;
-                    } else {
-                        uncertain::on_late_success(transaction, transfer, order, at, fee, proof)?;
-                    }
+                Outcome::Paid { fee, preimage } => succeed(fee, Proof::Preimage(preimage))?,
+                Outcome::PaidOnChain { fee, transaction: hash } => {
+                    succeed(fee, Proof::Sidechain(hash))?
                 }
                 Outcome::Failed { problem } if is_awaited => {
                     let end = TransferStep::Fail { order, problem: problem.to_string() };
@@ -499,45 +496,5 @@ impl Ledger {
             self.transfer_changed(id);
         }
         Ok(())
-    }
-
-    /// Records a withdrawal of the Lightning node, unless its transaction is known.
-    pub(crate) async fn record_withdrawal(
-        &self,
-        sent: Txid,
-        amount: Msat,
-        fee: Msat,
-    ) -> Result<(), StoreError> {
-        let (at, order) = (self.now().time, sent.to_byte_array());
-        let mut id = [0; 16];
-        id.copy_from_slice(&order[..16]);
-        let new = Transfer {
-            id: TransferId(u128::from_be_bytes(id)),
-            amount,
-            max_fee: fee,
-            created_at: at,
-            state: proof::sent(sent.to_string(), at, fee, None),
-            purpose: TransferKind::Withdrawal.stored(),
-            ordered_by: Withdrawal::Sweep.stored(),
-            background: Background::default(),
-        };
-        let record = move |transaction: &WriteTransaction| {
-            let is_known = transaction.open_table(ORDERS)?.get(order)?.is_some();
-            if is_known || get_in(transaction, new.id)?.is_some() {
-                return Ok(());
-            }
-            let Some(Transfer { id, created_at, .. }) =
-                planned_withdrawal(transaction, Withdrawal::Sweep)?
-            else {
-                return insert(transaction, &new);
-            };
-            transaction.open_table(ORDERS)?.insert(order, id.0)?;
-            let sent = Transfer { id, created_at, ..new };
-            put_and_book(transaction, &sent, at)?;
-            let end = TransferStep::PaidByHand { at };
-            audit::transfer(transaction, at, &sent, Some(&end), Cause::default())?;
-            webhooks::enqueue_transfer(transaction, &sent, at)
-        };
-        self.store.write(record).await
     }
 }

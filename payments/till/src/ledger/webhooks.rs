@@ -17,10 +17,7 @@ use base64::Engine as _;
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use warpline_money::{
-    Msat, Status,
-    internal::{Change, PaymentSource},
-};
+use warpline_money::{Change, Msat, PaymentSource, Status};
 
 use self::outbox::Entry;
 use super::{payments, record::Now, transfers::state_name};
@@ -83,10 +80,8 @@ pub(crate) struct Webhook {
     /// The wanted types, for example `InvoiceSettled`; `None` for all.
     pub(crate) types: Option<Vec<String>>,
     /// Whether it was removed. It remains only to list its undelivered settlements.
-    #[serde(default)]
     pub(crate) is_removed: bool,
     /// Whether an invoice was [read](reads) while the server handled the invoice's settlement.
-    #[serde(default)]
     pub(crate) reads_invoices: bool,
 }
 
@@ -215,7 +210,7 @@ pub(crate) fn enqueue_transfer(
     let event = json!({
         "payoutId": transfer.id,
         "payoutState": state_name(&transfer.state),
-        "pullPaymentId": transfer.kind().claim_key().is_some().then_some(transfer.id),
+        "pullPaymentId": transfer.kind.claim_key().is_some().then_some(transfer.id),
         "invoiceId": transfer.invoice(),
     });
     enqueue_all(transaction, "PayoutUpdated", transfer.id.0, &event, time)
@@ -291,7 +286,7 @@ fn add(
 /// The type of a notification, as BTCPay Server names it, and the fields that only this type has.
 fn describe(record: &Record, change: Option<&Change>) -> Option<(&'static str, Value)> {
     let payment = |source: &PaymentSource, is_late: bool| {
-        let payment = record.payments().find(|it| it.source == *source);
+        let payment = record.invoice.payments.iter().find(|it| it.source == *source);
         let payment = payment.map(|it| payments::payment(&it, record, record.reported().1));
         json!({
             "afterExpiration": is_late,

@@ -9,11 +9,11 @@
 //! The shop records everything that moves on the account, also what has nothing to do with invoices. So its books
 //! must have the same balance as the chain, and [`follow`] compares the two.
 
-mod books;
+pub(crate) mod books;
 mod follow;
 mod polls;
 mod queries;
-mod refunds;
+pub(crate) mod refunds;
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,7 +23,7 @@ use rust_decimal::{Decimal, RoundingStrategy};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use warpline_coin::{confidential::ViewKey, issued::sub_address};
-use warpline_money::{Currency, IssuedAmount, Msat, Price, Unit, internal::FinePrice};
+use warpline_money::{Currency, FinePrice, IssuedAmount, Msat, Price, Unit};
 
 pub(crate) use self::{
     follow::{follow, register_watcher},
@@ -67,10 +67,11 @@ type Key = ([u8; 20], [u8; 20]);
 
 const ACCOUNTS_NAME: &str = "issued money";
 const ACCOUNTS: TableDefinition<'_, Key, &[u8]> = TableDefinition::new(ACCOUNTS_NAME);
-const MOVEMENTS_NAME: &str = "movements of issued money";
+pub(crate) const MOVEMENTS_NAME: &str = "movements of issued money";
 /// The account, the block number and the log index.
 type MovementKey = (Key, u64, u64);
-const MOVEMENTS: TableDefinition<'_, MovementKey, &[u8]> = TableDefinition::new(MOVEMENTS_NAME);
+pub(crate) const MOVEMENTS: TableDefinition<'_, MovementKey, &[u8]> =
+    TableDefinition::new(MOVEMENTS_NAME);
 /// The account, the payer and the normalised amount.
 type Refund = (Key, [u8; 20], [u8; 16]);
 /// Maps an expected refund to the invoice for which the merchant last requested it.
@@ -99,7 +100,7 @@ impl IssuedMoney {
         (self.token, self.receiver)
     }
 
-    fn key(&self) -> Key {
+    pub(crate) fn key(&self) -> Key {
         (self.token.into_array(), self.receiver.into_array())
     }
 
@@ -137,11 +138,9 @@ pub(crate) struct Movement {
     /// The invoice that was paid, or whose refund the merchant has asked for.
     pub(crate) invoice: Option<InvoiceId>,
     /// Whether it has paid for requests to the paywall.
-    #[serde(default)]
     is_sale: bool,
     /// Whether this is an outgoing transfer with a tag, as for a batch or another shop's invoice in
     /// a confidential pool. The books never match it to a refund.
-    #[serde(default)]
     is_expense: bool,
     /// The hash of the block.
     block: B256,

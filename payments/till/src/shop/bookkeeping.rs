@@ -4,15 +4,16 @@ use std::collections::HashMap;
 
 use redb::WriteTransaction;
 use rust_decimal::Decimal;
-use warpline_money::{Currency, Rate, Unit, internal::Account};
+use warpline_money::{Account, Currency, Rate, Unit};
 
 use super::{Shop, TICK};
 use crate::{
+    Lightning,
     ledger::{
         journal::{self, Amount, Journal, State, Writer},
-        migration, record, transfers,
+        record, transfers,
     },
-    store::StoreError,
+    store::{StoreError, migrate},
 };
 
 /// The age in seconds at which the journal's rate is replaced.
@@ -40,8 +41,7 @@ impl Shop {
             Unit::Currency(currency) => Some(currency),
             Unit::Satoshi | Unit::Bitcoin => None,
         };
-        let lightning_account =
-            self.lightning().map_or(Account::Lightning, |it| Account::of(it.account()));
+        let lightning_account = self.lightning().map_or(Account::Lightning, Lightning::account);
         let zone = self.preferences().zone();
         let open = self.ledger().write(move |transaction, now| {
             journal::create_tables(transaction)?;
@@ -53,16 +53,7 @@ impl Shop {
             })
         });
         open.await?;
-        let State { is_migrated, tokens, .. } = self.journal()?.state;
-        if !is_migrated {
-            migration::run(self.store(), self.now()).await?;
-        }
-        for money in &self.config().issued {
-            if !tokens.contains(&money.account()) {
-                self.issued().migrate(*money).await?;
-            }
-        }
-        Ok(())
+        migrate::journal::fill(self.store(), &self.config().issued, self.now()).await
     }
 
     /// Lets the journal value the next movements at `rate`, if that is in the shop's currency.

@@ -8,7 +8,6 @@ use warpline_money::{Msat, TransferState, TransferStep};
 use super::MIN_OUTPUT;
 use crate::{
     Background, InvoiceId, Outcome, Payee, Problem, RefundKey, Shop, Transfer, TransferId,
-    TransferKind,
     destination::{self, Destination, Payable, UNREADABLE},
     ledger::{
         PullTerms, TransferOptions,
@@ -71,7 +70,7 @@ impl Shop {
         let waits = |it: &Transfer| {
             let has_ended =
                 matches!(it.state, TransferState::Sent { .. } | TransferState::ByHand { .. });
-            it.state.is_promised() && !has_ended && it.kind() != TransferKind::Withdrawal
+            it.state.is_promised() && !has_ended && !it.kind.is_withdrawal()
         };
         Ok(self
             .ledger()
@@ -132,7 +131,8 @@ impl Shop {
             }
             let attempts = transfer.background.attempts + 1;
             let background = Background { receiver, attempts, ..transfer.background };
-            let transfer = Transfer { background, ..transfer };
+            let rail = if problem.is_none() { Some(destination::rail(&to)) } else { transfer.rail };
+            let transfer = Transfer { rail, background, ..transfer };
             transfers::put(transaction, &transfer)?;
             if attempts > MAX_ATTEMPTS {
                 transfers::step(transaction, id, now, TransferStep::Cancel { at: now })?;

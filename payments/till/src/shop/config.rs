@@ -10,6 +10,7 @@ use warpline_money::{Msat, Price, TransferStep, Unit};
 
 use crate::{
     CoinPayout, InvoiceOptions, IssuedMoney, Once, Payout, Policy, Quote, RemittanceConfig, Shop,
+    TransferKind,
     ledger::{audit, settings, transfers},
     receive::issued::ViewKeys,
     sponsor::Sponsor,
@@ -102,9 +103,9 @@ impl Shop {
             let is_other = |name| old.as_ref().is_some_and(|old| old[name] != settings[name]);
             // Cancel unsent withdrawals to the merchant: they name the old wallet, or were screened
             // by the old policy.
-            for kind in [transfers::Withdrawal::Sweep, transfers::Withdrawal::PegOut] {
+            for kind in [TransferKind::Sweep, TransferKind::PegOut] {
                 if (is_other("payout") || is_other("policy"))
-                    && let Some(planned) = transfers::planned_withdrawal(transaction, kind)?
+                    && let Some(planned) = transfers::withdrawals::planned(transaction, kind)?
                 {
                     let cancel = TransferStep::Cancel { at: now };
                     transfers::step(transaction, planned.id, now, cancel)?;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use redb::WriteTransaction;
-use warpline_money::{Invoice, Msat, Price, Rate, Status, Terms, Unit, internal::Change};
+use warpline_money::{Change, Invoice, Msat, Price, Rate, Status, Terms, Unit};
 
 use super::{CreateError, MIN_OUTPUT, NewInvoice, Shop};
 use crate::{
@@ -177,10 +177,7 @@ impl Shop {
     /// Fails if the receiver cannot be paid, or if there is no rate.
     pub async fn quote(&self, to: Receiver, price: Option<Price>) -> Result<Quote, QuoteError> {
         let config = self.config();
-        self.remittances()
-            .quote(to, price, config.currency, &config.name)
-            .await
-            .map_err(|it| it.error)
+        self.remittances().quote(to, price, config.currency, &config.name).await
     }
 
     /// Returns an open quote; `None` if there is none, or if it was forgotten.

@@ -10,7 +10,7 @@ use warpline_money::{Status, TransferState, TransferStep, Verdict};
 
 use super::quarantine::{self, PAYS_NOTHING};
 use crate::{
-    Shop, Transfer, TransferKind,
+    Shop, Transfer,
     ledger::{
         Cause, Now, Outgoing, TransferOptions, audit, expiries, record, remittances, settings,
         stand_in, transfers, webhooks,
@@ -191,7 +191,7 @@ impl Shop {
 
     fn reason_to_hold(&self, transfer: &Transfer) -> Result<Option<&'static str>, StoreError> {
         // A withdrawal needs a command on the server, and goes to the merchant's own wallet.
-        if transfer.kind() == TransferKind::Withdrawal {
+        if transfer.kind.is_withdrawal() {
             return Ok(None);
         }
         let read = self.store().read()?;
@@ -211,7 +211,7 @@ impl Shop {
 /// Whether the money can still go to another person.
 fn can_leave(transfer: &Transfer) -> bool {
     let is_sent = matches!(transfer.state, TransferState::Sent { .. });
-    transfer.state.is_promised() && !is_sent && transfer.kind() != TransferKind::Withdrawal
+    transfer.state.is_promised() && !is_sent && !transfer.kind.is_withdrawal()
 }
 
 fn hold(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::{ToSpan as _, civil::Date};
 use rust_decimal::Decimal;
-use warpline_money::{PaymentState, Unit, internal::PaymentSource};
+use warpline_money::{PaymentSource, PaymentState, Unit};
 
 pub(crate) use crate::clock::{date, start, timestamp};
 use crate::{Record, Shop, ledger::index::sales, store::StoreError};
@@ -63,7 +63,7 @@ impl Shop {
 
 /// Whether a bitcoin transaction has paid to the address of an invoice.
 pub(super) fn has_used_address(record: &Record) -> bool {
-    let mut payments = record.payments();
+    let mut payments = record.invoice.payments.iter();
     payments
         .any(|it| matches!(it.source, PaymentSource::Bitcoin(_)) && it.state != PaymentState::Gone)
 }

@@ -6,11 +6,14 @@
 use alloy_primitives::B256;
 use bitcoin::{Txid, hashes::Hash as _};
 use redb::WriteTransaction;
-use warpline_money::{Msat, TransferState, TransferStep};
+use warpline_money::{Msat, Proof, TransferState, TransferStep};
 
 use crate::{
     Shop, Transfer, TransferKind,
-    ledger::{Cause, audit, journal, transfers},
+    ledger::{
+        Cause, audit, journal,
+        transfers::{self, withdrawals},
+    },
     store::StoreError,
 };
 
@@ -59,18 +62,17 @@ impl Shop {
         }
         let fee = Msat::new(u64::try_from(expected).unwrap_or_default()).minus(amount).max(fee);
         let Some(old) = old else {
-            return self.ledger().record_withdrawal(sent, amount, fee).await;
+            return self.ledger().record_sweep(sent, amount, fee).await;
         };
-        let state = transfers::sent(sent.to_string(), at, fee, None);
-        let new = Transfer { amount, max_fee: fee, state, ..old };
         let replace = move |transaction: &WriteTransaction| {
             // The retry has stored a second, unsent withdrawal for AML screening. Cancel it,
             // because the record of the first one is reused.
-            if let Some(plan) =
-                transfers::planned_withdrawal(transaction, transfers::Withdrawal::Sweep)?
-            {
+            let plan = withdrawals::planned(transaction, TransferKind::Sweep)?;
+            if let Some(plan) = &plan {
                 transfers::step(transaction, plan.id, at, TransferStep::Cancel { at })?;
             }
+            let state = withdrawals::swept(plan.as_ref().or(Some(&old)), sent, at, fee);
+            let new = Transfer { amount, max_fee: fee, state, ..old };
             transfers::put_and_book(transaction, &new, at)?;
             let reason = Some("the network has lost the first transaction".to_owned());
             let (end, cause) =
@@ -82,10 +84,8 @@ impl Shop {
 
     /// The withdrawal with one of these transactions.
     fn withdrawal(&self, transactions: &[Txid]) -> Result<Option<Transfer>, StoreError> {
-        let is_wanted = |transfer: &Transfer| match (transfer.kind(), &transfer.state) {
-            (TransferKind::Withdrawal, TransferState::Sent { to, .. }) => {
-                to.parse().is_ok_and(|sent| transactions.contains(&sent))
-            }
+        let is_wanted = |transfer: &Transfer| match (transfer.kind, transfer.state.proof()) {
+            (TransferKind::Sweep, Some(Proof::Bitcoin(sent))) => transactions.contains(&sent),
             _ => false,
         };
         Ok(self.ledger().withdrawals()?.into_iter().find(is_wanted))

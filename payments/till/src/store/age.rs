@@ -6,13 +6,12 @@
 
 use std::{fs, io::Write as _, path::Path};
 
-use redb::{ReadableTable as _, TableDefinition, TableError, WriteTransaction};
+use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 
 use super::StoreError;
 
 /// The age has the key 0.
 const AGE: TableDefinition<'_, u8, u64> = TableDefinition::new("age");
-const AGE_OF_VERSION_1: TableDefinition<'_, (), u64> = TableDefinition::new("age");
 /// The extension of the file beside the database.
 const EXTENSION: &str = "age";
 
@@ -22,8 +21,6 @@ pub(super) fn increment(
     transaction: &WriteTransaction,
     path: &Path,
 ) -> Result<Option<u64>, StoreError> {
-    // This check runs before the migrations, so the table can still have the type of version 1.
-    change_type(transaction)?;
     let mut table = transaction.open_table(AGE)?;
     let age = table.get(0)?.map_or(0, |age| age.value());
     if read_sidecar(path).is_some_and(|recorded| recorded > age) {
@@ -31,21 +28,6 @@ pub(super) fn increment(
     }
     table.insert(0, age + 1)?;
     Ok(Some(age + 1))
-}
-
-/// Changes the table's key type from `()` in format version 1 to `u8`.
-///
-/// This locks out the old release 420feae. It checks no format version, but it opens this table
-/// first, and fails on the type mismatch.
-pub(super) fn change_type(transaction: &WriteTransaction) -> Result<(), StoreError> {
-    match transaction.open_table(AGE) {
-        Err(TableError::TableTypeMismatch { .. }) => {}
-        table => return Ok(table.map(drop)?),
-    }
-    let age = transaction.open_table(AGE_OF_VERSION_1)?.get(())?.map_or(0, |age| age.value());
-    transaction.delete_table(AGE_OF_VERSION_1)?;
-    transaction.open_table(AGE)?.insert(0, age)?;
-    Ok(())
 }
 
 /// The age in the sidecar of the database at `path`; `None` if it is missing or unreadable.

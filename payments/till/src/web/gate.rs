@@ -50,7 +50,7 @@ use axum::{
 };
 use serde_json::Value;
 use tokio::sync::OnceCell;
-use warpline_money::{Status, internal::FinePrice};
+use warpline_money::{FinePrice, Status};
 
 #[doc(hidden)]
 pub use self::paths::{Paths, PrefixError, Tariff};

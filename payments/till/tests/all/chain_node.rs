@@ -5,11 +5,11 @@ mod rig;
 
 use std::time::Duration;
 
-use alloy_primitives::{Address, U256};
-use serde_json::json;
+use alloy_primitives::{Address, B256, U256};
+use serde_json::{Map, Value, json};
 use warpline_coin::NodeUse;
 use warpline_harness::{Fault, eventually};
-use warpline_money::{Status, TransferState};
+use warpline_money::{Proof, Rail, Status, TransferState};
 
 use self::rig::{PAYOUT_SAT, Rig};
 
@@ -114,6 +114,42 @@ async fn a_route_that_lags_stops_only_its_own_feature() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_route_stops_nothing() {
     each_route_fails_alone(Fault::Delayed(Duration::from_millis(30))).await;
+}
+
+/// Gives the database's transfers the form of version 8.
+fn store_as_version_8(transaction: &redb::WriteTransaction) {
+    let table = redb::TableDefinition::<u128, &[u8]>::new("transfers");
+    let mut table = transaction.open_table(table).unwrap();
+    let (id, row) =
+        table.pop_first().unwrap().map(|(id, row)| (id.value(), row.value().to_vec())).unwrap();
+    let mut transfer: Map<String, Value> = serde_json::from_slice(&row).unwrap();
+    transfer.retain(|name, _| name != "kind" && name != "rail");
+    transfer.insert("purpose".to_owned(), json!("payment"));
+    warpline_till::store::put(&mut table, "transfers", id, &transfer).unwrap();
+    let version = redb::TableDefinition::<(), u32>::new("version");
+    transaction.open_table(version).unwrap().insert((), 8).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_payout_that_is_in_flight_during_an_upgrade_is_paid_once() {
+    let mut rig = Rig::funded().await;
+    rig.proxy.fail("eth_getTransactionReceipt", Fault::Forgotten);
+    rig.proxy.fail("eth_getBlockReceipts", Fault::Forgotten);
+    let receiver = Address::repeat_byte(0x71);
+    let payout = rig.pay_out(receiver).await;
+    eventually!("the coins", rig.sat(receiver) == PAYOUT_SAT.into(), interval_ms = 50);
+    rig.stop().await;
+    rig.reopen(store_as_version_8).await;
+    let Some(TransferState::Sending { request, .. }) = rig.state(payout) else {
+        panic!("{:?}", rig.state(payout))
+    };
+    rig.proxy.heal();
+    rig.start();
+    let proof = eventually!("its end", rig.state(payout).unwrap().proof());
+    assert_eq!(proof, Proof::Sidechain(request.parse::<B256>().unwrap().0));
+    assert_eq!(rig.shop.transfer(payout.unwrap()).unwrap().unwrap().rail, Some(Rail::Sidechain));
+    assert_eq!(rig.sat(receiver), PAYOUT_SAT.into());
+    rig.assert_books_agree().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{Router, http::Uri, response::Redirect, routing::get};
-use warpline_money::{Msat, internal::FinePrice};
+use warpline_money::{FinePrice, Msat};
 use warpline_till::{
     InvoiceId, LightningPayment, LightningRequest,
     gate::{self, GateConfig, Paths, Tariff},

@@ -299,7 +299,7 @@ async fn a_withdrawal_needs_a_decision() {
     world.reopen(|_| {}, |config| config.payout = Some(other)).await;
     assert_eq!(world.state(&held.id.to_string()).await, "Cancelled");
     let (held, _) = plan(&world.shop, 49_000, 2).await;
-    let (larger, _) = plan(&world.shop, 50_001, 3).await;
+    let (larger, to) = plan(&world.shop, 50_001, 3).await;
     assert_ne!(larger.id, held.id);
     assert_eq!(world.state(&held.id.to_string()).await, "Cancelled");
     assert_eq!(world.release(&larger.id.to_string()).await, 200);
@@ -315,7 +315,11 @@ async fn a_withdrawal_needs_a_decision() {
     let transfers = world.call("GET", PAYOUTS, Value::Null).await.1;
     let withdrawals = transfers.as_array().unwrap().iter().filter(|it| it["state"] == "Completed");
     assert_eq!(withdrawals.count(), 1, "{transfers}");
-    assert_eq!(world.state(&larger.id.to_string()).await, "Completed");
+    let sweep = world.call("GET", &format!("{PAYOUTS}/{}", larger.id), Value::Null).await.1;
+    let shown = [&sweep["state"], &sweep["destination"], &sweep["payoutMethodId"]];
+    assert_eq!(shown, ["Completed", to.as_str(), "BTC-CHAIN"]);
+    let proof = json!({ "proofType": "PayoutTransactionOnChainBlob", "id": "0".repeat(64) });
+    assert_eq!(sweep["paymentProof"], proof);
     assert_eq!(world.events(&larger.id.to_string()).await.last().unwrap(), "withdrawal sent");
 }
 

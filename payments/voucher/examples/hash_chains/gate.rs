@@ -35,10 +35,10 @@ const DELAY_S: u64 = 86_400;
 /// Returns the vouchers per second.
 #[tokio::main]
 pub(crate) async fn measure(market: &Market, folder: &Path, payers: u32) -> Result<f64> {
-    let (store, chain) = (open_store(folder)?, Chain::with_node(market.node.clone(), funder())?);
+    let (store, chain) = (open_store(folder)?, Chain::connect(market.node.clone(), funder())?);
     let mut requests = Vec::from_iter((0..payers).map(|salt| sign(chain.id(), salt)));
     let config = VouchersConfig::new(funder().address, DELAY_S, folder.join("claims.json"));
-    let vouchers = Vouchers::open(config, store.clone(), chain, Clock::system()).await?;
+    let vouchers = Vouchers::open(config, store.clone(), chain, Clock::system(), None).await?;
     let shop = Shop::open(
         ShopConfig::new(bitcoin::Network::Regtest, ""),
         store,

@@ -36,7 +36,6 @@ pub struct Claimed {
     /// The accounts that get it.
     pub receivers: BTreeSet<Address>,
     /// The smallest units of stablecoins that this call has claimed, by the token.
-    #[serde(default)]
     pub issued: BTreeMap<Address, U256>,
     /// The transactions.
     pub transactions: Vec<B256>,

@@ -45,7 +45,7 @@ impl Node {
 
     /// Connects with the account `index`.
     pub(crate) fn chain(&self, index: usize) -> Chain {
-        Chain::connect(&self.url, Key::new(KEYS[index])).unwrap()
+        Chain::connect(warpline_coin::ChainNode::new(&self.url), Key::new(KEYS[index])).unwrap()
     }
 
     /// Lets time pass on the chain.

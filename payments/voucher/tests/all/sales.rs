@@ -6,7 +6,7 @@ use axum::{Router, http::StatusCode};
 use bitcoin::Network;
 use rust_decimal::Decimal;
 use warpline_harness::serve;
-use warpline_money::internal::FinePrice;
+use warpline_money::FinePrice;
 use warpline_till::{
     Clock, Held, Rates, Shop, ShopConfig,
     gate::{self, GateConfig, Paths, Tariff},

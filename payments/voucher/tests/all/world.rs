@@ -116,9 +116,9 @@ pub(crate) async fn open_with(
     claims: &Path,
     clock: Clock,
 ) -> Vouchers {
-    let chain = Chain::connect(node, key).unwrap();
+    let chain = Chain::connect(warpline_coin::ChainNode::new(node), key).unwrap();
     let config = VouchersConfig::new(RECEIVER, DELAY_S, claims.to_owned());
-    Vouchers::open(config, store, chain, clock).await.unwrap()
+    Vouchers::open(config, store, chain, clock, None).await.unwrap()
 }
 
 /// Sends a payment. Returns the total that the payer then owes, or the refusal.

@@ -136,6 +136,14 @@ async fn a_payment_whose_fee_has_become_too_low_is_replaced() {
     });
     world.says(&send, "Sent.");
     assert_eq!(world.sat(ANA), 5_000.into());
+    let payout = call(world.path(), "/payouts", None).unwrap()[0].take();
+    let proof = &payout["paymentProof"];
+    assert_eq!(
+        [&payout["payoutMethodId"], &proof["proofType"]],
+        ["BTC-WARPLINE", "WarplineTransaction"]
+    );
+    let hash = format!("0x{}", proof["id"].as_str().unwrap());
+    assert_eq!(chain.ask("eth_getTransactionReceipt", &json!([hash]))["status"], "0x1");
 }
 
 #[tokio::test(flavor = "multi_thread")]

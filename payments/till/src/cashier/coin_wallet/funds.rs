@@ -147,7 +147,7 @@ impl CoinWallet {
     /// The errors of [`total`](Self::total).
     pub async fn reconcile(&self) -> Result<i128, CoinError> {
         self.poll_calls().await?;
-        let expected = || self.shop.journal()?.balance(warpline_money::internal::Account::Coins);
+        let expected = || self.shop.journal()?.balance(warpline_money::Account::Coins);
         let (booked, block) = (expected()?, self.newest().await?);
         let holdings = self.watcher().holdings(block).await?;
         let difference = i128::from(self.total_at(block, holdings.wei).await?.get()) - booked;

@@ -12,7 +12,7 @@ use warpline_coin::{
     Block, Fate, Receipt,
     outbox::{Call, Depth, Intent, OutboxError},
 };
-use warpline_money::{Msat, TransferStep};
+use warpline_money::{Msat, Proof, TransferStep};
 
 use super::{CONFIRMATION_TIMEOUT, CoinError, CoinWallet, POLL_INTERVAL};
 use crate::{
@@ -258,9 +258,10 @@ impl CoinWallet {
                 self.poll_peg_request(transfer, request, block, progress)?;
             }
             Fate::Included(receipt) => {
-                let proof = transfers::Proof::Sidechain(receipt.transaction_hash);
+                let proof = Proof::Sidechain(receipt.transaction_hash.0);
                 let fee = journal::in_msat(receipt.fee());
-                progress.end = Some(proof.step(progress.outgoing.order(), at, fee));
+                let order = progress.outgoing.order();
+                progress.end = Some(TransferStep::Succeed { order, at, fee, proof });
             }
         }
         Ok(None)

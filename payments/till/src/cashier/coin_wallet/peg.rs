@@ -18,7 +18,7 @@ use warpline_coin::{
     outbox::Call,
     peg::{State, cancelCall, requestsFromCall, withdrawCall},
 };
-use warpline_money::{Msat, TransferState};
+use warpline_money::{Msat, Proof, TransferState, TransferStep};
 
 use super::{CoinError, CoinWallet, ended, payment::Progress};
 use crate::{
@@ -159,10 +159,6 @@ impl CoinWallet {
         };
         outgoing.request = Some(PegRequest { is_accepted: state == State::Accepted, ..known });
         progress.bookings.push((Kind::Withdrawal, transfer.amount));
-        if let Some(cancel) = outgoing.cancel.take() {
-            let calls = self.calls_of(&transfer.id.to_string());
-            calls.adopt(cancel).and_then(|()| calls.poll()).map_err(intents::cause::<CoinError>)?;
-        }
         if state == State::Cancelled {
             progress
                 .fail(transfer, "The shop has taken the request back, and has its coins again.");
@@ -191,7 +187,8 @@ impl CoinWallet {
             let (order, at) = (progress.outgoing.order(), self.shop.now().time);
             let fee = transfer.amount.minus(paid);
             progress.bookings.push((Kind::WithdrawalFee, fee));
-            progress.end = Some(transfers::Proof::PegOut(id).step(order, at, fee));
+            progress.end =
+                Some(TransferStep::Succeed { order, at, fee, proof: Proof::Bitcoin(id) });
         }
         progress.outgoing.searched = height;
         Ok(())

@@ -21,7 +21,7 @@ const SALES: TableDefinition<'_, (u64, &str), (i64, [u8; 16])> =
 /// if it is underpaid. Bitcoin is in satoshis. A remittance, which the shop only forwards, is no
 /// sale.
 fn value(record: &Record) -> Option<(Unit, Decimal)> {
-    if record.whole_invoice().summary(u64::MAX, u32::MAX).status != Status::Settled
+    if record.invoice.summary(u64::MAX, u32::MAX).status != Status::Settled
         || record.remittance.is_some()
     {
         return None;

@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use redb::{ReadTransaction, TableDefinition, WriteTransaction};
 use serde_json::Value;
-use warpline_money::{PaymentState, Status, Terms, internal::Payment};
+use warpline_money::{Payment, PaymentState, Status, Terms};
 
 use crate::{
     InvoiceId, Record,
@@ -79,7 +79,7 @@ fn texts(record: &Record) -> impl Iterator<Item = (Kind, String)> {
     let codes = (own.into_iter().flatten())
         .chain(requests.flat_map(|it| [it.bolt11.clone(), it.payment_hash.to_string()]))
         .chain(record.offers.iter().map(|offer| offer.address.to_string()))
-        .chain(record.payments().map(|it| payments::payment_id(&it.source)));
+        .chain(record.invoice.payments.iter().map(|it| payments::payment_id(&it.source)));
     (record.order_id().into_iter().map(|it| (Kind::Order, it)))
         .chain(words.map(|it| (Kind::Word, it)))
         .chain(codes.map(|it| (Kind::Code, it)))
@@ -102,7 +102,8 @@ const fn outcome(status: Status) -> &'static [u8] {
 }
 
 fn keys(record: &Record) -> BTreeSet<Vec<u8>> {
-    let (invoice, terms) = (record.whole_invoice(), record.invoice.terms);
+    let invoice = &record.invoice;
+    let terms = invoice.terms;
     let timeline_key = (terms.created_at, record.id.0);
     let mut keys: BTreeSet<_> =
         texts(record).map(|(kind, it)| kind.key(it.as_bytes(), timeline_key)).collect();

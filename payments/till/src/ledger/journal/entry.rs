@@ -5,7 +5,7 @@ use jiff::civil::Date;
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 use warpline_bank::Kind;
-use warpline_money::{Currency, Msat, Rate, Unit, internal::Account};
+use warpline_money::{Account, Currency, Msat, Rate, Unit};
 
 use super::sale::Sale;
 use crate::{InvoiceId, Record, TransferId};
@@ -46,9 +46,7 @@ pub(crate) struct Movement {
     pub(crate) source: Source,
     /// When the money has moved, in Unix seconds.
     pub(crate) at: u64,
-    #[serde(with = "StoredAccount")]
     pub(crate) from: Account,
-    #[serde(with = "StoredAccount")]
     pub(crate) to: Account,
     pub(crate) amount: Amount,
     /// The identifier of the invoice or transfer, or a label such as `vouchers`.
@@ -113,19 +111,6 @@ pub(crate) struct Valuation {
     pub(crate) currency: Currency,
     /// `None` if an amendment will bring it.
     pub(crate) rate: Option<Decimal>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Account", rename_all = "snake_case")]
-pub(super) enum StoredAccount {
-    Wallet,
-    Lightning,
-    Coins,
-    Issued,
-    Customers,
-    Remittances,
-    Others,
-    Fees,
 }
 
 mod day {

@@ -8,7 +8,7 @@ use alloy_primitives::{B256, U256};
 use redb::{ReadableTable as _, Table, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use warpline_coin::{Receipt, WEI_PER_SAT};
-use warpline_money::{Msat, internal::Account};
+use warpline_money::{Account, Msat};
 
 use super::{
     entry::{Amount, Movement, Source},

@@ -4,7 +4,7 @@ use std::ops::{Bound, RangeInclusive};
 
 use redb::{ReadOnlyTable, ReadTransaction, ReadableTable as _};
 use rust_decimal::Decimal;
-use warpline_money::{Currency, internal::Account};
+use warpline_money::{Account, Currency};
 
 use super::{
     entry::{Entry, Key, Role, Tag},

@@ -2,10 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use warpline_money::{
-    Msat, PaymentState, Price, Status,
-    internal::{Payment, PaymentSource},
-};
+use warpline_money::{Msat, Payment, PaymentSource, PaymentState, Price, Status};
 
 use crate::{
     Record,
@@ -32,9 +29,10 @@ impl Sale {
             return None;
         }
         let terms = record.invoice.terms;
-        let mut present = record.payments().filter(|it| it.state != PaymentState::Gone);
+        let mut present =
+            record.invoice.payments.iter().filter(|it| it.state != PaymentState::Gone);
         let (last, mut paid) = (present.clone().next_back()?, Msat::ZERO);
-        let completes = |payment: &Payment| {
+        let completes = |payment: &&Payment| {
             paid = paid.plus(payment.amount);
             paid.plus(terms.max_shortfall) >= terms.amount
         };

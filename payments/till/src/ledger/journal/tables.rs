@@ -6,11 +6,11 @@ use redb::{ReadableTable, TableDefinition, WriteTransaction};
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use warpline_money::{Currency, Rate, internal::Account};
+use warpline_money::{Account, Currency, Rate};
 
 use super::{
     calendar::Calendar,
-    entry::{Amount, Entry, Key, Role, StoredAccount, Tag, TokenAccount, Valuation},
+    entry::{Amount, Entry, Key, Role, Tag, TokenAccount, Valuation},
 };
 use crate::store::{self, StoreError};
 
@@ -61,7 +61,6 @@ pub(crate) struct State {
     /// The shop's currency, unless that is bitcoin.
     pub(crate) currency: Option<Currency>,
     /// Where Lightning payments end up. A hub turns them into coins.
-    #[serde(with = "StoredAccount")]
     pub(crate) lightning_account: Account,
     pub(crate) calendar: Calendar,
     /// The first Unix time after all exported periods. No entry gets an earlier one.

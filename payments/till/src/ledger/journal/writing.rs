@@ -2,7 +2,7 @@
 
 use redb::{ReadableTable as _, ReadableTableMetadata as _, Table, WriteTransaction};
 use rust_decimal::Decimal;
-use warpline_money::internal::Account;
+use warpline_money::Account;
 
 use super::{
     entry::{Amount, Entry, Key, Movement, Role, Source, Tag, Valuation},

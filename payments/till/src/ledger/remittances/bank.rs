@@ -9,8 +9,6 @@
 
 mod statement;
 
-use std::collections::BTreeSet;
-
 use jiff::{Timestamp, tz::TimeZone};
 use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use rust_decimal::Decimal;
@@ -95,17 +93,13 @@ struct PayoutRecord {
     order: Option<u64>,
     /// What the receiver still has to get. It is negative if the bank has paid too much.
     open: Decimal,
-    /// The movements in the partner's statements that earlier releases have recorded for it:
-    /// `ACCOUNT REFERENCE DAY AMOUNT`.
-    movements: BTreeSet<String>,
-    /// The bank statement entries that match this payout, apart from `movements`.
+    /// The bank statement entries that match this payout.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     sightings: Vec<Sighting>,
     /// A status report has refused it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_refused: bool,
     /// The bank's reason for a return.
-    #[serde(default)]
     reason: Option<String>,
 }
 
@@ -258,7 +252,6 @@ pub(super) fn add(
         payout: payout.clone(),
         order: None,
         open,
-        movements: BTreeSet::new(),
         sightings: Vec::new(),
         is_refused: false,
         reason: None,
@@ -377,10 +370,7 @@ impl Remittances<'_> {
             // apart.
             let order = wanted.unwrap_or_else(|| newest.map_or(now, |it| now.max(it + 1)));
             chosen.retain(|(_, stored)| stored.order == wanted);
-            if chosen
-                .iter()
-                .any(|(_, stored)| !stored.movements.is_empty() || !stored.sightings.is_empty())
-            {
+            if chosen.iter().any(|(_, stored)| !stored.sightings.is_empty()) {
                 return Ok(Err(BankError::Executed));
             }
             let (mut waiting, mut left_out) = (Vec::new(), Vec::new());
@@ -446,7 +436,7 @@ mod tests {
         let partner = Partner { name, currency: Currency::EUR, fee: 0.into(), account, max: None };
         let amount: Price = "5 EUR".parse().unwrap();
         let payout = json!({ "name": "山田", "account": "DE89370400440532013000", "amount": amount, "partner": "Bank" });
-        let stored = json!({ "payout": payout, "open": Decimal::from(5), "movements": [] });
+        let stored = json!({ "payout": payout, "open": Decimal::from(5) });
         let id = TransferId(7);
         let error = write(&partner, &[(id, serde_json::from_value(stored).unwrap())], 0);
         assert!(error.unwrap_err().to_string().contains(&format!("transfers --cancel {id}")));

@@ -100,8 +100,8 @@ pub enum QuoteError {
     #[error(transparent)]
     Rate(#[from] RatesError),
     /// The receiver cannot be paid.
-    #[error("{0}")]
-    Receiver(String),
+    #[error(transparent)]
+    Receiver(#[from] Problem),
     /// No partner pays in the receiver's currency.
     #[error("this shop sends no {} to bank accounts", .0.code())]
     NoPartner(Currency),
@@ -137,30 +137,6 @@ impl From<StoreError> for QuoteError {
     }
 }
 
-/// A [`QuoteError`], with its translatable form if it concerns the receiver.
-pub(crate) struct QuoteFailure {
-    pub(crate) error: QuoteError,
-    pub(crate) problem: Option<Problem>,
-}
-
-impl From<QuoteError> for QuoteFailure {
-    fn from(error: QuoteError) -> Self {
-        Self { error, problem: None }
-    }
-}
-
-impl From<RatesError> for QuoteFailure {
-    fn from(error: RatesError) -> Self {
-        QuoteError::from(error).into()
-    }
-}
-
-impl From<Problem> for QuoteFailure {
-    fn from(problem: Problem) -> Self {
-        Self { error: QuoteError::Receiver(problem.to_string()), problem: Some(problem) }
-    }
-}
-
 impl Remittances<'_> {
     /// Creates a quote. `name` is the shop's name on its fees, and `currency` applies if there is
     /// no `price`.
@@ -170,7 +146,7 @@ impl Remittances<'_> {
         price: Option<Price>,
         currency: Unit,
         name: &str,
-    ) -> Result<Quote, QuoteFailure> {
+    ) -> Result<Quote, QuoteError> {
         let config = self.config.ok_or(QuoteError::Off)?;
         let texts = match &to {
             Receiver::Wallet(to) => [to, ""],
@@ -232,7 +208,7 @@ impl Remittances<'_> {
     }
 
     /// Finds out what arrives at a bank account.
-    async fn payout(&self, to: BankReceiver, split: &Split) -> Result<Payout, QuoteFailure> {
+    async fn payout(&self, to: BankReceiver, split: &Split) -> Result<Payout, QuoteError> {
         let BankReceiver { currency, name, account, bic } = to;
         let partner = self.partners().iter().find(|it| it.currency == currency);
         let partner = partner.ok_or(QuoteError::NoPartner(currency))?;
@@ -241,7 +217,7 @@ impl Remittances<'_> {
         let amount = Price::new(rate.rate.buys(split.sent) - partner.fee, unit);
         let amount = amount.map_err(|_| QuoteError::TooLittle)?;
         if let Some(max) = partner.max.filter(|max| amount.amount() > max.amount()) {
-            return Err(QuoteError::Limit(max).into());
+            return Err(QuoteError::Limit(max));
         }
         let bank = BankPayout { name, account, bic, amount, partner: partner.name.clone() };
         // Validate the account before the customer pays.

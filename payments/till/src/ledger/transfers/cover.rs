@@ -122,12 +122,13 @@ fn covers(
     transfer: &Transfer,
     tip: u32,
 ) -> Result<bool, StoreError> {
-    let (invoice, terms) = (record.whole_invoice(), record.invoice.terms);
-    let received = if matches!(transfer.kind(), TransferKind::Remittance { .. }) {
+    let invoice = &record.invoice;
+    let terms = invoice.terms;
+    let received = if matches!(transfer.kind, TransferKind::Remittance { .. }) {
         // A remittance forwards the money once the invoice is settled. So it uses the invoice's own
         // number of confirmations and its tolerance for underpayment.
         let payments = invoice.payments.iter();
-        let certain = payments.filter(|it| terms.blocks_to_final(it.state, tip) == 0);
+        let certain = payments.filter(|it| terms.missing_confirmations(it, tip) == 0);
         certain.map(|it| it.amount).sum::<Msat>().plus(terms.max_shortfall)
     } else {
         invoice.final_payments(tip).map(|it| it.amount).sum()

@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 
 use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
-use warpline_money::TransferState;
+use warpline_money::{Rail, TransferState};
 
-use super::{
-    Rail, TIMELINE, Transfer, TransferKind, TransferOptions, Withdrawal, get, get_in, put_and_book,
-};
+use super::{TIMELINE, Transfer, TransferKind, TransferOptions, get, get_in, put_and_book};
 use crate::{TransferId, ledger::Ledger, store::StoreError};
 
 /// Transfers by the Unix time of their creation.
@@ -26,28 +24,10 @@ pub(crate) fn index(transaction: &WriteTransaction, transfer: &Transfer) -> Resu
     } else {
         unfinished.remove(key)?;
     }
-    if transfer.kind() == TransferKind::Withdrawal {
+    if transfer.kind.is_withdrawal() {
         transaction.open_table(WITHDRAWALS)?.insert(key, ())?;
     }
     Ok(())
-}
-
-/// The newest unsent withdrawal  of a kind.
-pub(crate) fn planned_withdrawal(
-    transaction: &WriteTransaction,
-    kind: Withdrawal,
-) -> Result<Option<Transfer>, StoreError> {
-    let is_planned = |it: &Transfer| {
-        let has_left = matches!(it.state, TransferState::Sending { .. });
-        it.withdrawal() == Some(kind) && !has_left
-    };
-    for entry in transaction.open_table(UNFINISHED)?.iter()?.rev() {
-        let transfer = get_in(transaction, TransferId(entry?.0.value().1))?;
-        if transfer.as_ref().is_some_and(is_planned) {
-            return Ok(transfer);
-        }
-    }
-    Ok(None)
 }
 
 /// Finds the shop's own payment of coins with which the merchant has paid a refund, so that the books have it once.
@@ -56,15 +36,15 @@ pub(crate) fn attach_payment(
     refund: &Transfer,
     now: u64,
 ) -> Result<(), StoreError> {
-    let (Some(Rail::Sidechain), TransferState::Sent { to: account, .. }) =
-        (refund.rail(), &refund.state)
+    let (Some(Rail::Sidechain), TransferState::Sent { to: Some(account), .. }) =
+        (refund.rail, &refund.state)
     else {
         return Ok(());
     };
     for row in transaction.open_table(TIMELINE)?.range((refund.created_at, 0)..)? {
         if let Some(payment) = get_in(transaction, TransferId(row?.0.value().1))?
-            && (payment.kind(), payment.amount) == (TransferKind::Payment, refund.amount)
-            && matches!(&payment.state, TransferState::Sent { to, .. } if to.eq_ignore_ascii_case(account))
+            && (payment.kind, payment.amount) == (TransferKind::Payment, refund.amount)
+            && matches!(&payment.state, TransferState::Sent { to: Some(to), .. } if to.eq_ignore_ascii_case(account))
             && let options @ TransferOptions { refund: None, .. } =
                 TransferOptions::of(transaction, payment.id)?
         {

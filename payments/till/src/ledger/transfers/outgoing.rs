@@ -4,10 +4,7 @@ use alloy_primitives::{B256, U256};
 use bitcoin::hashes::{Hash as _, sha256};
 use redb::{ReadableTable as _, TableDefinition, TableError, WriteTransaction};
 use serde::{Deserialize, Serialize};
-use warpline_coin::{
-    SignedTransaction,
-    outbox::{Intent, IntentStore, StoreFault},
-};
+use warpline_coin::outbox::{Intent, IntentStore, StoreFault};
 use warpline_money::{TransferState, TransferStep};
 
 use crate::{
@@ -31,21 +28,19 @@ pub struct PegRequest {
     pub is_accepted: bool,
 }
 
-/// The transaction of a transfer. The last three fields belong to withdrawals.
+/// The transaction of a transfer. The last two fields belong to withdrawals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outgoing {
     #[serde(flatten)]
     pub(crate) intent: Intent,
     pub(crate) request: Option<PegRequest>,
-    /// A pending cancellation of the request, as releases up to 0.3.0 store it. The outbox takes it over.
-    pub(crate) cancel: Option<SignedTransaction>,
     /// The bitcoin height up to which the shop has searched for the peg-out's payment.
     pub(crate) searched: u32,
 }
 
 impl Outgoing {
     pub(crate) const fn new(intent: Intent, searched: u32) -> Self {
-        Self { intent, request: None, cancel: None, searched }
+        Self { intent, request: None, searched }
     }
 
     /// The hash of the first version, which identifies the intent.

@@ -7,16 +7,13 @@ use bitcoin::hashes::{Hash as _, sha256};
 use redb::WriteTransaction;
 use serde_json::json;
 use warpline_money::{
-    Decision, Msat, Payment, PaymentSource, PaymentState, TransferState, TransferStep,
+    Decision, Msat, Payment, PaymentSource, PaymentState, Proof, Rail, TransferState, TransferStep,
 };
 
 use super::{Evidence, Subject, Uncertain, get_in, incoming, outgoing, remove};
 use crate::{
     Background, CashierError, InvoiceId, RefundKey, Transfer, TransferId, TransferKind,
-    ledger::{
-        Cause, Ledger, Now, TransferOptions, audit, balance, record,
-        transfers::{self, Proof, Rail},
-    },
+    ledger::{Cause, Ledger, Now, TransferOptions, audit, balance, record, transfers},
     store::StoreError,
 };
 
@@ -94,7 +91,7 @@ fn apply(
         (Subject::Transfer { .. }, _) if payment.is_contradicted() => {}
         (Subject::Transfer { id, order, to, .. }, _) => match transfers::get_in(transaction, id)? {
             Some(transfer) if has_happened => {
-                let sent = transfers::sent(to, at, Msat::ZERO, None);
+                let sent = TransferState::Sent { to: Some(to), at, fee: Msat::ZERO, proof: None };
                 book_attempt(
                     transaction,
                     transfer,
@@ -108,8 +105,7 @@ fn apply(
             Some(transfer) if !has_other_attempt(transaction, &transfer, order)? => {
                 transfers::force_state(
                     transaction,
-                    id,
-                    TransferState::Cancelled,
+                    Transfer { state: TransferState::Cancelled, ..transfer },
                     at,
                     TransferStep::Cancel { at },
                     cause,
@@ -160,7 +156,7 @@ fn has_other_attempt(
         TransferState::Sending { order: current, .. } => current != order,
         TransferState::ByHand { .. } => true,
         TransferState::Held { .. } => TransferOptions::of(transaction, transfer.id)?.was_by_hand,
-        _ => transfer.rail().is_some(),
+        _ => transfer.state.has_left(),
     })
 }
 
@@ -179,8 +175,16 @@ fn book_attempt(
     step: TransferStep,
     cause: Cause,
 ) -> Result<(), StoreError> {
+    // The receiver may have named a destination on another network since this attempt.
+    let rail = match (sent.proof(), &transfer.state) {
+        (Some(proof), _) => Some(proof.rail()),
+        (None, TransferState::Sending { order: current, .. }) if *current == order => transfer.rail,
+        // Only the attempts of a remote Lightning wallet stay in doubt after they have ended.
+        (None, _) => Some(Rail::Lightning),
+    };
     if !has_other_attempt(transaction, &transfer, order)? {
-        return transfers::force_state(transaction, transfer.id, sent, now, step, cause);
+        let paid = Transfer { state: sent, rail, ..transfer };
+        return transfers::force_state(transaction, paid, now, step, cause);
     }
     // The receiver chooses the payment hash, and only a preimage shows that it is a hash.
     let id = if transfers::get_in(transaction, duplicate_id(order))?.is_some() {
@@ -194,16 +198,17 @@ fn book_attempt(
     TransferOptions { seen_in: None, ..options }.put(transaction, id)?;
     transfers::cover::hold_as_paid(transaction, &transfer, now)?;
     let key = RefundKey::random();
-    let kind = match transfer.kind() {
+    let kind = match transfer.kind {
         TransferKind::Refund { invoice, share, .. } => TransferKind::Refund { invoice, share, key },
-        TransferKind::PullPayment { amount, .. } => TransferKind::PullPayment { amount, key },
+        TransferKind::PullPayment { .. } => TransferKind::PullPayment { key },
         _ => TransferKind::Payment,
     };
     let copy = Transfer {
         id,
         created_at: now,
         state: sent,
-        purpose: kind.stored(),
+        kind,
+        rail,
         background: Background::default(),
         ..transfer
     };
@@ -243,17 +248,18 @@ pub(crate) fn on_late_success(
             .is_none_or(|it| it.is_contradicted() || matches!(it.outcome, Some((true, _))));
     let transfer = copy.unwrap_or(transfer);
     let Transfer { id, amount, .. } = transfer;
-    let step = proof.step(order, now, fee);
-    match (transfer.state.clone(), transfer.proof()) {
-        // A hub reports its transaction on the sidechain through the same released type.
-        (_, Some(booked)) if booked.to_string() == proof.to_string() => return Ok(()),
+    let step = TransferStep::Succeed { order, at: now, fee, proof };
+    match (transfer.state.clone(), transfer.state.proof()) {
+        (_, Some(booked)) if booked == proof => return Ok(()),
         (TransferState::Sent { to, at, .. }, None)
-            if can_be_marked && transfer.rail() == Some(Rail::Lightning) =>
+            if can_be_marked && transfer.rail == Some(proof.rail()) =>
         {
             transfers::force_state(
                 transaction,
-                id,
-                transfers::sent(to, at, fee, Some(proof)),
+                Transfer {
+                    state: TransferState::Sent { to, at, fee, proof: Some(proof) },
+                    ..transfer
+                },
                 now,
                 step,
                 Cause::default(),
@@ -264,8 +270,8 @@ pub(crate) fn on_late_success(
         _ => {}
     }
     let (to, request) = match known.map(|it| it.subject) {
-        Some(Subject::Transfer { to, request, .. }) => (to, request),
-        _ => (order.to_string(), String::new()),
+        Some(Subject::Transfer { to, request, .. }) => (Some(to), request),
+        _ => (None, String::new()),
     };
     let evidence = match has_other_attempt(transaction, &transfer, order)? {
         true => Evidence::Doubled,
@@ -275,11 +281,13 @@ pub(crate) fn on_late_success(
         transaction,
         transfer,
         order,
-        transfers::sent(to.clone(), now, fee, Some(proof)),
+        TransferState::Sent { to: to.clone(), at: now, fee, proof: Some(proof) },
         now,
         step,
         Cause::default(),
     )?;
+    // The owner finds a payment without a known receiver by its payment hash.
+    let to = to.unwrap_or_else(|| order.to_string());
     let subject = Subject::Transfer { id, order, amount, to, request };
     Uncertain::new(subject, evidence, now).put(transaction)
 }

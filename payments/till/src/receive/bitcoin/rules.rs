@@ -39,7 +39,6 @@ pub(super) struct Deposit {
     pub(super) invoice: InvoiceId,
     pub(super) state: PaymentState,
     /// The outpoints that its transaction spends; empty if they are unknown.
-    #[serde(default)]
     pub(super) inputs: Vec<OutPoint>,
     /// The outpoints that its unconfirmed ancestors spend, each with that ancestor. Only a node names them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -48,10 +47,8 @@ pub(super) struct Deposit {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) block: Option<BlockHash>,
     /// When the shop first saw it, in Unix seconds.
-    #[serde(default)]
     seen_at: u64,
     /// Whether a replacement has inherited its time. Only one replacement may.
-    #[serde(default, rename = "has_heir")]
     has_replacement: bool,
 }
 

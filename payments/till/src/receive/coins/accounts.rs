@@ -24,15 +24,12 @@ pub(super) struct Watched {
     /// The recorded coins that are still there, in wei.
     pub(super) recorded: U256,
     /// The block up to which all payments are recorded.
-    #[serde(default)]
     pub(super) since: u64,
     /// The account's transactions that `recorded` takes into account. Only a further one can lower the balance.
-    #[serde(default)]
     pub(super) nonce: u64,
     /// The hash of the pending sweep to the shop's first account, and its value in wei.
     pub(super) moved: Option<(B256, U256)>,
     /// The signed sweep, stored before its broadcast. Format version 1 has only the hash.
-    #[serde(default)]
     pub(super) sweep: Option<SignedTransaction>,
     /// Later versions of the sweep under the same nonce, the newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

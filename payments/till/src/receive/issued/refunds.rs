@@ -18,7 +18,7 @@ use crate::{
 
 /// The invoices for which the receiver of an outgoing `transfer` has paid at least its amount and
 /// not got that back, the oldest first.
-pub(super) fn refundable(
+pub(crate) fn refundable(
     journal: &Writer<'_>,
     money: IssuedMoney,
     transfer: &Movement,

@@ -2,9 +2,7 @@
 
 use rust_decimal::{Decimal, RoundingStrategy};
 use serde_json::{Value, json};
-use warpline_money::{
-    IssuedAmount, Msat, PaymentState, Status, Summary, Unit, internal::PaymentSource,
-};
+use warpline_money::{IssuedAmount, Msat, PaymentSource, PaymentState, Status, Summary, Unit};
 
 use super::checkout;
 use crate::{
@@ -23,7 +21,7 @@ pub(super) fn unit(unit: Unit, says_sats: bool) -> &'static str {
 
 /// The customer's page of a refund.
 pub(super) fn refund_link(shop: &Shop, transfer: &Transfer) -> Option<String> {
-    transfer.kind().claim_key().map(|key| shop.refund_link(key))
+    transfer.kind.claim_key().map(|key| shop.refund_link(key))
 }
 
 pub(super) fn invoice(shop: &Shop, record: &Record) -> Value {
@@ -99,7 +97,7 @@ fn rate(record: &Record) -> Decimal {
 /// The payments of one method. Replaced ones appear only with `has_invalid`, because clients sum
 /// the list.
 fn payments(record: &Record, id: Method, tip: u32, has_invalid: bool) -> Vec<Value> {
-    let payments = record.payments().filter(|it| method(record, &it.source) == id);
+    let payments = record.invoice.payments.iter().filter(|it| method(record, &it.source) == id);
     let payments = payments.filter(|it| has_invalid || it.state != PaymentState::Gone);
     payments.map(|it| payment(&it, record, tip)).collect()
 }
@@ -128,7 +126,7 @@ pub(super) fn methods(shop: &Shop, record: &Record, has_invalid: bool) -> Value 
     let links = shop.links(record);
     let asked = |amount| in_bitcoin(if record.awaits_amount() { Msat::ZERO } else { amount });
     let describe = |id: Method, destination: String, link: Option<String>| {
-        let present = record.payments().filter(|it| method(record, &it.source) == id);
+        let present = record.invoice.payments.iter().filter(|it| method(record, &it.source) == id);
         let present = present.filter(|it| it.state != PaymentState::Gone);
         json!({
             "paymentMethodId": id.to_string(),
@@ -173,7 +171,7 @@ fn issued_method(
 ) -> Value {
     let (terms, id) = (&record.invoice.terms, offer.method());
     let price = |part| offer.due(terms, part).amount.to_string();
-    let paid = record.payments().filter(|it| method(record, &it.source) == id);
+    let paid = record.invoice.payments.iter().filter(|it| method(record, &it.source) == id);
     let paid = paid.filter(|it| it.state != PaymentState::Gone);
     let paid = paid.filter_map(|it| match it.source {
         PaymentSource::Issued { amount: IssuedAmount { amount, .. }, .. } => Some(amount),

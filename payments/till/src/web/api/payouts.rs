@@ -10,7 +10,7 @@ use axum::{
     http::HeaderMap,
 };
 use serde_json::{Value, json};
-use warpline_money::{Msat, TransferState};
+use warpline_money::{Msat, Proof, Rail, TransferState};
 
 use super::{
     ApiResult, Caller,
@@ -20,14 +20,10 @@ use super::{
     quotes::rate as rate_document,
 };
 use crate::{
-    Cashier, Permission, Preview, Shop, Transfer, TransferKind,
+    Cashier, Permission, Preview, Shop, Transfer,
     cashier::PaymentOptions,
     destination::Destination,
-    ledger::{
-        Cause, Outgoing, PullTerms,
-        payments::in_bitcoin,
-        transfers::{Proof, Rail, state_name},
-    },
+    ledger::{Cause, Outgoing, PullTerms, payments::in_bitcoin, transfers::state_name},
     options::Method,
     shop::rights::Right,
 };
@@ -62,7 +58,7 @@ pub(super) async fn pay(
     // The idempotency key is mandatory, because a retry after a timeout would pay twice.
     let once = super::idempotency_key(&headers, &format!("pay {body}"))
         .ok_or(ApiError::NoIdempotencyKey)?;
-    let paid = cashier.pay_with(&destination, amount.transpose()?, options, &caller.info, once);
+    let paid = cashier.pay(&destination, amount.transpose()?, options, &caller.info, once);
     response(cashier.shop(), &paid.await?)
 }
 
@@ -151,7 +147,7 @@ pub(super) async fn list(
     let transfers = shop.ledger().transfers_since(since)?;
     let describe = |transfer: &Transfer| {
         let mut description = format(&shop, transfer)?;
-        if description["payoutMethodId"] == BANK {
+        if transfer.is_to_bank() {
             description["bankOrder"] = json!(shop.remittances().bank_order(transfer.id)?);
         }
         if let Some(request) = Outgoing::of(shop.store(), transfer)?.and_then(|it| it.request) {
@@ -267,59 +263,43 @@ pub(super) fn original(transfer: &Transfer, pull: &PullTerms) -> (String, &'stat
 pub(super) fn format(shop: &Shop, transfer: &Transfer) -> Result<Value, ApiError> {
     let pull = shop.pull(transfer.id)?;
     let (amount, currency) = original(transfer, &pull);
-    let is_refund = transfer.kind().claim_key().is_some();
-    let (to, problem) = match &transfer.state {
-        TransferState::Open { problem, .. } => (None, problem.as_ref()),
-        TransferState::Held { to, reason } => (Some(to), Some(reason)),
-        TransferState::Named { to }
-        | TransferState::Allowed { to }
-        | TransferState::Sending { to, .. }
-        | TransferState::ByHand { to }
-        | TransferState::Sent { to, .. } => (Some(to), None),
-        TransferState::Refused { reason: problem }
-        | TransferState::Failed { problem, .. }
-        | TransferState::Returned { problem, .. } => (None, Some(problem)),
-        TransferState::Cancelled => (None, None),
-    };
+    let is_refund = transfer.kind.claim_key().is_some();
     let fee = match transfer.state {
         TransferState::Sent { fee, .. } => Some(in_bitcoin(fee)),
         _ => None,
     };
-    let is_bank = matches!(transfer.kind(), TransferKind::Remittance { is_bank: true, .. });
-    let method = match transfer.state {
-        _ if is_bank => BANK.to_owned(),
-        _ if transfer.is_peg_out() => Method::Bitcoin.to_string(),
-        _ if transfer.rail() == Some(Rail::Lightning) => Method::Lightning.to_string(),
-        TransferState::ByHand { .. } | TransferState::Sent { .. } if transfer.proof().is_none() => {
-            Method::Bitcoin.to_string()
-        }
-        _ => {
-            let to = to.filter(|_| is_refund).and_then(|to| Destination::read(to, true).ok());
-            to.map_or(Method::Lightning, |to| to.method()).to_string()
-        }
+    let method = match transfer.rail {
+        Some(Rail::Bank) => BANK.to_owned(),
+        Some(Rail::Bitcoin) => Method::Bitcoin.to_string(),
+        Some(Rail::Sidechain) => Method::Coins.to_string(),
+        // BTCPay Server's clients need a method, even before the receiver has named a destination.
+        Some(Rail::Lightning) | None => Method::Lightning.to_string(),
     };
-    let proof_type = |proof| match proof {
-        Proof::PegOut(_) => "PayoutTransactionOnChainBlob",
-        // Released clients get this type for both.
-        Proof::Preimage(_) | Proof::Sidechain(_) => "LightningPreimage",
-    };
+    let proof = transfer.state.proof().map(|proof| {
+        let proof_type = match proof {
+            Proof::Preimage(_) => "LightningPreimage",
+            Proof::Sidechain(_) => "WarplineTransaction",
+            Proof::Bitcoin(_) => "PayoutTransactionOnChainBlob",
+        };
+        json!({ "proofType": proof_type, "id": proof.to_string() })
+    });
     Ok(json!({
         "id": transfer.id,
         "pullPaymentId": is_refund.then_some(transfer.id),
-        "type": transfer.kind().name(),
+        "type": transfer.kind.name(),
         "revision": pull.revision(),
         "date": transfer.created_at,
-        "destination": to,
+        "destination": transfer.state.receiver(),
         "originalCurrency": currency,
         "originalAmount": amount,
         "payoutCurrency": "BTC",
         "payoutAmount": in_bitcoin(transfer.amount),
         "payoutMethodId": method,
         "state": state_name(&transfer.state),
-        "paymentProof": transfer.proof().map(|it| json!({ "proofType": proof_type(it), "id": it.to_string() })),
+        "paymentProof": proof,
         "metadata": { "invoiceId": transfer.invoice() },
         "fee": fee,
-        "problem": problem,
+        "problem": transfer.state.reason(),
         "name": Some(&pull.name).filter(|name| !name.is_empty()),
         "orderedBy": transfer.ordered_by,
     }))

@@ -166,7 +166,7 @@ pub(super) async fn claim(
     caller.require(Right::Propose)?;
     let refund = find(&shop, path)?;
     let pull = shop.pull(refund.id)?;
-    let (Some(key), true) = (refund.kind().claim_key(), can_claim(&caller, &refund, &pull)) else {
+    let (Some(key), true) = (refund.kind.claim_key(), can_claim(&caller, &refund, &pull)) else {
         return Err(ApiError::Forbidden(Permission::Pay.into()));
     };
     let to = destination(&mut request)?;
@@ -208,7 +208,7 @@ fn destination(request: &mut Params) -> Result<String, ApiError> {
 }
 
 fn is_refund(transfer: &Transfer) -> bool {
-    transfer.kind().claim_key().is_some()
+    transfer.kind.claim_key().is_some()
 }
 
 fn is_claimed(refund: &Transfer) -> bool {

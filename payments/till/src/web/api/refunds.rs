@@ -41,13 +41,14 @@ pub(super) async fn create(
     };
     request.deny_unknown()?;
     let invoice = super::id(path, "invoice")?;
-    let has_issued = shop.get(invoice)?.is_some_and(|it| it.payments().any(|it| it.is_issued()));
+    let has_issued =
+        shop.get(invoice)?.is_some_and(|it| it.invoice.payments.iter().any(|it| it.is_issued()));
     if !options.kept_percent.is_zero() && has_issued {
         let problem = "the customer has paid with issued money: use `refundVariant: Custom`";
         return Err(ApiError::invalid("subtractPercentage", problem));
     }
     let once = super::idempotency_key(&headers, &format!("refund {invoice} {body}"));
-    let refund = cashier.refund_with(invoice, refund_amount, options, &caller.info, once).await?;
+    let refund = cashier.refund(invoice, refund_amount, options, &caller.info, once).await?;
     let issued = match refund_amount {
         RefundWish::AsPaid => match shop.issued().returns(invoice, refund_amount).await {
             Ok(returns) => returns.map(|returns| format!("send {returns}")),

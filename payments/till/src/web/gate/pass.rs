@@ -129,7 +129,7 @@ impl Gate {
         if record.options.ticket.is_some() {
             return paths(record).contains(&path);
         }
-        let paid_at = record.payments().map(|payment| payment.received_at).max();
+        let paid_at = record.invoice.payments.iter().map(|payment| payment.received_at).max();
         // A payer can show the preimage before the shop has recorded the payment. The access then
         // counts from the invoice's expiry, which is the latest possible time of payment.
         let start = paid_at.unwrap_or(record.invoice.terms.expires_at);

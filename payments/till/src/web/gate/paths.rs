@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
-use warpline_money::internal::FinePrice;
+use warpline_money::FinePrice;
 
 /// What the paths below a prefix cost.
 #[doc(hidden)]

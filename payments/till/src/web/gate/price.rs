@@ -15,7 +15,7 @@ use rust_decimal::{
     RoundingStrategy::ToPositiveInfinity,
     prelude::{FromPrimitive as _, ToPrimitive as _},
 };
-use warpline_money::{Currency, Msat, Price, Rate, Unit, internal::FinePrice};
+use warpline_money::{Currency, FinePrice, Msat, Price, Rate, Unit};
 
 use super::{Gate, report::Ceiling};
 use crate::{Bill, Cost, CreateError, Hold, Shop, sponsor::Sponsor, store::StoreError};

@@ -4,7 +4,7 @@ use axum::extract::Path;
 use maud::{Markup, html};
 use serde_json::{Map, Value};
 use warpline_money::{
-    Decision, Msat, PaymentState, Price, RefundWish, Status, Summary, Unit, internal::PaymentSource,
+    Decision, Msat, PaymentSource, PaymentState, Price, RefundWish, Status, Summary, Unit,
 };
 
 use super::{
@@ -13,7 +13,9 @@ use super::{
     layout::{copyable, fact, input, page},
     text, transfers, webhooks,
 };
-use crate::{Record, Shop, ledger::payments::payment_id, ledger::uncertain::incoming};
+use crate::{
+    Record, RefundOptions, Shop, ledger::payments::payment_id, ledger::uncertain::incoming,
+};
 
 /// The advice for an invoice that the API shows as `Marked`.
 const COMPLETE_BY_HAND: &str = "WooCommerce completes no order whose invoice is only marked as settled. Set the order to Processing there.";
@@ -99,7 +101,7 @@ fn payments(shop: &Shop, record: &Record) -> Markup {
         table.rows {
             thead { tr { th { "Way" } th { "Date" } th { "State" } th.number { "Amount" } } }
             tbody {
-                @for payment in record.payments() {
+                @for payment in record.invoice.payments.iter() {
                     @let (method, amount) = match payment.source {
                         PaymentSource::Bitcoin(_) => ("On-chain", text::satoshis(payment.amount)),
                         PaymentSource::Lightning(_) => ("Lightning", text::satoshis(payment.amount)),
@@ -110,12 +112,12 @@ fn payments(shop: &Shop, record: &Record) -> Markup {
                         td { (method) code.below { (payment_id(&payment.source)) } }
                         td.soft { (text::time(shop, payment.received_at)) }
                         td {
-                            @match terms.blocks_to_final(payment.state, shop.height()) {
+                            @match terms.missing_confirmations(payment, shop.height()) {
                                 _ if payment.state == PaymentState::Gone => span.badge.bad { "Replaced or lost" },
                                 0 => span.badge.good { "Final" },
                                 blocks => span.badge.waits { "Needs " (text::counted(blocks as usize, "block", "blocks")) },
                             }
-                            @if terms.is_late_at(payment.received_at) { " " span.badge.waits { "late" } }
+                            @if terms.is_late(payment) { " " span.badge.waits { "late" } }
                         }
                         td.number { (amount) }
                     }
@@ -193,7 +195,7 @@ fn decision(
                         " of the price."
                     }
                 }
-                @if !record.whole_invoice().is_final(context.shop().height()) {
+                @if !record.invoice.is_final(context.shop().height()) {
                     p.notice.bad { "A payment still needs confirmations, so the payer could take it back." }
                 }
                 @if has_refunds { p.notice.bad { "This invoice has a refund." } }
@@ -286,7 +288,10 @@ pub(super) async fn refund(context: OfficeContext, Path(id): Path<String>) -> Pa
         }
     };
     let (key, once) = (context.key(), Some(context.idempotency_key()));
-    let refund = context.cashier().refund(record.id, refund_amount, Map::new(), &key, once).await?;
+    let refund = context
+        .cashier()
+        .refund(record.id, refund_amount, RefundOptions::default(), &key, once)
+        .await?;
     // The stablecoins (issued money) that the merchant must refund from an external wallet.
     let by_hand = match refund_amount {
         RefundWish::AsPaid => {

@@ -16,7 +16,7 @@ use super::{
     text, uncertain,
 };
 use crate::{
-    Record, Shop, Transfer, TransferKind,
+    Record, Shop, Transfer,
     ledger::journal::{Entry, Source, Tag},
     ledger::{Cause, TransferOptions, payments::in_bitcoin},
     web::pages::qr,
@@ -70,7 +70,7 @@ pub(super) fn table(
 }
 
 fn title(shop: &Shop, transfer: &Transfer) -> Result<String, OfficeError> {
-    let (name, kind) = (shop.pull(transfer.id)?.name, text::sentence(transfer.kind().name()));
+    let (name, kind) = (shop.pull(transfer.id)?.name, text::sentence(transfer.kind.name()));
     let kind = kind.trim_end_matches('.');
     Ok(match transfer.invoice().map(|id| shop.get(id)).transpose()?.flatten() {
         Some(record) => format!("{kind}: {}", invoices::title(&record)),
@@ -96,31 +96,13 @@ fn badge(state: &TransferState) -> Markup {
     html! { span class={ "badge " (class) } { (name) } }
 }
 
-/// The receiver, and the reason of a hold or a failure.
-const fn receiver_and_reason(state: &TransferState) -> (Option<&String>, Option<&String>) {
-    match state {
-        TransferState::Open { problem, .. } => (None, problem.as_ref()),
-        TransferState::Held { to, reason }
-        | TransferState::Returned { to, problem: reason, .. } => (Some(to), Some(reason)),
-        TransferState::Named { to }
-        | TransferState::Allowed { to }
-        | TransferState::Sending { to, .. }
-        | TransferState::ByHand { to }
-        | TransferState::Sent { to, .. } => (Some(to), None),
-        TransferState::Refused { reason } | TransferState::Failed { problem: reason, .. } => {
-            (None, Some(reason))
-        }
-        TransferState::Cancelled => (None, None),
-    }
-}
-
 fn find(context: &OfficeContext, id: &str) -> Result<Transfer, OfficeError> {
     context.shop().transfer(identifier(id)?)?.ok_or(OfficeError::NotFound)
 }
 
 pub(super) async fn show(context: OfficeContext, Path(id): Path<String>) -> PageResult {
     let (shop, transfer) = (context.shop(), find(&context, &id)?);
-    let ((to, reason), pull) = (receiver_and_reason(&transfer.state), shop.pull(transfer.id)?);
+    let pull = shop.pull(transfer.id)?;
     let invoice = transfer.invoice().or(pull.order.map(|it| it.0));
     let content = html! {
         @if let Some(record) = invoice.map(|id| shop.get(id)).transpose()?.flatten() { (balance(&record, shop.journal()?.live(Tag::Invoice(record.id))?)) }
@@ -130,7 +112,7 @@ pub(super) async fn show(context: OfficeContext, Path(id): Path<String>) -> Page
                 section.panel {
                     h2 { "Details" }
                     dl {
-                        @if let (Some(key), TransferState::Open { .. }) = (transfer.kind().claim_key(), &transfer.state) {
+                        @if let (Some(key), TransferState::Open { .. }) = (transfer.kind.claim_key(), &transfer.state) {
                             (fact("Link for the customer", html! {
                                 (copyable("the link", &shop.refund_link(key)))
                                 span.hint { "Anybody who has this link can claim the money." }
@@ -138,13 +120,14 @@ pub(super) async fn show(context: OfficeContext, Path(id): Path<String>) -> Page
                         }
                         @if let Some(price) = pull.price { (fact("Asked for", text::price(price))) }
                         @if !pull.description.is_empty() { (fact("Description", &pull.description)) }
-                        @if let Some(to) = to { (fact("Receiver", copyable("the receiver", to))) }
-                        @if let Some(reason) = reason { (fact("Reason", text::sentence(reason))) }
+                        @if let Some(to) = transfer.state.receiver() { (fact("Receiver", copyable("the receiver", to))) }
+                        @if let Some(reason) = transfer.state.reason() { (fact("Reason", text::sentence(reason))) }
                         (fact("Made", text::time(shop, transfer.created_at)))
                         (fact("Ordered by", &transfer.ordered_by))
                         @if let TransferState::Sent { at, fee, .. } = transfer.state {
                             (fact("Sent", text::time(shop, at))) (fact("Fee", text::satoshis(fee)))
                         }
+                        @if let Some(proof) = transfer.state.proof() { (fact("Proof", copyable("the proof", &proof.to_string()))) }
                         (fact("Identifier", copyable("the identifier", &id)))
                     }
                     @if let Some(id) = invoice { p.actions { a.button href={ "/office/invoices/" (id) } { "Invoice" } } }
@@ -193,7 +176,7 @@ fn decisions(context: &OfficeContext, transfer: &Transfer) -> Result<Markup, Off
         html! { button class={ "button " (class) } name="decision" value=(value) { (name) } }
     };
     let cancel = button("cancel", "danger", "Cancel the payout");
-    let is_bank = matches!(transfer.kind(), TransferKind::Remittance { is_bank: true, .. });
+    let is_bank = transfer.is_to_bank();
     let TransferOptions { seen_in, was_by_hand, .. } =
         TransferOptions::read(&context.shop().store().read()?, transfer.id)?;
     let content = match &transfer.state {
@@ -201,7 +184,7 @@ fn decisions(context: &OfficeContext, transfer: &Transfer) -> Result<Markup, Off
             p { "Approve only a payout that you expect, to a receiver that you trust." }
             p.actions {
                 (button("approve", "primary", "Approve"))
-                @if transfer.kind().claim_key().is_some() { (button("reject", "", "Ask for another receiver")) }
+                @if transfer.kind.claim_key().is_some() { (button("reject", "", "Ask for another receiver")) }
                 (cancel)
             }
         },

@@ -8,7 +8,7 @@ use axum::{
 };
 use maud::{Markup, html};
 use serde_json::json;
-use warpline_money::{Msat, Status, Summary, Unit, internal::PaymentSource};
+use warpline_money::{Msat, PaymentSource, Status, Summary, Unit};
 
 use super::{
     Frameable, PageError,
@@ -170,7 +170,7 @@ pub(super) fn pay(
 /// Formats a partial amount, such as what is paid or due: in satoshis, or in the stablecoin that
 /// the payer uses.
 fn part(language: &Language, record: &Record, part: Msat) -> String {
-    let paid = record.payments().find_map(|payment| match payment.source {
+    let paid = record.invoice.payments.iter().find_map(|payment| match payment.source {
         PaymentSource::Issued { amount, .. } => Some(amount.currency),
         _ => None,
     });

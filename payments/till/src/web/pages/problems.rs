@@ -82,31 +82,23 @@ impl Language {
         html! { (text) }
     }
 
-    /// Renders a problem that has only an English sentence and no variant of its own, as in records
-    /// of earlier releases. It is translated only if the English translation catalogue has exactly
-    /// this sentence.
+    /// Renders an English sentence of another program, which has no translation.
     fn uncoded(&self, english: &str) -> Markup {
         let mut rest = english.chars();
         let first: String = rest.next().into_iter().flat_map(char::to_uppercase).collect();
         let sentence = format!("{first}{}.", rest.as_str().trim_end_matches('.'));
-        match self.translate("problem.", &sentence) {
-            Some(text) => html! { (text) },
-            None if self.code == Self::english().code => html! { (sentence) },
-            None => html! { (self.text("error.other")) " " span lang="en" { (sentence) } },
+        if self.code == Self::english().code {
+            html! { (sentence) }
+        } else {
+            html! { (self.text("error.other")) " " span lang="en" { (sentence) } }
         }
     }
 
     /// Translates the name of a fee.
     pub(super) fn part(&self, english: &str) -> String {
-        self.translate("part.", english).unwrap_or(english).to_owned()
-    }
-
-    /// The text of the key in `group` that has this English text.
-    fn translate(&self, group: &str, english: &str) -> Option<&'static str> {
         let mut texts = Self::english().texts.iter();
-        texts
-            .find(|(key, text)| key.starts_with(group) && *text == english)
-            .map(|(key, _)| self.text(key))
+        let found = texts.find(|(key, text)| key.starts_with("part.") && *text == english);
+        found.map_or(english, |(key, _)| self.text(key)).to_owned()
     }
 
     /// Lists kinds of receivers in the plural, joined with "and".
@@ -158,7 +150,7 @@ impl Language {
     pub(super) fn no_quote(&self, error: &QuoteError) -> Markup {
         let text = |key| self.text(key).to_owned();
         let text = match error {
-            QuoteError::Receiver(problem) => return self.uncoded(problem),
+            QuoteError::Receiver(problem) => return self.problem(problem),
             QuoteError::Create(error) => self.no_invoice(error),
             QuoteError::NoPartner(it) => self.fill("remit.no_partner", &[("code", it.code())]),
             QuoteError::Limit(max) => self.fill("remit.limit", &[("amount", &self.price(*max))]),
@@ -196,12 +188,5 @@ mod tests {
             let page = Language::english().problem(&stored).into_string();
             assert_eq!(page.replace('\u{a0}', " "), problem.to_string());
         }
-    }
-
-    #[test]
-    fn a_whole_sentence_of_an_earlier_release_is_translated() {
-        let german = |problem| Language::find("de").unwrap().problem(&problem).into_string();
-        let old = "The receiving wallet has refused the payment.".to_owned();
-        assert_eq!(german(Problem::Uncoded(old)), german(Problem::Refused));
     }
 }

@@ -7,10 +7,7 @@ use axum::{extract::Path, http::StatusCode, response::Response};
 use maud::{Markup, html};
 use rust_decimal::{Decimal, RoundingStrategy::MidpointAwayFromZero};
 use serde_json::Value;
-use warpline_money::{
-    Msat, PaymentState, Price, Status, Unit,
-    internal::{Payment, PaymentSource},
-};
+use warpline_money::{Msat, Payment, PaymentSource, PaymentState, Price, Status, Unit};
 
 use super::{
     PageError,
@@ -152,8 +149,8 @@ fn number(value: &Value) -> Option<Decimal> {
 }
 
 /// The payments that have not disappeared.
-pub(super) fn payments(record: &Record) -> impl Iterator<Item = Payment> {
-    record.payments().filter(|payment| payment.state != PaymentState::Gone)
+pub(super) fn payments(record: &Record) -> impl Iterator<Item = &Payment> {
+    record.invoice.payments.iter().filter(|payment| payment.state != PaymentState::Gone)
 }
 
 pub(super) fn is_paid_in_bitcoin(record: &Record) -> bool {

@@ -95,7 +95,7 @@ pub(super) async fn changes(
 
 /// The part of the customer's payment that a refund returns, in the currency and at the rate of the invoice.
 fn value(language: &Language, refund: &Transfer, record: &Record) -> Option<String> {
-    let (TransferKind::Refund { share, .. }, Some(rate)) = (refund.kind(), record.rate) else {
+    let (TransferKind::Refund { share, .. }, Some(rate)) = (refund.kind, record.rate) else {
         return None;
     };
     let amount = language.amount(rate.value(share), Unit::Currency(rate.currency));

@@ -144,13 +144,7 @@ pub(super) async fn quote(
     let config = shop.config();
     match shop.remittances().quote(typed.receiver(), price, config.currency, &config.name).await {
         Ok(quote) => Redirect::to(&link(&context, quote.remittance.key)).into_response(),
-        Err(failure) => {
-            let text = failure.problem.as_ref().map(|it| language.problem(it));
-            refuse(
-                status(&failure.error),
-                text.unwrap_or_else(|| language.no_quote(&failure.error)),
-            )
-        }
+        Err(error) => refuse(status(&error), language.no_quote(&error)),
     }
 }
 
@@ -180,7 +174,7 @@ pub(super) async fn show(
         let record = shop.get_with_lightning(record.id).await?.ok_or(PageError::NotFound)?;
         let remittance = record.remittance.as_ref().ok_or(PageError::NotFound)?;
         let transfers = shop.transfers_of(record.id)?;
-        let sent = transfers.iter().find(|it| matches!(it.kind(), TransferKind::Remittance { .. }));
+        let sent = transfers.iter().find(|it| matches!(it.kind, TransferKind::Remittance { .. }));
         let paid = sent.map(|it| shop.remittances().paid_out(it.id)).transpose()?.flatten();
         let problem = sent.map(|it| shop.ledger().problem(it)).transpose()?.flatten();
         let delivery_status = sent.map(|it| {
@@ -381,7 +375,7 @@ fn delivery_status(
 
 /// Money that comes back to the customer.
 fn refund(context: &PageContext, transfer: &Transfer) -> Markup {
-    let Some(key) = transfer.kind().claim_key() else { return html! {} };
+    let Some(key) = transfer.kind.claim_key() else { return html! {} };
     let (language, link) = (context.language, context.link(&format!("/refund/{key}")));
     let text = |key| language.fill(key, &[("amount", &language.sat(transfer.amount))]);
     match &transfer.state {

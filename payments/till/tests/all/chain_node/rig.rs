@@ -11,7 +11,7 @@ use bitcoin::{
     hashes::{Hash as _, sha256},
 };
 use rust_decimal::Decimal;
-use serde_json::{Map, json};
+use serde_json::json;
 use tempfile::TempDir;
 use tokio::task::{JoinSet, block_in_place};
 use warpline_coin::{Accounts, ChainNode, issued::IssuedMoney::accountOfCall, wei};
@@ -19,8 +19,8 @@ use warpline_contracts::SAT_ADDRESS;
 use warpline_harness::{FaultyProxy, eventually, serve};
 use warpline_money::{Msat, Status, TransferState};
 use warpline_till::{
-    Cashier, Clock, CoinPayout, CoinWallet, InvoiceId, NewInvoice, Once, Rates, Record, Shop,
-    ShopConfig, TransferId, api, follow_issued, watch_coins, watch_node,
+    Cashier, Clock, CoinPayout, CoinWallet, InvoiceId, NewInvoice, Once, PaymentOptions, Rates,
+    Record, Shop, ShopConfig, TransferId, api, follow_issued, watch_coins, watch_node,
 };
 
 use crate::{
@@ -151,8 +151,10 @@ impl Rig {
         let hash = sha256::Hash::from_byte_array(rand::random());
         let once = Once { key: hash, request: hash };
         let amount = Some(Msat::from_sat(PAYOUT_SAT));
-        let transfer =
-            self.cashier().pay(&to.to_string(), amount, None, Map::new(), &key, once).await;
+        let transfer = self
+            .cashier()
+            .pay(&to.to_string(), amount, PaymentOptions::default(), &key, once)
+            .await;
         transfer.ok().map(|transfer| transfer.id)
     }
 

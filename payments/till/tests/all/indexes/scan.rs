@@ -174,9 +174,9 @@ impl Scan {
         }
         for transfer in &self.transfers {
             let TransferState::Sent { at, fee, .. } = transfer.state else { continue };
-            let to = match transfer.kind() {
+            let to = match transfer.kind {
                 TransferKind::Payment => Account::Others,
-                TransferKind::Withdrawal => Account::Wallet,
+                TransferKind::Sweep => Account::Wallet,
                 _ => Account::Customers,
             };
             let invoice = self.invoices.iter().find(|(it, _)| Some(it.id) == transfer.invoice());

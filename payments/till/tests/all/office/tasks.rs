@@ -19,7 +19,7 @@ fn path(id: InvoiceId) -> String {
 impl World {
     /// A refund that a customer has claimed for `to`, once it waits for the merchant.
     pub(super) async fn waiting_refund(&self, refund: Transfer, to: &str) -> String {
-        let Some(key) = refund.kind().claim_key() else { panic!("{refund:?}") };
+        let Some(key) = refund.kind.claim_key() else { panic!("{refund:?}") };
         let about = json!({ "name": HOSTILE }).as_object().unwrap().clone();
         assert!(self.shop.take_refund(key, to, about).await.unwrap());
         let state = || self.shop.transfer(refund.id).unwrap().unwrap().state;

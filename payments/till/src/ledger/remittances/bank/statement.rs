@@ -5,7 +5,7 @@
 
 use redb::WriteTransaction;
 use rust_decimal::Decimal;
-use warpline_bank::{BankFiles, Finding, Note, Ordered, Sighting};
+use warpline_bank::{BankFiles, Finding, Note, Ordered};
 use warpline_money::{Currency, Msat, TransferState, TransferStep, Unit};
 
 use super::{
@@ -17,10 +17,6 @@ use crate::{
     ledger::{Cause, record, settings, transfers},
     store::{self, StoreError},
 };
-
-/// In [`PayoutRecord::movements`], this replaces the reference of a payment that the bank has
-/// booked in a batch.
-const SUM: &str = "(sum)";
 
 impl Remittances<'_> {
     /// Reads a file of the partner's bank, as [`BankFiles::read`] does. Reading it again changes nothing, and
@@ -129,17 +125,8 @@ fn as_ordered(
     let unpaid = (stored.open == amount).then(|| transfers::get_in(transaction, id)).transpose()?;
     ordered.is_refused = stored.is_refused
         || unpaid.flatten().is_some_and(|it| it.state == TransferState::Cancelled);
-    let earlier = stored.movements.iter().filter_map(|name| sighting(name));
-    ordered.sightings = earlier.chain(stored.sightings.iter().cloned()).collect();
+    ordered.sightings.clone_from(&stored.sightings);
     Ok(ordered)
-}
-
-/// Reads a member of [`PayoutRecord::movements`].
-fn sighting(name: &str) -> Option<Sighting> {
-    let (rest, amount) = name.rsplit_once(' ')?;
-    let (reference, day) = rest.rsplit_once(' ')?;
-    let reference = Some(reference).filter(|it| !it.ends_with(SUM));
-    Some(Sighting::in_statement(reference, day, amount.parse().ok()?))
 }
 
 /// The update for a bank's note, which moves no money. Returns `None` if the note is obsolete.
@@ -214,42 +201,7 @@ fn is_paid_twice(transaction: &WriteTransaction, id: TransferId) -> Result<bool,
     let invoice = payout.invoice().map(|id| record::get_in(transaction, id)).transpose()?;
     let Some(record) = invoice.flatten() else { return Ok(false) };
     let tip = settings::height_in(transaction)?;
-    let received: Msat = record.final_payments(tip).map(|it| it.amount).sum();
+    let received: Msat = record.invoice.final_payments(tip).map(|it| it.amount).sum();
     let returned = transfers::committed_amount(transaction, record.id)?;
     Ok(returned > received || !payout.state.is_promised())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_movement_that_an_earlier_release_has_recorded_is_not_counted_again() {
-        let file = |details: &str| {
-            let file = format!(
-                "<Document><BkToCstmrStmt><Stmt><Id>1</Id><Acct><Id><Othr><Id>10 20</Id></Othr></Id></Acct>\
-                 <Ntry><Amt Ccy=\"PHP\">88.50</Amt><CdtDbtInd>DBIT</CdtDbtInd><Sts>BOOK</Sts>\
-                 <BookgDt><Dt>2026-01-05</Dt></BookgDt><AcctSvcrRef>R 1</AcctSvcrRef>\
-                 <NtryDtls>{details}</NtryDtls></Ntry></Stmt></BkToCstmrStmt></Document>"
-            );
-            BankFiles::read(file.as_bytes()).unwrap()
-        };
-        let single = file("<TxDtls><Refs><EndToEndId>a</EndToEndId></Refs></TxDtls>");
-        let sum = file("<Btch><PmtInfId>transfers-7</PmtInfId></Btch>");
-        for (name, files, is_new) in [
-            ("10 20 R 1 2026-01-05 -88.50", &single, false),
-            ("10 20 R 1 2026-01-05 -88.50", &sum, false),
-            ("10 20 (sum) 2026-01-05 -88.50", &single, false),
-            ("10 20 (sum) 2026-01-05 -88.50", &sum, false),
-            ("10 20 R 2 2026-01-05 -88.50", &single, true),
-            ("10 20 1  -88.50", &single, true),
-        ] {
-            let amount = Decimal::new(8_850, 2);
-            let mut payout = Ordered::new("a".to_owned(), "1".to_owned(), amount, Currency::PHP);
-            payout.order = Some(order_id(7));
-            payout.sightings = vec![sighting(name).unwrap()];
-            let finding = files.check(&[payout]).payments.remove(0);
-            assert_eq!((finding.is_booked, finding.is_new), (true, is_new), "{name}");
-        }
-    }
 }

@@ -103,7 +103,7 @@ mod tests {
     use crate::{
         Doubt,
         shop::{keys, rights::Key},
-        store::{Store, version},
+        store::{Store, migrate},
     };
 
     /// Migrates a database of version 8. The hash of a key repeats the key's position.
@@ -112,7 +112,7 @@ mod tests {
         let path = folder.path().join("till.redb");
         let database = redb::Database::create(&path).unwrap();
         let transaction = database.begin_write().unwrap();
-        version::write(&transaction, 8).unwrap();
+        migrate::write(&transaction, 8).unwrap();
         for (position, key) in (0..).zip(keys) {
             put(&mut transaction.open_table(KEYS).unwrap(), "keys", [position; 32], key).unwrap();
         }

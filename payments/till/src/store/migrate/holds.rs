@@ -40,7 +40,7 @@ mod tests {
         TransferId,
         ledger::transfers::TransferOptions,
         options::Method,
-        store::{Store, version},
+        store::{Store, migrate},
     };
 
     #[test]
@@ -54,7 +54,7 @@ mod tests {
         let path = folder.path().join("till.redb");
         let database = redb::Database::create(&path).unwrap();
         let transaction = database.begin_write().unwrap();
-        version::write(&transaction, 4).unwrap();
+        migrate::write(&transaction, 4).unwrap();
         let options = TransferOptions { methods: vec![Method::Lightning], ..Default::default() };
         for (id, reason) in (0..).zip([uncovered.to_owned(), told, restored]) {
             let held = json!({ "state": TransferState::Held { to: "ana".to_owned(), reason } });

@@ -2,12 +2,23 @@
 //!
 //! One version covers all tables: those of the shop, of Lightning, of a hub (submarine swaps) and
 //! of vouchers (payment channels). It also covers the rollback counter in `till.age`.
+//!
+//! A step has its own names for tables and members, so that no later change of a type can alter it. Only [`journal`]
+//! uses the ledger: it runs after all steps, on rows of the newest version.
 
+mod bank_sightings;
+mod cancellations;
+mod channels;
 mod forgotten_accounts;
 mod holds;
 mod hub_payments;
+pub(crate) mod journal;
 mod key_origins;
+mod members;
 mod one_api;
+mod problems;
+mod rows;
+mod transfers;
 mod webhook_queues;
 
 use std::{
@@ -20,7 +31,8 @@ use std::{
 };
 
 use redb::{
-    Database, DatabaseError, ReadableDatabase as _, TableDefinition, TableError, WriteTransaction,
+    Database, DatabaseError, ReadableDatabase as _, ReadableTable as _, TableDefinition,
+    TableError, WriteTransaction,
 };
 use warpline_format::{Newer, Step, inspect, migrate};
 
@@ -61,25 +73,35 @@ use super::{
 /// and take a fee-bumped payment for a failed one.
 ///
 /// Version 8 has the journal, watched attempts, and keys of generation 4. An older program would move money without an
-/// entry. The shop fills the journal when it opens. A payment channel changes from JSON to postcard when it is next written.
+/// entry. The shop fills the journal when it opens. Newly written payment channels are in postcard.
 ///
 /// Version 9 has keys, users and payments that wait for the owner's confirmation, and the maker of each key. An older
 /// program would accept these keys and users, and pay. The version also has queues of webhook events, which an older
 /// program would not send, and keeps the account of each invoice on a chain for ever.
+/// Each transfer has a typed kind, rail and proof, and each row has only one form.
 pub(super) const STEPS: &[Step<StoreError>] = &[
-    age::change_type,
+    change_age_type,
     |_| Ok(()),
     |_| Ok(()),
     |it| key_origins::mark(it).and_then(|()| holds::mark(it)),
     forget_indexes,
     |_| Ok(()),
     forget_computed_books,
-    |transaction| {
-        one_api::migrate(transaction)?;
-        forgotten_accounts::restore(transaction)?;
-        hub_payments::migrate(transaction)?;
-        webhook_queues::migrate(transaction)
-    },
+    |transaction| TO_VERSION_9.iter().try_for_each(|part| part(transaction)),
+];
+
+/// The parts of one step. They commit together.
+const TO_VERSION_9: &[Step<StoreError>] = &[
+    one_api::migrate,
+    forgotten_accounts::restore,
+    hub_payments::migrate,
+    webhook_queues::migrate,
+    transfers::add_types,
+    problems::add_codes,
+    cancellations::move_to_outbox,
+    bank_sightings::convert,
+    channels::compact,
+    members::fill,
 ];
 
 const VERSION: TableDefinition<'_, (), u32> = TableDefinition::new("version");
@@ -87,6 +109,23 @@ const VERSION: TableDefinition<'_, (), u32> = TableDefinition::new("version");
 /// How long a shop waits for other commands that are reading the version.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Changes the key type of the table `age` from `()` to `u8`.
+///
+/// This locks out the old release 420feae. It checks no format version, but it opens this table
+/// first, and fails on the type mismatch.
+fn change_age_type(transaction: &WriteTransaction) -> Result<(), StoreError> {
+    const OLD: TableDefinition<'_, (), u64> = TableDefinition::new("age");
+    const NEW: TableDefinition<'_, u8, u64> = TableDefinition::new("age");
+    match transaction.open_table(NEW) {
+        Err(TableError::TableTypeMismatch { .. }) => {}
+        table => return Ok(table.map(drop)?),
+    }
+    let age = transaction.open_table(OLD)?.get(())?.map_or(0, |age| age.value());
+    transaction.delete_table(OLD)?;
+    transaction.open_table(NEW)?.insert(0, age)?;
+    Ok(())
+}
 
 fn forget_computed_books(transaction: &WriteTransaction) -> Result<(), StoreError> {
     for name in ["bookings", "booking times", "rates", "changes", "sums", "balances"] {
@@ -136,9 +175,12 @@ pub(super) fn open(
     let view = inspect(&builder(), path).map_err(|error| failure(path, error))?;
     supported(&view, path, steps)?;
     // A dry run: the view keeps its writes in memory.
-    if age::increment(&view.begin_write()?, path)?.is_none() {
+    let dry_run = view.begin_write()?;
+    change_age_type(&dry_run)?;
+    if age::increment(&dry_run, path)?.is_none() {
         return Err(StoreError::OldCopy { path: path.to_owned() });
     }
+    drop(dry_run);
     drop(view);
 
     let database = open_after_readers(path, damage_signal).map_err(|error| failure(path, error))?;
@@ -216,3 +258,5 @@ fn failure(path: &Path, error: impl Into<redb::Error>) -> StoreError {
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tests_of_rows;

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
     use crate::{
         ledger::webhooks::{Turn, Webhook, backlog},
-        store::{Store, put, version},
+        store::{Store, migrate, put},
     };
 
     #[derive(Clone, Copy, PartialEq)]
@@ -166,7 +166,7 @@ mod tests {
         let path = folder.path().join("till.redb");
         let database = redb::Database::create(&path).unwrap();
         let transaction = database.begin_write().unwrap();
-        version::write(&transaction, 8).unwrap();
+        migrate::write(&transaction, 8).unwrap();
         let webhook = Webhook::new("https://shop.example".to_owned());
         let hook = webhook.id.as_str();
         put(&mut transaction.open_table(WEBHOOKS).unwrap(), "webhooks", hook, &webhook).unwrap();

@@ -13,22 +13,40 @@ use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use warpline_coin::WEI_PER_SAT;
-use warpline_money::{Invoice, PaymentSource};
 
-use crate::{
-    InvoiceId,
-    store::{StoreError, decode, put},
-};
+use crate::store::{StoreError, decode, put};
 
 const INVOICES: TableDefinition<'_, u128, &[u8]> = TableDefinition::new("invoices");
 const LINES: TableDefinition<'_, ([u8; 32], u64), &[u8]> = TableDefinition::new("journal");
 const NAME: &str = "accounts";
 const ACCOUNTS: TableDefinition<'_, (u64, u128), &[u8]> = TableDefinition::new(NAME);
 
+/// A payment is timely until this many seconds after the expiry. The key of a row has that time.
+const GRACE_S: u64 = 60;
+
 #[derive(Deserialize)]
 struct Record {
     invoice: Invoice,
     account: Option<Value>,
+}
+
+#[derive(Deserialize)]
+struct Invoice {
+    terms: Terms,
+    payments: Vec<Payment>,
+}
+
+#[derive(Deserialize)]
+struct Terms {
+    expires_at: u64,
+}
+
+#[derive(Deserialize)]
+struct Payment {
+    source: Value,
+    /// In millisatoshis.
+    amount: u64,
+    received_at: u64,
 }
 
 /// The gas that the books have for one invoice.
@@ -49,7 +67,7 @@ pub(super) fn restore(transaction: &WriteTransaction) -> Result<(), StoreError> 
         else {
             continue;
         };
-        let key = (invoice.terms.last_second(), id.value());
+        let key = (invoice.terms.expires_at.saturating_add(GRACE_S), id.value());
         if accounts.get(key)?.is_none() {
             let gas = gas.get(&id.value()).copied().unwrap_or_default();
             put(&mut accounts, NAME, key, &row(&account, &invoice, gas))?;
@@ -62,16 +80,16 @@ fn row(account: &Value, invoice: &Invoice, gas: Gas) -> Value {
     let mut coins = Vec::new();
     let mut sweeps = gas.transactions;
     for payment in &invoice.payments {
-        match payment.source {
-            PaymentSource::Coins { block, .. } => coins.push((block, payment)),
+        if let Some(block) = payment.source["coins"]["block"].as_u64() {
+            coins.push((block, payment));
+        } else if payment.source["issued"].is_object() {
             // The shop may have paid the gas of this payment.
-            PaymentSource::Issued { .. } => sweeps = sweeps.saturating_sub(1),
-            _ => {}
+            sweeps = sweeps.saturating_sub(1);
         }
     }
     let is_swept = |received_at: u64| sweeps > 0 && received_at <= gas.last_at;
     let left = coins.iter().filter(|(_, payment)| !is_swept(payment.received_at));
-    let left_msat: U256 = left.map(|(_, payment)| U256::from(payment.amount.get())).sum();
+    let left_msat: U256 = left.map(|(_, payment)| U256::from(payment.amount)).sum();
     json!({
         "account": account,
         "recorded": left_msat * U256::from(WEI_PER_SAT / 1_000),
@@ -87,9 +105,10 @@ fn gas_by_invoice(transaction: &WriteTransaction) -> Result<HashMap<u128, Gas>, 
     let mut found = HashMap::<u128, Gas>::new();
     for entry in transaction.open_table(LINES)?.iter()? {
         let Ok(line) = decode::<Value>(entry?.1.value(), "journal") else { continue };
-        let invoice = line["document"].as_str().and_then(|text| text.parse::<InvoiceId>().ok());
+        let invoice =
+            line["document"].as_str().and_then(|text| u128::from_str_radix(text, 16).ok());
         if let Some(id) = invoice.filter(|_| line["kind"] == "gas") {
-            let gas = found.entry(id.0).or_default();
+            let gas = found.entry(id).or_default();
             gas.transactions += 1;
             gas.last_at = gas.last_at.max(line["at"].as_u64().unwrap_or(0));
         }

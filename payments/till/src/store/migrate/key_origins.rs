@@ -65,7 +65,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::store::{verified::DamageSignal, version};
+    use crate::store::{migrate, verified::DamageSignal};
 
     fn made(label: &str, by: Option<&str>) -> Value {
         json!({ "event": "key made", "key": by, "newKey": { "label": label } })
@@ -77,7 +77,7 @@ mod tests {
         let path = folder.path().join("till.redb");
         let database = redb::Database::create(&path).unwrap();
         let transaction = database.begin_write().unwrap();
-        version::write(&transaction, version).unwrap();
+        migrate::write(&transaction, version).unwrap();
         if is_mixed {
             transaction.open_table(TableDefinition::<u128, &[u8]>::new(LATER_TABLE)).unwrap();
         }
@@ -90,7 +90,7 @@ mod tests {
         }
         transaction.commit().unwrap();
         drop(database);
-        let database = version::open(&path, &version::STEPS[..4], &DamageSignal::default());
+        let database = migrate::open(&path, &migrate::STEPS[..4], &DamageSignal::default());
         let table = database.as_ref().unwrap().begin_read().unwrap().open_table(KEYS).unwrap();
         let keys = table.iter().unwrap().map(|it| decode::<Value>(it.unwrap().1.value(), "keys"));
         keys.map(|key| key.unwrap()["generation"].take()).collect()

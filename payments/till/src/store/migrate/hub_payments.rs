@@ -31,7 +31,7 @@ mod tests {
     use warpline_coin::{SignedTransaction, outbox::Intent};
 
     use super::*;
-    use crate::store::{Store, get, version};
+    use crate::store::{Store, get, migrate};
 
     #[test]
     fn a_direct_payment_keeps_its_transaction_and_other_plans_stay() {
@@ -42,7 +42,7 @@ mod tests {
         let path = folder.path().join("till.redb");
         let database = redb::Database::create(&path).unwrap();
         let transaction = database.begin_write().unwrap();
-        version::write(&transaction, 8).unwrap();
+        migrate::write(&transaction, 8).unwrap();
         for (order, plan) in [([1; 32], &json!({ "direct": signed })), ([2; 32], &swap)] {
             put(&mut transaction.open_table(PLANS).unwrap(), NAME, order, plan).unwrap();
         }
