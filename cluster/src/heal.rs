@@ -22,7 +22,6 @@ pub enum NoFirstBlock {
 }
 
 /// Asks each other machine in the `log` for block 1. The cluster itself guarantees the newest blocks.
-#[doc(hidden)]
 pub async fn ask_for_first_block(
     log: &Path,
     keys: Option<Keys>,

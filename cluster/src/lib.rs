@@ -58,7 +58,6 @@ mod wire;
 mod simulation;
 
 pub use client::Operator;
-#[doc(hidden)]
 pub use heal::{NoFirstBlock, ask_for_first_block};
 pub use log::LogError;
 pub use operator::{MemberReport, Order, Report};

@@ -159,7 +159,6 @@ pub struct Answers {
     /// have opened one of those.
     locks: Vec<File>,
     /// Whether new answers count each nonce as a conflict, as the earlier ones in the folder do.
-    #[doc(hidden)]
     pub counts_nonces: bool,
 }
 

@@ -36,7 +36,6 @@
 //! ```
 
 mod answers;
-#[doc(hidden)]
 pub mod estimates;
 mod examine;
 mod precompiles;

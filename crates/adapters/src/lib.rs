@@ -13,6 +13,8 @@
 //!
 //! The program `examples/block_executor.rs` executes a block with both executors.
 
+#![warn(missing_docs)]
+
 mod block;
 mod bundle;
 mod executor;

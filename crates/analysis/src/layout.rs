@@ -37,7 +37,6 @@ pub use value::printable;
 /// A variable with its values before and after a write. Numbers are decimal, truth values are
 /// `true` or `false`, and all other values are hexadecimal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Change {
     /// The name of the variable, as [`Layout::name`] writes it.
     pub name: String,

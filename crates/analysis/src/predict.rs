@@ -81,7 +81,6 @@ const TRANSACTION_HASHES: u32 = 1 << 14;
 
 /// Limits the memory of a [`Predictor`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Config {
     /// Maximum number of contexts. Default: 65,536.
     pub max_contexts: usize,

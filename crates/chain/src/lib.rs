@@ -36,6 +36,8 @@
 //! # Ok::<(), warpline_chain::HeaderError>(())
 //! ```
 
+#![warn(missing_docs)]
+
 mod age;
 mod blob;
 mod block_signature;

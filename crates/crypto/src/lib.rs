@@ -14,6 +14,7 @@
 //! assert_eq!(warpline_crypto::keccak256_each(&inputs), inputs.map(keccak256));
 //! ```
 
+#![warn(missing_docs)]
 #![cfg_attr(
     not(any(target_arch = "x86_64", target_arch = "aarch64")),
     allow(dead_code, reason = "no vector type runs the algorithms")

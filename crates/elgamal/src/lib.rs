@@ -2,6 +2,8 @@
 //!
 //! The engine runs [`precompile`]. Keys and provers are in `warpline-confidential`, which also has the tests of this crate.
 
+#![warn(missing_docs)]
+
 pub mod precompile;
 #[doc(hidden)]
 pub mod sum;

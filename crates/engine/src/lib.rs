@@ -110,6 +110,8 @@
 //! one. The tests compare complete outputs, also on perturbed schedules and without each technique.
 //! `model.rs` runs small blocks in simulated schedules, which finds lost wake-ups.
 
+#![warn(missing_docs)]
+
 mod activity;
 mod balance_use;
 mod block;

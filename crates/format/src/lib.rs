@@ -13,14 +13,11 @@
 //! assert_eq!(Newer::check("till.redb".as_ref(), 3, 2).unwrap_err().found, 3);
 //! ```
 
-#[doc(hidden)] // Only the program's own crates use it.
 pub mod disk;
-#[doc(hidden)]
 pub mod frame;
 mod inspect;
 mod migrate;
 mod newer;
-#[doc(hidden)]
 pub mod resources;
 
 pub use inspect::inspect;

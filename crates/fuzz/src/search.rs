@@ -33,7 +33,6 @@ const PROGRESS: Duration = Duration::from_secs(60);
 
 /// Search for bugs: execute random blocks in several ways and save those with different results.
 #[derive(Debug, Parser)]
-#[non_exhaustive]
 pub struct Args {
     /// Duration in seconds. Shrinking a finding may take up to a minute longer.
     #[arg(long, value_name = "N", default_value_t = 60)]
@@ -70,7 +69,6 @@ impl Args {
 /// The result of a search. It serializes as `warpline.fuzz.v1`.
 #[derive(Debug, Default, Serialize)]
 #[serde(tag = "schema", rename = "warpline.fuzz.v1")]
-#[non_exhaustive]
 pub struct Report {
     /// The seed of all blocks.
     pub seed: u64,
@@ -92,7 +90,6 @@ pub struct Report {
 
 /// A block with different results, and the smaller one that shrinking found.
 #[derive(Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct Finding {
     /// The index of the block, for `--only`.
     pub index: u64,

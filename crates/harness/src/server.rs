@@ -25,7 +25,6 @@ pub fn serve_tcp(
 }
 
 /// Serves an axum router until the tokio runtime ends, and returns its URL. Only for async code.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! __serve {
     ($routes:expr) => {{

@@ -58,7 +58,6 @@ pub fn retry<T>(attempt: impl FnMut() -> Result<T, String>) -> T {
 ///
 /// The macro sleeps with tokio, and both expressions may await. It evaluates `what` only for the panic.
 /// Further arguments, such as `timeout_s = 60`, replace fields of [`Wait::ASYNC`].
-#[doc(hidden)]
 #[macro_export]
 macro_rules! __eventually {
     ($what:expr, $poll:expr $(, $field:ident = $value:expr)* $(,)?) => {{

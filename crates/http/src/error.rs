@@ -6,7 +6,6 @@ use crate::Fault;
 
 /// A failed request. The message includes the cause, so there is no `source`.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub struct Error {
     /// The URL without its secrets.
     pub url: String,
@@ -18,7 +17,6 @@ pub struct Error {
 
 /// The cause of a failure.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Failure {
     /// The URL has a scheme that the client does not know.
     #[error("expected a URL that starts with http:// or https://")]

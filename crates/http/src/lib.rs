@@ -32,18 +32,14 @@ mod url;
 pub use client::Client;
 pub use connection::Connection;
 pub use error::{Error, Failure};
-#[doc(hidden)]
 pub use lookup::Lookup;
 pub use request::{Header, Request};
 pub use response::Response;
 pub use retry::backoff;
-#[doc(hidden)]
 pub use route::{Route, RouteFailure, RouteFailures};
-#[doc(hidden)]
 pub use rpc::Overload;
 pub use rpc::{Answer, Call, Fault, Rpc};
 pub use settings::{Reach, Settings};
 #[cfg(feature = "bundled-roots")]
-#[doc(hidden)]
 pub use tls::also_trust_mozilla;
 pub use url::{Secrets, shown};

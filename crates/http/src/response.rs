@@ -13,7 +13,6 @@ const REASONS: [&str; 6] =
     ["/error/message", "/0/error/message", "/message", "/error", "/reason", "/detail"];
 
 /// The answer of a server.
-#[non_exhaustive]
 pub struct Response {
     /// The HTTP status.
     pub status: u16,

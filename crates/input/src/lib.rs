@@ -1,6 +1,5 @@
 //! Reads the addresses, paths, secrets, durations and lists that people type or save. All commands share these readers, so a guard
 //! cannot be missing from one of them.
-#![doc(hidden)] // Only the program's own crates use these names, so they are not part of the Rust API.
 
 mod address;
 pub mod arguments;

@@ -8,6 +8,8 @@
 //! assert!(JsonLimit::REQUEST.check(br#"{"method": "eth_chainId"}"#).is_ok());
 //! ```
 
+#![warn(missing_docs)]
+
 mod file;
 mod json;
 mod memory;

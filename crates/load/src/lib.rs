@@ -2,7 +2,6 @@
 //!
 //! The node and this command share the machine, so everything expensive happens while nothing is
 //! measured: signing before, and the comparison of blocks with sent transactions after it.
-#![doc(hidden)] // Only the program uses these names, so they are not part of the Rust API.
 
 mod args;
 mod budget;

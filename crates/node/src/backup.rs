@@ -24,7 +24,6 @@ use crate::ChainReader;
 
 /// Why a running node sends no snapshot.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RequestError {
     /// The socket cannot be used.
     #[error(
@@ -78,7 +77,6 @@ type PinnedFiles = (Vec<warpline_storage::CheckpointFile>, Box<dyn Send>);
 ///
 /// # Panics
 /// Panics in an asynchronous task.
-#[doc(hidden)]
 pub fn request_files(directory: &Path) -> Result<PinnedFiles, RequestError> {
     #[cfg(unix)]
     return unix::request_files(directory);

@@ -194,7 +194,6 @@ pub struct RpcLimits {
 
 /// The parts of a server that only a development node has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DevServer {
     /// Further IP addresses of the HTTP server. All have the same port.
     pub more_addresses: Vec<IpAddr>,
@@ -206,7 +205,6 @@ pub struct DevServer {
 
 /// The value of the header `Access-Control-Allow-Origin`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Cors {
     /// The origin of the request, if [`HttpConfig::corsdomain`] has it.
     #[default]

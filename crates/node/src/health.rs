@@ -72,7 +72,6 @@ pub enum Condition {
 
 /// An independent reason why a node is not ready. An active one makes `/ready` fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Concern {
     /// A write to the database fails or hangs.
     Database,
@@ -251,7 +250,6 @@ impl Health {
     }
 
     /// Whether a fault of this machine keeps it from making blocks.
-    #[doc(hidden)]
     pub fn fails_to_build(&self) -> bool {
         use Concern::{BlockLog, Clock, Database, DiskSpace, Mining};
         matches!(*self.0.condition.borrow(), Condition::Unfit(_))

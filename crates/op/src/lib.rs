@@ -24,6 +24,8 @@
 //! the fees and deposits, and `vm.rs`, which has the steps of a block. The source of all rules is the
 //! [OP Stack specification](https://specs.optimism.io).
 
+#![warn(missing_docs)]
+
 mod block;
 mod charges;
 mod check;

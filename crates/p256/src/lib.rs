@@ -3,6 +3,8 @@
 //! revm's default, the crate `p256`, needs several times as long for a unit of gas as `ecrecover`. AWS-LC is large, so
 //! it has a crate of its own, and only the programs that name this crate compile it.
 
+#![warn(missing_docs)]
+
 #[cfg(test)]
 mod tests;
 

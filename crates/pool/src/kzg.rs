@@ -10,7 +10,6 @@ use alloy_eips::eip4844::{
 static PRELOADED: OnceLock<&KzgSettings> = OnceLock::new();
 
 /// Loads the setup before the first blob. The calling thread may have a low priority, because no other one waits for it.
-#[doc(hidden)]
 pub fn preload_kzg_setup() {
     // c-kzg has one copy and one lock for each size of its precomputed tables. The default has none.
     PRELOADED.get_or_init(|| ethereum_kzg_settings(2));

@@ -21,7 +21,6 @@ mod sender;
 mod transaction;
 
 pub use error::{PoolError, Price};
-#[doc(hidden)]
 pub use kzg::preload_kzg_setup;
 pub use limits::{Order, PoolLimits};
 pub use pool::{Contents, Inserted, Policy, Pool, WaitsFor};

@@ -244,7 +244,6 @@ impl Pool {
     }
 
     /// The largest share of a limit that the transactions take, from 0 to 1.
-    #[doc(hidden)]
     pub fn fullness(&self) -> f64 {
         let share = |used: usize, limit: usize| used as f64 / limit.max(1) as f64;
         share(self.hashes.len(), self.limits.transactions).max(share(self.bytes, self.limits.bytes))

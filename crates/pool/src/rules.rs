@@ -54,7 +54,6 @@ impl Rules {
     }
 
     /// These rules, but blobs may have the proofs of any fork.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_any_sidecar(self) -> Self {
         Self { takes_any_sidecar: true, ..self }

@@ -224,7 +224,6 @@ impl PooledTransaction {
     }
 
     /// This transaction with its blobs, which the caller has validated before.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_sidecar(self, sidecar: BlobTransactionSidecarVariant) -> Self {
         Self { sidecar: Some(sidecar), ..self }
@@ -232,7 +231,6 @@ impl PooledTransaction {
 
     /// A copy whose blobs have cell proofs (EIP-7594). That takes a fraction of a second for each blob. `None` without
     /// valid blobs.
-    #[doc(hidden)]
     pub fn with_cell_proofs(&self) -> Option<Self> {
         Some(Self {
             sidecar: Some(self.sidecar.clone()?.try_convert_into_eip7594().ok()?),

@@ -17,6 +17,8 @@
 //! # Ok::<(), warpline_primitives::MissingState>(())
 //! ```
 
+#![warn(missing_docs)]
+
 mod account;
 mod block;
 mod diff;

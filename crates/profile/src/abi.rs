@@ -23,11 +23,9 @@ use warpline_limits::FileLimit;
 
 use artefact::Artefact;
 pub(crate) use code::is_from_solc;
-#[doc(hidden)]
 pub use code::{Code, CodeError};
 use lines::SourceMap;
 pub(crate) use lines::is_own_file;
-#[doc(hidden)]
 pub use table::Table;
 
 /// Folders below this depth are not read.
@@ -181,7 +179,6 @@ impl Abis {
     }
 
     /// As [`codes`](Self::codes), with the gaps of each code, and without earlier builds.
-    #[doc(hidden)]
     pub fn undeployed(&self) -> impl Iterator<Item = (&str, &Code)> {
         self.contracts
             .iter()
@@ -195,7 +192,6 @@ impl Abis {
     }
 
     /// The name of an account that runs `codes`. A proxy has the name of its implementation.
-    #[doc(hidden)]
     pub fn account(&self, codes: &[Bytes]) -> Option<&str> {
         let names = || codes.iter().filter_map(|code| self.contract(code));
         names().find(|name| !name.contains("Proxy")).or_else(|| names().next())
@@ -234,7 +230,6 @@ impl Abis {
     /// The ABIs for an account that runs `codes`, in the order of their precedence. Its own names
     /// come first. Standard names come before those of other contracts: `approve` has an amount in
     /// an ERC-20, but the id of a token in an ERC-721.
-    #[doc(hidden)]
     pub fn tables(&self, codes: &[Bytes]) -> impl Iterator<Item = &Table> {
         let own = codes.iter().filter_map(|code| Some(&self.find(code)?.table));
         own.chain([&self.common, &self.project])

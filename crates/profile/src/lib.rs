@@ -9,28 +9,18 @@
 //! Only [`abi`] is a stable interface. The other items serve `warpline profile`, the explorer and the report.
 
 pub mod abi;
-#[doc(hidden)]
 mod causes;
-#[doc(hidden)]
 mod filter;
-#[doc(hidden)]
 mod forge;
-#[doc(hidden)]
 mod load;
-#[doc(hidden)]
 mod prices;
-#[doc(hidden)]
 mod recording;
 mod sample;
 mod sandbox;
-#[doc(hidden)]
 mod summary;
-#[doc(hidden)]
 mod uses;
-#[doc(hidden)]
 mod verdicts;
 
-#[doc(hidden)]
 pub use self::{
     causes::{Causes, Figures, Gap, gas_times},
     filter::{Filter, UnknownName},

@@ -23,7 +23,6 @@ pub enum AnyBlock {
 }
 
 /// Evaluates an expression for the virtual machine and the input in an [`AnyBlock`].
-#[doc(hidden)]
 #[macro_export]
 macro_rules! of_any_family {
     ($block:expr, |$vm:pat_param, $input:ident| $value:expr) => {

@@ -12,7 +12,6 @@
 //! 4. `proven_by` compares the output with the header. `warpline-trie` computes the state root.
 //! 5. With `--whole`, `whole.rs` repeats all steps from the block's bytes in the node's pipeline,
 //!    beside a baseline.
-#![doc(hidden)] // Only the program's own crates use these names, so they are not part of the Rust API.
 
 pub mod block_chain;
 pub mod compare;

@@ -34,6 +34,8 @@
 //! `pipeline.rs` overlaps sender recovery, execution and roots, for `replay --whole` and for the node
 //! (`docs/design/validation.md#the-pipeline`).
 
+#![warn(missing_docs)]
+
 mod any_block;
 mod block;
 mod capture;

@@ -56,7 +56,6 @@ pub struct SourceLine {
 
 /// How a conflict can go. The uses of its variable decide that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "`advice` explains each")]
 pub enum Remedy {
     Counter,
     Ranges,

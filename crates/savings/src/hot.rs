@@ -17,7 +17,6 @@ const MIN_GAIN: f64 = 1.05;
 
 /// Places whose conflicts must all go to give a gain.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HotSet {
     /// The places, each with the number of transactions that wait for it. The highest number comes first.
     pub places: Vec<(Place, usize)>,

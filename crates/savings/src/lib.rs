@@ -18,7 +18,6 @@ mod bottleneck;
 mod conflicts;
 mod cost;
 mod dependencies;
-#[doc(hidden)]
 pub mod estimate;
 mod fees;
 mod gas;
@@ -32,7 +31,6 @@ mod simulation;
 mod timeline;
 
 pub use analysis::{BlockAnalysis, CONFLICT_CORES, CORES, CoresAnalysis};
-#[doc(hidden)]
 pub use bottleneck::{Bottleneck, Bottlenecks, HotVariable, Remedy, SourceLine};
 pub use conflicts::{Cause, Conflict, conflicts};
 pub use cost::{BadPrice, CorePrice, core_seconds_per_gigagas};

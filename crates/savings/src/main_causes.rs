@@ -21,7 +21,6 @@ const NOISE: u32 = 20;
 ///
 /// All durations are gas: one nanosecond stands for one unit, as in [`timed_by_gas`].
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct MainCauses {
     /// The gas of all transactions.
     pub total: Duration,

@@ -44,7 +44,6 @@ impl Names {
 
     /// Names the well-known contracts among the `accounts` that a block of this chain has used.
     /// A name from [`name_contract`](Self::name_contract) comes first.
-    #[doc(hidden)]
     pub fn name_well_known(
         &mut self,
         chain_id: Option<u64>,

@@ -1,6 +1,5 @@
 //! The report over several blocks: as a data structure for JSON, as CSV tables and as a web page.
 
-#[doc(hidden)]
 mod answer;
 mod blocks;
 mod causes;
@@ -20,7 +19,6 @@ use serde::Serialize;
 
 use crate::{BlockAnalysis, CorePrice, Market};
 
-#[doc(hidden)]
 pub use answer::{Answer, Answering, FeeAssumptions, Gain, Origin, Pace, Speedups, TimedBlock};
 pub use blocks::BlockRow;
 pub use causes::CauseRow;

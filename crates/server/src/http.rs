@@ -34,7 +34,6 @@ const PAID_GRACE: Duration = Duration::from_secs(600);
 
 /// What a client loses with a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Responses {
     /// Nothing: it can repeat a `GET`.
     Free,

@@ -2,7 +2,6 @@
 //!
 //! [`Clients`] admits connections, and closes those of stalled clients when others need their room. The node builds
 //! its transports on it. The shop, the hub, the operator and the sponsor call [`serve`].
-#![doc(hidden)] // Only the program's own crates use these names, so they are not part of the Rust API.
 
 mod client;
 mod clients;

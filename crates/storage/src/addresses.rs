@@ -40,7 +40,6 @@ const POSTINGS: TableDefinition<'_, (u64, &[u8]), &[u8]> = TableDefinition::new(
 
 /// A property of a transaction by which the index finds it. A call is any frame of its trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum AddressTerm {
     /// Each transaction has this term.
     Any,
@@ -77,7 +76,6 @@ impl AddressTerm {
 
 /// A range of blocks that is either fully indexed or not indexed at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct IndexPart {
     /// The blocks. A gap may extend beyond both ends of the chain.
     pub blocks: RangeInclusive<u64>,
@@ -274,7 +272,6 @@ impl AddressIndex {
     }
 
     /// Removes the runs that end before block `number`. Later runs reuse their space.
-    #[doc(hidden)]
     pub fn expire(&mut self, number: u64) -> Result<(), StorageError> {
         loop {
             let runs = self.redb.begin_read()?.open_table(RUNS)?;

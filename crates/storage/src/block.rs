@@ -21,7 +21,6 @@ use crate::{
 /// A block in the database, whose parts are decoded on demand.
 ///
 /// The time to read a transaction or a receipt does not depend on the size of the block.
-#[doc(hidden)]
 pub struct BlockReader {
     pub(crate) packed: PackedBlock,
     /// The chunk of the last read, with its index.
@@ -30,7 +29,6 @@ pub struct BlockReader {
 
 /// A receipt with the totals of the earlier receipts of its block.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PlacedReceipt {
     /// The receipt.
     pub receipt: Receipt,

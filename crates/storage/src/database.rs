@@ -269,7 +269,6 @@ impl Database {
     }
 }
 
-#[doc(hidden)]
 impl Database {
     /// The free space of the disk; `None` in memory, or if the system does not tell it.
     pub fn space(&self) -> Option<Space> {

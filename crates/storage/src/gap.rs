@@ -17,7 +17,6 @@ pub(crate) const EXPIRES: &str = "expires";
     "block {number} is not available: this node has started from a snapshot, and lacks the blocks 1 to \
      {last}. Use a node with the whole chain"
 )]
-#[non_exhaustive]
 pub struct MissingBlock {
     /// The number of the requested block.
     pub number: u64,
@@ -31,7 +30,6 @@ pub struct MissingBlock {
     "pruned history unavailable: the blocks 1 to {last} have expired{}. Use an archive node",
     if .number.is_some() { "" } else { " or were before this node's snapshot, and no later one has this hash" }
 )]
-#[non_exhaustive]
 pub struct ExpiredBlock {
     /// The number of the requested block; `None` for a request by a hash, which may also be unknown. A node from a
     /// snapshot refuses such a request in the same way.

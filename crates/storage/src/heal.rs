@@ -15,7 +15,6 @@ use crate::{
 };
 
 /// The result of inspecting a corrupt database.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Damage {
     /// The first damage that the check has found.
@@ -24,7 +23,6 @@ pub struct Damage {
     pub last_block: u64,
 }
 
-#[doc(hidden)]
 impl Database {
     /// Opens the database in `directory` after a check of all files, or describes its damage.
     pub fn open_or_assess(

@@ -67,7 +67,6 @@ pub use dump::{EntryVisitor, TableSize};
 pub use error::StorageError;
 pub use gap::{ExpiredBlock, MissingBlock};
 pub use genesis::GenesisBlock;
-#[doc(hidden)]
 pub use log::LogRecord;
 pub use logs::{LogQuery, LogSearch};
 pub use migrate::rules::chain_config_of_schema_7;
@@ -76,7 +75,6 @@ pub use state::StateView;
 pub use tables::SCHEMA_VERSION;
 pub use view::{TransactionPlace, View};
 pub use write::{ExecutedBlock, ResumeError, Resumption, Writer};
-#[doc(hidden)]
 pub use {
     block::BlockReader,
     heal::Damage,

@@ -14,7 +14,6 @@ use crate::{
 };
 
 /// A block, encoded for the write-ahead log.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct LogRecord {
     block: BlockId,
@@ -29,7 +28,6 @@ impl LogRecord {
     }
 }
 
-#[doc(hidden)]
 impl Database {
     /// Whether the database in `directory` may have blocks in its log.
     pub fn has_log(directory: &Path) -> bool {

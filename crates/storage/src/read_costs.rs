@@ -20,7 +20,6 @@ thread_local! {
 static SCANS: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 
 /// Reads of accounts, slots and trie nodes from a database on a disk.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadCosts {
     /// The reads that the cache of rows has not answered.

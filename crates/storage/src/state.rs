@@ -167,7 +167,6 @@ impl StateView {
 
 impl View {
     /// An account after block `number`. Unlike [`state_at`](Self::state_at), this reads no header.
-    #[doc(hidden)]
     pub fn account_at(
         &self,
         number: u64,

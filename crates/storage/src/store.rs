@@ -34,7 +34,6 @@ use std::{ops::Deref, sync::Arc};
 use lsm_tree::Slice;
 use parking_lot::{Condvar, Mutex};
 
-#[doc(hidden)]
 pub use self::disk::{Checkpoint, CheckpointFile, Space};
 pub(crate) use self::{
     batch::{Batch, PartialBatch},

@@ -60,7 +60,6 @@ impl View {
 
     /// Fails if old blocks are missing. A lookup by hash that finds nothing then does not prove that the chain lacks
     /// the hash.
-    #[doc(hidden)]
     pub fn require_hashes(&self) -> Result<(), StorageError> {
         let expired = |last| Err(StorageError::Expired(ExpiredBlock { number: None, last }));
         self.last_missing.map_or(Ok(()), expired)
@@ -68,7 +67,6 @@ impl View {
 
     /// The last block that was durable before a crash, if it is after the head. A value that
     /// remains after the replay of the write-ahead log means that blocks are lost.
-    #[doc(hidden)]
     pub const fn lost_until(&self) -> Option<u64> {
         self.lost_until
     }
@@ -129,7 +127,6 @@ impl View {
     ///
     /// # Errors
     /// Fails if the database cannot be read.
-    #[doc(hidden)]
     pub fn reader(&self, number: u64) -> Result<Option<BlockReader>, StorageError> {
         self.require_blocks(number..=number)?;
         BlockReader::find(&self.tables, number)

@@ -114,7 +114,6 @@ impl Writer {
     }
 
     /// Sets or clears [`View::lost_until`](crate::View::lost_until).
-    #[doc(hidden)]
     pub fn set_lost_until(&mut self, last: Option<u64>) -> Result<(), StorageError> {
         let last = last.map(u64::to_be_bytes);
         self.batch

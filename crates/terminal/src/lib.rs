@@ -1,6 +1,5 @@
 //! What the commands of `warpline` share across crates: exit statuses, tables, output files, logs and signals.
 //! This crate knows no command and no chain.
-#![doc(hidden)] // Only the program's own crates use these names, so they are not part of the Rust API.
 
 pub mod logs;
 mod memory;

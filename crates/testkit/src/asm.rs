@@ -3,7 +3,6 @@
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 
 /// The opcodes.
-#[expect(missing_docs, reason = "named after the opcodes")]
 pub mod op {
     pub const STOP: u8 = 0x00;
     pub const ADD: u8 = 0x01;

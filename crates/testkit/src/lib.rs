@@ -38,11 +38,9 @@ mod hints;
 mod integration;
 mod lists;
 mod outcome;
-#[doc(hidden)]
 pub mod payloads;
 mod source;
 mod steps;
-#[doc(hidden)]
 pub mod traps;
 mod tx;
 mod watchdog;
@@ -57,14 +55,12 @@ pub use integration::{
     RevmState, assert_same_bundle, execute_with_alloy, execution_ctx, our_factory, revm_state,
     take_bundle,
 };
-#[doc(hidden)]
 pub use lists::wrong_lists;
 pub use outcome::Outcome;
 pub use source::{FailingSource, PanickingSource, ReadFailed, SlowSource};
 pub use steps::Observed;
 pub use tx::{Key, Tx};
 pub use warpline_chain::EthereumHardfork as Fork;
-#[doc(hidden)]
 pub use warpline_harness as harness;
 pub use warpline_harness::{
     Browser, Interface, Service, files_in, free_port, sample, set_deadline, shared_data, wait_for,

@@ -72,6 +72,8 @@
 //! A database stores only branches and extensions. It builds leaves from its flat tables, so no value
 //! is stored twice.
 
+#![warn(missing_docs)]
+
 mod batch;
 mod children;
 mod commit;

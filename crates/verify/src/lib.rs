@@ -2,7 +2,6 @@
 //!
 //! `replay`, its follower, reports, profiles, traces and surveys all call `proven` or `proven_by`. A new chain
 //! family implements [`Family`].
-#![doc(hidden)] // Only the program's own crates use these names, so they are not part of the Rust API.
 
 mod family;
 mod proven;

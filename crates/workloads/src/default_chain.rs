@@ -59,7 +59,6 @@ pub fn default_chain() -> DefaultChain {
 }
 
 /// As [`default_chain`], under the rules of `chain`, which has Osaka from the start.
-#[doc(hidden)]
 pub fn default_chain_on(chain: ChainSpec) -> DefaultChain {
     let (state, bodies) = script::write(&chain);
     let accounts = state.accounts().map(|(address, account, slots)| {

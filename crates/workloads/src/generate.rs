@@ -55,7 +55,6 @@ pub fn generate(workload: Workload, size: Size, seed: u64) -> GeneratedBlock {
 }
 
 /// As [`generate`], under the rules of `chain`, which has Osaka from the start. A size in gas counts at Osaka's prices.
-#[doc(hidden)]
 pub fn generate_on(chain: ChainSpec, workload: Workload, size: Size, seed: u64) -> GeneratedBlock {
     let count = size.transactions(workload);
     let mut builder = Builder::new(chain, seed, count);

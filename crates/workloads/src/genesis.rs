@@ -26,7 +26,6 @@ pub fn chain() -> ChainSpec {
 }
 
 /// As [`chain`], with all of Amsterdam from the start.
-#[doc(hidden)]
 pub fn amsterdam() -> ChainSpec {
     ChainSpec::at_fork(EthereumHardfork::Amsterdam, CHAIN_ID)
 }

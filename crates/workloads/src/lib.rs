@@ -39,7 +39,6 @@ pub use latency::{LatentSource, MAX_OUTSTANDING};
 pub use load::{Funder, GAS_PER_ACCOUNT, LoadKind, Payload, Terms};
 pub use random::Random;
 pub use seal::seal;
-#[doc(hidden)]
 pub use transaction::Call;
 pub use warpline_primitives::Key;
 pub use workload::{Field, Form, Size, UnknownWorkload, Workload};

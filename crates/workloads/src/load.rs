@@ -56,7 +56,6 @@ pub struct Terms {
 
 impl Terms {
     /// Signs a call. The tip is one gwei, or less if the maximum fee is lower.
-    #[doc(hidden)]
     pub fn sign(self, key: &Key, nonce: u64, call: Call) -> Payload {
         let tip = GWEI.min(self.max_fee);
         let transaction = call.eip1559(self.chain_id, nonce, tip);
@@ -90,7 +89,6 @@ impl LoadKind {
     }
 
     /// The call of [`transfer`](Self::transfer).
-    #[doc(hidden)]
     pub fn call(self, to: Address) -> Call {
         match self {
             Self::Tokens(token) => {
@@ -151,7 +149,6 @@ impl Funder {
     }
 
     /// The calls of [`deploy`](Self::deploy).
-    #[doc(hidden)]
     pub fn deployment(&self) -> [Call; 3] {
         let create = |input| Call {
             to: TxKind::Create,
@@ -167,7 +164,6 @@ impl Funder {
     }
 
     /// The call of [`fund`](Self::fund).
-    #[doc(hidden)]
     pub fn funding(&self, value: U256, accounts: Vec<Address>) -> Call {
         let count = accounts.len() as u64;
         let tokens = U256::from(TOKENS);
@@ -176,7 +172,6 @@ impl Funder {
     }
 
     /// The call of [`populate`](Self::populate).
-    #[doc(hidden)]
     pub fn population(&self, first: u64, count: u64) -> Call {
         let [first, all] = [first, count].map(U256::from);
         let call = Faucet::populateCall { token: self.token, first, count: all };
@@ -184,7 +179,6 @@ impl Funder {
     }
 
     /// Signs a call with the next nonce.
-    #[doc(hidden)]
     pub fn sign(&mut self, terms: Terms, call: Call) -> Payload {
         let payload = terms.sign(&self.key, self.nonce, call);
         self.nonce += 1;

@@ -16,7 +16,6 @@ pub(crate) const MAX_FEE: u128 = 100 * GWEI;
 
 /// The recipient, value and input of a transaction. Sender and fees are added later.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Call {
     pub to: TxKind,
     pub value: U256,

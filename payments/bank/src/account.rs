@@ -56,7 +56,6 @@ pub enum AccountError {
 
 impl AccountError {
     /// The most characters of a name.
-    #[doc(hidden)]
     pub const MAX_NAME: usize = MAX_NAME;
 }
 

@@ -25,7 +25,6 @@ pub struct PostalAddress {
 
 /// Banks do not accept an address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum AddressError {
     /// The town or the country is missing.
     #[error("a postal address needs a town and a country")]

@@ -52,7 +52,6 @@ pub enum ReadError {
 
 /// A file of a bank is unreadable.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum FileError {
     /// A statement or a status report is unreadable.
     #[error("{0}")]
@@ -84,7 +83,6 @@ pub enum FileError {
 
 /// A statement contradicts itself. So entries can be missing or wrong.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Defect {
     /// The entries do not lead from the opening balance to the closing balance.
     #[error(

@@ -30,7 +30,6 @@ const REQUIRED: [&str; 4] = ["id", "name", "account", "amount"];
 
 /// The payments in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PaymentList {
     /// The payments.
     pub transfers: BankTransfers,
@@ -40,7 +39,6 @@ pub struct PaymentList {
 
 /// A list of payments has a mistake.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ListError {
     /// The file has a mistake that any list can have.
     #[error(transparent)]
@@ -60,7 +58,6 @@ pub enum ListError {
 
 /// A row is no payment that banks accept.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RowError {
     /// A program has opened the list with a wrong encoding, and saved it again.
     #[error(

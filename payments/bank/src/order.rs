@@ -27,7 +27,6 @@ const BLOCKS: [(&str, bool); 2] = [("-1", true), ("-2", false)];
 
 /// A bank can refuse a transfer, because the order lacks a postal address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum MissingAddress {
     /// The transfer with this identifier crosses a border outside the European Economic Area.
     #[error(

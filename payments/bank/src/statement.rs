@@ -117,7 +117,6 @@ pub struct Statement {
 }
 
 /// The days of a [`Statement`] in its owner's calendar.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct BookingDays {
     pub first: Date,
@@ -149,7 +148,6 @@ impl Statement {
         self.write_on(&self.days_in_utc(), output)
     }
 
-    #[doc(hidden)]
     pub fn write_on(&self, days: &BookingDays, output: impl Write) -> Result<(), WriteError> {
         Xml::message(output, "camt.053.001.08", "BkToCstmrStmt", |xml| {
             self.write_header(xml)?;
@@ -170,7 +168,6 @@ impl Statement {
         self.write_notification_on(&self.days_in_utc(), output)
     }
 
-    #[doc(hidden)]
     pub fn write_notification_on(
         &self,
         days: &BookingDays,

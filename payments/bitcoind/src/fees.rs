@@ -22,7 +22,6 @@ struct Spending {
 
 /// A transaction in the mempool.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MempoolEntry {
     /// The transaction.
     pub transaction: Transaction,

@@ -10,7 +10,6 @@ use crate::{BitcoinNode, BitcoinNodeError, MAX_BATCH, NOT_FOUND, OUT_OF_RANGE, p
 
 /// The network of a node, and the blocks that the node has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
 pub struct NodeState {
     /// The network.
     #[serde(rename = "chain", with = "bitcoin::network::as_core_arg")]

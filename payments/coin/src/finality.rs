@@ -12,7 +12,6 @@ use crate::{Block, ChainNode, ChainNodeError};
 /// Finality counts as stalled if a block has waited this many seconds for the operators' finality certificate.
 const MAX_LAG_S: u64 = 30;
 
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Tips {
     pub finalized: Block,
@@ -25,12 +24,10 @@ pub struct Tips {
 
 impl ChainNode {
     /// The newest block, which the sequencer may still replace.
-    #[doc(hidden)]
     pub fn latest(&self) -> Result<Block, ChainNodeError> {
         self.ask("eth_getBlockByNumber", json!(["latest", false]))
     }
 
-    #[doc(hidden)]
     pub fn tips(&self) -> Result<Tips, ChainNodeError> {
         let (finalized, latest) = (self.newest()?, self.latest()?);
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().max(latest.timestamp.to());

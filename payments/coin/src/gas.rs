@@ -38,7 +38,6 @@ const TRANSFER_GAS: u64 = 21_000;
 
 impl ChainNode {
     /// Whether the chain has reached Amsterdam.
-    #[doc(hidden)]
     pub fn has_amsterdam(&self) -> Result<bool, ChainNodeError> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
@@ -51,19 +50,16 @@ impl ChainNode {
     }
 
     /// The gas of a budget under the chain's present rules.
-    #[doc(hidden)]
     pub fn gas(&self, budget: GasBudget) -> Result<u64, ChainNodeError> {
         Ok(if self.has_amsterdam()? { budget.amsterdam } else { budget.pre_amsterdam })
     }
 
     /// The wei that the gas of a budget costs now.
-    #[doc(hidden)]
     pub fn cost(&self, budget: GasBudget) -> Result<U256, ChainNodeError> {
         Ok(self.gas_price()?.saturating_mul(U256::from(self.gas(budget)?)))
     }
 
     /// The gas that a payment to `to` uses now, if that account has no code.
-    #[doc(hidden)]
     pub fn payment_gas(&self, to: Address) -> Result<u64, ChainNodeError> {
         let surcharge = self.gas(GasBudget::NEW_ACCOUNT)?;
         let is_new =

@@ -125,7 +125,6 @@ impl Log {
 
 impl ChainNode {
     /// A connection whose [`logs`](Self::logs) fail unless the answering node has `block`.
-    #[doc(hidden)]
     #[must_use]
     pub fn having(&self, block: &Block) -> Self {
         let mut node = self.clone();

@@ -15,25 +15,19 @@
 //! `warpline-chain`.
 
 mod accounts;
-#[doc(hidden)]
 pub mod confidential;
 mod finality;
-#[doc(hidden)]
 pub mod gas;
 pub mod issued;
 mod node;
-#[doc(hidden)]
 pub mod outbox;
-#[doc(hidden)]
 pub mod peg;
 mod safeguards;
 mod sending;
 mod stored;
 
 pub use accounts::{Accounts, Addresses, address};
-#[doc(hidden)]
 pub use finality::Tips;
-#[doc(hidden)]
 pub use node::routes::NodeUse;
 pub use node::{Block, ChainNode, ChainNodeError, Receipt, SignedTransaction};
 pub use safeguards::{USUAL_CAP, chosen_gas_cap};

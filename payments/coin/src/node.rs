@@ -224,7 +224,6 @@ impl ChainNode {
     }
 
     /// Requires finality certificates (version 3 of the peg's rules), even if the node claims to have none.
-    #[doc(hidden)]
     pub fn expect_certificates(&self) {
         self.certificate_support.set(true);
     }
@@ -253,7 +252,6 @@ impl ChainNode {
     }
 
     /// The tag of the newest settled block: `finalized` on a sidechain of version 3, and otherwise `latest`.
-    #[doc(hidden)]
     pub fn settled_tag(&self) -> Result<&'static str, ChainNodeError> {
         Ok(if self.has_certificates()? { "finalized" } else { "latest" })
     }
@@ -354,7 +352,6 @@ impl ChainNode {
     }
 
     /// Estimates the gas of a call.
-    #[doc(hidden)]
     pub fn estimate(&self, call: &Value) -> Result<U64, ChainNodeError> {
         let not_valid_yet =
             alloy_primitives::keccak256("AuthorizationNotValidNow(uint256,uint256)");

@@ -17,13 +17,11 @@ use crate::ChainNode;
 /// The environment variable with the highest price of gas, in wei.
 pub(crate) const MAX_GAS_PRICE_ENV: &str = "WARPLINE_MAX_GAS_PRICE";
 /// The default cap under version 3 of the peg's rules, in wei: 100 times the usual tip, or 105 satoshis for a payment.
-#[doc(hidden)]
 pub const USUAL_CAP: u128 = 50_000_000;
 /// How long the answer "no certificates" is cached. A chain can upgrade to version 3 while its clients run.
 const NEGATIVE_TTL: Duration = Duration::from_secs(10);
 
 /// The cap that the user has set for all chains, in wei. Programs call this at their start, to refuse a wrong value.
-#[doc(hidden)]
 pub fn chosen_gas_cap() -> Result<Option<u128>, String> {
     let Some(text) = env::var_os(MAX_GAS_PRICE_ENV).filter(|it| !it.is_empty()) else {
         return Ok(None);

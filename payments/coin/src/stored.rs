@@ -127,7 +127,6 @@ impl ChainNode {
     }
 
     /// The number of transactions that an account has sent up to the block `at`.
-    #[doc(hidden)]
     pub fn nonce_at(&self, account: Address, at: &Block) -> Result<u64, ChainNodeError> {
         let params = json!([account, { "blockHash": at.hash }]);
         Ok(self.ask::<U64>("eth_getTransactionCount", params)?.to())

@@ -49,7 +49,6 @@ pub struct Holding {
 
 /// The readers of a payment's amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Party {
     /// The account that pays.
     Sender,
@@ -61,7 +60,6 @@ pub enum Party {
 
 /// The last two arguments of the contract's `pay` and `withdraw`. They fit only the present balance.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Spending {
     /// The remaining balance, which only the owner can read.
     pub copy: [[u8; 32]; 2],
@@ -87,7 +85,6 @@ impl Holding {
     }
 
     /// Whether a payment waits for `collect`, even one of 0. Everybody can see this.
-    #[doc(hidden)]
     pub fn has_pending(&self) -> bool {
         self.pending.to_bytes() != [0; 128]
     }
@@ -124,7 +121,6 @@ impl ViewKey {
     }
 
     /// A copy that also reads the payments of replaced keys. `words` is the result of the contract's `earlierKeysOf`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_earlier(&self, words: &[u8]) -> Self {
         let unwrap_key = |next: &mut ElGamalKeypair, [public, wrapped]: &[[u8; 32]; 2]| {
@@ -196,7 +192,6 @@ impl ViewKey {
     }
 
     /// Rotates the view key: returns the last two arguments of the contract's `replaceKey`. `None` if a key is wrong.
-    #[doc(hidden)]
     pub fn hand_over(
         &self,
         holding: &Holding,

@@ -67,7 +67,6 @@ impl ChainNode {
     }
 
     /// The call that asks for a payment of `amount` to a bitcoin address, less a fee of at most `max_fee`.
-    #[doc(hidden)]
     pub fn withdrawal(to: &bitcoin::Address, amount: Amount, max_fee: Amount) -> Call {
         let script = to.script_pubkey().into_bytes().into();
         let input = withdrawCall { script, maxFee: max_fee.to_sat() }.abi_encode();
@@ -75,13 +74,11 @@ impl ChainNode {
     }
 
     /// The call that takes back a request that the operators have not accepted.
-    #[doc(hidden)]
     pub fn cancellation(request: u64) -> Call {
         Call::new(PEG_ADDRESS, U256::ZERO, cancelCall { id: U256::from(request) }.abi_encode())
     }
 
     /// Gives an error of the peg's contract a message that tells the user what to do.
-    #[doc(hidden)]
     pub fn explain(error: ChainNodeError) -> ChainNodeError {
         decode_revert(error)
     }

@@ -9,7 +9,6 @@ use crate::{Description, Notice, Peers, Vote, Wait};
 
 /// An operator's answer to a [`Notice`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DepositAddress {
     /// The address that the operator watches. Compare it with your own result before you pay.
     pub address: String,
@@ -22,7 +21,6 @@ pub struct DepositAddress {
 
 /// Why a deposit or a request waits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Explanation {
     /// The name of the [`Wait`] in JSON, such as `fee` or `late`. After the wait, a request is `closed` and a
     /// deposit is `swept`.

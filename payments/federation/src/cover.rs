@@ -13,7 +13,6 @@ use crate::fault::ChainFault;
 ///
 /// Credits are *wrong* if they differ from the deposits on Bitcoin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Cover {
     /// The block.
     pub block: Anchor,
@@ -78,7 +77,6 @@ pub struct WriteOff {
 /// A text is no [`WriteOff`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected BLOCK:SATOSHIS, as in the operator's message")]
-#[non_exhaustive]
 pub struct ParseWriteOffError;
 
 impl FromStr for WriteOff {

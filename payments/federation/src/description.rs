@@ -90,7 +90,6 @@ pub struct Replacement {
 
 /// A description is invalid, or does not fit a chain, a block or a key.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DescriptionError {
     /// A key of the file has an impossible value.
     #[error("`{key}` {rule}")]

@@ -107,7 +107,6 @@ impl OperatorError {
 
 /// Why an operator rejects a vote for new operators, or does not sign the handover to them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum HandoverError {
     /// The chain has the first contract.
     #[error(

@@ -10,7 +10,6 @@ use crate::{certificate::Uncertified, description::DescriptionError};
 
 /// Why an operator does not sign on the chain that its node shows.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ChainFault {
     /// The operator has not reached the newest block yet. Each attempt makes progress.
     #[error("the operator has verified the chain up to block {verified} of {head}: wait")]

@@ -153,7 +153,6 @@ impl Follower {
     }
 
     /// The account of the first [key that signs blocks](Self::with_maker_key), as a wallet with that key has it.
-    #[doc(hidden)]
     pub fn maker_account(&self) -> Option<Address> {
         let key = self.sequencer_keys.first()?.public_key();
         Some(Address::from_raw_public_key(&key.serialize_uncompressed()[1..]))

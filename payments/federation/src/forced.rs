@@ -36,7 +36,6 @@ const MAX_PRICE_BITS: u8 = 96;
 ///
 /// This type is the request before its signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ForcedRequest {
     /// The script of the bitcoin address.
     pub script: ScriptBuf,

@@ -90,7 +90,6 @@ pub trait Signers {
 
 /// How the last request to a peer has ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PeerResult {
     /// The peer's URL, without its secrets.
     pub url: String,

@@ -132,7 +132,6 @@ impl Hub {
 
     /// Sentences about the transactions that are stuck or near their deadline, and about the swaps whose last step has
     /// failed. It asks no node, and does not block.
-    #[doc(hidden)]
     pub fn concerns(&self) -> Vec<String> {
         let mut concerns = self.outbox.list();
         let failures = self.failures.lock();

@@ -139,7 +139,6 @@ impl Closer {
     }
 
     /// Whether `peer` was asked to close a channel.
-    #[doc(hidden)]
     pub fn has_asked(&self, peer: PublicKey) -> bool {
         self.shared.handler.close_requests.lock().iter().any(|request| request.0 == peer)
     }

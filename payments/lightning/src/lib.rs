@@ -58,7 +58,6 @@ pub use reserve::RESERVE_SAT;
 pub use start::StartError;
 pub use upstream::SourceError;
 pub use wallet::{SendLimits, resolve};
-#[doc(hidden)]
 pub use {
     nwc::{ConnectedWallet, WalletAddress},
     store::has_disk_failed,

@@ -7,7 +7,6 @@ use ldk_node::lightning::ln::msgs::SocketAddress;
 
 /// The chain source.
 #[derive(Clone)]
-#[non_exhaustive]
 pub enum ChainSource {
     /// The JSON-RPC of Bitcoin Core.
     BitcoinCore {
@@ -26,7 +25,6 @@ pub enum ChainSource {
 
 /// How to log in to Bitcoin Core.
 #[derive(Clone)]
-#[non_exhaustive]
 pub enum Login {
     /// A user name and a password.
     Password(String, String),
@@ -37,7 +35,6 @@ pub enum Login {
 /// A Lightning service provider (LSP), and the terms that the node accepts. The provider opens a channel when the first
 /// payment arrives (LSPS2, bLIP 52).
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Provider {
     /// The node of the provider.
     pub node: PublicKey,
@@ -52,7 +49,6 @@ pub struct Provider {
 
 /// How to start a node.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct NodeOptions {
     /// The bitcoin network.
     pub network: Network,

@@ -65,7 +65,6 @@ pub struct Recovery {
 
 /// An output that a search has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Found {
     /// Its value.
     pub amount: Amount,
@@ -77,7 +76,6 @@ pub struct Found {
 
 /// Why a step of a recovery has failed. It can be repeated.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RecoveryError {
     /// The bitcoin node or server does not answer, or refuses a transaction.
     #[error(transparent)]
@@ -174,7 +172,6 @@ impl Recovery {
     }
 
     /// Sets or clears the warning that the node's lost channels were not recovered.
-    #[doc(hidden)]
     pub fn set_unrecovered(&self, is_unrecovered: bool) -> Result<(), RecoveryError> {
         self.write(UNRECOVERED_KEY, &is_unrecovered)
     }

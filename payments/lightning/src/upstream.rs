@@ -25,7 +25,6 @@ pub(crate) const NO_TRANSACTION: &str = "00";
 
 /// Why a chain source cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SourceError {
     /// The options name no source.
     #[error("no bitcoin node or server is set")]

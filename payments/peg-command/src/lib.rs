@@ -15,7 +15,6 @@
 //! | `confidential` | confidential payments |
 //!
 //! The wallet page holds no user's key, and shares `pay` with `warpline peg pay` (`docs/design/peg.md#the-wallet-page`).
-#![doc(hidden)] // Only the program uses these names, so they are not part of the Rust API.
 
 mod account;
 mod address;

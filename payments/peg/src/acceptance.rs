@@ -25,7 +25,6 @@ const FEE_HEADROOM_FACTOR: u64 = 3;
 
 /// The result of [`Policy::select`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Selection {
     /// The requests to accept, in the order of their payment.
     pub ids: Vec<u64>,

@@ -295,7 +295,6 @@ impl Peg {
     }
 
     /// The [descriptor](Self::descriptor) with a secret key in place of its public one; `None` if it has no such key.
-    #[doc(hidden)]
     pub fn secret_descriptor(&self, key: PrivateKey) -> Option<String> {
         let public = format!("{:#}", self.treasury);
         let secret =

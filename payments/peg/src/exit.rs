@@ -20,7 +20,6 @@ const PAYMENTS_PER_PART: usize = 1_900;
 
 /// The keys that sign a [payout](Peg::payout).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Signers {
     /// The operators, at any time.
     Operators,

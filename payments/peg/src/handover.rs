@@ -44,7 +44,6 @@ pub const FORMER_BLOCKS: u32 = 2_160;
 /// This type is its plan. Operators exchange it, and each builds the same transaction from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Handover {
     /// The treasury to spend.
     pub treasury: Treasury,
@@ -60,7 +59,6 @@ pub struct Handover {
 
 /// A signed handover. It shows a user without a bitcoin node that the former operators have agreed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct HandoverProof {
     /// The transaction.
     #[serde(with = "With::<Hex>")]

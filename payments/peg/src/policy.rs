@@ -77,7 +77,6 @@ impl Unconfirmed {
 
 /// Decides which sweeps and acceptances an operator proposes and signs, from what its own nodes say.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Policy<'a> {
     pub(crate) peg: &'a Peg,
     pub(crate) facts: &'a Facts,

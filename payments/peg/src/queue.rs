@@ -21,7 +21,6 @@ const WINDOW: u64 = u128::BITS as u64;
 
 impl Peg {
     /// Returns a peg whose sweeps can choose among these unpaid peg-outs, which come with ascending positions.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_queue(mut self, queue: Vec<(u64, PegOut)>) -> Self {
         self.queue = queue.into();
@@ -30,7 +29,6 @@ impl Peg {
 
     /// The queue positions in a sweep's bitmap, in the order of its outputs. Empty if it pays the
     /// oldest unpaid peg-outs.
-    #[doc(hidden)]
     pub fn named_by(transaction: &Transaction) -> Vec<u64> {
         let read = || {
             let (first, bits) =

@@ -60,7 +60,6 @@ impl Clock {
 
     /// Monotonic seconds, for timeouts and ages within this process. They ignore backward
     /// corrections. They include forward jumps, because a suspend looks like one.
-    #[doc(hidden)]
     pub fn steady(&self) -> u64 {
         let (now, corrections) = self.read();
         now.saturating_add(corrections)

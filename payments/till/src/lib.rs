@@ -49,10 +49,8 @@ mod clock;
 mod destination;
 pub mod http;
 mod id;
-#[doc(hidden)]
 pub mod intents;
 mod ledger;
-#[doc(hidden)]
 pub mod node_routes;
 mod options;
 mod policy;
@@ -61,7 +59,6 @@ mod rates;
 mod receive;
 mod shop;
 mod sources;
-#[doc(hidden)]
 pub mod sponsor;
 pub mod store;
 mod waiting;
@@ -85,7 +82,6 @@ pub use ledger::transfers::{Background, PegRequest, Transfer, TransferKind};
 pub use ledger::webhooks::SHOP_ID;
 pub use options::InvoiceOptions;
 pub use policy::Policy;
-#[doc(hidden)]
 pub use problem::{Payee, Problem};
 pub use rates::{MarketRate, RateSource, Rates, RatesError};
 pub use receive::bitcoin::{Payout, PayoutError};
@@ -96,7 +92,6 @@ pub use receive::lightning::{
 };
 pub use receive::watcher_status::Health;
 pub use shop::keys::{KeyInfo, OWN_KEY_LABEL, Permission, UnknownPermission};
-#[doc(hidden)]
 pub use shop::quarantine::{ConfirmError, Confirmation, Doubt, Unconfirmed, UnconfirmedKey};
 pub use shop::users::{Role, UserError, Users};
 pub use shop::{
@@ -106,12 +101,10 @@ pub use shop::{
 pub use sources::{
     BitcoinNode, BitcoinNodeError, Electrum, Esplora, OtherNetwork, SourceError, Sources, Unspent,
 };
-#[doc(hidden)]
 pub use sources::{FeeEstimates, Probe, ServerPause, routes};
 pub use wallet::{Attempt, Balance, Later, Order, Outcome, Wallet};
 pub use web::gate::attached::{AttachedPayments, Cost};
 pub use web::{api, gate, office, pages};
-#[doc(hidden)]
 pub use {
     receive::issued::IssuedCost,
     wallet::Claim,

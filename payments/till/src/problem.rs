@@ -9,7 +9,6 @@ use warpline_bank::AccountError;
 use warpline_money::Msat;
 
 /// Why a receiver cannot be paid. The messages are sentences for the receiver.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Problem {
@@ -107,7 +106,6 @@ pub enum Problem {
 }
 
 /// A kind of receiver.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Payee {

@@ -171,14 +171,12 @@ impl Shop {
     }
 
     /// Sends notifications until `stop` completes, and then waits briefly for the open requests.
-    #[doc(hidden)]
     pub async fn send_webhooks(&self, stop: impl Future<Output = ()>) {
         let client = http::untrusted_url_client(self.config().has_private_webhooks);
         webhooks::Dispatcher::new(self.ledger(), client).run(stop).await;
     }
 
     /// Does [`run`](Self::run), but the notifications stay in the outbox.
-    #[doc(hidden)]
     pub async fn run_without_webhooks(&self) {
         let Inner { config, ledger, quotes, .. } = &*self.inner;
         let store = &ledger.store;
@@ -258,7 +256,6 @@ impl Shop {
     }
 
     /// The account that pays the fees of payers, if the shop has a budget for them.
-    #[doc(hidden)]
     pub fn sponsor(&self) -> Option<&Sponsor> {
         self.config().sponsor.as_ref()
     }

@@ -54,7 +54,6 @@ pub(crate) enum Kind {
 
 /// A UTXO.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Unspent {
     /// The txid and the output index.
     pub outpoint: OutPoint,
@@ -71,7 +70,6 @@ pub struct Unspent {
      till.toml",
     found.map_or("an unknown network".to_owned(), |it| it.to_string())
 )]
-#[non_exhaustive]
 pub struct OtherNetwork {
     /// The node or the server, without the secrets of its URL.
     pub source_name: String,
@@ -91,7 +89,6 @@ impl OtherNetwork {
 
 /// A source cannot be used. No message contains the secrets of a URL.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SourceError {
     /// The bitcoin node does not answer as expected.
     #[error(transparent)]
@@ -145,7 +142,6 @@ pub enum SourceError {
     },
     /// The server's `Retry-After` has not elapsed.
     #[error("{url} limits its clients, and has asked for a pause")]
-    #[non_exhaustive]
     Paused {
         /// The server.
         url: String,
@@ -154,14 +150,12 @@ pub enum SourceError {
     },
     /// The server answers, but names no fee rate.
     #[error("{url} has no fee estimate: try again later, or add another server")]
-    #[non_exhaustive]
     NoEstimate {
         /// The server.
         url: String,
     },
     /// The last request for this route has timed out, so the client waits before the next one.
     #[error("{url} has not answered `{route}` in time")]
-    #[non_exhaustive]
     Slow {
         /// The server.
         url: String,
@@ -228,7 +222,6 @@ impl Sources {
     }
 
     /// Whether a server's header has the work that a shop demands of a new block of `network`.
-    #[doc(hidden)]
     pub fn has_plausible_work(network: Network, header: &Header) -> bool {
         WorkFloor::of(network).is_none_or(|floor| floor.is_reached_by(header))
     }
@@ -329,7 +322,6 @@ impl Sources {
 
     /// Whether a source shows that an output of `address` is spent. A server must show the spending transaction,
     /// because its list of UTXOs also lacks an output that it has lost.
-    #[doc(hidden)]
     pub fn is_spent(&self, outpoint: OutPoint, address: &Address) -> Result<bool, SourceError> {
         let has_spender = |server: &Server| {
             let history = server.history(address, 0)?;

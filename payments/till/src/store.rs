@@ -106,7 +106,6 @@ pub enum StoreError {
 
 impl StoreError {
     /// Whether the file differs from what the shop has written.
-    #[doc(hidden)]
     pub fn is_damage(&self) -> bool {
         let (Self::Open { source, .. } | Self::Redb(source)) = self else { return false };
         match &**source {

@@ -43,7 +43,6 @@ pub trait Wallet: Send + Sync + 'static {
 }
 
 /// What a wallet says about a payment, without a proof.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Claim {

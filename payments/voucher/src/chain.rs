@@ -121,7 +121,6 @@ impl Chain {
 
     /// Connects to a chain without the channel contracts. The paywall then accepts only signed
     /// transfers.
-    #[doc(hidden)]
     pub fn without_channels(node: ChainNode, key: Key) -> Result<Self, ChainError> {
         let id = node.chain_id()?;
         Ok(Self::new(node, id, key, false))

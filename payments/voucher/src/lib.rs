@@ -26,7 +26,6 @@ mod parties;
 mod signers;
 mod vouchers;
 
-#[doc(hidden)]
 pub use chain::is_claim;
 pub use chain::{Chain, ChainError};
 pub use claims::{Claims, ClaimsError};

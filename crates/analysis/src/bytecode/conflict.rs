@@ -33,7 +33,6 @@ pub struct Touch {
 
 /// What a function does with a slot, summarised over all paths.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Action {
     /// It only reads the slot.
     Read,

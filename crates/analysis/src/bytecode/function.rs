@@ -77,7 +77,6 @@ pub enum AccessKind {
 
 /// How a written value depends on the old content of the slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WriteValue {
     /// A constant.
     Constant(U256),
@@ -140,7 +139,6 @@ pub struct Call {
 
 /// The type of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "named after the opcodes")]
 pub enum CallKind {
     Call,
     CallCode,
@@ -171,7 +169,6 @@ pub enum CallInput {
 
 /// Why a function may have effects that the analysis missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Incomplete {
     /// The function has more paths than the budget allows.
     Budget,

@@ -9,8 +9,6 @@ use super::{
 
 /// An operation on two words, named after its opcode. The left operand is the top of the stack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
-#[expect(missing_docs, reason = "named after the opcodes")]
 pub enum Operator {
     Add,
     Sub,

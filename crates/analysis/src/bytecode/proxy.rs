@@ -24,7 +24,6 @@ const ZEPPELIN_IMPLEMENTATION: U256 =
 
 /// Where a proxy finds the code for calls that it does not handle itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Proxy {
     /// At an address in the proxy's code, as in EIP-1167.
     Fixed {
@@ -57,7 +56,6 @@ pub enum Proxy {
 
 /// The convention that defines the slot of an implementation's address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Convention {
     /// EIP-1967.
     Eip1967,

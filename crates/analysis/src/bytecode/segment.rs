@@ -34,7 +34,6 @@ pub struct Segment {
 
 /// The beginning of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Opener {
     /// The start of the code.
     Entry,

@@ -23,7 +23,6 @@ pub struct Template(Arc<Expr>);
 
 /// A node of a [`Template`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Expr {
     /// A value that the analysis could not determine.
     Unknown,
@@ -48,8 +47,6 @@ pub enum Expr {
 
 /// A property of the call or the block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
-#[expect(missing_docs, reason = "named after the opcodes")]
 pub enum Value {
     /// The account whose storage is used.
     This,
@@ -85,7 +82,6 @@ pub struct Inputs<'a> {
 
 /// Properties of a block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "named after the opcodes")]
 pub struct BlockInputs {
     pub timestamp: U256,
     pub number: U256,

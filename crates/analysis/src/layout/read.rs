@@ -14,7 +14,6 @@ use super::{
 
 /// A storage layout that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum LayoutError {
     /// The layout has no list of variables.
     #[error("the storage layout has no list `storage`")]

@@ -33,7 +33,6 @@ const MAX_BLOCKS: u64 = 1 << 48;
 
 /// Why a predictor could not be loaded.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LoadError {
     /// The file cannot be read.
     #[error("cannot read the predictor file")]
@@ -73,7 +72,6 @@ pub enum LoadError {
 
 /// Why a predictor could not be saved.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SaveError {
     /// The file cannot be written.
     #[error("cannot write the predictor file")]

@@ -16,7 +16,6 @@ impl Rpc {
     /// Sends one call that changes nothing. Also returns the sign of an overload, after which the call is not repeated.
     ///
     /// A failure of the server that names no cause gets one retry, and then counts as an overload.
-    #[doc(hidden)]
     pub fn send_heavy(&self, call: Call<'_>) -> (Result<Answer, Error>, Option<Overload>) {
         let (mut backoff, mut has_failed) = (Backoff::new(self.shared.client.settings), false);
         loop {

@@ -27,7 +27,6 @@ impl Kind {
 }
 
 /// How a call has asked too much of a node.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overload {
     /// The answer is too large for the node, a proxy or the client.

@@ -8,7 +8,6 @@ use warpline_replay::{BlockDecodeError, pipeline};
 use super::IncomingBlock;
 
 /// A block to import.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Arrival {
     pub(crate) incoming: IncomingBlock,

@@ -90,7 +90,6 @@ fn newest_choice(folder: &Path) -> Result<Option<(FileName, Choice)>, StorageErr
 }
 
 /// The final block of the consensus client in a data directory, by default block 0. `None` if no client has chosen a head.
-#[doc(hidden)]
 pub fn logged_final_block(directory: &Path) -> Result<Option<u64>, StorageError> {
     Ok(last_choice(directory)?.map(|choice| choice.finals[1].number))
 }

@@ -68,7 +68,6 @@ impl Chain {
     }
 
     /// Fails if the node has confirmed blocks that the chain lacks. New blocks would replace them.
-    #[doc(hidden)]
     pub fn check_complete(&self) -> Result<(), StorageError> {
         let head = self.head().header.number;
         let Stage::Healing(last) = self.reader().knowledge().stage else {

@@ -30,7 +30,6 @@ const JUMP_DIVISOR: u64 = 64;
 /// The blocks, receipts and states that a chain keeps. Each mode keeps block 0, the last 64 states, the 256 blocks
 /// before its first state, and everything from the last final block on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum History {
     /// Everything.
     #[default]
@@ -180,13 +179,11 @@ impl Chain {
     }
 
     /// Keeps the blocks that the Raft log of a cluster can repeat.
-    #[doc(hidden)]
     pub fn keep_for_cluster(&self) {
         self.writer.change_expiry(|expiry| expiry.min_blocks = CLUSTER_BLOCKS);
     }
 
     /// Removes all older history now. `progress` gets the first block with a state.
-    #[doc(hidden)]
     pub fn expire(&mut self, mut progress: impl FnMut(u64)) -> Result<(), StorageError> {
         self.commit()?;
         let (mut expiry, mut has_more) = (self.writer.change_expiry(|expiry| *expiry), true);

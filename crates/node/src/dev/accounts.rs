@@ -83,13 +83,11 @@ impl DevAccounts {
     }
 
     /// Starts a new recording of the node's blocks, and returns the last one.
-    #[doc(hidden)]
     pub fn record(&self) -> Recording {
         self.recording.lock().replace(Recording::default()).unwrap_or_default()
     }
 
     /// Lets the node report reverts as Hardhat's network does.
-    #[doc(hidden)]
     pub fn fail_as_hardhat(&self, custom_errors: CustomErrors) {
         self.custom_errors.get_or_init(|| custom_errors);
     }

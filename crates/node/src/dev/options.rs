@@ -6,7 +6,6 @@ use crate::{config::DevServer, dialect::Dialect, sequencer::DevBehavior};
 
 /// How a development node behaves. The names follow the options of anvil.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DevOptions {
     /// Whether the node follows anvil where anvil and Hardhat differ.
     pub follows_anvil: bool,

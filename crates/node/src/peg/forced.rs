@@ -56,7 +56,6 @@ impl std::fmt::Debug for Parent<'_> {
 
 /// The inclusion list of a new block: the forced withdrawals that it must contain.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Duty {
     /// The first candidates of the block.
     pub requests: Vec<Recovered<Transaction>>,

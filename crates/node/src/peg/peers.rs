@@ -36,7 +36,6 @@ impl Peer {
     ///
     /// If quorum certificates finalize the chain, an honest peer can keep a branch that is not final and refers to
     /// stale bitcoin blocks. Such a peer must not stall the sequencer, which needs the last anchor in any case.
-    #[doc(hidden)]
     #[must_use]
     pub const fn after_refusal(self, refusal: Option<&Refusal>, own: Standing) -> Self {
         match (self, refusal) {

@@ -15,7 +15,6 @@ const COMPARE: &str = "compare peg.toml with that of the other operators";
 
 /// Why a node does not import, revert or build a block of a sidechain.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Refusal {
     /// The node has no view of Bitcoin with which to check credits.
     #[error(

@@ -15,7 +15,6 @@ use super::{
 
 /// Why Bitcoin does not prove the block of a snapshot.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Unproven {
     /// The node cannot ask Bitcoin.
     #[error(transparent)]

@@ -48,14 +48,12 @@ impl Sequencer {
 
 impl Sequencer {
     /// Whether the block with this RLP is too far ahead of the clock.
-    #[doc(hidden)]
     pub fn is_from_the_future(&self, mut rlp: &[u8]) -> bool {
         let header = alloy_rlp::Header::decode(&mut rlp).and_then(|_| Header::decode(&mut rlp));
         header.is_ok_and(|header| self.clock().excess_drift_s(header.timestamp).is_some())
     }
 
     /// Decodes a block. Its execution recovers the senders that the mempool does not know.
-    #[doc(hidden)]
     pub fn arrival_of(&self, rlp: &[u8]) -> Result<Arrival, BlockDecodeError> {
         Arrival::decode(rlp).map(|it| self.with_pooled_senders(it))
     }

@@ -68,7 +68,6 @@ fn tombstone(hashes: impl Iterator<Item = B256>) -> Vec<u8> {
 ///
 /// A mined transaction gets no tombstone, because its used nonce rejects it. A rewind of the chain frees that nonce, so
 /// it must call this function for the transactions of the removed blocks.
-#[doc(hidden)]
 pub fn forget_transactions(directory: &Path, hashes: impl Iterator<Item = B256>) -> io::Result<()> {
     match File::options().append(true).open(directory.join(FILE_NAME)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -13,7 +13,6 @@ const FALSIFIED: &str = "the snapshot is damaged or falsified";
 
 /// Why a snapshot cannot be written or loaded.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SnapshotFileError {
     /// The database fails, or lacks the block or its state.
     #[error(transparent)]

@@ -194,7 +194,6 @@ impl<'r> Reader<'r> {
 }
 
 /// Returns the headers of a snapshot, newest first, and visits its state. The caller must verify both.
-#[doc(hidden)]
 pub fn read_unverified(
     input: &mut dyn Read,
     mut visit: impl FnMut(StateEntry),

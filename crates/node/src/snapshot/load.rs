@@ -23,7 +23,6 @@ use crate::{Chain, ChainOptions, peg::Unproven};
 
 /// What proves the block of a snapshot. A chain with a peg needs an anchor, and any other chain a hash.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Trust {
     /// The hash that the block must have.
     pub hash: Option<B256>,

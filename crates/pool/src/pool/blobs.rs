@@ -40,7 +40,6 @@ impl Pool {
     }
 
     /// The transactions with blobs, those of each sender in order of their nonces.
-    #[doc(hidden)]
     pub fn with_blobs(&self) -> Vec<Arc<PooledTransaction>> {
         if self.blob_bytes == 0 {
             return Vec::new();
@@ -52,7 +51,6 @@ impl Pool {
     }
 
     /// Puts `transaction` in the place of the one with its hash, if that still waits. Only their proofs may differ.
-    #[doc(hidden)]
     pub fn exchange(&mut self, transaction: Arc<PooledTransaction>) {
         let Some(sender) = self.senders.get(&transaction.sender()) else { return };
         let account = sender.account;

@@ -13,7 +13,6 @@ const PUSH32: u8 = 0x7f;
 const SOLC_START: [u8; 3] = [0x60, 0x40, 0x52];
 
 /// Code from an artefact.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Code {
     pub bytes: Vec<u8>,
@@ -22,7 +21,6 @@ pub struct Code {
 }
 
 /// An artefact has no usable code.
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 pub enum CodeError {
     #[error("no `deployedBytecode` in the artefact")]

@@ -15,7 +15,6 @@ const MAX_DATA: usize = 32 << 10;
 
 /// Functions, errors and events by their selectors.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Table {
     pub(super) functions: BTreeMap<[u8; 4], Function>,
     pub(super) errors: BTreeMap<[u8; 4], Error>,

@@ -56,7 +56,6 @@ fn gas_of(duration: Duration) -> u64 {
 
 impl SurveyedConflict {
     /// The figures of a conflict whose times are gas.
-    #[doc(hidden)]
     pub fn of(conflict: &Conflict) -> Self {
         let Conflict { cause, transactions, gas, gas_after_read, .. } = *conflict;
         let [critical_without, makespan_without] =
@@ -67,7 +66,6 @@ impl SurveyedConflict {
 
 impl SurveyedBlock {
     /// The figures of a block whose times are gas.
-    #[doc(hidden)]
     pub fn of(number: u64, timeline: &Timeline<'_>) -> Self {
         Self {
             number,
@@ -138,7 +136,6 @@ pub struct SurveyReport {
     /// The number of blocks that the report leaves out because they do not agree with their headers.
     pub(super) failed: usize,
     /// Whether the figures come from a node's traces.
-    #[doc(hidden)]
     pub is_estimate: bool,
 }
 
@@ -205,7 +202,6 @@ impl SurveyReport {
     }
 
     /// The speed-up of the in-order schedule, by number of cores.
-    #[doc(hidden)]
     pub fn on_cores(&self) -> impl Iterator<Item = (usize, f64)> {
         CORES.into_iter().zip(self.cores.map(|length| speedup(self.gas, length)))
     }

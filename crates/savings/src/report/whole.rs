@@ -6,7 +6,6 @@ use serde::Serialize;
 
 /// The time of each step of a validation, in milliseconds. A step that the input does not allow takes 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct WholeSteps {
     /// Decoding the block's RLP.
     pub decode_ms: f64,
@@ -53,7 +52,6 @@ impl AddAssign for WholeSteps {
 /// The baseline is a client on the same number of threads, with libsecp256k1, revm with caches, and scalar
 /// hashing. Both sides recover the senders during the execution.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct WholeTimes {
     /// Warpline.
     pub whole_ms: f64,
@@ -87,7 +85,6 @@ impl WholeTimes {
 
 /// The sum over all blocks that were validated whole.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct WholeBlocks {
     /// The number of blocks.
     pub blocks: usize,

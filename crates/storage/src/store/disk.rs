@@ -57,7 +57,6 @@ const WRITE_BYTES: usize = 1 << 20;
 const MIN_RESERVE_BYTES: u64 = 1 << 20;
 
 /// The space on the disk of a database, in bytes.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Space {
     /// What the file system has left.
@@ -106,7 +105,6 @@ impl Snapshot {
 }
 
 /// The files of a database at one time. They stay on the disk while this value exists.
-#[doc(hidden)]
 pub struct Checkpoint {
     /// The files.
     pub files: Vec<CheckpointFile>,
@@ -114,7 +112,6 @@ pub struct Checkpoint {
 }
 
 /// A file of a [`Checkpoint`].
-#[doc(hidden)]
 #[derive(Clone, Debug, alloy_rlp::RlpDecodable, alloy_rlp::RlpEncodable)]
 #[rlp(trailing)]
 pub struct CheckpointFile {

@@ -41,7 +41,6 @@ impl Writer {
     ///
     /// One call does limited work, in proportion to the bytes that this transaction has written already, so pruning
     /// keeps pace with the import. Returns whether more remains to be removed.
-    #[doc(hidden)]
     pub fn expire(&mut self, states: u64, blocks: u64) -> Result<bool, StorageError> {
         /// The opcode `BLOCKHASH` reaches this far.
         const BLOCKHASH_WINDOW: u64 = 256;

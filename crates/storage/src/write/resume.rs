@@ -29,7 +29,6 @@ const UNFINISHED_SCHEMA: u32 = 0;
 
 /// Why a database does not take a state.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ResumeError {
     /// The database cannot be read or written.
     #[error(transparent)]

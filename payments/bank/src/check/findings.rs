@@ -8,7 +8,6 @@ use crate::{read::Movement, tally::Sighting};
 
 /// A payment that a bank should make.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Ordered {
     /// The identifier that the bank sends along (`EndToEndId`).
     pub id: String,
@@ -74,7 +73,6 @@ impl Outcome {
 
 /// What the files say about a payment, beyond its bookings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Note {
     /// The bank has accepted the payment, or shows an entry that is not booked yet.
     Pending,
@@ -110,7 +108,6 @@ pub enum Note {
 
 /// What the files say about a payment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Finding {
     /// The sum of the new bookings, in the currency of the order. It is negative if money has left the account.
     pub change: Decimal,
@@ -131,7 +128,6 @@ pub struct Finding {
 
 /// A bank has refused an order or a payment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Refusal {
     /// The identifier of the order or the payment. It is empty if the bank names none.
     pub id: String,
@@ -141,7 +137,6 @@ pub struct Refusal {
 
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Findings<'f> {
     /// All booked movements, first those that have left the account.
     pub movements: Vec<(&'f Movement, Outcome)>,

@@ -33,7 +33,6 @@ impl Executed {
 impl ChainNode {
     /// Looks for the transaction that has used a `nonce` of `sender`, up to the block `at`. The result is found if
     /// that is one of `versions`, and absent with the hash of the other transaction otherwise.
-    #[doc(hidden)]
     pub fn execution(
         &self,
         sender: Address,
@@ -169,7 +168,6 @@ impl ChainNode {
     }
 
     /// The whole receipt with its logs, as JSON. `None` if the node lacks it now.
-    #[doc(hidden)]
     pub fn whole_receipt(&self, receipt: &Receipt) -> Result<Option<Value>, ChainNodeError> {
         self.receipt_in(receipt.transaction_hash, receipt.block_hash)
     }

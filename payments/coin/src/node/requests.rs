@@ -34,7 +34,6 @@ impl ChainNode {
     }
 
     /// Does [`ask_all`](Self::ask_all), but one failed call does not fail the others.
-    #[doc(hidden)]
     pub fn ask_each<T: DeserializeOwned>(
         &self,
         method: &'static str,

@@ -161,7 +161,6 @@ pub(super) fn is_lacking(fault: &Fault) -> bool {
 
 impl ChainNode {
     /// The routes that this connection needs for `uses`.
-    #[doc(hidden)]
     pub fn routes(&self, uses: &[NodeUse]) -> Vec<Route> {
         let is_needed = |needed: &&Needed| {
             needed.uses.iter().any(|wanted| uses.contains(wanted))
@@ -171,7 +170,6 @@ impl ChainNode {
     }
 
     /// Sends a harmless request to each of `routes`, which updates the [failures](Self::route_failures).
-    #[doc(hidden)]
     pub fn try_routes(&self, routes: &[Route]) {
         // The check of the chain can fail for lack of a route, and these answers decide about no money.
         let node = &self.unchecked();
@@ -184,13 +182,11 @@ impl ChainNode {
     }
 
     /// The routes whose last request has failed, on this connection or a clone. It asks the node nothing.
-    #[doc(hidden)]
     pub fn route_failures(&self) -> Vec<RouteFailure> {
         self.failures.list()
     }
 
     /// Whether the node knows that it lacks blocks.
-    #[doc(hidden)]
     pub fn is_syncing(&self) -> Result<bool, ChainNodeError> {
         Ok(!matches!(self.ask("eth_syncing", json!([]))?, Syncing::Flag(false)))
     }

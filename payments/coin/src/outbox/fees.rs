@@ -35,7 +35,6 @@ impl ChainNode {
     ///
     /// # Errors
     /// Fails if the node does not answer.
-    #[doc(hidden)]
     pub fn raise_sweep(
         &self,
         key: &Key,

@@ -52,7 +52,6 @@ impl Caps {
 
 impl Description {
     /// The limits with which the operators sign.
-    #[doc(hidden)]
     pub fn limits(&self) -> Limits {
         self.caps.unwrap_or_default().limits()
     }

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use super::Description;
 
 /// A setting with which few keys can take or freeze the bitcoin, or undo a payment.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Risk {
@@ -49,13 +48,11 @@ impl fmt::Display for Risk {
 }
 
 impl Description {
-    #[doc(hidden)]
     pub const fn accepted_risks(&self) -> &BTreeSet<Risk> {
         &self.accepted_risks
     }
 
     /// Adds to the accepted risks.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_accepted_risks(mut self, risks: &[Risk]) -> Self {
         self.accepted_risks.extend(risks);

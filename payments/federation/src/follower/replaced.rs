@@ -18,7 +18,6 @@ use crate::{
 
 /// No entries `[[replaced]]` make the chain agree with Bitcoin.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReplacedError {
     /// The chain cannot be read.
     #[error(transparent)]

@@ -8,7 +8,6 @@ use crate::Follower;
 
 /// The treasury and its deposits, as of one bitcoin block.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TreasuryRecord {
     /// The height of the newest bitcoin block that was read.
     pub tip_height: u32,
@@ -28,7 +27,6 @@ pub struct TreasuryRecord {
 
 impl Follower {
     /// All credits of a chain that names the bitcoin block `up_to`; `None` if that block is unknown.
-    #[doc(hidden)]
     pub fn credits_up_to(&self, up_to: B256) -> Option<Vec<Withdrawal>> {
         self.history().credits_up_to(up_to)
     }

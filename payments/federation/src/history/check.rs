@@ -61,7 +61,6 @@ impl From<Mismatch> for FollowError {
 
 /// The description, the history and the bitcoin node do not agree.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Mismatch {
     /// The node belongs to another network.
     #[error(

@@ -15,7 +15,6 @@ const MAX_DEPOSITS: usize = 20;
 
 /// A payment in a bitcoin block to a deposit address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Deposit {
     /// The output.
     pub payment: OutPoint,
@@ -31,7 +30,6 @@ pub struct Deposit {
 
 impl Operator {
     /// The operators that hold the treasury after all handovers.
-    #[doc(hidden)]
     pub fn present_operators(&self) -> Group {
         self.bitcoin.present_peg().operators().clone()
     }

@@ -39,7 +39,6 @@ const FINALITY_TIMEOUT: Duration = Duration::from_secs(20);
 const STALL_EXTENSION: &str = "stall";
 
 /// A node in the operator's process.
-#[doc(hidden)]
 pub trait OwnNode: Send + Sync {
     /// The answer of `eth_getCandidate`.
     fn candidate(&self) -> Option<serde_json::Value>;
@@ -93,7 +92,6 @@ impl Countersigner {
 
 impl Operator {
     /// Polls the in-process `node` directly instead of over HTTP, and reports its health.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_own_node(mut self, node: Option<&Arc<dyn OwnNode>>) -> Self {
         self.countersigner.own_node = node.map(Arc::downgrade);

@@ -32,7 +32,6 @@ const VERSION: u32 = 1;
 /// An administrator's instruction to its own operator: the next operator set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Vote {
     /// The [custody id](crate::Description::custody_id) of the peg.
     pub custody: B256,

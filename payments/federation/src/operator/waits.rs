@@ -13,7 +13,6 @@ use crate::{Operator, error::OperatorError, operator::requests::RequestIndex};
 /// Why a request or a deposit waits. The text form says what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "reason", rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Wait {
     /// It is ready, and waits for the next proposal.
     Turn,
@@ -120,7 +119,6 @@ impl fmt::Display for Wait {
 
 /// The fees and limits that an operator applies now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Quote {
     /// The rate of a new sweep, in satoshis per 1,000 weight units.
     pub fee_rate_sat_per_kwu: u64,

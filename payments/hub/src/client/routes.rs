@@ -25,7 +25,6 @@ const FULL_ROUNDS: u32 = 12;
 
 impl HubClient {
     /// The routes that a shop needs of its hub.
-    #[doc(hidden)]
     pub const ROUTES: [Route; 4] = [INFO, INVOICES, LOCKS, ORDERS];
 
     /// Tries a route at the start and from then on, until the task is cancelled. [`LOCKS`] needs no try, because the

@@ -21,7 +21,6 @@ impl WalletAddress {
     ///
     /// # Errors
     /// Says why a shop on `network` cannot use the wallet.
-    #[doc(hidden)]
     pub fn test(self, network: Network) -> Result<Option<String>, String> {
         let relays = Arc::new(Relays::new(self));
         probe_wallet(network, |method, params| Ok(relays.call(method.name, &params)?.0)).unwrap_or_else(|error| {

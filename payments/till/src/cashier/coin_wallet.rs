@@ -60,7 +60,6 @@ pub struct CoinWallet {
 
 /// Why coins cannot be sent.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CoinError {
     /// The node has this chain ID, which is not the shop's.
     #[error("the node has the chain {0}, which is not the shop's: correct `node` in till.toml")]
@@ -141,7 +140,6 @@ impl CoinWallet {
 
     /// Also takes the calls over that `is_own` accepts, as [`Calls::taking_over`] does. With too low a fee, they would
     /// hold up each payment.
-    #[doc(hidden)]
     #[must_use]
     pub fn taking_over(self, is_own: fn(&Call) -> bool) -> Self {
         let token = self.token;

@@ -51,7 +51,6 @@ pub(crate) type ViewKeys = Vec<(IssuedMoney, Arc<ViewKey>)>;
 
 /// What a request costs in stablecoins. Amounts are in the token's smallest unit.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct IssuedCost {
     pub chain_id: u64,
     pub token: Address,

@@ -46,13 +46,11 @@ pub trait Lightning: Send + Sync + 'static {
     }
 
     /// Whether payments can arrive while the shop cannot see them. Invoices then wait for `Shop::saw_lightning`.
-    #[doc(hidden)]
     fn is_remote(&self) -> bool {
         false
     }
 
     /// Whether its wallet is known to refuse all payments.
-    #[doc(hidden)]
     fn only_receives(&self) -> bool {
         false
     }

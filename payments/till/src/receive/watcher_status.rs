@@ -24,7 +24,6 @@ const MONITOR_S: u64 = 10;
 
 /// What keeps a shop from working, and what soon will.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Health {
     /// The payment methods that do not work now, with the cause. One sentence each.
     pub problems: Vec<String>,

@@ -33,7 +33,6 @@ type SentAlerts = BTreeMap<String, Alert>;
 
 impl Shop {
     /// Calls `send` with the subject and the text of each message, until the task is cancelled. It repeats a message after an error.
-    #[doc(hidden)]
     pub async fn tell_owner<F: Future<Output = Result<(), String>>>(
         &self,
         send: impl Fn(String, String) -> F,

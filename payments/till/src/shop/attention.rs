@@ -27,7 +27,6 @@ impl Store {
     }
 
     /// Changes the ids of the backups that this database has written, and returns them.
-    #[doc(hidden)]
     pub async fn update_backup_ids(
         &self,
         change: impl FnOnce(&mut Vec<String>) + Send + 'static,
@@ -42,13 +41,11 @@ impl Store {
     }
 
     /// The number of invoices, also if no shop has opened the database yet.
-    #[doc(hidden)]
     pub async fn count_invoices(&self) -> Result<u64, StoreError> {
         self.write(|transaction| Ok(transaction.open_table(record::INVOICES)?.len()?)).await
     }
 
     /// Raises or ends the concern that the owner may lack the seed phrase, which opens the backups.
-    #[doc(hidden)]
     pub async fn set_words_unconfirmed(&self, is_unconfirmed: bool) -> Result<(), StoreError> {
         self.write(move |transaction| {
             settings::set(transaction, UNCONFIRMED_WORDS, &is_unconfirmed)

@@ -174,7 +174,6 @@ impl Shop {
 
     /// Marks the key of the `till` commands. It has all permissions and no limit, because its holder can read the
     /// shop's folder, and so its seed phrase.
-    #[doc(hidden)]
     pub async fn mark_own_key(&self, secret: &str) -> Result<(), StoreError> {
         let hash = hash(secret);
         let mark = self.store().write(move |transaction| {

@@ -34,7 +34,6 @@ pub(crate) const PAYS_NOTHING: &str = "the shop comes from a backup, and pays no
 /// Why a key waits for the owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[doc(hidden)]
 pub enum Doubt {
     /// The key comes from a backup, so the owner may have revoked it since.
     Restored,
@@ -71,7 +70,6 @@ impl Doubt {
 
 /// Everything that waits for the owner's confirmation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Unconfirmed {
     /// The keys, in the order of their labels.
     pub keys: Vec<UnconfirmedKey>,
@@ -83,7 +81,6 @@ pub struct Unconfirmed {
 
 /// A key with at least one [`Doubt`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct UnconfirmedKey {
     /// Names the key without revealing it.
     pub id: String,
@@ -97,7 +94,6 @@ pub struct UnconfirmedKey {
 
 /// What the owner confirms.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Confirmation {
     /// The labels or identifiers of keys.
     pub keys: Vec<String>,
@@ -111,7 +107,6 @@ pub struct Confirmation {
 
 /// Why the shop refuses a [`Confirmation`]. It then confirms no part of it.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum ConfirmError {
     /// The text may be the key itself, so the message does not repeat it.
     #[error("no key has this name or identifier: `till confirm` lists the keys that wait")]
@@ -155,7 +150,6 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the database fails.
-    #[doc(hidden)]
     pub async fn unconfirmed(&self) -> Result<Unconfirmed, StoreError> {
         // A write transaction creates the tables if the shop has never run.
         let list = |transaction: &WriteTransaction| {
@@ -169,7 +163,6 @@ impl Store {
     ///
     /// # Errors
     /// Fails if a name is unknown or ambiguous, or if a key that can pay would have no limit.
-    #[doc(hidden)]
     pub async fn confirm(&self, confirmation: Confirmation, by: &str) -> Result<(), ConfirmError> {
         self.confirm_at(confirmation, by.to_owned(), Clock::system().now()).await
     }

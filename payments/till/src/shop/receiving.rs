@@ -26,13 +26,11 @@ impl Shop {
 
     /// Lets the invoices expire that have waited for a [remote](Lightning::is_remote) wallet. It has reported all payments
     /// from before `time`, in Unix seconds.
-    #[doc(hidden)]
     pub async fn saw_lightning(&self, time: u64) -> Result<(), StoreError> {
         self.ledger().mark_polled_until(expiries::WALLET, time.min(self.now().time)).await
     }
 
     /// Does [`receive`](Self::receive) for a payment that has arrived by `time`, in Unix seconds.
-    #[doc(hidden)]
     pub async fn receive_at(&self, payment: LightningPayment, time: u64) -> Result<(), StoreError> {
         let LightningPayment { payment_hash, amount, fee } = payment;
         let payment = Payment {
@@ -60,7 +58,6 @@ impl Shop {
 
     /// Records that the wallet cannot prove whether a Lightning invoice is paid, so that the owner
     /// checks it.
-    #[doc(hidden)]
     pub async fn doubt_payment(
         &self,
         payment_hash: sha256::Hash,
@@ -91,7 +88,6 @@ impl Shop {
     }
 
     /// Ends a [doubt](Self::doubt_payment), because the wallet has proved the invoice unpaid.
-    #[doc(hidden)]
     pub async fn dismiss_doubt(&self, payment_hash: sha256::Hash) -> Result<(), StoreError> {
         let Some(doubt) = self.ledger().uncertain(uncertain::incoming(payment_hash))? else {
             return Ok(());

@@ -36,7 +36,6 @@ const USAGE_WINDOW_S: u64 = 30 * DAY_S;
 
 /// The indexes (BIP 32) that the next invoice gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NextNumbers {
     /// The index of its bitcoin address.
     pub address: u32,
@@ -46,7 +45,6 @@ pub struct NextNumbers {
 
 /// What a restored shop contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Restored {
     /// The number of invoices.
     pub invoices: usize,

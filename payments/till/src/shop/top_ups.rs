@@ -15,7 +15,6 @@ const MIN: Msat = Msat::from_sat(1);
 
 /// Why a payer gets no Lightning invoice for a typed amount.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum AmountRefusal {
     /// The invoice does not exist, has an amount, or has ended.
     #[error("the amount of this invoice cannot be chosen")]

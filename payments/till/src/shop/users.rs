@@ -27,7 +27,6 @@ const MAX_NAME: usize = 64;
 /// What a user can do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Role {
     /// Can only sell at the point of sale.
     Staff,
@@ -46,7 +45,6 @@ impl fmt::Display for Role {
 
 /// Why a change of the users was rejected.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum UserError {
     /// The name is empty, too long, or has other characters.
     #[error("a name has 1 to {MAX_NAME} letters, digits, spaces or the signs . - _ + @ '")]

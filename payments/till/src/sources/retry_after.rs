@@ -15,7 +15,6 @@ static BLOCKED_UNTIL: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::ne
 
 /// The backoff of the server with this URL. It applies to reads only, because a broadcast cannot
 /// wait.
-#[doc(hidden)]
 pub struct ServerPause<'a>(pub &'a str);
 
 impl ServerPause<'_> {

@@ -21,7 +21,6 @@ const HUB_TABLE: &str = "sends";
 
 /// Why a database cannot be copied.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CopyError {
     /// The database is that of a hub.
     #[error(

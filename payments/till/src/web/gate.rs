@@ -52,7 +52,6 @@ use serde_json::Value;
 use tokio::sync::OnceCell;
 use warpline_money::{FinePrice, Status};
 
-#[doc(hidden)]
 pub use self::paths::{Paths, PrefixError, Tariff};
 use self::{
     l402::Proof,

@@ -29,7 +29,6 @@ const WEI_PER_MSAT: u128 = 10_000_000;
 
 /// The result of [`Vouchers::claim_all`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Claimed {
     /// The value of the vouchers in bitcoin that this call has claimed.
     pub amount: Msat,

@@ -48,7 +48,6 @@ fn add(call: &Call, (Json(certificates),): (Json<Value>,)) -> Result<(), Fault> 
 
 impl ChainView {
     /// The answer of `eth_getCandidate`, for an operator in the same process; `None` in place of an error.
-    #[doc(hidden)]
     pub fn candidate(&self) -> Option<Value> {
         candidate(self, None).ok()
     }

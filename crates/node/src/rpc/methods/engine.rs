@@ -115,7 +115,6 @@ impl EngineError {
 
 /// The forks that changed the Engine API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "the names of the forks")]
 pub enum EngineFork {
     Paris,
     Shanghai,

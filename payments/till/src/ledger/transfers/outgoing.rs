@@ -20,7 +20,6 @@ const OUTGOING: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME
 /// A request for bitcoin in the peg's contract.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct PegRequest {
     /// Its number in the contract.
     pub number: u64,

@@ -11,19 +11,16 @@ use crate::{IssuedCost, Later};
 /// A program can send thousands of them in a second, so they make no invoices.
 pub trait AttachedPayments: Send + Sync + 'static {
     /// Whether bills need a price in bitcoin.
-    #[doc(hidden)]
     fn takes_bitcoin(&self) -> bool {
         true
     }
 
     /// Whether bills need a recent [`value`](Bill::value), also without a price in bitcoin.
-    #[doc(hidden)]
     fn needs_value(&self) -> bool {
         false
     }
 
     /// What the shop's owner should attend to.
-    #[doc(hidden)]
     fn warning(&self) -> Option<String> {
         None
     }
@@ -46,7 +43,6 @@ pub trait AttachedPayments: Send + Sync + 'static {
 }
 
 /// The kind of a payment in the headers of a request.
-#[doc(hidden)]
 pub enum Authorisation {
     /// A signed transfer, which the gate submits after the service has responded. `id` is that of
     /// [`Sponsor::id_of`](crate::sponsor::Sponsor::id_of).
@@ -56,7 +52,6 @@ pub enum Authorisation {
 }
 
 /// What a request costs in each token.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct Bill {
     /// The complete URL of the request.
@@ -71,7 +66,6 @@ pub struct Bill {
 }
 
 /// The result of taking a payment from the headers of a request.
-#[doc(hidden)]
 pub enum Held {
     /// The payment is accepted, and its final amount is still open.
     Paid(Hold),
@@ -85,7 +79,6 @@ pub enum Held {
 type Settled = Result<HeaderMap, Unpaid>;
 
 /// A payment that waits for the response of the service.
-#[doc(hidden)]
 pub struct Hold {
     pub(super) token: Option<Address>,
     /// The most that can be charged, in the token's smallest unit.
@@ -103,7 +96,6 @@ pub(super) enum Charge {
 /// A held amount whose charge can change while the response runs. Amounts are in the token's
 /// smallest unit, and at most the ceiling. Dropping the meter releases the part that is not charged,
 /// and so does a crash.
-#[doc(hidden)]
 pub trait Meter: Send + Sync {
     /// Whether the payment has certainly never been held before. A crash may forget a hold that has charged nothing.
     fn is_new(&self) -> bool;
@@ -156,7 +148,6 @@ impl Hold {
 }
 
 /// The refusal of a payment.
-#[doc(hidden)]
 pub struct Unpaid {
     pub headers: HeaderMap,
     pub text: String,

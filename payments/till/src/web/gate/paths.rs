@@ -10,7 +10,6 @@ use percent_encoding::percent_decode_str;
 use warpline_money::FinePrice;
 
 /// What the paths below a prefix cost.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tariff {
     Free,
@@ -21,7 +20,6 @@ pub enum Tariff {
 }
 
 /// The tariffs that differ from the gate's price. The longest prefix decides.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Paths(Vec<Rule>);
 
@@ -33,7 +31,6 @@ struct Rule {
 }
 
 /// A prefix cannot be used.
-#[doc(hidden)]
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrefixError {
     #[error(

@@ -21,7 +21,6 @@ const ITEMS: [(&str, &str); 8] = [
 
 /// Gives a shop in euros some items, the owner `demo` and the user `staff`. Returns their password, or
 /// the cause of a failure. This is for `till demo`, and not part of the API.
-#[doc(hidden)]
 pub async fn prepare_demo(shop: &Shop) -> Result<String, String> {
     let prepare = async {
         let password = format!("tea-{:.8}", id::secret());
