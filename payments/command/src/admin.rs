@@ -188,14 +188,12 @@ pub(crate) async fn run(
     let settings = Settings::read(directory)?;
     if let Ok(access) = ApiCredentials::read(directory) {
         let body = serde_json::to_value(&request)?;
+        let is_failure = |refusal: &ApiError| refusal.code == FAILED_CODE;
         match spawn_blocking(move || call(&access, ROUTE, Some(&body))).await? {
             Ok(answer) => return Ok(answer),
-            Err(error) => match error.downcast_ref::<ApiError>().map(|it| it.code.as_str()) {
-                Some(FAILED_CODE) => return Err(error),
-                // No server has taken the request: the credentials in `api.json` are left over from
-                // an earlier run.
-                _ => {}
-            },
+            Err(error) if error.downcast_ref().is_some_and(is_failure) => return Err(error),
+            // No server has taken the request: the credentials in `api.json` are left over from an earlier run.
+            Err(_) => {}
         }
     }
     let store = open_store(directory)?;
