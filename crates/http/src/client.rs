@@ -122,22 +122,13 @@ impl Client {
             && request.method == "GET"
             && !request.has_headers();
         let built = built.body(body).map_err(|_| Failure::Header)?;
-        let start = Instant::now();
-        let configured = || {
-            self.agent
-                .configure_request(built.clone())
-                .timeout_global(Some(time.saturating_sub(start.elapsed())))
-                .https_only(is_secure)
-                .max_redirects(if follows { MAX_REDIRECTS } else { 0 })
-        };
-        let answer = self.agent.run(configured().build());
-        // A failed handshake has sent no request, so even a POST arrives at most once.
-        #[cfg(feature = "tls")]
-        let answer = answer.or_else(|error| match crate::tls::for_second_handshake(&error) {
-            Some(tls) => self.agent.run(configured().tls_config(tls).build()),
-            None => Err(error),
-        });
-        answer.map_err(|error| failure(error, request))
+        let configured = self
+            .agent
+            .configure_request(built)
+            .timeout_global(Some(time))
+            .https_only(is_secure)
+            .max_redirects(if follows { MAX_REDIRECTS } else { 0 });
+        self.agent.run(configured.build()).map_err(|error| failure(error, request))
     }
 }
 

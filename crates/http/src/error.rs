@@ -2,8 +2,6 @@
 
 use std::{fmt, io, time::Duration};
 
-use crate::Fault;
-
 /// A failed request. The message includes the cause, so there is no `source`.
 #[derive(Debug, thiserror::Error)]
 pub struct Error {
@@ -65,8 +63,8 @@ pub enum Failure {
     #[error("the answer is not valid JSON-RPC: {0}")]
     NotJsonRpc(String),
     /// The node answers with an error that says nothing about the call: it is busy, or lacks the method.
-    #[error("{0}")]
-    Unavailable(Box<Fault>),
+    #[error("{message} ({code})")]
+    Unavailable { code: i64, message: String },
 }
 
 impl fmt::Display for Error {

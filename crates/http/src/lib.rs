@@ -40,6 +40,4 @@ pub use route::{Route, RouteFailure, RouteFailures};
 pub use rpc::Overload;
 pub use rpc::{Answer, Call, Fault, Rpc};
 pub use settings::{Reach, Settings};
-#[cfg(feature = "bundled-roots")]
-pub use tls::also_trust_mozilla;
 pub use url::{Secrets, shown};

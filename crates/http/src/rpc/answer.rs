@@ -26,6 +26,12 @@ pub struct Fault {
     pub(super) retry_after: Option<Duration>,
 }
 
+impl From<Fault> for Failure {
+    fn from(Fault { code, message, .. }: Fault) -> Self {
+        Self::Unavailable { code, message }
+    }
+}
+
 impl Fault {
     /// Whether the server is busy, is syncing or has failed. Such an error says nothing about the call.
     pub const fn is_unavailable(&self) -> bool {

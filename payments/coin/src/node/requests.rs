@@ -44,7 +44,7 @@ impl ChainNode {
         let parse = |answer: Answer| match answer {
             // Callers take `Refused` as a verdict on the call, and may give up a payment.
             Err(fault) if route.is_some() && routes::is_lacking(&fault) => {
-                let failure = Failure::Unavailable(fault.into());
+                let failure = Failure::from(fault);
                 Err(ChainNodeError::Connection { url: shown(&self.url).into(), failure })
             }
             answer => self.parse_response(method, answer),
@@ -145,7 +145,7 @@ impl ChainNode {
             // A temporary fault counts as a connection error, because callers take `Refused` as a definite rejection,
             // and give up a payment.
             Err(fault) if fault.is_unavailable() => {
-                Err(self.connection_error(Failure::Unavailable(fault.into())))
+                Err(self.connection_error(Failure::from(fault)))
             }
             Err(fault) => {
                 let reason = fault.data.and_then(|data| data.parse().ok()).unwrap_or_default();
