@@ -1,9 +1,6 @@
 //! Sends HTTP requests.
 
-use std::{
-    fmt, io,
-    time::{Duration, Instant},
-};
+use std::{fmt, io, time::Duration};
 
 use ureq::{Agent, AsSendBody, Body, http};
 
