@@ -118,12 +118,17 @@ fn is_precompile(address: &Value) -> bool {
     (B256::with_last_byte(1)..=B256::with_last_byte(0x11)).contains(&address.into_word())
 }
 
-/// Removes the details of errors, and accounts that were empty before.
+/// Removes the details of errors, and accounts that were empty before. Checks and removes code hashes, which the plain
+/// tracer lacks.
 pub(crate) fn without_details(mut said: Value) -> Value {
     match &mut said {
         Value::Object(object) => {
             if let Some(error) = object.get_mut("error").filter(|error| error.is_string()) {
                 *error = json!(kind_of(error.as_str().unwrap()));
+            }
+            if let Some((hash, code)) = object.remove("codeHash").zip(object.get("code")) {
+                let code = alloy_primitives::hex::decode(code.as_str().unwrap()).unwrap();
+                assert_eq!(hash, json!(alloy_primitives::keccak256(code)));
             }
             if let Some(pre) = object.get_mut("pre") {
                 let is_empty = |account: &Value| *account == json!({ "balance": "0x0" });
