@@ -115,8 +115,8 @@ impl DevArgs {
     }
 
     fn options(&self, genesis: &Genesis) -> DevOptions {
-        let mut options = DevOptions::default();
-        options.follows_anvil = genesis.follows_anvil;
+        let mut options =
+            DevOptions { follows_anvil: genesis.follows_anvil, ..DevOptions::default() };
         self.server.apply(&mut options);
         self.mining.apply(&mut options);
         options.gas_price = options.gas_price.or(genesis.gas_price);

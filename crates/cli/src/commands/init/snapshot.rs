@@ -87,8 +87,7 @@ impl SnapshotArgs {
         let database = Database::create(staging.path(), &genesis, datadir.options())?;
         let chain =
             Chain::in_database(database, EngineConfig::with_threads(1), ChainOptions::default())?;
-        let mut trust = Trust::default();
-        trust.hash = self.block_hash;
+        let mut trust = Trust { hash: self.block_hash, ..Trust::default() };
         #[cfg(feature = "peg")]
         let chain = {
             let mut chain = chain;

@@ -205,6 +205,5 @@ pub(super) fn describe_opener(subject: &Subject, function: &Function, segment: &
         }
         Opener::Call(pc) => format!("from the call at {pc:#x}"),
         Opener::Join(pc) => format!("from where paths meet at {pc:#x}"),
-        _ => String::new(),
     }
 }
