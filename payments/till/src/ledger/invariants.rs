@@ -18,11 +18,7 @@ pub(super) fn check_invoice_update(old: &Record, new: &Record) {
         old.invoice.payments.iter().all(|it| sources.contains(&it.source)),
         "invoice {id} has lost a payment"
     );
-    assert_eq!(
-        sources.len(),
-        new.invoice.payments.iter().count(),
-        "invoice {id} counts a payment twice"
-    );
+    assert_eq!(sources.len(), new.invoice.payments.len(), "invoice {id} counts a payment twice");
     assert!(
         old.address.is_none() || old.address == new.address,
         "invoice {id} has another address"

@@ -287,7 +287,7 @@ fn add(
 fn describe(record: &Record, change: Option<&Change>) -> Option<(&'static str, Value)> {
     let payment = |source: &PaymentSource, is_late: bool| {
         let payment = record.invoice.payments.iter().find(|it| it.source == *source);
-        let payment = payment.map(|it| payments::payment(&it, record, record.reported().1));
+        let payment = payment.map(|it| payments::payment(it, record, record.reported().1));
         json!({
             "afterExpiration": is_late,
             "paymentMethodId": payments::method(record, source).to_string(),

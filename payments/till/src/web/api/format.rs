@@ -99,7 +99,7 @@ fn rate(record: &Record) -> Decimal {
 fn payments(record: &Record, id: Method, tip: u32, has_invalid: bool) -> Vec<Value> {
     let payments = record.invoice.payments.iter().filter(|it| method(record, &it.source) == id);
     let payments = payments.filter(|it| has_invalid || it.state != PaymentState::Gone);
-    payments.map(|it| payment(&it, record, tip)).collect()
+    payments.map(|it| payment(it, record, tip)).collect()
 }
 
 /// BTCPay Server's `additionalStatus`.

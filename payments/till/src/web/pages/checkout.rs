@@ -201,7 +201,7 @@ fn settled(language: &Language, record: &Record, summary: &Summary) -> Markup {
     html! {
         (outcome(StatusIcon::Done, language.text("invoice.paid")))
         p.amount { (language.price(record.price)) }
-        @for payment in receipt::payments(record) { p.soft { (receipt::payment(language, &payment)) } }
+        @for payment in receipt::payments(record) { p.soft { (receipt::payment(language, payment)) } }
         @if summary.overpaid > Msat::ZERO {
             @let amount = part(language, record, summary.overpaid);
             p.notice { (language.fill("invoice.overpaid", &[("amount", &amount)])) }

@@ -53,7 +53,7 @@ pub(super) async fn show(
             (sale(language, &record))
             dl { @if is_paid_in_bitcoin(&record) { (conversion(language, &record)) } }
             @for it in payments(&record).filter(|_| options.show_payments != Some(false)) {
-                p.payment { (payment(language, &it)) code { (payment_id(&it.source)) } }
+                p.payment { (payment(language, it)) code { (payment_id(&it.source)) } }
             }
             @if options.show_qr != Some(false) {
                 @let link = format!("{}/receipt", context.shop.link(record.id));
