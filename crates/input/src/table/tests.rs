@@ -80,7 +80,8 @@ fn an_unknown_column_with_content_is_reported() {
 #[test]
 fn a_doubtful_list_is_refused_with_its_cause() {
     for (text, expected) in [
-        ("\n,,\n", "the file is empty"),
+        ("\n \n", "the file is empty"),
+        ("\n,,\n", "`account` is not among its headings: none"),
         ("PK\x03\x04", "save it as CSV"),
         ("secret words", "`account` is not among its headings: none"),
         ("account;sum\n@a;5", "`amount` is not among its headings: account, sum"),

@@ -113,7 +113,7 @@ fn other_encodings_are_read_or_refused() {
     assert_eq!(read_statements(&wide).unwrap(), expected);
     // These bytes are not what the first line promises.
     let wrong: Vec<u8> = OLD.chars().map(|it| u8::try_from(u32::from(it)).unwrap()).collect();
-    assert!(refusal(wrong).starts_with("line 16 is not UTF-8"));
+    assert!(refusal(wrong).starts_with("line 17 is not UTF-8"));
     assert!(refusal(&wide[2..]).starts_with("line 1 is not UTF-8"));
     assert!(refusal(OLD.replace("UTF-8", "EBCDIC-77")).contains("`EBCDIC-77` is unknown"));
 }
@@ -154,7 +154,6 @@ fn damaged_statements_are_refused() {
         ("-250.50", "EUR"),
         ("250,50", "EUR"),
         ("99999999999999999999999999999999999", "EUR"),
-        ("250.50", "USD"),
         ("", "EUR"),
     ] {
         let wrong = format!("\"{currency}\">{amount}<");
@@ -164,6 +163,8 @@ fn damaged_statements_are_refused() {
             format!("statement `7` contains a wrong amount in EUR: `{amount} {currency}`")
         );
     }
+    let dollars = refusal(OLD.replace("\"EUR\">250.50<", "\"USD\">250.50<"));
+    assert!(dollars.contains("`250.50 USD`, but the currency of its account is EUR"), "{dollars}");
     let currency = refusal(OLD.replace("<Ccy>EUR", "<Ccy>BTC"));
     assert_eq!(currency, "statement `7` has the unknown currency `BTC`");
 }

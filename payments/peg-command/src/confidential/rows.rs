@@ -159,7 +159,7 @@ mod tests {
         }
         for (text, cause) in [
             ("@,5", "not among its headings"),
-            ("account,amount,bonus\n@,5,1", "seems to concern"),
+            ("account,amount,bonus\n@,5.00,1", "seems to concern"),
             ("account;amount;Prämie\n@;5;1,50", "seems to concern"),
             ("account,amount,currency\n@,5,USD", "but the pool holds EURC"),
             ("account,amount (USD)\n@,5", "not among its headings"),
