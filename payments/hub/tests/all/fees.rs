@@ -175,7 +175,7 @@ async fn swap_and_pay(chain: &Chain, world: &World) {
 
     let (ana, amount) = (key(83).address, Msat::from_sat(5_000));
     let end = chain.overtaking(pay(world, &ana.to_string(), Some(amount))).await;
-    assert!(matches!(end, Outcome::Paid { .. }), "{end:?}");
+    assert!(matches!(end, Outcome::PaidOnChain { .. }), "{end:?}");
     assert_eq!([world.coins(ana).await, world.coins(SWAP_ADDRESS).await], [amount, Msat::ZERO]);
     // The hub locks, claims and refunds. The shop claims, locks twice, and pays.
     assert_eq!([key(HUB).address, world.account].map(|it| chain.count(it)), [3, 4]);

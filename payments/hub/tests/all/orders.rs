@@ -55,7 +55,7 @@ async fn two_equal_orders_never_share_a_transaction() {
             match client.pay(order, MAX_FEE, false).await {
                 Attempt::Pending => tokio::time::sleep(Duration::from_millis(50)).await,
                 Attempt::Ended(outcome) => {
-                    paid += u64::from(matches!(outcome, Outcome::Paid { .. }));
+                    paid += u64::from(matches!(outcome, Outcome::PaidOnChain { .. }));
                     break;
                 }
                 unproven => panic!("the chain proves each result: {unproven:?}"),

@@ -113,7 +113,7 @@ impl Cashier {
         };
         let answer = wallet.pay(&Order { id: order, request, amount }, Msat::ZERO, false).await;
         let (evidence, outcome) = match (answer, attempt.outcome.map(|it| it.0), attempt.evidence) {
-            (Attempt::Ended(paid @ Outcome::Paid { .. }), ..) => {
+            (Attempt::Ended(paid), ..) if !paid.is_failure() => {
                 return self.shop.finish(order, paid).await;
             }
             // Any other failure refuses this query, and says nothing about the attempt.
