@@ -225,7 +225,7 @@ async fn refusals_are_in_the_payers_language() {
             "por 100\u{202f}000\u{202f}000",
         ),
         // No catalogue has this sentence of the tests' node.
-        ("/remit", "amount=9&to=x", 422, "posible: <span lang=\"en\">This is not a Lightning"),
+        ("/remit", "amount=9&to=uncoded", 422, "posible: <span lang=\"en\">This node is busy."),
         ("/nowhere", "", 404, "Esta página no existe."),
         ("/pay", &"a".repeat((64 << 10) + 1), 413, "no puede leer esta solicitud"),
     ] {

@@ -65,6 +65,7 @@ impl Wallet for FakeNode {
                 request: to.to_owned(),
                 amount: amount.unwrap_or(Msat::from_sat(1_000)),
             }),
+            false if to == "uncoded" => Err(Problem::Uncoded("This node is busy.".to_owned())),
             false => Err(Problem::NoInvoice),
         };
         let hangs = self.hangs.load(Ordering::Relaxed);

@@ -253,6 +253,10 @@ impl Trial {
                 drop(rows);
                 withdrawal["cancel"] = row["intent"]["signed"].clone();
                 store::put(&mut table, "", id, &withdrawal)?;
+                // Only the migration reads this member.
+                transaction
+                    .open_table(TableDefinition::<(), u32>::new("version"))?
+                    .insert((), 8)?;
             }
             Ok(())
         });
