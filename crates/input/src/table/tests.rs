@@ -86,7 +86,7 @@ fn a_doubtful_list_is_refused_with_its_cause() {
         ("secret words", "`account` is not among its headings: none"),
         ("account;sum\n@a;5", "`amount` is not among its headings: account, sum"),
         ("account,amount,IBAN", "`account` and `IBAN` have the same meaning"),
-        ("account,amount,Fee\n@a,5,1", "the column `Fee` seems to concern"),
+        ("account,amount,Fee\n@a,5.00,1", "the column `Fee` seems to concern"),
         ("@a,5\naccount,amount\n@b,7", "row 1: this row is above the headings"),
         ("account,amount,name\n@a,5,\"A\n@b,7,B", "row 2: a quotation mark is not closed"),
         ("account;amount\n@a;5;7", "row 2: the cell `7` is in a column without a heading"),
