@@ -82,8 +82,12 @@ fn rules_that_apply_at_every_fork() {
         assert_eq!(error, HeaderError::GasUsed { limit: LIMIT, used: LIMIT + 1 });
         let error = broken(fork, |header| header.difficulty += U256::ONE);
         assert!(matches!(error, HeaderError::Difficulty { .. }));
-        let error = broken(fork, |header| header.slot_number = Some(1));
-        assert_eq!(error, HeaderError::FieldForbidden(HeaderField::SlotNumber));
+        // Only the whole of Amsterdam has slot numbers.
+        let (spec, parent, mut child) = pair(fork);
+        child.slot_number = Some(1);
+        let spec = spec.with_amsterdam(AmsterdamRules::AccessListsOnly);
+        let forbidden = Err(HeaderError::FieldForbidden(HeaderField::SlotNumber));
+        assert_eq!(spec.validate_header(&child, &parent), forbidden);
     }
 }
 
