@@ -59,7 +59,7 @@ pub use operator::Operator;
 pub use proxy::{Convention, Proxy};
 pub use segment::{Opener, Segment};
 pub use template::{BlockInputs, Expr, Inputs, MAX_PREIMAGE, MAX_SIZE, Template, Value};
-pub use words::{Names, Signature, Variable, Wording};
+pub use words::{Names, Signature, Wording};
 
 use std::ops::Range;
 

@@ -1,7 +1,6 @@
 //! Describes functions and slots in words, with the names from the source code.
 
 use std::{
-    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
 };
@@ -20,13 +19,11 @@ use crate::layout::{Layout, Path, number};
 /// Length of the data that CREATE2 hashes to derive an address (EIP-1014).
 const CREATE2_PREIMAGE: u32 = 85;
 
-/// Names of functions, arguments and variables, as far as they are known.
+/// Names of functions and arguments, as far as they are known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
     /// The functions by selector.
     pub functions: BTreeMap<[u8; 4], Signature>,
-    /// The state variables.
-    pub variables: Vec<Variable>,
 }
 
 /// The signature of a function.
@@ -38,24 +35,11 @@ pub struct Signature {
     pub arguments: Vec<(String, String)>,
 }
 
-/// A state variable.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Variable {
-    /// Name in the source code.
-    pub label: String,
-    /// The variable's first slot.
-    pub slot: U256,
-    /// The variable's first byte within that slot, counted from the lowest byte.
-    pub offset: u32,
-    /// Size in bytes.
-    pub bytes: u32,
-}
-
 /// Describes accesses with the names of functions and with a storage layout.
 #[derive(Clone, Debug)]
 pub struct Wording<'a> {
     names: &'a Names,
-    layout: Cow<'a, Layout>,
+    layout: &'a Layout,
 }
 
 impl Names {
@@ -83,38 +67,9 @@ impl Names {
         format!("{}({})", signature.name, arguments.join(", "))
     }
 
-    /// Describes slots with `layout` in place of [`variables`](Self::variables). A layout also names
-    /// the members of structs and the elements of arrays.
+    /// Describes slots with `layout`, which names variables, the members of structs and the elements of arrays.
     pub const fn with_layout<'a>(&'a self, layout: &'a Layout) -> Wording<'a> {
-        Wording { names: self, layout: Cow::Borrowed(layout) }
-    }
-
-    /// As [`Wording::touch`].
-    pub fn touch(&self, function: &Function, touch: &Touch) -> String {
-        self.wording().touch(function, touch)
-    }
-
-    /// As [`Wording::action`].
-    pub fn action(&self, function: &Function, touch: &Touch) -> String {
-        self.wording().action(function, touch)
-    }
-
-    /// As [`Wording::slot`].
-    pub fn slot(&self, function: &Function, slot: &Template) -> String {
-        self.wording().slot(function, slot)
-    }
-
-    /// As [`Wording::template`].
-    pub fn template(&self, function: &Function, template: &Template) -> String {
-        self.wording().template(function, template)
-    }
-
-    fn wording(&self) -> Wording<'_> {
-        let mut layout = Layout::default();
-        for Variable { label, slot, offset, bytes } in &self.variables {
-            layout.add_variable(label, *slot, *offset as usize, *bytes);
-        }
-        Wording { names: self, layout: Cow::Owned(layout) }
+        Wording { names: self, layout }
     }
 }
 

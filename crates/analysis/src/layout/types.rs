@@ -2,7 +2,7 @@
 
 use alloy_primitives::U256;
 
-use super::value::{Format, printable};
+use super::value::Format;
 
 /// The storage layout of a contract. The default has no variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,13 +51,6 @@ impl Layout {
     /// Whether the layout has no variables.
     pub const fn is_empty(&self) -> bool {
         self.variables.is_empty()
-    }
-
-    /// Adds a variable of which only the size is known. `offset` is its first byte in the slot.
-    pub fn add_variable(&mut self, label: &str, slot: U256, offset: usize, bytes: u32) {
-        let (label, type_index) = (printable(label), self.types.len());
-        self.types.push(Type { bytes: U256::from(bytes), shape: Shape::Value(Format::Unknown) });
-        self.variables.push(Member { label, slot, offset, type_index });
     }
 }
 

@@ -8,6 +8,7 @@ use warpline_analysis::bytecode::{
     AccessKind, CallInput, CallKind, Contract, Entry, Expr, Function, Names, Relation, Signature,
     Template, Value, WriteValue,
 };
+use warpline_analysis::layout::Layout;
 use warpline_workloads::artifact::{Artifact, COLLECTIBLE, POOL, TOKEN};
 
 /// A contract with the names from its ABI.
@@ -41,7 +42,7 @@ impl Compiled {
             let hash = keccak256(format!("{name}({})", types.join(",")));
             (*hash.first_chunk().unwrap(), Signature { name, arguments })
         });
-        let names = Names { functions: functions.collect(), variables: Vec::new() };
+        let names = Names { functions: functions.collect() };
         Self { artifact, contract: Contract::analyze(&artifact.deployed_bytecode), names }
     }
 
@@ -210,7 +211,7 @@ fn a_mint_increments_the_next_token_id() {
         .contract
         .touches(mint)
         .iter()
-        .map(|touch| collectible.names.touch(mint, touch))
+        .map(|touch| collectible.names.with_layout(&Layout::default()).touch(mint, touch))
         .collect();
     assert_eq!(
         words[..2],

@@ -16,7 +16,6 @@ fn size(template: &Template) -> u32 {
         Expr::Calldata(inner) | Expr::Load(inner) => 1 + size(inner),
         Expr::Keccak { words, .. } => 1 + words.iter().map(size).sum::<u32>(),
         Expr::Apply(_, left, right) => 1 + size(left) + size(right),
-        _ => 1,
     }
 }
 

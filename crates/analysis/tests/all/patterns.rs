@@ -5,6 +5,7 @@ use warpline_analysis::bytecode::{
     BlockInputs, CallInput, CallKind, Contract, Convention, Entry, Expr, Incomplete, Inputs, Names,
     Proxy, Template,
 };
+use warpline_analysis::layout::Layout;
 use warpline_testkit::{Asm, op};
 
 const TARGET: Address = address!("00000000000000000000000000000000c0dec0de");
@@ -206,6 +207,8 @@ fn the_address_of_a_created_contract_is_a_short_phrase() {
     );
     let contract = Contract::analyze(&code);
     let function = contract.function_of(&[1, 2, 3, 4]);
-    let target = Names::default().template(function, &function.calls[0].target);
+    let names = Names::default();
+    let target =
+        names.with_layout(&Layout::default()).template(function, &function.calls[0].target);
     assert_eq!(target, "a contract of 0x1111111111111111111111111111111111111111 for arg0");
 }

@@ -97,7 +97,7 @@ pub(super) fn with_common(given: Names) -> Names {
     let mut functions: BTreeMap<_, _> =
         common.map(|function| (function.selector().0, signature(function))).collect();
     functions.extend(given.functions);
-    Names { functions, ..given }
+    Names { functions }
 }
 
 fn signature(function: Function) -> Signature {
