@@ -168,18 +168,12 @@ impl Answers {
     /// `program` identifies the engine, for example by a checksum of the program. Answers of different engines
     /// are never mixed.
     ///
-    /// # Errors
-    /// If the folder has the answers to another question or of another program, is in use, or is not writable.
-    pub fn open(path: &Path, question: &Question, program: &str) -> Result<Self, AnswersError> {
-        Self::open_after(path, question, program, |_| false)
-    }
-
-    /// As [`open`](Self::open), but also continues the answers of a program that `is_predecessor`
-    /// accepts. That program becomes one of the [earlier programs](Self::earlier_programs).
+    /// The answers of a program that `is_predecessor` accepts are continued. That program becomes one of the
+    /// [earlier programs](Self::earlier_programs).
     ///
     /// # Errors
-    /// As [`open`](Self::open).
-    pub fn open_after(
+    /// If the folder has the answers to another question or of another program, is in use, or is not writable.
+    pub fn open(
         path: &Path,
         question: &Question,
         program: &str,

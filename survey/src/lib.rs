@@ -27,8 +27,8 @@
 //!     vm: Ethereum::new,
 //! };
 //! let engine = Engine::new(Ethereum::mainnet(), EngineConfig::default())?;
-//! let mut answers = Answers::open(&folder.join("answers"), &survey.question, "1.0")?;
-//! let summary = survey.run(&engine, &mut answers, |_| {})?;
+//! let mut answers = Answers::open(&folder.join("answers"), &survey.question, "1.0", |_| false)?;
+//! let summary = survey.run(None, &engine, &mut answers, |_| {})?;
 //! println!("{} blocks differ from their headers", summary.differing);
 //! # drop(answers);
 //! # std::fs::remove_dir_all(&folder)?;

@@ -96,22 +96,11 @@ impl Survey {
     ///
     /// `report` is called with one event at a time.
     ///
+    /// Without a `chain`, each block gets the built-in chain with its id.
+    ///
     /// # Errors
     /// If answers cannot be read or written. Blocks that differ and unusable inputs are no errors.
     pub fn run(
-        &self,
-        engine: &Engine<Ethereum>,
-        answers: &mut Answers,
-        report: impl FnMut(Event<'_>) + Send,
-    ) -> Result<Summary, AnswersError> {
-        self.run_on_chain(None, engine, answers, report)
-    }
-
-    /// As [`run`](Self::run), for blocks of `chain`. Without one, each block gets the built-in chain with its id.
-    ///
-    /// # Errors
-    /// As [`run`](Self::run).
-    pub fn run_on_chain(
         &self,
         chain: Option<&ChainConfig>,
         engine: &Engine<Ethereum>,
@@ -180,7 +169,7 @@ impl Run<'_> {
         engine.for_each(engine.threads(), engine.threads(), |_| {
             while let Some(document) = next() {
                 let captured = match document {
-                    Ok(document) => document.decode_of_chain(self.chain.cloned()),
+                    Ok(document) => document.decode(self.chain.cloned()),
                     Err(error) => vec![Err(error)],
                 };
                 for captured in captured {
@@ -319,7 +308,7 @@ impl Run<'_> {
             Ok(Captured::Skipped(origin)) => Found::Skipped(origin),
             Err(error) => Found::Unusable(error),
         };
-        document.decode_of_chain(self.chain.cloned()).into_iter().map(examine).collect()
+        document.decode(self.chain.cloned()).into_iter().map(examine).collect()
     }
 }
 

@@ -153,8 +153,8 @@ mod tests {
             vm: Ethereum::new,
         };
         let engine = Engine::new(Ethereum::mainnet(), EngineConfig::default()).unwrap();
-        let mut answers = Answers::open(folder.path(), &survey.question, "1.0").unwrap();
-        let truth = survey.run(&engine, &mut answers, |_| {}).unwrap().speedups.unwrap();
+        let mut answers = Answers::open(folder.path(), &survey.question, "1.0", |_| false).unwrap();
+        let truth = survey.run(None, &engine, &mut answers, |_| {}).unwrap().speedups.unwrap();
         let mut real = Vec::new();
         let columns = ["block_hash", "gas_used", "cores_2_gas", "cores_8_gas"];
         let take = |rows: Vec<Row>| {

@@ -141,15 +141,6 @@ pub fn recover_unknown(
     Ok(())
 }
 
-/// Decodes the RLP of a block, and names the zero address as each sender. [`PendingSenders`](crate::PendingSenders)
-/// recovers the real ones.
-///
-/// # Errors
-/// If the bytes are not exactly one block.
-pub fn decode_block_without_senders(rlp: &[u8]) -> Result<RecoveredBlock, BlockDecodeError> {
-    decode_block_of(rlp)
-}
-
 /// Decodes the RLP of a block, and returns it with its hash.
 pub(crate) fn decode_exact(rlp: &[u8]) -> Result<(Block<Transaction>, B256), BlockDecodeError> {
     decode_as(rlp)

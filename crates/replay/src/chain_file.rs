@@ -3,14 +3,13 @@
 //!
 //! A chain can be larger than memory, so [`ChainFile`] holds only one block at a time. It decodes
 //! only the length of each block. Call [`decode_block`](crate::decode_block) for the contents, on
-//! any thread. Each block comes with its offset in the file, for error messages and for resuming an
-//! import.
+//! any thread. Each block comes with its offset in the file, for error messages.
 
 mod era1;
 
 use std::{
     fs::{self, File},
-    io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write},
+    io::{self, BufReader, BufWriter, Read, Write},
     mem,
     path::{Path, PathBuf},
 };
@@ -19,12 +18,12 @@ use flate2::write::GzEncoder;
 
 use crate::{
     InputProblem,
-    documents::{Peeked, Stream, compression},
+    documents::{Peeked, Stream},
 };
 
-/// The default limit for the length of a block. It is enough for blocks with a gas limit of one
+/// The limit for the length of a block. It is enough for blocks with a gas limit of one
 /// billion, because each byte of call data costs at least 4 gas.
-pub const DEFAULT_MAX_BLOCK_BYTES: u64 = 1 << 28;
+pub const MAX_BLOCK_BYTES: u64 = 1 << 28;
 
 /// Size of the read and write buffers.
 const BUFFER_BYTES: usize = 1 << 20;
@@ -48,19 +47,15 @@ const LONG_LIST: u64 = 56;
 /// writer.append(&[0xc1, 3])?;
 /// let bytes = writer.finish()?;
 ///
-/// let mut file = ChainFile::from_reader(std::io::Cursor::new(bytes));
-/// file.skip_to(3)?;
-/// for block in file {
-///     let block = block?;
-///     assert_eq!((block.offset, block.rlp.as_slice()), (3, [0xc1, 3].as_slice()));
-/// }
+/// let file = ChainFile::from_reader(std::io::Cursor::new(bytes));
+/// let blocks = file.collect::<Result<Vec<_>, _>>()?;
+/// assert_eq!((blocks[1].offset, blocks[1].rlp.as_slice()), (3, [0xc1, 3].as_slice()));
 /// # Ok::<(), warpline_replay::ChainFileError>(())
 /// ```
 pub struct ChainFile {
     source: Source,
     /// The offset of the next block.
     offset: u64,
-    max_block_bytes: u64,
     is_era1: bool,
     failed: bool,
 }
@@ -88,8 +83,7 @@ pub enum ChainFileError {
     /// The file cannot be decompressed.
     #[error(transparent)]
     Compression(Box<InputProblem>),
-    /// There is no RLP list at the offset of a block. Either the file is not a chain file, or the
-    /// caller skipped to a wrong offset.
+    /// There is no RLP list at the offset of a block.
     #[error(
         "no block starts at byte {offset}: found {found:#04x}, an RLP list starts with 0xc0 or more"
     )]
@@ -106,14 +100,12 @@ pub enum ChainFileError {
         offset: u64,
     },
     /// The block is longer than the limit.
-    #[error("the block at byte {offset} has {claimed} bytes, the limit is {limit}")]
+    #[error("the block at byte {offset} has {claimed} bytes, the limit is {MAX_BLOCK_BYTES}")]
     TooLong {
         /// The offset of the block.
         offset: u64,
         /// The length of the block.
         claimed: u64,
-        /// The limit.
-        limit: u64,
     },
     /// The file ends in the middle of a block.
     #[error("the block at byte {offset} is cut off after {found} of {expected} bytes")]
@@ -124,22 +116,6 @@ pub enum ChainFileError {
         expected: u64,
         /// The number of bytes in the file.
         found: u64,
-    },
-    /// The offset to skip to is before the next block.
-    #[error("cannot skip back from byte {offset} to byte {to}")]
-    Backwards {
-        /// The offset of the next block.
-        offset: u64,
-        /// The offset to skip to.
-        to: u64,
-    },
-    /// The offset to skip to is beyond the end of the file.
-    #[error("cannot skip to byte {to}: the file has {length} bytes")]
-    BeyondEnd {
-        /// The offset to skip to.
-        to: u64,
-        /// The length of the file.
-        length: u64,
     },
     /// The bytes to append are not exactly one RLP list.
     #[error("cannot append a block: the {found} bytes are not exactly one RLP list")]
@@ -153,8 +129,6 @@ pub enum ChainFileError {
 }
 
 enum Source {
-    /// An uncompressed file, which can skip blocks without reading them.
-    File(BufReader<File>),
     Stream(BufReader<Stream>),
     /// A stream whose compression is not known yet, because nothing has been read.
     Unread(Stream),
@@ -163,7 +137,6 @@ enum Source {
 impl Read for Source {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
-            Self::File(file) => file.read(buffer),
             Self::Stream(stream) => stream.read(buffer),
             Self::Unread(stream) => stream.read(buffer),
         }
@@ -198,18 +171,7 @@ impl ChainFile {
         if !fs::metadata(path).map_err(unreadable)?.is_file() {
             return Ok(Self::from_reader(NamedPipe { path: path.to_owned(), file: None }));
         }
-        let open = || {
-            let mut file = File::open(path)?;
-            let mut head = Vec::new();
-            Read::by_ref(&mut file).take(MAGIC_BYTES as u64).read_to_end(&mut head)?;
-            file.rewind()?;
-            Ok((file, compression(&head).is_none() && head != era1::MAGIC))
-        };
-        let (file, seekable) = open().map_err(unreadable)?;
-        if seekable {
-            return Ok(Self::new(Source::File(BufReader::with_capacity(BUFFER_BYTES, file))));
-        }
-        let mut file = Self::from_reader(BufReader::new(file));
+        let mut file = Self::from_reader(BufReader::new(File::open(path).map_err(unreadable)?));
         file.detect_compression()?;
         Ok(file)
     }
@@ -217,7 +179,7 @@ impl ChainFile {
     /// Reads a chain file from `reader`, for example from standard input. The data may be
     /// compressed. Reading starts with the first block.
     pub fn from_reader(reader: impl Read + Send + 'static) -> Self {
-        Self::new(Source::Unread(Box::new(reader)))
+        Self { source: Source::Unread(Box::new(reader)), offset: 0, is_era1: false, failed: false }
     }
 
     /// Detects the compression of an unread stream.
@@ -235,59 +197,10 @@ impl ChainFile {
         Ok(())
     }
 
-    const fn new(source: Source) -> Self {
-        Self {
-            source,
-            offset: 0,
-            max_block_bytes: DEFAULT_MAX_BLOCK_BYTES,
-            is_era1: false,
-            failed: false,
-        }
-    }
-
-    /// Sets the limit for the length of a block. The default is [`DEFAULT_MAX_BLOCK_BYTES`].
-    #[must_use]
-    pub const fn with_max_block_bytes(mut self, bytes: u64) -> Self {
-        self.max_block_bytes = bytes;
-        self
-    }
-
     /// Whether the file is an era1 file, so that the offsets of its blocks are no places in the file. For a pipe or a
     /// reader, this is known only after the first block.
     pub const fn is_era1(&self) -> bool {
         self.is_era1
-    }
-
-    /// The offset of the next block, or of the end of the file.
-    pub const fn offset(&self) -> u64 {
-        self.offset
-    }
-
-    /// Skips to the block at offset `to`. Skipped blocks of an uncompressed file are not read.
-    ///
-    /// # Errors
-    /// If `to` is before the current [`offset`](Self::offset) or beyond the end of the file, or the
-    /// file cannot be read.
-    pub fn skip_to(&mut self, to: u64) -> Result<(), ChainFileError> {
-        let from = self.offset;
-        let Some(count) = to.checked_sub(from) else {
-            return Err(ChainFileError::Backwards { offset: from, to });
-        };
-        self.detect_compression()?;
-        let reached = match &mut self.source {
-            Source::File(file) => file
-                .get_ref()
-                .metadata()
-                .and_then(|metadata| file.seek(SeekFrom::Start(to.min(metadata.len())))),
-            stream => {
-                io::copy(&mut stream.by_ref().take(count), &mut io::sink()).map(|read| from + read)
-            }
-        };
-        self.offset = reached.map_err(|source| unreadable_at(from, source))?;
-        if self.offset < to {
-            return Err(ChainFileError::BeyondEnd { to, length: self.offset });
-        }
-        Ok(())
     }
 
     fn read_block(&mut self) -> Result<Option<RawBlock>, ChainFileError> {
@@ -314,9 +227,8 @@ impl ChainFile {
             }
         };
         let expected = payload.saturating_add(rlp.len() as u64);
-        if expected > self.max_block_bytes {
-            let limit = self.max_block_bytes;
-            return Err(ChainFileError::TooLong { offset, claimed: expected, limit });
+        if expected > MAX_BLOCK_BYTES {
+            return Err(ChainFileError::TooLong { offset, claimed: expected });
         }
         self.extend(&mut rlp, expected)?;
         let found = rlp.len() as u64;
@@ -382,11 +294,6 @@ impl<W: Write> ChainFileWriter<W> {
     pub fn gzip(writer: W) -> Self {
         let writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
         Self { sink: Sink::Gzip(GzEncoder::new(writer, flate2::Compression::default())), offset: 0 }
-    }
-
-    /// The offset of the next block in the uncompressed data.
-    pub const fn offset(&self) -> u64 {
-        self.offset
     }
 
     /// Appends an encoded block and returns its offset.

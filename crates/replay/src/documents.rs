@@ -337,7 +337,7 @@ pub(crate) enum Compression {
 }
 
 /// Detects the compression of data that starts with `head`.
-pub(crate) fn compression(head: &[u8]) -> Option<Compression> {
+fn compression(head: &[u8]) -> Option<Compression> {
     if head.starts_with(&[0x1f, 0x8b]) {
         Some(Compression::Gzip)
     } else if head.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]) {

@@ -58,17 +58,12 @@ mod senders;
 mod verify;
 mod witness;
 
-pub use block::{
-    BlockDecodeError, decode_block, decode_block_in_parallel, decode_block_of,
-    decode_block_without_senders,
-};
+pub use block::{BlockDecodeError, decode_block, decode_block_in_parallel, decode_block_of};
 pub use capture::{
     CAPTURE_VERSION, Capture, CaptureError, CaptureFolder, CaptureFolderError, CapturePart,
     CapturedAccount, CapturedState, ChainProblem, IndexRow, RecordedState, read_index,
 };
-pub use chain_file::{
-    ChainFile, ChainFileError, ChainFileWriter, DEFAULT_MAX_BLOCK_BYTES, RawBlock,
-};
+pub use chain_file::{ChainFile, ChainFileError, ChainFileWriter, MAX_BLOCK_BYTES, RawBlock};
 pub use documents::{Document, Documents};
 #[doc(hidden)]
 pub use documents::{TRACED_CASE, part_in};

@@ -59,11 +59,6 @@ impl JsonPath {
         self.0.is_empty()
     }
 
-    /// The path as a string.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-
     /// The path `inner`, relative to this path.
     pub(crate) fn join(&self, inner: &Self) -> Self {
         match (self.is_root(), inner.is_root()) {

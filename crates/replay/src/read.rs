@@ -58,14 +58,6 @@ impl Inputs {
         Self(Captures::open(paths))
     }
 
-    /// Reads the inputs in `paths`. Snapshots and witnesses use the rules of `chain`.
-    pub fn with_chain(
-        paths: impl IntoIterator<Item = impl Into<PathBuf>>,
-        chain: Arc<ChainSpec>,
-    ) -> Self {
-        Self(Captures::with_chain(paths, chain))
-    }
-
     /// Reads inputs of `chain`; a block of another chain is an error. Without a chain, this is [`open`](Self::open).
     pub fn of_chain(
         paths: impl IntoIterator<Item = impl Into<PathBuf>>,
@@ -137,20 +129,12 @@ impl Iterator for Captures {
 }
 
 impl Document {
-    /// Decodes the inputs in this document: the cases of a blockchain test, or one block. Snapshots
-    /// and witnesses use the rules of `chain`.
+    /// Decodes the inputs in this document: the cases of a blockchain test, or one block. The rules are those that
+    /// [`Inputs::of_chain`] would choose.
     ///
     /// # Errors
     /// There is one result for each case. Any other document has exactly one result.
-    pub fn decode(self, chain: &Arc<ChainSpec>) -> Vec<Result<Captured, InputError>> {
-        self.decode_with(&Rules::Fixed(Arc::clone(chain)))
-    }
-
-    /// As [`decode`](Self::decode), with the rules that [`Inputs::of_chain`] would choose.
-    ///
-    /// # Errors
-    /// As [`decode`](Self::decode).
-    pub fn decode_of_chain(self, chain: Option<ChainConfig>) -> Vec<Result<Captured, InputError>> {
+    pub fn decode(self, chain: Option<ChainConfig>) -> Vec<Result<Captured, InputError>> {
         self.decode_with(&Rules::of(chain))
     }
 
@@ -195,6 +179,6 @@ pub fn decode_document(
     chain: &Arc<ChainSpec>,
 ) -> Vec<Result<Input, InputError>> {
     let document = Document { origin: origin.clone(), bytes: document.to_vec(), named: true };
-    let captured = document.decode(chain).into_iter();
+    let captured = document.decode_with(&Rules::Fixed(Arc::clone(chain))).into_iter();
     captured.map(|captured| captured.and_then(Captured::into_input)).collect()
 }

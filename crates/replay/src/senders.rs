@@ -118,7 +118,7 @@ fn hashes_of<T>(transactions: &[T], encode: fn(&T, &mut Vec<u8>)) -> Vec<B256> {
 
 /// The senders of a block, which threads recover while the block is being executed.
 ///
-/// [`decode_block_without_senders`](crate::decode_block_without_senders) gives a suitable block.
+/// [`decode_block_of`](crate::decode_block_of) gives a suitable block.
 #[derive(Debug)]
 pub struct PendingSenders<'b, T = Transaction> {
     block: &'b RecoveredBlock<T>,

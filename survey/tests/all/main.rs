@@ -44,8 +44,8 @@ fn run(
     report: impl FnMut(Event<'_>) + Send,
 ) -> Summary {
     let engine = Engine::new(Ethereum::mainnet(), EngineConfig::with_threads(threads)).unwrap();
-    let mut answers = Answers::open(folder, &survey.question, "1.0").unwrap();
-    survey.run(&engine, &mut answers, report).unwrap()
+    let mut answers = Answers::open(folder, &survey.question, "1.0", |_| false).unwrap();
+    survey.run(None, &engine, &mut answers, report).unwrap()
 }
 
 /// The files of the tables that must be equal on every run.
@@ -232,7 +232,7 @@ fn an_unusable_input_costs_no_other() {
 #[test]
 fn a_folder_has_one_question_and_one_writer() {
     let folder = TempDir::new().unwrap();
-    let open = |question| Answers::open(folder.path(), &question, "1.0");
+    let open = |question| Answers::open(folder.path(), &question, "1.0", |_| false);
     let first = open(Question::Agree).unwrap();
     assert!(matches!(open(Question::Agree), Err(AnswersError::InUse(_))));
     assert!(matches!(open(Question::Agree), Err(AnswersError::InUse(_))));
@@ -252,7 +252,7 @@ fn a_folder_has_one_question_and_one_writer() {
 #[test]
 fn a_folder_has_the_answers_of_one_program() {
     let folder = TempDir::new().unwrap();
-    let open = |program| Answers::open(folder.path(), &Question::Agree, program);
+    let open = |program| Answers::open(folder.path(), &Question::Agree, program, |_| false);
     open("old").unwrap();
     open("new").unwrap();
     // Now the folder has answers.

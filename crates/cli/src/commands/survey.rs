@@ -133,8 +133,8 @@ pub(crate) fn run(args: &SurveyArgs) -> anyhow::Result<u8> {
         let note = format!("continuing the answers of an earlier release ({program})");
         progress.say(Styled(FAINT, note));
     }
-    let summary = survey
-        .run_on_chain(chain.as_ref(), &engine, &mut answers, |event| progress.take(&event))?;
+    let summary =
+        survey.run(chain.as_ref(), &engine, &mut answers, |event| progress.take(&event))?;
     progress.bar.finish_and_clear();
     let Progress { unusable, examined, known, .. } = progress;
     let found = examined.len() + known + unusable;
@@ -209,8 +209,7 @@ fn program() -> anyhow::Result<String> {
 
 /// Opens the answers. A survey keeps the rule with which it began, so that its totals do not mix two rules.
 fn open(args: &SurveyArgs, question: &Question) -> anyhow::Result<Answers> {
-    let mut answers =
-        Answers::open_after(&args.out, question, &program()?, |it| is_before(it, RELEASE))?;
+    let mut answers = Answers::open(&args.out, question, &program()?, |it| is_before(it, RELEASE))?;
     answers.counts_nonces =
         answers.earlier_programs().iter().any(|it| is_before(it, ASSUMES_NONCES));
     Ok(answers)

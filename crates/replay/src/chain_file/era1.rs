@@ -11,7 +11,7 @@ use std::{
 
 use alloy_rlp::{Decodable as _, Header};
 
-use super::DEFAULT_MAX_BLOCK_BYTES;
+use super::MAX_BLOCK_BYTES;
 
 /// The start of the first entry, which has no data.
 pub(super) const MAGIC: &[u8] = b"e2\0\0";
@@ -127,7 +127,7 @@ impl<R: Read> Read for Era1<R> {
 
 fn decompress(data: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let mut decoder = snap::read::FrameDecoder::new(data).take(DEFAULT_MAX_BLOCK_BYTES);
+    let mut decoder = snap::read::FrameDecoder::new(data).take(MAX_BLOCK_BYTES);
     decoder.read_to_end(&mut bytes).map_err(|error| match error.kind() {
         io::ErrorKind::UnexpectedEof => invalid("is cut off"),
         _ => invalid(&format!("is damaged ({error})")),
@@ -142,7 +142,7 @@ fn join(header: &[u8], mut body: &[u8]) -> io::Result<Vec<u8>> {
     let mut block = Vec::new();
     Header { list: true, payload_length: header.len() + lists.len() }.encode(&mut block);
     block.extend([header, lists].concat());
-    if block.len() as u64 > DEFAULT_MAX_BLOCK_BYTES {
+    if block.len() as u64 > MAX_BLOCK_BYTES {
         return Err(invalid("has a block that is too large"));
     }
     Ok(block)

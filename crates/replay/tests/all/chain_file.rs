@@ -6,14 +6,13 @@ use std::{
 };
 
 use alloy_rlp::Header;
-use flate2::{Compression, write::GzEncoder};
 use proptest::prelude::*;
 use warpline_chain::ChainSpec;
 use warpline_replay::{
-    ChainFile, ChainFileError, ChainFileWriter, DEFAULT_MAX_BLOCK_BYTES, RawBlock, decode_block,
+    ChainFile, ChainFileError, ChainFileWriter, MAX_BLOCK_BYTES, RawBlock, decode_block,
 };
 
-use crate::common::{TempDir, shared_data};
+use crate::common::{TempDir, gzip, shared_data};
 
 /// An RLP list with `length` bytes in it.
 fn list(length: usize) -> Vec<u8> {
@@ -45,12 +44,6 @@ fn read(file: ChainFile) -> (Vec<RawBlock>, Option<ChainFileError>) {
 
 fn error(bytes: impl Into<Vec<u8>>) -> String {
     read(reader(bytes)).1.unwrap().to_string()
-}
-
-fn gzip(bytes: &[u8]) -> Vec<u8> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(bytes).unwrap();
-    encoder.finish().unwrap()
 }
 
 /// Hands out a few bytes at a time, as a pipe does.
@@ -87,19 +80,9 @@ fn errors_name_the_offset() {
         assert_eq!(read(reader(after(bytes))).0.len(), 1);
     }
     // A wrong length within the limit does not cause a large allocation.
-    let claim = u32::try_from(DEFAULT_MAX_BLOCK_BYTES - 5).unwrap().to_be_bytes();
+    let claim = u32::try_from(MAX_BLOCK_BYTES - 5).unwrap().to_be_bytes();
     assert!(error([&[0xfb], &claim[..]].concat()).contains("5 of 268435456 bytes"));
     assert!(read(reader([])).0.is_empty());
-}
-
-#[test]
-fn the_length_limit_can_be_changed() {
-    let bytes = [list(3), list(60)].concat();
-    let (blocks, error) = read(reader(bytes.clone()).with_max_block_bytes(61));
-    assert_eq!(blocks.len(), 1);
-    let error = error.unwrap();
-    assert!(matches!(error, ChainFileError::TooLong { offset: 4, claimed: 62, limit: 61 }));
-    assert_eq!(read(reader(bytes).with_max_block_bytes(62)).0.len(), 2);
 }
 
 #[test]
@@ -116,36 +99,16 @@ fn truncated_compressed_files_are_errors() {
 }
 
 #[test]
-fn skipping_to_an_offset() {
+fn plain_and_compressed_files_have_the_same_offsets() {
     let dir = TempDir::new("chain-file");
     let bytes = [list(3), list(60), list(0)].concat();
     let plain = dir.write("chain.rlp", &bytes);
     let packed = dir.write("chain.rlp.gz", &gzip(&bytes));
     for path in [&plain, &packed] {
-        let skipped = |to| {
-            let mut file = ChainFile::open(path).unwrap();
-            file.skip_to(to).map(|()| file)
-        };
-        let lengths = |to| {
-            let blocks = read(skipped(to).unwrap()).0;
-            blocks.iter().map(|block| (block.offset, block.rlp.len())).collect::<Vec<_>>()
-        };
-        assert_eq!(lengths(0), [(0, 4), (4, 62), (66, 1)]);
-        assert_eq!(lengths(4), [(4, 62), (66, 1)]);
-        assert_eq!(lengths(67), []);
-        let beyond = skipped(68).err().unwrap().to_string();
-        assert_eq!(beyond, "cannot skip to byte 68: the file has 67 bytes");
-        let (_, error) = read(skipped(1).unwrap());
-        assert!(matches!(error, Some(ChainFileError::NotAList { offset: 1, found: 7 })));
-
-        let mut file = ChainFile::open(path).unwrap();
-        assert_eq!(file.next().unwrap().unwrap().end(), 4);
-        assert_eq!(file.offset(), 4);
-        let back = file.skip_to(3).unwrap_err().to_string();
-        assert_eq!(back, "cannot skip back from byte 4 to byte 3");
-        file.skip_to(66).unwrap();
-        assert_eq!(file.next().unwrap().unwrap().rlp, [0xc0]);
-        assert!(file.next().is_none());
+        let (blocks, error) = read(ChainFile::open(path).unwrap());
+        let places: Vec<_> = blocks.iter().map(|block| (block.offset, block.end())).collect();
+        assert_eq!(places, [(0, 4), (4, 66), (66, 67)]);
+        assert!(error.is_none());
     }
     let missing = ChainFile::open(dir.path().join("nothing.rlp")).err().unwrap();
     assert!(missing.to_string().starts_with("the chain file cannot be read from byte 0"));
@@ -157,7 +120,6 @@ fn the_writer_accepts_only_complete_lists() {
     for bytes in [&[][..], &[0x80], &[0xc1], &[0xc0, 0xc0], &[0xf8, 1, 1]] {
         assert!(matches!(writer.append(bytes), Err(ChainFileError::NotABlock { .. })));
     }
-    assert_eq!(writer.offset(), 0);
     assert!(writer.finish().unwrap().is_empty());
 }
 
@@ -183,7 +145,6 @@ proptest! {
         lengths in prop::collection::vec(0..300_usize, 0..12),
         pieces in 1..70_usize,
         packed: bool,
-        resume: prop::sample::Index,
     ) {
         let lists: Vec<_> = lengths.into_iter().map(list).collect();
         let mut writer = if packed {
@@ -196,19 +157,10 @@ proptest! {
             let offset = writer.append(&rlp).unwrap();
             expected.push(RawBlock { offset, rlp });
         }
-        let end = writer.offset();
         let bytes = writer.finish().unwrap();
-        let pipe = || ChainFile::from_reader(Pipe(Cursor::new(bytes.clone()), pieces));
-        let (blocks, error) = read(pipe());
+        let (blocks, error) = read(ChainFile::from_reader(Pipe(Cursor::new(bytes), pieces)));
         prop_assert!(error.is_none());
         prop_assert_eq!(&blocks, &expected);
-        prop_assert_eq!(blocks.last().map_or(0, RawBlock::end), end);
-        if !expected.is_empty() {
-            let from = resume.index(expected.len());
-            let mut file = pipe();
-            file.skip_to(expected[from].offset).unwrap();
-            prop_assert_eq!(&read(file).0, &expected[from..]);
-        }
     }
 
     #[test]

@@ -65,7 +65,7 @@ fn cache() -> Value {
 fn decode(file: &Value, chain: Option<ChainSpec>) -> Result<Capture, String> {
     let bytes = file.to_string().into_bytes();
     let document = Document { origin: Origin::file("cache.json"), bytes, named: true };
-    match document.decode_of_chain(chain.map(Into::into)).remove(0) {
+    match document.decode(chain.map(Into::into)).remove(0) {
         Ok(Captured::Block(_, capture)) => Ok(*capture),
         Ok(other) => panic!("{other:?}"),
         Err(error) => Err(error.to_string()),

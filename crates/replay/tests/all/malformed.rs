@@ -1,17 +1,16 @@
 //! Malformed inputs: each error names the position and the reason, and the other inputs are still
 //! read.
 
-use std::{io::Write, sync::Arc};
+use std::sync::Arc;
 
 use alloy_primitives::keccak256;
-use flate2::{Compression, write::GzEncoder};
 use serde_json::{Value, json};
 use warpline_chain::ChainSpec;
 use warpline_replay::{
     Input, InputError, InputProblem, Inputs, Origin, Verdict, decode_document, run_chain_test,
 };
 
-use crate::common::{TempDir, documents, transfers};
+use crate::common::{TempDir, documents, gzip, transfers};
 
 fn decode(document: &[u8]) -> Vec<Result<Input, InputError>> {
     decode_document(document, &Origin::file("file.json"), &Arc::new(ChainSpec::mainnet()))
@@ -181,12 +180,6 @@ fn invalid_json_and_unknown_formats() {
     assert!(error_of(&[b'{', 0xff, 0xfe]).contains("line 1"));
     let deep = "[".repeat(100_000);
     assert!(error_of(format!("{{\"witness\": {deep}").as_bytes()).contains("file.json"));
-}
-
-fn gzip(bytes: &[u8]) -> Vec<u8> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-    encoder.write_all(bytes).unwrap();
-    encoder.finish().unwrap()
 }
 
 fn tar(members: &[(&str, &[u8])]) -> Vec<u8> {

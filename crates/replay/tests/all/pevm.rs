@@ -1,13 +1,12 @@
 //! The folders of pevm: a block and its state in two files, with codes and hashes above them.
 
-use std::{fs, io::Write, path::Path};
+use std::{fs, path::Path};
 
 use alloy_primitives::{Address, B256, Bytes, keccak256};
-use flate2::{Compression, write::GzEncoder};
 use serde_json::{Value, json};
 use warpline_replay::{Capture, Captured, Captures};
 
-use crate::common::{TempDir, documents};
+use crate::common::{TempDir, documents, gzip};
 
 const CODES: &str = "chain/bytecodes.bincode.gz";
 const HASHES: &str = "chain/block_hashes.bincode";
@@ -82,12 +81,6 @@ fn hashes(version: u8) -> Vec<u8> {
         file.integer(number, 8).bytes(&hash_of(number).0);
     }
     file.data
-}
-
-fn gzip(bytes: &[u8]) -> Vec<u8> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-    encoder.write_all(bytes).unwrap();
-    encoder.finish().unwrap()
 }
 
 /// The snapshot that the files of [`folder`] describe.

@@ -9,8 +9,7 @@ use alloy_primitives::{Address, B256, Signature, U256, keccak256};
 use warpline_chain::ChainSpec;
 use warpline_primitives::{Key, RecoveredBlock, SenderSource, Transaction};
 use warpline_replay::{
-    BlockDecodeError, PendingSenders, decode_block, decode_block_in_parallel,
-    decode_block_without_senders,
+    BlockDecodeError, PendingSenders, decode_block, decode_block_in_parallel, decode_block_of,
     pipeline::{self, Steps},
 };
 
@@ -56,7 +55,7 @@ fn senders(transactions: &[Transaction], number: u64) -> Result<Vec<Address>, St
     let found = decode_block(&rlp, &chain).map(of).map_err(text);
     assert_eq!(decode_block_in_parallel(&rlp, &chain).map(of).map_err(text), found);
 
-    let block = decode_block_without_senders(&rlp).unwrap();
+    let block = decode_block_of::<warpline_primitives::Transaction>(&rlp).unwrap();
     let pending = PendingSenders::new(&block, &chain);
     let asked: Vec<_> = std::thread::scope(|scope| {
         scope.spawn(|| while pending.recover_part() {});
@@ -111,7 +110,7 @@ fn decoding_in_parts_agrees_with_alloy_on_damaged_blocks() {
             let found = pipeline::decode_signed(&rlp).map(parts).map_err(text);
             assert_eq!(
                 found,
-                decode_block_without_senders(&rlp).map(parts).map_err(text),
+                decode_block_of::<warpline_primitives::Transaction>(&rlp).map(parts).map_err(text),
                 "byte {at}"
             );
         }

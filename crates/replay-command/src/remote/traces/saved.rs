@@ -30,7 +30,7 @@ pub fn needs_estimate(paths: &[PathBuf]) -> bool {
                     .ok()
                     .is_none_or(|it| it.too_old_for(&header).is_some());
             }
-            None if matches!(document.decode_of_chain(None)[..], [Ok(Captured::Block(..))]) => {
+            None if matches!(document.decode(None)[..], [Ok(Captured::Block(..))]) => {
                 break;
             }
             None => {}
@@ -76,7 +76,7 @@ impl Reader<'_> {
             return self.block(saved, &origin).with_context(|| origin.to_string());
         }
         ensure!(part_in(&origin.path) != Some(Part::Block), "{origin}: {NO_TRACES}");
-        match document.decode_of_chain(None).pop() {
+        match document.decode(None).pop() {
             Some(Ok(Captured::Skipped(_))) => note(&skipped(&origin))?,
             Some(Err(error)) => bail!("{error}"),
             _ => bail!("{origin}: {NO_TRACES}"),
