@@ -101,7 +101,6 @@ pub use sequencer::{
 };
 pub use service::start::SequencerConfig;
 pub use warpline_pool as pool;
-pub use warpline_profile::abi;
 pub use {
     chain::{Arrival, block_log::logged_final_block},
     quarantine::{Quarantine, QuarantineCause},

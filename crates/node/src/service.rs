@@ -26,6 +26,7 @@ use tokio::{
 };
 use tracing::{error, info, warn};
 use warpline_engine::{Engine, EngineConfig, Ethereum, PoolError};
+use warpline_profile::abi::Abis;
 use warpline_replay::ChainFile;
 use warpline_storage::StorageError;
 
@@ -33,7 +34,6 @@ use self::servers::Servers;
 use crate::{
     Chain, ChainReader, Concern, Finality, Health, ImportError, ImportFileError, ImportProgress,
     Mining, Sequencer, SequencerConfig, StartError, Stopped,
-    abi::Abis,
     config::RpcConfig,
     dev::{
         dump::StateFile,

@@ -1,6 +1,6 @@
 //! The mempool: the transactions that wait for a block.
 //!
-//! [`PooledTransaction::decode`] makes all checks that need no state. These checks take most of the
+//! [`Decoder::decode_all`] makes all checks that need no state. These checks take most of the
 //! time, and need no lock. [`Pool`] is a plain data structure. Its methods take about a microsecond
 //! for each transaction that they add, remove or return.
 //!

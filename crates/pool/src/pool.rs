@@ -302,13 +302,6 @@ impl Pool {
         Some(transaction)
     }
 
-    /// Removes transactions that have waited too long for a nonce or for funds.
-    pub fn remove_expired(&mut self, now: Instant) {
-        for hash in self.expired(now) {
-            self.remove(&hash);
-        }
-    }
-
     /// The transactions that have waited too long for a nonce or for funds.
     pub fn expired(&self, now: Instant) -> Vec<B256> {
         if self.pending == self.hashes.len() {

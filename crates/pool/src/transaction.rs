@@ -5,7 +5,7 @@ use std::time::Instant;
 use alloy_consensus::{
     Signed, Transaction as _, TxEip4844Variant, TxEip4844WithSidecar, TxEnvelope,
     crypto::{RecoveryError, secp256k1::recover_signer},
-    transaction::{Recovered, SignerRecoverable},
+    transaction::Recovered,
 };
 use alloy_eips::{
     eip2718::{Decodable2718, Encodable2718},
@@ -81,20 +81,7 @@ impl Bid {
 }
 
 impl PooledTransaction {
-    /// Decodes a transaction from `eth_sendRawTransaction`, and makes all checks that need no
-    /// state.
-    ///
-    /// This takes tens of microseconds, most of them for the signature. Blobs take milliseconds.
-    ///
-    /// # Errors
-    /// The first broken rule.
-    pub fn decode(raw: &[u8], rules: &Rules) -> Result<Self, PoolError> {
-        let (transaction, sidecar) = unpack(raw, rules)?;
-        let sender = transaction.recover_signer();
-        Self::with_sender((transaction, sidecar), sender, rules)
-    }
-
-    /// As [`decode`](Self::decode) for each transaction. Their signatures share the vector lanes.
+    /// Decodes transactions from `eth_sendRawTransaction`. Their signatures share the vector lanes.
     fn decode_together(raw: &[Bytes], rules: &Rules) -> Vec<Result<Self, PoolError>> {
         let unpacked: Vec<_> = raw.iter().map(|raw| unpack(raw, rules)).collect();
         let transactions = unpacked.iter().flatten().map(|(transaction, _)| transaction);
@@ -366,7 +353,10 @@ impl Decoder {
         Ok(Self { threads })
     }
 
-    /// Decodes all transactions of a batch as [`PooledTransaction::decode`] does, in the same order.
+    /// Decodes the transactions of a batch in the same order, and makes all checks that need no state. An error is
+    /// the first broken rule of its transaction.
+    ///
+    /// Each takes tens of microseconds, most of them for the signature. Blobs take milliseconds.
     pub fn decode_all(
         &self,
         raw: &[Bytes],
@@ -382,33 +372,5 @@ impl Decoder {
             return decode(raw);
         }
         self.threads.install(|| raw.par_chunks(part).flat_map_iter(decode).collect())
-    }
-
-    /// Recovers the senders of transactions, unless `known` has them at the same index.
-    ///
-    /// # Errors
-    /// The index of a transaction with an invalid signature.
-    pub fn recover_all(
-        &self,
-        transactions: Vec<Transaction>,
-        known: &[Option<Address>],
-    ) -> Result<Vec<Recovered<Transaction>>, (usize, RecoveryError)> {
-        let unknown = transactions.iter().zip(known).filter(|(_, known)| known.is_none());
-        let unknown: Vec<_> = unknown.map(|(transaction, _)| transaction).collect();
-        let recover =
-            |part: &[&Transaction]| senders_of(part.iter().copied(), SignatureRange::LowerHalf);
-        let senders: Vec<_> = self
-            .threads
-            .install(|| unknown.par_chunks(SENDERS_PER_PART).flat_map_iter(recover).collect());
-        let mut senders = senders.into_iter();
-        let recovered =
-            transactions.into_iter().zip(known).enumerate().map(|(index, (transaction, known))| {
-                let sender = known
-                    .map(Ok)
-                    .or_else(|| senders.next())
-                    .unwrap_or_else(|| Err(RecoveryError::new()));
-                Ok(Recovered::new_unchecked(transaction, sender.map_err(|error| (index, error))?))
-            });
-        recovered.collect()
     }
 }

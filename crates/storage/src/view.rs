@@ -2,7 +2,7 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use alloy_primitives::{B256, Bytes, U256};
+use alloy_primitives::{B256, Bytes};
 use warpline_primitives::{Receipt, RecoveredBlock};
 
 use crate::{
@@ -149,14 +149,6 @@ impl View {
     /// Fails if the database cannot be read.
     pub fn hash(&self, number: u64) -> Result<Option<B256>, StorageError> {
         Ok(self.header(number)?.map(|header| header.hash))
-    }
-
-    /// Returns the total difficulty up to and including block `number`, or `None` after the head.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be read.
-    pub fn total_difficulty(&self, number: u64) -> Result<Option<U256>, StorageError> {
-        Ok(self.header(number)?.map(|header| header.total_difficulty))
     }
 
     /// Returns the number of the block with this hash, or `None` if it is not part of the chain.

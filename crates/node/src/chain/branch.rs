@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use alloy_consensus::{Header, transaction::Recovered};
-use alloy_eip7928::BlockAccessList;
 use alloy_eips::Encodable2718 as _;
 use alloy_primitives::{B256, map::B256Set};
 use warpline_primitives::{RecoveredBlock, Transaction};
@@ -47,20 +46,7 @@ impl Chain {
     /// # Errors
     /// As for [`import`](Self::import).
     pub fn verify(&mut self, incoming: IncomingBlock) -> Result<Imported, ImportError> {
-        self.verify_listed(incoming, None)
-    }
-
-    /// As [`verify`](Self::verify). With the block's access list (EIP-7928), its transactions need not wait for each
-    /// other.
-    ///
-    /// # Errors
-    /// As for [`import`](Self::import).
-    pub fn verify_listed(
-        &mut self,
-        incoming: IncomingBlock,
-        list: Option<BlockAccessList>,
-    ) -> Result<Imported, ImportError> {
-        self.verify_arrival(Arrival { access_list: list, ..incoming.into() }, Purpose::Answer)
+        self.verify_arrival(incoming.into(), Purpose::Answer)
     }
 
     pub(crate) fn verify_arrival(

@@ -125,15 +125,6 @@ impl ChainSource {
         })
     }
 
-    /// Computes the hash of the genesis block.
-    ///
-    /// # Errors
-    /// Fails if the genesis file is invalid.
-    pub fn genesis_hash(&self) -> Result<B256, OpenError> {
-        let genesis = self.genesis()?;
-        Ok(genesis.header(state_root(&genesis)?).hash_slow())
-    }
-
     /// The definition as a database stores it.
     fn stored(&self, kept: KeptRules) -> Result<Box<[u8]>, GenesisError> {
         match self {

@@ -401,10 +401,6 @@ impl Blocks for ChainView {
         self.head().header.number
     }
 
-    fn hash_at(&self, number: u64) -> Result<Option<B256>, StorageError> {
-        self.hash(number)
-    }
-
     fn link(&self, hash: B256) -> Result<Option<Link>, StorageError> {
         let Some(number) = self.number(hash)? else { return Ok(None) };
         Ok(self.block(number)?.as_deref().map(link))
@@ -421,10 +417,6 @@ impl Blocks for ChainView {
 impl Blocks for Chain {
     fn head_number(&self) -> u64 {
         self.view.head_number()
-    }
-
-    fn hash_at(&self, number: u64) -> Result<Option<B256>, StorageError> {
-        self.view.hash(number)
     }
 
     fn link(&self, hash: B256) -> Result<Option<Link>, StorageError> {

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use alloy_consensus::transaction::Recovered;
 use alloy_primitives::Bytes;
-use warpline_engine::Budget;
 use warpline_primitives::Transaction;
 
 use super::{
-    BlockAttributes, BuildError, Chain, NewBlock, Publish,
+    BuildError, Chain, NewBlock, Publish,
     build::{AttributesWithSlot, BuildLimits, Sealed},
     recent::RecentBlock,
 };
@@ -17,33 +16,10 @@ impl Chain {
     /// Builds a child of the head like [`build`](Self::build), but without changing the chain. Keeps
     /// the block, so that the node need not execute it when a consensus client sends it back.
     ///
-    /// # Errors
-    /// Fails if the block cannot be built.
-    pub fn propose(
-        &mut self,
-        attributes: BlockAttributes,
-        candidates: Vec<Recovered<Transaction>>,
-        budget: Budget,
-    ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
-        self.propose_in_slot(attributes, None, candidates, budget)
-    }
-
-    /// As [`propose`](Self::propose), with the slot number that a consensus client has chosen (EIP-7843). `None` means
-    /// the [next one](warpline_chain::ChainSpec::next_slot_number).
+    /// The block replaces the last proposal only if it `is_better`.
     ///
     /// # Errors
     /// Fails if the block cannot be built.
-    pub fn propose_in_slot(
-        &mut self,
-        attributes: BlockAttributes,
-        slot: Option<u64>,
-        candidates: Vec<Recovered<Transaction>>,
-        budget: Budget,
-    ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
-        self.propose_if((attributes, slot), candidates, budget.into(), |_| true)
-    }
-
-    /// As [`propose_in_slot`](Self::propose_in_slot). The block replaces the last proposal only if it `is_better`.
     pub(crate) fn propose_if(
         &mut self,
         attributes: AttributesWithSlot,

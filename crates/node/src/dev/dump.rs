@@ -20,15 +20,11 @@ mod states;
 mod touched;
 mod traces;
 
-use std::{
-    io::{self, Write as _},
-    path::Path,
-    sync::Arc,
-};
+use std::{io, path::Path, sync::Arc};
 
 use alloy_consensus::Transaction as _;
-use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use flate2::bufread::GzDecoder;
+use serde::{Deserialize, de::Error as _};
 use warpline_format::Newer;
 use warpline_limits::FileLimit;
 
@@ -77,10 +73,7 @@ impl StateDump {
     /// Reads the version first, because the accounts of a newer dump may have another form.
     fn from_json(json: &[u8]) -> Result<Self, DumpError> {
         Newer::check(Path::new("the dump"), Self::version(json)?, VERSION)?;
-        Ok(Self::of(serde_json::from_slice(json)?)?)
-    }
-
-    fn of(mut contents: Contents) -> serde_json::Result<Self> {
+        let mut contents: Contents = serde_json::from_slice(json)?;
         migrate::upgrade(&mut contents);
         let (history, item_blocks) = History::read(&contents)?;
         let file = LoadedFile::new(contents, item_blocks)?;
@@ -125,38 +118,14 @@ impl StateDump {
     pub fn emptied_blocks(&self) -> usize {
         self.history.emptied
     }
-
-    /// The dump as anvil reads it.
-    pub fn to_json(&self) -> String {
-        // Serialization fails only for map keys that are not strings, and a dump has none.
-        serde_json::to_string(self).unwrap_or_default()
-    }
-
-    /// The dump in gzip's format.
-    ///
-    /// # Errors
-    /// Fails only if there is no memory.
-    pub fn compressed(&self) -> Result<Vec<u8>, DumpError> {
-        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-        encoder.write_all(self.to_json().as_bytes())?;
-        Ok(encoder.finish()?)
-    }
-}
-
-impl Serialize for StateDump {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.file.contents.serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for StateDump {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::of(Contents::deserialize(deserializer)?).map_err(D::Error::custom)
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+
+    use flate2::{Compression, write::GzEncoder};
+
     use super::*;
 
     #[test]
@@ -170,10 +139,10 @@ mod tests {
     }
 
     #[test]
-    fn a_dump_keeps_its_members_when_it_is_written_again() {
+    fn an_unknown_member_keeps_its_text() {
         let json = r#"{"accounts":{},"blocks":[],"comment":[1.50,340282366920938463463374607431768211455]}"#;
-        let written = StateDump::parse(json.as_bytes()).unwrap().to_json();
-        assert!(written.contains("[1.50,340282366920938463463374607431768211455]"), "{written}");
-        assert_eq!(StateDump::parse(written.as_bytes()).unwrap().to_json(), written);
+        let dump = StateDump::parse(json.as_bytes()).unwrap();
+        let kept = dump.file.contents.unknown["comment"].get();
+        assert_eq!(kept, "[1.50,340282366920938463463374607431768211455]");
     }
 }

@@ -139,21 +139,12 @@ pub struct RemoteState {
 impl RemoteState {
     /// Opens the state of the node behind `connection`.
     ///
+    /// With a `chain_id`, the upstream node need not report its id. A cached block is then used without a request,
+    /// even if it is too recent to count as final.
+    ///
     /// # Errors
     /// Fails if the node does not answer, or has no such block.
     pub fn open(
-        connection: Connection,
-        options: ForkOptions,
-    ) -> Result<(ForkPoint, Self), ForkError> {
-        Self::open_chain(connection, options, None)
-    }
-
-    /// As [`open`](Self::open). With a `chain_id`, the upstream node need not report its id. A
-    /// cached block is then used without a request, even if it is too recent to count as final.
-    ///
-    /// # Errors
-    /// Those of [`open`](Self::open).
-    pub fn open_chain(
         connection: Connection,
         options: ForkOptions,
         chain_id: Option<u64>,

@@ -14,12 +14,6 @@ pub trait Blocks {
     /// The number of the newest block.
     fn head_number(&self) -> u64;
 
-    /// The hash of the chain's block with this number; `None` after the head.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be read.
-    fn hash_at(&self, number: u64) -> Result<Option<B256>, StorageError>;
-
     /// The valid block with this hash, on any branch; `None` if it is unknown.
     ///
     /// # Errors
@@ -30,9 +24,7 @@ pub trait Blocks {
     ///
     /// # Errors
     /// Fails if the database cannot be read.
-    fn contains(&self, block: BlockNumHash) -> Result<bool, StorageError> {
-        Ok(self.hash_at(block.number)? == Some(block.hash))
-    }
+    fn contains(&self, block: BlockNumHash) -> Result<bool, StorageError>;
 }
 
 /// The parent and the credits of a block.

@@ -184,12 +184,6 @@ impl Clock {
         wanted.max(last.saturating_add(rises.into()))
     }
 
-    /// The time of the next block, if it is made now.
-    pub fn next(&self) -> u64 {
-        let mut state = self.0.lock();
-        state.next.unwrap_or_else(|| state.now())
-    }
-
     /// Sets the time of the next block. The clock continues from there.
     pub fn set_next(&self, time: u64) {
         self.0.lock().next = Some(time);

@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use alloy_consensus::{crypto::RecoveryError, transaction::Recovered};
+use alloy_consensus::transaction::Recovered;
 use alloy_eips::BlockNumHash;
 use alloy_primitives::{Address, B256, Bytes};
-use warpline_engine::Budget;
 use warpline_primitives::Transaction;
 use warpline_replay::pipeline;
 use warpline_storage::StorageError;
 
 use super::{Builder, Outcome, Sequencer, Stopped};
 use crate::{
-    Arrival, BlockAttributes, BuildError, Finality, ImportError, Imported, IncomingBlock, NewBlock,
+    Arrival, BlockAttributes, BuildError, Finality, ImportError, Imported, NewBlock,
     chain::BuildLimits, pool::PooledTransaction,
 };
 
@@ -59,46 +58,15 @@ impl From<StorageError> for ChooseError {
 }
 
 impl Sequencer {
-    /// Recovers the senders of a block's transactions, in parallel. Those in the mempool need no
-    /// work.
-    ///
-    /// # Errors
-    /// The index of the first transaction with an invalid signature.
-    pub fn recover(
-        &self,
-        transactions: Vec<Transaction>,
-    ) -> Result<Vec<Recovered<Transaction>>, (usize, RecoveryError)> {
-        let known = self.pooled_senders(&transactions);
-        self.shared.decoder.recover_all(transactions, &known)
-    }
-
-    fn pooled_senders<'t>(
-        &self,
-        transactions: impl IntoIterator<Item = &'t Transaction>,
-    ) -> Vec<Option<Address>> {
-        self.with_pool(|pool| {
-            transactions.into_iter().map(|it| Some(pool.get(it.tx_hash())?.sender())).collect()
-        })
-    }
-
     /// Fills in the senders that the mempool has already recovered.
     pub(crate) fn with_pooled_senders(&self, mut arrival: Arrival) -> Arrival {
         let block = &mut arrival.incoming.block;
-        let known = self.pooled_senders(block.transactions.iter().map(Recovered::inner));
-        pipeline::name_senders(
-            block,
-            &known.into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>(),
-        );
+        let known: Vec<_> = self.with_pool(|pool| {
+            let pooled = block.transactions.iter().map(|tx| pool.get(tx.inner().tx_hash()));
+            pooled.map(|pooled| pooled.map_or(Address::ZERO, |tx| tx.sender())).collect()
+        });
+        pipeline::name_senders(block, &known);
         arrival
-    }
-
-    /// Follows the choice of a consensus client. Transactions of removed blocks return to the
-    /// mempool. One with blobs returns only if it has come from there.
-    ///
-    /// # Errors
-    /// Fails if the choice contradicts itself, or if the chain cannot be changed.
-    pub async fn choose(&self, choice: ForkChoice) -> Result<Chosen, ChooseError> {
-        self.run_choice(move |builder| builder.choose(choice)).await?
     }
 
     /// Runs a task that may move the head. Removed transactions return to the mempool even if the caller has left.
@@ -137,14 +105,6 @@ impl Sequencer {
 }
 
 impl Builder {
-    /// Checks and executes a block. The chain does not change.
-    ///
-    /// # Errors
-    /// As for [`Chain::verify`](crate::Chain::verify).
-    pub fn verify(&mut self, incoming: IncomingBlock) -> Result<Imported, ImportError> {
-        self.chain.verify(incoming)
-    }
-
     /// Whether the block was made with proof of work. `None` if it is unknown.
     ///
     /// # Errors
@@ -225,19 +185,11 @@ impl Builder {
     /// Builds a child of the head from `candidates`, without changing the chain. Returns the block
     /// and the RLP of its access list (EIP-7928). Transactions that are invalid leave the mempool.
     ///
+    /// `slot` is the number that the consensus client has chosen. The chain keeps the block's result only if it
+    /// `is_better`.
+    ///
     /// # Errors
     /// Fails if the block cannot be built.
-    pub fn propose(
-        &mut self,
-        attributes: BlockAttributes,
-        candidates: &[Arc<PooledTransaction>],
-        budget: Budget,
-    ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
-        self.propose_if((attributes, None), candidates, budget.into(), |_| true)
-    }
-
-    /// As [`propose`](Self::propose), with the slot number that the consensus client has chosen. The chain keeps the
-    /// block's result only if it `is_better`.
     pub(crate) fn propose_if(
         &mut self,
         (attributes, slot): (BlockAttributes, Option<u64>),

@@ -226,7 +226,9 @@ impl Builder {
 }
 
 impl Sequencer {
-    /// As [`choose`](Self::choose), for the Engine API. `Err` has the reason why the head is not valid.
+    /// Follows the choice of a consensus client. `Err` has the reason why the head is not valid.
+    ///
+    /// Transactions of removed blocks return to the mempool. One with blobs returns only if it has come from there.
     pub(crate) async fn follow(
         &self,
         choice: ForkChoice,

@@ -48,8 +48,8 @@ impl Blocks for Branch<'_> {
         self.0.number()
     }
 
-    fn hash_at(&self, number: u64) -> Result<Option<B256>, StorageError> {
-        Ok(self.0.at(number).map(|it| it.hash))
+    fn contains(&self, block: BlockNumHash) -> Result<bool, StorageError> {
+        Ok(self.0.at(block.number).is_some_and(|found| found.hash == block.hash))
     }
 
     fn link(&self, hash: B256) -> Result<Option<Link>, StorageError> {

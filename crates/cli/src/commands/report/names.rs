@@ -6,7 +6,7 @@ use alloy_primitives::{Address, U256, keccak256};
 use serde_json::{Value, json};
 use warpline_analysis::layout::Layout;
 use warpline_calls::SlotKeys;
-use warpline_node::abi::Abis;
+use warpline_profile::abi::Abis;
 use warpline_savings::{Dependencies, Names, Place};
 use warpline_workloads::artifact::Artifact;
 

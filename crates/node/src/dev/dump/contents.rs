@@ -9,7 +9,6 @@ use alloy_primitives::{Address, B256, U64, U256};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{Error as _, IgnoredAny, MapAccess, Visitor},
-    ser::SerializeMap as _,
 };
 use serde_json::{Map, Value, value::RawValue};
 
@@ -59,21 +58,6 @@ pub(super) struct Environment {
 
 fn as_number<S: Serializer>(value: &Option<U256>, serializer: S) -> Result<S::Ok, S::Error> {
     value.map(|value| value.saturating_to::<u64>()).serialize(serializer)
-}
-
-impl Serialize for Contents {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("warpline_version", &VERSION)?;
-        map.serialize_entry("block", &self.block)?;
-        map.serialize_entry("accounts", &self.accounts)?;
-        map.serialize_entry("best_block_number", &self.best_block_number)?;
-        map.serialize_entry("blocks", &self.blocks)?;
-        map.serialize_entry("transactions", &self.transactions)?;
-        map.serialize_entry("historical_states", &self.historical_states)?;
-        self.unknown.iter().try_for_each(|(name, text)| map.serialize_entry(name, text))?;
-        map.end()
-    }
 }
 
 /// Written by hand, because serde's `flatten` cannot keep the raw JSON of unknown members.

@@ -11,9 +11,9 @@
 use alloy_primitives::{Address, Bytes, hex};
 use alloy_rpc_types_trace::geth::{CallFrame, CallLogFrame};
 use warpline_primitives::StateSource;
+use warpline_profile::abi::Abis;
 
 use super::console::CONSOLE;
-use crate::abi::Abis;
 
 /// Further calls and events of an execution are left out.
 const MAX_LINES: usize = 2_000;

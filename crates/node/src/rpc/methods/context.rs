@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use warpline_calls::TraceMemory;
 use warpline_chain::ChainConfig;
 use warpline_engine::Engine;
+use warpline_profile::abi::Abis;
 
 use super::{
     Deadline, RpcError, Settings, Weight,
@@ -21,7 +22,7 @@ use super::{
     stored_filter::FilterBudget,
 };
 use crate::{
-    Builder, ChainReader, ChainView, Sequencer, abi::Abis, chain::fork::Forker, config::RpcLimits,
+    Builder, ChainReader, ChainView, Sequencer, chain::fork::Forker, config::RpcLimits,
     event::EventSender, follow::BlockMaker, rpc::memory::ClientMemory, sequencer::activity::Busy,
 };
 

@@ -193,16 +193,6 @@ pub enum RpcError {
         /// The largest allowed number.
         max: u64,
     },
-    /// The time limit ended before all requested blocks were mined.
-    #[error("only {mined} of {wanted} blocks were mined within {time:?}: ask again for the others")]
-    MinedPartly {
-        /// The number of new blocks.
-        mined: u64,
-        /// The requested number of blocks.
-        wanted: u64,
-        /// The time limit.
-        time: Duration,
-    },
     /// The mempool refuses the transaction.
     #[error("{0}")]
     Refused(#[source] PoolError),
@@ -428,7 +418,7 @@ impl RpcError {
             | Self::Storage(StorageError::BeforeSnapshot(_) | StorageError::Expired(_)) => PRUNED,
             Self::TooManyFilters { .. } | Self::FiltersTooLarge { .. } => LIMIT_EXCEEDED,
             Self::Reverted { .. } => REVERTED,
-            Self::TimedOut(_) | Self::SearchTimedOut | Self::MinedPartly { .. } => TIMED_OUT,
+            Self::TimedOut(_) | Self::SearchTimedOut => TIMED_OUT,
             Self::Busy | Self::FilterBusy => BUSY,
             Self::ResponseTooBig { .. } => jsonrpsee::types::error::OVERSIZED_RESPONSE_CODE,
             Self::Storage(_)

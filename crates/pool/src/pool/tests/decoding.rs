@@ -36,17 +36,21 @@ fn payment() -> TxEip1559 {
     }
 }
 
+fn decode(raw: &[u8], rules: &Rules) -> Result<PooledTransaction, PoolError> {
+    Decoder::new(1).unwrap().decode_all(&[Bytes::copy_from_slice(raw)], rules).remove(0)
+}
+
 /// The start of the error message for a raw transaction.
 #[track_caller]
 fn assert_refused(fork: EthereumHardfork, raw: &[u8], expected: &str) {
-    let error = PooledTransaction::decode(raw, &rules(fork)).unwrap_err().to_string();
+    let error = decode(raw, &rules(fork)).unwrap_err().to_string();
     assert!(error.starts_with(expected), "{error}");
 }
 
 #[test]
 fn a_payment_has_its_sender_hash_and_prices() {
     let raw = raw(payment());
-    let pooled = PooledTransaction::decode(&raw, &rules(EthereumHardfork::Osaka)).unwrap();
+    let pooled = decode(&raw, &rules(EthereumHardfork::Osaka)).unwrap();
     assert_eq!(pooled.sender(), Key::new(1).address);
     assert_eq!(*pooled.hash(), alloy_primitives::keccak256(&raw));
     assert_eq!((pooled.nonce(), pooled.encoded_len()), (0, raw.len()));
@@ -95,7 +99,7 @@ fn rules_need_no_state() {
         assert_refused(fork, &raw, expected);
     }
     let old = TxLegacy { gas_limit: 60_000, to: TxKind::Create, ..TxLegacy::default() };
-    PooledTransaction::decode(&raw(old), &rules(Osaka)).unwrap();
+    decode(&raw(old), &rules(Osaka)).unwrap();
 }
 
 #[test]
@@ -132,7 +136,7 @@ fn blobs_have_the_proofs_of_the_fork() {
     let new: BlobTransactionSidecarVariant = blobs().build_7594().unwrap().into();
     for (fork, valid, other) in [(Prague, &old, &new), (Osaka, &new, &old)] {
         let raw = with_blob(valid.clone());
-        let pooled = PooledTransaction::decode(&raw, &rules(fork)).unwrap();
+        let pooled = decode(&raw, &rules(fork)).unwrap();
         assert_eq!(pooled.sidecar(), Some(valid));
         assert_eq!(pooled.sender(), Key::new(1).address);
         let in_block = pooled.transaction().encoded_2718();
@@ -174,10 +178,6 @@ fn each_transaction_of_a_batch_keeps_its_own_sender() {
         keys.iter().map(|key| key.sign(unsigned()).into_inner()).collect();
     let senders: Vec<_> = keys.iter().map(|key| key.address).collect();
     let decoder = Decoder::new(3).unwrap();
-    let known: Vec<_> =
-        (0..keys.len()).map(|index| (index % 3 == 0).then_some(senders[index])).collect();
-    let recovered = decoder.recover_all(transactions.clone(), &known).unwrap();
-    assert_eq!(recovered.iter().map(|tx| tx.signer()).collect::<Vec<_>>(), senders);
 
     transactions[20] = unsigned();
     let mut batch: Vec<Bytes> = transactions.iter().map(|tx| tx.encoded_2718().into()).collect();
@@ -191,7 +191,6 @@ fn each_transaction_of_a_batch_keeps_its_own_sender() {
             )),
         }
     }
-    assert_eq!(decoder.recover_all(transactions, &known).unwrap_err().0, 20);
 }
 
 #[test]
@@ -207,6 +206,6 @@ fn authorities_are_those_with_valid_signatures() {
         authorization_list: vec![invalid, valid],
         ..TxEip7702::default()
     };
-    let decoded = PooledTransaction::decode(&raw(transaction), &rules(EthereumHardfork::Prague));
+    let decoded = decode(&raw(transaction), &rules(EthereumHardfork::Prague));
     assert_eq!(decoded.unwrap().authorities, [authority.address]);
 }

@@ -101,9 +101,11 @@ fn queued_transactions_expire() {
     let mut fixture = Fixture::new(PoolLimits::dev());
     fixture.add_all([(1, 0, 1), (1, 2, 1), (2, 1, 1)]);
     let later = Instant::now() + PoolLimits::dev().queue_time;
-    fixture.pool.remove_expired(later.checked_sub(Duration::from_secs(60)).unwrap());
+    assert!(fixture.pool.expired(later.checked_sub(Duration::from_secs(60)).unwrap()).is_empty());
     assert_eq!(fixture.pool.counts(), (1, 2));
-    fixture.pool.remove_expired(later + Duration::from_secs(1));
+    for hash in fixture.pool.expired(later + Duration::from_secs(1)) {
+        fixture.pool.remove(&hash);
+    }
     assert_eq!(fixture.pool.counts(), (1, 0));
     fixture.pool.clear();
     assert_eq!(fixture.pool.counts(), (0, 0));

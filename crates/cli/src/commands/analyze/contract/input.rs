@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 use warpline_input::{AddressError, CheckedAddress};
 use warpline_limits::FileLimit;
-use warpline_node::abi::{Abis, Code};
+use warpline_profile::abi::{Abis, Code};
 
 use super::{
     super::ContractArgs,

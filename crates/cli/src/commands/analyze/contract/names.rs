@@ -11,8 +11,8 @@ use warpline_analysis::{
     layout::{Layout, printable},
 };
 use warpline_limits::FileLimit;
-use warpline_node::abi::Abis;
 use warpline_primitives::signatures;
+use warpline_profile::abi::Abis;
 
 /// The names from a contract's source code.
 #[derive(Default, PartialEq)]

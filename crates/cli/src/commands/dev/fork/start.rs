@@ -116,7 +116,7 @@ impl Forks {
             verify: reading.verify,
         };
         let known_id = reading.chain_id.filter(|_| reading.node(url).is_some());
-        let (point, state) = RemoteState::open_chain(connection, options, known_id)?;
+        let (point, state) = RemoteState::open(connection, options, known_id)?;
         let chain_id = own.given.chain_id.or(self.0.kept().chain_id).unwrap_or(point.chain_id);
         // anvil takes a fork with an id of its own for another chain.
         let ruling_id = if own.follows_anvil { chain_id } else { point.chain_id };
