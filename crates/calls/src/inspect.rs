@@ -40,7 +40,7 @@ pub use before::StateBefore;
 pub use error::{BadTracer, TraceError};
 pub use flat::FlatTrace;
 pub use held::{HeldTrace, HeldTransaction};
-pub use keys::{SlotKeys, SlotRecorder, slot_keys};
+pub use keys::{SlotKeys, SlotRecorder};
 pub use memory::TraceMemory;
 pub use tracer::{
     TracedTransaction, trace_block, trace_block_with, trace_call, trace_call_within,

@@ -47,8 +47,8 @@ pub use call::{
 };
 pub use inspect::{
     BadTracer, FlatTrace, HeldTrace, InspectOptions, Inspected, SlotKeys, StateBefore, TraceError,
-    TraceMemory, TracedTransaction, TracerOutput, inspect_block, slot_keys, trace_block,
-    trace_block_with, trace_call, trace_call_within, trace_transaction,
+    TraceMemory, TracedTransaction, TracerOutput, inspect_block, trace_block, trace_block_with,
+    trace_call, trace_call_within, trace_transaction,
 };
 #[doc(hidden)]
 pub use inspect::{HeldTransaction, SlotRecorder, series};

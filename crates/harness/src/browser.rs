@@ -39,20 +39,14 @@ impl Browser {
     pub const ENTER: &str = "\u{e007}";
     /// The space bar.
     pub const SPACE: &str = " ";
-    /// The key Backspace.
-    pub const BACKSPACE: &str = "\u{e003}";
     /// The key Escape.
     pub const ESCAPE: &str = "\u{e00c}";
     /// The arrow to the left.
     pub const LEFT: &str = "\u{e012}";
-    /// The arrow up.
-    pub const UP: &str = "\u{e013}";
     /// The arrow to the right.
     pub const RIGHT: &str = "\u{e014}";
     /// The arrow down.
     pub const DOWN: &str = "\u{e015}";
-    /// The key Shift, for [`Self::press_with`].
-    pub const SHIFT: &str = "\u{e008}";
     /// The key Control, for [`Self::press_with`].
     pub const CONTROL: &str = "\u{e009}";
 
@@ -130,7 +124,7 @@ impl Browser {
         self.press_with("", keys);
     }
 
-    /// Presses keys while others, such as [`Self::SHIFT`], are held.
+    /// Presses keys while others, such as [`Self::CONTROL`], are held.
     pub fn press_with(&self, held: &str, keys: &str) {
         let action = |kind, key| json!({ "type": kind, "value": key });
         let presses = keys.chars().flat_map(|key| [action("keyDown", key), action("keyUp", key)]);

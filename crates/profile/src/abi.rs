@@ -173,12 +173,7 @@ impl Abis {
         self.contracts.len()
     }
 
-    /// The name and the code of each contract from artefacts.
-    pub fn codes(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        self.contracts.iter().map(|contract| (&*contract.name, &*contract.code.bytes))
-    }
-
-    /// As [`codes`](Self::codes), with the gaps of each code, and without earlier builds.
+    /// The name, the code and its gaps of each contract from artefacts, without earlier builds.
     pub fn undeployed(&self) -> impl Iterator<Item = (&str, &Code)> {
         self.contracts
             .iter()

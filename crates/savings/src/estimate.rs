@@ -137,14 +137,10 @@ impl TracedDiff {
 }
 
 impl Estimated {
-    /// Links the transactions of a block. `miner` is the header's field. Each nonce counts as a conflict.
-    pub fn new(transactions: &[TracedAccesses], miner: Address) -> Self {
-        Self::with_senders(transactions, &[], miner)
-    }
-
-    /// As [`new`](Self::new), with the engine's rule for the nonces of `senders`. These are in block order, and
-    /// `None` if unknown.
-    pub fn with_senders(
+    /// Links the transactions of a block. `miner` is the header's field.
+    ///
+    /// The engine's rule holds for the nonces of `senders`. These are in block order, and `None` if unknown.
+    pub fn new(
         transactions: &[TracedAccesses],
         senders: &[Option<Address>],
         miner: Address,
@@ -190,11 +186,6 @@ impl Estimated {
         Self { gas, times, dependencies: Dependencies::from_needs(needs.collect()) }
     }
 
-    /// The gas of each transaction.
-    pub fn gas(&self) -> &[u64] {
-        &self.gas
-    }
-
     /// One nanosecond stands for one unit of gas.
     pub fn timeline(&self) -> Timeline<'_> {
         Timeline::new(&self.times, &self.dependencies)
@@ -229,7 +220,7 @@ mod tests {
             traced(&read, none, none),
             traced(&third, none, none),
         ];
-        !Estimated::new(&all, Address::ZERO).dependencies.needs(1).is_empty()
+        !Estimated::new(&all, &[], Address::ZERO).dependencies.needs(1).is_empty()
     }
 
     #[test]
@@ -247,7 +238,7 @@ mod tests {
         let none = Address::ZERO;
         let all =
             [sent(one, 0, none), sent(one, 1, none), sent(other, 4, one), sent(other, 5, none)];
-        let found = Estimated::with_senders(&all, &[one, one, other, other].map(Some), none);
+        let found = Estimated::new(&all, &[one, one, other, other].map(Some), none);
         let found: Vec<Vec<_>> = (0..4).map(|tx| found.dependencies.of(tx).collect()).collect();
         assert_eq!(found, [&[][..], &[], &[0], &[]]);
     }

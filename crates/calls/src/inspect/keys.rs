@@ -13,10 +13,8 @@ use revm::{
     },
     state::EvmState,
 };
-use warpline_engine::{ChargedVm, Engine, ExecutionError};
-use warpline_primitives::{RecoveredBlock, StateSource};
 
-use super::{InspectOptions, Inspected, inspect_all, sites::Sites};
+use super::sites::Sites;
 
 /// Longer hashed data is not recorded. A slot is the hash of a key and one word.
 const MAX_PREIMAGE: usize = 256;
@@ -39,20 +37,6 @@ pub struct SlotKeys {
     /// Where one transaction makes its changes. Merged keys have none.
     #[doc(hidden)]
     pub sites: Sites,
-}
-
-/// Executes `block`, and returns the [`SlotKeys`] of each transaction.
-///
-/// # Errors
-/// As [`inspect_block`](super::inspect_block).
-pub fn slot_keys<V: ChargedVm, S: StateSource>(
-    engine: &Engine<V>,
-    block: &RecoveredBlock<V::Transaction>,
-    source: &S,
-    options: InspectOptions<'_>,
-) -> Result<Vec<SlotKeys>, ExecutionError<S::Error>> {
-    let done = |it: Inspected<'_, '_, SlotRecorder>| it.inspector.finish(&it.result.state);
-    inspect_all(engine, block, source, options, |_, _| SlotRecorder::default(), done)
 }
 
 impl SlotKeys {
@@ -85,7 +69,7 @@ impl SlotKeys {
     }
 }
 
-/// The inspector of [`slot_keys`].
+/// The inspector that records the [`SlotKeys`] of a transaction.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct SlotRecorder {

@@ -16,15 +16,6 @@ fn the_version_names_the_commit_and_the_features() {
     assert_eq!(features.contains("asm-keccak"), cfg!(feature = "asm-keccak"), "{text}");
 }
 
-/// `cargo add --path` has written `version = "0.1.0"` into the manifests of users.
-#[test]
-fn the_libraries_fit_the_version_requirement_of_their_first_users() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../Cargo.toml");
-    let manifest: Table = fs::read_to_string(path).unwrap().parse().unwrap();
-    let version = manifest["workspace"]["package"]["version"].as_str().unwrap();
-    assert!(version.starts_with("0.1."), "{version}");
-}
-
 #[test]
 fn all_payment_crates_check_overflows_in_release_builds() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

@@ -198,7 +198,7 @@ impl Tracing {
                 diff,
             }));
         }
-        let estimated = Estimated::with_senders(&all, &senders, head.miner);
+        let estimated = Estimated::new(&all, &senders, head.miner);
         Ok(TracedBlock { head, estimated, accesses: all, sent })
     }
 
