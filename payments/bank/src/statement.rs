@@ -4,7 +4,7 @@ use std::io::Write;
 
 use bitcoin_hashes::{Hash as _, sha256};
 use iban::IbanLike as _;
-use jiff::{Timestamp, civil::Date, tz::TimeZone};
+use jiff::{Timestamp, civil::Date};
 use rust_decimal::Decimal;
 use warpline_money::{Currency, Msat};
 
@@ -126,15 +126,6 @@ pub struct BookingDays {
 }
 
 impl Statement {
-    fn days_in_utc(&self) -> BookingDays {
-        let day = |at: Timestamp| at.to_zoned_datetime(TimeZone::UTC).date();
-        BookingDays {
-            first: day(self.since),
-            last: day(self.until),
-            entries: self.entries.iter().map(|it| day(it.at)).collect(),
-        }
-    }
-
     /// The balance after the last entry.
     pub fn closing(&self) -> Decimal {
         self.opening + self.entries.iter().map(Entry::change).sum::<Decimal>()
@@ -144,11 +135,7 @@ impl Statement {
     ///
     /// # Errors
     /// Fails if an amount is too large or has too many decimals, or if `output` fails.
-    pub fn write(&self, output: impl Write) -> Result<(), WriteError> {
-        self.write_on(&self.days_in_utc(), output)
-    }
-
-    pub fn write_on(&self, days: &BookingDays, output: impl Write) -> Result<(), WriteError> {
+    pub fn write(&self, days: &BookingDays, output: impl Write) -> Result<(), WriteError> {
         Xml::message(output, "camt.053.001.08", "BkToCstmrStmt", |xml| {
             self.write_header(xml)?;
             xml.element("Stmt", |xml| {
@@ -164,11 +151,7 @@ impl Statement {
     ///
     /// # Errors
     /// Fails if an amount is too large or has too many decimals, or if `output` fails.
-    pub fn write_notification(&self, output: impl Write) -> Result<(), WriteError> {
-        self.write_notification_on(&self.days_in_utc(), output)
-    }
-
-    pub fn write_notification_on(
+    pub fn write_notification(
         &self,
         days: &BookingDays,
         output: impl Write,

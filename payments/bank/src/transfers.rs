@@ -145,11 +145,6 @@ impl BankTransfers {
         self.list.iter().map(|transfer| transfer.amount).sum()
     }
 
-    /// The currency of all transfers.
-    pub const fn currency(&self) -> Currency {
-        self.currency
-    }
-
     /// The identifier and the amount of each transfer.
     pub fn amounts(&self) -> impl ExactSizeIterator<Item = (&str, Decimal)> {
         self.list.iter().map(|transfer| (transfer.id.as_str(), transfer.amount))

@@ -24,7 +24,7 @@ use std::{
     sync::Arc,
 };
 
-use alloy_primitives::{Address, B256, Bytes, U256};
+use alloy_primitives::{B256, Bytes, U256};
 use bitcoin::{
     key::{Keypair, Parity, XOnlyPublicKey},
     secp256k1::schnorr::Signature,
@@ -159,11 +159,6 @@ impl Operator {
     /// The operator's key.
     pub fn public_key(&self) -> XOnlyPublicKey {
         self.key.x_only_public_key().0
-    }
-
-    /// The operator's account on the chain. It pays for the acceptance of requests.
-    pub const fn account(&self) -> Address {
-        self.account.address
     }
 
     fn nodes(&self) -> Nodes<'_> {

@@ -60,16 +60,6 @@ impl Margin {
         if is_valid { Ok(Self { fee, spread }) } else { Err(MarginError) }
     }
 
-    /// The fee in percent.
-    pub const fn fee(&self) -> Decimal {
-        self.fee
-    }
-
-    /// The spread in percent.
-    pub const fn spread(&self) -> Decimal {
-        self.spread
-    }
-
     /// Splits what the customer pays; `None` if the receiver would get less than a satoshi.
     pub fn split(self, paid: Msat) -> Option<Split> {
         let part = |percent: Decimal| {

@@ -47,25 +47,6 @@ impl Peg {
         spend(Sequence::from_height(RECLAIM_BLOCKS), input, Vec::new(), to, fee_rate)
     }
 
-    /// Pays out the treasury with the emergency keys. The change goes to `rest`.
-    ///
-    /// Bitcoin nodes accept the transaction when the treasury has [`EMERGENCY_BLOCKS`] confirmations.
-    /// The balances at the last anchored block show what each account owns.
-    ///
-    /// # Errors
-    /// Fails if the treasury does not suffice, or if there are too many payments for one transaction.
-    /// [`payout`](Self::payout) splits a longer list.
-    pub fn emergency(
-        &self,
-        treasury: &Treasury,
-        payments: Vec<TxOut>,
-        rest: ScriptBuf,
-        fee_rate: FeeRate,
-    ) -> Result<Unsigned, BuildError> {
-        let input = self.input(treasury.outpoint, treasury.value, self.emergency_leaf());
-        spend(Sequence::from_height(EMERGENCY_BLOCKS), input, payments, rest, fee_rate)
-    }
-
     /// Pays out the treasury, which ends the peg. The last output of the first transaction pays the remainder to `rest`.
     ///
     /// If the payments need several transactions, the first one splits the treasury. Each other one spends a part, which

@@ -54,9 +54,6 @@ pub enum ChainError {
     /// The node does not answer as expected.
     #[error(transparent)]
     Node(#[from] ChainNodeError),
-    /// The account for fees has only the coins that claims need.
-    #[error("the account {0} has few coins, which it keeps for claims: send it some")]
-    Reserved(Address),
     /// A transaction is in no block yet. It can still get into one.
     #[error("the transaction {0} waits for a block since a minute")]
     Waiting(B256),

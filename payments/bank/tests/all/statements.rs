@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use jiff::Timestamp;
+use jiff::{Timestamp, tz::TimeZone};
 use proptest::prelude::*;
 use rust_decimal::Decimal;
-use warpline_bank::{BankFiles, Currency, Entry, Kind, Statement};
+use warpline_bank::{BankFiles, BookingDays, Currency, Entry, Kind, Statement};
 use warpline_money::{Msat, Rate};
 
 const RATE: Rate =
@@ -43,15 +43,24 @@ pub(crate) fn example() -> Statement {
     }
 }
 
+fn days_in_utc(statement: &Statement) -> BookingDays {
+    let day = |at: Timestamp| at.to_zoned_datetime(TimeZone::UTC).date();
+    BookingDays {
+        first: day(statement.since),
+        last: day(statement.until),
+        entries: statement.entries.iter().map(|entry| day(entry.at)).collect(),
+    }
+}
+
 pub(crate) fn written(statement: &Statement) -> Vec<u8> {
     let mut file = Vec::new();
-    statement.write(&mut file).unwrap();
+    statement.write(&days_in_utc(statement), &mut file).unwrap();
     file
 }
 
 pub(crate) fn notified(statement: &Statement) -> Vec<u8> {
     let mut file = Vec::new();
-    statement.write_notification(&mut file).unwrap();
+    statement.write_notification(&days_in_utc(statement), &mut file).unwrap();
     file
 }
 
@@ -78,7 +87,8 @@ fn a_statement_contains_bitcoin_and_references() {
 fn impossible_amounts_are_not_written() {
     let mut statement = example();
     statement.entries[0].value = Decimal::new(12_345, 3);
-    let error = statement.write_notification(&mut Vec::new()).unwrap_err();
+    let error =
+        statement.write_notification(&days_in_utc(&statement), &mut Vec::new()).unwrap_err();
     assert_eq!(error.to_string(), "12.345 EUR: EUR has at most 2 decimals");
 }
 

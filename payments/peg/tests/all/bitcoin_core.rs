@@ -4,8 +4,8 @@ use std::{env, path::PathBuf};
 
 use bitcoin::{Address, Amount, OutPoint, ScriptBuf, TxOut};
 use warpline_peg::{
-    Coin, EMERGENCY_BLOCKS, Facts, Limits, Peg, PegIn, PegOut, RECLAIM_BLOCKS, Settlement, Sweep,
-    Terms, Treasury,
+    Coin, EMERGENCY_BLOCKS, Facts, Limits, Peg, PegIn, PegOut, RECLAIM_BLOCKS, Settlement, Signers,
+    Sweep, Terms, Treasury,
 };
 use warpline_regtest::Regtest;
 
@@ -134,7 +134,8 @@ fn owners_and_emergency_keys_must_wait() {
     let reclaim = peg.reclaim(&peg_in, wallet(60), sat_per_vb(2)).unwrap();
     let payment = |script: ScriptBuf| TxOut { value: BITCOIN / 4, script_pubkey: script };
     let payments = vec![payment(wallet(70)), payment(wallet(71))];
-    let emergency = peg.emergency(&treasury, payments, wallet(72), sat_per_vb(2)).unwrap();
+    let emergency = peg.payout(Signers::Emergency, &treasury, &payments, wallet(72), sat_per_vb(2));
+    let emergency = emergency.unwrap().remove(0);
     let exits = [
         (sign(reclaim, [OWNER]), u32::from(RECLAIM_BLOCKS)),
         (sign(emergency, emergency_signers()), u32::from(EMERGENCY_BLOCKS)),

@@ -2,8 +2,8 @@
 
 use bitcoin::{Amount, OutPoint, ScriptBuf, Transaction, TxOut, Txid, Witness, hashes::Hash as _};
 use warpline_peg::{
-    Coin, Facts, Group, GroupError, Limits, NotASweep, Peg, PegIn, PegOut, SignatureError, Sweep,
-    Terms, Treasury,
+    Coin, Facts, Group, GroupError, Limits, NotASweep, Peg, PegIn, PegOut, SignatureError, Signers,
+    Sweep, Terms, Treasury,
 };
 
 use crate::members::{
@@ -290,7 +290,8 @@ fn only_the_next_sweep_counts() {
     assert_eq!(changed(|it| it.output.swap(0, 2)), NotASweep::NoTreasury);
     assert_eq!(changed(|it| it.input[2] = it.input[1].clone()), NotASweep::Invalid);
     assert_eq!(changed(|it| it.output[0].value += Amount::ONE_BTC), NotASweep::Invalid);
-    let emergency = peg.emergency(&treasury, vec![], wallet(60), sat_per_vb(2)).unwrap();
+    let emergency = peg.payout(Signers::Emergency, &treasury, &[], wallet(60), sat_per_vb(2));
+    let emergency = emergency.unwrap().remove(0);
     let refusal = settle(&treasury, emergency.transaction(), emergency.spent());
     assert_eq!(refusal, NotASweep::NoTreasury);
 }

@@ -186,8 +186,8 @@ pub(in crate::web) async fn statement(
         drop(journal);
         let (statement, days) = statement.map_err(refusal)?;
         let written = match format.as_deref() {
-            None | Some("camt.053") => statement.write_on(&days, file),
-            Some("camt.054") => statement.write_notification_on(&days, file),
+            None | Some("camt.053") => statement.write(&days, file),
+            Some("camt.054") => statement.write_notification(&days, file),
             _ => return Err(ApiError::invalid("format", "expected `camt.053` or `camt.054`")),
         };
         written.map_err(|error| ApiError::invalid("statement", error))
