@@ -13,10 +13,9 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use axum::{
     Json, Router,
-    http::{HeaderMap, StatusCode, header::AUTHORIZATION},
+    http::{HeaderMap, StatusCode},
     routing::post,
 };
-use bitcoin::hashes::{Hash as _, sha256};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, task::spawn_blocking};
@@ -107,12 +106,10 @@ pub(crate) struct AdminHandler {
 impl AdminHandler {
     /// The HTTP route for these requests. It accepts only the key in `access`.
     pub(crate) fn route(self, access: &ApiCredentials) -> Router {
-        let (admin, authorization_hash) =
-            (Arc::new(self), sha256::Hash::hash(format!("token {}", access.key).as_bytes()));
+        let admin = Arc::new(self);
+        let access = access.clone();
         let answer = move |headers: HeaderMap, body: String| async move {
-            if headers.get(AUTHORIZATION).map(|it| sha256::Hash::hash(it.as_bytes()))
-                != Some(authorization_hash)
-            {
+            if !access.authorizes(&headers) {
                 return Err((
                     StatusCode::FORBIDDEN,
                     Json(json!({ "message": "only the commands can do this" })),

@@ -15,11 +15,10 @@ use std::{
 use anyhow::{Context as _, ensure};
 use axum::{
     Json, Router,
-    http::{HeaderMap, StatusCode, header::AUTHORIZATION},
+    http::{HeaderMap, StatusCode},
     routing::post,
 };
 use bip39::Mnemonic;
-use bitcoin::hashes::{Hash as _, sha256};
 use clap::Args;
 use serde_json::json;
 use tokio::task::spawn_blocking;
@@ -176,13 +175,11 @@ impl ClaimHandler {
     /// Only the CLI's own key may call this route, because the caller chooses the URL that the shop
     /// connects to.
     pub(crate) fn route(self, access: &ApiCredentials) -> Router {
-        let (claimer, authorization_hash) =
-            (Arc::new(self), sha256::Hash::hash(format!("token {}", access.key).as_bytes()));
+        let claimer = Arc::new(self);
+        let access = access.clone();
         let answer = move |headers: HeaderMap, body: String| async move {
             let refusal = |status, message: &str| (status, Json(json!({ "message": message })));
-            if headers.get(AUTHORIZATION).map(|it| sha256::Hash::hash(it.as_bytes()))
-                != Some(authorization_hash)
-            {
+            if !access.authorizes(&headers) {
                 return Err(refusal(StatusCode::FORBIDDEN, "only `till claim` can claim vouchers"));
             }
             let claimed = claimer.claim(&body).await.map(Json);

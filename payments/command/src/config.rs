@@ -29,7 +29,11 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use bitcoin::Network;
+use axum::http::{HeaderMap, header::AUTHORIZATION};
+use bitcoin::{
+    Network,
+    hashes::{Hash as _, sha256},
+};
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 use warpline_bank::{BankAccount, PostalAddress};
@@ -223,6 +227,14 @@ pub(crate) struct ApiCredentials {
 }
 
 impl ApiCredentials {
+    /// Whether a request has this key. The comparison of hashes leaks nothing through its duration.
+    pub(crate) fn authorizes(&self, headers: &HeaderMap) -> bool {
+        let expected = sha256::Hash::hash(format!("token {}", self.key).as_bytes());
+        headers
+            .get(AUTHORIZATION)
+            .is_some_and(|given| sha256::Hash::hash(given.as_bytes()) == expected)
+    }
+
     pub(crate) fn write(&self, directory: &Path) -> anyhow::Result<()> {
         let path = directory.join(API_FILE);
         // The file of the last run has another key.

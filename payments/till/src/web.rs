@@ -13,3 +13,13 @@ mod limit;
 mod modal;
 pub mod office;
 pub mod pages;
+
+use axum::http::{HeaderMap, header::COOKIE};
+
+/// The values of the cookies with a name.
+fn cookies<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a str> {
+    let lines = headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
+    let pairs =
+        lines.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='));
+    pairs.filter(move |(found, _)| *found == name).map(|(_, value)| value)
+}

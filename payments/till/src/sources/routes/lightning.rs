@@ -119,35 +119,35 @@ pub mod electrum {
 
 /// The methods of Bitcoin Core's JSON-RPC.
 pub mod node {
-    use super::{NO_BLOCKS, NO_BROADCAST, NO_FEES, Route};
+    use super::{super::node as shop, NO_BLOCKS, NO_BROADCAST, NO_FEES, Route, shared};
 
     const NO_MEMPOOL: &str = "the node's wallet sees a transaction only in a block";
     const NO_GOSSIP: &str =
         "the node learns no channels from its peers, so payments may find no route";
 
     /// The network and the newest block.
-    pub const CHAIN: Route = Route { name: "getblockchaininfo", without: NO_BLOCKS };
+    pub const CHAIN: Route = shared(shop::CHAIN, NO_BLOCKS);
     /// The header of a block, with its height and work.
-    pub const HEADER: Route = Route { name: "getblockheader", without: NO_BLOCKS };
+    pub const HEADER: Route = shared(shop::HEADER, NO_BLOCKS);
     /// A block with its transactions.
-    pub const BLOCK: Route = Route { name: "getblock", without: NO_BLOCKS };
+    pub const BLOCK: Route = shared(shop::BLOCK, NO_BLOCKS);
     /// The block of an announced channel.
-    pub const BLOCK_HASH: Route = Route { name: "getblockhash", without: NO_GOSSIP };
+    pub const BLOCK_HASH: Route = shared(shop::BLOCK_HASH, NO_GOSSIP);
     /// Whether an announced channel is open.
-    pub const OUTPUT: Route = Route { name: "gettxout", without: NO_GOSSIP };
+    pub const OUTPUT: Route = shared(shop::OUTPUT, NO_GOSSIP);
     /// The ids of the unconfirmed transactions.
-    pub const MEMPOOL: Route = Route { name: "getrawmempool", without: NO_MEMPOOL };
+    pub const MEMPOOL: Route = shared(shop::MEMPOOL, NO_MEMPOOL);
     /// When a transaction entered the mempool.
-    pub const MEMPOOL_ENTRY: Route = Route { name: "getmempoolentry", without: NO_MEMPOOL };
+    pub const MEMPOOL_ENTRY: Route = shared(shop::MEMPOOL_ENTRY, NO_MEMPOOL);
     /// An unconfirmed transaction.
-    pub const TRANSACTION: Route = Route { name: "getrawtransaction", without: NO_MEMPOOL };
+    pub const TRANSACTION: Route = shared(shop::TRANSACTION, NO_MEMPOOL);
     /// Takes a transaction.
-    pub const BROADCAST: Route = Route { name: "sendrawtransaction", without: NO_BROADCAST };
+    pub const BROADCAST: Route = shared(shop::BROADCAST, NO_BROADCAST);
     /// The fee rate for one target. The node asks for it apart from its blocks.
-    pub const FEES: Route = Route { name: "estimatesmartfee", without: NO_FEES };
+    pub const FEES: Route = shared(shop::FEES, NO_FEES);
     /// The lowest fee rate of the mempool. The node asks for it with [`FEES`].
     pub const MEMPOOL_INFO: Route =
-        Route { name: "getmempoolinfo", without: "the node accepts 1 sat/vB from its peers" };
+        shared(shop::MEMPOOL_INFO, "the node accepts 1 sat/vB from its peers");
 
     /// The methods for blocks and transactions.
     pub const NEEDED: &[Route] =

@@ -4,10 +4,7 @@
 //! request's headers has no invoice. For a pass, its buyer gets a *token*: a macaroon whose
 //! identifier has the end of the pass and its prefix.
 
-use axum::http::{
-    HeaderMap, HeaderValue, Uri,
-    header::{COOKIE, SET_COOKIE},
-};
+use axum::http::{HeaderMap, HeaderValue, Uri, header::SET_COOKIE};
 use redb::{ReadableTable as _, TableDefinition};
 use serde_json::Value;
 
@@ -45,10 +42,7 @@ pub(super) fn other_query(uri: &Uri) -> String {
 
 /// The values of the cookies `name`, which include those of parent paths.
 fn cookies<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a str> {
-    let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let pairs =
-        cookies.flat_map(|value| value.split(';')).filter_map(|it| it.trim().split_once('='));
-    pairs.filter(move |(it, _)| *it == name).map(|(_, value)| value).take(16)
+    crate::web::cookies(headers, name).take(16)
 }
 
 /// The invoices in the cookies, each with the whole value of its cookie.

@@ -83,7 +83,7 @@ pub(super) async fn require_role(
 /// The cookie and session of a request, unless the user's password or role has changed since the
 /// login.
 fn session(office: &Office, headers: &HeaderMap) -> Result<Option<(String, Session)>, OfficeError> {
-    for cookie in cookies(headers, SESSION) {
+    for cookie in crate::web::cookies(headers, SESSION) {
         if let Some(session) = office.sessions.find(cookie, office.shop().ledger().steady())
             && office.shop().users().roster()?.users.contains(&session.user)
         {
@@ -111,13 +111,6 @@ pub(super) fn origin(headers: &HeaderMap) -> String {
     let scheme = text(headers, "x-forwarded-proto").filter(|it| it.eq_ignore_ascii_case("https"));
     let scheme = if scheme.is_some() { "https" } else { "http" };
     format!("{scheme}://{}", text(headers, "host").unwrap_or("localhost"))
-}
-
-/// The values of the cookies with a name.
-pub(super) fn cookies<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a str> {
-    let lines = headers.get_all(header::COOKIE).iter().filter_map(|it| it.to_str().ok());
-    let pairs = lines.flat_map(|line| line.split(';')).filter_map(|it| it.trim().split_once('='));
-    pairs.filter(move |(it, _)| *it == name).map(|(_, value)| value)
 }
 
 /// A header that sets a cookie for the back office alone.

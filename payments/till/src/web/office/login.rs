@@ -68,7 +68,7 @@ pub(super) async fn log_in(
     let is_own = |device_token: &&str| {
         roster.user(name).is_some_and(|it| passwords::is_device_token(device_token, it))
     };
-    let browser = guard::cookies(&headers, BROWSER).find(is_own);
+    let browser = crate::web::cookies(&headers, BROWSER).find(is_own);
     match office.passwords.check(shop, (name, password), browser).await {
         // The owner may have removed the user after the backup, or the user may have replaced a stolen password.
         Ok(user) if user.is_restored => {
