@@ -64,6 +64,14 @@ fn till(directory: &Path, args: &[&str]) -> Output {
     command.current_dir(directory).args(args).output().unwrap()
 }
 
+/// Checks that a command fails, and that its error has the `expected` words.
+#[track_caller]
+fn refuses(directory: &Path, line: &str, expected: &str) {
+    let output = till(directory, &line.split(' ').collect::<Vec<_>>());
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success() && error.contains(expected), "{line}: {error}");
+}
+
 /// Runs a command that must succeed, and returns what it prints.
 fn printed(directory: &Path, args: &[&str]) -> String {
     let output = till(directory, args);

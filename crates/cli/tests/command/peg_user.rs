@@ -38,16 +38,6 @@ fn warnings(world: &World, line: &str) -> String {
     text
 }
 
-/// Checks that `warpline peg` fails for this cause, and prints nothing that a script could use.
-#[track_caller]
-fn refused(world: &World, line: &str, cause: &str) -> String {
-    let output = world.command(&world.program, &format!("peg {line}")).output().unwrap();
-    let error = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success() && output.stdout.is_empty(), "{line}: {error}");
-    assert!(error.contains(cause), "{line}: {error}");
-    error
-}
-
 /// The first command that `text` suggests, without `warpline peg`.
 fn suggested(text: &str) -> &str {
     text.split_once("`warpline peg ").unwrap().1.split('`').next().unwrap()
@@ -74,7 +64,7 @@ async fn a_new_key_has_only_the_account_that_wallets_show() {
         let printed = after(&world.peg(&format!("key {name}")), "account:");
         let in_wallet = warpline_primitives::Key::new(world.read(&name).trim().parse().unwrap());
         assert_eq!(printed, in_wallet.address.to_string());
-        refused(&world, &format!("key {name} --former former.key"), "no former account");
+        world.peg_refuses(&format!("key {name} --former former.key"), "no former account");
     }
 }
 
@@ -106,17 +96,17 @@ async fn an_odd_key_reaches_the_coins_of_both_accounts() {
     let withdraw = |sat: u64| format!("withdraw peg.toml {} {sat} --max-fee 1 {user}", wallet(0));
     let first = world.peg(&withdraw(50_000));
     assert_eq!(balances()[1], before[1]);
-    let error = refused(&world, &withdraw(120_000), "two accounts");
+    let error = world.peg_refuses(&withdraw(120_000), "two accounts");
     world.peg(suggested(&error));
     assert_eq!(balances()[0], 0);
     world.peg(suggested(&warnings(&world, suggested(&first))));
 
     // The largest amount that the command names leaves the gas for a cancellation.
-    let error = refused(&world, &withdraw(balances()[1]), "for gas");
+    let error = world.peg_refuses(&withdraw(balances()[1]), "for gas");
     world.peg(suggested(&world.peg(&withdraw(after(&error, "at most").parse().unwrap()))));
     assert!(before[0] + before[1] - balances()[1] < 50, "{before:?} {:?}", balances());
-    refused(&world, &format!("cancel 2 {user}"), "no request 2");
-    refused(&world, &format!("cancel 0 --key a.key --rpc {}", node.url), "another account");
+    world.peg_refuses(&format!("cancel 2 {user}"), "no request 2");
+    world.peg_refuses(&format!("cancel 0 --key a.key --rpc {}", node.url), "another account");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -131,12 +121,12 @@ async fn a_wrong_description_account_or_chain_costs_nothing() {
         (alloy_eips::eip4788::BEACON_ROOTS_ADDRESS.to_string(), "system contract"),
         (format!("0x{:040}", 0), "--reserve"),
     ] {
-        refused(&world, &address_line(&account, &a), cause);
+        world.peg_refuses(&address_line(&account, &a), cause);
     }
     world.peg(&address_line(&ODD_ACCOUNT.to_lowercase(), &a));
     let withdraw = |to, url: &str| format!("withdraw peg.toml {to} 6000 --key a.key --rpc {url}");
     let peg = warpline_federation::Description::read(&world.folder.join("peg.toml")).unwrap();
-    refused(&world, &withdraw(peg.peg().treasury_address(), &node.url), "is the treasury");
+    world.peg_refuses(&withdraw(peg.peg().treasury_address(), &node.url), "is the treasury");
 
     let plain = |name| world.plain_key(name).to_string();
     let outsider = plain("stranger");
@@ -147,19 +137,22 @@ async fn a_wrong_description_account_or_chain_costs_nothing() {
         right.replace(":0\"", ":1\""),
     ] {
         world.write("peg.toml", &wrong);
-        refused(&world, &address_line(&account, &a), "another description");
-        refused(&world, &withdraw(wallet(0), &node.url), "nothing was sent");
+        world.peg_refuses(&address_line(&account, &a), "another description");
+        world.peg_refuses(&withdraw(wallet(0), &node.url), "nothing was sent");
     }
     world.write("peg.toml", right.split_once("[treasury]").unwrap().0);
-    refused(&world, &address_line(&account, &a), "has not started");
+    world.peg_refuses(&address_line(&account, &a), "has not started");
     world.write("peg.toml", &right.replace("regtest", "signet"));
     let to = bitcoin::Address::p2wsh(&wallet(0).script_pubkey(), bitcoin::Network::Signet);
     let (bitcoin, output) = (world.bitcoin_options(), format!("{:064}:0", 1));
     let exit = format!("peg.toml --key emergency.key {bitcoin} --to {to} --fee-rate 1");
-    refused(&world, &format!("reclaim {exit} --payment {output} --account {account}"), "`regtest`");
+    world.peg_refuses(
+        &format!("reclaim {exit} --payment {output} --account {account}"),
+        "`regtest`",
+    );
     let mistyped = ODD_ACCOUNT.replace("57", "75");
-    refused(&world, &format!("reclaim {exit} --payment {output} --account {mistyped}"), "EIP-55");
-    refused(&world, &format!("emergency {exit} --direct {output}"), "`regtest`");
+    world.peg_refuses(&format!("reclaim {exit} --payment {output} --account {mistyped}"), "EIP-55");
+    world.peg_refuses(&format!("emergency {exit} --direct {output}"), "`regtest`");
 
     world.write("peg.toml", &right);
     let mut genesis: Value = serde_json::from_str(&world.read("genesis.json")).unwrap();
@@ -167,8 +160,8 @@ async fn a_wrong_description_account_or_chain_costs_nothing() {
     world.write("plain.json", &genesis.to_string());
     let line = "node --chain plain.json --datadir plain --http --http.port 0 --mine auto";
     let plain = Server::start(world.command(&world.program, line), "http:");
-    refused(&world, &withdraw(wallet(0), &plain.url), "has no peg");
-    refused(&world, &format!("cancel 0 --key a.key --rpc {}", plain.url), "has no peg");
+    world.peg_refuses(&withdraw(wallet(0), &plain.url), "has no peg");
+    world.peg_refuses(&format!("cancel 0 --key a.key --rpc {}", plain.url), "has no peg");
     assert!(world.refusal(&world.operate_line("b", &plain.url)).contains("--rpc"));
     let sender = after(&world.peg("key a.key"), "account:").parse().unwrap();
     for node in [node, plain] {
@@ -188,13 +181,13 @@ async fn amounts_outside_the_limits_are_explained() {
     let [small, large, ..] = [19_999, 100_000_001, 90_000_000, 90_000_000].map(pay);
     world.mine_until("the credits", || node.balance_sat(&account) > 170_000_000);
     node.await_final();
-    let report = |paid, cause| refused(&world, &format!("{line} --paid {paid}:0"), cause);
+    let report = |paid, cause| world.peg_refuses(&format!("{line} --paid {paid}:0"), cause);
     report(large, "between 0.0002");
     let error = report(small, "at least 20000 and at most 100000000 satoshis");
 
     let withdraw = format!("withdraw peg.toml {} --key user.key --rpc {}", wallet(0), node.url);
-    refused(&world, &format!("{withdraw} 200000001"), "daily limit");
-    refused(&world, &format!("{withdraw} 150000000 --operator {}", b.url), "above 100000000");
+    world.peg_refuses(&format!("{withdraw} 200000001"), "daily limit");
+    world.peg_refuses(&format!("{withdraw} 150000000 --operator {}", b.url), "above 100000000");
     let said = warnings(&world, &format!("{withdraw} 150000000"));
     assert!(said.contains("until the treasury holds 750000000 satoshis"), "{said}");
     let said = warnings(&world, &format!("{withdraw} 50000 --max-fee 1 --operator {}", b.url));
@@ -311,7 +304,7 @@ async fn operators_and_nodes_show_their_state_and_serve_the_metrics_of_the_alert
     let status = world.status(&a);
     assert!(status["is_stopped"] == true && status["chain_block"] == 0, "{status}");
     assert_eq!(get(&a.url, "/ready").0, 503);
-    refused(&world, &address_line(&account, &a), "the peg has stopped");
+    world.peg_refuses(&address_line(&account, &a), "the peg has stopped");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -338,7 +331,7 @@ async fn an_operator_must_name_its_peg_and_watch_the_same_address() {
             format!("address peg.toml {} --key user.key --operator {operator}", world.account());
         match cause {
             None => assert_eq!(world.peg(&line), watched),
-            Some(cause) => _ = refused(&world, &line, cause),
+            Some(cause) => _ = world.peg_refuses(&line, cause),
         }
     }
 }
@@ -374,7 +367,7 @@ async fn the_emergency_keys_leave_out_no_user_and_no_output() {
         (format!("address,satoshis\n{ann},0.5"), "row 2: expected whole satoshis"),
     ] {
         world.write("list", &list);
-        let error = refused(&world, &format!("{line} --key emergency.key {signature}"), cause);
+        let error = world.peg_refuses(&format!("{line} --key emergency.key {signature}"), cause);
         assert!(suggested(&error).contains(&format!("--direct {direct}:0")), "{error}");
     }
 }
@@ -401,7 +394,7 @@ async fn an_operator_says_what_has_become_of_deposits_and_requests() {
     let (said, due) = (report(), world.bitcoin.height() + 2);
     assert!(said.contains(&format!("arrive after bitcoin block {due},")), "{said}");
     assert!(!said.contains("reclaim"), "{said}");
-    refused(&world, &format!("{} --paid {paid}:0", address_line(ODD_ACCOUNT, &b)), "no unspent");
+    world.peg_refuses(&format!("{} --paid {paid}:0", address_line(ODD_ACCOUNT, &b)), "no unspent");
     world.bitcoin.mine(2);
     wait_until("the credit", || node.balance_sat(&account) > 0);
     node.await_final();
@@ -498,7 +491,7 @@ async fn an_interrupted_command_sends_once_and_a_syncing_node_gets_a_warning() {
     let [same, other] =
         [0, 1].map(|it| format!("withdraw peg.toml {} 1000 --max-fee 1", wallet(it)));
     interrupt(&same, &same, "request 0:", 1);
-    let said = refused(&world, &format!("{same} {user}"), "add --again");
+    let said = world.peg_refuses(&format!("{same} {user}"), "add --again");
     assert!(said.contains("number 0") && !said.contains("catching"), "{said}");
     let again = format!("{same} --again");
     interrupt(&again, &again, "request 1:", 2);

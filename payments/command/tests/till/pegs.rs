@@ -8,7 +8,7 @@ use warpline_federation::{Description, PEG_ADDRESS};
 use warpline_harness::{Fault, FaultyProxy, Service, free_port, sample, wait_until};
 use warpline_regtest::DevNode;
 
-use crate::{call, printed, till};
+use crate::{call, printed};
 
 /// A peg on mainnet, a chain with its contract, and a chain without a peg.
 struct World {
@@ -91,9 +91,7 @@ impl World {
 
     #[track_caller]
     fn refuses(&self, line: &str, expected: &str) {
-        let output = till(self.path(), &line.split(' ').collect::<Vec<_>>());
-        let error = String::from_utf8(output.stderr).unwrap();
-        assert!(!output.status.success() && error.contains(expected), "{line}: {error}");
+        crate::refuses(self.path(), line, expected);
     }
 
     fn serve(&self) -> Service {

@@ -21,7 +21,7 @@ use warpline_lightning::LocalNetwork;
 use warpline_regtest::Regtest;
 use warpline_till::Payout;
 
-use crate::{Serving, TPUB, call, init, init_lightning, lightning_request, printed, till};
+use crate::{Serving, TPUB, call, init, init_lightning, lightning_request, printed, refuses};
 
 const CUSTOMER: &str = "bcrt1qw508d6qejxtdg4y5r3zarvary0c5xw7kygt080";
 
@@ -31,13 +31,6 @@ fn address(index: u32) -> Address {
 
 fn run(directory: &Path, line: &str) -> String {
     printed(directory, &line.split(' ').collect::<Vec<_>>())
-}
-
-#[track_caller]
-fn refuses(directory: &Path, line: &str, expected: &str) {
-    let output = till(directory, &line.split(' ').collect::<Vec<_>>());
-    let error = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success() && error.contains(expected), "{line}: {error}");
 }
 
 /// Makes an invoice, and returns it with its path.

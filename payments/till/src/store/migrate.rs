@@ -256,6 +256,22 @@ fn failure(path: &Path, error: impl Into<redb::Error>) -> StoreError {
     StoreError::Open { path: path.to_owned(), source: Arc::new(error.into()) }
 }
 
+/// Makes a database of an earlier `version`, with the rows that `fill` writes.
+#[cfg(test)]
+fn old_database(
+    version: u32,
+    fill: impl FnOnce(&WriteTransaction),
+) -> (tempfile::TempDir, std::path::PathBuf) {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("till.redb");
+    let database = Database::create(&path).unwrap();
+    let transaction = database.begin_write().unwrap();
+    write(&transaction, version).unwrap();
+    fill(&transaction);
+    transaction.commit().unwrap();
+    (folder, path)
+}
+
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

@@ -12,14 +12,6 @@ fn payout_line(world: &World) -> String {
     format!("payout peg.toml --signers operators --to {} --fee-rate 1 {bitcoin}", wallet(0))
 }
 
-#[track_caller]
-fn refuses(world: &World, line: &str, cause: &str) {
-    let output = world.command(&world.program, &format!("peg {line}")).output().unwrap();
-    let error = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success() && output.stdout.is_empty(), "{line}: {error}");
-    assert!(error.contains(cause), "{line}: {error}");
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_repeated_or_unnamed_list_pays_nothing() {
     let folder = tempfile::tempdir().unwrap();
@@ -44,11 +36,11 @@ async fn an_empty_repeated_or_unnamed_list_pays_nothing() {
     ] {
         world.write("list", &list.replace('@', &ann));
         for line in [&payout, &emergency] {
-            refuses(&world, &format!("{line} --payments list"), cause);
+            world.peg_refuses(&format!("{line} --payments list"), cause);
         }
     }
-    refuses(&world, &payout, "--payments");
-    refuses(&world, &format!("{payout} --payments list --whole-treasury"), "cannot be used with");
+    world.peg_refuses(&payout, "--payments");
+    world.peg_refuses(&format!("{payout} --payments list --whole-treasury"), "cannot be used with");
     assert_eq!(world.peg(&format!("{payout} --whole-treasury")).lines().count(), 1);
 }
 
@@ -93,7 +85,7 @@ async fn a_list_must_pay_what_the_audit_of_the_final_block_owes() {
         (1_000, rest_sat, "--audit final --unclaimed 100000", "`--unclaimed 99000`"),
     ] {
         write_list(friend_sat, rest_sat);
-        refuses(&world, &format!("{payout} {more}"), cause);
+        world.peg_refuses(&format!("{payout} {more}"), cause);
     }
     world.peg(&format!("{payout} --audit final --unclaimed 99000"));
     write_list(100_000, rest_sat);

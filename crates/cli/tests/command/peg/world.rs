@@ -125,6 +125,16 @@ impl World {
         String::from_utf8(output.stdout).unwrap()
     }
 
+    /// Checks that `warpline peg` fails for this cause, and prints nothing that a script could use.
+    #[track_caller]
+    pub(crate) fn peg_refuses(&self, line: &str, cause: &str) -> String {
+        let output = self.command(&self.program, &format!("peg {line}")).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(!output.status.success() && output.stdout.is_empty(), "{line}: {error}");
+        assert!(error.contains(cause), "{line}: {error}");
+        error
+    }
+
     /// Runs `warpline`, and returns its error.
     pub(crate) fn refusal(&self, line: &str) -> String {
         let output = self.command(&self.program, line).output().unwrap();

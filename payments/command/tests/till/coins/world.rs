@@ -19,7 +19,7 @@ use warpline_primitives::Key;
 use warpline_regtest::{DevNode, Regtest};
 use warpline_till::CoinWallet;
 
-use crate::{TPUB, call, printed, till, upgrade::payer::Payer};
+use crate::{TPUB, call, printed, upgrade::payer::Payer};
 
 /// What the proxy does, beyond answering as a chain with a peg.
 pub(super) struct Plan {
@@ -105,9 +105,7 @@ impl World {
 
     #[track_caller]
     pub(super) fn refuses(&self, line: &str, expected: &str) {
-        let output = till(self.path(), &line.split(' ').collect::<Vec<_>>());
-        let error = String::from_utf8(output.stderr).unwrap();
-        assert!(!output.status.success() && error.contains(expected), "{line}: {error}");
+        crate::refuses(self.path(), line, expected);
     }
 
     pub(super) fn start(&self, line: &str) -> Service {

@@ -50,19 +50,15 @@ mod tests {
             "{uncovered}. Do not pay it. If you have paid it already, record that with `till transfers --paid`"
         );
         let restored = format!("{told}; the shop was restored from a backup");
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("till.redb");
-        let database = redb::Database::create(&path).unwrap();
-        let transaction = database.begin_write().unwrap();
-        migrate::write(&transaction, 4).unwrap();
         let options = TransferOptions { methods: vec![Method::Lightning], ..Default::default() };
-        for (id, reason) in (0..).zip([uncovered.to_owned(), told, restored]) {
-            let held = json!({ "state": TransferState::Held { to: "ana".to_owned(), reason } });
-            put(&mut transaction.open_table(TRANSFERS).unwrap(), "transfers", id, &held).unwrap();
-            options.put(&transaction, TransferId(id)).unwrap();
-        }
-        transaction.commit().unwrap();
-        drop(database);
+        let (_folder, path) = migrate::old_database(4, |transaction| {
+            for (id, reason) in (0..).zip([uncovered.to_owned(), told, restored]) {
+                let held = json!({ "state": TransferState::Held { to: "ana".to_owned(), reason } });
+                put(&mut transaction.open_table(TRANSFERS).unwrap(), "transfers", id, &held)
+                    .unwrap();
+                options.put(transaction, TransferId(id)).unwrap();
+            }
+        });
         let store = Store::open(&path).unwrap();
         for (id, was_by_hand) in (0..).zip([false, true, true]) {
             let found = TransferOptions::read(&store.read().unwrap(), TransferId(id)).unwrap();

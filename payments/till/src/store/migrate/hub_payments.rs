@@ -38,16 +38,11 @@ mod tests {
         let signed =
             SignedTransaction { encoded: [2, 7].into(), hash: B256::repeat_byte(1), nonce: 5 };
         let swap = json!({ "hub": { "bolt11": "lnbcrt1" } });
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("till.redb");
-        let database = redb::Database::create(&path).unwrap();
-        let transaction = database.begin_write().unwrap();
-        migrate::write(&transaction, 8).unwrap();
-        for (order, plan) in [([1; 32], &json!({ "direct": signed })), ([2; 32], &swap)] {
-            put(&mut transaction.open_table(PLANS).unwrap(), NAME, order, plan).unwrap();
-        }
-        transaction.commit().unwrap();
-        drop(database);
+        let (_folder, path) = migrate::old_database(8, |transaction| {
+            for (order, plan) in [([1; 32], &json!({ "direct": signed })), ([2; 32], &swap)] {
+                put(&mut transaction.open_table(PLANS).unwrap(), NAME, order, plan).unwrap();
+            }
+        });
         let store = Store::open(&path).unwrap();
         let table = store.read().unwrap().open_table(PLANS).unwrap();
         let plan = |order| get::<_, Value>(&table, NAME, order).unwrap();

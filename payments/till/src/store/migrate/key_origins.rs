@@ -73,23 +73,19 @@ mod tests {
 
     /// Migrates a shop with the keys of this `log`, and returns their generations.
     fn migrated(version: u32, is_mixed: bool, log: &[Value]) -> Value {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("till.redb");
-        let database = redb::Database::create(&path).unwrap();
-        let transaction = database.begin_write().unwrap();
-        migrate::write(&transaction, version).unwrap();
-        if is_mixed {
-            transaction.open_table(TableDefinition::<u128, &[u8]>::new(LATER_TABLE)).unwrap();
-        }
-        for (number, entry) in (1_u8..).zip(log) {
-            let (mut log, line) = (transaction.open_table(LOG).unwrap(), entry.to_string());
-            log.insert(u64::from(number), ([0; 32], line.as_bytes())).unwrap();
-            if let Some(key) = entry.get("newKey") {
-                put(&mut transaction.open_table(KEYS).unwrap(), "keys", [number; 32], key).unwrap();
+        let (_folder, path) = migrate::old_database(version, |transaction| {
+            if is_mixed {
+                transaction.open_table(TableDefinition::<u128, &[u8]>::new(LATER_TABLE)).unwrap();
             }
-        }
-        transaction.commit().unwrap();
-        drop(database);
+            for (number, entry) in (1_u8..).zip(log) {
+                let (mut log, line) = (transaction.open_table(LOG).unwrap(), entry.to_string());
+                log.insert(u64::from(number), ([0; 32], line.as_bytes())).unwrap();
+                if let Some(key) = entry.get("newKey") {
+                    put(&mut transaction.open_table(KEYS).unwrap(), "keys", [number; 32], key)
+                        .unwrap();
+                }
+            }
+        });
         let database = migrate::open(&path, &migrate::STEPS[..4], &DamageSignal::default());
         let table = database.as_ref().unwrap().begin_read().unwrap().open_table(KEYS).unwrap();
         let keys = table.iter().unwrap().map(|it| decode::<Value>(it.unwrap().1.value(), "keys"));

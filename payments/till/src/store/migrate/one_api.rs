@@ -108,23 +108,20 @@ mod tests {
 
     /// Migrates a database of version 8. The hash of a key repeats the key's position.
     fn migrated(keys: &[Value], log: &[Value], roster: &Value) -> (tempfile::TempDir, Store) {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("till.redb");
-        let database = redb::Database::create(&path).unwrap();
-        let transaction = database.begin_write().unwrap();
-        migrate::write(&transaction, 8).unwrap();
-        for (position, key) in (0..).zip(keys) {
-            put(&mut transaction.open_table(KEYS).unwrap(), "keys", [position; 32], key).unwrap();
-        }
-        for (number, entry) in (1..).zip(log) {
-            let line = entry.to_string();
-            let mut log = transaction.open_table(LOG).unwrap();
-            log.insert(number, ([0; 32], line.as_bytes())).unwrap();
-        }
-        transaction.open_table(FORMER_KEYS).unwrap();
-        put(&mut transaction.open_table(SETTINGS).unwrap(), "settings", "users", roster).unwrap();
-        transaction.commit().unwrap();
-        drop(database);
+        let (folder, path) = migrate::old_database(8, |transaction| {
+            for (position, key) in (0..).zip(keys) {
+                put(&mut transaction.open_table(KEYS).unwrap(), "keys", [position; 32], key)
+                    .unwrap();
+            }
+            for (number, entry) in (1..).zip(log) {
+                let line = entry.to_string();
+                let mut log = transaction.open_table(LOG).unwrap();
+                log.insert(number, ([0; 32], line.as_bytes())).unwrap();
+            }
+            transaction.open_table(FORMER_KEYS).unwrap();
+            put(&mut transaction.open_table(SETTINGS).unwrap(), "settings", "users", roster)
+                .unwrap();
+        });
         (folder, Store::open(&path).unwrap())
     }
 

@@ -28,14 +28,7 @@ const HASH: &str = "010203040506070809101112131415161718192021222324252627282930
 
 /// Opens a database of version 8 with the rows that `fill` writes.
 fn migrated(fill: impl FnOnce(&WriteTransaction)) -> (TempDir, Store) {
-    let folder = TempDir::new().unwrap();
-    let path = folder.path().join("till.redb");
-    let database = Database::create(&path).unwrap();
-    let transaction = database.begin_write().unwrap();
-    write(&transaction, 8).unwrap();
-    fill(&transaction);
-    transaction.commit().unwrap();
-    drop(database);
+    let (folder, path) = old_database(8, fill);
     let store = Store::open(&path).unwrap();
     (folder, store)
 }

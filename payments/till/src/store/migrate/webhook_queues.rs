@@ -162,36 +162,32 @@ mod tests {
 
     #[test]
     fn pending_events_go_on_and_dropped_ones_wait_for_the_owner() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("till.redb");
-        let database = redb::Database::create(&path).unwrap();
-        let transaction = database.begin_write().unwrap();
-        migrate::write(&transaction, 8).unwrap();
         let webhook = Webhook::new("https://shop.example".to_owned());
         let hook = webhook.id.as_str();
-        put(&mut transaction.open_table(WEBHOOKS).unwrap(), "webhooks", hook, &webhook).unwrap();
         let hex = |id: u128| format!("{id:032x}");
-        for (key, (invoice, kind, original, was, _)) in (0..).zip(ROWS) {
-            let body = json!({
-                "type": kind, "invoiceId": hex(invoice),
-                "originalDeliveryId": hex(original.unwrap_or(key)), "isRedelivery": original.is_some(),
-            });
-            let outcome =
-                json!({ "at": 5, "http_status": if was == Accepted { 200 } else { 503 } });
-            let delivery = json!({ "id": hex(key), "webhook": hook, "body": body.to_string(), "attempts": 1, "outcome": outcome });
-            put(&mut transaction.open_table(DELIVERIES).unwrap(), "deliveries", key, &delivery)
+        let (_folder, path) = migrate::old_database(8, |transaction| {
+            put(&mut transaction.open_table(WEBHOOKS).unwrap(), "webhooks", hook, &webhook)
                 .unwrap();
-            if was == Pending {
-                transaction
-                    .open_table(PENDING)
-                    .unwrap()
-                    .insert(key, (9, invoice, hook, 1))
+            for (key, (invoice, kind, original, was, _)) in (0..).zip(ROWS) {
+                let body = json!({
+                    "type": kind, "invoiceId": hex(invoice),
+                    "originalDeliveryId": hex(original.unwrap_or(key)), "isRedelivery": original.is_some(),
+                });
+                let outcome =
+                    json!({ "at": 5, "http_status": if was == Accepted { 200 } else { 503 } });
+                let delivery = json!({ "id": hex(key), "webhook": hook, "body": body.to_string(), "attempts": 1, "outcome": outcome });
+                put(&mut transaction.open_table(DELIVERIES).unwrap(), "deliveries", key, &delivery)
                     .unwrap();
+                if was == Pending {
+                    transaction
+                        .open_table(PENDING)
+                        .unwrap()
+                        .insert(key, (9, invoice, hook, 1))
+                        .unwrap();
+                }
             }
-        }
-        transaction.open_table(DELIVERIES).unwrap().insert(99, &b"damaged"[..]).unwrap();
-        transaction.commit().unwrap();
-        drop(database);
+            transaction.open_table(DELIVERIES).unwrap().insert(99, &b"damaged"[..]).unwrap();
+        });
 
         let store = Store::open(&path).unwrap();
         let read = store.read().unwrap();
