@@ -17,7 +17,7 @@ pub struct Artifact {
     pub contract: String,
     /// The compiler version.
     pub compiler: String,
-    /// Keccak-256 of the source file.
+    /// Keccak-256 of the imported files and the source file, one after the other.
     pub source_keccak256: B256,
     /// The creation code. The encoded constructor arguments must follow it.
     pub bytecode: Bytes,
@@ -46,6 +46,18 @@ struct AbiEntry {
 struct AbiInput {
     #[serde(rename = "type")]
     kind: String,
+    /// The members, if the type is a struct or an array of structs.
+    #[serde(default)]
+    components: Vec<Self>,
+}
+
+/// The types as a signature lists them, such as `(address,(uint256,bytes)[])`.
+fn tuple_of(inputs: &[AbiInput]) -> String {
+    let types = inputs.iter().map(|input| match input.kind.strip_prefix("tuple") {
+        Some(dimensions) => tuple_of(&input.components) + dimensions,
+        None => input.kind.clone(),
+    });
+    format!("({})", Vec::from_iter(types).join(","))
 }
 
 /// A state variable of a contract.
@@ -86,6 +98,27 @@ pub static FAUCET: LazyLock<Artifact> = embedded!("Faucet");
 /// `PriceFeed.sol`: the price of a bitcoin, from several reporters.
 pub static PRICE_FEED: LazyLock<Artifact> = embedded!("PriceFeed");
 
+/// `Stablecoin.sol`: a stablecoin with a pause flag, a blocklist and signed transfers.
+pub static STABLECOIN: LazyLock<Artifact> = embedded!("Stablecoin");
+
+/// `StablecoinProxy.sol`: the stablecoin's transparent proxy.
+pub static STABLECOIN_PROXY: LazyLock<Artifact> = embedded!("StablecoinProxy");
+
+/// `Checkout.sol`: payments with a fee to one treasury.
+pub static CHECKOUT: LazyLock<Artifact> = embedded!("Checkout");
+
+/// `EntryPoint.sol`: executes bundles, in the manner of ERC-4337.
+pub static ENTRY_POINT: LazyLock<Artifact> = embedded!("EntryPoint");
+
+/// `Paymaster.sol`: pays for the bundles' gas.
+pub static PAYMASTER: LazyLock<Artifact> = embedded!("Paymaster");
+
+/// `SmartAccount.sol`: an account that pays through the entry point.
+pub static SMART_ACCOUNT: LazyLock<Artifact> = embedded!("SmartAccount");
+
+/// `AccountFactory.sol`: creates smart accounts.
+pub static ACCOUNT_FACTORY: LazyLock<Artifact> = embedded!("AccountFactory");
+
 static FIELDS: [[LazyLock<Artifact>; 2]; 5] = [
     [embedded!("LendingNaive"), embedded!("LendingParallel")],
     [embedded!("GameNaive"), embedded!("GameParallel")],
@@ -103,16 +136,23 @@ impl Artifact {
     /// All artifacts.
     pub fn all() -> impl Iterator<Item = &'static Self> {
         let of_fields = FIELDS.iter().flatten().map(|artifact| &**artifact);
-        [&*TOKEN, &*POOL, &*COLLECTIBLE, &*FAUCET, &*PRICE_FEED].into_iter().chain(of_fields)
+        let general = [&*TOKEN, &*POOL, &*COLLECTIBLE, &*FAUCET, &*PRICE_FEED];
+        let of_payments = [
+            &*STABLECOIN,
+            &*STABLECOIN_PROXY,
+            &*CHECKOUT,
+            &*ENTRY_POINT,
+            &*PAYMASTER,
+            &*SMART_ACCOUNT,
+            &*ACCOUNT_FACTORY,
+        ];
+        general.into_iter().chain(of_fields).chain(of_payments)
     }
 
     /// Signatures of the contract's functions, such as `transfer(address,uint256)`.
     pub fn signatures(&self) -> impl Iterator<Item = String> {
         let functions = self.abi.iter().filter(|entry| entry.kind == "function");
-        functions.map(|function| {
-            let inputs: Vec<_> = function.inputs.iter().map(|input| &*input.kind).collect();
-            format!("{}({})", function.name, inputs.join(","))
-        })
+        functions.map(|function| format!("{}{}", function.name, tuple_of(&function.inputs)))
     }
 
     /// Reads an artifact that is embedded in the program.
@@ -171,10 +211,13 @@ mod tests {
     #[test]
     fn artifacts_match_the_source_files() {
         let sources = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("contracts/src");
-        let general = [&TOKEN, &POOL, &COLLECTIBLE, &FAUCET, &PRICE_FEED];
-        for artifact in general.into_iter().chain(FIELDS.as_flattened()) {
+        let read = |file: &str| std::fs::read_to_string(sources.join(file)).unwrap();
+        for artifact in Artifact::all() {
             let name = &artifact.contract;
-            let source = std::fs::read(sources.join(format!("{name}.sol"))).unwrap();
+            let own = read(&format!("{name}.sol"));
+            let imports = own.lines().filter(|line| line.starts_with("import "));
+            let imported = imports.map(|line| read(line.split('"').nth(1).unwrap()));
+            let source = String::from_iter(imported) + &own;
             assert_eq!(
                 artifact.source_keccak256,
                 keccak256(source),
@@ -203,6 +246,13 @@ mod tests {
                 assert!(lines.contains(&line), "{name}: {line}");
             }
         }
+    }
+
+    #[test]
+    fn a_signature_lists_the_members_of_a_struct() {
+        let members = "address,uint256,bytes,uint256,uint256,uint256,uint256,uint256,address,bytes";
+        let expected = format!("handleOps(({members})[],address)");
+        assert!(ENTRY_POINT.signatures().any(|signature| signature == expected));
     }
 
     #[test]

@@ -25,6 +25,7 @@ mod game;
 mod lending;
 mod pool;
 mod remittance;
+mod stablecoin;
 mod supply_chain;
 mod token;
 
@@ -34,6 +35,8 @@ pub(crate) use game::{Game, GameState};
 pub(crate) use lending::{Lending, LendingState, PRICE, PriceFeed, SAFE, UNSAFE};
 pub(crate) use pool::{PoolState, trade_input};
 pub(crate) use remittance::{Order, Remittance, RemittanceState};
+pub use stablecoin::{MissingUsdc, Usdc};
+pub(crate) use stablecoin::{OWN_DOMAIN, OWN_SYMBOL, PaymentsState, Stablecoin};
 pub(crate) use supply_chain::{SupplyChain, SupplyChainState};
 pub(crate) use token::{TokenState, approve_input, token_creation, transfer_input};
 

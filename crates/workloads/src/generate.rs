@@ -3,14 +3,14 @@
 //! Each block comes with its parent state, in which all contracts exist and all senders have money.
 //! All transactions succeed. The same workload, size and seed always give the same block.
 
-use alloy_consensus::{Header, transaction::Recovered};
+use alloy_consensus::{Header, TxEip1559, transaction::Recovered};
 use alloy_eips::eip4895::Withdrawals;
 use alloy_primitives::{Address, U256, map::AddressMap};
 use warpline_chain::ChainSpec;
-use warpline_primitives::{MemoryState, RecoveredBlock, Transaction};
+use warpline_primitives::{Key, MemoryState, RecoveredBlock, Transaction};
 
 use crate::{
-    Size, Workload,
+    Payments, Size, Usdc, Workload,
     genesis::{
         GENESIS_TIME, base_state, chain, ether, fund, gas_factor, genesis_header, next_header,
     },
@@ -20,6 +20,7 @@ use crate::{
 
 mod fields;
 mod mixed;
+mod payments;
 mod shapes;
 
 /// Gas limits of the generated calls, at Osaka's prices. They are generous, because unused gas is free.
@@ -42,14 +43,16 @@ pub struct GeneratedBlock {
     /// The parent state.
     pub state: MemoryState,
     /// The block, not [sealed](crate::seal). Its transactions have placeholders as signatures: `r`
-    /// is the sender's address and `s` is 1, so all transaction hashes differ.
+    /// is the sender's address and `s` is 1, so all transaction hashes differ. Only
+    /// [payments](Workload::Payments) have real signatures.
     pub block: RecoveredBlock,
 }
 
 /// Generates a block.
 ///
 /// The transactions are not signed, because signing takes longer than executing them, and execution
-/// ignores signatures. The blocks of [`default_chain`](crate::default_chain) have valid signatures.
+/// ignores signatures. [Payments](Workload::Payments) and the blocks of
+/// [`default_chain`](crate::default_chain) have valid signatures.
 pub fn generate(workload: Workload, size: Size, seed: u64) -> GeneratedBlock {
     generate_on(chain(), workload, size, seed)
 }
@@ -70,7 +73,24 @@ pub fn generate_on(chain: ChainSpec, workload: Workload, size: Size, seed: u64) 
         Workload::NftMint => builder.nft_mint(count),
         Workload::Mixed => builder.mixed(count),
         Workload::Field(field, form) => builder.field(field, form, count),
+        Workload::Payments(payments) => builder.payments(payments, count, None),
     }
+    builder.finish(workload)
+}
+
+/// As [`generate_on`], with USDC's code instead of our own stablecoin. The payments are the same.
+#[doc(hidden)]
+pub fn generate_with_usdc(
+    chain: ChainSpec,
+    payments: Payments,
+    size: Size,
+    seed: u64,
+    usdc: &Usdc,
+) -> GeneratedBlock {
+    let workload = Workload::Payments(payments);
+    let count = size.transactions(workload);
+    let mut builder = Builder::new(chain, seed, count);
+    builder.payments(payments, count, Some(usdc));
     builder.finish(workload)
 }
 
@@ -125,8 +145,19 @@ impl Builder {
         self.parent_time + 3_600
     }
 
-    /// Adds a transaction. A new sender receives an initial balance.
+    /// Adds a transaction with a placeholder as its signature.
     fn send(&mut self, sender: Address, call: Call) {
+        let transaction = self.next_transaction(sender, call);
+        self.transactions.push(unsigned(transaction, sender));
+    }
+
+    fn send_signed(&mut self, sender: &Key, call: Call) {
+        let transaction = self.next_transaction(sender.address, call);
+        self.transactions.push(sender.sign(transaction));
+    }
+
+    /// The sender's next transaction. A new sender receives an initial balance.
+    fn next_transaction(&mut self, sender: Address, call: Call) -> TxEip1559 {
         let call = Call { gas_limit: call.gas_limit * gas_factor(&self.chain), ..call };
         let nonce = self.nonces.entry(sender).or_default();
         if *nonce == 0 {
@@ -136,7 +167,7 @@ impl Builder {
         self.gas_limit += call.gas_limit;
         let transaction = call.eip1559(self.chain.chain_id(), *nonce, tip);
         *nonce += 1;
-        self.transactions.push(unsigned(transaction, sender));
+        transaction
     }
 
     fn finish(mut self, workload: Workload) -> GeneratedBlock {

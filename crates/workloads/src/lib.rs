@@ -6,6 +6,7 @@
 //!   transactions.
 //! - [`artifact`] contains the compiled contracts that these blocks call.
 //! - [`Funder`] and [`LoadKind`] create transactions that put a node under load.
+//! - [`PaymentSystem`] creates the stablecoin payments of both blocks and loads.
 //! - [`Random`] is a reproducible random number generator.
 //!
 //! ```
@@ -27,16 +28,19 @@ mod generate;
 mod genesis;
 mod latency;
 mod load;
+mod payments;
 mod random;
 mod seal;
 mod transaction;
 mod workload;
 
+pub use contracts::{MissingUsdc, Usdc};
 pub use default_chain::{DefaultChain, SealedCase, default_chain, default_chain_on};
-pub use generate::{GeneratedBlock, generate, generate_on};
+pub use generate::{GeneratedBlock, generate, generate_on, generate_with_usdc};
 pub use genesis::{BENEFICIARY, CHAIN_ID, amsterdam, chain, next_header};
 pub use latency::{LatentSource, MAX_OUTSTANDING};
 pub use load::{Funder, GAS_PER_ACCOUNT, LoadKind, Payload, Terms};
+pub use payments::{BUNDLE_SIZE, Order, Payment, PaymentSystem, Payments, SPONSORED_GAS};
 pub use random::Random;
 pub use seal::seal;
 pub use transaction::Call;

@@ -5,6 +5,8 @@
 //!
 //! Their gas limits suffice from Cancun to Osaka. `warpline load` takes the calls unsigned, and asks the node for their gas.
 
+mod payments;
+
 use alloy_consensus::TxEip1559;
 use alloy_eips::eip2718::Encodable2718 as _;
 use alloy_primitives::{Address, B256, Bytes, TxKind, U256, keccak256};

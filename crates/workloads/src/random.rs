@@ -4,6 +4,7 @@
 //! on every platform and after every update. For the same reason, it only uses integers.
 
 use alloy_primitives::{Address, B256, U256, keccak256};
+use warpline_primitives::Key;
 
 /// The SplitMix64 generator (Steele, Lea and Flood, 2014).
 #[derive(Clone, Debug)]
@@ -110,7 +111,7 @@ impl Skewed {
     }
 }
 
-/// Derives addresses without known private keys from a seed, a role and an index.
+/// Derives addresses from a seed, a role and an index.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Addresses {
     seed: u64,
@@ -122,11 +123,20 @@ impl Addresses {
     }
 
     pub(crate) fn get(&self, role: Role, index: usize) -> Address {
+        Address::from_word(self.hash(role, index))
+    }
+
+    /// An account that can sign. Its address is none of those of [`get`](Self::get).
+    pub(crate) fn key(&self, role: Role, index: usize) -> Key {
+        Key::new(self.hash(role, index))
+    }
+
+    fn hash(&self, role: Role, index: usize) -> B256 {
         let mut preimage = [0; 17];
         preimage[..8].copy_from_slice(&self.seed.to_be_bytes());
         preimage[8] = role as u8;
         preimage[9..].copy_from_slice(&(index as u64).to_be_bytes());
-        Address::from_word(keccak256(preimage))
+        keccak256(preimage)
     }
 }
 

@@ -2,12 +2,14 @@
 
 use std::{fmt, str::FromStr};
 
+use crate::{Payment, Payments};
+
 /// A kind of block.
 ///
 /// The [shapes](Self::SHAPES) are named after what their transactions share. They cover all degrees
 /// of contention, from independent transactions to chains in which each transaction depends on the
 /// one before. The [fields](Self::FIELDS) are realistic applications, each with two versions of its
-/// contract.
+/// contract. The [payments](Self::PAYMENTS) are the blocks of a stablecoin chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Workload {
     /// Ether transfers. Each sender and each recipient occurs once.
@@ -34,6 +36,8 @@ pub enum Workload {
     /// Calls by the users of a field. Both forms get the same calls by the same users in the same
     /// order.
     Field(Field, Form),
+    /// Payments with a stablecoin that has a proxy, a pause flag and a blocklist.
+    Payments(Payments),
 }
 
 /// An application area of contracts.
@@ -103,12 +107,25 @@ impl Workload {
         fields
     };
 
-    /// All workloads: the shapes, the fields, and a block that changes in the middle.
-    pub const ALL: [Self; 20] = {
-        let mut all = [Self::SwapsHalf; 20];
+    /// Each way to pay with a stablecoin, and their mix.
+    pub const PAYMENTS: [Self; 7] = {
+        let mut payments = [Self::Mixed; 7];
+        let mut index = 0;
+        while index < payments.len() {
+            payments[index] = Self::Payments(Payments::ALL[index]);
+            index += 1;
+        }
+        payments
+    };
+
+    /// All workloads: the shapes, the fields, a block that changes in the middle, and the payments.
+    pub const ALL: [Self; 27] = {
+        let mut all = [Self::SwapsHalf; 27];
         let (shapes, rest) = all.split_at_mut(Self::SHAPES.len());
         shapes.copy_from_slice(&Self::SHAPES);
-        rest.split_at_mut(Self::FIELDS.len()).0.copy_from_slice(&Self::FIELDS);
+        let (fields, rest) = rest.split_at_mut(Self::FIELDS.len());
+        fields.copy_from_slice(&Self::FIELDS);
+        rest.split_at_mut(1).1.copy_from_slice(&Self::PAYMENTS);
         all
     };
 
@@ -135,6 +152,13 @@ impl Workload {
             Self::Field(Field::Consent, Form::Parallel) => "consent-parallel",
             Self::Field(Field::Remittance, Form::Naive) => "remittance-naive",
             Self::Field(Field::Remittance, Form::Parallel) => "remittance-parallel",
+            Self::Payments(Payments::Only(Payment::Distinct)) => "payments-distinct",
+            Self::Payments(Payments::Only(Payment::Merchant)) => "payments-merchants",
+            Self::Payments(Payments::Only(Payment::Fee)) => "payments-fee",
+            Self::Payments(Payments::Only(Payment::Payout)) => "payments-payouts",
+            Self::Payments(Payments::Only(Payment::Relayed)) => "payments-relayed",
+            Self::Payments(Payments::Only(Payment::Bundle)) => "payments-bundles",
+            Self::Payments(Payments::Mix) => "payments-mix",
         }
     }
 
@@ -171,6 +195,25 @@ impl Workload {
             Self::Field(Field::Remittance, Form::Parallel) => {
                 "remittances: ids per sender, fees per agent, limit in 64 shards"
             }
+            Self::Payments(Payments::Only(Payment::Distinct)) => {
+                "stablecoin transfers between different accounts"
+            }
+            Self::Payments(Payments::Only(Payment::Merchant)) => {
+                "stablecoin transfers to five merchants"
+            }
+            Self::Payments(Payments::Only(Payment::Fee)) => {
+                "stablecoin payments with a fee to one treasury"
+            }
+            Self::Payments(Payments::Only(Payment::Payout)) => {
+                "stablecoin transfers from one account"
+            }
+            Self::Payments(Payments::Only(Payment::Relayed)) => {
+                "signed stablecoin transfers that four relayers send to five merchants"
+            }
+            Self::Payments(Payments::Only(Payment::Bundle)) => {
+                "bundles of eight stablecoin transfers, with one paymaster"
+            }
+            Self::Payments(Payments::Mix) => "all of these stablecoin payments in one block",
         }
     }
 
@@ -194,6 +237,22 @@ impl Workload {
             Self::Field(Field::Consent, Form::Parallel) => 79_000,
             Self::Field(Field::Remittance, Form::Naive) => 74_600,
             Self::Field(Field::Remittance, Form::Parallel) => 70_000,
+            Self::Payments(Payments::Only(
+                Payment::Distinct | Payment::Merchant | Payment::Payout,
+            )) => 45_400,
+            Self::Payments(Payments::Only(Payment::Fee)) => 75_000,
+            Self::Payments(Payments::Only(Payment::Relayed)) => 79_200,
+            Self::Payments(Payments::Only(Payment::Bundle)) => 600_000,
+            Self::Payments(Payments::Mix) => 68_600,
+        }
+    }
+
+    /// The size of a usual block of payments. `None` for other workloads, whose size is in gas.
+    pub const fn usual_size(self) -> Option<Size> {
+        match self {
+            Self::Payments(Payments::Only(Payment::Bundle)) => Some(Size::Transactions(60)),
+            Self::Payments(_) => Some(Size::Transactions(1_000)),
+            _ => None,
         }
     }
 }

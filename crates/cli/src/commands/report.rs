@@ -420,7 +420,7 @@ impl Session {
             (Some(txs), _) => Size::Transactions(txs as usize),
             // Both versions of a contract get the same calls.
             (None, Workload::Field(..)) => Size::Transactions(CALLS),
-            (None, _) => DEFAULT_SIZE,
+            (None, _) => workload.usual_size().unwrap_or(DEFAULT_SIZE),
         };
         let generated = generate(workload, size, SEED);
         let vm = Ethereum::new(generated.chain.clone());

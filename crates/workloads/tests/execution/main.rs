@@ -4,5 +4,6 @@ mod amsterdam;
 mod default_chain;
 mod fields;
 mod lending;
+mod payments;
 mod reference;
 mod workloads;

@@ -22,7 +22,7 @@ pub(crate) fn run(workload: Workload, count: usize) -> Vec<Step> {
 }
 
 /// Number of transactions that write each location.
-fn writers(steps: &[Step]) -> BTreeMap<Place, usize> {
+pub(crate) fn writers(steps: &[Step]) -> BTreeMap<Place, usize> {
     let mut writers = BTreeMap::new();
     for place in steps.iter().flat_map(|step| &step.written) {
         *writers.entry(*place).or_default() += 1;
