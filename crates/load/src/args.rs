@@ -1,12 +1,12 @@
 //! The command line of `warpline load`.
 
-use std::{env, path::PathBuf, time::Duration};
+use std::{env, path::PathBuf, sync::LazyLock, time::Duration};
 
 use alloy_primitives::B256;
 use anyhow::{Context as _, bail};
-use clap::{Args, ValueEnum};
+use clap::{Args, ValueEnum, builder::PossibleValue};
 use warpline_input::Secret;
-use warpline_workloads::Key;
+use warpline_workloads::{Key, Payments};
 
 /// Secret of the first account that dev nodes fund. It belongs to the mnemonic
 /// `test test test test test test test test test test test junk`.
@@ -63,7 +63,8 @@ pub struct LoadArgs {
     /// Percentage of the transactions that pay a new account, so that the state grows.
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=100))]
     pub(crate) new_holders: u8,
-    /// Number of connections. Each sends from its own share of the accounts.
+    /// Number of connections. Each sends from its own share of the accounts. So payouts use at most
+    /// one connection, relayers and bundlers four, and their mix eight.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) connections: u16,
     /// Transactions in each request of `--mode flood`.
@@ -110,12 +111,34 @@ pub struct LoadArgs {
 }
 
 /// A value of `--workload`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Workload {
-    /// Transfers of an ERC-20 token.
     Erc20,
-    /// Transfers of ether.
     Transfers,
+    Payments(Payments),
+}
+
+/// The payments have the names of the workloads of `bench`.
+impl ValueEnum for Workload {
+    fn value_variants<'a>() -> &'a [Self] {
+        static ALL: LazyLock<Vec<Workload>> = LazyLock::new(|| {
+            let payments = Payments::ALL.map(Workload::Payments);
+            [Workload::Erc20, Workload::Transfers].into_iter().chain(payments).collect()
+        });
+        &ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        let (name, help) = match *self {
+            Self::Erc20 => ("erc20", "transfers of an ERC-20 token"),
+            Self::Transfers => ("transfers", "transfers of ether"),
+            Self::Payments(payments) => {
+                let generated = warpline_workloads::Workload::Payments(payments);
+                (generated.name(), generated.describe())
+            }
+        };
+        Some(PossibleValue::new(name).help(help))
+    }
 }
 
 /// A value of `--mode`.

@@ -2,7 +2,7 @@
 
 use alloy_primitives::U256;
 
-use super::args::LoadArgs;
+use super::{args::LoadArgs, ground::SHARES};
 
 pub(super) const GWEI: u128 = 1_000_000_000;
 /// Nodes refuse transactions whose fee may exceed one ether.
@@ -21,6 +21,8 @@ pub(super) struct Budget {
     headroom: u128,
     /// The most transactions of one account that wait for a block.
     outstanding: u64,
+    /// The value of `--outstanding`.
+    window: u64,
 }
 
 impl Budget {
@@ -30,7 +32,13 @@ impl Budget {
             headroom: if is_dev_key { DEV_HEADROOM } else { HEADROOM },
             // The accounts of a connection take turns, so their numbers differ by a few batches.
             outstanding: 2 * u64::from(args.outstanding) / u64::from(args.accounts) + 4,
+            window: args.outstanding.into(),
         }
+    }
+
+    /// The rules for an account that sends `share` of each [`SHARES`] transactions.
+    pub(super) fn of_operator(self, share: u64) -> Self {
+        Self { outstanding: (2 * self.window * share / SHARES).min(self.window) + 4, ..self }
     }
 
     /// A price that suffices while the base fee stays near its present value.
@@ -68,7 +76,7 @@ impl Budget {
 mod tests {
     use super::*;
 
-    const OWN: Budget = Budget { limit: None, headroom: HEADROOM, outstanding: 6 };
+    const OWN: Budget = Budget { limit: None, headroom: HEADROOM, outstanding: 6, window: 10_000 };
 
     #[test]
     fn the_need_does_not_grow_with_the_balance() {

@@ -18,10 +18,10 @@ use warpline_workloads::{Funder, Payload};
 
 use super::{
     args::{LoadArgs, Mode},
+    ground::{Demand, Ground},
     interrupt,
     lane::Lane,
     peer::{LoadError, Peer, Refusal},
-    prepare::Ground,
 };
 
 /// Time between two requests for the newest block.
@@ -223,10 +223,14 @@ impl<'a> Drive<'a> {
         }
     }
 
-    /// The most transactions that an account will have signed when `count` more are ready.
-    pub(super) fn most_per_account(&self, count: usize) -> u64 {
+    /// The transactions that the accounts will have signed when `count` more are ready.
+    pub(super) fn demand(&self, count: usize) -> Demand {
         let each = count.div_ceil(self.lanes.len());
-        self.lanes().map(|lane| lane.most_per_account(each)).max().unwrap_or(0)
+        let mut demand = Demand::default();
+        for lane in self.lanes() {
+            lane.add_demand(each, &mut demand);
+        }
+        demand
     }
 
     pub(super) fn lanes(&self) -> impl Iterator<Item = &Lane<'a>> {

@@ -3,9 +3,11 @@
 //! The node and this command share the machine, so everything expensive happens while nothing is
 //! measured: signing before, and the comparison of blocks with sent transactions after it.
 
+mod action;
 mod args;
 mod budget;
 mod drive;
+mod ground;
 mod http;
 mod interrupt;
 mod lane;

@@ -17,12 +17,14 @@ use std::{
 use alloy_primitives::{B256, U64};
 use cpu_time::ProcessTime;
 use serde_json::json;
+use warpline_workloads::{BUNDLE_SIZE, Payment, Payments};
 
 use super::{
-    args::{LoadArgs, Mode},
+    args::{LoadArgs, Mode, Workload},
     drive::{Drive, Heads, PATIENCE, Sample, Seen, Tally, Window},
+    ground::Ground,
     peer::{Block, LoadError, Peer},
-    prepare::{Ground, Site},
+    prepare::Site,
     process::{cpu_time, machine_time, peak_mib},
     reclaim::Payer,
     report::{Latency, LoadRow},
@@ -30,7 +32,7 @@ use super::{
 
 /// Length of the warm-up, unless the measurement is shorter.
 const WARM_UP: Duration = Duration::from_secs(5);
-/// Transactions to sign for the warm-up.
+/// Transfers to sign for the warm-up. A bundle has several.
 const WARM_UP_TXS: usize = 20_000;
 /// Time until the node is saturated again after the signing.
 const RAMP: Duration = Duration::from_secs(1);
@@ -98,17 +100,19 @@ pub(super) fn measure(
     site: &mut Site<'_>,
 ) -> anyhow::Result<LoadRow> {
     let Payer { peer, progress, .. } = payer;
-    let first = scheduled(args).unwrap_or(WARM_UP_TXS);
+    let only_bundles = args.workload == Workload::Payments(Payments::Only(Payment::Bundle));
+    let warm_up_txs = if only_bundles { WARM_UP_TXS / BUNDLE_SIZE } else { WARM_UP_TXS };
+    let first = scheduled(args).unwrap_or(warm_up_txs);
     let ground = site.prepare(args, first)?;
     let mut drive = Drive::new(url, args, &ground)?;
     let explain = |error| explain(peer, &ground, error);
     // The gas limits are known only at this point, and can exceed the first guess.
-    site.fund(&ground, drive.most_per_account(first))?;
+    site.fund(&ground, &drive.demand(first))?;
     // The blocks of that funding are no part of the warm-up.
     drive.heads = Heads::new(Peer::open(url)?)?;
 
     progress.set_message("warming up");
-    drive.stock(WARM_UP_TXS);
+    drive.stock(warm_up_txs);
     let rate = warm_up(&mut drive, WARM_UP.min(args.time)).map_err(explain)?;
     let seconds = (RAMP + args.time).as_secs_f64();
     #[expect(
@@ -118,7 +122,7 @@ pub(super) fn measure(
     )]
     let needed = (rate * RESERVE * seconds) as usize + args.outstanding as usize;
     if args.rate.is_none() {
-        site.fund(&ground, drive.most_per_account(needed))?;
+        site.fund(&ground, &drive.demand(needed))?;
         progress.set_message(format!("signing {needed} transactions"));
         drive.stock(needed);
     }

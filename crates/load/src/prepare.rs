@@ -2,8 +2,12 @@
 //!
 //! The node estimates all gas limits, because a fork can change the prices.
 
+mod payments;
+
 use std::{
+    collections::BTreeMap,
     ops::Range,
+    sync::Arc,
     thread,
     time::{Duration, Instant},
 };
@@ -12,10 +16,13 @@ use alloy_primitives::{Address, U256};
 use anyhow::ensure;
 use rayon::prelude::*;
 use serde_json::json;
-use warpline_workloads::{Call, Funder, Key, LoadKind, Payload, Terms};
+use warpline_workloads::{Call, Funder, Key, LoadKind, Payload, Payment, PaymentSystem, Terms};
 
+use self::payments::Approval;
 use super::{
+    action::{Action, Parties},
     args::{LoadArgs, Workload},
+    ground::{Demand, Ground, Part, SHARES, TransferGas, payer_gas},
     interrupt,
     peer::LoadError,
     reclaim::Payer,
@@ -32,33 +39,24 @@ const MAX_TOGETHER: u64 = 128;
 /// The number of accounts from which the gas for each one is estimated.
 const SAMPLE: u64 = 16;
 
-/// The prepared chain.
-pub(super) struct Ground {
-    pub(super) token: Address,
-    pub(super) keys: Vec<Key>,
-    pub(super) kind: LoadKind,
-    pub(super) terms: Terms,
-    pub(super) gas: TransferGas,
-    /// The percentage of transactions to a new account.
-    pub(super) new_holders: u8,
-}
-
-/// The gas limits of the measured transactions.
-#[derive(Clone, Copy)]
-pub(super) struct TransferGas {
-    pub(super) to_holder: u64,
-    pub(super) to_new_holder: u64,
-}
-
-impl TransferGas {
-    const fn most(self, new_holders: u8) -> u64 {
-        if new_holders > 0 { self.to_new_holder } else { self.to_holder }
-    }
-}
-
 /// An estimate, with room for calls whose addresses have fewer zero bytes.
 const fn with_margin(gas: u64) -> u64 {
     gas.saturating_add(gas / 16)
+}
+
+/// The addresses at the indexes in `range`.
+fn some_of(addresses: &[Address], range: Range<u64>) -> Vec<Address> {
+    range.filter_map(|index| addresses.get(usize::try_from(index).ok()?)).copied().collect()
+}
+
+/// The contracts of a workload, and what its transactions do.
+struct Plan {
+    /// Groups of calls. Each group needs the one before it on the chain.
+    deployment: Vec<Vec<Call>>,
+    /// Each action with its [share](Part::share).
+    actions: Vec<(Action, u64)>,
+    /// The contracts of stablecoin payments.
+    system: Option<Arc<PaymentSystem>>,
 }
 
 /// The node, and the coins that one run has put into its accounts.
@@ -69,6 +67,10 @@ pub(super) struct Site<'a> {
     accounts: Vec<Address>,
     /// The wei that each account has got, or is getting.
     share: U256,
+    /// The wei that each operator has got besides.
+    bonuses: BTreeMap<Address, U256>,
+    /// The number of bundles for which the paymaster has got a deposit.
+    sponsored_bundles: u64,
 }
 
 /// How much the faucet can do at once.
@@ -100,56 +102,129 @@ impl<'a> Site<'a> {
             funder: Funder::new(payer.key, nonce),
             accounts: Vec::new(),
             share: U256::ZERO,
+            bonuses: BTreeMap::new(),
+            sponsored_bundles: 0,
         }
     }
 
     /// Deploys the contracts, adds the state of `--state`, and funds the accounts for `count`
     /// transactions in all.
     pub(super) fn prepare(&mut self, args: &LoadArgs, count: usize) -> anyhow::Result<Ground> {
-        let Payer { peer, key, chain_id, budget, progress } = self.payer;
-        let token = self.funder.token();
-        let kind = match args.workload {
-            Workload::Erc20 => LoadKind::Tokens(token),
-            Workload::Transfers => LoadKind::Ether,
-        };
-        let funder = &self.funder;
-        let indexes = (0..=args.accounts).into_par_iter();
-        let mut keys: Vec<_> = indexes.map(|index| funder.account(index.into())).collect();
-        self.accounts = keys.iter().map(|key| key.address).collect();
-        keys.remove(0);
+        let Payer { peer, key, budget, progress, .. } = self.payer;
+        let Plan { deployment, actions, system } = self.plan(args.workload);
+        let (keys, mut parts) = self.cast(args.accounts, actions);
 
         // The estimates need the contracts. These checks come before any money is spent.
         let base_fee = peer.head()?.base_fee_per_gas.to();
-        let funds = self.balance()? / U256::from(2 * self.accounts.len());
-        let max_fee = budget.max_fee(base_fee, kind.gas_limit(), funds);
+        let balance = self.balance()?;
+        let max_fee = self.max_fee(&parts, 0, base_fee, balance);
         ensure!(max_fee >= base_fee, "--max-fee {max_fee} is below the base fee of {base_fee} wei");
-        let each = count.div_ceil(keys.len()) as u64;
-        let share = budget.share(each, kind.gas_limit(), base_fee, max_fee);
-        self.check_balance(share)?;
+        let payers_send = parts.iter().any(|part| part.operators.is_empty());
+        let each = if payers_send { count.div_ceil(keys.len()) as u64 } else { 0 };
+        let share = budget.share(each, payer_gas(&parts, 0), base_fee, max_fee);
+        self.check_balance(share * U256::from(self.accounts.len()))?;
         // An account with code can refuse coins, and they could then never come back.
         self.payer.return_gas(key.address)?;
 
         progress.set_message("deploying the contracts");
-        let [creation, faucet, supply] = self.funder.deployment();
-        self.send([creation, faucet])?;
-        self.send([supply])?;
+        for calls in deployment {
+            self.send(calls)?;
+        }
         self.serve(
             (args.state / 2).into(),
             |funder, some| funder.population(some.start, some.end - some.start),
             |done| progress.set_message(format!("adding state: {} of {}", 2 * done, args.state)),
         )?;
-        self.raise_share(share)?;
-        let gas = self.transfer_gas(kind, keys[0].address, keys[1].address)?;
-        let most = gas.most(args.new_holders);
-        let terms = Terms { chain_id, max_fee: budget.max_fee(base_fee, most, funds) };
-        Ok(Ground { token, keys, kind, terms, gas, new_holders: args.new_holders })
+        let system_for = |payment| match args.workload {
+            Workload::Payments(payments) if payments.contains(payment) => system.as_deref(),
+            _ => None,
+        };
+        let approval = system_for(Payment::Fee).map(|system| self.approval(system)).transpose()?;
+        let spent_before = approval.as_ref().map(Approval::cost).unwrap_or_default();
+        self.raise_share(share + spent_before)?;
+        if let Some(approval) = &approval {
+            self.approve(approval, &keys)?;
+        }
+        if let Some(system) = &system {
+            self.open_shared_accounts(system)?;
+        }
+        if let Some(system) = system_for(Payment::Bundle) {
+            self.open_smart_accounts(system, &keys)?;
+        }
+
+        for part in &mut parts {
+            part.gas = self.transfer_gas(part, &keys)?;
+        }
+        let max_fee = self.max_fee(&parts, args.new_holders, base_fee, balance);
+        Ok(Ground {
+            token: self.funder.token(),
+            keys,
+            first_nonce: approval.is_some().into(),
+            spent_before,
+            parts,
+            terms: Terms { chain_id: self.payer.chain_id, max_fee },
+            new_holders: args.new_holders,
+        })
     }
 
-    /// Tops the accounts up, so that each can pay for `count` transactions since its first.
-    pub(super) fn fund(&mut self, ground: &Ground, count: u64) -> Result<(), LoadError> {
+    fn plan(&mut self, workload: Workload) -> Plan {
+        let kind = match workload {
+            Workload::Erc20 => LoadKind::Tokens(self.funder.token()),
+            Workload::Transfers => LoadKind::Ether,
+            Workload::Payments(payments) => {
+                let (system, deployment) = self.funder.payments_deployment(self.payer.chain_id);
+                let system = Arc::new(system);
+                let action = |(payment, share)| (Action::Pay(payment, system.clone()), share);
+                let actions = payments.shares().into_iter().map(action).collect();
+                return Plan { deployment, actions, system: Some(system) };
+            }
+        };
+        let [creation, faucet, supply] = self.funder.deployment();
+        let deployment = vec![vec![creation, faucet], vec![supply]];
+        Plan { deployment, actions: vec![(Action::Transfer(kind), SHARES)], system: None }
+    }
+
+    /// Derives the run's accounts. Returns the payers, and each action with its operators.
+    fn cast(&mut self, payers: u32, actions: Vec<(Action, u64)>) -> (Vec<Key>, Vec<Part>) {
+        let operators: usize = actions.iter().map(|(action, _)| action.operators()).sum();
+        let funder = &self.funder;
+        let indexes = (0..=payers as usize + operators).into_par_iter();
+        let mut keys: Vec<_> = indexes.map(|index| funder.account(index as u64)).collect();
+        self.accounts = keys.iter().map(|key| key.address).collect();
+        keys.remove(0);
+        let parts = actions.into_iter().map(|(action, share)| Part {
+            operators: keys.split_off(keys.len() - action.operators()),
+            gas: TransferGas { to_holder: action.gas_limit(), to_new_holder: action.gas_limit() },
+            action,
+            share,
+        });
+        let parts = parts.collect();
+        (keys, parts)
+    }
+
+    /// The highest price that all accounts can offer. The payers get at most half of the key's
+    /// `balance`, and the operators a quarter.
+    fn max_fee(&self, parts: &[Part], new_holders: u8, base_fee: u128, balance: U256) -> u128 {
+        let budget = self.payer.budget;
+        let funds = balance / U256::from(2 * self.accounts.len());
+        let of_payers = budget.max_fee(base_fee, payer_gas(parts, new_holders), funds);
+        let operators: usize = parts.iter().map(|part| part.operators.len()).sum();
+        let of_operators = parts.iter().filter(|part| !part.operators.is_empty()).map(|part| {
+            let funds = balance / U256::from(4 * operators);
+            let budget = budget.of_operator(part.operator_share());
+            budget.max_fee(base_fee, part.gas.most(new_holders), funds)
+        });
+        of_operators.fold(of_payers, u128::min)
+    }
+
+    /// Tops the accounts up, so that each can pay for its transactions in `demand`.
+    pub(super) fn fund(&mut self, ground: &Ground, demand: &Demand) -> Result<(), LoadError> {
         let base_fee = self.payer.peer.head()?.base_fee_per_gas.to();
-        let gas_limit = ground.gas.most(ground.new_holders);
-        self.raise_share(self.payer.budget.share(count, gas_limit, base_fee, ground.terms.max_fee))
+        let gas_limit = payer_gas(&ground.parts, ground.new_holders);
+        let max_fee = ground.terms.max_fee;
+        let share = self.payer.budget.share(demand.per_payer, gas_limit, base_fee, max_fee);
+        self.raise_share(share + ground.spent_before)?;
+        self.fund_operators(ground, demand, base_fee)
     }
 
     /// Returns the coins of the accounts to the key.
@@ -166,10 +241,9 @@ impl<'a> Site<'a> {
         self.payer.peer.ask("eth_getBalance", json!([self.payer.key.address, "latest"]))
     }
 
-    /// Fails unless the key can give `value` to each account.
-    fn check_balance(&self, value: U256) -> Result<(), LoadError> {
+    /// Fails unless the key can give away `needed` wei.
+    fn check_balance(&self, needed: U256) -> Result<(), LoadError> {
         let balance = self.balance()?;
-        let needed = value * U256::from(self.accounts.len());
         let address = self.payer.key.address;
         (balance > needed).then_some(()).ok_or(LoadError::Unfunded { address, balance, needed })
     }
@@ -179,7 +253,7 @@ impl<'a> Site<'a> {
         if missing.is_zero() {
             return Ok(());
         }
-        self.check_balance(missing)?;
+        self.check_balance(missing * U256::from(self.accounts.len()))?;
         let is_first = self.share.is_zero();
         // Before the first transfer, so that an error in between still leads to the return.
         self.share = share;
@@ -189,13 +263,10 @@ impl<'a> Site<'a> {
             // In a block of its own, so that no account has coins unless the marker has.
             self.send([self.funder.funding(missing, vec![marker])])?;
         }
-        let addresses = |some: Range<u64>| {
-            some.filter_map(|index| accounts.get(usize::try_from(index).ok()?)).copied().collect()
-        };
         let progress = self.payer.progress;
         self.serve(
             accounts.len() as u64,
-            |funder, some| funder.funding(missing, addresses(some)),
+            |funder, some| funder.funding(missing, some_of(&accounts, some)),
             |done| progress.set_message(format!("funding accounts: {done} of {}", accounts.len())),
         )
     }
@@ -253,20 +324,18 @@ impl<'a> Site<'a> {
         Ok(())
     }
 
-    /// Estimates the transfers of a funded account. `holder` is another one.
-    fn transfer_gas(
-        &self,
-        kind: LoadKind,
-        from: Address,
-        holder: Address,
-    ) -> Result<TransferGas, LoadError> {
+    /// Estimates the transactions of one part. `keys` are the funded payers.
+    fn transfer_gas(&self, part: &Part, keys: &[Key]) -> Result<TransferGas, LoadError> {
+        let sender = part.operators.first().unwrap_or(&keys[0]).address;
+        let usual = part.action.gas_limit();
         // Some nodes fill blocks by gas limits, so the usual limit stays wherever it suffices.
-        let limit = |to| {
-            let gas = self.payer.peer.estimate(from, &kind.call(to))?;
-            let is_plain = kind == LoadKind::Ether && gas <= kind.gas_limit();
-            Ok::<_, LoadError>(kind.gas_limit().max(if is_plain { gas } else { with_margin(gas) }))
+        let limit = |pays_new_holder| {
+            let parties = Parties { sender, nonce: 0, keys, choice: 1, pays_new_holder };
+            let gas = self.payer.peer.estimate(sender, &part.action.call(parties))?;
+            let is_plain = matches!(part.action, Action::Transfer(LoadKind::Ether)) && gas <= usual;
+            Ok::<_, LoadError>(usual.max(if is_plain { gas } else { with_margin(gas) }))
         };
-        Ok(TransferGas { to_holder: limit(holder)?, to_new_holder: limit(from.create(0))? })
+        Ok(TransferGas { to_holder: limit(false)?, to_new_holder: limit(true)? })
     }
 
     /// Sends transactions and waits until all have succeeded. Also waits while the node's pool has no room.
@@ -292,15 +361,15 @@ impl<'a> Site<'a> {
     fn await_receipts(&self, payloads: &[Payload]) -> Result<(), LoadError> {
         let begun = Instant::now();
         let hashes = payloads.iter().map(|payload| payload.hash);
-        // The nonces are consecutive, so the last transaction is the last one in a block.
-        while let Some(hash) = hashes.clone().next_back()
-            && self.payer.peer.receipt(hash)?.is_none()
-        {
-            interrupt::check()?;
-            if begun.elapsed() > PATIENCE {
-                return Err(LoadError::NoReceipt { hash, seconds: PATIENCE.as_secs() });
+        // Blocks can take the transactions of different senders in any order.
+        for hash in hashes.clone().rev() {
+            while self.payer.peer.receipt(hash)?.is_none() {
+                interrupt::check()?;
+                if begun.elapsed() > PATIENCE {
+                    return Err(LoadError::NoReceipt { hash, seconds: PATIENCE.as_secs() });
+                }
+                thread::sleep(POLL_INTERVAL);
             }
-            thread::sleep(POLL_INTERVAL);
         }
         self.payer.peer.check(hashes)
     }

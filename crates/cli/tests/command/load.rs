@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use alloy_primitives::{B256, U256};
+use alloy_primitives::{B256, LogData, U256, keccak256};
 use serde_json::Value;
 use warpline_testkit::harness::{Process, wait_until};
 use warpline_workloads::{Funder, Key};
@@ -82,6 +82,32 @@ fn the_gas_limits_follow_the_fork() {
     let refused =
         warpline().args(["load", &format!("http://{}", dev.address)]).args(SHORT).assert();
     assert!(stderr(&refused.code(2)).contains("needs the fork Cancun"));
+}
+
+#[test]
+fn each_kind_of_payment_succeeds_on_a_real_node() {
+    const OPERATION: &str =
+        "UserOperationEvent(bytes32,address,address,uint256,bool,uint256,uint256)";
+    const OTHERS: [&str; 2] =
+        ["Paid(address,address,uint256,uint256)", "AuthorizationUsed(address,bytes32)"];
+    for fork in ["osaka", "amsterdam"] {
+        let dev = Dev::start(&["--hardfork", fork]);
+        let options = ["--workload", "payments-mix", "--rate", "400", "--new-holders", "50"];
+        let row = measured(&format!("http://{}", dev.address), &options);
+        assert!(number(&row, "txs") > 0.0, "{fork}: {row}");
+        let logs = |event| {
+            let filter = serde_json::json!([{"fromBlock": "0x0", "topics": [keccak256(event)]}]);
+            let logs: Vec<LogData> =
+                serde_json::from_value(dev.call("eth_getLogs", filter)).unwrap();
+            assert!(!logs.is_empty(), "{fork}: no {event}");
+            logs
+        };
+        for event in OTHERS {
+            logs(event);
+        }
+        // A bundle succeeds even if its operations fail. The second word says whether one has succeeded.
+        assert!(logs(OPERATION).iter().all(|log| log.data[63] == 1), "{fork}");
+    }
 }
 
 #[test]
@@ -183,6 +209,16 @@ fn a_run_costs_only_its_fees() {
         let owner = Owner::start();
         assert!(owner.load(options).args(SHORT).status().unwrap().success(), "{options}");
         owner.assert_repaid(40);
+    }
+}
+
+#[test]
+fn the_coins_of_operators_come_back() {
+    for workload in ["payments-payouts", "payments-bundles"] {
+        let owner = Owner::start();
+        let options = format!("--workload {workload} --rate 40 --outstanding 100");
+        assert!(owner.load(&options).args(SHORT).status().unwrap().success(), "{workload}");
+        owner.assert_repaid(44);
     }
 }
 
