@@ -13,7 +13,7 @@ use std::{
 use alloy_eip7928::BlockAccessList;
 use cpu_time::{ProcessTime, ThreadTime};
 use warpline_engine::{
-    AccessListError, AccessListMode, Engine, Ethereum, ExecuteOptions, ExecutionError,
+    AccessListError, AccessListMode, Budget, Engine, Ethereum, ExecuteOptions, ExecutionError,
     InvalidBlock, Strategy,
 };
 use warpline_primitives::{AccessHints, BlockOutput, Receipt, StateSource};
@@ -125,6 +125,8 @@ pub struct Subject<'a, S, V: Family = Ethereum> {
     list: Option<BlockAccessList>,
     /// The hints that the parallel execution uses.
     hints: Option<&'a AccessHints>,
+    /// Whether each run builds the block and its access list.
+    builds: bool,
 }
 
 impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
@@ -141,7 +143,7 @@ impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
 
     /// A block without special conditions.
     pub const fn plain(engine: &'a Engine<V>, block: &'a BlockOf<V>, state: &'a S) -> Self {
-        Self { engine, block, state, latency: None, list: None, hints: None }
+        Self { engine, block, state, latency: None, list: None, hints: None, builds: false }
     }
 
     /// Executes in parallel from `list`. Builds the access list first if there is none.
@@ -172,6 +174,13 @@ impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
         self
     }
 
+    /// With `true`, each run builds the block from its transactions, together with its access list.
+    /// Plain revm cannot do that, so it is not timed.
+    pub const fn building(mut self, builds: bool) -> Self {
+        self.builds = builds;
+        self
+    }
+
     /// Executes once.
     pub fn once(&self, strategy: Strategy) -> Result<Timed<V::Receipt>, ExecutionError<S::Error>> {
         let list = self.list.as_ref().filter(|_| strategy != Strategy::Sequential);
@@ -180,16 +189,28 @@ impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
         options.hints = self.hints;
         let Some(latency) = self.latency else {
             let start = Instant::now();
-            let output = self.engine.execute_with(self.block, self.state, options)?;
+            let output = self.run(self.state, options)?;
             let took = start.elapsed();
             return Ok(Timed { output: with(list, output), took, read_depth: None });
         };
         let source = LatentSource::new(self.state, latency);
         let start = Instant::now();
-        let output = self.engine.execute_with(self.block, &source, options)?;
+        let output = self.run(&source, options)?;
         let took = start.elapsed();
         let read_depth = Some(source.greatest_depth());
         Ok(Timed { output: with(list, output), took, read_depth })
+    }
+
+    fn run<T: StateSource>(
+        &self,
+        source: &T,
+        options: ExecuteOptions<'_>,
+    ) -> Result<BlockOutput<V::Receipt>, ExecutionError<T::Error>> {
+        if !self.builds {
+            return self.engine.execute_with(self.block, source, options);
+        }
+        let options = options.access_list(AccessListMode::Build);
+        Ok(self.engine.build(self.block, source, Budget::default(), options)?.output)
     }
 
     /// Executes once with the plain revm loop and revm's default cryptography.
@@ -223,6 +244,8 @@ impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
             }
             if mode == Mode::Compare {
                 samples.again.push(self.once(Strategy::Sequential)?.took);
+            }
+            if mode == Mode::Compare && !self.builds {
                 self.reference()?;
                 samples.revm.push(self.reference()?.took);
             }

@@ -1,25 +1,30 @@
 //! `warpline bench`: measures the speed-up on generated blocks.
 
 mod ablate;
+mod generated;
+mod save;
+mod totals;
 
 use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
 use serde::Serialize;
-use warpline_engine::{Engine, Ethereum, Strategy};
-use warpline_primitives::{BlockOutput, StateSource, WorkCounts};
+use warpline_chain::ChainConfig;
+use warpline_engine::{Engine, Ethereum};
+use warpline_replay::{BlockInput, Input, Inputs};
 use warpline_replay_command::{results, serial};
 use warpline_terminal::{
     FAILURE, Printer, STRONG, SUCCESS, Styled, Target, Watch, complain, factor, ms,
     print_read_depth, speedup, time,
 };
-use warpline_workloads::{GeneratedBlock, Size, Workload, generate_on};
+use warpline_workloads::{GeneratedBlock, Workload};
 
+use self::{generated::Generator, totals::Totals};
 use crate::shared::{
     block_chain::ChainArgs,
-    measure::{BUSY, Subject, is_busy, one_core_ms},
-    options::{ConditionArgs, EngineArgs, Mode, workload_parser},
+    measure::{BUSY, is_busy, one_core_ms},
+    options::{ConditionArgs, EngineArgs, Mode, list, workload_parser},
 };
 
 #[derive(Args, Debug)]
@@ -30,6 +35,8 @@ use crate::shared::{
   warpline bench --txs 1000 --json rows.json      smaller blocks, results to a file
   warpline bench swaps-hot --mode sequential      one way of execution, with its peak memory
   warpline bench mixed --serial                   what more cores could give at most
+  warpline bench payments-mix --build             building a block with its access list
+  warpline bench --usdc 24647140.json.gz          the seven payment workloads, on USDC's code
   warpline bench --ablate --blocks mainnet/       real blocks, without each technique in turn
 
 Columns:
@@ -45,19 +52,35 @@ Columns:
 
 Exit status: 0 all results identical, 1 different results or a failed block, 2 unusable arguments.")]
 pub(crate) struct BenchArgs {
-    /// Workloads to measure [default: the first nine of the list].
+    /// Workloads to measure [default: the first nine of the list, or with --usdc or --save the payments].
     #[arg(value_name = "WORKLOAD", value_parser = workload_parser())]
     workloads: Vec<Workload>,
     #[command(flatten)]
     engine: EngineArgs,
     #[command(flatten)]
     conditions: ConditionArgs,
-    /// Transactions in each block [default: enough to use about a gigagas].
+    /// Transactions in each block [default: 1,000 payments or 60 bundles, and otherwise enough to use
+    /// about a gigagas].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     txs: Option<u32>,
     /// Generate the blocks under the rules of Amsterdam instead of Osaka. They have as many transactions, which use more gas.
     #[arg(long)]
     amsterdam: bool,
+    /// Run the payments on USDC's real code instead of Warpline's own stablecoin. The code comes from a
+    /// mainnet block in this file, directory or archive.
+    #[arg(long, value_name = "INPUT", conflicts_with = "blocks")]
+    usdc: Option<PathBuf>,
+    /// Build each block from its transactions, together with its access list (EIP-7928), instead of
+    /// executing it. Plain revm builds no list, so its time does not count.
+    #[arg(long, conflicts_with_all = ["with_access_list", "serial"])]
+    build: bool,
+    /// Measure nothing, and write each block of payments to DIR/WORKLOAD.json, as a snapshot under
+    /// mainnet's rules of Cancun. `replay` and other engines can read it.
+    #[arg(long, value_name = "DIR", conflicts_with_all = [
+        "threads", "pin", "read_latency_us", "with_access_list", "amsterdam", "build", "repeat", "mode",
+        "ablate", "serial", "blocks", "json",
+    ])]
+    save: Option<PathBuf>,
     /// Measure each way of execution this often and show medians. With 1, no speed-up is shown: a
     /// single run says too little.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
@@ -75,7 +98,7 @@ pub(crate) struct BenchArgs {
     serial: bool,
     /// Files, directories and archives with blocks to measure. Their times are added up in one row.
     /// Workloads are then measured only if they are named.
-    #[arg(long, value_name = "INPUT", requires = "ablate", conflicts_with_all = ["mode", "with_access_list", "serial"])]
+    #[arg(long, value_name = "INPUT", conflicts_with = "serial")]
     blocks: Vec<PathBuf>,
     #[command(flatten)]
     chain: ChainArgs,
@@ -84,10 +107,8 @@ pub(crate) struct BenchArgs {
     json: Option<PathBuf>,
 }
 
-/// Gas of a generated block without `--txs`.
-const GAS: u64 = 1_000_000_000;
-/// Fixed, so that every run measures the same blocks.
-const SEED: u64 = 1;
+/// The name of the row for `--blocks`.
+const BLOCKS: &str = "blocks";
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<u8> {
@@ -102,40 +123,35 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<u8> {
             engine.threads()
         );
     }
-    let shapes = args.workloads.is_empty() && args.blocks.is_empty();
-    let chosen = if shapes { &Workload::SHAPES[..] } else { &args.workloads };
+    let generator = Generator::new(args)?;
+    if let Some(folder) = &args.save {
+        save::run(&generator, &engine, &printer, folder)?;
+        return Ok(SUCCESS);
+    }
+    let blocks = blocks_with_state(args, chain)?;
     if args.ablate {
-        let (code, report) = ablate::run(args, chain, &engine, &printer, chosen)?;
+        let (code, report) = ablate::run(args, &engine, &printer, &generator, &blocks)?;
         if let Some(target) = target {
             target.write(&report)?;
         }
         return Ok(code);
     }
-    let titles = format!(
-        "{:<22} {:>6} {:>11} {:>11} {:>9} {:>7} {:>11} {:>7} {:>8} {:>9} {:>9}",
-        "workload",
-        "txs",
-        "sequential",
-        "parallel",
-        "speed-up",
-        "noise",
-        "one worker",
-        "Ggas/s",
-        "re-exec",
-        "peak MiB",
-        "handovers"
-    );
-    printer.line(Styled(STRONG, titles))?;
-    let mut rows = Vec::with_capacity(chosen.len());
+    print_titles(&printer)?;
+    let mut rows = Vec::new();
     let mut code = SUCCESS;
-    for workload in chosen {
-        match measure(&engine, *workload, args) {
+    let workloads = generator.workloads.iter();
+    let workloads = workloads
+        .map(|workload| (workload.name(), of_workload(args, &engine, generator.block(*workload))));
+    let real = (!blocks.is_empty()).then_some(&blocks).into_iter();
+    let real = real.map(|blocks| (BLOCKS, of_blocks(args, &engine, blocks)));
+    for (name, row) in workloads.chain(real) {
+        match row {
             Ok(row) => {
                 print(&printer, &row)?;
                 rows.push(row);
             }
             Err(error) => {
-                complain(&error.context(workload.name()));
+                complain(&error.context(name));
                 code = FAILURE;
             }
         }
@@ -162,53 +178,72 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<u8> {
     Ok(code)
 }
 
-fn generated(args: &BenchArgs, workload: Workload) -> anyhow::Result<GeneratedBlock> {
-    let size = match args.txs {
-        Some(txs) => Size::Transactions(usize::try_from(txs)?),
-        None => Size::Gas(GAS),
-    };
-    let chain =
-        if args.amsterdam { warpline_workloads::amsterdam() } else { warpline_workloads::chain() };
-    Ok(generate_on(chain, workload, size, SEED))
+/// The blocks that come with their parent state. Blocks of blockchain tests do not.
+fn blocks_with_state(
+    args: &BenchArgs,
+    chain: Option<ChainConfig>,
+) -> anyhow::Result<Vec<BlockInput>> {
+    let mut blocks = Vec::new();
+    for input in Inputs::of_chain(&args.blocks, chain) {
+        if let Input::Block(input) = input? {
+            blocks.push(*input);
+        }
+    }
+    let found = args.blocks.is_empty() || !blocks.is_empty();
+    anyhow::ensure!(found, "no block with its state in {}", list(&args.blocks));
+    Ok(blocks)
 }
 
-/// Executes the block of a workload, compares the outputs if the mode asks for it, and measures.
-fn measure(
-    engine: &Engine<Ethereum>,
-    workload: Workload,
+fn of_workload(
     args: &BenchArgs,
+    engine: &Engine<Ethereum>,
+    generated: GeneratedBlock,
 ) -> anyhow::Result<BenchRow> {
-    let generated = generated(args, workload)?;
     let engine = engine.with_vm(Ethereum::new(generated.chain));
-    let (block, state) = (&generated.block, &generated.state);
-    let mut subject = Subject::new(&engine, block, state, args.conditions);
-    if args.conditions.with_access_list {
-        subject.use_list(None)?;
-    }
-
     // Freed memory stays with the process, so other executions before this one would count as well.
-    let alone = args.mode != Mode::Compare && args.workloads.len() == 1;
+    let alone = args.mode != Mode::Compare && args.workloads.len() == 1 && args.blocks.is_empty();
     let watch = if alone { Watch::start() } else { None };
-    let (gas, work) = match args.mode {
-        Mode::Compare => compared(&subject)?,
-        Mode::Parallel => counts(&subject.once(Strategy::Auto)?.output),
-        Mode::Sequential => counts(&subject.once(Strategy::Sequential)?.output),
-    };
-    let medians = subject.repeatedly(args.repeat, args.mode)?;
-    let one_worker = match args.mode {
-        Mode::Compare => subject.on_one_worker(args.repeat)?,
-        Mode::Parallel | Mode::Sequential => None,
-    };
+    let mut totals = Totals::new();
+    totals.add(args, &engine, &generated.block, &generated.state)?;
     let memory = watch.and_then(Watch::stop);
+    Ok(BenchRow {
+        resident_mib: memory.map(|memory| memory.resident_mib),
+        peak_mib: memory.map(|memory| memory.peak_mib),
+        serial: if args.serial {
+            serial::measure(&engine, &generated.block, &generated.state, args.repeat)?
+        } else {
+            Vec::new()
+        },
+        ..row(args, generated.workload.name(), engine.threads(), &totals)
+    })
+}
 
+/// The sums over `blocks`.
+fn of_blocks(
+    args: &BenchArgs,
+    engine: &Engine<Ethereum>,
+    blocks: &[BlockInput],
+) -> anyhow::Result<BenchRow> {
+    let mut totals = Totals::new();
+    for input in blocks {
+        let engine = engine.with_vm(Ethereum::new(input.chain.clone()));
+        let origin = || input.origin.to_string();
+        totals.add(args, &engine, &input.block, &input.parent).with_context(origin)?;
+    }
+    Ok(row(args, BLOCKS, engine.threads(), &totals))
+}
+
+/// A row without memory and serial shares.
+fn row(args: &BenchArgs, workload: &'static str, threads: usize, totals: &Totals) -> BenchRow {
+    let Totals { txs, gas, work, medians, one_worker } = *totals;
     #[expect(clippy::cast_precision_loss, reason = "gas is far below 2^52")]
     let gigagas = gas as f64 / 1e9;
     let fastest = medians.parallel.or(medians.sequential).unwrap_or_default();
-    Ok(BenchRow {
-        workload: workload.name(),
-        txs: generated.block.transactions.len(),
+    BenchRow {
+        workload,
+        txs,
         gas,
-        threads: engine.threads(),
+        threads,
         sequential_ms: medians.sequential.map(ms),
         parallel_ms: medians.parallel.map(ms),
         again_ms: medians.again.map(ms),
@@ -216,8 +251,8 @@ fn measure(
         revm_ms: medians.revm.map(ms),
         cpu_ms: medians.cpu.map(ms),
         core_share: medians.core_share,
-        resident_mib: memory.map(|memory| memory.resident_mib),
-        peak_mib: memory.map(|memory| memory.peak_mib),
+        resident_mib: None,
+        peak_mib: None,
         width: work.width,
         read_depth: medians.read_depth,
         // A single run of each kind says nothing about speed.
@@ -228,30 +263,26 @@ fn measure(
         reexecutions: work.reexecutions,
         validations: work.validations,
         handovers: medians.handovers,
-        serial: if args.serial {
-            serial::measure(&engine, block, state, args.repeat)?
-        } else {
-            Vec::new()
-        },
-    })
+        serial: Vec::new(),
+    }
 }
 
-/// Executes with plain revm, sequentially and in parallel, and compares the outputs. Returns the gas
-/// used and the work of the parallel execution.
-fn compared<S: StateSource>(subject: &Subject<'_, S>) -> anyhow::Result<(u64, WorkCounts)>
-where
-    S::Error: 'static,
-{
-    let reference = subject.engine.execute_reference(subject.block, subject.state)?;
-    let sequential = subject.once(Strategy::Sequential)?.output;
-    reference.compare(&sequential).context("sequential differs from plain revm")?;
-    let parallel = subject.once(Strategy::Auto)?.output;
-    reference.compare(&parallel).context("parallel differs from plain revm")?;
-    Ok(counts(&parallel))
-}
-
-const fn counts(output: &BlockOutput) -> (u64, WorkCounts) {
-    (output.gas_used, output.work)
+fn print_titles(printer: &Printer) -> std::io::Result<()> {
+    let titles = format!(
+        "{:<22} {:>6} {:>11} {:>11} {:>9} {:>7} {:>11} {:>7} {:>8} {:>9} {:>9}",
+        "workload",
+        "txs",
+        "sequential",
+        "parallel",
+        "speed-up",
+        "noise",
+        "one worker",
+        "Ggas/s",
+        "re-exec",
+        "peak MiB",
+        "handovers"
+    );
+    printer.line(Styled(STRONG, titles))
 }
 
 fn print(printer: &Printer, row: &BenchRow) -> std::io::Result<()> {
@@ -279,7 +310,7 @@ struct BenchReport {
     rows: Vec<BenchRow>,
 }
 
-/// One workload. Times are medians; a time is `None` if the block was not executed in this way.
+/// One workload, or the sum over all blocks of `--blocks`. Times are medians; a time is `None` if the block was not executed in this way.
 #[derive(Debug, Serialize)]
 struct BenchRow {
     workload: &'static str,

@@ -100,8 +100,8 @@ pub(crate) struct ReportArgs {
     /// Add a generated block. Can be given several times.
     #[arg(long = "workload", value_name = "WORKLOAD", value_parser = workload_parser())]
     workloads: Vec<Workload>,
-    /// Transactions in each generated block [default: 1000 for workloads with two versions of a
-    /// contract, else enough to use about 60 million gas].
+    /// Transactions in each generated block [default: 1000 for payments and for workloads with two
+    /// versions of a contract, 60 for bundles, else enough to use about 60 million gas].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     txs: Option<u32>,
     #[command(flatten)]

@@ -1,6 +1,9 @@
 //! `warpline bench`.
 
+use std::path::Path;
+
 use serde_json::Value;
+use warpline_testkit::shared_data;
 
 use crate::{json, keys, stderr, stdout, warpline};
 
@@ -162,8 +165,8 @@ fn missing_blocks_for_an_ablation_are_an_error() {
     let assert = warpline().args(args).assert().code(2);
     assert_eq!(stdout(&assert), "", "the error comes before any measurement");
     assert!(stderr(&assert).contains("nowhere"), "{}", stderr(&assert));
-    let message = stderr(&warpline().args(["bench", "--blocks", "x"]).assert().code(2));
-    assert!(message.contains("--ablate"), "{message}");
+    let message = stderr(&warpline().args(["bench", "--blocks", "nowhere"]).assert().code(2));
+    assert!(message.contains("nowhere"), "{message}");
 }
 
 #[test]
@@ -198,9 +201,83 @@ fn serial_shares_add_up_and_need_two_cores() {
 
 #[test]
 fn blocks_are_refused_where_nothing_would_measure_them() {
-    for option in ["--serial", "--mode=parallel", "--with-access-list"] {
+    for option in ["--serial", "--save=folder", "--usdc=file"] {
         let run =
             warpline().args(["bench", "mixed", "--txs=1", "--blocks=missing", option]).assert();
         assert!(stderr(&run.code(2)).contains("--blocks"), "{option}");
+    }
+}
+
+/// The rows of a short run with these arguments.
+fn rows(args: &[&str]) -> Vec<Value> {
+    let mut command = warpline();
+    command.args(["bench", "--repeat", "1", "--threads", "2", "--json", "-"]).args(args);
+    json(&command.assert().code(0))["rows"].as_array().unwrap().clone()
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+#[test]
+fn a_usual_block_has_a_thousand_payments_or_sixty_bundles() {
+    let rows = rows(&["payments-payouts", "payments-bundles", "--mode", "sequential"]);
+    assert_eq!([&rows[0]["txs"], &rows[1]["txs"]], [1_000, 60]);
+}
+
+#[test]
+fn building_gives_the_whole_block_and_is_not_compared_with_the_time_of_revm() {
+    let executed = &rows(&["payments-mix", "--txs", "60"])[0];
+    let built = &rows(&["payments-mix", "--txs", "60", "--build"])[0];
+    assert_eq!(built["gas"], executed["gas"]);
+    assert!(built["sequential_ms"].is_number() && built["parallel_ms"].is_number(), "{built}");
+    assert!(executed["revm_ms"].is_number() && built["revm_ms"].is_null(), "{built}");
+}
+
+#[test]
+fn saved_blocks_can_be_replayed_and_measured() {
+    let folder = tempfile::TempDir::new().unwrap();
+    let folder = text(folder.path());
+    let workloads = ["payments-relayed", "payments-bundles", "--txs", "5"];
+    let save = || warpline().arg("bench").args(workloads).args(["--save", folder]).assert();
+    save().code(0);
+    warpline().args(["replay", "--repeat", "1", folder]).assert().code(0);
+    for way in [&[][..], &["--build"], &["--mode", "parallel"], &["--with-access-list"]] {
+        let rows = rows(&[&["--blocks", folder], way].concat());
+        assert_eq!(rows.len(), 1, "{way:?}");
+        assert_eq!(rows[0]["workload"], "blocks");
+        assert_eq!(rows[0]["txs"], 10, "{way:?}");
+    }
+    assert!(stderr(&save().code(2)).contains("payments-relayed.json"), "no file is replaced");
+}
+
+#[test]
+fn usdc_and_save_explain_what_they_need() {
+    let folder = tempfile::TempDir::new().unwrap();
+    let file = folder.path().join("witness.json");
+    std::fs::write(&file, crate::sample::Sample::of_mainnet().witness().to_string()).unwrap();
+    let table = [
+        (["payments-mix", "--usdc", text(&file)], "the code of USDC's proxy"),
+        (["erc20-hot", "--usdc", text(&file)], "leave out erc20-hot"),
+        (["erc20-hot", "--save", text(folder.path())], "leave out erc20-hot"),
+    ];
+    for (args, complaint) in table {
+        let message = stderr(&warpline().arg("bench").args(args).assert().code(2));
+        assert!(message.contains(complaint), "{message}");
+    }
+}
+
+#[test]
+#[ignore = "needs shared data"]
+fn usdc_makes_the_same_payments_for_about_the_same_gas() {
+    let block = shared_data("blocks/mainnet/witness/24647140.json.gz");
+    let usdc = ["--usdc", text(&block), "--txs", "20"];
+    let rows_of_usdc = rows(&usdc);
+    assert_eq!(rows_of_usdc.len(), 7);
+    // A failed payment would use far less gas. For a signature, USDC also calls its library.
+    for real in rows_of_usdc {
+        let own = &rows(&[real["workload"].as_str().unwrap(), "--txs", "20"])[0];
+        let ratio = own["gas"].as_f64().unwrap() / real["gas"].as_f64().unwrap();
+        assert!((0.9..1.02).contains(&ratio), "{}: {ratio}", real["workload"]);
     }
 }

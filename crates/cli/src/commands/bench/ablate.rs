@@ -4,28 +4,23 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use serde::Serialize;
-use warpline_chain::ChainConfig;
 use warpline_engine::{Engine, Ethereum, Strategy, Technique, Techniques};
 use warpline_primitives::{RecoveredBlock, StateSource};
-use warpline_replay::{BlockInput, Input, Inputs};
+use warpline_replay::BlockInput;
 use warpline_terminal::{FAILURE, FAINT, Printer, STRONG, SUCCESS, Styled, complain, factor, ms};
-use warpline_workloads::Workload;
+use warpline_workloads::GeneratedBlock;
 
-use super::BenchArgs;
-use crate::shared::{
-    measure::{BUSY, Subject, core_share, is_busy, median},
-    options::list,
-};
+use super::{BLOCKS, BenchArgs, generated::Generator, totals::expected};
+use crate::shared::measure::{BUSY, Subject, core_share, is_busy, median};
 
 /// Measures the workloads and blocks, and returns the exit status and the report.
 pub(super) fn run(
     args: &BenchArgs,
-    chain: Option<ChainConfig>,
     engine: &Engine<Ethereum>,
     printer: &Printer,
-    workloads: &[Workload],
+    generator: &Generator,
+    blocks: &[BlockInput],
 ) -> anyhow::Result<(u8, AblationReport)> {
-    let blocks = blocks_with_state(args, chain)?;
     let variants = variants();
     let mut titles = format!("{:<22} {:>6} {:>7}", "workload", "txs", "noise");
     for (name, _) in &variants {
@@ -34,9 +29,11 @@ pub(super) fn run(
     printer.line(Styled(STRONG, titles))?;
     let mut report = AblationReport { schema: "warpline.ablation.v1", rows: Vec::new() };
     let mut code = SUCCESS;
-    let rows =
-        workloads.iter().map(|workload| (workload.name(), of_workload(args, engine, *workload)));
-    let blocks = (!blocks.is_empty()).then(|| ("blocks", of_blocks(args, engine, &blocks)));
+    let rows = generator
+        .workloads
+        .iter()
+        .map(|workload| (workload.name(), of_workload(args, engine, generator.block(*workload))));
+    let blocks = (!blocks.is_empty()).then(|| (BLOCKS, of_blocks(args, engine, blocks)));
     for (name, row) in rows.chain(blocks) {
         match row {
             Ok(row) => {
@@ -70,32 +67,15 @@ fn variants() -> Vec<(&'static str, Techniques)> {
     [("all", all)].into_iter().chain(without).chain([("none", Techniques::NONE)]).collect()
 }
 
-/// The blocks that come with their parent state. Blocks of blockchain tests do not.
-fn blocks_with_state(
-    args: &BenchArgs,
-    chain: Option<ChainConfig>,
-) -> anyhow::Result<Vec<BlockInput>> {
-    let mut blocks = Vec::new();
-    for input in Inputs::of_chain(&args.blocks, chain) {
-        if let Input::Block(input) = input? {
-            blocks.push(*input);
-        }
-    }
-    let found = args.blocks.is_empty() || !blocks.is_empty();
-    anyhow::ensure!(found, "no block with its state in {}", list(&args.blocks));
-    Ok(blocks)
-}
-
 fn of_workload(
     args: &BenchArgs,
     engine: &Engine<Ethereum>,
-    workload: Workload,
+    generated: GeneratedBlock,
 ) -> anyhow::Result<AblationRow> {
-    let generated = super::generated(args, workload)?;
     let engine = engine.with_vm(Ethereum::new(generated.chain));
     let mut sums = Sums::default();
     sums.add(args, &engine, &generated.block, &generated.state)?;
-    Ok(sums.row(workload.name()))
+    Ok(sums.row(generated.workload.name()))
 }
 
 /// The sums over `blocks`.
@@ -110,7 +90,7 @@ fn of_blocks(
         let origin = || input.origin.to_string();
         sums.add(args, &engine, &input.block, &input.parent).with_context(origin)?;
     }
-    Ok(sums.row("blocks"))
+    Ok(sums.row(BLOCKS))
 }
 
 /// Medians, added up over blocks.
@@ -138,7 +118,6 @@ impl Sums {
     where
         S::Error: 'static,
     {
-        let reference = engine.execute_reference(block, state)?;
         let variants = variants();
         let engines: Vec<_> = variants
             .iter()
@@ -147,14 +126,15 @@ impl Sums {
             .collect();
         let subjects: Vec<_> = engines
             .iter()
-            .map(|engine| Subject::new(engine, block, state, args.conditions))
+            .map(|engine| Subject::new(engine, block, state, args.conditions).building(args.build))
             .collect();
+        let reference = expected(&subjects[0])?;
         self.parallel.resize(variants.len(), Default::default());
         for (at, ((name, _), subject)) in variants.iter().zip(&subjects).enumerate() {
             let output = subject.once(Strategy::Auto)?.output;
             reference
                 .compare(&output)
-                .with_context(|| format!("{name} differs from plain revm"))?;
+                .with_context(|| format!("{name} differs from sequential"))?;
             self.parallel[at].1 += output.work.executions;
         }
         let (mut sequential, mut parallel) = (Vec::new(), vec![Vec::new(); subjects.len()]);
