@@ -8,13 +8,29 @@ pub mod op {
     pub const ADD: u8 = 0x01;
     pub const MUL: u8 = 0x02;
     pub const SUB: u8 = 0x03;
+    pub const DIV: u8 = 0x04;
+    pub const SDIV: u8 = 0x05;
     pub const MOD: u8 = 0x06;
+    pub const SMOD: u8 = 0x07;
+    pub const ADDMOD: u8 = 0x08;
+    pub const MULMOD: u8 = 0x09;
+    pub const EXP: u8 = 0x0a;
+    pub const SIGNEXTEND: u8 = 0x0b;
     pub const LT: u8 = 0x10;
     pub const GT: u8 = 0x11;
+    pub const SLT: u8 = 0x12;
+    pub const SGT: u8 = 0x13;
     pub const EQ: u8 = 0x14;
     pub const ISZERO: u8 = 0x15;
     pub const AND: u8 = 0x16;
+    pub const OR: u8 = 0x17;
     pub const XOR: u8 = 0x18;
+    pub const NOT: u8 = 0x19;
+    pub const BYTE: u8 = 0x1a;
+    pub const SHL: u8 = 0x1b;
+    pub const SHR: u8 = 0x1c;
+    pub const SAR: u8 = 0x1d;
+    pub const CLZ: u8 = 0x1e;
     pub const KECCAK256: u8 = 0x20;
     pub const ADDRESS: u8 = 0x30;
     pub const BALANCE: u8 = 0x31;
@@ -28,6 +44,7 @@ pub mod op {
     pub const EXTCODESIZE: u8 = 0x3b;
     pub const EXTCODECOPY: u8 = 0x3c;
     pub const RETURNDATASIZE: u8 = 0x3d;
+    pub const RETURNDATACOPY: u8 = 0x3e;
     pub const EXTCODEHASH: u8 = 0x3f;
     pub const BLOCKHASH: u8 = 0x40;
     pub const COINBASE: u8 = 0x41;
@@ -36,19 +53,28 @@ pub mod op {
     pub const POP: u8 = 0x50;
     pub const MLOAD: u8 = 0x51;
     pub const MSTORE: u8 = 0x52;
+    pub const MSTORE8: u8 = 0x53;
     pub const SLOAD: u8 = 0x54;
     pub const SSTORE: u8 = 0x55;
     pub const JUMP: u8 = 0x56;
     pub const JUMPI: u8 = 0x57;
+    pub const PC: u8 = 0x58;
     pub const GAS: u8 = 0x5a;
     pub const JUMPDEST: u8 = 0x5b;
     pub const TLOAD: u8 = 0x5c;
     pub const TSTORE: u8 = 0x5d;
+    pub const MCOPY: u8 = 0x5e;
     pub const DUP1: u8 = 0x80;
     pub const DUP2: u8 = 0x81;
+    pub const DUP16: u8 = 0x8f;
     pub const SWAP1: u8 = 0x90;
+    pub const SWAP16: u8 = 0x9f;
     pub const LOG0: u8 = 0xa0;
     pub const LOG1: u8 = 0xa1;
+    pub const LOG4: u8 = 0xa4;
+    pub const DUPN: u8 = 0xe6;
+    pub const SWAPN: u8 = 0xe7;
+    pub const EXCHANGE: u8 = 0xe8;
     pub const CREATE: u8 = 0xf0;
     pub const CALL: u8 = 0xf1;
     pub const CALLCODE: u8 = 0xf2;
@@ -59,8 +85,9 @@ pub mod op {
     pub const REVERT: u8 = 0xfd;
     pub const INVALID: u8 = 0xfe;
     pub const SELFDESTRUCT: u8 = 0xff;
-    pub(super) const PUSH1: u8 = 0x60;
-    pub(super) const PUSH2: u8 = 0x61;
+    pub(crate) const PUSH1: u8 = 0x60;
+    pub(crate) const PUSH2: u8 = 0x61;
+    pub(crate) const PUSH32: u8 = 0x7f;
 }
 
 /// A bytecode builder. Each method appends code. Methods named after an operation also push its
@@ -118,6 +145,24 @@ impl Asm {
         self.0.push(op::PUSH1 + (bytes.len() - 1) as u8);
         self.0.extend_from_slice(bytes);
         self
+    }
+
+    /// Pushes `operands` so that the first one is on top, and appends `opcode`.
+    #[must_use]
+    pub fn apply(self, opcode: u8, operands: &[u64]) -> Self {
+        operands.iter().rev().fold(self, |asm, operand| asm.push(*operand)).op(opcode)
+    }
+
+    /// Pushes the word of memory at `offset`.
+    #[must_use]
+    pub fn mload(self, offset: u64) -> Self {
+        self.push(offset).op(op::MLOAD)
+    }
+
+    /// Stores the top of the stack in memory at `offset`.
+    #[must_use]
+    pub fn mstore_top(self, offset: u64) -> Self {
+        self.push(offset).op(op::MSTORE)
     }
 
     /// Pushes the value of a storage slot.
@@ -221,16 +266,16 @@ impl Asm {
     /// Burns gas in a loop. The top of the stack is the number of iterations.
     #[must_use]
     pub fn spin_top(self) -> Self {
-        // Counts the top of the stack down to zero and then removes it.
+        self.repeat_top(|asm| asm)
+    }
+
+    /// Runs `body` as often as the top of the stack says. `body` must not change the stack, whose top
+    /// counts down to zero and is then removed.
+    #[must_use]
+    pub fn repeat_top(self, body: impl FnOnce(Self) -> Self) -> Self {
         let head = self.0.len() as u64;
-        self.op(op::JUMPDEST)
-            .ops(&[op::DUP1, op::ISZERO])
-            .jump_to(head + 15)
-            .op(op::JUMPI)
-            .push(1)
-            .ops(&[op::SWAP1, op::SUB])
-            .jump_to(head)
-            .ops(&[op::JUMP, op::JUMPDEST, op::POP])
+        let round = |asm| body(asm).push(1).ops(&[op::SWAP1, op::SUB]).jump_to(head).op(op::JUMP);
+        self.ops(&[op::JUMPDEST, op::DUP1]).if_top(round).op(op::POP)
     }
 
     /// Runs `then` if the top of the stack is non-zero. `then` must not change the stack.
@@ -261,8 +306,10 @@ impl Asm {
         self.0.into()
     }
 
-    // Before EIP-150, a call fails if it asks for more gas than is left after its own price.
-    fn most_gas(self) -> Self {
+    /// Pushes the remaining gas less 40,000. Before EIP-150, a call fails if it asks for more gas than
+    /// is left after its own price.
+    #[must_use]
+    pub fn most_gas(self) -> Self {
         self.push(40_000).ops(&[op::GAS, op::SUB])
     }
 

@@ -136,8 +136,14 @@ impl Case {
 
     /// Sets a storage slot of an account.
     #[must_use]
-    pub fn slot(mut self, address: Address, slot: u64, value: u64) -> Self {
-        self.state.insert_storage(address, U256::from(slot), U256::from(value));
+    pub fn slot(self, address: Address, slot: u64, value: u64) -> Self {
+        self.wide_slot(address, slot, U256::from(value))
+    }
+
+    /// Sets a storage slot of an account to a whole word.
+    #[must_use]
+    pub fn wide_slot(mut self, address: Address, slot: u64, value: U256) -> Self {
+        self.state.insert_storage(address, U256::from(slot), value);
         self
     }
 

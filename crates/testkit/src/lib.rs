@@ -39,6 +39,8 @@ mod integration;
 mod lists;
 mod outcome;
 pub mod payloads;
+#[doc(hidden)]
+pub mod routes;
 mod source;
 mod steps;
 pub mod traps;
