@@ -11,6 +11,7 @@ mod destroying;
 mod emptiness;
 mod lists;
 mod nonces;
+mod repairs;
 mod shapes;
 mod storage;
 mod system;
