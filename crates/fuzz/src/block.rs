@@ -14,10 +14,11 @@ use warpline_trie::StateTrie;
 use crate::{
     assemble::assemble,
     dice::Dice,
+    ledger::Ledger,
     program::{Condition, Sink, Statement, program},
     rollup,
     rules::Rules,
-    shapes::{merge, shape},
+    shapes::{merge, on_ledger, shape},
     source::Read,
     tools::{Tool, token_slot},
     transaction::{CREATE_PHOENIX, PHOENIX, Progress, Transaction},
@@ -31,6 +32,10 @@ use crate::{
 const GENESIS_TIME: u64 = 1_000_000;
 /// Gas limit of most blocks.
 const GAS_LIMIT: u64 = 30_000_000;
+/// Gas limit of most blocks with a ledger, whose transactions may fail and lose millions of gas.
+const LEDGER_GAS_LIMIT: u64 = 1_000_000_000;
+/// Separates the choices for a ledger from the other choices of a seed.
+const LEDGER_SEED: u64 = 0x1ed6_e125_1075_0000;
 
 /// The description of a random block and its parent state. It can be generated from a seed and
 /// shrunk by removing parts.
@@ -39,6 +44,7 @@ pub struct Block {
     pub(crate) rules: Rules,
     /// The program of each contract.
     pub(crate) programs: Vec<Vec<Statement>>,
+    pub(crate) ledger: Ledger,
     /// Initial storage: contract, slot and value.
     pub(crate) slots: Vec<(usize, u64, u64)>,
     /// Contracts at the addresses of future creations, each with the value of its first slot.
@@ -88,12 +94,31 @@ impl Generated {
 impl Block {
     /// Generates a block from a seed. Without `rules`, the seed also chooses the fork.
     pub fn random(seed: u64, rules: Option<Rules>) -> Self {
+        let block = Self::without_ledger(seed, rules);
+        let dice = &mut Dice::new(seed ^ LEDGER_SEED);
+        if dice.once_in(3) { block.with_ledger(dice) } else { block }
+    }
+
+    /// Replaces all or most transactions by those of a ledger.
+    fn with_ledger(mut self, dice: &mut Dice) -> Self {
+        self.ledger = Ledger::random(dice);
+        self.transactions.truncate(dice.pick(&[0, 0, 8]));
+        let entries = on_ledger(dice, self.rules);
+        self.transactions = merge(dice, entries, self.transactions);
+        if self.gas_limit == GAS_LIMIT {
+            self.gas_limit = LEDGER_GAS_LIMIT;
+        }
+        self
+    }
+
+    fn without_ledger(seed: u64, rules: Option<Rules>) -> Self {
         let dice = &mut Dice::new(seed);
         let chosen = Rules::random(dice);
         let few = |dice: &mut Dice| dice.several(0, 3, |dice| dice.index(ADDRESSES));
         Self {
             rules: rules.unwrap_or(chosen),
             programs: (0..CONTRACTS).map(|_| program(dice)).collect(),
+            ledger: Ledger::default(),
             slots: dice
                 .several(0, 10, |dice| (dice.index(CONTRACTS), dice.below(4), dice.below(5))),
             precreated: dice.several(0, 5, |dice| (dice.index(PLACES), dice.below(5))),
@@ -173,7 +198,7 @@ impl Block {
         for index in RICH..PEOPLE - 1 {
             case = case.balance(person(index).address, U256::from(9_000_000));
         }
-        case = self.contracts(case);
+        case = self.ledger.install(self.contracts(case), fork);
         let mut progress = Progress::default();
         if fork >= Fork::Prague {
             for (index, target) in &self.delegated {
@@ -269,5 +294,57 @@ fn next_header(chain: &ChainSpec, parent: &Header) -> Header {
         parent_beacon_block_root: parent.parent_beacon_block_root.map(|_| B256::repeat_byte(0xbe)),
         gas_used: 0,
         ..first_header(chain, parent.gas_limit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use warpline_engine::{Engine, EngineConfig, Ethereum, Strategy};
+
+    use super::*;
+    use crate::{block_seed, transaction::Action};
+
+    /// For each transaction: its success, its gas, and the sum of its own slots.
+    fn effects(engine: &Engine, block: &Block) -> Option<Vec<(bool, u64, U256)>> {
+        let Generated { chain, block: built, mut state, .. } = block.generate();
+        let engine = engine.with_vm(Ethereum::new(chain));
+        let output = engine.execute_with(&built, &state, Strategy::Sequential).ok()?;
+        state.apply(&output.state);
+        let shown = |transaction: &Transaction| {
+            let Action::Enter(entry) = transaction.action else { return U256::ZERO };
+            let slots = state.accounts().flat_map(|(.., slots)| slots.into_iter().flatten());
+            let own = slots.filter(|(slot, _)| **slot >> 16 == U256::from(entry.number + 1));
+            own.map(|(_, value)| *value).sum()
+        };
+        let each = output.receipts.iter().zip(output.gas_of_each()).zip(&block.transactions);
+        Some(each.map(|((receipt, gas), tx)| (receipt.status(), gas, shown(tx))).collect())
+    }
+
+    /// A transaction that moves before its neighbour sees the values that speculation would see.
+    #[test]
+    fn stale_values_mostly_keep_the_path_and_often_change_a_result() {
+        let vm = Ethereum::new(Rules::ALL[0].chain());
+        let engine = Engine::new(vm, EngineConfig::with_threads(1)).unwrap();
+        let blocks = (0..450).map(|index| Block::random(block_seed(2, index), None));
+        let mut pairs = Vec::new();
+        for mut block in blocks.filter(|block| !block.ledger.functions.is_empty()) {
+            block.transactions.truncate(block.transactions.len() & !1);
+            let fresh = effects(&engine, &block);
+            block.transactions.chunks_mut(2).for_each(<[_]>::reverse);
+            let Some((fresh, stale)) = fresh.zip(effects(&engine, &block)) else { continue };
+            pairs.extend(fresh.into_iter().skip(1).zip(stale).step_by(2));
+        }
+        type Effect = (bool, u64, U256);
+        let percent = |counts: fn(&Effect, &Effect) -> bool| {
+            100 * pairs.iter().filter(|(fresh, stale)| counts(fresh, stale)).count() / pairs.len()
+        };
+        let succeed = percent(|fresh, _| fresh.0);
+        let other_status = percent(|fresh, stale| fresh.0 != stale.0);
+        let other_gas = percent(|fresh, stale| fresh.1 != stale.1);
+        let only_other_values = percent(|fresh, stale| fresh.1 == stale.1 && fresh.2 != stale.2);
+        let shares = [succeed, other_status, other_gas, only_other_values];
+        println!("{shares:?} % of {} transactions", pairs.len());
+        assert!(succeed >= 60 && other_status >= 1, "{shares:?}");
+        assert!((10..40).contains(&other_gas) && only_other_values >= 15, "{shares:?}");
     }
 }

@@ -4,6 +4,7 @@
 //! returns the difference as a value, even if the engine panics or hangs. The seed determines the
 //! schedules, so each call can test different ones.
 
+mod built;
 mod misstated;
 
 use std::{error::Error, fmt, sync::Arc, time::Duration};
@@ -206,6 +207,7 @@ impl<V: BlockVm<Transaction: Clone>> Check<'_, V> {
             tally.add(same(&sequential, found, &context)?.as_ref());
             self.perturbed(unmodified, width, (&sequential, &steps), &mut tally)?;
         }
+        self.built(engines, &mut tally)?;
         self.misstated(engines, &mut tally)?;
         self.unreadable(generated, engines, &mut tally)?;
         Ok(tally)
@@ -267,6 +269,11 @@ impl<V: BlockVm<Transaction: Clone>> Check<'_, V> {
 
     #[cfg(not(feature = "testing"))]
     fn tampered_with(&self, engine: &Engine<V>) -> Engine<V> {
+        engine.clone()
+    }
+
+    #[cfg(not(feature = "testing"))]
+    fn disturbed(&self, engine: &Engine<V>, _seed: u64) -> Engine<V> {
         engine.clone()
     }
 

@@ -3,6 +3,7 @@
 //! 1. [`Block::random`] generates a block from a seed. Its contracts have random bytecode that
 //!    accesses storage and calls, creates and destroys contracts. Some of its transactions conflict
 //!    in patterns that are difficult for schedulers.
+//!    In a third of the blocks, most transactions compute with a few shared slots, so that the engine repairs them.
 //!    Under the rules of an OP Stack rollup, it also has deposits and fee vaults.
 //! 2. [`check`] executes the block sequentially, in parallel and with plain revm, and returns the
 //!    first difference.
@@ -27,6 +28,7 @@ mod assemble;
 mod block;
 mod check;
 mod dice;
+mod ledger;
 #[cfg(feature = "testing")]
 mod perturb;
 mod program;

@@ -19,6 +19,11 @@ impl<V: BlockVm<Transaction: Clone>> Check<'_, V> {
         engine.perturbed(self.tampering(Perturbation::default()))
     }
 
+    /// The engine with the perturbed schedule of `seed`, and an intact validation.
+    pub(crate) fn disturbed(&self, engine: &Engine<V>, seed: u64) -> Engine<V> {
+        engine.perturbed(Perturbation::seeded(seed))
+    }
+
     fn tampering(&self, perturbation: Perturbation) -> Perturbation {
         match self.effort.sabotage {
             None => perturbation,

@@ -191,17 +191,22 @@ fn condition(dice: &mut Dice) -> Condition {
 
 /// Simpler variants of a program, with one statement removed or one condition dropped.
 pub(crate) fn smaller(program: &[Statement]) -> Vec<Vec<Statement>> {
+    variants(program, |statement| {
+        let Statement::If(condition, body) = statement else { return Vec::new() };
+        let inner = smaller(body).into_iter().map(|body| vec![Statement::If(*condition, body)]);
+        std::iter::once(body.clone()).chain(inner).collect()
+    })
+}
+
+/// Variants of `list` in which one item is removed, or gives way to one of its `replacements`.
+pub(crate) fn variants<T: Clone>(
+    list: &[T],
+    replacements: impl Fn(&T) -> Vec<Vec<T>>,
+) -> Vec<Vec<T>> {
     let mut all = Vec::new();
-    for (index, statement) in program.iter().enumerate() {
-        let with = |instead: Vec<Statement>| {
-            let (before, after) = (&program[..index], &program[index + 1..]);
-            [before, &instead, after].concat()
-        };
-        all.push(with(Vec::new()));
-        if let Statement::If(condition, body) = statement {
-            all.push(with(body.clone()));
-            let inner = smaller(body).into_iter();
-            all.extend(inner.map(|body| with(vec![Statement::If(*condition, body)])));
+    for (index, item) in list.iter().enumerate() {
+        for instead in std::iter::once(Vec::new()).chain(replacements(item)) {
+            all.push([&list[..index], &instead, &list[index + 1..]].concat());
         }
     }
     all

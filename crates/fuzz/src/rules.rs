@@ -93,6 +93,11 @@ impl Rules {
         self.reference
     }
 
+    /// Whether a transaction may have more gas than the cap of EIP-7825, to pay for new state (EIP-8037).
+    pub(crate) fn has_reservoir(self) -> bool {
+        self.name == "AllOfAmsterdam"
+    }
+
     /// A chain on which the fork is active from the start.
     ///
     /// # Panics

@@ -2,6 +2,8 @@
 
 use crate::{
     dice::Dice,
+    ledger::{Entry, FUNCTIONS, Holder},
+    rules::Rules,
     tools::Tool,
     transaction::{Action, Fate, Permission, Transaction},
     world::{ADDRESSES, RICH},
@@ -69,6 +71,41 @@ pub(crate) fn shape(dice: &mut Dice) -> Vec<Transaction> {
             }
         })
         .collect()
+}
+
+/// Generates 12 to 47 transactions, most of which call the same functions of the ledger.
+pub(crate) fn on_ledger(dice: &mut Dice, rules: Rules) -> Vec<Transaction> {
+    let usual_holder = Holder::random(dice);
+    let usual_functions = dice.several(1, 3, |dice| dice.index(FUNCTIONS - 1));
+    let usual_gas = match dice.pick(&[600_000, 2_000_000]) {
+        600_000 if rules.has_reservoir() => 17_000_000,
+        gas => gas,
+    };
+    // Equal amounts take a balance exactly to zero more often.
+    let amounts =
+        dice.pick::<&[u64]>(&[&[1], &[1, 2], &[1, 2, 3, 4, 5], &[0, 1, 2, 3, 4, 5, 6, 7]]);
+    let weights = [30, dice.pick(&[0, 2]), dice.pick(&[0, 0, 0, 8]), dice.pick(&[0, 0, 3])];
+    let count = 12 + dice.below(36);
+    let transaction = |number| {
+        let is_unusual = dice.once_in(8);
+        let entry = Entry {
+            holder: if is_unusual { Holder::random(dice) } else { usual_holder },
+            function: if is_unusual { dice.index(FUNCTIONS) } else { dice.pick(&usual_functions) },
+            amount: dice.pick(amounts),
+            number,
+        };
+        let (action, gas) = match dice.weighted(&weights) {
+            0 => (Action::Enter(entry), usual_gas),
+            // The price of a store decides whether this gas is enough.
+            1 => (Action::Enter(entry), 30_000 + dice.below(50_000)),
+            2 => (Action::EnterFromInit(entry, dice.index(60)), 4_000_000),
+            _ => (Action::Revive, usual_gas),
+        };
+        // A builder skips this transaction, after others may have read its stores.
+        let wrong_nonce = dice.once_in(400).then_some(99);
+        Transaction { gas, wrong_nonce, ..Transaction::plain(dice.index(RICH), action) }
+    };
+    (0..count).map(transaction).collect()
 }
 
 /// A transaction with one of three people: authorizations, a payment, a call, or a transaction that

@@ -4,7 +4,7 @@
 //! several times. The number depends on how often the original block failed. This can miss a
 //! smaller block that fails rarely, but every returned block has failed.
 
-use crate::{block::Block, program, transaction::simpler};
+use crate::{block::Block, ledger, program, transaction::simpler};
 
 /// How often each candidate is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +46,15 @@ impl Shrinker<'_> {
             let empty = |block: &mut Block| block.programs[index].clear();
             self.attempt(empty);
         }
+        self.attempt(|block| block.ledger = ledger::Ledger::default());
+        for index in 0..self.smallest.ledger.functions.len() {
+            self.attempt(|block| block.ledger.functions[index].clear());
+            self.simplify(
+                |block| ledger::smaller(&block.ledger.functions[index]),
+                |block, steps| block.ledger.functions[index] = steps,
+            );
+        }
+        self.drop_from(|block| &mut block.ledger.slots);
         self.drop_from(|block| &mut block.withdrawals);
         self.drop_from(|block| &mut block.slots);
         self.drop_from(|block| &mut block.precreated);
@@ -134,6 +143,17 @@ mod tests {
         let statements: Vec<_> = small.programs.iter().flatten().collect();
         assert_eq!(statements, [&Statement::Log]);
         assert!(small.slots.is_empty() && small.withdrawals.is_empty());
+    }
+
+    #[test]
+    fn only_the_cause_is_left_of_a_ledger() {
+        let escapes = |block: &Block| format!("{:?}", block.ledger).contains("Via");
+        let mut blocks = (0..).map(|index| Block::random(crate::block_seed(1, index), None));
+        let small = shrink(blocks.find(escapes).unwrap(), |block| Some(escapes(block)));
+        let left = format!("{:?}", small.ledger.functions.concat());
+        assert!(left.starts_with("[Show(") && !left.contains("Binary"), "{left}");
+        assert_eq!(small.ledger.functions.concat().len(), 1, "{left}");
+        assert!(small.ledger.slots.is_empty() && small.transactions.is_empty());
     }
 
     #[test]

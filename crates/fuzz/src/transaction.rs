@@ -6,6 +6,7 @@ use warpline_testkit::{BASE_FEE, Fork, TIP, Tx};
 
 use crate::{
     dice::Dice,
+    ledger::{Entry, FACTORY},
     tools::{TOOLS, Tool},
     world::{
         ADDRESSES, CONTRACTS, INITS, PEOPLE, RICH, any_address, contract, init, person, place,
@@ -44,6 +45,12 @@ pub(crate) enum Action {
     Request,
     /// Pays, creates or calls the [phoenix].
     Phoenix(Fate),
+    /// Calls a function of the ledger.
+    Enter(Entry),
+    /// Calls a function of the ledger from init code. The number selects how an inner creation ends.
+    EnterFromInit(Entry, usize),
+    /// Creates the ledger's proxy, if it was destroyed.
+    Revive,
 }
 
 /// An authorization (EIP-7702).
@@ -192,6 +199,9 @@ impl Transaction {
             }
             Action::Phoenix(Fate::Created) => call(contract(PHOENIX / INITS), 1 << CREATE_PHOENIX),
             Action::Phoenix(Fate::Paid | Fate::Called) => call(phoenix(), 0),
+            Action::Enter(entry) => Tx::call(from, entry.holder.address()).data(entry.data()),
+            Action::EnterFromInit(entry, end) => Tx::create(from, entry.init(*end)),
+            Action::Revive => Tx::call(from, FACTORY),
             Action::Create(kind) => Tx::create(from, init(*kind)),
             Action::Authorize(permissions, to) if fork >= Fork::Prague => {
                 let tx = call(any_address(*to), 3);
@@ -281,6 +291,9 @@ pub(crate) fn simpler(transaction: &Transaction) -> Vec<Transaction> {
                 if fewer.is_empty() { Action::Call(*to, 2) } else { Action::Authorize(fewer, *to) };
             all.push(Transaction { action, ..transaction.clone() });
         }
+    }
+    if let Action::EnterFromInit(entry, _) = transaction.action {
+        all.push(Transaction { action: Action::Enter(entry), ..transaction.clone() });
     }
     all.retain(|simpler| simpler != transaction);
     all
