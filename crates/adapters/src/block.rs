@@ -65,6 +65,7 @@ where
     type Receipt = Executed;
     const NOTES_BALANCES: bool = true;
     const PLAIN_NONCES: bool = true;
+    const REPAIRS_SLOTS: bool = true;
 
     fn factory(&self) -> &DeferringEvmFactory {
         &self.factory

@@ -12,7 +12,7 @@ use alloy_eip7928::AccountChanges;
 use alloy_evm::{EvmFactory, FromRecoveredTx};
 use alloy_primitives::B256;
 use parking_lot::Mutex;
-use revm::bytecode::Bytecode;
+use revm::{bytecode::Bytecode, context::Block as _};
 use warpline_primitives::{BlockOutput, CommitObserver, RecoveredBlock, SenderSource, StateSource};
 
 use crate::{
@@ -43,11 +43,12 @@ pub struct Engine<V: BlockVm = Ethereum> {
     vm: V,
     shared: Arc<Shared>,
     techniques: Techniques,
+    rehearses: bool,
     hooks: Hooks,
 }
 
-/// The part that all clones share. Nothing in it depends on a block or a chain: workers, code by
-/// hash, and empty memories.
+/// The part that all clones share. No result depends on it: workers, code by hash, and empty memories with what
+/// they have learned.
 #[derive(Debug)]
 struct Shared {
     pool: Pool,
@@ -71,7 +72,13 @@ impl<V: BlockVm> Engine<V> {
             handovers: AtomicU64::new(0),
         };
         let techniques = Techniques::default();
-        Ok(Self { vm, shared: Arc::new(shared), techniques, hooks: Hooks::none() })
+        Ok(Self {
+            vm,
+            shared: Arc::new(shared),
+            techniques,
+            rehearses: false,
+            hooks: Hooks::none(),
+        })
     }
 
     /// An engine with the same cache of code, and new workers with this [read depth](EngineConfig::read_depth).
@@ -88,8 +95,8 @@ impl<V: BlockVm> Engine<V> {
 
     /// An engine for another chain on the same workers and caches.
     pub fn with_vm<W: BlockVm>(&self, vm: W) -> Engine<W> {
-        let Self { shared, techniques, hooks, .. } = self.clone();
-        Engine { vm, shared, techniques, hooks }
+        let Self { shared, techniques, rehearses, hooks, .. } = self.clone();
+        Engine { vm, shared, techniques, rehearses, hooks }
     }
 
     /// An engine on the same workers whose parallel path uses only `techniques`, to measure their
@@ -103,6 +110,12 @@ impl<V: BlockVm> Engine<V> {
     #[cfg(feature = "testing")]
     pub fn perturbed(&self, perturbation: crate::testing::Perturbation) -> Self {
         Self { hooks: Hooks::new(perturbation), ..self.clone() }
+    }
+
+    /// An engine on the same workers that tests the [repair](Technique::Repair), slowly. Its parallel path executes each
+    /// transaction speculatively, records each slot, and gives every second slot a wrong value. The output is the same.
+    pub fn rehearsing(&self) -> Self {
+        Self { rehearses: true, ..self.clone() }
     }
 
     /// The threads.
@@ -335,6 +348,7 @@ impl<V: BlockVm> Engine<V> {
             codes,
             early_end,
             techniques,
+            rehearses: self.rehearses,
             activity: None,
             hints: None,
             senders: None,
@@ -351,9 +365,11 @@ impl<V: BlockVm> Engine<V> {
     ) -> BlockResult<V, Source<'b>> {
         match plan(&job, strategy, self.pool()) {
             None => (V::loops().sequential)(job, sinks, admission, None),
-            Some(plan) => self.with_memory(|resources| {
-                (V::loops().parallel)(job, plan, resources, sinks, admission)
-            }),
+            Some(plan) => self.with_memory(
+                &job,
+                |_| {},
+                |resources| (V::loops().parallel)(job, plan, resources, sinks, admission),
+            ),
         }
     }
 
@@ -397,22 +413,17 @@ impl<V: BlockVm> Engine<V> {
         Ok(self.run(job, strategy, sinks, admission)?.output)
     }
 
-    /// Runs `work` with an empty memory, which is emptied again afterwards.
-    fn with_memory<T>(&self, work: impl FnOnce(Resources<'_>) -> T) -> T {
-        self.with_prepared_memory(|_| {}, work)
-    }
-
-    /// Runs `work` as [`with_memory`](Self::with_memory) does, after `prepare` has changed the
-    /// memory.
-    pub(crate) fn with_prepared_memory<T>(
+    /// Runs `work` with an empty memory for `job`, which `prepare` may change first. Empties it again afterwards.
+    pub(crate) fn with_memory<S: StateSource, T>(
         &self,
+        job: &Job<'_, V, S>,
         prepare: impl FnOnce(&mut Memory),
         work: impl FnOnce(Resources<'_>) -> T,
     ) -> T {
         let Shared { pool, memories, handovers, .. } = &*self.shared;
         let mut memory = memories.lock().pop().unwrap_or_default();
         let hooks = self.hooks.of_run();
-        memory.hook(hooks.clone());
+        memory.begin(job.env.block_env.number().saturating_to(), job.repairs(), hooks.clone());
         prepare(&mut memory);
         let result = work(Resources { pool, memory: &memory, hooks, handovers });
         memory.reset(pool);

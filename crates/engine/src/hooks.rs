@@ -73,6 +73,8 @@ pub(crate) enum Site {
     Found,
     /// A value was read and is about to be recorded.
     Record,
+    /// A speculative execution reads a slot. *Choice*: it records the slot, and may get a wrong value.
+    Misread,
     /// A read checks whether the account's storage was wiped.
     Wipes,
     /// A location is about to be written.

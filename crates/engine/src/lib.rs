@@ -63,16 +63,16 @@
 //!    location, or the parent state.
 //! 2. One worker at a time holds the *commit role* and commits transactions in block order. It
 //!    compares a transaction's read set with the final values. If they differ, it executes the
-//!    transaction again, on final values. It corrects a balance or a nonce in place only if the
-//!    outcome does not depend on it (`docs/design/engine.md`).
+//!    transaction again, on final values. It corrects a balance or a nonce in place if the outcome does not
+//!    depend on it, and *repairs* a slot if the transaction has only computed with it (`docs/design/engine.md#repairs`).
 //! 3. The differences between the last versions and the parent state are the result.
 //!
 //! # Invariants
 //!
 //! 1. **Same output.** Receipts, state changes, requests, gas and errors do not depend on threads or
 //!    timing. The clock serves only the schedule and time limits.
-//! 2. **Values decide.** A result is final only if its reads equal final values, or if it was computed
-//!    from final values. Statuses, queues, waiting lists and suspicion are hints. Losing or repeating
+//! 2. **Values decide.** A result is final only if its reads equal final values, if its guards hold for them, or if it
+//!    was computed from final values. Statuses, queues, waiting lists and suspicion are hints. Losing or repeating
 //!    one only costs time.
 //! 3. **Progress.** A running worker owns the next transaction to commit, or the holder of the commit
 //!    role can take it. The holder never waits for another transaction.
@@ -82,7 +82,7 @@
 //! 5. **Errors keep their kind.** A failed read of the state never makes a block invalid. Panics and
 //!    broken invariants are reported as engine bugs. The engine is usable after any error.
 //! 6. **No hidden inputs.** `BlockVm` is a pure function of its arguments. Between blocks, the engine
-//!    keeps only threads, allocations and analysed code by hash.
+//!    keeps only threads, allocations, analysed code by hash, and which slots are hot.
 //! 7. **No crafted collisions.** Locations are found by a keyed hash and compared in full.
 //! 8. **Canonical diffs.** Two diffs are equal if and only if they describe the same changes
 //!    (`docs/design/engine.md#state-diffs`).
@@ -97,6 +97,7 @@
 //! | version | `../block/position.rs` | the position of a value's writer in the block |
 //! | commit role | `scheduler/commit_role.rs` | the right to commit the next transaction |
 //! | suspicion | `memory/cell.rs` | when a value changes, workers validate its readers before their commit |
+//! | heat | `memory/heat.rs` | whether a slot is constant, repaired or needed exactly; it outlasts the block |
 //! | waiting list | `scheduler/waiting.rs` | the transactions that wait until another one is executed or committed |
 //! | batch | `scheduler/claimed_batches.rs` | short transactions that one worker claims together, and commits itself |
 //! | takeover | `scheduler/takeover.rs` | an idle worker starts transactions of another worker's batch |

@@ -98,7 +98,7 @@ impl<V: BlockVm> Engine<V> {
             let env = &self.vm().env(block);
             let job = self.job(block, source, env, early_end);
             let plan = plan_parallel(&job, self.threads(), self.pool());
-            self.with_prepared_memory(Memory::keep_versions, |resources| {
+            self.with_memory(&job, Memory::keep_versions, |resources| {
                 let transactions = block.transactions.len();
                 let mut owed = Vec::with_capacity(transactions);
                 let sinks = Sinks { owed: Some(&mut owed), ..Sinks::default() };

@@ -4,6 +4,7 @@
 //! trait knows the contents of a transaction.
 
 mod account_id;
+mod arithmetic;
 mod balance;
 mod changes;
 mod charges;
@@ -20,6 +21,7 @@ mod hashes;
 mod plain;
 mod precompiles;
 pub(crate) mod reference;
+mod repair;
 mod source;
 mod supervision;
 mod system_call;
@@ -46,6 +48,7 @@ pub use factory::{DeferringEvmFactory, PrecompilesOf};
 pub use hashes::bloom_of;
 pub use plain::{PlainEvm, inspect_plainly, transact_plainly};
 pub use reference::Receipts;
+pub(crate) use repair::{Broken, InputSet, Program, Recorder, Registers, Repaired};
 pub use source::{DynSource, RevmSource, SourceError, account_and_code, erased};
 pub use supervision::Supervisor;
 pub(crate) use supervision::{Checkpoint, SLICE, Step};
@@ -165,6 +168,11 @@ pub trait BlockVm: Clone + std::fmt::Debug + Send + Sync + 'static {
     /// Whether the chain uses nonces only as Ethereum does: for senders, authorizations and creations. With
     /// [`NOTES_BALANCES`](Self::NOTES_BALANCES), a payment then runs in parallel with its receiver's transactions.
     const PLAIN_NONCES: bool = false;
+
+    /// Whether only a [supervised](Self::supervise) [`DeferringEvm`] uses the slots in a transaction's journal: this
+    /// trait's methods neither read nor change them. The commit may then [repair](crate::Technique::Repair) a transaction
+    /// that has read an outdated slot. **A wrong promise gives a wrong result.**
+    const REPAIRS_SLOTS: bool = false;
 
     /// The engine's loops for this virtual machine.
     ///

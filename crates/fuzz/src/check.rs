@@ -178,6 +178,10 @@ impl<V: BlockVm<Transaction: Clone>> Check<'_, V> {
         tally.add(same(&sequential, plain, "sequential without observer")?.as_ref());
         let chosen = self.execute(&engines[1], self.state, Strategy::Auto);
         tally.add(same(&sequential, chosen, "automatic strategy")?.as_ref());
+        let (rehearsed, found_steps) =
+            self.observed(&engines[0].rehearsing(), self.state, Strategy::Parallel(1));
+        tally.add(same(&sequential, rehearsed, "rehearsal of repairs")?.as_ref());
+        same_steps(&sequential, &steps, &found_steps, "rehearsal of repairs")?;
         for (engine, width) in engines.iter().zip([1, 2, 8]) {
             let strategy = Strategy::Parallel(width);
             let unmodified = engine;

@@ -102,6 +102,8 @@ pub struct OpCharges {
 }
 
 impl Charges for OpCharges {
+    const JOURNALED_SLOTS_OF: Option<&'static [Address]> = Some(&[OpSchedule::L1_BLOCK]);
+
     fn is_forced(&self) -> bool {
         !matches!(self.kind, Kind::Signed(_))
     }

@@ -73,6 +73,7 @@ impl BlockVm for OpStack {
     type Receipt = OpReceiptEnvelope;
     const NOTES_BALANCES: bool = true;
     const PLAIN_NONCES: bool = true;
+    const REPAIRS_SLOTS: bool = true;
 
     fn loops() -> &'static Loops<Self> {
         static LOOPS: Loops<OpStack> = Loops::new();

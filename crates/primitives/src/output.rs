@@ -25,6 +25,8 @@ pub struct WorkCounts {
     pub most_executions: u64,
     /// Checks of a transaction's reads against the committed state.
     pub validations: u64,
+    /// Transactions that had read an outdated slot, and that the commit has repaired without an execution.
+    pub repairs: u64,
     /// Number of workers that took part.
     pub width: usize,
 }

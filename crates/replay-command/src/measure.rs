@@ -1,8 +1,8 @@
 //! Timing for `replay` and `bench`.
 //!
 //! A timed run starts with decoded state and recovered senders. It ends when the output is complete
-//! and all other memory of the execution is freed. The engine learns nothing from a run, except that
-//! it keeps analysed contract code, which all ways of execution share.
+//! and all other memory of the execution is freed. A run learns nothing from an earlier run of its block,
+//! except that the engine keeps analysed contract code, which all ways of execution share.
 
 use std::{
     hint::spin_loop,

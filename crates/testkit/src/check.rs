@@ -106,6 +106,12 @@ impl Check<'_> {
         }
         let chosen = self.engines.two().execute(self.block, self.state);
         self.assert_same(&sequential, &chosen, "automatic strategy");
+        let rehearsing = self.engines.one().rehearsing();
+        let (rehearsed, rehearsed_steps) = observe(&rehearsing, self, self.state, Some((1, 0)));
+        self.assert_same(&sequential, &rehearsed, "rehearsal of repairs");
+        if sequential.is_ok() {
+            assert_steps(&steps, &rehearsed_steps, "rehearsal of repairs");
+        }
         let [one, two, eight, four_reads, many_reads] = &self.engines.0;
         let truth = self.engines.one().trace(self.block, self.state).ok();
         let truth = truth.map(|(_, traces)| true_hints(&traces));

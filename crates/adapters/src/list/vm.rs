@@ -49,6 +49,7 @@ impl<C: Charges + Clone + Send + Sync + 'static> BlockVm for ListVm<C> {
     type Receipt = ExecutionResult;
     const NOTES_BALANCES: bool = true;
     const PLAIN_NONCES: bool = true;
+    const REPAIRS_SLOTS: bool = C::JOURNALED_SLOTS_OF.is_some();
 
     fn factory(&self) -> &Self {
         self

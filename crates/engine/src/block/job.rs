@@ -25,6 +25,8 @@ pub(crate) struct Job<'b, V: BlockVm, S> {
     pub(crate) codes: &'b CodeCache,
     pub(crate) early_end: EarlyEnd<'b>,
     pub(crate) techniques: Techniques,
+    /// See [`Engine::rehearsing`](crate::Engine::rehearsing).
+    pub(crate) rehearses: bool,
     /// The log for the activity of the workers.
     pub(crate) activity: Option<&'b ActivityLog>,
     pub(crate) hints: Option<&'b AccessHints>,
@@ -100,6 +102,11 @@ impl<V: BlockVm, S: StateSource> Job<'_, V, S> {
     /// Whether speculative executions find the balances that their outcome depends on.
     pub(crate) const fn notes_balances(&self) -> bool {
         V::NOTES_BALANCES && self.techniques.has(Technique::Balances)
+    }
+
+    /// Whether speculative executions record how their outcome depends on shared slots.
+    pub(crate) const fn repairs(&self) -> bool {
+        V::REPAIRS_SLOTS && self.techniques.has(Technique::Repair)
     }
 
     /// The gas that the block uses, as far as it is known in advance.

@@ -246,6 +246,7 @@ impl<'r, 'b, V: BlockVm, S: StateSource> ClaimedDb<'r, 'b, V, S> {
             slice: SLICE,
             check: |db, at| if db.pacer.admits(at.step) { Ok(()) } else { db.halt() },
             count: |db, gas| db.pacer.count(gas),
+            recorder: None,
         }
     }
 

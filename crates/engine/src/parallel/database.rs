@@ -1,11 +1,9 @@
 //! The database of a worker's EVM: the multi-version memory over the parent state.
 
 mod checkpoint;
+mod slots;
 
-use std::{
-    cell::Cell,
-    time::{Duration, Instant},
-};
+use std::{cell::Cell, time::Duration};
 
 use alloy_primitives::{Address, B256, U256, map::AddressMap};
 use revm::{
@@ -29,17 +27,17 @@ use crate::{
     hooks::Site,
     parallel::{
         key::Key,
-        memory::{
-            AccountRead, AccountRef, Memory, ReadSet, Reader, SeenAccount, Shift, SlotRead,
-            SlotRef, Visible,
-        },
+        memory::{AccountRead, AccountRef, Memory, ReadSet, Reader, SeenAccount, Sharing, Shift},
         mode::{Interrupted, Interruption, Mode},
         parent::Parent,
         pauses::Pauses,
         run::Run,
         scheduler::{Ahead, ConflictTiming, HotSlots, Scheduler, Seat},
     },
-    vm::{BalanceUses, CodeCache, Mark, OwnCodes, account_id, classify, handle_of, info_of, mark},
+    vm::{
+        BalanceUses, CodeCache, Mark, OwnCodes, Recorder, Registers, account_id, classify,
+        handle_of, info_of, mark,
+    },
 };
 
 /// After a transaction has read this many values from the parent state, another worker reads ahead
@@ -70,6 +68,10 @@ pub(crate) struct WorkerDb<'b, S: StateSource> {
     notes_balances: bool,
     /// [`BlockVm::PLAIN_NONCES`].
     plain_nonces: bool,
+    /// Whether speculative executions are recorded.
+    repairs: bool,
+    /// See [`Engine::rehearsing`](crate::Engine::rehearsing).
+    rehearses: bool,
     early_end: EarlyEnd<'b>,
     share: Share<'b>,
     version: Version,
@@ -86,6 +88,9 @@ pub(crate) struct WorkerDb<'b, S: StateSource> {
     /// The accounts that `watched` wrote and the transaction read.
     watched_accounts: SmallVec<[AccountRef; 2]>,
     reads: ReadSet,
+    recorder: Recorder,
+    registers: Registers,
+    copies: slots::Copies,
     was_suspected: bool,
     /// The slots where the transaction pauses.
     pauses: Pauses,
@@ -126,6 +131,8 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
             beneficiary: rules.beneficiary,
             notes_balances,
             plain_nonces: V::PLAIN_NONCES,
+            repairs: run.job.repairs(),
+            rehearses: run.job.rehearses,
             early_end,
             share: run.allowance.share(),
             version: Version::FIRST,
@@ -137,6 +144,9 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
             saw_watched: false,
             watched_accounts: SmallVec::new(),
             reads: ReadSet::default(),
+            recorder: Recorder::default(),
+            registers: Registers::default(),
+            copies: slots::Copies::default(),
             was_suspected: false,
             pauses: Pauses::default(),
             hot: AddressMap::default(),
@@ -160,6 +170,7 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
         self.saw_watched = false;
         self.watched_accounts.clear();
         self.reads.clear();
+        self.recorder.start(self.repairs && mode == Mode::Speculative);
         self.was_suspected = false;
         self.pauses.clear();
         self.interruption = None;
@@ -213,7 +224,10 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
     /// then wait for its commit.
     pub(crate) fn note(&mut self, balances: &BalanceUses, state: &mut EvmState) -> bool {
         // The transaction publishes its writes next.
-        self.memory.expect(&self.reads);
+        self.memory.expect(&self.reads, |sharing| {
+            !matches!(sharing, Sharing::Constant | Sharing::Repaired)
+        });
+        self.finish_recording(state);
         let mut stands = true;
         for read in &mut self.reads.accounts {
             let Some(account) = state.get_mut(&read.address) else { continue };
@@ -309,8 +323,8 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
     ) -> Result<U256, Interrupted> {
         self.check_halted()?;
         let Some(account) = self.memory.find_account(address) else { return Ok(U256::ZERO) };
-        match self.memory.slot(account, slot, self.reader(), || Err(Unknown)) {
-            Ok((_, seen)) => Ok(seen.value),
+        match self.memory.slot((address, account), slot, self.reader(), || Err(Unknown)) {
+            Ok(seen) => Ok(seen.value),
             Err(Unknown) => self.guess(Key::Slot(address, slot), guess),
         }
     }
@@ -432,58 +446,6 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
             deferred: None,
         });
         seen
-    }
-
-    /// Pauses at a slot over which the transaction's class conflicts. Returns whether the slot must be
-    /// read again.
-    fn pause(&mut self) -> Result<bool, Interrupted> {
-        let Some(on) = self.pauses.reached().filter(|_| self.mode == Mode::Speculative) else {
-            return Ok(false);
-        };
-        let (Some(tx), start) = (self.version.transaction(), Instant::now()) else {
-            return Ok(false);
-        };
-        let early_end = self.early_end;
-        let settled = self.scheduler.pause(tx, on, || early_end.reason().is_some());
-        self.pauses.paused_since(start);
-        if settled { Ok(true) } else { self.interrupt(Interruption::Blocked(on)) }
-    }
-
-    fn look_up_slot(
-        &mut self,
-        address: Address,
-        account: AccountRef,
-        slot: U256,
-    ) -> Result<(SlotRef, Visible<U256>), Interrupted> {
-        self.check_halted()?;
-        self.check_outdated()?;
-        let load = || self.missed().storage(address, slot);
-        match self.memory.slot(account, slot, self.reader(), load) {
-            Ok(read) => Ok(read),
-            Err(error) => self.interrupt(Interruption::Source(error)),
-        }
-    }
-
-    fn read_slot(
-        &mut self,
-        address: Address,
-        account: AccountRef,
-        slot: U256,
-    ) -> Result<U256, Interrupted> {
-        let (at, mut seen) = self.look_up_slot(address, account, slot)?;
-        if self.pauses.concern(at) && self.pause()? {
-            (_, seen) = self.look_up_slot(address, account, slot)?;
-            self.pauses.saw(seen.writer);
-        }
-        self.scheduler.hooks.at(Site::Record, self.version);
-        if let Some(writer) = self.under_revision(seen.writer) {
-            return self.interrupt(Interruption::Blocked(writer));
-        }
-        self.saw_watched |= seen.writer.is_some() && seen.writer == self.watched;
-        if self.mode == Mode::Speculative {
-            self.reads.slots.push(SlotRead { at, account, seen: seen.value });
-        }
-        Ok(seen.value)
     }
 }
 

@@ -150,6 +150,7 @@ impl<'b, V: BlockVm, S: StateSource> Run<'b, V, S> {
                 let mut counts = counts.lock();
                 counts.executions += counted.executions;
                 counts.validations += counted.validations;
+                counts.repairs += counted.repairs;
                 counts.most_executions = counts.most_executions.max(counted.most_executions);
             };
             if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {

@@ -20,6 +20,7 @@ use revm::state::EvmState;
 use warpline_primitives::{StateDiff, StateSource, WorkCounts};
 
 use super::{
+    memory::Memory,
     publish::publish_overlay,
     run::{Commits, Run},
     speed_check::SpeedCheck,
@@ -103,10 +104,10 @@ impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
                     log.add_one(pool.index(), next, start, Some(gas_used), None);
                 }
                 if gas_used / LONG_GAS >= least as u64 {
-                    long.add(&journal, gas_used, self.job.sender(next));
+                    long.add(&journal, gas_used, self.job.sender(next), memory);
                 }
                 if place.is_some_and(|place| place < SAMPLE) {
-                    sample.add(&journal, gas_used, self.job.sender(next));
+                    sample.add(&journal, gas_used, self.job.sender(next), memory);
                 }
                 vm.recycle(&mut evm, journal);
             }
@@ -165,13 +166,16 @@ enum Place {
 impl Sample {
     /// Adds the next transaction of `sender`.
     #[expect(clippy::iter_over_hash_type, reason = "the order makes no difference")]
-    fn add(&mut self, journal: &EvmState, gas: u64, sender: Address) {
+    fn add(&mut self, journal: &EvmState, gas: u64, sender: Address, memory: &Memory) {
         let ready = |place| self.changed.get(&place).copied().unwrap_or_default();
         let mut start = 0;
         for (address, account) in journal {
             start = start.max(ready(Place::Account(*address)));
             for slot in account.storage.keys() {
-                start = start.max(ready(Place::Slot(*address, *slot)));
+                let written = ready(Place::Slot(*address, *slot));
+                if written > start && !memory.is_repaired(*address, *slot) {
+                    start = written;
+                }
             }
         }
         let end = start + gas;

@@ -7,7 +7,8 @@
 //! Speculation can leave wrong values here, and the memory does not prevent that. Instead, each
 //! execution records the values that it read ([`ReadSet`]), and the commit compares them with the
 //! final ones. If only balances and nonces differ, and the transaction does not depend on them, the
-//! commit corrects them instead of executing the transaction again.
+//! commit corrects them instead of executing the transaction again. It does the same for the slots that the
+//! execution has [recorded](crate::vm::Recorder).
 //!
 //! Each location also remembers its readers. A late or changed write names the readers that saw an
 //! outdated value, and workers execute them again early. That is a hint; correctness never depends on
@@ -18,9 +19,11 @@
 
 mod cell;
 mod diff;
+mod heat;
 mod keys;
 mod marks;
 mod read_set;
+mod slots;
 mod table;
 mod write;
 
@@ -41,11 +44,15 @@ use crate::{
         Mutex, MutexGuard,
         atomic::{AtomicU32, Ordering},
     },
+    vm::Registers,
 };
 use cell::Cell;
+use heat::{Experience, Heat};
+pub(crate) use heat::{Sharing, Verdict};
 pub(crate) use keys::Keys;
 use marks::Marks;
 pub(crate) use read_set::{AccountRead, Changed, ReadSet, Shift, SlotRead};
+pub(crate) use slots::SeenSlot;
 use table::{Shards, Table};
 
 /// The handle of an account entry.
@@ -70,6 +77,7 @@ struct AccountEntry {
 struct SlotEntry {
     account: AccountRef,
     slot: U256,
+    heat: Heat,
     cell: Cell<U256>,
 }
 
@@ -154,6 +162,8 @@ pub(crate) struct Memory {
     wiped: Marks,
     /// The contracts of the parent state whose account has had a version. Most contracts change only their slots.
     written_contracts: Marks,
+    /// The slots that were [constant](Sharing::Constant), and have had a version since.
+    written_constants: Marks,
     /// Counts the changes of hot accounts that most readers do not tolerate.
     hot_changes: AtomicU32,
     /// Code created in this block, by hash.
@@ -161,6 +171,12 @@ pub(crate) struct Memory {
     hasher: RandomState,
     /// Whether replaced final versions are kept.
     keeps_versions: bool,
+    /// Whether executions record their uses of slots.
+    repairs: bool,
+    /// The slots that have had a [`Verdict`].
+    judged: parking_lot::Mutex<Vec<SlotRef>>,
+    /// The only part that outlasts a block.
+    experience: Experience,
     hooks: Hooks,
 }
 
@@ -171,18 +187,24 @@ impl Default for Memory {
             slots: Shards::default(),
             wiped: Marks::default(),
             written_contracts: Marks::default(),
+            written_constants: Marks::default(),
             hot_changes: AtomicU32::new(0),
             codes: Mutex::default(),
             hasher: RandomState::default(),
             keeps_versions: false,
+            repairs: false,
+            judged: parking_lot::Mutex::default(),
+            experience: Experience::default(),
             hooks: Hooks::none(),
         }
     }
 }
 
 impl Memory {
-    /// Uses `hooks` at decision points.
-    pub(crate) fn hook(&mut self, hooks: Hooks) {
+    /// Prepares for the block with this number, in which the commit `repairs` transactions or not.
+    pub(crate) fn begin(&mut self, block: u64, repairs: bool, hooks: Hooks) {
+        self.experience.block = block;
+        self.repairs = repairs;
         self.hooks = hooks;
     }
 
@@ -191,12 +213,13 @@ impl Memory {
         self.keeps_versions = true;
     }
 
-    /// Removes everything but the allocations.
+    /// Removes everything but the allocations and the experience.
     pub(crate) fn reset(&mut self, pool: &Pool) {
+        self.learn();
         self.keeps_versions = false;
         self.accounts.clear(pool);
         self.slots.clear(pool);
-        (self.wiped, self.written_contracts) = Default::default();
+        (self.wiped, self.written_contracts, self.written_constants) = Default::default();
         self.codes.get_mut().clear();
     }
 
@@ -238,7 +261,7 @@ impl Memory {
 
     /// Whether all versions see a contract of the parent state as it is there. This takes no lock.
     pub(crate) fn is_unwritten(&self, contract: AccountRef) -> bool {
-        !self.written_contracts.contains(contract)
+        !self.written_contracts.contains(contract.0)
     }
 
     /// The entry of an account that was read before.
@@ -259,105 +282,29 @@ impl Memory {
         Some(entry.seen(at, entry.cell.value(below)?, below))
     }
 
-    /// A slot of `account` as `reader` sees it. `load` reads the parent state.
-    pub(crate) fn slot<E>(
-        &self,
-        account: AccountRef,
-        slot: U256,
-        reader: Reader,
-        load: impl FnOnce() -> Result<U256, E>,
-    ) -> Result<(SlotRef, Visible<U256>), E> {
-        let hash = self.hash_slot(account, slot);
-        let is_it = |entry: &SlotEntry| entry.slot == slot && entry.account == account;
-        let mut found = None;
-        self.hooks.at(Site::Lookup, reader.below);
-        {
-            let mut shard = self.slots.of_hash(hash);
-            if let Some(index) = shard.find(hash, is_it) {
-                self.hooks.at(Site::Found, reader.below);
-                let seen = shard.entries[index].cell.read(reader);
-                found = seen.map(|seen| (SlotRef(self.slots.handle(hash, index)), seen));
-            } else {
-                prefetch::to_push(&mut shard.entries);
-            }
-        }
-        let (at, seen) = match found {
-            Some(found) => found,
-            None => {
-                let base = load()?;
-                self.hooks.at(Site::Insert, reader.below);
-                let mut shard = self.slots.of_hash(hash);
-                let index = shard.find_or_insert(
-                    hash,
-                    is_it,
-                    || SlotEntry { account, slot, cell: Cell::default() },
-                    |entry| self.hash_slot(entry.account, entry.slot),
-                );
-                let seen = shard.entries[index].cell.read_with_base(reader, base);
-                (SlotRef(self.slots.handle(hash, index)), seen)
-            }
-        };
-        Ok((at, self.after_wipes(account, reader.below, seen)))
-    }
-
-    /// A slot of `account` after the versions below `below`, which are final. `None` if it is not
-    /// in the memory.
-    pub(crate) fn final_slot(
-        &self,
-        account: AccountRef,
-        slot: U256,
-        below: Version,
-    ) -> Option<U256> {
-        let hash = self.hash_slot(account, slot);
-        let known = {
-            let shard = self.slots.of_hash(hash);
-            let found = shard.find(hash, |entry| entry.slot == slot && entry.account == account);
-            found.and_then(|index| shard.entries[index].cell.value(below))
-        };
-        let of_parent = Visible { value: U256::ZERO, writer: None };
-        let seen = self.after_wipes(account, below, known.unwrap_or(of_parent));
-        (known.is_some() || seen.writer.is_some()).then_some(seen.value)
-    }
-
-    /// The value `seen`, or zero if the account's storage was cleared after it was written.
-    fn after_wipes(
-        &self,
-        account: AccountRef,
-        below: Version,
-        seen: Visible<U256>,
-    ) -> Visible<U256> {
-        self.hooks.at(Site::Wipes, below);
-        if !self.wiped.contains(account) {
-            return seen;
-        }
-        let (shard, index) = self.accounts.of_handle(account.0);
-        let wipes = &shard.entries[index].wipes;
-        match wipes.iter().rev().find(|wipe| **wipe < below) {
-            // The wiping transaction itself may have written the slot again, hence not `<=`.
-            Some(wipe) if seen.writer.is_none_or(|writer| writer < *wipe) => {
-                Visible { value: U256::ZERO, writer: Some(*wipe) }
-            }
-            _ => seen,
-        }
-    }
-
     /// Fetches the lock of the account at `address`.
     pub(crate) fn expect_account(&self, address: Address) {
         self.accounts.expect(self.accounts.handle(self.hash_address(address), 0));
     }
 
     /// Fetches the locks of the first locations in `reads` together, before the caller takes them one by one.
-    pub(crate) fn expect(&self, reads: &ReadSet) {
+    pub(crate) fn expect(&self, reads: &ReadSet, is_locked: impl Fn(Sharing) -> bool) {
         /// About the number of misses that a core can have at once.
         const MOST: usize = 12;
         let accounts = reads.accounts.iter().take(MOST).filter(|read| !read.is_old_contract);
         accounts.for_each(|read| self.accounts.expect(read.at.0));
-        reads.slots.iter().take(MOST).for_each(|read| self.slots.expect(read.at.0));
+        let slots = reads.slots.iter().filter(|read| is_locked(read.sharing));
+        slots.take(MOST).for_each(|read| self.slots.expect(read.at.0));
     }
 
     /// Whether the transaction of `version` would read the same values now, except for those that make no
     /// difference to it. Only the commit compares the sender's nonce, which earlier transactions may still raise.
-    pub(crate) fn validate_reads(&self, reads: &ReadSet, version: Version) -> Result<(), Changed> {
+    pub(crate) fn validate_reads(
+        &self,
+        reads: &ReadSet,
+        version: Version,
+        registers: &mut Registers,
+    ) -> Result<(), Changed> {
         let account = |read: &AccountRead| {
             let stated = read.seen.filter(|_| read.tolerates == Change::Nonce).map(|it| it.nonce);
             let complete = |_, now: Option<Account>| {
@@ -368,17 +315,7 @@ impl Memory {
         if !reads.accounts.iter().all(account) {
             return Err(Changed::Account);
         }
-        self.validate_slots(&reads.slots, version)
-    }
-
-    /// Whether the transaction of `version` would read the same values of these slots now.
-    pub(crate) fn validate_slots(
-        &self,
-        reads: &[SlotRead],
-        version: Version,
-    ) -> Result<(), Changed> {
-        let changed = reads.iter().find(|read| !self.is_slot_unchanged(read, version));
-        changed.map_or(Ok(()), |read| Err(Changed::Slot(read.at)))
+        self.validate_slots((&reads.slots, &reads.program), version, registers).map(drop)
     }
 
     /// Compares the account that the transaction of `version` read with the account that it would
@@ -404,15 +341,6 @@ impl Memory {
             entry.cell.value(version)?
         };
         read.shift(complete(read.address, now.value))
-    }
-
-    fn is_slot_unchanged(&self, read: &SlotRead, version: Version) -> bool {
-        self.hooks.at(Site::Compare, version);
-        let now = {
-            let (shard, index) = self.slots.of_handle(read.at.0);
-            shard.entries[index].cell.value(version)
-        };
-        now.is_some_and(|now| self.after_wipes(read.account, version, now).value == read.seen)
     }
 
     /// The change that `version` made to an account.

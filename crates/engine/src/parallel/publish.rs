@@ -8,7 +8,7 @@ use warpline_primitives::StateSource;
 
 use crate::{
     block::{load::Loaded, overlay::Overlay, position::Version},
-    parallel::memory::{AccountRef, Memory, Reader, SlotRef, Writer},
+    parallel::memory::{AccountRef, Memory, ReadSet, Reader, SlotRef, Writer},
     vm::{Mark, changed_slots, classify, handle_of, has, new_code},
 };
 
@@ -19,12 +19,13 @@ pub(crate) enum Written {
     Slot(SlotRef),
 }
 
-/// Writes the changes in `state` to `memory`, and calls `written` with each location.
+/// Writes the changes in `state` to `memory`, and calls `written` with each location. Leaves out what `reads` defers
+/// to the commit.
 #[expect(clippy::iter_over_hash_type, reason = "each location is written on its own")]
 pub(crate) fn publish(
     memory: &Memory,
     writer: Writer,
-    state: &AddressMap<RevmAccount>,
+    (state, reads): (&AddressMap<RevmAccount>, &ReadSet),
     suspects: &mut Vec<Version>,
     mut written: impl FnMut(Written),
 ) {
@@ -47,8 +48,14 @@ pub(crate) fn publish(
             written(Written::Account(at));
         }
         if has_slots {
-            for (slot, value) in slots {
-                written(Written::Slot(memory.write_slot(at, slot, writer, value, suspects)));
+            for (slot, value) in slots.filter(|(slot, _)| !reads.defers(*address, *slot)) {
+                written(Written::Slot(memory.write_slot(
+                    (at, slot),
+                    writer,
+                    value,
+                    None,
+                    suspects,
+                )));
             }
         }
     }
@@ -92,8 +99,9 @@ pub(crate) fn publish_overlay<S: StateSource>(
             memory.write_account(seen.at, writer, cached.now, cached.wiped, nobody);
         }
         for (slot, before, now) in slots {
-            let Ok(_) = memory.slot(seen.at, slot, reader, || Ok::<_, Infallible>(before));
-            memory.write_slot(seen.at, slot, writer, now, nobody);
+            let Ok(_) =
+                memory.slot((address, seen.at), slot, reader, || Ok::<_, Infallible>(before));
+            memory.write_slot((seen.at, slot), writer, now, None, nobody);
         }
     }
 }

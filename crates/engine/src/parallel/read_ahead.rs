@@ -66,7 +66,9 @@ pub(crate) fn read<V: BlockVm, S: StateSource>(
         Key::Account { address, runs: true } => read_code(job, seat, account(address)?.account),
         Key::Slot(address, slot) => {
             let at = account(address)?.at;
-            memory.slot(at, slot, PARENT, || job.source.storage(address, slot)).map(|_| ())
+            memory
+                .slot((address, at), slot, PARENT, || job.source.storage(address, slot))
+                .map(|_| ())
         }
     }
 }

@@ -5,9 +5,12 @@ use revm::{context::result::ResultGas, state::EvmState};
 use std::time::Duration;
 use warpline_primitives::StateDiff;
 
-use crate::parallel::{
-    memory::{ReadSet, Shift},
-    publish::Written,
+use crate::{
+    parallel::{
+        memory::{ReadSet, Shift},
+        publish::Written,
+    },
+    vm::Repaired,
 };
 
 /// What the last execution of a transaction read, wrote and returned.
@@ -32,7 +35,7 @@ impl<R> Record<R> {
         self.reads.clear();
         self.written.clear();
         self.done = None;
-        let Self { reads: ReadSet { accounts, slots }, written, .. } = &self;
+        let Self { reads: ReadSet { accounts, slots, .. }, written, .. } = &self;
         (accounts.capacity() + slots.capacity() + written.capacity() > 0).then_some(self)
     }
 }
@@ -56,6 +59,18 @@ pub(crate) struct Done<R> {
 }
 
 impl<R> Done<R> {
+    /// Sets the values of a slot before and after the transaction. A repair does not change whether they differ.
+    pub(crate) fn repair_slot(&mut self, slot: &Repaired) {
+        if let Some(changes) = self.changes.as_mut().filter(|_| slot.before != slot.after) {
+            changes.account_mut(slot.address).storage.insert(slot.key, slot.after);
+        }
+        let account = self.journal.get_mut(&slot.address);
+        if let Some(stored) = account.and_then(|account| account.storage.get_mut(&slot.key)) {
+            stored.original_value = slot.before;
+            stored.present_value = slot.after;
+        }
+    }
+
     /// Shifts the account at `address` before and after the transaction.
     pub(crate) fn shift_account(&mut self, address: Address, shift: Shift) {
         let changed = self.changes.as_mut().filter(|changes| changes.account(&address).is_some());

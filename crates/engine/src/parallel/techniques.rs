@@ -18,6 +18,8 @@ pub enum Technique {
     Batches,
     /// Payments to an account do not conflict with transactions that do not use its balance.
     Balances,
+    /// The commit repairs a transaction that has only computed with an outdated slot.
+    Repair,
     /// Calls of a function that keep conflicting start one after the other.
     Serial,
     /// Calls that conflict late start at once, and wait at the conflict.
@@ -36,6 +38,7 @@ impl Technique {
         Self::Width,
         Self::Batches,
         Self::Balances,
+        Self::Repair,
         Self::Serial,
         Self::Pauses,
         Self::Early,
@@ -49,6 +52,7 @@ impl Technique {
             Self::Width => "width",
             Self::Batches => "batches",
             Self::Balances => "balances",
+            Self::Repair => "repair",
             Self::Serial => "serial",
             Self::Pauses => "pauses",
             Self::Early => "early",
@@ -63,6 +67,7 @@ impl Technique {
             Self::Width => "blocks that would probably not gain are executed sequentially",
             Self::Batches => "workers take several short transactions at once",
             Self::Balances => "payments conflict only with transactions that use the balance",
+            Self::Repair => "the commit repairs additions to an outdated slot",
             Self::Serial => "calls that keep conflicting start one after the other",
             Self::Pauses => "calls that conflict late start at once, and wait at the conflict",
             Self::Early => "transactions that would end last start early",

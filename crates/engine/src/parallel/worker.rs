@@ -2,6 +2,7 @@
 
 mod ahead;
 mod commit;
+mod repair;
 
 use std::time::Instant;
 
@@ -16,7 +17,7 @@ use crate::{
     hooks::Site,
     parallel::{
         database::WorkerDb,
-        memory::{AccountRead, Changed, Shift, Writer},
+        memory::{AccountRead, Changed, Sharing, Shift, Verdict, Writer},
         mode::{Interruption, Mode},
         publish::{Written, publish, remove},
         record::{Done, Record},
@@ -24,7 +25,10 @@ use crate::{
         scheduler::{ClaimedBatches, Classes, ConflictTiming, Freed, Scheduler, Seat},
     },
     sync::{Mutex, atomic::Ordering::Relaxed},
-    vm::{BalanceUses, BlockVm, EnvOf, EvmOf, HaltOf, Noted, Transacted, classify, diff_of},
+    vm::{
+        BalanceUses, BlockVm, EnvOf, EvmOf, HaltOf, InputSet, Noted, Registers, Transacted,
+        classify, diff_of,
+    },
 };
 
 /// How often a worker repeats a transaction that is suspected while it runs. After that it leaves the
@@ -63,6 +67,9 @@ pub(crate) struct Worker<'r, 'o, V: BlockVm, S: StateSource> {
     suspects: Vec<Version>,
     /// The accounts that the next commit must correct, with the difference since they were read.
     corrections: Vec<(AccountRead, Shift)>,
+    /// The inputs that have changed for the next commit, and the results of their program.
+    changed_inputs: InputSet,
+    registers: Registers,
     /// Empty records.
     spare: Vec<Record<V::Receipt>>,
     counts: WorkCounts,
@@ -89,6 +96,8 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
             started: Instant::now(),
             suspects: Vec::new(),
             corrections: Vec::new(),
+            changed_inputs: 0,
+            registers: Registers::default(),
             spare: Vec::new(),
             counts: WorkCounts::default(),
             activities: Vec::new(),
@@ -397,7 +406,9 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
         record.done = transacted.map(|transacted| {
             let Transacted { result, state, deferred_fee } = transacted;
             let written = &mut record.written;
-            publish(run.memory, writer, &state, &mut self.suspects, |at| written.push(at));
+            publish(run.memory, writer, (&state, &record.reads), &mut self.suspects, |at| {
+                written.push(at)
+            });
             let wrote_beneficiary = writes_beneficiary(&state, run);
             let changes = run.observed.then(|| Box::new(diff_of(&state)));
             let (gas, receipt) = (*result.gas(), run.job.receipt(tx.get(), result, &state));
@@ -450,21 +461,27 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
         self.counts.validations += 1;
         let run = self.run;
         let record = run.records[tx.get()].lock();
-        let validation = run.memory.validate_reads(&record.reads, tx.version());
+        let validation =
+            run.memory.validate_reads(&record.reads, tx.version(), &mut self.registers);
         self.learn_conflict(tx, validation)
     }
 
-    /// Lets the class of `tx` learn from a validation. Returns whether it succeeded.
-    fn learn_conflict(&self, tx: TxIndex, validation: Result<(), Changed>) -> bool {
+    /// Lets the slot and the class of `tx` learn from a validation. Returns whether it succeeded.
+    fn learn_conflict(&mut self, tx: TxIndex, validation: Result<(), Changed>) -> bool {
         let run = self.run;
-        if !run.job.techniques.has(Technique::Serial) {
-            return validation.is_ok();
-        }
-        if validation.is_err() || run.scheduler.hooks.spuriously(Site::Validate, tx) {
-            let slot = match validation {
-                Err(Changed::Slot(slot)) => Some(slot),
-                Ok(()) | Err(Changed::Account) => None,
-            };
+        let (counts, slot) = match validation {
+            Ok(()) => (run.scheduler.hooks.spuriously(Site::Validate, tx), None),
+            Err(Changed::Account) => (true, None),
+            Err(Changed::Slot(at, sharing)) => {
+                if sharing == Sharing::Repaired {
+                    self.evm.db_mut().forget_repaired_slots();
+                }
+                // A class that runs serially records nothing, so the slot must have had its trial before.
+                let strike = sharing.is_recorded().then_some(Verdict::Strike);
+                (!run.job.repairs() || run.memory.judge(at, strike), Some(at))
+            }
+        };
+        if counts && run.job.techniques.has(Technique::Serial) {
             run.scheduler.conflicts.conflict(tx, slot, || Classes::new(run.class_keys()));
         }
         validation.is_ok()

@@ -5,7 +5,7 @@
 
 use alloy_consensus::transaction::{Recovered, TxHashRef};
 use alloy_evm::{Database, EvmEnv, EvmFactory, eth::EthEvmContext};
-use alloy_primitives::U256;
+use alloy_primitives::{Address, U256};
 use revm::{
     context::{
         BlockEnv, TxEnv,
@@ -29,6 +29,10 @@ use super::{BlockVm, DeferringEvmFactory};
 /// A [forced](Self::is_forced) transaction is exempt from these rules. The steps may read any storage through the
 /// database of the context. The engine validates these reads, and they do not make a slot warm (EIP-2929).
 pub trait Charges {
+    /// The only accounts whose slots the steps use in the journal; `None` for any account. The engine does not
+    /// [repair](crate::Technique::Repair) these slots.
+    const JOURNALED_SLOTS_OF: Option<&'static [Address]> = None;
+
     /// Whether the chain forces the transaction into the block, as a rollup does with a deposit.
     ///
     /// The engine then checks neither its nonce nor its price, nor the limits of EIP-3607, EIP-3860 and EIP-7825. It
@@ -83,7 +87,9 @@ pub trait Charges {
     }
 }
 
-impl Charges for () {}
+impl Charges for () {
+    const JOURNALED_SLOTS_OF: Option<&'static [Address]> = Some(&[]);
+}
 
 /// A chain whose transactions are those of Ethereum with [`Charges`]. Tracers and gas surveys work for such a chain.
 pub trait ChargedVm:

@@ -106,6 +106,7 @@ impl BlockVm for Ethereum {
     type Receipt = Receipt;
     const NOTES_BALANCES: bool = true;
     const PLAIN_NONCES: bool = true;
+    const REPAIRS_SLOTS: bool = true;
 
     fn loops() -> &'static Loops<Self> {
         static LOOPS: Loops<Ethereum> = Loops::new();

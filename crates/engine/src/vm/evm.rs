@@ -27,11 +27,13 @@ use revm::{
 };
 
 use super::{
-    BalanceUses, Charges, Noted, Supervisor, Transacted, balance,
+    BalanceUses, Charges, Noted, Recorder, Supervisor, Transacted, balance,
     plain::{PlainEvm, Steps, inspect_plainly, transact_plainly},
-    precompiles::Provider,
+    precompiles::{Provider, Reach},
+    repair::{RecorderOf, Recording},
     supervision::{Step, Tank},
-    system_call, tight,
+    system_call,
+    tight::{self, Tables},
 };
 
 pub(super) type Inner<DB, I> = PlainEvm<DB, I, Provider>;
@@ -152,16 +154,25 @@ impl<DB: Database, I> DeferringEvm<DB, I> {
         }
     }
 
-    fn run(
+    fn run<C: Charges>(
         &mut self,
         tx: TxEnv,
-        steps: &Steps<impl Charges>,
+        steps: &Steps<C>,
         balances: &mut BalanceUses,
     ) -> Result<Transacted<HaltReason>, EVMError<DB::Error>> {
         let (fee, tank) = (Cell::new(None), Tank::new(self.supervisor.as_ref()));
-        let mut handler = DeferFees { inspector: PhantomData, fee, steps, balances, tank };
+        let db = &mut self.inner.ctx.journaled_state.database;
+        let recorder = self.supervisor.as_ref().and_then(|supervisor| supervisor.recorder);
+        let recorder = recorder.filter(|recorder| recorder(db).is_on());
+        let mut handler =
+            DeferFees { inspector: PhantomData, fee, steps, balances, tank, recorder };
         let (result, state) = steps.is_forced.around(&mut self.inner, tx, |evm| handler.run(evm));
         handler.tank.count(&mut self.inner);
+        if let Some(recorder) = handler.recorder(&mut self.inner)
+            && C::JOURNALED_SLOTS_OF.is_none_or(|accounts| recorder.has_slot_of(accounts))
+        {
+            recorder.give_up();
+        }
         Ok(Transacted { result: steps.rebated(result?), state, deferred_fee: handler.fee.get() })
     }
 
@@ -192,9 +203,15 @@ struct DeferFees<'p, DB: Database, I, C> {
     steps: &'p Steps<C>,
     balances: &'p mut BalanceUses,
     tank: Tank<'p, DB>,
+    /// `None` unless the execution is recorded.
+    recorder: Option<RecorderOf<DB>>,
 }
 
 impl<DB: Database, I, C> DeferFees<'_, DB, I, C> {
+    fn recorder<'e>(&self, evm: &'e mut Inner<DB, I>) -> Option<&'e mut Recorder> {
+        Some(self.recorder?(&mut evm.ctx.journaled_state.database))
+    }
+
     /// Begins a frame. Returns `None` if the frame is now running, else its result.
     fn begin(
         &mut self,
@@ -203,7 +220,15 @@ impl<DB: Database, I, C> DeferFees<'_, DB, I, C> {
     ) -> Result<Option<FrameResult>, EVMError<DB::Error>> {
         self.balances.note_payment(&mut evm.ctx, &init);
         let result = self.tank.init_frame(evm, self.balances, init);
-        self.balances.note_precompile(std::mem::take(&mut evm.precompiles.reach));
+        let reach = std::mem::take(&mut evm.precompiles.reach);
+        self.balances.note_precompile(reach);
+        if let Some(recorder) = self.recorder(evm) {
+            match result {
+                Ok(None) => recorder.call(),
+                _ if reach != Reach::Nothing => recorder.give_up(),
+                _ => {}
+            }
+        }
         result
     }
 
@@ -214,16 +239,27 @@ impl<DB: Database, I, C> DeferFees<'_, DB, I, C> {
     ) -> Result<FrameInitOrResult<EthFrame>, EVMError<DB::Error>> {
         let action = loop {
             let (interpreter, tables) = (&mut evm.frame_stack.get().interpreter, &evm.instruction);
-            let (instructions, costs) = (tables.instruction_table(), tables.gas_table());
-            match tight::run(interpreter, instructions, costs, &mut evm.ctx, &mut self.tank.fuel) {
+            let tables = Tables(tables.instruction_table(), tables.gas_table());
+            let fuel = &mut self.tank.fuel;
+            let ran = match self.recorder {
+                None => tight::run(interpreter, tables, &mut evm.ctx, fuel, ()),
+                Some(recorder) => {
+                    let recording = Recording::new(recorder, &mut evm.ctx.journaled_state.database);
+                    tight::run(interpreter, tables, &mut evm.ctx, fuel, recording)
+                }
+            };
+            match ran {
                 Ok(action) => break action,
                 Err(needs) => self.tank.refill(evm, self.balances, Step::plain(needs))?,
             }
         };
         let frame = evm.frame_stack.get();
         let next = frame.process_next_action::<_, EVMError<DB::Error>>(&mut evm.ctx, action)?;
-        if next.is_result() {
+        if let ItemOrResult::Result(result) = &next {
             frame.set_finished(true);
+            if let Some(recorder) = self.recorder(evm) {
+                recorder.end_frame(!result.instruction_result().is_ok());
+            }
         }
         Ok(next)
     }

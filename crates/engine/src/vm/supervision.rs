@@ -13,7 +13,7 @@ use revm::{
     state::EvmState,
 };
 
-use super::{BalanceUses, eip7610, evm::Inner, tight::Fuel};
+use super::{BalanceUses, eip7610, evm::Inner, repair::RecorderOf, tight::Fuel};
 
 /// The gas between two checkpoints. Most kinds of gas take far below a millisecond for it.
 pub(crate) const SLICE: u64 = if cfg!(feature = "model") { 1 << 6 } else { 1 << 14 };
@@ -28,6 +28,8 @@ pub struct Supervisor<DB: Database> {
     pub(crate) check: fn(&mut DB, &Checkpoint<'_>) -> Result<(), DB::Error>,
     /// Gets the gas that instructions and precompiles have spent, before each checkpoint and at the end.
     pub(crate) count: fn(&mut DB, u64),
+    /// `None` for a database that never records.
+    pub(crate) recorder: Option<RecorderOf<DB>>,
 }
 
 impl<DB: Database> Supervisor<DB> {

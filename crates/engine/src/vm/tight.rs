@@ -8,12 +8,14 @@
 mod stack;
 #[cfg(test)]
 mod tests;
+mod watched;
 
-use alloy_primitives::{I256, U256};
+use alloy_primitives::U256;
 use revm::{
     bytecode::{JumpTable, opcode::*},
     interpreter::{
-        FrameInput, GasTable, Host, InstructionTable, Interpreter, InterpreterAction,
+        FrameInput, GasTable, Host, InstructionResult, InstructionTable, Interpreter,
+        InterpreterAction,
         gas::KECCAK256WORD,
         instructions::gas_table,
         interpreter::EthInterpreter,
@@ -22,7 +24,9 @@ use revm::{
     primitives::hardfork::SpecId,
 };
 
+use super::arithmetic::{self, is_zero, small};
 use stack::Stack;
+pub(super) use watched::run_watched;
 
 /// The fixed gas of each instruction. No fork changes it for the instructions of the loop.
 const COSTS: GasTable = gas_table();
@@ -41,27 +45,73 @@ impl Fuel {
     }
 }
 
+/// revm's instructions, and their fixed gas.
+pub(super) struct Tables<'t, H: ?Sized>(
+    pub(super) &'t InstructionTable<EthInterpreter, H>,
+    pub(super) &'t GasTable,
+);
+
+impl<H: ?Sized> Clone for Tables<'_, H> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<H: ?Sized> Copy for Tables<'_, H> {}
+
+impl<H: Host + ?Sized> Tables<'_, H> {
+    /// Lets revm execute the next instruction.
+    #[inline(always)]
+    pub(super) fn step(
+        self,
+        interpreter: &mut Interpreter,
+        host: &mut H,
+    ) -> Result<(), InstructionResult> {
+        interpreter.step(self.0, self.1, host)
+    }
+}
+
+/// The two ways in which a frame advances. `()` only executes, and a recording also watches.
+pub(super) trait Steps<H: Host + ?Sized> {
+    #[inline(always)]
+    fn run_common(&mut self, interpreter: &mut Interpreter, withheld: u64, _host: &mut H) {
+        run_common(interpreter, withheld);
+    }
+
+    #[inline(always)]
+    fn step(
+        &mut self,
+        interpreter: &mut Interpreter,
+        tables: Tables<'_, H>,
+        host: &mut H,
+    ) -> Result<(), InstructionResult> {
+        tables.step(interpreter, host)
+    }
+}
+
+impl<H: Host + ?Sized> Steps<H> for () {}
+
 /// Runs a frame until it calls or ends, with the result of [`Interpreter::run_plain`].
 ///
 /// # Errors
 /// If the fuel ends first, the gas that the next instruction needs at once. Another call continues the frame.
 pub(super) fn run<H: Host + ?Sized>(
     interpreter: &mut Interpreter,
-    instructions: &InstructionTable<EthInterpreter, H>,
-    costs: &GasTable,
+    tables: Tables<'_, H>,
     host: &mut H,
     fuel: &mut Fuel,
+    mut steps: impl Steps<H>,
 ) -> Result<InterpreterAction, u64> {
     let start = interpreter.gas.remaining();
     let withheld = start.saturating_sub(fuel.left);
     let (end, before_last) = loop {
-        run_common(interpreter, withheld);
+        steps.run_common(interpreter, withheld, host);
         let (remaining, needs) = (interpreter.gas.remaining(), gas_of_hash(interpreter));
         if remaining - needs < withheld {
             fuel.burn(start.saturating_sub(remaining));
             return Err(needs);
         }
-        if let Err(end) = interpreter.step(instructions, costs, host) {
+        if let Err(end) = steps.step(interpreter, tables, host) {
             break (end, remaining);
         }
     };
@@ -92,23 +142,39 @@ fn gas_of_hash(interpreter: &Interpreter) -> u64 {
 
 /// Executes instructions up to the first one that needs revm, or that would leave less than the `withheld` gas.
 #[inline(never)]
-fn run_common(interpreter: &mut Interpreter, withheld: u64) {
+pub(super) fn run_common(interpreter: &mut Interpreter, withheld: u64) {
+    with_machine(
+        interpreter,
+        withheld,
+        #[inline(always)]
+        |machine| while machine.step().is_some() {},
+    );
+}
+
+/// Lends the frame to `work`, without the `withheld` gas.
+#[inline(always)]
+fn with_machine(interpreter: &mut Interpreter, withheld: u64, work: impl FnOnce(&mut Machine<'_>)) {
     let Interpreter { bytecode, gas, stack, memory, runtime_flag, .. } = interpreter;
     let (Some(jumps), Some(stack)) = (bytecode.legacy_jump_table(), Stack::open(stack)) else {
+        return;
+    };
+    let (Ok(pc), Ok(_)) = (u32::try_from(bytecode.pc()), u32::try_from(bytecode.bytes_ref().len()))
+    else {
         return;
     };
     let withheld = withheld.min(gas.remaining());
     let mut machine = Machine {
         code: bytecode.bytes_ref(),
-        pc: bytecode.pc(),
+        pc,
         gas: gas.remaining() - withheld,
         stack,
         memory: &mut memory.context_memory_mut(),
         jumps,
         spec: runtime_flag.spec_id,
     };
-    while machine.step().is_some() {}
-    let Machine { pc, gas: remaining, stack, .. } = machine;
+    work(&mut machine);
+    let pc = machine.pc();
+    let Machine { gas: remaining, stack, .. } = machine;
     stack.close();
     gas.set_remaining(remaining + withheld);
     bytecode.absolute_jump(pc);
@@ -125,14 +191,16 @@ static PUSH_MASKS: [U256; 33] = {
 };
 
 /// Solidity computes the mask of an address in this way, at nearly each use of one.
-const ADDRESS_MASK: [u8; 8] = [PUSH1, 1, PUSH1, 1, PUSH1, 160, SHL, SUB];
+const ADDRESS_MASK: [u8; ADDRESS_MASK_LEN as usize] = [PUSH1, 1, PUSH1, 1, PUSH1, 160, SHL, SUB];
+const ADDRESS_MASK_LEN: u8 = 8;
 
 /// A running frame. Each method that returns `None` has changed nothing.
 struct Machine<'a> {
     /// revm pads the code, so that it ends with a `STOP` outside the data of any `PUSH`.
     code: &'a [u8],
-    /// Always the position of an instruction in `code`.
-    pc: usize,
+    /// Always the position of an instruction in `code`. It is narrower than `gas` on purpose. The compiler would
+    /// otherwise update both in one vector register, and extract them again for each instruction.
+    pc: u32,
     gas: u64,
     stack: Stack<'a>,
     memory: &'a mut [u8],
@@ -141,11 +209,16 @@ struct Machine<'a> {
 }
 
 impl Machine<'_> {
+    #[inline(always)]
+    const fn pc(&self) -> usize {
+        self.pc as usize
+    }
+
     /// Executes the next instruction. The most frequent ones come first: processors predict comparisons better than
     /// a jump through a table.
     #[inline(always)]
     fn step(&mut self) -> Option<()> {
-        let op = *self.code.get(self.pc)?;
+        let op = *self.code.get(self.pc())?;
         if op < PUSH1 {
             self.compute(op)
         } else if op < DUP1 {
@@ -170,7 +243,7 @@ impl Machine<'_> {
     fn paid(
         &mut self,
         cost: u64,
-        len: usize,
+        len: u8,
         work: impl FnOnce(&mut Stack<'_>) -> Option<()>,
     ) -> Option<()> {
         if self.gas < cost {
@@ -178,7 +251,7 @@ impl Machine<'_> {
         }
         work(&mut self.stack)?;
         self.gas -= cost;
-        self.pc += len;
+        self.pc += u32::from(len);
         Some(())
     }
 
@@ -190,11 +263,12 @@ impl Machine<'_> {
         target: usize,
         work: impl FnOnce(&mut Stack<'_>) -> Option<()>,
     ) -> Option<()> {
+        let pc = u32::try_from(target).ok()?;
         if !self.jumps.is_valid(target) {
             return None;
         }
         self.paid(cost + self::cost(JUMPDEST), 0, work)?;
-        self.pc = target + 1;
+        self.pc = pc + 1;
         Some(())
     }
 
@@ -202,10 +276,10 @@ impl Machine<'_> {
     #[inline(always)]
     fn push(&mut self, op: u8) -> Option<()> {
         if op == PUSH1 {
-            if self.code.get(self.pc..)?.first_chunk() == Some(&ADDRESS_MASK) {
+            if self.code.get(self.pc()..)?.first_chunk() == Some(&ADDRESS_MASK) {
                 return self.push_address_mask();
             }
-            let value = *self.code.get(self.pc + 1)?;
+            let value = *self.code.get(self.pc() + 1)?;
             return self.paid(cost(PUSH1), 2, |stack| stack.push(small(value.into())));
         }
         if op == PUSH2 {
@@ -213,8 +287,8 @@ impl Machine<'_> {
         }
         let len = usize::from(op - PUSH0);
         // The word that ends with the data. Near the start of the code there is none.
-        let word = U256::from_be_bytes::<32>(*self.code.get(..=self.pc + len)?.last_chunk()?);
-        self.paid(cost(PUSH32), 1 + len, |stack| stack.push(word & PUSH_MASKS[len]))
+        let word = U256::from_be_bytes::<32>(*self.code.get(..=self.pc() + len)?.last_chunk()?);
+        self.paid(cost(PUSH32), 1 + op - PUSH0, |stack| stack.push(word & PUSH_MASKS[len]))
     }
 
     #[inline(always)]
@@ -222,7 +296,7 @@ impl Machine<'_> {
         if !self.stack.has_room(3) || !self.spec.is_enabled_in(SpecId::PETERSBURG) {
             return None;
         }
-        self.paid(3 * cost(PUSH1) + cost(SHL) + cost(SUB), ADDRESS_MASK.len(), |stack| {
+        self.paid(3 * cost(PUSH1) + cost(SHL) + cost(SUB), ADDRESS_MASK_LEN, |stack| {
             stack.push(PUSH_MASKS[20])
         })
     }
@@ -230,7 +304,7 @@ impl Machine<'_> {
     /// Executes a `PUSH2`, together with a jump after it. Compilers write most jumps in this way.
     #[inline(always)]
     fn push_two(&mut self) -> Option<()> {
-        let [_, high, low, next] = *self.code.get(self.pc..)?.first_chunk()?;
+        let [_, high, low, next] = *self.code.get(self.pc()..)?.first_chunk()?;
         let value = u16::from_be_bytes([high, low]);
         if self.stack.is_full() {
             None
@@ -252,26 +326,25 @@ impl Machine<'_> {
             return self.plain(POP, |stack| stack.pop(0));
         }
         let has_shifts = || self.spec.is_enabled_in(SpecId::PETERSBURG);
-        let signed = I256::from_raw;
         match op {
             JUMP => self.jump(cost(JUMP), index_of(self.stack.get(0)?)?, |stack| stack.pop(0)),
             JUMPDEST => self.plain(JUMPDEST, |_| Some(())),
-            ADD => self.binary(ADD, U256::wrapping_add),
-            MUL => self.binary(MUL, U256::wrapping_mul),
-            SUB => self.binary(SUB, U256::wrapping_sub),
+            ADD => self.binary::<ADD>(),
+            MUL => self.binary::<MUL>(),
+            SUB => self.binary::<SUB>(),
             DIV => self.divide(),
-            LT => self.binary(LT, |a, b| flag(a < b)),
-            GT => self.binary(GT, |a, b| flag(a > b)),
-            SLT => self.binary(SLT, |a, b| flag(signed(a) < signed(b))),
-            SGT => self.binary(SGT, |a, b| flag(signed(a) > signed(b))),
-            EQ => self.binary(EQ, |a, b| flag(is_zero(a ^ b))),
-            AND => self.binary(AND, |a, b| a & b),
-            OR => self.binary(OR, |a, b| a | b),
-            XOR => self.binary(XOR, |a, b| a ^ b),
-            SHL if has_shifts() => self.binary(SHL, |bits, a| a.wrapping_shl(bits.saturating_to())),
-            SHR if has_shifts() => self.binary(SHR, |bits, a| a.wrapping_shr(bits.saturating_to())),
-            ISZERO => self.plain(ISZERO, |stack| stack.set(0, flag(is_zero(stack.get(0)?)))),
-            NOT => self.plain(NOT, |stack| stack.set(0, !stack.get(0)?)),
+            LT => self.binary::<LT>(),
+            GT => self.binary::<GT>(),
+            SLT => self.binary::<SLT>(),
+            SGT => self.binary::<SGT>(),
+            EQ => self.binary::<EQ>(),
+            AND => self.binary::<AND>(),
+            OR => self.binary::<OR>(),
+            XOR => self.binary::<XOR>(),
+            SHL if has_shifts() => self.binary::<SHL>(),
+            SHR if has_shifts() => self.binary::<SHR>(),
+            ISZERO => self.unary::<ISZERO>(),
+            NOT => self.unary::<NOT>(),
             PUSH0 if self.spec.is_enabled_in(SpecId::SHANGHAI) => {
                 self.plain(PUSH0, |stack| stack.push(U256::ZERO))
             }
@@ -295,11 +368,25 @@ impl Machine<'_> {
         if is_zero(divisor) || !is_zero(divisor & divisor.wrapping_sub(U256::ONE)) {
             return None;
         }
-        self.binary(DIV, |a, divisor| a.wrapping_shr(divisor.trailing_zeros()))
+        self.combine(DIV, |a, divisor| a.wrapping_shr(divisor.trailing_zeros()))
     }
 
     #[inline(always)]
-    fn binary(&mut self, op: u8, function: impl FnOnce(U256, U256) -> U256) -> Option<()> {
+    fn binary<const OP: u8>(&mut self) -> Option<()> {
+        self.combine(
+            OP,
+            #[inline(always)]
+            |top, next| arithmetic::compute(OP, top, next),
+        )
+    }
+
+    #[inline(always)]
+    fn unary<const OP: u8>(&mut self) -> Option<()> {
+        self.plain(OP, |stack| stack.set(0, arithmetic::compute(OP, stack.get(0)?, U256::ZERO)))
+    }
+
+    #[inline(always)]
+    fn combine(&mut self, op: u8, function: impl FnOnce(U256, U256) -> U256) -> Option<()> {
         // A closure that is not inlined would force the whole machine into memory.
         self.plain(
             op,
@@ -318,22 +405,6 @@ impl Machine<'_> {
 #[inline(always)]
 const fn cost(op: u8) -> u64 {
     COSTS[op as usize] as u64
-}
-
-#[inline(always)]
-const fn small(value: u64) -> U256 {
-    U256::from_limbs([value, 0, 0, 0])
-}
-
-#[inline(always)]
-const fn flag(is_true: bool) -> U256 {
-    small(is_true as u64)
-}
-
-#[inline(always)]
-const fn is_zero(word: U256) -> bool {
-    let [a, b, c, d] = word.into_limbs();
-    a | b | c | d == 0
 }
 
 #[inline(always)]

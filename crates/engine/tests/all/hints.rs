@@ -168,6 +168,8 @@ fn true_hints_avoid_executing_again() {
             let generated = generate(workload, Size::Transactions(80), 42);
             let vm = Ethereum::new(generated.chain.clone());
             let engine = Engine::new(vm, EngineConfig::with_threads(1)).unwrap();
+            // Repairs would leave little for the hints to avoid.
+            let engine = engine.with_techniques(Techniques::default().without(Technique::Repair));
             let truth = timeless(truth(&engine, &generated.block, &generated.state).0);
             let without = reexecutions(&engine, &generated, None);
             let with = reexecutions(&engine, &generated, Some(&truth));

@@ -80,6 +80,29 @@ fn fields_in_either_form() {
 }
 
 #[test]
+fn stablecoin_payments() {
+    for workload in Workload::PAYMENTS {
+        check(workload, 30);
+    }
+}
+
+/// A rehearsal misreads slots on every schedule, and a payment tolerates that. A swap does not.
+#[test]
+fn payments_are_repaired_and_swaps_are_repeated() {
+    let work = |workload| {
+        let generated = generate(workload, Size::Transactions(50), 42);
+        let engine = Engine::new(Ethereum::new(generated.chain), EngineConfig::with_threads(1));
+        let engine = engine.unwrap().rehearsing();
+        let output = engine.execute_with(&generated.block, &generated.state, Strategy::Parallel(1));
+        output.unwrap().work
+    };
+    let payments = work(Workload::Erc20Hot);
+    assert_eq!((payments.repairs, payments.reexecutions), (50, 0));
+    let swaps = work(Workload::SwapsHot);
+    assert_eq!((swaps.repairs, swaps.reexecutions), (0, 50));
+}
+
+#[test]
 fn blocks_of_one_transaction() {
     for workload in Workload::ALL {
         check(workload, 1);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use alloy_primitives::{Address, B256};
+use warpline_engine::{Engine, EngineConfig, Ethereum, Strategy};
 use warpline_primitives::{Account, StateSource};
 use warpline_replay::{BlockInput, Input, Inputs, Ommers, ParentState};
 
@@ -59,4 +60,22 @@ fn witnesses_are_valid_blocks_and_prove_the_senders() {
         assert!(input.parent.code(B256::ZERO).is_err());
     }
     assert_eq!(inputs.len(), 20);
+}
+
+#[test]
+#[ignore = "needs shared data"]
+fn real_transactions_are_repaired_to_the_sequential_result() {
+    let engine = Engine::new(Ethereum::mainnet(), EngineConfig::with_threads(1)).unwrap();
+    let mut repairs = 0;
+    // A wrong value can lead to a key that the witness lacks. The transaction is then repeated.
+    for input in blocks("blocks/mainnet/witness").iter().step_by(4) {
+        let engine = engine.with_vm(Ethereum::new(input.chain.clone())).rehearsing();
+        let execute =
+            |strategy| engine.execute_with(&input.block, &input.parent, strategy).unwrap();
+        let rehearsed = execute(Strategy::Parallel(1));
+        let same = execute(Strategy::Sequential).compare(&rehearsed);
+        assert!(same.is_ok(), "{}: {same:?}", input.origin);
+        repairs += rehearsed.work.repairs;
+    }
+    assert!(repairs > 0);
 }

@@ -21,7 +21,7 @@ use crate::{
     block::position::{TxIndex, Version},
     hooks::Site,
     parallel::{
-        memory::{AccountRead, Changed},
+        memory::{AccountRead, Changed, SlotRead},
         mode::{Interrupted, Interruption, Mode},
     },
     sync,
@@ -54,6 +54,9 @@ pub(super) struct Progress {
     neglected: Option<(TxIndex, u64)>,
     /// The number of account reads that were compared in the execution's turn; `None` before.
     compared: Option<usize>,
+    /// The number of slot reads, and the length of the recorded program, at the last comparison.
+    compared_slots: usize,
+    compared_steps: usize,
     /// The compared reads whose balance is not the final one. The execution may still come to depend on it.
     shifted: SmallVec<[usize; 4]>,
     /// The time that the execution has waited to start long steps.
@@ -63,7 +66,12 @@ pub(super) struct Progress {
 impl<S: StateSource> WorkerDb<'_, S> {
     /// The link from an EVM's checkpoints to its database.
     pub(crate) fn supervisor(&self) -> Supervisor<Self> {
-        Supervisor { slice: self.share.allowance.slice, check: Self::check, count: Self::count }
+        Supervisor {
+            slice: self.share.allowance.slice,
+            check: Self::check,
+            count: Self::count,
+            recorder: Some(|db| &mut db.recorder),
+        }
     }
 
     /// Whether the allowance has gas for the first slice of a speculative execution.
@@ -171,12 +179,22 @@ impl<S: StateSource> WorkerDb<'_, S> {
         }
     }
 
-    /// Compares the reads so far with the final values. Slots that the execution reads in its turn are final.
+    /// Compares the reads so far with the final values. Slots that the execution reads in its turn are final, unless they come
+    /// from a copy. While it has such an input, each new guard can fail.
     fn compare(&mut self, at: &Checkpoint<'_>) -> Result<(), Changed> {
-        let Self { memory, reads, progress, version, beneficiary, plain_nonces, .. } = self;
-        if progress.compared.is_none() {
-            memory.validate_slots(&reads.slots, *version)?;
+        let unchecked = self.progress.compared_slots..;
+        let is_recorded = |read: &SlotRead| read.sharing.is_recorded();
+        let has_new_copy = self.reads.slots[unchecked].iter().any(is_recorded);
+        let program = self.recorder.program().len();
+        if self.progress.compared.is_none()
+            || has_new_copy
+            || program != self.progress.compared_steps
+        {
+            self.validate_slots()?;
         }
+        self.progress.compared_slots = self.reads.slots.len();
+        self.progress.compared_steps = program;
+        let Self { memory, reads, progress, version, beneficiary, plain_nonces, .. } = self;
         let new =
             progress.compared.replace(reads.accounts.len()).unwrap_or(0)..reads.accounts.len();
         for index in std::mem::take(&mut progress.shifted).into_iter().chain(new) {
@@ -196,6 +214,12 @@ impl<S: StateSource> WorkerDb<'_, S> {
             }
         }
         if progress.shifted.len() > MAX_SHIFTED { Err(Changed::Account) } else { Ok(()) }
+    }
+
+    /// Checks that the present values of the slots would have led the execution to the same point.
+    fn validate_slots(&mut self) -> Result<(), Changed> {
+        let so_far = (&self.reads.slots[..], self.recorder.program());
+        self.memory.validate_slots(so_far, self.version, &mut self.registers).map(drop)
     }
 
     /// Interrupts a long execution if the next transaction could be committed, and no worker does so. The execution
@@ -225,7 +249,7 @@ impl<S: StateSource> WorkerDb<'_, S> {
             return Ok(());
         }
         self.was_suspected = true;
-        match self.memory.validate_slots(&self.reads.slots, self.version) {
+        match self.validate_slots() {
             Err(changed) => self.interrupt(Interruption::Outdated(changed)),
             Ok(()) => Ok(()),
         }

@@ -1,6 +1,5 @@
-//! A set of accounts that workers test without a lock. It has false positives, as a Bloom filter does.
+//! A set of handles that workers test without a lock. It has false positives, as a Bloom filter does.
 
-use super::AccountRef;
 use crate::sync::atomic::{
     AtomicU64,
     Ordering::{Acquire, Release},
@@ -9,7 +8,7 @@ use crate::sync::atomic::{
 /// The set has this power of two in bits.
 const BITS: u32 = 12;
 
-/// Only the first insertion of an account writes, so the set stays in the caches of all cores.
+/// Only the first insertion of a handle writes, so the set stays in the caches of all cores.
 #[derive(Debug)]
 pub(super) struct Marks([AtomicU64; 1 << (BITS - 6)]);
 
@@ -20,23 +19,23 @@ impl Default for Marks {
 }
 
 impl Marks {
-    pub(super) fn insert(&self, account: AccountRef) {
-        if !self.contains(account) {
-            let (word, bit) = self.place(account);
+    pub(super) fn insert(&self, handle: u32) {
+        if !self.contains(handle) {
+            let (word, bit) = self.place(handle);
             word.fetch_or(bit, Release);
         }
     }
 
     /// Acquire pairs with the release of the insertion. A speculative reader can miss a concurrent insertion.
     /// That reader commits after the inserting transaction, and asks again.
-    pub(super) fn contains(&self, account: AccountRef) -> bool {
-        let (word, bit) = self.place(account);
+    pub(super) fn contains(&self, handle: u32) -> bool {
+        let (word, bit) = self.place(handle);
         word.load(Acquire) & bit != 0
     }
 
-    const fn place(&self, account: AccountRef) -> (&AtomicU64, u64) {
+    const fn place(&self, handle: u32) -> (&AtomicU64, u64) {
         // Fibonacci hashing mixes the shard and the index of the handle.
-        let hash = account.0.wrapping_mul(0x9e37_79b9) >> (u32::BITS - BITS);
+        let hash = handle.wrapping_mul(0x9e37_79b9) >> (u32::BITS - BITS);
         (&self.0[hash as usize / 64], 1 << (hash % 64))
     }
 }

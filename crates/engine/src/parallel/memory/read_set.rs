@@ -4,8 +4,12 @@ use alloy_primitives::{Address, U256};
 use revm::state::Account as RevmAccount;
 use warpline_primitives::Account;
 
-use super::{AccountRef, SlotRef};
-use crate::{balance_use::BalanceUse, change::Change, vm::BalanceUses};
+use super::{AccountRef, Sharing, SlotRef};
+use crate::{
+    balance_use::BalanceUse,
+    change::Change,
+    vm::{BalanceUses, Program},
+};
 
 /// The values that an execution read. There are no duplicates, because revm's journal reads each
 /// location once.
@@ -13,6 +17,8 @@ use crate::{balance_use::BalanceUse, change::Change, vm::BalanceUses};
 pub(crate) struct ReadSet {
     pub(crate) accounts: Vec<AccountRead>,
     pub(crate) slots: Vec<SlotRead>,
+    /// How the execution depends on those `slots` that it need not read exactly.
+    pub(crate) program: Program,
 }
 
 impl ReadSet {
@@ -20,6 +26,14 @@ impl ReadSet {
     pub(crate) fn clear(&mut self) {
         self.accounts.clear();
         self.slots.clear();
+        self.program.clear();
+    }
+
+    /// Whether only the commit writes this slot.
+    pub(crate) fn defers(&self, address: Address, key: U256) -> bool {
+        self.program.input_slots().any(|(of_input, input, read)| {
+            input == key && of_input == address && self.slots[read].sharing == Sharing::Repaired
+        })
     }
 }
 
@@ -27,7 +41,8 @@ impl ReadSet {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Changed {
     Account,
-    Slot(SlotRef),
+    /// With the way in which the execution has read it.
+    Slot(SlotRef, Sharing),
 }
 
 /// A slot that an execution read.
@@ -37,6 +52,7 @@ pub(crate) struct SlotRead {
     /// The account of the slot. Wiping its storage changes the slot.
     pub(crate) account: AccountRef,
     pub(crate) seen: U256,
+    pub(crate) sharing: Sharing,
 }
 
 /// An account that an execution read.

@@ -7,7 +7,8 @@ use revm::bytecode::Bytecode;
 use warpline_primitives::Account;
 
 use super::{
-    AccountRef, Cell, Memory, Shift, SlotEntry, SlotRef, Writer, read_set::differ_for_most,
+    AccountRef, Cell, Memory, Shift, SlotEntry, SlotRef, Verdict, Writer, heat::Heat,
+    read_set::differ_for_most,
 };
 use crate::{block::position::Version, hooks::Site};
 
@@ -35,7 +36,7 @@ impl Memory {
         self.hooks.at(Site::Change, version);
         let entry = &mut shard.entries[index];
         if entry.cell.base().is_some_and(|account| account.has_code()) {
-            self.written_contracts.insert(at);
+            self.written_contracts.insert(at.0);
         }
         if !entry.wipes.is_empty() {
             entry.wipes.retain(|wipe| *wipe != version);
@@ -43,7 +44,7 @@ impl Memory {
         if wiped {
             let place = entry.wipes.partition_point(|wipe| *wipe < version);
             entry.wipes.insert(place, version);
-            self.wiped.insert(at);
+            self.wiped.insert(at.0);
         }
         let now = entry.cell.value(version.next()).map(|seen| seen.value);
         if entry.cell.is_hot() && now.is_none_or(|now| differ_for_most(now, account)) {
@@ -63,13 +64,13 @@ impl Memory {
         }
     }
 
-    /// Writes a slot. Adds to `suspects` the readers that should have seen this version.
+    /// Writes a slot, and adds a `verdict` to its heat. Adds to `suspects` the readers that should have seen this version.
     pub(crate) fn write_slot(
         &self,
-        account: AccountRef,
-        slot: U256,
+        (account, slot): (AccountRef, U256),
         writer: Writer,
         value: U256,
+        verdict: Option<Verdict>,
         suspects: &mut Vec<Version>,
     ) -> SlotRef {
         let hash = self.hash_slot(account, slot);
@@ -79,12 +80,20 @@ impl Memory {
         let index = shard.find_or_insert(
             hash,
             |entry| entry.slot == slot && entry.account == account,
-            || SlotEntry { account, slot, cell: Cell::default() },
+            || SlotEntry { account, slot, heat: Heat::default(), cell: Cell::default() },
             |entry| self.hash_slot(entry.account, entry.slot),
         );
-        let (cell, writer) = (&mut shard.entries[index].cell, self.replacing(writer));
-        cell.write(writer, value, |before, after| before != after, suspects);
-        SlotRef(self.slots.handle(hash, index))
+        let at = SlotRef(self.slots.handle(hash, index));
+        let SlotEntry { cell, heat, .. } = &mut shard.entries[index];
+        if heat.is_copied {
+            self.written_constants.insert(at.0);
+        }
+        heat.write();
+        if verdict.is_some_and(|verdict| heat.judge(verdict)) {
+            self.judged.lock().push(at);
+        }
+        cell.write(self.replacing(writer), value, |before, after| before != after, suspects);
+        at
     }
 
     /// Removes what an earlier execution of `version` wrote to an account.

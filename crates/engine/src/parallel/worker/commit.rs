@@ -20,7 +20,7 @@ use crate::{
     },
     hooks::Site,
     parallel::{
-        memory::{Changed, Shift, Writer},
+        memory::{Changed, Sharing, Shift, Writer},
         mode::{Interruption, Mode},
         prefetch,
         publish::remove,
@@ -54,7 +54,7 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
             let Some((tx, claim)) = role.begin(claimed) else { break };
             let keep = match claim {
                 CommitClaim::Busy => break,
-                CommitClaim::Pending => false,
+                CommitClaim::Pending => job.rehearses && self.rehearse(tx, &commits.fees),
                 CommitClaim::Executed => self.validate_or_restart(role, tx, &commits.fees),
             };
             let executions = scheduler.speculations(tx) + u32::from(!keep);
@@ -96,6 +96,8 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
     fn validate_or_restart(&mut self, role: &CommitRole<'_>, tx: TxIndex, fees: &Fees) -> bool {
         let record = self.run.records[tx.get()].lock();
         let sabotaged = self.run.scheduler.hooks.skips_validation(tx.0);
+        // A program that has failed has no results, not even wrong ones.
+        let sabotaged = sabotaged && record.reads.program.is_empty();
         let is_valid = Some(record)
             .filter(|it| it.done.is_some())
             .is_some_and(|record| self.validate_final(tx, record, fees) || sabotaged);
@@ -106,8 +108,8 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
     }
 
     /// Like [`validate_early`](Self::validate_early), on final values. The beneficiary is owed `fees`.
-    /// Stores in `corrections` the accounts that the commit must correct.
-    fn validate_final(
+    /// Stores the accounts that the commit must correct, and the results of the transaction's program.
+    pub(super) fn validate_final(
         &mut self,
         tx: TxIndex,
         record: MutexGuard<'_, Record<V::Receipt>>,
@@ -115,7 +117,7 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
     ) -> bool {
         self.counts.validations += 1;
         let Run { memory, job, .. } = self.run;
-        memory.expect(&record.reads);
+        memory.expect(&record.reads, |sharing| sharing != Sharing::Constant);
         let version = tx.version();
         let beneficiary = job.rules.beneficiary;
         let with_fees = |address: Address, account: Option<Account>| {
@@ -130,34 +132,15 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
             shift.is_some()
         });
         let validation = if accounts_are_valid {
-            memory.validate_slots(&record.reads.slots, version)
+            let slots = (&record.reads.slots[..], &record.reads.program);
+            memory
+                .validate_slots(slots, version, &mut self.registers)
+                .map(|changed| self.changed_inputs = changed)
         } else {
             Err(Changed::Account)
         };
         drop(record);
         self.learn_conflict(tx, validation)
-    }
-
-    /// Corrects the accounts in `corrections`. The rest of the result of `tx` is valid.
-    fn correct_accounts(&mut self, tx: TxIndex) {
-        let Run { memory, records, observed, listed, .. } = self.run;
-        let version = tx.version();
-        for (read, shift) in self.corrections.drain(..) {
-            match (read.deferred, read.seen) {
-                (Some(added), Some(mut account)) => {
-                    added.apply(&mut account.balance, &mut account.nonce);
-                    shift.apply(&mut account.balance, &mut account.nonce);
-                    let writer = Writer::of_final(version);
-                    memory.write_account(read.at, writer, Some(account), false, &mut self.suspects);
-                }
-                _ => memory.shift_account(read.at, version, shift),
-            }
-            if (*observed || *listed)
-                && let Some(done) = &mut records[tx.get()].lock().done
-            {
-                done.shift_account(read.address, shift);
-            }
-        }
     }
 
     /// Adds `tx`, the next transaction, to the block. Executes it first, unless `keep` says that
@@ -177,9 +160,7 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
             self.skip(tx);
             return Ok(Duration::ZERO);
         }
-        if keep {
-            self.correct_accounts(tx);
-        } else {
+        if !keep {
             match self.execute(tx, Mode::Final(commits.fees)) {
                 ExecutionEnd::Done(transacted) => {
                     self.keep(Writer::of_final(tx.version()), Some(transacted));
@@ -209,6 +190,10 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
             }
         }
         let mut record = std::mem::take(&mut *self.run.records[index].lock());
+        if keep {
+            self.correct_accounts(tx, &mut record);
+            self.repair_slots(tx, &mut record);
+        }
         let done = record.done.take();
         self.set_aside(record);
         let Some(done) = done else {

@@ -43,6 +43,12 @@ impl<'a> Stack<'a> {
         unsafe { self.words.set_len(self.height / LIMBS) }
     }
 
+    /// The number of words.
+    #[inline(always)]
+    pub(super) const fn len(&self) -> usize {
+        self.height / LIMBS
+    }
+
     #[inline(always)]
     pub(super) const fn is_full(&self) -> bool {
         self.height == FULL

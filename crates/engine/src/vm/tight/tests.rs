@@ -107,7 +107,7 @@ fn compare(code: &Bytecode, stack: &[U256], spec: SpecId, gas: u64) -> u64 {
         (if gas.is_multiple_of(3) { u64::MAX } else { gas % 23 }, &mut DummyHost::new(spec));
     let mut fuel = Fuel { left: slice, spent: 0 };
     let found = loop {
-        match run(&mut ours, instructions, &costs, host, &mut fuel) {
+        match run(&mut ours, Tables(instructions, &costs), host, &mut fuel, ()) {
             Ok(action) => break action,
             Err(needs) => fuel.left = slice.max(needs),
         }

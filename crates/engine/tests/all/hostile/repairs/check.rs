@@ -117,7 +117,7 @@ impl Row {
     }
 
     fn case(&self) -> Case {
-        let chain = ChainSpec::at_fork(self.fork, 1).with_all_of_amsterdam();
+        let chain = ChainSpec::at_fork(self.fork, 1);
         let transactions = AMOUNTS.into_iter().enumerate().map(|(index, amount)| {
             let size = U256::from(amount.unsigned_abs());
             let words = [if amount < 0 { -size } else { size }, U256::from(index)];

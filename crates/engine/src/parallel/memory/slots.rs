@@ -1,0 +1,211 @@
+//! Reading the slots of the memory, and comparing them with what an execution has read.
+
+use alloy_primitives::{Address, U256};
+
+use super::{
+    AccountRef, Cell, Changed, Memory, Reader, Sharing, SlotEntry, SlotRead, SlotRef, Verdict,
+    Visible, heat::Heat,
+};
+use crate::{
+    block::position::Version,
+    hooks::Site,
+    parallel::prefetch,
+    vm::{InputSet, Program, Registers},
+};
+
+/// A slot as a reader sees it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SeenSlot {
+    pub(crate) at: SlotRef,
+    pub(crate) value: U256,
+    pub(crate) writer: Option<Version>,
+    pub(crate) sharing: Sharing,
+}
+
+impl SlotEntry {
+    /// `base` is the value in the parent state, if the reader has just loaded it.
+    fn read(&mut self, mut reader: Reader, base: Option<U256>) -> Option<(Visible<U256>, Sharing)> {
+        let sharing = self.heat.read(self.cell.is_written());
+        if sharing == Sharing::Repaired {
+            reader.register = None;
+        }
+        let seen = match base {
+            Some(base) => self.cell.read_with_base(reader, base),
+            None => self.cell.read(reader)?,
+        };
+        Some((seen, sharing))
+    }
+}
+
+impl Memory {
+    /// A slot of the account at `address` as `reader` sees it. `load` reads the parent state.
+    pub(crate) fn slot<E>(
+        &self,
+        (address, account): (Address, AccountRef),
+        slot: U256,
+        reader: Reader,
+        load: impl FnOnce() -> Result<U256, E>,
+    ) -> Result<SeenSlot, E> {
+        let hash = self.hash_slot(account, slot);
+        let is_it = |entry: &SlotEntry| entry.slot == slot && entry.account == account;
+        let mut found = None;
+        self.hooks.at(Site::Lookup, reader.below);
+        {
+            let mut shard = self.slots.of_hash(hash);
+            if let Some(index) = shard.find(hash, is_it) {
+                self.hooks.at(Site::Found, reader.below);
+                found = shard.entries[index].read(reader, None).map(|read| (index, read));
+            } else {
+                prefetch::to_push(&mut shard.entries);
+            }
+        }
+        let (index, (seen, sharing)) = match found {
+            Some(found) => found,
+            None => {
+                let base = load()?;
+                let heat = if self.repairs {
+                    self.experience.heat(address, slot)
+                } else {
+                    Heat::default()
+                };
+                self.hooks.at(Site::Insert, reader.below);
+                let mut shard = self.slots.of_hash(hash);
+                let index = shard.find_or_insert(
+                    hash,
+                    is_it,
+                    || SlotEntry { account, slot, heat, cell: Cell::default() },
+                    |entry| self.hash_slot(entry.account, entry.slot),
+                );
+                let of_parent = (Visible { value: base, writer: None }, Sharing::Private);
+                (index, shard.entries[index].read(reader, Some(base)).unwrap_or(of_parent))
+            }
+        };
+        let Visible { value, writer } = self.after_wipes(account, reader.below, seen);
+        Ok(SeenSlot { at: SlotRef(self.slots.handle(hash, index)), value, writer, sharing })
+    }
+
+    /// Whether all versions still see a [constant](Sharing::Constant) slot of `account` as the parent state has it. This
+    /// takes no lock.
+    pub(crate) fn is_constant(&self, account: AccountRef, at: SlotRef) -> bool {
+        !self.written_constants.contains(at.0) && !self.wiped.contains(account.0)
+    }
+
+    /// A slot of `account` after the versions below `below`, which are final. `None` if it is not
+    /// in the memory.
+    pub(crate) fn final_slot(
+        &self,
+        account: AccountRef,
+        slot: U256,
+        below: Version,
+    ) -> Option<U256> {
+        let known = self.with_slot(account, slot, |entry| entry.cell.value(below)).flatten();
+        let of_parent = Visible { value: U256::ZERO, writer: None };
+        let seen = self.after_wipes(account, below, known.unwrap_or(of_parent));
+        (known.is_some() || seen.writer.is_some()).then_some(seen.value)
+    }
+
+    /// Whether the repairs of this slot succeed.
+    pub(crate) fn is_repaired(&self, address: Address, slot: U256) -> bool {
+        let of_entry = |account| self.with_slot(account, slot, |entry| entry.heat);
+        let heat = self.find_account(address).and_then(of_entry);
+        self.repairs && heat.unwrap_or_else(|| self.experience.heat(address, slot)).is_repaired()
+    }
+
+    fn with_slot<T>(
+        &self,
+        account: AccountRef,
+        slot: U256,
+        look: impl FnOnce(&SlotEntry) -> T,
+    ) -> Option<T> {
+        let hash = self.hash_slot(account, slot);
+        let shard = self.slots.of_hash(hash);
+        let index = shard.find(hash, |entry| entry.slot == slot && entry.account == account)?;
+        Some(look(&shard.entries[index]))
+    }
+
+    /// The value `seen`, or zero if the account's storage was cleared after it was written.
+    fn after_wipes(
+        &self,
+        account: AccountRef,
+        below: Version,
+        seen: Visible<U256>,
+    ) -> Visible<U256> {
+        self.hooks.at(Site::Wipes, below);
+        if !self.wiped.contains(account.0) {
+            return seen;
+        }
+        let (shard, index) = self.accounts.of_handle(account.0);
+        let wipes = &shard.entries[index].wipes;
+        match wipes.iter().rev().find(|wipe| **wipe < below) {
+            // The wiping transaction itself may have written the slot again, hence not `<=`.
+            Some(wipe) if seen.writer.is_none_or(|writer| writer < *wipe) => {
+                Visible { value: U256::ZERO, writer: Some(*wipe) }
+            }
+            _ => seen,
+        }
+    }
+
+    /// Checks that the transaction of `version` would take the same path with the present values of the slots that it has
+    /// read. Returns the inputs of its `program` that have changed. `registers` then has the program's results.
+    pub(crate) fn validate_slots(
+        &self,
+        (reads, program): (&[SlotRead], &Program),
+        version: Version,
+        registers: &mut Registers,
+    ) -> Result<InputSet, Changed> {
+        let mut changed: InputSet = 0;
+        registers.inputs.clear();
+        for (index, read) in reads.iter().enumerate() {
+            let now =
+                self.present_value(read, version).ok_or(Changed::Slot(read.at, read.sharing))?;
+            let input = registers.inputs.len();
+            if program.reads().get(input) == Some(&index) {
+                changed |= InputSet::from(now != read.seen) << input;
+                registers.inputs.push(now);
+            } else if now != read.seen {
+                return Err(Changed::Slot(read.at, read.sharing));
+            }
+        }
+        match program.run(registers) {
+            Ok(()) => Ok(changed),
+            Err(broken) => {
+                let input = (broken.inputs & changed).trailing_zeros() as usize;
+                debug_assert!(input < program.reads().len(), "a guard fails on its own inputs");
+                let read = program.reads().get(input).map(|index| &reads[*index]);
+                Err(read.map_or(Changed::Account, |read| Changed::Slot(read.at, read.sharing)))
+            }
+        }
+    }
+
+    fn present_value(&self, read: &SlotRead, version: Version) -> Option<U256> {
+        self.hooks.at(Site::Compare, version);
+        if read.sharing == Sharing::Constant && self.is_constant(read.account, read.at) {
+            return Some(read.seen);
+        }
+        let now = {
+            let (shard, index) = self.slots.of_handle(read.at.0);
+            shard.entries[index].cell.value(version)?
+        };
+        Some(self.after_wipes(read.account, version, now).value)
+    }
+
+    /// Adds a verdict to the heat of a slot, if there is one. Returns whether the slot is [exact](Sharing::Exact).
+    pub(crate) fn judge(&self, at: SlotRef, verdict: Option<Verdict>) -> bool {
+        let (mut shard, index) = self.slots.of_handle(at.0);
+        let heat = &mut shard.entries[index].heat;
+        if verdict.is_some_and(|verdict| heat.judge(verdict)) {
+            self.judged.lock().push(at);
+        }
+        heat.is_exact()
+    }
+
+    /// Keeps the verdicts of this block for later ones.
+    pub(super) fn learn(&mut self) {
+        for at in std::mem::take(self.judged.get_mut()) {
+            let (slots, index) = self.slots.of_handle(at.0);
+            let SlotEntry { account, slot, heat, .. } = slots.entries[index];
+            let (accounts, index) = self.accounts.of_handle(account.0);
+            self.experience.remember(accounts.entries[index].address, slot, heat);
+        }
+    }
+}
