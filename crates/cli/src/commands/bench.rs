@@ -262,6 +262,7 @@ fn row(args: &BenchArgs, workload: &'static str, threads: usize, totals: &Totals
         executions: work.executions,
         reexecutions: work.reexecutions,
         validations: work.validations,
+        repairs: work.repairs,
         handovers: medians.handovers,
         serial: Vec::new(),
     }
@@ -338,6 +339,7 @@ struct BenchRow {
     executions: u64,
     reexecutions: u64,
     validations: u64,
+    repairs: u64,
     /// The sum over the timed parallel executions.
     handovers: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -54,6 +54,9 @@ pub(crate) struct ConformanceArgs {
     /// Import the blocks of each case into an in-memory database as well, and expect the same verdicts.
     #[arg(long)]
     database: bool,
+    /// Test the repair of transactions: record each slot of each transaction, and give every second one a wrong value.
+    #[arg(long)]
+    rehearse: bool,
     /// List of cases to skip, instead of the built-in list. Each line is `file | network | case |
     /// reason`. In the first three, `*` stands for any text.
     #[arg(long, value_name = "FILE")]
@@ -153,6 +156,7 @@ impl<'a> Session<'a> {
     fn new(args: &'a ConformanceArgs, skips: Skips, print: bool) -> anyhow::Result<Self> {
         let config = args.engine.config(ConditionArgs::default());
         let engine = Engine::new(Ethereum::mainnet(), config)?;
+        let engine = if args.rehearse { engine.rehearsing() } else { engine };
         let progress = spinner("{spinner} {pos} cases in {elapsed}, {per_sec}  {wide_msg}")?;
         Ok(Self {
             args,

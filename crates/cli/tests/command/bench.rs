@@ -29,6 +29,7 @@ fn a_small_workload_has_all_the_documented_fields() {
             "parallel_ms",
             "peak_mib",
             "reexecutions",
+            "repairs",
             "resident_mib",
             "revm_ms",
             "sequential_ms",

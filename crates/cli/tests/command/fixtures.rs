@@ -123,7 +123,7 @@ fn a_sample_of_the_blockchain_tests_passes() {
 
 #[test]
 #[ignore = "needs shared data"]
-fn the_sample_passes_in_any_order() {
+fn the_sample_passes_in_any_order_and_with_repairs() {
     let folder = sample();
     let (assert, in_order) = conformance_json(&["--threads", "2"], &[folder.path()]);
     assert.code(0);
@@ -132,11 +132,12 @@ fn the_sample_passes_in_any_order() {
     println!("{} cases, {executed} blocks executed", in_order["cases"]);
     assert!(executed > 0);
 
-    let options = ["--threads", "2", "--shuffle", "7"];
-    let (assert, shuffled) = conformance_json(&options, &[folder.path()]);
-    assert.code(0);
-    for member in ["cases", "passed", "failed", "skipped", "blocks", "forks"] {
-        assert_eq!(in_order[member], shuffled[member], "{member}");
+    for option in ["--shuffle=7", "--rehearse"] {
+        let (assert, found) = conformance_json(&["--threads", "2", option], &[folder.path()]);
+        assert.code(0);
+        for member in ["cases", "passed", "failed", "skipped", "blocks", "forks"] {
+            assert_eq!(in_order[member], found[member], "{option}: {member}");
+        }
     }
 }
 

@@ -59,6 +59,7 @@ impl Totals {
         self.work.executions += work.executions;
         self.work.reexecutions += work.reexecutions;
         self.work.validations += work.validations;
+        self.work.repairs += work.repairs;
         self.work.width = self.work.width.max(work.width);
         self.add_medians(subject.repeatedly(args.repeat, args.mode)?);
         if args.mode == Mode::Compare {
