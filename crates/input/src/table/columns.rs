@@ -8,8 +8,8 @@ use super::{
 };
 
 /// Parts of headings that can change the receiver, the amount or the day. An unknown column with one of them is refused.
-const PAYMENT_KEYWORDS: &str = "account address amount betrag bic bonus charge currenc date deduct due execut fee \
-                                iban paid pay purpose ref remittance status swift urgent";
+const PAYMENT_KEYWORDS: &str = "account address amount betrag bic bonus charge currenc date deduct due execute execution \
+                                fee iban paid pay purpose ref remittance status swift urgent";
 
 pub(super) struct Columns<'a> {
     layout: &'a Layout<'a>,
