@@ -78,7 +78,9 @@ use super::{
 /// Version 9 has keys, users and payments that wait for the owner's confirmation, and the maker of each key. An older
 /// program would accept these keys and users, and pay. The version also has queues of webhook events, which an older
 /// program would not send, and keeps the account of each invoice on a chain for ever.
-/// Each transfer has a typed kind, rail and proof, and each row has only one form.
+///
+/// In version 10, each transfer has a typed kind, rail and proof, and each row has only one form. An older program could
+/// not read them.
 pub(super) const STEPS: &[Step<StoreError>] = &[
     change_age_type,
     |_| Ok(()),
@@ -87,15 +89,17 @@ pub(super) const STEPS: &[Step<StoreError>] = &[
     forget_indexes,
     |_| Ok(()),
     forget_computed_books,
-    |transaction| TO_VERSION_9.iter().try_for_each(|part| part(transaction)),
+    |transaction| {
+        one_api::migrate(transaction)?;
+        forgotten_accounts::restore(transaction)?;
+        webhook_queues::migrate(transaction)
+    },
+    |transaction| TO_VERSION_10.iter().try_for_each(|part| part(transaction)),
 ];
 
 /// The parts of one step. They commit together.
-const TO_VERSION_9: &[Step<StoreError>] = &[
-    one_api::migrate,
-    forgotten_accounts::restore,
+const TO_VERSION_10: &[Step<StoreError>] = &[
     hub_payments::migrate,
-    webhook_queues::migrate,
     transfers::add_types,
     problems::add_codes,
     cancellations::move_to_outbox,

@@ -1,4 +1,4 @@
-//! The migration to version 9 for the bookings of bank payouts.
+//! The migration to version 10 for the bookings of bank payouts.
 //!
 //! The first releases record a booking as the text `ACCOUNT REFERENCE DAY AMOUNT`. The step turns it into a sighting, so
 //! that the shop does not count the booking again when it reads the same statement.

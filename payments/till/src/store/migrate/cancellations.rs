@@ -1,4 +1,4 @@
-//! The migration to version 9 for pending cancellations of peg-outs.
+//! The migration to version 10 for pending cancellations of peg-outs.
 //!
 //! Releases up to 0.3.0 keep such a transaction in the row of its peg-out. The step hands it to the account's outbox,
 //! which follows it and books its fee. The step signs nothing.

@@ -1,4 +1,4 @@
-//! The migration to version 9 for payment channels that are still in JSON. All channels are in postcard afterwards.
+//! The migration to version 10 for payment channels that are still in JSON. All channels are in postcard afterwards.
 //!
 //! Postcard stores no names, so the order and the types of these fields are the format.
 

@@ -1,4 +1,4 @@
-//! The migration to version 9 for the payments that a shop with a hub has sent straight to an account.
+//! The migration to version 10 for the payments that a shop with a hub has sent straight to an account.
 //!
 //! Releases up to 0.3.0 store such a plan as one signed transaction. The step makes it the first version of an intent,
 //! so the shop follows the same transaction, and signs no second payment.

@@ -1,4 +1,4 @@
-//! The migration to version 9 for members that only later releases write. Each gets the value that its absence meant.
+//! The migration to version 10 for members that only later releases write. Each gets the value that its absence meant.
 
 use redb::{Key, WriteTransaction};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! The migration to version 9 for failed transfers that have only an English sentence. Pages translate codes alone.
+//! The migration to version 10 for failed transfers that have only an English sentence. Pages translate codes alone.
 
 use redb::WriteTransaction;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Migrates the rows that releases have written to version 9.
+//! Migrates the rows that releases have written to version 10.
 
 use std::{env, fmt::Write as _, process::Command};
 
@@ -298,21 +298,21 @@ fn the_transfers_of_each_sample_get_their_types_and_its_audit_log_stays() {
 
 #[cfg(unix)]
 #[test]
-fn a_kill_after_any_part_of_the_step_to_version_9_loses_nothing() {
+fn a_kill_after_any_part_of_the_step_to_version_10_loses_nothing() {
     use std::os::unix::process::ExitStatusExt as _;
 
     /// For a child process: the database, and the number of parts after which the process gets SIGKILL.
     const FILE: &str = "WARPLINE_TEST_FILE";
     const PARTS: &str = "WARPLINE_TEST_PARTS";
-    let version_8 = &STEPS[..7];
+    let version_9 = &STEPS[..8];
     if let Some(path) = env::var_os(FILE) {
         let killed: Step<StoreError> = |transaction| {
             let parts = env::var(PARTS).unwrap().parse().unwrap();
-            TO_VERSION_9[..parts].iter().try_for_each(|part| part(transaction))?;
+            TO_VERSION_10[..parts].iter().try_for_each(|part| part(transaction))?;
             Command::new("sh").args(["-c", "kill -9 $PPID"]).status().unwrap();
             unreachable!("the process is killed")
         };
-        open(path.as_ref(), &[version_8, &[killed]].concat(), &DamageSignal::default()).unwrap();
+        open(path.as_ref(), &[version_9, &[killed]].concat(), &DamageSignal::default()).unwrap();
     }
     warpline_harness::set_deadline();
     let contents = |path: &Path| [dump(path, TRANSFERS), dump(path, CHANNELS), dump(path, LOG)];
@@ -325,12 +325,12 @@ fn a_kill_after_any_part_of_the_step_to_version_9_loses_nothing() {
 
     let folder = sample("44ca2118/shop");
     let path = folder.path().join("till/till.redb");
-    for parts in 0..=TO_VERSION_9.len() {
+    for parts in 0..=TO_VERSION_10.len() {
         let mut child = Command::new(env::current_exe().unwrap());
         child.args(["--exact", thread::current().name().unwrap()]);
         child.env(FILE, &path).env(PARTS, parts.to_string());
         assert_eq!(child.output().unwrap().status.signal(), Some(9));
-        assert_eq!(read(&inspect(&Builder::new(), &path).unwrap()).unwrap(), Some(8));
+        assert_eq!(read(&inspect(&Builder::new(), &path).unwrap()).unwrap(), Some(9));
         assert!(contents(&path) == before, "after {parts} parts");
     }
     open(&path, STEPS, &DamageSignal::default()).unwrap();

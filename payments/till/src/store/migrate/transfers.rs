@@ -1,4 +1,4 @@
-//! The migration to version 9, in which a transfer has a typed kind, rail and proof.
+//! The migration to version 10, in which a transfer has a typed kind, rail and proof.
 //!
 //! | Earlier form | Result |
 //! |---|---|
