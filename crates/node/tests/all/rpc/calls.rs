@@ -266,11 +266,14 @@ fn execution_time_is_limited() {
         "stateOverrides": { CONTRACT: { "code": LOOP } }, "calls": [{ "to": CONTRACT }],
     }] }]);
     assert_eq!(http.error("eth_simulateV1", &blocks.to_string()), -32002);
-    let endless = json!([{ "to": CONTRACT }, "latest", {
-        "stateOverrides": { CONTRACT: { "code": LOOP } }, "tracer": "noopTracer",
-        "timeout": "99999999999999h",
-    }]);
-    assert_eq!(http.error("debug_traceCall", &endless.to_string()), -32002);
+    // The first is the longest time that Go reads. Geth refuses the second too.
+    for (timeout, code) in [("2562047h", -32002), ("99999999999999h", -32602)] {
+        let endless = json!([{ "to": CONTRACT }, "latest", {
+            "stateOverrides": { CONTRACT: { "code": LOOP } }, "tracer": "noopTracer",
+            "timeout": timeout,
+        }]);
+        assert_eq!(http.error("debug_traceCall", &endless.to_string()), code, "{timeout}");
+    }
     // The node still answers other calls.
     assert_eq!(word(&mut http, "46", Value::Null), json!("0x539"));
 }
