@@ -148,8 +148,7 @@ fn damaged_and_foreign_files_are_refused() {
 #[test]
 fn loading_respects_the_configured_limits() {
     let (predictor, _) = trained(Workload::Mixed);
-    let mut config = Config::default();
-    config.max_contexts = 16;
+    let config = Config { max_contexts: 16, ..Config::default() };
     let loaded = Predictor::load(&*saved(&predictor), config).unwrap();
     assert!(loaded.contexts() <= 16 && predictor.contexts() > 16);
 }
@@ -197,8 +196,7 @@ fn the_limits_hold_for_any_blocks() {
 
 #[test]
 fn old_contexts_are_forgotten() {
-    let mut config = Config::default();
-    config.half_life_blocks = 4;
+    let config = Config { half_life_blocks: 4, ..Config::default() };
     let mut predictor = Predictor::new(config);
     let state = MemoryState::default();
     let (old, actual) = calls_of_new_contracts(1, 3, 4);
@@ -218,8 +216,7 @@ fn old_contexts_are_forgotten() {
 
 #[test]
 fn recent_behaviour_outweighs_old_behaviour() {
-    let mut config = Config::default();
-    config.half_life_blocks = 4;
+    let config = Config { half_life_blocks: 4, ..Config::default() };
     let mut predictor = Predictor::new(config);
     let state = MemoryState::default();
     let (block, before) = calls_of_new_contracts(1, 1, 1);
