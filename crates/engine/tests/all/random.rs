@@ -86,10 +86,11 @@ forks! {
 
 #[test]
 fn a_broken_validation_is_found_and_made_small() {
-    let effort = Effort { sabotage: Some(0), ..Effort::default() };
+    let effort = Effort { fast: 0, slow: 0, perturbed: 16, sabotage: Some(0), ..Effort::default() };
+    // Only on one worker does the seed determine the schedule, and so the result of this test.
     let fails = |block: &Block| {
-        let generated = Arc::new(block.generate());
-        (0..4).any(|attempt| check(&generated, &effort, attempt).is_err())
+        let checked = check(&Arc::new(block.generate()), &effort, 0);
+        checked.is_err_and(|difference| difference.context.starts_with("parallel on 1,"))
     };
     let blocks = (0..200).map(|index| Block::random(block_seed(1, index), None));
     let found = blocks.into_iter().find(fails).expect("one of two hundred blocks shows it");
