@@ -107,7 +107,7 @@ impl Layout<'_> {
             columns.refuse_surplus(cells).map_err(refusal)?;
             let is_total = self.is_total(&columns, &record, payments);
             if !is_total {
-                self.check_required(&columns, cells).map_err(refusal)?;
+                self.check_cells(&columns, cells).map_err(refusal)?;
                 columns.record_unused(cells, &mut unused)?;
                 payments += 1;
             }
@@ -155,7 +155,7 @@ impl Layout<'_> {
         is_bare_sum || record.filled().any(is_label)
     }
 
-    fn check_required(&self, columns: &Columns<'_>, cells: &[String]) -> Result<(), RowProblem> {
+    fn check_cells(&self, columns: &Columns<'_>, cells: &[String]) -> Result<(), RowProblem> {
         for name in self.required {
             match columns.cell(cells, name) {
                 "" => return Err(RowProblem::Missing(name)),
@@ -165,8 +165,18 @@ impl Layout<'_> {
                 _ => {}
             }
         }
-        Ok(())
+        // A failed lookup would become the receiver's name, or the text of the payment.
+        let mut known = self.columns.iter().map(|headings| columns.cell(cells, headings[0]));
+        let failed = known.find(|cell| is_formula_error(cell));
+        failed.map_or(Ok(()), |cell| Err(RowProblem::Formula(shown(cell))))
     }
+}
+
+/// Whether a spreadsheet shows this text for a formula that has failed. Excel translates these words.
+fn is_formula_error(cell: &str) -> bool {
+    let is_capitals = !cell.contains(char::is_lowercase) && !cell.contains(' ');
+    let is_exclaimed = cell.starts_with('#') && cell.ends_with(['!', '?']) && is_capitals;
+    is_exclaimed || ["#N/A", "#NV", "#N/D", "#N/B", "#NENÍ_K_DISPOZICI"].contains(&cell)
 }
 
 impl Row<'_> {

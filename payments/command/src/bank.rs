@@ -114,6 +114,18 @@ impl PaymentArgs {
         for column in &list.unused_columns {
             warn(format_args!("{}: {column}", name()));
         }
+        if let Some(encoding) = self.encoding {
+            // The order has no accents, so only this line can show that the code page is wrong.
+            let text = encoding.decode(&file).0;
+            let words = text.split(|letter: char| !letter.is_alphabetic());
+            let examples = Vec::from_iter(words.filter(|word| !word.is_ascii()).take(5)).join(", ");
+            if !examples.is_empty() {
+                warn(format_args!(
+                    "{}: check these words, and name another encoding if they are wrong: {examples:.200}",
+                    name()
+                ));
+            }
+        }
         Ok(Some(list.transfers))
     }
 }

@@ -89,6 +89,11 @@ pub enum RowProblem {
         "a spreadsheet has shortened a number to `{0}`, and digits may be lost: format the column as text, and enter the number again"
     )]
     Scientific(String),
+    /// This cell is the error of a formula.
+    #[error(
+        "a formula of the spreadsheet has failed with `{0}`: correct it, and save the list again"
+    )]
+    Formula(String),
     /// A total disagrees with the payments above it.
     #[error("the total is {found}, but the payments above it add up to {expected}")]
     Total {

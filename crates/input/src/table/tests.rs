@@ -93,6 +93,14 @@ fn a_doubtful_list_is_refused_with_its_cause() {
         ("account,amount,name\n@a,1,200.50", "row 2: `1,200.50` can be one amount"),
         ("account,name,amount\n@a,12,50 EUR", "row 2: `12,50 EUR` can be one amount"),
         ("account;amount\n@a;1,2E+07", "row 2: a spreadsheet has shortened a number to `1,2E+07`"),
+        (
+            "account;amount;name\n@a;5;#N/A",
+            "row 2: a formula of the spreadsheet has failed with `#N/A`",
+        ),
+        (
+            "account;amount;name\n@a;5;#1\n@b;5;#BEZUG!",
+            "row 3: a formula of the spreadsheet has failed",
+        ),
         ("account,amount\n@a,5\nTotal,6", "row 3: the total is 6, but the payments above"),
         ("account,amount\n@a,5\n,5", "row 3: the cell in the column `account` is empty"),
         ("account,amount,name\n@a,5\n@b,5\n,10,Cy", "row 4: the cell in the column `account`"),

@@ -36,6 +36,8 @@ fn a_list_is_ordered_and_found_in_the_files_of_the_bank() {
     assert!(!is_written && error.contains("row 2") && error.contains("--encoding"), "{error}");
     let (_, czech_order, error) = run(&format!("{pay_czech} --encoding windows-1250"));
     assert!(czech_order.contains("<Nm>Jiri Dvorak</Nm>"), "{error}");
+    let (_, _, warnings) = run(&format!("{pay_czech} --encoding windows-1252"));
+    assert!(warnings.contains("if they are wrong: Jiøí, Dvoøák"), "{warnings}");
 
     let id = order.split("<MsgId>").nth(1).unwrap().split('<').next().unwrap();
     let statement = |amount: &str| {
