@@ -161,6 +161,7 @@ impl Database {
             writer.set_lost_until(lost_until)?;
         }
         if found < SCHEMA_VERSION {
+            tracing::info!(from = found, to = SCHEMA_VERSION, "migrating the database");
             migrate::to_newest(&mut writer)
                 .and_then(|()| writer.commit(Durability::Durable))
                 .map_err(|cause| migrate::interrupted(self.path(), found, cause))?;
