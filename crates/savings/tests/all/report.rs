@@ -115,7 +115,7 @@ fn check_page(page: &str) {
             (count(&format!("<{tag}>")) + count(&format!("<{tag} ")), count(&format!("</{tag}>")));
         assert_eq!(open, close, "{tag}");
     }
-    assert_eq!(count("<figure>"), count("<figcaption>"));
+    assert_eq!(count("</figure>"), count("<figcaption>"));
     assert!(count("<figure>") > 0 && count("prefers-color-scheme: dark") == 1);
     assert!(!page.contains("NaN") && !page.contains("inf"), "not a number");
 }
