@@ -76,7 +76,7 @@ async fn many_old_accounts_are_polled_in_pages_that_continue_after_a_restart() {
         let mut table = transaction.open_table(ACCOUNTS).unwrap();
         for index in 1..=COUNT {
             let account = json!({ "address": Address::from(U160::from(index)), "chain_id": 31_337, "index": index });
-            let row = json!({ "account": account, "recorded": "0x0", "moved": null }).to_string();
+            let row = json!({ "account": account, "recorded": "0x0", "since": 0, "nonce": 0, "moved": null }).to_string();
             table.insert((index, u128::from(index)), row.as_bytes()).unwrap();
         }
     })
