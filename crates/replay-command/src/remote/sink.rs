@@ -17,7 +17,7 @@ pub enum Sink {
 }
 
 impl Sink {
-    /// Opens `path`, which is a directory or a file: see [`is_folder`].
+    /// Opens `path`, which is a directory or a file: see `is_folder`.
     pub fn open(path: &Path) -> anyhow::Result<Self> {
         if is_folder(path) {
             return Ok(Self::Folder(CaptureFolder::open(path)?));

@@ -24,7 +24,7 @@ impl Shop {
         self.receive_at(payment, u64::MAX).await
     }
 
-    /// Lets the invoices expire that have waited for a [remote](Lightning::is_remote) wallet. It has reported all payments
+    /// Lets the invoices expire that have waited for a [remote](crate::Lightning::is_remote) wallet. It has reported all payments
     /// from before `time`, in Unix seconds.
     pub async fn saw_lightning(&self, time: u64) -> Result<(), StoreError> {
         self.ledger().mark_polled_until(expiries::WALLET, time.min(self.now().time)).await
