@@ -16,9 +16,9 @@ pub(super) const fn is_known(op: u8) -> bool {
 #[inline(always)]
 pub(super) fn compute(op: u8, top: U256, next: U256) -> U256 {
     match op {
-        ADD => top.wrapping_add(next),
+        ADD => add(top, next, false),
         MUL => top.wrapping_mul(next),
-        SUB => top.wrapping_sub(next),
+        SUB => add(top, !next, true),
         DIV => top.checked_div(next).unwrap_or_default(),
         SDIV => i256_div(top, next),
         MOD => top.checked_rem(next).unwrap_or_default(),
@@ -46,6 +46,16 @@ pub(super) fn compute(op: u8, top: U256, next: U256) -> U256 {
         SAR => next.arithmetic_shr(top.saturating_to::<usize>().min(255)),
         _ => unreachable!("the caller has asked `is_known`"),
     }
+}
+
+/// The compiler does not inline `U256::wrapping_add` into the loop, and the call costs more than the sum.
+#[inline(always)]
+fn add(left: U256, right: U256, mut carry: bool) -> U256 {
+    let mut limbs = left.into_limbs();
+    for (limb, other) in limbs.iter_mut().zip(right.into_limbs()) {
+        (*limb, carry) = limb.carrying_add(other, carry);
+    }
+    U256::from_limbs(limbs)
 }
 
 #[inline(always)]

@@ -224,9 +224,17 @@ impl Machine<'_> {
         } else if op < DUP1 {
             self.push(op)
         } else if op < SWAP1 {
-            self.plain(DUP1, |stack| stack.push(stack.get(op - DUP1)?))
+            self.plain(
+                DUP1,
+                #[inline(always)]
+                |stack| stack.push(stack.get(op - DUP1)?),
+            )
         } else if op <= SWAP16 {
-            self.plain(SWAP1, |stack| stack.swap(op - SWAP1 + 1))
+            self.plain(
+                SWAP1,
+                #[inline(always)]
+                |stack| stack.swap(op - SWAP1 + 1),
+            )
         } else {
             None
         }
@@ -288,7 +296,12 @@ impl Machine<'_> {
         let len = usize::from(op - PUSH0);
         // The word that ends with the data. Near the start of the code there is none.
         let word = U256::from_be_bytes::<32>(*self.code.get(..=self.pc() + len)?.last_chunk()?);
-        self.paid(cost(PUSH32), 1 + op - PUSH0, |stack| stack.push(word & PUSH_MASKS[len]))
+        self.paid(
+            cost(PUSH32),
+            1 + op - PUSH0,
+            #[inline(always)]
+            |stack| stack.push(word & PUSH_MASKS[len]),
+        )
     }
 
     #[inline(always)]
