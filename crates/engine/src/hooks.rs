@@ -57,10 +57,6 @@ pub(crate) enum Site {
     Unlink,
     /// A transaction is suspected.
     Suspect,
-    /// A transaction pauses in the middle.
-    Pause,
-    /// The scheduler learns when a class reads its conflicting slots. *Choice*: late.
-    ConflictTiming,
     /// The reads of a transaction are compared. *Choice*: its class learns of a conflict.
     Validate,
     /// One read is compared.

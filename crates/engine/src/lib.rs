@@ -50,6 +50,7 @@
 //! | `parallel` | executes speculatively on several workers |
 //! | `listed` | executes from a block access list, as a whole or in parts |
 //! | `loops` | the three executors as a table of functions, so that they are compiled once |
+//! | `policy` | when a slot is recorded, and when a class waits |
 //! | `block` | their common parts: rules, gas, fees, receipts and the overlay of changes |
 //! | `vm` | revm and alloy-evm behind the trait `BlockVm`; no other module runs the virtual machine |
 //!
@@ -82,7 +83,7 @@
 //! 5. **Errors keep their kind.** A failed read of the state never makes a block invalid. Panics and
 //!    broken invariants are reported as engine bugs. The engine is usable after any error.
 //! 6. **No hidden inputs.** `BlockVm` is a pure function of its arguments. Between blocks, the engine
-//!    keeps only threads, allocations, analysed code by hash, and which slots are hot.
+//!    keeps only threads, allocations, analysed code by hash, which slots are hot, and which classes wait.
 //! 7. **No crafted collisions.** Locations are found by a keyed hash and compared in full.
 //! 8. **Canonical diffs.** Two diffs are equal if and only if they describe the same changes
 //!    (`docs/design/engine.md#state-diffs`).
@@ -97,11 +98,11 @@
 //! | version | `../block/position.rs` | the position of a value's writer in the block |
 //! | commit role | `scheduler/commit_role.rs` | the right to commit the next transaction |
 //! | suspicion | `memory/cell.rs` | when a value changes, workers validate its readers before their commit |
-//! | heat | `memory/heat.rs` | whether a slot is constant, repaired or needed exactly; it outlasts the block |
+//! | heat | `../policy/heat.rs` | whether a slot is constant, repaired or needed exactly; it outlasts the block |
 //! | waiting list | `scheduler/waiting.rs` | the transactions that wait until another one is executed or committed |
 //! | batch | `scheduler/claimed_batches.rs` | short transactions that one worker claims together, and commits itself |
 //! | takeover | `scheduler/takeover.rs` | an idle worker starts transactions of another worker's batch |
-//! | class | `scheduler/conflict.rs` | calls of one function; if they keep conflicting, they run serially or pause at the conflict |
+//! | class | `scheduler/conflict.rs` | calls of one function; if they keep conflicting, they run serially |
 //! | window | `scheduler.rs` | only the next 4096 transactions may start, apart from a few long ones |
 //! | permit | `scheduler/permits.rs` | the right to run, if reads are slow and there are more workers than threads |
 //! | checkpoint | `database/checkpoint.rs` | a stop after each slice of gas, which speculation pays from the block's allowance |
@@ -126,6 +127,8 @@ mod loops;
 #[cfg(all(test, feature = "model"))]
 mod model;
 mod parallel;
+#[doc(hidden)]
+pub mod policy;
 mod pool;
 mod sequential;
 mod serial;

@@ -16,7 +16,6 @@ pub(crate) mod key;
 pub(crate) mod memory;
 pub(crate) mod mode;
 pub(crate) mod parent;
-mod pauses;
 pub(crate) mod plan;
 mod prefetch;
 mod publish;

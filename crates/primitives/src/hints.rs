@@ -31,7 +31,7 @@ pub struct TransactionHints {
     /// [`AccessHints::link`] sets it.
     pub after: Option<usize>,
     /// Whether the first conflicting access comes late in this transaction. The transaction can
-    /// then start before [`after`](Self::after) has finished, and wait at that access if necessary.
+    /// then start before [`after`](Self::after) has finished.
     pub is_late: bool,
 }
 

@@ -15,7 +15,7 @@ const TIMES_NS: std::ops::RangeInclusive<u64> = 1_000..=60_000_000_000;
 pub(crate) struct BoundedHints<'b> {
     hints: Option<&'b AccessHints>,
     /// Whether a transaction with a late conflict waits before it starts. Otherwise it starts at
-    /// once, and pauses at the conflict.
+    /// once, because the other one has probably ended before the conflict.
     waits_early: bool,
 }
 
@@ -29,8 +29,8 @@ impl<'b> BoundedHints<'b> {
     /// No hints.
     pub(crate) const NONE: Self = Self { hints: None, waits_early: false };
 
-    /// The same hints, for workers that cannot pause in the middle of a transaction.
-    pub(crate) const fn without_pauses(self) -> Self {
+    /// The same hints, for slow reads, which make all times uncertain.
+    pub(crate) const fn waiting_early(self) -> Self {
         Self { waits_early: true, ..self }
     }
 
@@ -86,13 +86,13 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_conflicts_late_waits_only_if_it_cannot_pause() {
+    fn a_transaction_that_conflicts_late_waits_only_if_reads_are_slow() {
         let late =
             TransactionHints { after: Some(0), is_late: true, ..TransactionHints::default() };
         let hints = hints([TransactionHints::default(), late]);
         let hints = BoundedHints::from(Some(&hints));
         assert_eq!(hints.starts_after(TxIndex(1)), None);
-        assert_eq!(hints.without_pauses().starts_after(TxIndex(1)), Some(TxIndex(0)));
+        assert_eq!(hints.waiting_early().starts_after(TxIndex(1)), Some(TxIndex(0)));
     }
 
     #[test]

@@ -30,9 +30,8 @@ use crate::{
         memory::{AccountRead, AccountRef, Memory, ReadSet, Reader, SeenAccount, Sharing, Shift},
         mode::{Interrupted, Interruption, Mode},
         parent::Parent,
-        pauses::Pauses,
         run::Run,
-        scheduler::{Ahead, ConflictTiming, HotSlots, Scheduler, Seat},
+        scheduler::{Ahead, Scheduler, Seat},
     },
     vm::{
         BalanceUses, CodeCache, Mark, OwnCodes, Recorder, Registers, account_id, classify,
@@ -92,8 +91,6 @@ pub(crate) struct WorkerDb<'b, S: StateSource> {
     registers: Registers,
     copies: slots::Copies,
     was_suspected: bool,
-    /// The slots where the transaction pauses.
-    pauses: Pauses,
     /// Hot accounts, as this worker last read them.
     hot: AddressMap<Hot>,
     /// The value of [`Memory::hot_changes`] when `hot` was read.
@@ -148,7 +145,6 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
             registers: Registers::default(),
             copies: slots::Copies::default(),
             was_suspected: false,
-            pauses: Pauses::default(),
             hot: AddressMap::default(),
             hot_changes: 0,
             contracts: (0..CONTRACTS).map(|_| None).collect(),
@@ -172,7 +168,6 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
         self.reads.clear();
         self.recorder.start(self.repairs && mode == Mode::Speculative);
         self.was_suspected = false;
-        self.pauses.clear();
         self.interruption = None;
     }
 
@@ -188,35 +183,19 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
         }
     }
 
-    /// Lets the transaction pause at `slots` until `previous` is executed, if it reads them late.
-    pub(crate) fn expect(
-        &mut self,
-        slots: HotSlots,
-        timing: ConflictTiming,
-        previous: Option<TxIndex>,
-    ) {
-        self.pauses.expect(slots, timing, previous);
-    }
-
-    /// Whether the transaction read its conflicting slots early or late, if that was measured.
-    pub(crate) fn conflict_timing(&self) -> Option<ConflictTiming> {
-        self.pauses.conflict_timing()
-    }
-
     /// Watches whether the transaction reads values of `version`.
     pub(crate) fn watch(&mut self, version: Version) {
         self.watched = Some(version);
     }
 
-    /// How long the transaction paused.
-    pub(crate) fn waited(&self) -> Duration {
-        self.pauses.waited() + self.progress.waited
+    /// How long the transaction has waited to start long steps.
+    pub(crate) const fn waited(&self) -> Duration {
+        self.progress.waited
     }
 
-    /// Whether the transaction read a value of the watched version, or of the transaction for which it
-    /// paused. `None` if there is neither.
+    /// Whether the transaction read a value of the watched version. `None` if there is none.
     pub(crate) fn saw_watched(&self) -> Option<bool> {
-        self.watched.map(|_| self.saw_watched).or(self.pauses.depended())
+        self.watched.map(|_| self.saw_watched)
     }
 
     /// Adds the uses of `balances` to the recorded reads. `state` is the transaction's journal.

@@ -69,6 +69,7 @@ pub(crate) fn execute<'b, V: BlockVm, S: StateSource>(
     let useful = if depth.is_some() { usize::MAX } else { transactions.max(1) };
     let width = width.clamp(1, pool.threads()).min(useful);
     let workers = depth.unwrap_or(width);
+    memory.workers.store(workers, Relaxed);
     let permits = (workers > width).then(|| Permits::new(width, workers, hooks.clone()));
     // No handover if reads are slow, because several workers overlap them. No handover if all
     // versions are kept (`sinks.owed`), because a single worker writes none.
@@ -104,6 +105,9 @@ pub(crate) fn execute<'b, V: BlockVm, S: StateSource>(
         run.scheduler
             .push_keys(read_ahead::of_block(&job).chain(read_ahead::of_hints(job.hints.into())));
     }
+    if job.techniques.has(Technique::Serial) {
+        run.scheduler.conflicts.recall(&memory.classes.lock(), || run.classes());
+    }
     let mut least = MIN_IN_ORDER;
     loop {
         commits.speed_check = may_hand_over.then(SpeedCheck::start);
@@ -112,6 +116,7 @@ pub(crate) fn execute<'b, V: BlockVm, S: StateSource>(
         run.check_fit(run.scheduler.next_commit(), &commits.ledger.admission);
         let start = Instant::now();
         commits = run.in_parallel((pool, workers), commits, &mut work)?;
+        run.scheduler.conflicts.teach(&mut memory.classes.lock());
         if let Some(times) = commits.times.take() {
             times.note(start.elapsed());
         }

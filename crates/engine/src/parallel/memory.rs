@@ -19,7 +19,6 @@
 
 mod cell;
 mod diff;
-mod heat;
 mod keys;
 mod marks;
 mod read_set;
@@ -27,18 +26,23 @@ mod slots;
 mod table;
 mod write;
 
-use std::hash::{BuildHasher, Hasher};
+use std::{
+    hash::{BuildHasher, Hasher},
+    sync::atomic::AtomicUsize,
+};
 
 use alloy_primitives::{Address, B256, U256, map::B256Map};
 use foldhash::fast::RandomState;
 use revm::bytecode::Bytecode;
 use warpline_primitives::{Account, StateDiff};
 
+pub(crate) use crate::policy::{Sharing, Verdict};
 use crate::{
     block::{load::Loaded, position::Version},
     change::Change,
     hooks::{Hooks, Site},
     parallel::prefetch,
+    policy::{Class, ClassScore, Distance, Experience, Heat},
     pool::Pool,
     sync::{
         Mutex, MutexGuard,
@@ -47,8 +51,6 @@ use crate::{
     vm::Registers,
 };
 use cell::Cell;
-use heat::{Experience, Heat};
-pub(crate) use heat::{Sharing, Verdict};
 pub(crate) use keys::Keys;
 use marks::Marks;
 pub(crate) use read_set::{AccountRead, Changed, ReadSet, Shift, SlotRead};
@@ -175,8 +177,11 @@ pub(crate) struct Memory {
     repairs: bool,
     /// The slots that have had a [`Verdict`].
     judged: parking_lot::Mutex<Vec<SlotRef>>,
-    /// The only part that outlasts a block.
-    experience: Experience,
+    /// The number of workers, which decides about a [`Distance`].
+    pub(crate) workers: AtomicUsize,
+    /// The scores of slots and classes. Only they outlast a block.
+    experience: Experience<(Address, U256), i8>,
+    pub(crate) classes: parking_lot::Mutex<Experience<Class, ClassScore>>,
     hooks: Hooks,
 }
 
@@ -194,7 +199,9 @@ impl Default for Memory {
             keeps_versions: false,
             repairs: false,
             judged: parking_lot::Mutex::default(),
+            workers: AtomicUsize::new(1),
             experience: Experience::default(),
+            classes: parking_lot::Mutex::default(),
             hooks: Hooks::none(),
         }
     }
@@ -204,6 +211,7 @@ impl Memory {
     /// Prepares for the block with this number, in which the commit `repairs` transactions or not.
     pub(crate) fn begin(&mut self, block: u64, repairs: bool, hooks: Hooks) {
         self.experience.block = block;
+        self.classes.get_mut().block = block;
         self.repairs = repairs;
         self.hooks = hooks;
     }

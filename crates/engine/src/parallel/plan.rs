@@ -34,7 +34,7 @@ impl<'b, T: Transaction> Plan<'b, T> {
     /// Plans `block` for slow reads. A batch is one transaction, because a worker that waits for a read
     /// would keep the rest of the batch from others.
     pub(crate) fn of_slow_reads(block: &'b RecoveredBlock<T>, hints: BoundedHints<'b>) -> Self {
-        let hints = hints.without_pauses();
+        let hints = hints.waiting_early();
         Self { batches: Batches::of(block, hints, 1).of_one(), hints, long: Vec::new() }
     }
 

@@ -53,7 +53,7 @@ pub(crate) fn publish(
                     (at, slot),
                     writer,
                     value,
-                    None,
+                    false,
                     suspects,
                 )));
             }
@@ -101,7 +101,7 @@ pub(crate) fn publish_overlay<S: StateSource>(
         for (slot, before, now) in slots {
             let Ok(_) =
                 memory.slot((address, seen.at), slot, reader, || Ok::<_, Infallible>(before));
-            memory.write_slot((seen.at, slot), writer, now, None, nobody);
+            memory.write_slot((seen.at, slot), writer, now, false, nobody);
         }
     }
 }

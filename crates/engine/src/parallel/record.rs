@@ -52,7 +52,7 @@ pub(crate) struct Done<R> {
     pub(crate) changes: Option<Box<StateDiff>>,
     /// The journal, if the block needs an access list; otherwise empty.
     pub(crate) journal: EvmState,
-    /// How long the execution took, without pauses.
+    /// How long the execution took, without its waits.
     pub(crate) took: Duration,
     /// The gas that the execution has spent on instructions and precompiles.
     pub(crate) computed_gas: u64,

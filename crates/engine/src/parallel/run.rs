@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use alloy_consensus::Transaction;
-use alloy_primitives::Address;
 use warpline_primitives::{Account, StateSource};
 
 use crate::{
@@ -22,9 +21,10 @@ use crate::{
         plan::Plan,
         prefetch,
         record::Record,
-        scheduler::Scheduler,
+        scheduler::{Classes, Scheduler},
         speed_check::SpeedCheck,
     },
+    policy::Class,
     serial::CommitTimes,
     sync::{
         Alone, Mutex,
@@ -67,16 +67,10 @@ pub(crate) struct Commits<'o, R, E> {
 }
 
 impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
-    /// For each transaction the called address and function, which define its class. Each sender's
-    /// contract creations are a class.
-    pub(crate) fn class_keys(&self) -> impl Iterator<Item = (Address, [u8; 4])> {
-        self.job.block.transactions.iter().map(|tx| {
-            let mut selector = [0; 4];
-            let input = tx.input();
-            let length = input.len().min(4);
-            selector[..length].copy_from_slice(&input[..length]);
-            (tx.kind().to().copied().unwrap_or_else(|| tx.signer()), selector)
-        })
+    /// Sorts the block's transactions into their classes.
+    pub(crate) fn classes(&self) -> Classes {
+        let transactions = self.job.block.transactions.iter();
+        Classes::new(transactions.map(|tx| Class::of(tx.signer(), tx.to(), tx.input())))
     }
 
     /// Fetches the sender and the record of `tx`, which begins now, and the transactions that the same batch probably has next.

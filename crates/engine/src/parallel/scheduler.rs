@@ -28,7 +28,6 @@ mod claimed_batches;
 mod commit_role;
 mod conflict;
 mod parking;
-mod pause;
 mod permits;
 mod status;
 mod takeover;
@@ -51,7 +50,7 @@ use crate::{
 pub(crate) use ahead::Ahead;
 pub(crate) use claimed_batches::{ClaimedBatches, Forecast};
 pub(crate) use commit_role::CommitRole;
-pub(crate) use conflict::{Classes, ConflictTiming, Conflicts, HotSlots};
+pub(crate) use conflict::{Classes, Conflicts};
 pub(crate) use permits::{Permits, ReleaseOnDrop, Seat};
 pub(crate) use status::CommitClaim;
 use status::Status;
@@ -313,16 +312,15 @@ impl Scheduler {
     /// Puts `tx` on a waiting list if it should start later: after the transaction that a hint names,
     /// or after the one before it in a class that runs serially.
     ///
-    /// In such a class, `tx` waits until the one before it is committed, or has started if the class
-    /// [pauses](Self::pause). Waiting only for its execution is not enough: one wrong value would make
-    /// all later executions of the class wrong.
+    /// In such a class, `tx` waits until the one before it is committed. Waiting only for its execution is not
+    /// enough: one wrong value would make all later executions of the class wrong.
     fn is_held_back(&self, tx: TxIndex, forecast: &impl Forecast) -> bool {
         let hinted = forecast.starts_after(tx).filter(|on| !self.is_settled(*on));
         if hinted.is_some_and(|on| self.wait(tx, on)) {
             return true;
         }
         let previous = self.conflicts.predecessor(tx).filter(|on| *on >= self.next_commit());
-        previous.is_some_and(|on| !self.may_start(tx, on) && self.wait(tx, on))
+        previous.is_some_and(|on| self.wait(tx, on))
     }
 
     /// Whether a new batch can be taken.

@@ -6,8 +6,7 @@ use std::fmt;
 /// [`Engine::with_techniques`](crate::Engine::with_techniques).
 ///
 /// Without any technique, workers execute transactions speculatively in block order, one at a time,
-/// and validate each at its ordered commit. [`Pauses`](Self::Pauses) has no effect without
-/// [`Serial`](Self::Serial). Without [`Balances`](Self::Balances), some conflicts are found only at
+/// and validate each at its ordered commit. Without [`Balances`](Self::Balances), some conflicts are found only at
 /// the commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -22,8 +21,6 @@ pub enum Technique {
     Repair,
     /// Calls of a function that keep conflicting start one after the other.
     Serial,
-    /// Calls that conflict late start at once, and wait at the conflict.
-    Pauses,
     /// Transactions that would otherwise end last start early.
     Early,
     /// Transactions that have read an outdated value are executed again before their commit.
@@ -40,7 +37,6 @@ impl Technique {
         Self::Balances,
         Self::Repair,
         Self::Serial,
-        Self::Pauses,
         Self::Early,
         Self::Suspicion,
         Self::Handover,
@@ -54,7 +50,6 @@ impl Technique {
             Self::Balances => "balances",
             Self::Repair => "repair",
             Self::Serial => "serial",
-            Self::Pauses => "pauses",
             Self::Early => "early",
             Self::Suspicion => "suspicion",
             Self::Handover => "handover",
@@ -69,7 +64,6 @@ impl Technique {
             Self::Balances => "payments conflict only with transactions that use the balance",
             Self::Repair => "the commit repairs additions to an outdated slot",
             Self::Serial => "calls that keep conflicting start one after the other",
-            Self::Pauses => "calls that conflict late start at once, and wait at the conflict",
             Self::Early => "transactions that would end last start early",
             Self::Suspicion => "outdated executions are repeated before their commit",
             Self::Handover => "if several workers are slower than one, one continues alone",

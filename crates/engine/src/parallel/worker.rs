@@ -22,7 +22,7 @@ use crate::{
         publish::{Written, publish, remove},
         record::{Done, Record},
         run::{Commits, Run},
-        scheduler::{ClaimedBatches, Classes, ConflictTiming, Freed, Scheduler, Seat},
+        scheduler::{ClaimedBatches, Freed, Seat},
     },
     sync::{Mutex, atomic::Ordering::Relaxed},
     vm::{
@@ -346,7 +346,7 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
 
     fn run_vm(&mut self, tx: TxIndex, mode: Mode) -> ExecutionEndOf<V, S, WorkerDb<'r, S>> {
         self.counts.executions += 1;
-        let Run { job, plan, scheduler, .. } = self.run;
+        let Run { job, scheduler, .. } = self.run;
         scheduler.hooks.at(Site::Execute, tx);
         self.run.expect_after(tx);
         self.evm.db_mut().start(tx.version(), mode);
@@ -354,11 +354,6 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
         let previous = scheduler.conflicts.previous(tx);
         if let Some(previous) = previous.filter(|previous| scheduler.is_settled(*previous)) {
             self.evm.db_mut().watch(previous.version());
-        }
-        if job.techniques.has(Technique::Pauses)
-            && let Some((slots, timing)) = scheduler.start(tx, plan)
-        {
-            self.evm.db_mut().expect(slots, timing, previous);
         }
         let env = job.tx_env(tx.get());
         let result = if mode == Mode::Speculative && job.notes_balances() {
@@ -383,7 +378,6 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
                 if let Some(depended) = self.evm.db().saw_watched() {
                     scheduler.conflicts.executed(tx, depended);
                 }
-                self.learn_conflict_timing(tx);
                 ExecutionEnd::Done(transacted)
             }
             Err(error) => {
@@ -469,31 +463,23 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
     /// Lets the slot and the class of `tx` learn from a validation. Returns whether it succeeded.
     fn learn_conflict(&mut self, tx: TxIndex, validation: Result<(), Changed>) -> bool {
         let run = self.run;
-        let (counts, slot) = match validation {
-            Ok(()) => (run.scheduler.hooks.spuriously(Site::Validate, tx), None),
-            Err(Changed::Account) => (true, None),
+        let counts = match validation {
+            Ok(()) => run.scheduler.hooks.spuriously(Site::Validate, tx),
+            Err(Changed::Account) => true,
             Err(Changed::Slot(at, sharing)) => {
                 if sharing == Sharing::Repaired {
                     self.evm.db_mut().forget_repaired_slots();
                 }
                 // A class that runs serially records nothing, so the slot must have had its trial before.
-                let strike = sharing.is_recorded().then_some(Verdict::Strike);
-                (!run.job.repairs() || run.memory.judge(at, strike), Some(at))
+                let verdict =
+                    if sharing.is_recorded() { Verdict::Strike } else { Verdict::Conflict };
+                !run.job.repairs() || run.memory.judge(at, verdict)
             }
         };
         if counts && run.job.techniques.has(Technique::Serial) {
-            run.scheduler.conflicts.conflict(tx, slot, || Classes::new(run.class_keys()));
+            run.scheduler.conflicts.conflict(tx, || run.classes());
         }
         validation.is_ok()
-    }
-
-    /// Lets the class of `tx` learn when it reads the slots over which it conflicts.
-    fn learn_conflict_timing(&self, tx: TxIndex) {
-        let Scheduler { hooks, conflicts, .. } = &self.run.scheduler;
-        if let Some(timing) = self.evm.db().conflict_timing() {
-            let late = hooks.spuriously(Site::ConflictTiming, tx);
-            conflicts.measured(tx, if late { ConflictTiming::Late } else { timing });
-        }
     }
 }
 

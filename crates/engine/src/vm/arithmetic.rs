@@ -1,10 +1,12 @@
 //! The instructions whose result is a function of their operands, and whose gas is fixed.
 
-use alloy_primitives::{I256, U256};
+use alloy_primitives::U256;
 use revm::{
     bytecode::opcode::*,
     interpreter::instructions::i256::{i256_div, i256_mod},
 };
+
+const SIGN: U256 = U256::from_limbs([0, 0, 0, 1 << 63]);
 
 /// Whether [`compute`] knows the instruction.
 pub(super) const fn is_known(op: u8) -> bool {
@@ -27,10 +29,10 @@ pub(super) fn compute(op: u8, top: U256, next: U256) -> U256 {
             let unused_bits = 8 * 31_usize.saturating_sub(top.saturating_to());
             next.wrapping_shl(unused_bits).arithmetic_shr(unused_bits)
         }
-        LT => flag(top < next),
-        GT => flag(top > next),
-        SLT => flag(I256::from_raw(top) < I256::from_raw(next)),
-        SGT => flag(I256::from_raw(top) > I256::from_raw(next)),
+        LT => flag(is_less(top, next)),
+        GT => flag(is_less(next, top)),
+        SLT => flag(is_less(top ^ SIGN, next ^ SIGN)),
+        SGT => flag(is_less(next ^ SIGN, top ^ SIGN)),
         EQ => flag(is_zero(top ^ next)),
         ISZERO => flag(is_zero(top)),
         AND => top & next,
@@ -56,6 +58,16 @@ fn add(left: U256, right: U256, mut carry: bool) -> U256 {
         (*limb, carry) = limb.carrying_add(other, carry);
     }
     U256::from_limbs(limbs)
+}
+
+/// Has no branch and no call, unlike `<`.
+#[inline(always)]
+fn is_less(left: U256, right: U256) -> bool {
+    let mut borrow = false;
+    for (limb, other) in left.into_limbs().into_iter().zip(right.into_limbs()) {
+        (_, borrow) = limb.borrowing_sub(other, borrow);
+    }
+    borrow
 }
 
 #[inline(always)]

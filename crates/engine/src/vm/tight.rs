@@ -224,20 +224,30 @@ impl Machine<'_> {
         } else if op < DUP1 {
             self.push(op)
         } else if op < SWAP1 {
-            self.plain(
-                DUP1,
-                #[inline(always)]
-                |stack| stack.push(stack.get(op - DUP1)?),
-            )
+            self.dup(op)
         } else if op <= SWAP16 {
-            self.plain(
-                SWAP1,
-                #[inline(always)]
-                |stack| stack.swap(op - SWAP1 + 1),
-            )
+            self.swap(op)
         } else {
             None
         }
+    }
+
+    #[inline(always)]
+    fn dup(&mut self, op: u8) -> Option<()> {
+        self.plain(
+            DUP1,
+            #[inline(always)]
+            |stack| stack.push(stack.get(op - DUP1)?),
+        )
+    }
+
+    #[inline(always)]
+    fn swap(&mut self, op: u8) -> Option<()> {
+        self.plain(
+            SWAP1,
+            #[inline(always)]
+            |stack| stack.swap(op - SWAP1 + 1),
+        )
     }
 
     /// Executes an instruction of one byte that costs as much as `op`.
@@ -378,10 +388,14 @@ impl Machine<'_> {
     #[inline(always)]
     fn divide(&mut self) -> Option<()> {
         let divisor = self.stack.get(1)?;
-        if is_zero(divisor) || !is_zero(divisor & divisor.wrapping_sub(U256::ONE)) {
+        if is_zero(divisor) || !is_zero(divisor & arithmetic::compute(SUB, divisor, U256::ONE)) {
             return None;
         }
-        self.combine(DIV, |a, divisor| a.wrapping_shr(divisor.trailing_zeros()))
+        self.combine(
+            DIV,
+            #[inline(always)]
+            |dividend, divisor| dividend.wrapping_shr(divisor.trailing_zeros()),
+        )
     }
 
     #[inline(always)]

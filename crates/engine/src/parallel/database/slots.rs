@@ -1,7 +1,5 @@
 //! How a worker reads slots: from its own copies or from the memory, and as inputs of a repair or as exact values.
 
-use std::time::Instant;
-
 use alloy_primitives::{Address, U256, map::HashMap};
 use revm::state::EvmState;
 use warpline_primitives::StateSource;
@@ -81,11 +79,7 @@ impl<S: StateSource> WorkerDb<'_, S> {
         account: AccountRef,
         slot: U256,
     ) -> Result<SlotRead, Interrupted> {
-        let mut seen = self.look_up_slot(address, account, slot)?;
-        if self.pauses.concern(seen.at) && self.pause()? {
-            seen = self.look_up_slot(address, account, slot)?;
-            self.pauses.saw(seen.writer);
-        }
+        let seen = self.look_up_slot(address, account, slot)?;
         self.scheduler.hooks.at(Site::Record, self.version);
         let SeenSlot { at, value, writer, sharing } = seen;
         let is_repaired = sharing == Sharing::Repaired && self.recorder.has_room();
@@ -124,24 +118,6 @@ impl<S: StateSource> WorkerDb<'_, S> {
         }
     }
 
-    /// Pauses at a slot over which the transaction's class conflicts. Returns whether the slot must be
-    /// read again.
-    fn pause(&mut self) -> Result<bool, Interrupted> {
-        let Some(on) = self.pauses.reached().filter(|_| self.mode == Mode::Speculative) else {
-            return Ok(false);
-        };
-        let (Some(tx), start) = (self.version.transaction(), Instant::now()) else {
-            return Ok(false);
-        };
-        let early_end = self.early_end;
-        let settled = self.scheduler.pause(tx, on, || early_end.reason().is_some());
-        self.pauses.paused_since(start);
-        if !settled {
-            return self.interrupt(Interruption::Blocked(on));
-        }
-        self.check_outdated().map(|()| true)
-    }
-
     /// Ends the recording of an execution that has left the journal `state`, and judges the slots that are on trial.
     pub(super) fn finish_recording(&mut self, state: &EvmState) {
         let gas = self.computed_gas();
@@ -152,7 +128,7 @@ impl<S: StateSource> WorkerDb<'_, S> {
         }
         if self.reads.program.is_empty() {
             for read in self.reads.slots.iter().filter(|read| is_on_trial(read)) {
-                self.memory.judge(read.at, Some(Verdict::Strike));
+                self.memory.judge(read.at, Verdict::Strike);
             }
         } else {
             self.try_repair(state);
@@ -184,7 +160,7 @@ impl<S: StateSource> WorkerDb<'_, S> {
         };
         for (input, index) in reads.program.reads().iter().enumerate() {
             if (judged & on_trial) >> input & 1 == 1 {
-                memory.judge(reads.slots[*index].at, Some(verdict));
+                memory.judge(reads.slots[*index].at, verdict);
             }
         }
     }

@@ -1,10 +1,12 @@
 //! Reading the slots of the memory, and comparing them with what an execution has read.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use alloy_primitives::{Address, U256};
 
 use super::{
-    AccountRef, Cell, Changed, Memory, Reader, Sharing, SlotEntry, SlotRead, SlotRef, Verdict,
-    Visible, heat::Heat,
+    AccountRef, Cell, Changed, Distance, Heat, Memory, Reader, Sharing, SlotEntry, SlotRead,
+    SlotRef, Verdict, Visible,
 };
 use crate::{
     block::position::Version,
@@ -24,8 +26,13 @@ pub(crate) struct SeenSlot {
 
 impl SlotEntry {
     /// `base` is the value in the parent state, if the reader has just loaded it.
-    fn read(&mut self, mut reader: Reader, base: Option<U256>) -> Option<(Visible<U256>, Sharing)> {
-        let sharing = self.heat.read(self.cell.is_written());
+    fn read(
+        &mut self,
+        memory: &Memory,
+        mut reader: Reader,
+        base: Option<U256>,
+    ) -> Option<(Visible<U256>, Sharing)> {
+        let sharing = self.heat.read(memory.distance(&self.cell, reader.below));
         if sharing == Sharing::Repaired {
             reader.register = None;
         }
@@ -54,7 +61,7 @@ impl Memory {
             let mut shard = self.slots.of_hash(hash);
             if let Some(index) = shard.find(hash, is_it) {
                 self.hooks.at(Site::Found, reader.below);
-                found = shard.entries[index].read(reader, None).map(|read| (index, read));
+                found = shard.entries[index].read(self, reader, None).map(|read| (index, read));
             } else {
                 prefetch::to_push(&mut shard.entries);
             }
@@ -63,11 +70,8 @@ impl Memory {
             Some(found) => found,
             None => {
                 let base = load()?;
-                let heat = if self.repairs {
-                    self.experience.heat(address, slot)
-                } else {
-                    Heat::default()
-                };
+                let heat =
+                    if self.repairs { self.recalled_heat(address, slot) } else { Heat::default() };
                 self.hooks.at(Site::Insert, reader.below);
                 let mut shard = self.slots.of_hash(hash);
                 let index = shard.find_or_insert(
@@ -77,7 +81,7 @@ impl Memory {
                     |entry| self.hash_slot(entry.account, entry.slot),
                 );
                 let of_parent = (Visible { value: base, writer: None }, Sharing::Private);
-                (index, shard.entries[index].read(reader, Some(base)).unwrap_or(of_parent))
+                (index, shard.entries[index].read(self, reader, Some(base)).unwrap_or(of_parent))
             }
         };
         let Visible { value, writer } = self.after_wipes(account, reader.below, seen);
@@ -108,7 +112,21 @@ impl Memory {
     pub(crate) fn is_repaired(&self, address: Address, slot: U256) -> bool {
         let of_entry = |account| self.with_slot(account, slot, |entry| entry.heat);
         let heat = self.find_account(address).and_then(of_entry);
-        self.repairs && heat.unwrap_or_else(|| self.experience.heat(address, slot)).is_repaired()
+        self.repairs && heat.unwrap_or_else(|| self.recalled_heat(address, slot)).is_repaired()
+    }
+
+    fn recalled_heat(&self, address: Address, slot: U256) -> Heat {
+        Heat::with_score(self.experience.score(&(address, slot)))
+    }
+
+    /// The distance from `version` to the last write of a slot before it.
+    pub(super) fn distance(&self, cell: &Cell<U256>, version: Version) -> Distance {
+        if !cell.is_written() {
+            return Distance::Unwritten;
+        }
+        let writer = cell.value(version).and_then(|seen| seen.writer);
+        let gap = writer.map_or(u32::MAX, |writer| version.0 - writer.0);
+        Distance::of(gap as usize, self.workers.load(Relaxed))
     }
 
     fn with_slot<T>(
@@ -189,11 +207,11 @@ impl Memory {
         Some(self.after_wipes(read.account, version, now).value)
     }
 
-    /// Adds a verdict to the heat of a slot, if there is one. Returns whether the slot is [exact](Sharing::Exact).
-    pub(crate) fn judge(&self, at: SlotRef, verdict: Option<Verdict>) -> bool {
+    /// Adds a verdict to the heat of a slot. Returns whether the slot is [exact](Sharing::Exact).
+    pub(crate) fn judge(&self, at: SlotRef, verdict: Verdict) -> bool {
         let (mut shard, index) = self.slots.of_handle(at.0);
         let heat = &mut shard.entries[index].heat;
-        if verdict.is_some_and(|verdict| heat.judge(verdict)) {
+        if heat.judge(verdict) {
             self.judged.lock().push(at);
         }
         heat.is_exact()
@@ -205,7 +223,7 @@ impl Memory {
             let (slots, index) = self.slots.of_handle(at.0);
             let SlotEntry { account, slot, heat, .. } = slots.entries[index];
             let (accounts, index) = self.accounts.of_handle(account.0);
-            self.experience.remember(accounts.entries[index].address, slot, heat);
+            self.experience.remember((accounts.entries[index].address, slot), heat.score);
         }
     }
 }

@@ -7,7 +7,7 @@ use revm::bytecode::Bytecode;
 use warpline_primitives::Account;
 
 use super::{
-    AccountRef, Cell, Memory, Shift, SlotEntry, SlotRef, Verdict, Writer, heat::Heat,
+    AccountRef, Cell, Heat, Memory, Shift, SlotEntry, SlotRef, Verdict, Writer,
     read_set::differ_for_most,
 };
 use crate::{block::position::Version, hooks::Site};
@@ -64,13 +64,14 @@ impl Memory {
         }
     }
 
-    /// Writes a slot, and adds a `verdict` to its heat. Adds to `suspects` the readers that should have seen this version.
+    /// Writes a slot, whose value the transaction has read as a [repaired](super::Sharing::Repaired) one or not.
+    /// Adds to `suspects` the readers that should have seen this version.
     pub(crate) fn write_slot(
         &self,
         (account, slot): (AccountRef, U256),
         writer: Writer,
         value: U256,
-        verdict: Option<Verdict>,
+        is_repaired: bool,
         suspects: &mut Vec<Version>,
     ) -> SlotRef {
         let hash = self.hash_slot(account, slot);
@@ -89,7 +90,7 @@ impl Memory {
             self.written_constants.insert(at.0);
         }
         heat.write();
-        if verdict.is_some_and(|verdict| heat.judge(verdict)) {
+        if is_repaired && heat.judge(Verdict::Used(self.distance(cell, writer.version))) {
             self.judged.lock().push(at);
         }
         cell.write(self.replacing(writer), value, |before, after| before != after, suspects);

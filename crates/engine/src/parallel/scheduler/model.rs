@@ -1,6 +1,5 @@
 //! Tests for lost wake-ups: a worker falls asleep while another one makes work for it. If the
 //! worker is not woken, the schedule ends in a deadlock, which shuttle reports.
-//! [Pauses](super::Scheduler::pause) are not tested here, because a paused worker wakes by itself.
 
 use std::sync::Arc;
 

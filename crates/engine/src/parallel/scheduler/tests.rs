@@ -2,7 +2,6 @@ use super::{
     test_plan::{TestPlan, next, tx},
     *,
 };
-use crate::parallel::memory::SlotRef;
 
 fn txs<const N: usize>(indices: [u32; N]) -> Freed {
     indices.iter().copied().map(TxIndex).collect()
@@ -61,55 +60,6 @@ fn a_transaction_is_on_one_waiting_list_at_a_time() {
     assert!(scheduler.wait(tx(2), tx(1)));
     assert_eq!(execute(&scheduler, tx(1)), txs([2]));
     assert_eq!(execute(&scheduler, tx(0)), txs([3]));
-}
-
-#[test]
-fn a_pause_ends_when_the_other_transaction_is_executed_or_given_up() {
-    let scheduler = scheduler(2);
-    assert!(!scheduler.pause(tx(1), tx(0), || false), "no worker executes it");
-    assert!(scheduler.claim(tx(0)));
-    assert!(!scheduler.pause(tx(1), tx(0), || true), "cancelled");
-    std::thread::scope(|scope| {
-        let paused = scope.spawn(|| scheduler.pause(tx(1), tx(0), || false));
-        assert!(scheduler.finish(tx(0)).is_some());
-        assert!(paused.join().unwrap());
-    });
-    assert!(scheduler.pause(tx(1), tx(0), || false), "it is executed already");
-}
-
-#[test]
-fn transactions_of_a_class_that_pauses_start_at_once() {
-    let scheduler = scheduler(3);
-    let (mut claimed, plan) = (ClaimedBatches::default(), TestPlan(3, &[]));
-    let mut next = || scheduler.next(&mut claimed, &plan);
-    let slot = SlotRef(5);
-    scheduler.conflicts.conflict(tx(1), Some(slot), || Classes::new(["mint"; 3]));
-    assert_eq!((next(), next()), (Some(tx(0)), None), "one after the other");
-    assert!(scheduler.claim(tx(0)));
-    let slots = || HotSlots::from_elem(slot, 1);
-    assert_eq!(scheduler.start(tx(0), &plan), Some((slots(), ConflictTiming::Unknown)));
-    assert_eq!(next(), None, "nothing is known about when they reach the slot");
-    scheduler.conflicts.measured(tx(0), ConflictTiming::Late);
-    for (index, freed) in [(0, Some(tx(1))), (1, Some(tx(2))), (2, None)] {
-        assert!(index == 0 || scheduler.claim(tx(index)));
-        assert_eq!(scheduler.start(tx(index), &plan), Some((slots(), ConflictTiming::Late)));
-        assert_eq!(next(), freed);
-    }
-}
-
-#[test]
-fn a_transaction_that_needs_a_pausing_one_waits_for_its_end() {
-    let scheduler = scheduler(3);
-    let (mut claimed, plan) = (ClaimedBatches::default(), TestPlan(3, &[None, Some(0)]));
-    let classes = || Classes::new(["mint", "mint", "burn"]);
-    scheduler.conflicts.conflict(tx(1), Some(SlotRef(5)), classes);
-    scheduler.conflicts.measured(tx(0), ConflictTiming::Late);
-    assert_eq!(scheduler.next(&mut claimed, &plan), Some(tx(0)));
-    assert_eq!(scheduler.next(&mut claimed, &plan), Some(tx(2)), "a hint puts 1 after 0");
-    assert!(scheduler.claim(tx(0)) && scheduler.wait(tx(2), tx(0)), "2 has read a value of 0");
-    assert!(scheduler.start(tx(0), &plan).is_some());
-    assert_eq!(scheduler.next(&mut claimed, &plan), None);
-    assert!(scheduler.finish(tx(0)).is_some());
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::{ExecutionEnd, Worker};
 use crate::{
     block::{fees::Fees, position::TxIndex},
     parallel::{
-        memory::{Sharing, Verdict, Writer},
+        memory::{Sharing, Writer},
         mode::Mode,
         record::Record,
         run::Run,
@@ -49,7 +49,6 @@ impl<V: BlockVm, S: StateSource> Worker<'_, '_, V, S> {
             let read = slot.read.map(|index| &reads.slots[index]);
             let is_published = read.is_none_or(|read| read.sharing != Sharing::Repaired);
             if slot.before != slot.after && (is_outdated || !is_published) {
-                let verdict = read.filter(|read| read.seen != slot.before).map(|_| Verdict::Credit);
                 // The journal read every account through this memory.
                 let account =
                     read.map(|read| read.account).or_else(|| memory.find_account(slot.address));
@@ -58,7 +57,7 @@ impl<V: BlockVm, S: StateSource> Worker<'_, '_, V, S> {
                         (account, slot.key),
                         writer,
                         slot.after,
-                        verdict,
+                        !is_published,
                         &mut self.suspects,
                     );
                 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use alloy_primitives::U256;
-use revm::bytecode::opcode::*;
+use revm::{bytecode::opcode::*, interpreter::STACK_LIMIT};
 use smallvec::SmallVec;
 
 use super::program::{Program, Register, Word};
@@ -16,12 +16,20 @@ const WORD_BYTES: usize = 32;
 /// The recorder does not know what the instruction does to the stack and the memory.
 pub(super) struct UnknownInstruction;
 
-#[derive(Debug, Default)]
-pub(super) struct Frame {
-    /// The tags of the stack from its bottom, up to the highest derived word.
-    tags: Vec<Option<Register>>,
+#[derive(Debug)]
+pub(in crate::vm) struct Frame {
+    /// The tags of the stack from its bottom. Places above its height have none.
+    tags: Box<[Option<Register>; STACK_LIMIT]>,
+    /// The number of tags.
+    tagged: usize,
     /// The derived words in memory, with their offsets. They do not overlap.
     memory: SmallVec<[(usize, Word); 1]>,
+}
+
+impl Default for Frame {
+    fn default() -> Self {
+        Self { tags: Box::new([None; STACK_LIMIT]), tagged: 0, memory: SmallVec::new() }
+    }
 }
 
 /// The stack before an instruction.
@@ -46,33 +54,42 @@ impl Operands<'_> {
 
 impl Frame {
     pub(super) fn clear(&mut self) {
-        self.tags.clear();
+        if std::mem::take(&mut self.tagged) > 0 {
+            self.tags.fill(None);
+        }
         self.memory.clear();
     }
 
-    /// The height from which on the stack has no derived word; 0 if the frame has none. While the memory has one, no
-    /// stack is that high.
     #[inline(always)]
-    pub(super) fn watched_height(&self) -> usize {
-        if self.memory.is_empty() { self.tags.len() } else { usize::from(u16::MAX) }
+    pub(in crate::vm) fn has_derived_words(&self) -> bool {
+        self.tagged > 0 || !self.memory.is_empty()
     }
 
+    /// Whether the word at `depth` of a stack with this height is derived.
+    #[inline(always)]
+    pub(in crate::vm) fn is_derived(&self, height: usize, depth: usize) -> bool {
+        self.tag(height.wrapping_sub(1 + depth)).is_some()
+    }
+
+    /// Whether an instruction with at most two operands, and with no other use of the memory than `MLOAD` and `MSTORE`,
+    /// may use a derived word.
+    #[inline(always)]
+    pub(in crate::vm) fn concerns(&self, op: u8, height: usize) -> bool {
+        self.is_derived(height, 0)
+            || self.is_derived(height, 1)
+            || (matches!(op, MLOAD | MSTORE) && !self.memory.is_empty())
+    }
+
+    /// An index outside the stack wraps around. Only an instruction that fails writes one, and it ends the frame.
     #[inline(always)]
     fn tag(&self, index: usize) -> Option<Register> {
-        self.tags.get(index).copied().flatten()
+        self.tags[index % STACK_LIMIT]
     }
 
     #[inline(always)]
     pub(super) fn set_tag(&mut self, index: usize, tag: Option<Register>) {
-        if let Some(place) = self.tags.get_mut(index) {
-            *place = tag;
-            while self.tags.last() == Some(&None) {
-                self.tags.pop();
-            }
-        } else if tag.is_some() {
-            self.tags.resize(index, None);
-            self.tags.push(tag);
-        }
+        let before = std::mem::replace(&mut self.tags[index % STACK_LIMIT], tag);
+        self.tagged = self.tagged + usize::from(tag.is_some()) - usize::from(before.is_some());
     }
 
     /// The operand at `depth`, whose place on the stack loses its tag.
@@ -84,22 +101,23 @@ impl Frame {
         Word { value: stack.get(depth), tag }
     }
 
-    /// Follows a `DUP`, a `SWAP` or a `POP` on a stack of this height, which suffices for it. Returns `false` for
-    /// other instructions.
+    /// Follows a `DUP` on a stack of this height, which suffices for it.
     #[inline(always)]
-    pub(super) fn moves(&mut self, op: u8, height: usize) -> bool {
-        match op {
-            DUP1..=DUP16 => self.set_tag(height, self.tag(height - 1 - usize::from(op - DUP1))),
-            SWAP1..=SWAP16 => {
-                let other = height - 2 - usize::from(op - SWAP1);
-                let of_other = self.tag(other);
-                self.set_tag(other, self.tag(height - 1));
-                self.set_tag(height - 1, of_other);
-            }
-            POP => self.set_tag(height - 1, None),
-            _ => return false,
-        }
-        true
+    pub(in crate::vm) fn dup(&mut self, op: u8, height: usize) {
+        self.set_tag(height, self.tag(height - 1 - usize::from(op - DUP1)));
+    }
+
+    /// The same for a `SWAP`.
+    #[inline(always)]
+    pub(in crate::vm) fn swap(&mut self, op: u8, height: usize) {
+        let other = height - 2 - usize::from(op - SWAP1);
+        self.tags.swap(other % STACK_LIMIT, (height - 1) % STACK_LIMIT);
+    }
+
+    /// The same for a `POP`.
+    #[inline(always)]
+    pub(in crate::vm) fn pop(&mut self, height: usize) {
+        self.set_tag(height - 1, None);
     }
 
     /// Follows an instruction other than `SSTORE`, as if it succeeds. If it fails, the frame ends, and the guards so
@@ -111,15 +129,30 @@ impl Frame {
         program: &mut Program,
     ) -> Result<(), UnknownInstruction> {
         let inputs = usize::from(OpCode::info_by_op(op).ok_or(UnknownInstruction)?.inputs());
-        if stack.height < inputs || self.moves(op, stack.height) {
-            return Ok(());
+        match op {
+            _ if stack.height < inputs => {}
+            DUP1..=DUP16 => self.dup(op, stack.height),
+            SWAP1..=SWAP16 => self.swap(op, stack.height),
+            POP => self.pop(stack.height),
+            _ if arithmetic::is_known(op) => {
+                let top = self.take(stack, 0);
+                let next = (inputs == 2).then(|| self.take(stack, 1));
+                self.set_tag(stack.height - inputs, program.compute(op, top, next));
+            }
+            _ => return self.consume(op, inputs, stack, program),
         }
-        if arithmetic::is_known(op) {
-            let top = self.take(stack, 0);
-            let next = (inputs == 2).then(|| self.take(stack, 1));
-            self.set_tag(stack.height - inputs, program.compute(op, top, next));
-            return Ok(());
-        }
+        Ok(())
+    }
+
+    /// Follows an instruction that computes no derived word from its `inputs`.
+    #[inline(never)]
+    fn consume(
+        &mut self,
+        op: u8,
+        inputs: usize,
+        stack: Operands<'_>,
+        program: &mut Program,
+    ) -> Result<(), UnknownInstruction> {
         let mut stored = Word::default();
         for depth in 0..inputs {
             let word = self.take(stack, depth);

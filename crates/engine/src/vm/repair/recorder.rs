@@ -17,8 +17,10 @@ const MAX_STEPS: usize = 8_192;
 /// memory of its programs, and the time that the commit spends in them.
 const FREE_STEPS: u64 = 128;
 const GAS_PER_STEP: u64 = 128;
-/// The most instructions that run while a frame has derived words. Each takes up to about three times as long.
-const MAX_INSTRUCTIONS: u32 = 65_536;
+/// The most gas of the loop's instructions while a frame has derived words. These run more slowly.
+const MAX_WATCHED_GAS: u64 = 262_144;
+/// No step of the loop costs more.
+const DEAREST_STEP: u64 = 32;
 
 // An instruction adds fewer steps than there are words on the stack and in the recorded memory.
 const _: () = assert!(2 * (MAX_STEPS + 2 * MAX_SLOTS + 1_024) < u16::MAX as usize);
@@ -31,13 +33,14 @@ pub(crate) struct Recorder {
     offer: Option<(usize, U256)>,
     program: Program,
     slots: Vec<Slot>,
-    frame: Frame,
-    /// The frames that wait for a call, each with the length of `undo` at that call. It lacks the frames that have
-    /// called before the first input, because they have no derived words.
-    callers: Vec<(Frame, usize)>,
+    /// The running frame.
+    pub(in crate::vm) frame: Frame,
+    /// The frames that wait for a call, each with the length of `undo` at that call. A frame without derived words is
+    /// `None`, or is missing if it has called before the first input.
+    callers: Vec<(Option<Frame>, usize)>,
     /// For each recorded store, the index of its slot and the word before.
     undo: Vec<(usize, Word)>,
-    instructions: u32,
+    watched_gas: u64,
 }
 
 /// A slot that is an input, or that has held a derived word.
@@ -66,7 +69,7 @@ impl Recorder {
     pub(crate) fn start(&mut self, is_on: bool) {
         self.is_on = is_on;
         self.offer = None;
-        self.instructions = 0;
+        self.watched_gas = 0;
         self.program.clear();
         if !self.slots.is_empty() {
             self.slots.clear();
@@ -138,29 +141,16 @@ impl Recorder {
         self.start(false);
     }
 
-    /// The height from which on the running frame's stack has no derived word; 0 if the frame has none.
-    #[inline(always)]
-    pub(in crate::vm) fn watched_height(&self) -> usize {
-        self.frame.watched_height()
+    /// The gas that the loop may still spend beside derived words.
+    pub(in crate::vm) const fn gas_left(&self) -> u64 {
+        MAX_WATCHED_GAS - self.watched_gas
     }
 
-    /// The number of instructions that may still run beside derived words.
-    pub(in crate::vm) const fn instructions_left(&self) -> u32 {
-        MAX_INSTRUCTIONS.saturating_sub(self.instructions)
-    }
-
-    pub(in crate::vm) fn count_instructions(&mut self, count: u32) {
-        self.instructions += count;
-        if self.instructions >= MAX_INSTRUCTIONS {
+    pub(in crate::vm) fn count_gas(&mut self, gas: u64) {
+        self.watched_gas += gas;
+        if self.gas_left() < DEAREST_STEP {
             self.give_up();
         }
-    }
-
-    /// Follows a `DUP`, a `SWAP` or a `POP` that has succeeded on a stack of this height. Returns `false` for other
-    /// instructions.
-    #[inline(always)]
-    pub(in crate::vm) fn moves(&mut self, op: u8, height: usize) -> bool {
-        self.frame.moves(op, height)
     }
 
     /// Follows an instruction other than `SSTORE`.
@@ -169,6 +159,13 @@ impl Recorder {
         if self.frame.follow(op, stack, &mut self.program).is_err() {
             self.give_up();
         }
+        self.check_length();
+    }
+
+    /// Follows a jump whose target is a constant, and whose condition was the top of a stack with this height.
+    #[inline(never)]
+    pub(in crate::vm) fn branch(&mut self, height: usize, condition: U256) {
+        self.program.branch(self.frame.take(Operands { height, words: &[condition] }, 0));
         self.check_length();
     }
 
@@ -181,7 +178,8 @@ impl Recorder {
     /// The running frame waits for a new one.
     pub(in crate::vm) fn call(&mut self) {
         if !self.slots.is_empty() {
-            self.callers.push((std::mem::take(&mut self.frame), self.undo.len()));
+            let caller = self.frame.has_derived_words().then(|| std::mem::take(&mut self.frame));
+            self.callers.push((caller, self.undo.len()));
         }
     }
 
@@ -190,16 +188,11 @@ impl Recorder {
         if self.slots.is_empty() {
             return;
         }
-        let undo_from = match self.callers.pop() {
-            Some((caller, undo_from)) => {
-                self.frame = caller;
-                undo_from
-            }
-            None => {
-                self.frame.clear();
-                0
-            }
-        };
+        let (caller, undo_from) = self.callers.pop().unwrap_or_default();
+        match caller {
+            Some(caller) => self.frame = caller,
+            None => self.frame.clear(),
+        }
         if has_failed {
             for (index, before) in self.undo.drain(undo_from..).rev() {
                 self.slots[index].present = before;

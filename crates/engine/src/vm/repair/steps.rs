@@ -23,7 +23,7 @@ type Outcome = Result<(), InstructionResult>;
 
 impl<DB: Database> Recording<DB> {
     pub(in crate::vm) fn new(recorder: RecorderOf<DB>, db: &mut DB) -> Self {
-        Self { recorder, is_watched: recorder(db).watched_height() > 0 }
+        Self { recorder, is_watched: recorder(db).frame.has_derived_words() }
     }
 
     fn recorder<'c>(&self, context: &'c mut EthEvmContext<DB>) -> &'c mut Recorder {
@@ -41,7 +41,7 @@ impl<DB: Database> Recording<DB> {
         tables.step(interpreter, context)?;
         let recorder = self.recorder(context);
         recorder.loaded(interpreter.input.target_address, key, interpreter.stack.len() - 1);
-        self.is_watched = recorder.watched_height() > 0;
+        self.is_watched = recorder.frame.has_derived_words();
         Ok(())
     }
 
@@ -71,7 +71,7 @@ impl<DB: Database> Recording<DB> {
                 // With other values, the gas might suffice.
                 None => recorder.give_up(),
             }
-            self.is_watched = recorder.watched_height() > 0;
+            self.is_watched = recorder.frame.has_derived_words();
         }
         outcome
     }
@@ -88,7 +88,7 @@ impl<DB: Database> Steps<EthEvmContext<DB>> for Recording<DB> {
         if self.is_watched {
             let recorder = self.recorder(context);
             tight::run_watched(interpreter, withheld, recorder);
-            self.is_watched = recorder.watched_height() > 0;
+            self.is_watched = recorder.frame.has_derived_words();
         }
         if !self.is_watched {
             tight::run_common(interpreter, withheld);
