@@ -38,11 +38,10 @@ const PARALLEL_NS: u64 = 90_000;
 const PARALLEL_PERCENT: u64 = 10;
 const PARALLEL_TRANSACTION_NS: u64 = 1_400;
 
-/// The time of a batch in nanoseconds. It is so short that other workers do not wait long for its end,
-/// and so long that its transactions find shared data in the worker's caches.
+/// The least time of a batch in nanoseconds, so that its transactions find shared data in the worker's caches.
 const BATCH_NS: u64 = 30_000;
-/// In a large block, batches grow until those of all workers take this time. Each change of the committing worker
-/// moves the ledger between the caches. Long batches at the start would look like conflicts to the speed check.
+/// The batches of all workers take this time. Each change of the committing worker moves the ledger between the caches.
+/// A block starts with half of it, because long batches at the start would look like conflicts to the speed check.
 const ROUND_NS: u64 = 400_000;
 /// The least number of batches per worker, so that all workers end at about the same time.
 const BATCHES: u64 = 8;
@@ -166,6 +165,8 @@ pub(crate) struct Batches<'b, T> {
     /// The time of the longest one.
     longest_ns: u64,
     batch_ns: u64,
+    /// The time of a batch among the first [`SMALL`] transactions.
+    first_batch_ns: u64,
 }
 
 impl<'b, T: Transaction> Batches<'b, T> {
@@ -187,7 +188,8 @@ impl<'b, T: Transaction> Batches<'b, T> {
         let longest_ns = longest_ns.unwrap_or_default();
         let share = total_ns / (width.max(1) as u64 * BATCHES);
         let most_ns = BATCH_NS.max(ROUND_NS / width.max(1) as u64);
-        Self { block, costs, total_ns, longest_ns, batch_ns: share.min(most_ns) }
+        let first_batch_ns = BATCH_NS.max(most_ns / 2);
+        Self { block, costs, total_ns, longest_ns, batch_ns: share.min(most_ns), first_batch_ns }
     }
 
     /// The same block in batches of one transaction.
@@ -244,7 +246,8 @@ impl<'b, T: Transaction> Batches<'b, T> {
 
     /// The end of the batch that starts at `from`: greater than `from`, and at most `limit`.
     pub(crate) fn end(&self, from: usize, limit: usize) -> usize {
-        let (mut ns, batch_ns) = (0, self.batch_ns.min(BATCH_NS * (1 + from / SMALL) as u64));
+        let batch_ns = self.batch_ns.min(self.first_batch_ns * (1 + from / SMALL) as u64);
+        let mut ns = 0;
         let rest = (from..).zip(&self.block.transactions[from..limit]);
         let takes = rest.take_while(|(at, tx)| {
             let takes = ns == 0 || ns < batch_ns;

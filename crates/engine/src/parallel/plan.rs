@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn batches_grow_along_a_long_block_unless_workers_are_many() {
         let block = block(&[GAS; 4_000]);
-        for (width, lengths) in [(2, [28, 28, 55, 182]), (16, [28; 4])] {
+        for (width, lengths) in [(2, [91, 91, 182, 182]), (16, [28; 4])] {
             let plan = plan(&block, width);
             let length = |start| batch_end(&plan, start, 4_000) - start;
             assert_eq!([0, 511, 512, 3_600].map(length), lengths);

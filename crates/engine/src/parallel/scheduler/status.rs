@@ -86,10 +86,6 @@ impl Status {
         self.0.load(Acquire) == EXECUTED | SUSPECT
     }
 
-    pub(super) fn is_executing(&self) -> bool {
-        self.0.load(Acquire) & STATE == EXECUTING
-    }
-
     /// Whether other transactions may read what this one wrote.
     pub(super) fn is_settled(&self) -> bool {
         self.0.load(Acquire) & STATE >= EXECUTED
