@@ -183,7 +183,7 @@ impl<'b, V: BlockVm, S: StateSource> Run<'b, V, S> {
     /// Removes what transactions from `first` on have written. All workers have stopped.
     fn remove_from(&mut self, first: usize) {
         for (index, record) in self.records.iter_mut().enumerate().skip(first) {
-            let written = std::mem::take(record.get_mut()).written;
+            let written = record.get_mut().take().into_iter().flat_map(|record| record.written);
             remove(self.memory, TxIndex::new(index).version(), written, &mut Vec::new());
         }
     }

@@ -179,8 +179,8 @@ pub(crate) struct Memory {
     judged: parking_lot::Mutex<Vec<SlotRef>>,
     /// The number of workers, which decides about a [`Distance`].
     pub(crate) workers: AtomicUsize,
-    /// The scores of slots and classes. Only they outlast a block.
-    experience: Experience<(Address, U256), i8>,
+    /// The scores of slots and classes. Only they outlast a block. Slots are known by a hash, because a mix-up only costs time.
+    experience: Experience<u64, i8>,
     pub(crate) classes: parking_lot::Mutex<Experience<Class, ClassScore>>,
     hooks: Hooks,
 }
@@ -378,6 +378,12 @@ impl Memory {
             StateDiff::shard_of(&address),
             StateDiff::SHARDS,
         )
+    }
+
+    /// A hash that is the same in each block.
+    fn lasting_hash(&self, address: Address, slot: U256) -> u64 {
+        let [.., a, b, c, d] = address.into_array();
+        self.hash_slot(AccountRef(u32::from_le_bytes([a, b, c, d])), slot)
     }
 
     fn hash_slot(&self, account: AccountRef, slot: U256) -> u64 {

@@ -13,14 +13,17 @@ use crate::{
     vm::Repaired,
 };
 
+/// The place of a transaction's record. The box is reused, so a result is written once and stays in its worker's caches.
+pub(crate) type Kept<R> = Option<Box<Record<R>>>;
+
 /// What the last execution of a transaction read, wrote and returned.
 #[derive(Debug)]
 pub(crate) struct Record<R> {
     pub(crate) reads: ReadSet,
     pub(crate) written: Vec<Written>,
     /// `None` if the transaction failed. Only an execution on final values shows whether it is
-    /// invalid. Boxed because it is large and short-lived, and each transaction has a record.
-    pub(crate) done: Option<Box<Done<R>>>,
+    /// invalid.
+    pub(crate) done: Option<Done<R>>,
 }
 
 impl<R> Default for Record<R> {
@@ -30,13 +33,11 @@ impl<R> Default for Record<R> {
 }
 
 impl<R> Record<R> {
-    /// An empty record with the allocations of this one, if it has any.
-    pub(crate) fn emptied(mut self) -> Option<Self> {
+    /// Removes everything but the allocations.
+    pub(crate) fn clear(&mut self) {
         self.reads.clear();
         self.written.clear();
         self.done = None;
-        let Self { reads: ReadSet { accounts, slots, .. }, written, .. } = &self;
-        (accounts.capacity() + slots.capacity() + written.capacity() > 0).then_some(self)
     }
 }
 

@@ -20,7 +20,7 @@ use crate::{
         memory::{AccountRef, Memory, Reader},
         plan::Plan,
         prefetch,
-        record::Record,
+        record::Kept,
         scheduler::{Classes, Scheduler},
         speed_check::SpeedCheck,
     },
@@ -45,7 +45,7 @@ pub(crate) struct Run<'b, V: BlockVm, S: StateSource> {
     /// The time of the discarded executions that the speed check does not know yet.
     pub(crate) wasted: Alone<parking_lot::Mutex<Duration>>,
     /// One record per transaction, locked by its owner only.
-    pub(crate) records: Vec<Mutex<Record<V::Receipt>>>,
+    pub(crate) records: Vec<Mutex<Kept<V::Receipt>>>,
     /// Whether the block has an observer, which needs the changes of each transaction.
     pub(crate) observed: bool,
     /// Whether an access list needs the journal of each transaction.
@@ -73,11 +73,10 @@ impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
         Classes::new(transactions.map(|tx| Class::of(tx.signer(), tx.to(), tx.input())))
     }
 
-    /// Fetches the sender and the record of `tx`, which begins now, and the transactions that the same batch probably has next.
+    /// Fetches the sender of `tx`, which begins now, and the transactions that the same batch probably has next.
     pub(crate) fn expect_after(&self, tx: TxIndex) {
         let later = &self.job.block.transactions[tx.get()..];
         self.memory.expect_account(later[0].signer());
-        prefetch::to_write(&self.records[tx.get()]);
         later.get(2).inspect(|it| prefetch::to_read(*it));
         later.get(1).inspect(|it| prefetch::to_read::<[u8]>(it.input()));
     }

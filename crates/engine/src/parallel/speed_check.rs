@@ -41,6 +41,8 @@ pub(crate) struct SpeedCheck {
     executing: Duration,
     /// Whether a worker executed a long transaction ahead during these commits.
     works_ahead: bool,
+    /// The most results that have waited for their commit at a slow comparison.
+    most_ahead: u32,
     /// How many of the last comparisons in a row were slow.
     slow: u32,
     /// The time that the workers have gained, and not lost again.
@@ -58,6 +60,7 @@ impl SpeedCheck {
             commits: 0,
             executing: Duration::ZERO,
             works_ahead: false,
+            most_ahead: 0,
             slow: 0,
             credit: Duration::ZERO,
         }
@@ -67,8 +70,14 @@ impl SpeedCheck {
     /// faster.
     ///
     /// `works_ahead` says whether a worker has started a later, long transaction. Its time counts only
-    /// when it is committed, so there is no comparison until then.
-    pub(crate) fn is_slow_after(&mut self, took: Duration, works_ahead: bool) -> bool {
+    /// when it is committed, so there is no comparison until then. `results_ahead` counts the results that wait
+    /// for their commit.
+    pub(crate) fn is_slow_after(
+        &mut self,
+        took: Duration,
+        works_ahead: bool,
+        results_ahead: impl FnOnce() -> u32,
+    ) -> bool {
         self.commits += 1;
         self.executing += took;
         self.useful += took;
@@ -84,7 +93,11 @@ impl SpeedCheck {
         if self.commits < COMMITS {
             return false;
         }
-        self.compare(now - self.since);
+        let elapsed = now - self.since;
+        if elapsed > self.allowed() {
+            self.add_results_ahead(results_ahead());
+        }
+        self.compare(elapsed);
         self.since = now;
         self.gives_up()
     }
@@ -114,8 +127,19 @@ impl SpeedCheck {
         self.slow >= PATIENCE && self.credit.is_zero()
     }
 
+    fn allowed(&self) -> Duration {
+        self.executing * SLOW_PERCENT / 100
+    }
+
+    /// While one worker commits dependent transactions, the others may execute independent ones far ahead. Only a new
+    /// record counts, so results that turn out wrong can mislead for one window of the scheduler at most.
+    fn add_results_ahead(&mut self, results: u32) {
+        self.executing += self.executing / COMMITS * results.saturating_sub(self.most_ahead);
+        self.most_ahead = self.most_ahead.max(results);
+    }
+
     fn compare(&mut self, elapsed: Duration) {
-        let allowed = self.executing * SLOW_PERCENT / 100;
+        let allowed = self.allowed();
         let is_slow = !self.works_ahead && elapsed > allowed;
         self.credit = (self.credit + allowed).saturating_sub(elapsed).min(MAX_CREDIT);
         self.slow = if is_slow { self.slow + 1 } else { 0 };
@@ -169,6 +193,18 @@ mod tests {
         };
         assert!(!is_large(0, 1) && is_large(0, 2));
         assert!(!is_large(100, 150) && is_large(100, 151));
+    }
+
+    #[test]
+    fn results_ahead_count_while_their_number_grows() {
+        let mut speed_check = SpeedCheck::start();
+        let gives_up = [20, 40, 60, 10, 60].map(|results| {
+            speed_check.executing = MILLISECOND;
+            speed_check.add_results_ahead(results);
+            speed_check.compare(MILLISECOND * 3 / 2);
+            speed_check.gives_up()
+        });
+        assert_eq!(gives_up, [false, false, false, false, true]);
     }
 
     #[test]

@@ -71,7 +71,8 @@ pub(crate) struct Worker<'r, 'o, V: BlockVm, S: StateSource> {
     changed_inputs: InputSet,
     registers: Registers,
     /// Empty records.
-    spare: Vec<Record<V::Receipt>>,
+    #[expect(clippy::vec_box, reason = "the boxes move to transactions and back")]
+    spare: Vec<Box<Record<V::Receipt>>>,
     counts: WorkCounts,
     /// What the worker did, if there is a log.
     activities: Vec<Activity>,
@@ -393,9 +394,9 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
         let run = self.run;
         let version = writer.version;
         let Some(tx) = version.transaction() else { return };
-        let mut record = run.records[tx.get()].lock();
-        let record = &mut *record;
-        let mut earlier = std::mem::replace(record, self.spare.pop().unwrap_or_default());
+        let mut kept = run.records[tx.get()].lock();
+        let earlier = kept.take();
+        let record = &mut **kept.insert(self.spare.pop().unwrap_or_default());
         self.evm.db_mut().swap_reads(&mut record.reads);
         record.done = transacted.map(|transacted| {
             let Transacted { result, state, deferred_fee } = transacted;
@@ -412,7 +413,7 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
                 run.job.vm.recycle(&mut self.evm, state);
                 EvmState::default()
             };
-            Box::new(Done {
+            Done {
                 gas,
                 receipt,
                 deferred_fee,
@@ -421,17 +422,17 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
                 journal,
                 took: self.started.elapsed().saturating_sub(self.evm.db().waited()),
                 computed_gas: self.evm.db().computed_gas(),
-            })
+            }
         });
-        if !earlier.written.is_empty() {
+        if let Some(mut earlier) = earlier {
             // Sorted, because a transaction can write thousands of slots in each execution.
             record.written.sort_unstable();
             let again = |at: &Written| record.written.binary_search(at).is_ok();
             let not_again = earlier.written.drain(..).filter(|at| !again(at));
             remove(run.memory, version, not_again, &mut self.suspects);
+            self.discard(&earlier);
+            self.set_aside(earlier);
         }
-        self.discard(&earlier);
-        self.set_aside(earlier);
         run.scheduler.hooks.at(Site::Kept, tx);
     }
 
@@ -443,9 +444,10 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
     }
 
     /// Keeps the allocations of a record for another transaction.
-    fn set_aside(&mut self, record: Record<V::Receipt>) {
+    fn set_aside(&mut self, mut record: Box<Record<V::Receipt>>) {
         if self.spare.len() < MAX_SPARE {
-            self.spare.extend(record.emptied());
+            record.clear();
+            self.spare.push(record);
         }
     }
 
@@ -454,9 +456,9 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
     fn validate_early(&mut self, tx: TxIndex) -> bool {
         self.counts.validations += 1;
         let run = self.run;
-        let record = run.records[tx.get()].lock();
-        let validation =
-            run.memory.validate_reads(&record.reads, tx.version(), &mut self.registers);
+        let validation = run.records[tx.get()].lock().as_ref().map_or(Ok(()), |record| {
+            run.memory.validate_reads(&record.reads, tx.version(), &mut self.registers)
+        });
         self.learn_conflict(tx, validation)
     }
 

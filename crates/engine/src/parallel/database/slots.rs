@@ -1,5 +1,7 @@
 //! How a worker reads slots: from its own copies or from the memory, and as inputs of a repair or as exact values.
 
+use std::hash::{Hash, Hasher};
+
 use alloy_primitives::{Address, U256, map::HashMap};
 use revm::state::EvmState;
 use warpline_primitives::StateSource;
@@ -21,7 +23,19 @@ const MAX_COPIES: usize = 1_024;
 const COPY_LIFE: u32 = 64;
 
 /// A worker's copies of constant and repaired slots, each with the version that has read it.
-pub(super) type Copies = HashMap<(AccountRef, U256), (Version, SlotRead)>;
+pub(super) type Copies = HashMap<Key, (Version, SlotRead)>;
+
+#[derive(PartialEq, Eq)]
+pub(super) struct Key(AccountRef, U256);
+
+/// Each read asks for a copy. The hasher takes integers much faster than the bytes of an array.
+impl Hash for Key {
+    #[inline]
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.0.hash(hasher);
+        self.1.as_limbs().iter().for_each(|limb| hasher.write_u64(*limb));
+    }
+}
 
 impl<S: StateSource> WorkerDb<'_, S> {
     pub(super) fn read_slot(
@@ -60,7 +74,7 @@ impl<S: StateSource> WorkerDb<'_, S> {
     /// Avoids the lock that all users of a popular slot would share. The memory then does not know this reader, so only
     /// the commit notices a later write.
     fn copy_of(&self, account: AccountRef, slot: U256) -> Option<SlotRead> {
-        let (copied, read) = self.copies.get(&(account, slot))?;
+        let (copied, read) = self.copies.get(&Key(account, slot))?;
         let is_usable = match read.sharing {
             Sharing::Constant => self.memory.is_constant(account, read.at),
             _ => self.recorder.has_room() && self.version.0.wrapping_sub(copied.0) < COPY_LIFE,
@@ -100,7 +114,7 @@ impl<S: StateSource> WorkerDb<'_, S> {
             if self.copies.len() >= MAX_COPIES {
                 self.copies.clear();
             }
-            self.copies.insert((account, slot), (self.version, read));
+            self.copies.insert(Key(account, slot), (self.version, read));
         }
         Ok(read)
     }

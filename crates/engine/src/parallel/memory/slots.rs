@@ -116,7 +116,7 @@ impl Memory {
     }
 
     fn recalled_heat(&self, address: Address, slot: U256) -> Heat {
-        Heat::with_score(self.experience.score(&(address, slot)))
+        Heat::with_score(self.experience.score(&self.lasting_hash(address, slot)))
     }
 
     /// The distance from `version` to the last write of a slot before it.
@@ -223,7 +223,8 @@ impl Memory {
             let (slots, index) = self.slots.of_handle(at.0);
             let SlotEntry { account, slot, heat, .. } = slots.entries[index];
             let (accounts, index) = self.accounts.of_handle(account.0);
-            self.experience.remember((accounts.entries[index].address, slot), heat.score);
+            let hash = self.lasting_hash(accounts.entries[index].address, slot);
+            self.experience.remember(hash, heat.score);
         }
     }
 }

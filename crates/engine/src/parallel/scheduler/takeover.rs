@@ -31,6 +31,13 @@ impl Scheduler {
         self.swept.load(SeqCst).max(self.next_commit().0)..self.cursor.load(SeqCst)
     }
 
+    /// The number of uncommitted transactions with a result that nobody doubts.
+    pub(crate) fn results_ahead(&self) -> u32 {
+        let claimed = (self.next_commit().0..self.cursor.load(SeqCst)).map(TxIndex);
+        let statuses = claimed.map(|tx| &self.entries[tx.get()].status);
+        statuses.map(|status| u32::from(status.is_settled() && !status.is_suspect())).sum()
+    }
+
     /// Offers the transactions again that workers have left to the commit, after the allowance has grown.
     pub(crate) fn offer_again(&self) {
         let claimed = (self.next_commit().0..self.cursor.load(SeqCst)).map(TxIndex);

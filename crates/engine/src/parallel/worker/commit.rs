@@ -28,7 +28,6 @@ use crate::{
         run::{Commits, Run},
         scheduler::{CommitClaim, CommitRole},
     },
-    sync::MutexGuard,
     vm::{BlockVm, refusal},
 };
 
@@ -68,8 +67,10 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
                 if executions > 1 || keep && took.is_zero() {
                     speed_check.add_waste(std::mem::take(&mut self.run.wasted.lock()));
                 }
-                commits.hands_over = speed_check.is_slow_after(took, self.run.works_ahead_of(tx))
-                    || scheduler.hooks.spuriously(Site::HandOver, tx);
+                commits.hands_over =
+                    speed_check.is_slow_after(took, self.run.works_ahead_of(tx), || {
+                        scheduler.results_ahead()
+                    }) || scheduler.hooks.spuriously(Site::HandOver, tx);
             }
             if self.run.allowance.grows_at(commits.ledger.admission.gas_used()) {
                 scheduler.offer_again();
@@ -94,13 +95,13 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
     /// Validates `tx`, the next transaction. If that fails, prepares it for another execution and
     /// returns `false`.
     fn validate_or_restart(&mut self, role: &CommitRole<'_>, tx: TxIndex, fees: &Fees) -> bool {
-        let record = self.run.records[tx.get()].lock();
-        let sabotaged = self.run.scheduler.hooks.skips_validation(tx.0);
-        // A program that has failed has no results, not even wrong ones.
-        let sabotaged = sabotaged && record.reads.program.is_empty();
-        let is_valid = Some(record)
-            .filter(|it| it.done.is_some())
-            .is_some_and(|record| self.validate_final(tx, record, fees) || sabotaged);
+        let run = self.run;
+        let is_valid = run.records[tx.get()].lock().as_ref().is_some_and(|record| {
+            // A program that has failed has no results, not even wrong ones.
+            let is_sabotaged =
+                run.scheduler.hooks.skips_validation(tx.0) && record.reads.program.is_empty();
+            record.done.is_some() && (self.validate_final(tx, record, fees) || is_sabotaged)
+        });
         if !is_valid {
             role.restart(tx);
         }
@@ -112,7 +113,7 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
     pub(super) fn validate_final(
         &mut self,
         tx: TxIndex,
-        record: MutexGuard<'_, Record<V::Receipt>>,
+        record: &Record<V::Receipt>,
         fees: &Fees,
     ) -> bool {
         self.counts.validations += 1;
@@ -139,7 +140,6 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
         } else {
             Err(Changed::Account)
         };
-        drop(record);
         self.learn_conflict(tx, validation)
     }
 
@@ -189,7 +189,8 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
                 }
             }
         }
-        let mut record = std::mem::take(&mut *self.run.records[index].lock());
+        let mut record =
+            self.run.records[index].lock().take().ok_or(EngineBug::ResultMissing { index })?;
         if keep {
             self.correct_accounts(tx, &mut record);
             self.repair_slots(tx, &mut record);
@@ -203,14 +204,14 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
         if keep {
             self.evm.db_mut().pay_back(done.computed_gas);
         }
-        self.finalise(tx, *done, commits)?;
+        self.finalise(tx, done, commits)?;
         commits.ledger.admission.include(index, bytes);
         Ok(took)
     }
 
     /// Removes what `tx` has written, because it is not part of the block.
     fn skip(&mut self, tx: TxIndex) {
-        let record = std::mem::take(&mut *self.run.records[tx.get()].lock());
+        let Some(record) = self.run.records[tx.get()].lock().take() else { return };
         self.discard(&record);
         remove(self.run.memory, tx.version(), record.written, &mut self.suspects);
     }

@@ -82,6 +82,7 @@ impl<V: BlockVm, S: StateSource> Worker<'_, '_, V, S> {
             return false;
         };
         self.keep(Writer { version: tx.version(), is_final: false }, Some(transacted));
-        self.validate_final(tx, self.run.records[tx.get()].lock(), fees)
+        let kept = self.run.records[tx.get()].lock();
+        kept.as_ref().is_some_and(|record| self.validate_final(tx, record, fees))
     }
 }
