@@ -8,6 +8,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
+use alloy_consensus::Transaction as _;
 use alloy_eip7928::AccountChanges;
 use alloy_evm::{EvmFactory, FromRecoveredTx};
 use alloy_primitives::B256;
@@ -423,7 +424,10 @@ impl<V: BlockVm> Engine<V> {
         let Shared { pool, memories, handovers, .. } = &*self.shared;
         let mut memory = memories.lock().pop().unwrap_or_default();
         let hooks = self.hooks.of_run();
-        memory.begin(job.env.block_env.number().saturating_to(), job.repairs(), hooks.clone());
+        let number = job.env.block_env.number().saturating_to();
+        let gas_limits = job.block.transactions.iter().map(|tx| tx.gas_limit());
+        let gas = gas_limits.fold(0, u64::saturating_add).min(job.rules.gas_limit);
+        memory.begin(number, gas, job.repairs(), hooks.clone());
         prepare(&mut memory);
         let result = work(Resources { pool, memory: &memory, hooks, handovers });
         memory.reset(pool);

@@ -27,7 +27,7 @@ use crate::{
     hooks::Site,
     parallel::{
         key::Key,
-        memory::{AccountRead, AccountRef, Memory, ReadSet, Reader, SeenAccount, Sharing, Shift},
+        memory::{AccountRead, AccountRef, Memory, ReadSet, Reader, SeenAccount, Shift},
         mode::{Interrupted, Interruption, Mode},
         parent::Parent,
         run::Run,
@@ -202,10 +202,6 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
     /// Returns `false` if the transaction depends on the exact balance of the beneficiary. It must
     /// then wait for its commit.
     pub(crate) fn note(&mut self, balances: &BalanceUses, state: &mut EvmState) -> bool {
-        // The transaction publishes its writes next.
-        self.memory.expect(&self.reads, |sharing| {
-            !matches!(sharing, Sharing::Constant | Sharing::Repaired)
-        });
         self.finish_recording(state);
         let mut stands = true;
         for read in &mut self.reads.accounts {

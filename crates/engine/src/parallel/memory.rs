@@ -34,7 +34,7 @@ use std::{
 use alloy_primitives::{Address, B256, U256, map::B256Map};
 use foldhash::fast::RandomState;
 use revm::bytecode::Bytecode;
-use warpline_primitives::{Account, StateDiff};
+use warpline_primitives::Account;
 
 pub(crate) use crate::policy::{Sharing, Verdict};
 use crate::{
@@ -45,7 +45,7 @@ use crate::{
     policy::{Class, ClassScore, Distance, Experience, Heat},
     pool::Pool,
     sync::{
-        Mutex, MutexGuard,
+        Mutex,
         atomic::{AtomicU32, Ordering},
     },
     vm::Registers,
@@ -55,7 +55,7 @@ pub(crate) use keys::Keys;
 use marks::Marks;
 pub(crate) use read_set::{AccountRead, Changed, ReadSet, Shift, SlotRead};
 pub(crate) use slots::SeenSlot;
-use table::{Shards, Table};
+use table::Table;
 
 /// The handle of an account entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -67,7 +67,6 @@ pub(crate) struct SlotRef(pub(crate) u32);
 
 #[derive(Debug)]
 struct AccountEntry {
-    address: Address,
     cell: Cell<Option<Account>>,
     /// Whether the account has storage in the parent state that prevents a creation (EIP-7610).
     has_storage: bool,
@@ -77,8 +76,6 @@ struct AccountEntry {
 
 #[derive(Debug)]
 struct SlotEntry {
-    account: AccountRef,
-    slot: U256,
     heat: Heat,
     cell: Cell<U256>,
 }
@@ -158,8 +155,8 @@ impl AccountEntry {
 /// allocations.
 #[derive(Debug)]
 pub(crate) struct Memory {
-    accounts: Shards<AccountEntry>,
-    slots: Shards<SlotEntry>,
+    accounts: Table<Address, AccountEntry>,
+    slots: Table<(AccountRef, U256), SlotEntry>,
     /// The accounts whose storage was wiped. Only a read of their slots locks the account.
     wiped: Marks,
     /// The contracts of the parent state whose account has had a version. Most contracts change only their slots.
@@ -188,8 +185,8 @@ pub(crate) struct Memory {
 impl Default for Memory {
     fn default() -> Self {
         Self {
-            accounts: Shards::default(),
-            slots: Shards::default(),
+            accounts: Table::default(),
+            slots: Table::default(),
             wiped: Marks::default(),
             written_contracts: Marks::default(),
             written_constants: Marks::default(),
@@ -208,8 +205,10 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// Prepares for the block with this number, in which the commit `repairs` transactions or not.
-    pub(crate) fn begin(&mut self, block: u64, repairs: bool, hooks: Hooks) {
+    /// Prepares for the block with this number, which can spend this `gas`, and in which the commit `repairs` transactions or not.
+    pub(crate) fn begin(&mut self, block: u64, gas: u64, repairs: bool, hooks: Hooks) {
+        self.accounts.prepare(gas);
+        self.slots.prepare(gas);
         self.experience.block = block;
         self.classes.get_mut().block = block;
         self.repairs = repairs;
@@ -239,32 +238,22 @@ impl Memory {
         load: impl FnOnce() -> Result<Loaded, E>,
     ) -> Result<SeenAccount, E> {
         let hash = self.hash_address(address);
-        let is_it = |entry: &AccountEntry| entry.address == address;
         self.hooks.at(Site::Lookup, reader.below);
-        {
-            let mut shard = self.accounts.of_hash(hash);
-            if let Some(index) = shard.find(hash, is_it)
-                && let Some(seen) = shard.entries[index].cell.read(reader)
-            {
+        if let Some((handle, node)) = self.accounts.find(hash, &address) {
+            let mut entry = node.lock();
+            if let Some(seen) = entry.cell.read(reader) {
                 self.hooks.at(Site::Found, reader.below);
-                let at = AccountRef(self.accounts.handle(hash, index));
-                return Ok(shard.entries[index].seen(at, seen, reader.below));
+                return Ok(entry.seen(AccountRef(handle), seen, reader.below));
             }
-            prefetch::to_push(&mut shard.entries);
         }
-        // Without the lock, because the source may be slow.
+        // Without a lock, because the source may be slow.
         let Loaded { account, has_storage } = load()?;
         self.hooks.at(Site::Insert, reader.below);
-        let mut shard = self.accounts.of_hash(hash);
-        let index = shard.find_or_insert(
-            hash,
-            is_it,
-            || AccountEntry { address, cell: Cell::default(), has_storage, wipes: Vec::new() },
-            |entry| self.hash_address(entry.address),
-        );
-        let seen = shard.entries[index].cell.read_with_base(reader, account);
-        let at = AccountRef(self.accounts.handle(hash, index));
-        Ok(shard.entries[index].seen(at, seen, reader.below))
+        let new = || AccountEntry { cell: Cell::default(), has_storage, wipes: Vec::new() };
+        let (handle, node) = self.accounts.find_or_insert(hash, address, new);
+        let mut entry = node.lock();
+        let seen = entry.cell.read_with_base(reader, account);
+        Ok(entry.seen(AccountRef(handle), seen, reader.below))
     }
 
     /// Whether all versions see a contract of the parent state as it is there. This takes no lock.
@@ -274,35 +263,31 @@ impl Memory {
 
     /// The entry of an account that was read before.
     pub(crate) fn find_account(&self, address: Address) -> Option<AccountRef> {
-        let hash = self.hash_address(address);
-        let index = self.accounts.of_hash(hash).find(hash, |entry| entry.address == address)?;
-        Some(AccountRef(self.accounts.handle(hash, index)))
+        let (handle, _) = self.accounts.find(self.hash_address(address), &address)?;
+        Some(AccountRef(handle))
     }
 
     /// The account at `address` after the versions below `below`, which are final. `None` if it is
     /// not in the memory.
     pub(crate) fn final_account(&self, address: Address, below: Version) -> Option<SeenAccount> {
-        let hash = self.hash_address(address);
-        let shard = self.accounts.of_hash(hash);
-        let index = shard.find(hash, |entry| entry.address == address)?;
-        let entry = &shard.entries[index];
-        let at = AccountRef(self.accounts.handle(hash, index));
+        let at = self.find_account(address)?;
+        let entry = self.accounts.get(at.0).lock();
         Some(entry.seen(at, entry.cell.value(below)?, below))
     }
 
-    /// Fetches the lock of the account at `address`.
+    /// Fetches what a search for the account at `address` needs first.
     pub(crate) fn expect_account(&self, address: Address) {
-        self.accounts.expect(self.accounts.handle(self.hash_address(address), 0));
+        self.accounts.expect(self.hash_address(address));
     }
 
-    /// Fetches the locks of the first locations in `reads` together, before the caller takes them one by one.
-    pub(crate) fn expect(&self, reads: &ReadSet, is_locked: impl Fn(Sharing) -> bool) {
-        /// About the number of misses that a core can have at once.
-        const MOST: usize = 12;
-        let accounts = reads.accounts.iter().take(MOST).filter(|read| !read.is_old_contract);
-        accounts.for_each(|read| self.accounts.expect(read.at.0));
-        let slots = reads.slots.iter().filter(|read| is_locked(read.sharing));
-        slots.take(MOST).for_each(|read| self.slots.expect(read.at.0));
+    /// Fetches the first locations in `reads` together, before the caller locks them one by one.
+    pub(crate) fn expect(&self, reads: &ReadSet) {
+        /// A core can have few misses at once, and an entry has several lines.
+        const MOST: usize = 4;
+        let accounts = reads.accounts.iter().filter(|read| !read.is_old_contract);
+        accounts.take(MOST).for_each(|read| prefetch::to_write(self.accounts.get(read.at.0)));
+        let slots = reads.slots.iter().filter(|read| read.sharing != Sharing::Constant);
+        slots.take(MOST).for_each(|read| prefetch::to_write(self.slots.get(read.at.0)));
     }
 
     /// Whether the transaction of `version` would read the same values now, except for those that make no
@@ -341,8 +326,7 @@ impl Memory {
             return read.shift(complete(read.address, read.seen));
         }
         let now = {
-            let (shard, index) = self.accounts.of_handle(read.at.0);
-            let entry = &shard.entries[index];
+            let entry = self.accounts.get(read.at.0).lock();
             if entry.has_storage_below(version) != read.has_storage {
                 return None;
             }
@@ -353,8 +337,7 @@ impl Memory {
 
     /// The change that `version` made to an account.
     pub(crate) fn change(&self, at: AccountRef, version: Version) -> Change {
-        let (shard, index) = self.accounts.of_handle(at.0);
-        let cell = &shard.entries[index].cell;
+        let cell = &self.accounts.get(at.0).lock().cell;
         let value = |below| cell.value(below).and_then(|seen| seen.value);
         Change::between(value(version), value(version.next()))
     }
@@ -370,14 +353,8 @@ impl Memory {
         codes.get(hash).filter(|(first, _)| *first < below).map(|(_, code)| code.clone())
     }
 
-    /// The hash of an account. All accounts of a shard belong to the same part of the result. An
-    /// attacker who crafts addresses can fill one part, but not one shard.
     fn hash_address(&self, address: Address) -> u64 {
-        table::with_shard(
-            self.hasher.hash_one(address),
-            StateDiff::shard_of(&address),
-            StateDiff::SHARDS,
-        )
+        self.hasher.hash_one(address)
     }
 
     /// A hash that is the same in each block.
@@ -395,6 +372,3 @@ impl Memory {
         hasher.finish()
     }
 }
-
-/// A locked shard.
-type Guard<'a, E> = MutexGuard<'a, Table<E>>;

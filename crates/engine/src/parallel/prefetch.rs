@@ -14,13 +14,13 @@ const MAX_BYTES: usize = 8 * LINE;
 /// Fetches the first lines of `value`, which the caller will soon read.
 #[inline(always)]
 pub(super) fn to_read<T: ?Sized>(value: &T) {
-    fetch::<false, T>(value);
+    fetch::<false>(std::ptr::from_ref(value).addr(), size_of_val(value));
 }
 
 /// Fetches the first lines of `value`, and takes them away from other cores.
 #[inline(always)]
 pub(super) fn to_write<T: ?Sized>(value: &T) {
-    fetch::<true, T>(value);
+    fetch::<true>(std::ptr::from_ref(value).addr(), size_of_val(value));
 }
 
 /// Fetches the place of the next item of `list`.
@@ -29,11 +29,17 @@ pub(super) fn to_push<T>(list: &mut Vec<T>) {
     list.spare_capacity_mut().first().inspect(|place| to_write(*place));
 }
 
+/// Fetches the place after `item`, where its list will probably put the next one.
 #[inline(always)]
-fn fetch<const WRITES: bool, T: ?Sized>(value: &T) {
-    let Some(last) = size_of_val(value).min(MAX_BYTES).checked_sub(1) else { return };
+pub(super) fn to_write_after<T>(item: &T) {
+    fetch::<true>(std::ptr::from_ref(item).addr() + size_of::<T>(), size_of::<T>());
+}
+
+#[inline(always)]
+fn fetch<const WRITES: bool>(start: usize, len: usize) {
+    let Some(last) = len.min(MAX_BYTES).checked_sub(1) else { return };
     for line in 0..last.div_ceil(LINE) + 1 {
-        let _address = std::ptr::from_ref(value).addr() + last.min(line * LINE);
+        let _address = start + last.min(line * LINE);
         #[cfg(target_arch = "x86_64")]
         // SAFETY: A prefetch changes neither memory nor registers, and never faults.
         unsafe {

@@ -23,6 +23,8 @@ const SLOW_PERCENT: u32 = 95;
 const MAX_CREDIT: Duration = Duration::from_millis(2);
 /// The loss that ends the parallel execution at once, if it also exceeds half of the summed execution times.
 const LARGE_LOSS: Duration = Duration::from_millis(1);
+/// Each discarded execution casts doubt on this many results that wait for their commit.
+const WASTE_WEIGHT: u32 = 2;
 /// After a loss, one worker continues alone for this many times as long.
 const REST: u32 = 4;
 
@@ -41,8 +43,8 @@ pub(crate) struct SpeedCheck {
     executing: Duration,
     /// Whether a worker executed a long transaction ahead during these commits.
     works_ahead: bool,
-    /// The most results that have waited for their commit at a slow comparison.
-    most_ahead: u32,
+    /// The most time of results that have waited for their commit at a slow comparison.
+    most_ahead: Duration,
     /// How many of the last comparisons in a row were slow.
     slow: u32,
     /// The time that the workers have gained, and not lost again.
@@ -60,7 +62,7 @@ impl SpeedCheck {
             commits: 0,
             executing: Duration::ZERO,
             works_ahead: false,
-            most_ahead: 0,
+            most_ahead: Duration::ZERO,
             slow: 0,
             credit: Duration::ZERO,
         }
@@ -134,8 +136,9 @@ impl SpeedCheck {
     /// While one worker commits dependent transactions, the others may execute independent ones far ahead. Only a new
     /// record counts, so results that turn out wrong can mislead for one window of the scheduler at most.
     fn add_results_ahead(&mut self, results: u32) {
-        self.executing += self.executing / COMMITS * results.saturating_sub(self.most_ahead);
-        self.most_ahead = self.most_ahead.max(results);
+        let ahead = (self.executing / COMMITS * results).saturating_sub(self.wasted * WASTE_WEIGHT);
+        self.executing += ahead.saturating_sub(self.most_ahead);
+        self.most_ahead = self.most_ahead.max(ahead);
     }
 
     fn compare(&mut self, elapsed: Duration) {

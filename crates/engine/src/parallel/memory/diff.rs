@@ -1,16 +1,15 @@
 //! The changes of a block, collected from the final versions.
 //!
-//! Large blocks have many changes, so the workers share the work in two passes. The first pass sorts
-//! the written slots by the part of the result that they belong to. The second pass builds each part
-//! from these slots and from the accounts, which the table already keeps in the same parts. The workers also
+//! Large blocks have many changes, so the workers share the work in two passes. The first pass finds the changes, and
+//! sorts them by the part of the result that they belong to. The second pass builds each part. The workers also
 //! share the slots of each large contract, by their highest bits.
 
 use std::{array, sync::OnceLock};
 
-use alloy_primitives::{B256, U256, map::AddressIndexMap};
+use alloy_primitives::{Address, B256, U256, map::AddressIndexMap};
 use warpline_primitives::{Account, AccountDiff, Slots, StateDiff};
 
-use super::{AccountEntry, Memory, SlotEntry, table, table::Table};
+use super::{AccountEntry, AccountRef, Memory, SlotEntry};
 use crate::{block::position::Version, parallel::prefetch, pool::Pool};
 
 /// With fewer entries, waking other workers does not pay.
@@ -20,52 +19,57 @@ const PARALLEL_FROM: usize = 1024;
 const LARGE: usize = 2048;
 /// The ranges of slots that workers sort separately.
 const RANGES: usize = 16;
-/// A worker fetches a slot this many places before it needs it.
+/// A worker fetches an entry this many places before it needs it.
 const AHEAD: usize = 4;
+/// The accounts whose [`End`] a worker remembers while it examines slots. The number is odd, so that all bits of a handle count.
+const RECENT: usize = 17;
 
-// The lowest bits of an account's shard are its part, so that each part consists of whole shards.
-const _: () = assert!(StateDiff::SHARDS.is_power_of_two() && StateDiff::SHARDS <= table::SHARDS);
+/// The changes that a worker has found in one part of the result.
+#[derive(Default)]
+struct Found {
+    accounts: Vec<(Address, End)>,
+    /// With the new value.
+    slots: Vec<(AccountRef, (U256, U256))>,
+}
 
-/// The written slots of each part: the handles of account and slot.
-type Written = [Vec<(u32, u32)>; StateDiff::SHARDS];
+type FoundInParts = [Found; StateDiff::SHARDS];
 
 /// The changes of the accounts in a shard of the result.
 #[derive(Default)]
 struct Part {
     accounts: AddressIndexMap<AccountDiff>,
     new_codes: Vec<B256>,
-    /// The handles of each large account, whose slots `accounts` lacks.
-    large: Vec<Vec<(u32, u32)>>,
+    /// The slots of each large account, which `accounts` lacks.
+    large: Vec<(AccountRef, [Vec<(U256, U256)>; RANGES])>,
 }
 
 impl Memory {
     /// The differences between the highest versions and the parent state, collected by up to `width`
     /// workers of `pool`. No transaction is being executed any more.
     pub(crate) fn diff(&self, pool: &Pool, width: usize) -> StateDiff {
-        let (accounts, slots) = (self.accounts.all(), self.slots.all());
-        let tables = Tables {
-            accounts: accounts.iter().map(|shard| &**shard).collect(),
-            slots: slots.iter().map(|shard| &**shard).collect(),
-        };
-        let width = if tables.entries() < PARALLEL_FROM { 1 } else { width };
-        let written = pool.fold(width, table::SHARDS, Written::default, |written, shard| {
-            tables.sort_slots(shard, written);
+        let is_small = self.accounts.len() + self.slots.len() < PARALLEL_FROM;
+        let width = if is_small { 1 } else { width };
+        let accounts = self.accounts.pieces();
+        let slots = self.slots.pieces();
+        let pieces = accounts.len() + slots.len();
+        let found = pool.fold(width, pieces, FoundInParts::default, |found, at| {
+            match at.checked_sub(accounts.len()) {
+                None => self.find_accounts(accounts[at].clone(), found),
+                Some(at) => self.find_slots(slots[at].clone(), found),
+            }
         });
 
         let parts: [OnceLock<Part>; StateDiff::SHARDS] = array::from_fn(|_| OnceLock::new());
         pool.for_each(width, StateDiff::SHARDS, |at| {
             // Each part is set once.
-            let _ = parts[at].set(tables.part(at, &written));
+            let _ = parts[at].set(self.part(found.iter().map(|parts| &parts[at])));
         });
         let mut new_codes = Vec::new();
         let mut diff = StateDiff::from_shards(parts.map(|part| {
             let mut part = part.into_inner().unwrap_or_default();
             new_codes.append(&mut part.new_codes);
-            for handles in std::mem::take(&mut part.large) {
-                part.set_storage(
-                    tables.account(&handles),
-                    tables.large_storage(&handles, pool, width),
-                );
+            for (account, ranges) in std::mem::take(&mut part.large) {
+                self.set_storage(&mut part, account, sorted(&ranges, pool, width));
             }
             part.accounts
         }));
@@ -76,104 +80,87 @@ impl Memory {
         }
         diff
     }
-}
 
-/// The entries by shard.
-struct Tables<'m> {
-    accounts: Vec<&'m Table<AccountEntry>>,
-    slots: Vec<&'m Table<SlotEntry>>,
-}
-
-impl Tables<'_> {
-    fn entries(&self) -> usize {
-        let accounts = self.accounts.iter().map(|shard| shard.entries.len());
-        accounts.chain(self.slots.iter().map(|shard| shard.entries.len())).sum()
-    }
-
-    /// Adds the written slots of a shard.
-    fn sort_slots(&self, shard: usize, written: &mut Written) {
-        for (index, entry) in self.slots[shard].entries.iter().enumerate() {
-            if entry.cell.is_written() {
-                let part = table::shard_and_index(entry.account.0).0 % StateDiff::SHARDS;
-                written[part].push((entry.account.0, table::handle(shard, index)));
-            }
-        }
-    }
-
-    fn part(&self, at: usize, written: &[Written]) -> Part {
-        let shards = self.accounts.iter().skip(at).step_by(StateDiff::SHARDS);
-        let mut part = Part::default();
-        // An upper bound. Counting the changes would read all entries twice.
-        part.accounts.reserve(shards.clone().map(|shard| shard.entries.len()).sum());
-        let is_written = |entry: &&AccountEntry| entry.cell.is_written() || !entry.wipes.is_empty();
-        for entry in shards.flat_map(|shard| &shard.entries).filter(is_written) {
-            let end = End::of(entry);
+    fn find_accounts(&self, handles: impl Iterator<Item = u32> + Clone, found: &mut FoundInParts) {
+        let mut later = handles.clone().skip(AHEAD);
+        for handle in handles {
+            later.next().inspect(|later| prefetch::to_write(self.accounts.get(*later)));
+            let node = self.accounts.get(handle);
+            let end = End::of(&node.lock());
             if end.before != end.after || end.is_wiped() {
-                part.new_codes.extend(end.new_code());
-                part.accounts.insert(entry.address, end.diff());
+                found[StateDiff::shard_of(&node.key)].accounts.push((node.key, end));
             }
         }
-        let mut handles: Vec<_> = written.iter().flat_map(|parts| &parts[at]).copied().collect();
-        handles.sort_unstable_by_key(|(account, _)| *account);
-        for handles in handles.chunk_by(|(one, _), (next, _)| one == next) {
-            if handles.len() < LARGE {
-                part.set_storage(self.account(handles), self.changed(handles).collect());
+    }
+
+    fn find_slots(&self, handles: impl Iterator<Item = u32> + Clone, found: &mut FoundInParts) {
+        // All workers would otherwise lock a popular contract for each of its slots.
+        let mut recent: [Option<(AccountRef, usize, End)>; RECENT] = [None; RECENT];
+        let mut later = handles.clone().skip(AHEAD);
+        for handle in handles {
+            later.next().inspect(|later| prefetch::to_write(self.slots.get(*later)));
+            let node = self.slots.get(handle);
+            let entry = node.lock();
+            if !entry.cell.is_written() {
+                continue;
+            }
+            let (account, slot) = node.key;
+            let place = &mut recent[account.0 as usize % RECENT];
+            place.take_if(|(known, ..)| *known != account);
+            let (_, part, end) = place.get_or_insert_with(|| {
+                let node = self.accounts.get(account.0);
+                (account, StateDiff::shard_of(&node.key), End::of(&node.lock()))
+            });
+            found[*part].slots.extend(end.new_value(&entry).map(|value| (account, (slot, value))));
+        }
+    }
+
+    fn part<'f>(&self, found: impl Iterator<Item = &'f Found> + Clone) -> Part {
+        let mut part = Part::default();
+        part.accounts.reserve(found.clone().map(|found| found.accounts.len()).sum());
+        for (address, end) in found.clone().flat_map(|found| &found.accounts) {
+            part.new_codes.extend(end.new_code());
+            part.accounts.insert(*address, end.diff());
+        }
+        let mut slots: Vec<_> = found.flat_map(|found| &found.slots).collect();
+        slots.sort_unstable_by_key(|(account, _)| *account);
+        for slots in slots.chunk_by(|(one, _), (next, _)| one == next) {
+            let (account, _) = slots[0];
+            let changes = slots.iter().map(|(_, change)| *change);
+            if slots.len() < LARGE {
+                self.set_storage(&mut part, *account, changes.collect());
             } else {
-                part.large.push(handles.to_vec());
+                let mut ranges: [Vec<_>; RANGES] = Default::default();
+                for change in changes {
+                    ranges[usize::from(change.0.byte(31)) * RANGES / 256].push(change);
+                }
+                part.large.push((*account, ranges));
             }
         }
         part
     }
 
-    fn account(&self, handles: &[(u32, u32)]) -> &AccountEntry {
-        let (shard, index) = table::shard_and_index(handles[0].0);
-        &self.accounts[shard].entries[index]
-    }
-
-    /// The changed slots among `handles`, which are those of one account.
-    fn changed(&self, handles: &[(u32, u32)]) -> impl Iterator<Item = (U256, U256)> {
-        let end = End::of(self.account(handles));
-        let entry = |(_, handle): &(u32, u32)| {
-            let (shard, index) = table::shard_and_index(*handle);
-            &self.slots[shard].entries[index]
-        };
-        handles.iter().enumerate().filter_map(move |(at, handle)| {
-            handles.get(at + AHEAD).inspect(|later| prefetch::to_read(entry(later)));
-            end.changed(entry(handle)).filter(|_| end.after.is_some())
-        })
-    }
-
-    fn large_storage(&self, handles: &[(u32, u32)], pool: &Pool, width: usize) -> Slots {
-        let pieces: Vec<_> = handles.chunks(LARGE / 8).collect();
-        let found = pool.fold(width, pieces.len(), <[Vec<_>; RANGES]>::default, |ranges, at| {
-            for change in self.changed(pieces[at]) {
-                ranges[usize::from(change.0.byte(31)) * RANGES / 256].push(change);
-            }
-        });
-        let sorted = pool.fold(width, RANGES, Vec::new, |sorted, at| {
-            sorted.push((
-                at,
-                found.iter().flat_map(|ranges| &ranges[at]).copied().collect::<Slots>(),
-            ));
-        });
-        let mut sorted: Vec<_> = sorted.into_iter().flatten().collect();
-        sorted.sort_unstable_by_key(|(at, _)| *at);
-        let mut all = Vec::with_capacity(handles.len());
-        sorted.iter().for_each(|(_, range)| all.extend(range));
-        all.into_iter().collect()
+    fn set_storage(&self, part: &mut Part, account: AccountRef, storage: Slots) {
+        let node = self.accounts.get(account.0);
+        part.accounts.entry(node.key).or_insert_with(|| End::of(&node.lock()).diff()).storage =
+            storage;
     }
 }
 
-impl Part {
-    fn set_storage(&mut self, entry: &AccountEntry, storage: Slots) {
-        if !storage.is_empty() {
-            self.accounts.entry(entry.address).or_insert_with(|| End::of(entry).diff()).storage =
-                storage;
-        }
-    }
+/// The slots of ascending `ranges`, which workers sort separately.
+fn sorted(ranges: &[Vec<(U256, U256)>; RANGES], pool: &Pool, width: usize) -> Slots {
+    let sorted: [OnceLock<Slots>; RANGES] = array::from_fn(|_| OnceLock::new());
+    pool.for_each(width, RANGES, |at| {
+        // Each range is set once.
+        let _ = sorted[at].set(ranges[at].iter().copied().collect());
+    });
+    let mut all = Vec::with_capacity(ranges.iter().map(Vec::len).sum());
+    sorted.iter().filter_map(OnceLock::get).for_each(|range| all.extend(range));
+    all.into_iter().collect()
 }
 
 /// An account before and after the block.
+#[derive(Clone, Copy)]
 struct End {
     before: Option<Account>,
     after: Option<Account>,
@@ -195,13 +182,14 @@ impl End {
         }
     }
 
-    /// A slot of the account with its new value, if that differs from the old one.
-    fn changed(&self, entry: &SlotEntry) -> Option<(U256, U256)> {
+    /// The new value of a slot of the account, if the account remains and the value differs from the old one.
+    fn new_value(&self, entry: &SlotEntry) -> Option<U256> {
+        self.after?;
         let (version, value) = entry.cell.last()?;
         let cleared = self.last_wipe.is_some_and(|wipe| version < wipe);
         let after = if cleared { U256::ZERO } else { value };
         let before = if self.is_wiped() { U256::ZERO } else { entry.cell.base() };
-        (after != before).then_some((entry.slot, after))
+        (after != before).then_some(after)
     }
 
     /// Whether the account existed in the parent state, and its storage was cleared.

@@ -2,7 +2,7 @@
 
 use alloy_primitives::{Address, U256};
 
-use super::{Memory, table};
+use super::Memory;
 
 /// A Bloom filter with one hash, and a word for each location. A false positive costs only a lock.
 #[derive(Debug)]
@@ -44,17 +44,16 @@ impl Keys {
 impl Memory {
     /// The locations that are in the memory now. No transaction is being executed.
     pub(crate) fn keys(&self) -> Keys {
-        let (accounts, slots) = (self.accounts.all(), self.slots.all());
-        let count = accounts.iter().map(|shard| shard.entries.len()).sum::<usize>()
-            + slots.iter().map(|shard| shard.entries.len()).sum::<usize>();
+        let count = self.accounts.len() + self.slots.len();
         let mut keys = Keys { words: vec![0; count.next_power_of_two()], has_wipes: false };
-        for entry in accounts.iter().flat_map(|shard| &shard.entries) {
-            keys.add(entry.address, U256::MAX);
-            keys.has_wipes |= !entry.wipes.is_empty();
+        for handle in self.accounts.pieces().into_iter().flatten() {
+            let node = self.accounts.get(handle);
+            keys.add(node.key, U256::MAX);
+            keys.has_wipes |= !node.lock().wipes.is_empty();
         }
-        for entry in slots.iter().flat_map(|shard| &shard.entries) {
-            let (shard, index) = table::shard_and_index(entry.account.0);
-            keys.add(accounts[shard].entries[index].address, entry.slot);
+        for handle in self.slots.pieces().into_iter().flatten() {
+            let (account, slot) = self.slots.get(handle).key;
+            keys.add(self.accounts.get(account.0).key, slot);
         }
         keys
     }

@@ -11,7 +11,6 @@ use super::{
 use crate::{
     block::position::Version,
     hooks::Site,
-    parallel::prefetch,
     vm::{InputSet, Program, Registers},
 };
 
@@ -54,38 +53,27 @@ impl Memory {
         load: impl FnOnce() -> Result<U256, E>,
     ) -> Result<SeenSlot, E> {
         let hash = self.hash_slot(account, slot);
-        let is_it = |entry: &SlotEntry| entry.slot == slot && entry.account == account;
-        let mut found = None;
         self.hooks.at(Site::Lookup, reader.below);
-        {
-            let mut shard = self.slots.of_hash(hash);
-            if let Some(index) = shard.find(hash, is_it) {
-                self.hooks.at(Site::Found, reader.below);
-                found = shard.entries[index].read(self, reader, None).map(|read| (index, read));
-            } else {
-                prefetch::to_push(&mut shard.entries);
-            }
-        }
-        let (index, (seen, sharing)) = match found {
+        let found = self.slots.find(hash, &(account, slot)).and_then(|(handle, node)| {
+            let mut entry = node.lock();
+            self.hooks.at(Site::Found, reader.below);
+            Some((handle, entry.read(self, reader, None)?))
+        });
+        let (handle, (seen, sharing)) = match found {
             Some(found) => found,
             None => {
                 let base = load()?;
                 let heat =
                     if self.repairs { self.recalled_heat(address, slot) } else { Heat::default() };
                 self.hooks.at(Site::Insert, reader.below);
-                let mut shard = self.slots.of_hash(hash);
-                let index = shard.find_or_insert(
-                    hash,
-                    is_it,
-                    || SlotEntry { account, slot, heat, cell: Cell::default() },
-                    |entry| self.hash_slot(entry.account, entry.slot),
-                );
+                let new = || SlotEntry { heat, cell: Cell::default() };
+                let (handle, node) = self.slots.find_or_insert(hash, (account, slot), new);
                 let of_parent = (Visible { value: base, writer: None }, Sharing::Private);
-                (index, shard.entries[index].read(self, reader, Some(base)).unwrap_or(of_parent))
+                (handle, node.lock().read(self, reader, Some(base)).unwrap_or(of_parent))
             }
         };
         let Visible { value, writer } = self.after_wipes(account, reader.below, seen);
-        Ok(SeenSlot { at: SlotRef(self.slots.handle(hash, index)), value, writer, sharing })
+        Ok(SeenSlot { at: SlotRef(handle), value, writer, sharing })
     }
 
     /// Whether all versions still see a [constant](Sharing::Constant) slot of `account` as the parent state has it. This
@@ -135,10 +123,8 @@ impl Memory {
         slot: U256,
         look: impl FnOnce(&SlotEntry) -> T,
     ) -> Option<T> {
-        let hash = self.hash_slot(account, slot);
-        let shard = self.slots.of_hash(hash);
-        let index = shard.find(hash, |entry| entry.slot == slot && entry.account == account)?;
-        Some(look(&shard.entries[index]))
+        let (_, node) = self.slots.find(self.hash_slot(account, slot), &(account, slot))?;
+        Some(look(&node.lock()))
     }
 
     /// The value `seen`, or zero if the account's storage was cleared after it was written.
@@ -152,8 +138,7 @@ impl Memory {
         if !self.wiped.contains(account.0) {
             return seen;
         }
-        let (shard, index) = self.accounts.of_handle(account.0);
-        let wipes = &shard.entries[index].wipes;
+        let wipes = &self.accounts.get(account.0).lock().wipes;
         match wipes.iter().rev().find(|wipe| **wipe < below) {
             // The wiping transaction itself may have written the slot again, hence not `<=`.
             Some(wipe) if seen.writer.is_none_or(|writer| writer < *wipe) => {
@@ -200,17 +185,13 @@ impl Memory {
         if read.sharing == Sharing::Constant && self.is_constant(read.account, read.at) {
             return Some(read.seen);
         }
-        let now = {
-            let (shard, index) = self.slots.of_handle(read.at.0);
-            shard.entries[index].cell.value(version)?
-        };
+        let now = self.slots.get(read.at.0).lock().cell.value(version)?;
         Some(self.after_wipes(read.account, version, now).value)
     }
 
     /// Adds a verdict to the heat of a slot. Returns whether the slot is [exact](Sharing::Exact).
     pub(crate) fn judge(&self, at: SlotRef, verdict: Verdict) -> bool {
-        let (mut shard, index) = self.slots.of_handle(at.0);
-        let heat = &mut shard.entries[index].heat;
+        let heat = &mut self.slots.get(at.0).lock().heat;
         if heat.judge(verdict) {
             self.judged.lock().push(at);
         }
@@ -220,11 +201,10 @@ impl Memory {
     /// Keeps the verdicts of this block for later ones.
     pub(super) fn learn(&mut self) {
         for at in std::mem::take(self.judged.get_mut()) {
-            let (slots, index) = self.slots.of_handle(at.0);
-            let SlotEntry { account, slot, heat, .. } = slots.entries[index];
-            let (accounts, index) = self.accounts.of_handle(account.0);
-            let hash = self.lasting_hash(accounts.entries[index].address, slot);
-            self.experience.remember(hash, heat.score);
+            let node = self.slots.get(at.0);
+            let (account, slot) = node.key;
+            let hash = self.lasting_hash(self.accounts.get(account.0).key, slot);
+            self.experience.remember(hash, node.lock().heat.score);
         }
     }
 }

@@ -1,163 +1,211 @@
-//! Hash tables in shards. An entry keeps its index, which is part of its handle.
+//! A hash table that workers search without a lock. Each entry has its own lock, and lies beside the other entries of the
+//! worker that has added it. So a location that only one transaction uses stays in the caches of one core.
 
-use hashbrown::HashTable;
+use crate::{
+    parallel::prefetch,
+    pool::Pool,
+    sync::{
+        Alone, Mutex, MutexGuard,
+        atomic::{
+            AtomicU64,
+            Ordering::{AcqRel, Acquire},
+        },
+    },
+};
 
-use super::Guard;
-use crate::{parallel::prefetch, pool::Pool, sync::Mutex};
+const ARENA_BITS: u32 = 6;
+const ARENAS: usize = 1 << ARENA_BITS;
+/// A worker whose arena has this many entries uses the next one. So each handle has at most 29 bits.
+const FULL_ARENA: usize = (1 << 23) - (1 << 16);
 
-const SHARD_BITS: u32 = if cfg!(feature = "model") { 4 } else { 6 };
-/// The number of shards of each table.
-pub(super) const SHARDS: usize = 1 << SHARD_BITS;
+/// The bounds of the number of chains. The table never grows within a block.
+const MIN_CHAINS: u64 = if cfg!(feature = "model") { 4 } else { 1 << 14 };
+const MAX_CHAINS: u64 = if cfg!(feature = "model") { 4 } else { 1 << 20 };
+/// A new location costs at least 1,900 gas since Berlin. So a block's gas bounds the mean length of a chain.
+const GAS_PER_CHAIN: u64 = 8_192;
 
-/// The first bit of a hash that selects the shard. The table inside a shard uses the lowest bits and
-/// the seven highest.
-const SHARD_SHIFT: u32 = 48;
-
-/// One shard: its entries in order of insertion, and a hash index of their positions.
+/// An entry, which keeps its place until the table is cleared. Its *handle* combines its arena and its index there.
 #[derive(Debug)]
-pub(super) struct Table<E> {
-    index: HashTable<u32>,
-    pub(super) entries: Vec<E>,
+pub(super) struct Node<K, E> {
+    pub(super) key: K,
+    /// The entry that was the first of the chain before.
+    next: Option<u32>,
+    entry: Mutex<E>,
 }
 
-impl<E> Table<E> {
-    pub(super) fn find(&self, hash: u64, is_it: impl Fn(&E) -> bool) -> Option<usize> {
-        let found = self.index.find(hash, |at| {
-            let entry = &self.entries[*at as usize];
-            prefetch::to_write(entry);
-            is_it(entry)
-        });
-        found.map(|at| *at as usize)
+impl<K, E> Node<K, E> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, E> {
+        self.entry.lock()
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Table<K, E> {
+    /// For each chain, a generation in the high half, and the handle of its first entry in the low one. A chain of
+    /// another generation is empty, so clearing the table writes to none.
+    chains: Vec<AtomicU64>,
+    /// One less than the number of chains in use, which is a power of two.
+    mask: usize,
+    generation: u32,
+    arenas: Box<[Alone<boxcar::Vec<Node<K, E>>>]>,
+}
+
+impl<K, E> Default for Table<K, E> {
+    fn default() -> Self {
+        let arenas = (0..ARENAS).map(|_| Alone(boxcar::Vec::new())).collect();
+        Self { chains: vec![AtomicU64::new(0)], mask: 0, generation: 1, arenas }
+    }
+}
+
+impl<K: Eq + Copy, E> Table<K, E> {
+    /// Prepares the empty table for a block that can spend this gas.
+    pub(super) fn prepare(&mut self, gas: u64) {
+        let chains = (gas / GAS_PER_CHAIN).clamp(MIN_CHAINS, MAX_CHAINS).next_power_of_two();
+        self.mask = usize::try_from(chains - 1).unwrap_or_default();
+        if self.chains.len() <= self.mask {
+            self.chains.resize_with(self.mask + 1, || AtomicU64::new(0));
+        }
     }
 
+    #[inline]
+    pub(super) fn get(&self, handle: u32) -> &Node<K, E> {
+        &self.arenas[handle as usize % ARENAS][(handle >> ARENA_BITS) as usize]
+    }
+
+    #[inline]
+    pub(super) fn find(&self, hash: u64, key: &K) -> Option<(u32, &Node<K, E>)> {
+        // Acquire pairs with the release of the insertion.
+        self.search(self.chain(hash).load(Acquire), key)
+    }
+
+    /// If two workers insert a key at once, both get the entry of one. The other entry stays unused.
+    #[inline]
     pub(super) fn find_or_insert(
-        &mut self,
+        &self,
         hash: u64,
-        is_it: impl Fn(&E) -> bool,
-        new: impl FnOnce() -> E,
-        hash_of: impl Fn(&E) -> u64,
-    ) -> usize {
-        let Self { index, entries } = self;
-        let found = index.entry(
-            hash,
-            |at| is_it(&entries[*at as usize]),
-            |at| hash_of(&entries[*at as usize]),
-        );
-        match found {
-            hashbrown::hash_table::Entry::Occupied(at) => *at.get() as usize,
-            hashbrown::hash_table::Entry::Vacant(place) => {
-                let at = entries.len();
-                #[expect(clippy::cast_possible_truncation, reason = "bounded by a block's gas")]
-                place.insert(at as u32);
-                entries.push(new());
-                at
+        key: K,
+        new: impl Fn() -> E,
+    ) -> (u32, &Node<K, E>) {
+        let chain = self.chain(hash);
+        let mut before = chain.load(Acquire);
+        loop {
+            if let Some(found) = self.search(before, &key) {
+                return found;
+            }
+            let handle =
+                self.push(Node { key, next: self.first(before), entry: Mutex::new(new()) });
+            let after = u64::from(self.generation) << u32::BITS | u64::from(handle);
+            match chain.compare_exchange(before, after, AcqRel, Acquire) {
+                Ok(_) => {
+                    let node = self.get(handle);
+                    prefetch::to_write_after(node);
+                    return (handle, node);
+                }
+                Err(now) => before = now,
             }
         }
     }
-}
 
-/// `hash`, changed so that its shard modulo `modulus` is `residue`. `modulus` is a power of two, and
-/// not greater than the number of shards.
-pub(super) const fn with_shard(hash: u64, residue: usize, modulus: usize) -> u64 {
-    hash & !((modulus as u64 - 1) << SHARD_SHIFT) | (residue as u64) << SHARD_SHIFT
-}
-
-/// The shard of the entry with this handle, and its index there.
-pub(super) const fn shard_and_index(handle: u32) -> (usize, usize) {
-    (handle as usize % SHARDS, (handle >> SHARD_BITS) as usize)
-}
-
-/// The handle of the entry at `index` of `shard`.
-pub(super) const fn handle(shard: usize, index: usize) -> u32 {
-    #[expect(clippy::cast_possible_truncation, reason = "2^26 entries a shard, bounded by gas")]
-    let handle = (index << SHARD_BITS | shard) as u32;
-    handle
-}
-
-/// A shard on its own cache lines, so that workers do not slow each other down on neighbouring shards.
-#[derive(Debug)]
-#[repr(align(128))]
-struct Aligned<E>(Mutex<Table<E>>);
-
-/// The shards. The *handle* of an entry combines its shard and its index there in one word.
-#[derive(Debug)]
-pub(super) struct Shards<E>(Box<[Aligned<E>]>);
-
-impl<E> Default for Shards<E> {
-    fn default() -> Self {
-        let table = || Table { index: HashTable::new(), entries: Vec::new() };
-        Self((0..SHARDS).map(|_| Aligned(Mutex::new(table()))).collect())
-    }
-}
-
-impl<E> Shards<E> {
-    pub(super) fn of_hash(&self, hash: u64) -> Guard<'_, E> {
-        self.0[Self::shard(hash)].0.lock()
+    /// Fetches the start of the chain for `hash`.
+    pub(super) fn expect(&self, hash: u64) {
+        prefetch::to_write(self.chain(hash));
     }
 
-    pub(super) fn of_handle(&self, handle: u32) -> (Guard<'_, E>, usize) {
-        let (shard, index) = shard_and_index(handle);
-        (self.0[shard].0.lock(), index)
+    /// The number of entries. No worker may be adding one.
+    pub(super) fn len(&self) -> usize {
+        self.arenas.iter().map(|arena| arena.count()).sum()
     }
 
-    /// Fetches the lock of the entry with this handle.
-    pub(super) fn expect(&self, handle: u32) {
-        prefetch::to_write(&self.0[shard_and_index(handle).0].0);
-    }
-
-    pub(super) fn handle(&self, hash: u64, index: usize) -> u32 {
-        handle(Self::shard(hash), index)
+    /// The handles of all entries, in pieces that workers can share. No worker may be adding one.
+    pub(super) fn pieces(&self) -> Vec<impl Iterator<Item = u32> + Clone + Sync + use<K, E>> {
+        const LENGTH: usize = 256;
+        let mut pieces = Vec::new();
+        for (arena, count) in self.arenas.iter().map(|arena| arena.count()).enumerate() {
+            for start in (0..count).step_by(LENGTH) {
+                pieces.push((start..count.min(start + LENGTH)).map(move |at| handle(arena, at)));
+            }
+        }
+        pieces
     }
 
     pub(super) fn clear(&mut self, pool: &Pool)
     where
+        K: Send,
         E: Send,
     {
         /// Fewer entries are in the caches, and dropped sooner than a worker wakes.
         const PARALLEL_FROM: usize = 8192;
-        if self.0.iter_mut().map(|shard| shard.0.get_mut().entries.len()).sum::<usize>()
-            >= PARALLEL_FROM
-        {
-            pool.for_each(pool.threads().min(pool.useful()), SHARDS, |shard| {
-                self.0[shard].0.lock().entries.clear()
-            });
-        }
-        for shard in &mut self.0 {
-            let table = shard.0.get_mut();
-            if !table.index.is_empty() {
-                table.index.clear();
-                table.entries.clear();
+        let width = if self.len() < PARALLEL_FROM { 1 } else { pool.threads().min(pool.useful()) };
+        let used = self.arenas.iter_mut().filter(|arena| !arena.is_empty());
+        let used: Vec<_> = used.map(parking_lot::Mutex::new).collect();
+        pool.for_each(width.min(used.len()), used.len(), |at| used[at].lock().0.clear());
+        self.generation = self.generation.checked_add(1).unwrap_or_else(|| {
+            self.chains.fill_with(|| AtomicU64::new(0));
+            1
+        });
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "the lowest bits select the chain")]
+    fn chain(&self, hash: u64) -> &AtomicU64 {
+        &self.chains[hash as usize & self.mask]
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "the low half is the handle")]
+    fn first(&self, chain: u64) -> Option<u32> {
+        (chain >> u32::BITS == u64::from(self.generation)).then_some(chain as u32)
+    }
+
+    #[inline]
+    fn search(&self, chain: u64, key: &K) -> Option<(u32, &Node<K, E>)> {
+        let mut handle = self.first(chain)?;
+        loop {
+            let node = self.get(handle);
+            if node.key == *key {
+                return Some((handle, node));
             }
+            handle = node.next?;
         }
     }
 
-    /// All shards, locked.
-    pub(super) fn all(&self) -> Vec<Guard<'_, E>> {
-        self.0.iter().map(|shard| shard.0.lock()).collect()
-    }
-
-    const fn shard(hash: u64) -> usize {
-        (hash >> SHARD_SHIFT) as usize % SHARDS
+    #[inline]
+    fn push(&self, node: Node<K, E>) -> u32 {
+        let own = rayon::current_thread_index().map_or(0, |index| index + 1);
+        let mut arenas = (own..own + ARENAS).map(|arena| arena % ARENAS);
+        #[expect(clippy::expect_used, reason = "so many entries take over 100 GB")]
+        let arena = arenas
+            .find(|arena| self.arenas[*arena].count() < FULL_ARENA)
+            .expect("a block uses fewer than 500 million locations");
+        handle(arena, self.arenas[arena].push(node))
     }
 }
 
-#[cfg(test)]
+#[expect(clippy::cast_possible_truncation, reason = "an arena is full long before")]
+const fn handle(arena: usize, index: usize) -> u32 {
+    (index << ARENA_BITS | arena) as u32
+}
+
+#[cfg(all(test, not(feature = "model")))]
 mod tests {
     use super::*;
 
+    const HASH: u64 = 42;
+
     #[test]
-    fn entries_whose_hashes_collide_are_told_apart() {
-        const HASH: u64 = 42;
-        let shards = Shards::default();
-        let mut shard = shards.of_hash(HASH);
-        for entry in 0..1000 {
-            let new = shard.find_or_insert(HASH, |it| *it == entry, || entry, |_| HASH);
-            assert_eq!(new, entry, "a new entry");
-        }
-        for entry in 0..1000 {
-            assert_eq!(shard.find(HASH, |it| *it == entry), Some(entry));
-            let again = shard.find_or_insert(HASH, |it| *it == entry, || unreachable!(), |_| HASH);
-            assert_eq!(again, entry);
+    fn workers_agree_on_the_entry_of_each_key_even_if_all_hashes_collide() {
+        let pool = Pool::new(4, 0, false).unwrap();
+        let mut table = Table::default();
+        for generation in [1, u32::MAX] {
+            table.generation = generation;
+            pool.for_each(4, 4_000, |index| {
+                let (handle, node) = table.find_or_insert(HASH, index / 8, || 0);
+                *node.lock() += 1;
+                assert_eq!(table.get(handle).key, index / 8);
+            });
+            assert!((0..500).all(|key| *table.find(HASH, &key).unwrap().1.lock() == 8));
+            let all = table.pieces().into_iter().flatten();
+            assert_eq!(all.map(|handle| *table.get(handle).lock()).sum::<u32>(), 4_000);
+            table.clear(&pool);
+            assert!(table.find(HASH, &0).is_none() && table.len() == 0);
         }
     }
 }

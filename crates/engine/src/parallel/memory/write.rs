@@ -32,9 +32,8 @@ impl Memory {
     ) {
         let version = writer.version;
         self.hooks.at(Site::Publish, version);
-        let (mut shard, index) = self.accounts.of_handle(at.0);
+        let mut entry = self.accounts.get(at.0).lock();
         self.hooks.at(Site::Change, version);
-        let entry = &mut shard.entries[index];
         if entry.cell.base().is_some_and(|account| account.has_code()) {
             self.written_contracts.insert(at.0);
         }
@@ -58,8 +57,8 @@ impl Memory {
     /// depend on the difference, and those fail their validation.
     pub(crate) fn shift_account(&self, at: AccountRef, version: Version, shift: Shift) {
         self.hooks.at(Site::Publish, version);
-        let (mut shard, index) = self.accounts.of_handle(at.0);
-        if let Some(Some(account)) = shard.entries[index].cell.get_mut(version) {
+        let mut entry = self.accounts.get(at.0).lock();
+        if let Some(Some(account)) = entry.cell.get_mut(version) {
             shift.apply(&mut account.balance, &mut account.nonce);
         }
     }
@@ -76,16 +75,11 @@ impl Memory {
     ) -> SlotRef {
         let hash = self.hash_slot(account, slot);
         self.hooks.at(Site::Publish, writer.version);
-        let mut shard = self.slots.of_hash(hash);
+        let new = || SlotEntry { heat: Heat::default(), cell: Cell::default() };
+        let (handle, node) = self.slots.find_or_insert(hash, (account, slot), new);
+        let at = SlotRef(handle);
+        let SlotEntry { cell, heat } = &mut *node.lock();
         self.hooks.at(Site::Change, writer.version);
-        let index = shard.find_or_insert(
-            hash,
-            |entry| entry.slot == slot && entry.account == account,
-            || SlotEntry { account, slot, heat: Heat::default(), cell: Cell::default() },
-            |entry| self.hash_slot(entry.account, entry.slot),
-        );
-        let at = SlotRef(self.slots.handle(hash, index));
-        let SlotEntry { cell, heat, .. } = &mut shard.entries[index];
         if heat.is_copied {
             self.written_constants.insert(at.0);
         }
@@ -105,9 +99,8 @@ impl Memory {
         suspects: &mut Vec<Version>,
     ) {
         self.hooks.at(Site::Publish, version);
-        let (mut shard, index) = self.accounts.of_handle(at.0);
+        let mut entry = self.accounts.get(at.0).lock();
         self.hooks.at(Site::Change, version);
-        let entry = &mut shard.entries[index];
         entry.wipes.retain(|wipe| *wipe != version);
         entry.cell.remove(version, suspects);
     }
@@ -115,9 +108,9 @@ impl Memory {
     /// Removes what an earlier execution of `version` wrote to a slot.
     pub(crate) fn remove_slot(&self, at: SlotRef, version: Version, suspects: &mut Vec<Version>) {
         self.hooks.at(Site::Publish, version);
-        let (mut shard, index) = self.slots.of_handle(at.0);
+        let mut entry = self.slots.get(at.0).lock();
         self.hooks.at(Site::Change, version);
-        shard.entries[index].cell.remove(version, suspects);
+        entry.cell.remove(version, suspects);
     }
 
     /// Adds code that `version` has written. Accounts refer to code by its hash, so that of an outdated execution can stay.

@@ -31,10 +31,12 @@ impl Scheduler {
         self.swept.load(SeqCst).max(self.next_commit().0)..self.cursor.load(SeqCst)
     }
 
-    /// The number of uncommitted transactions with a result that nobody doubts.
+    /// The number of uncommitted transactions with a first result that nobody doubts, in classes that do not wait.
     pub(crate) fn results_ahead(&self) -> u32 {
         let claimed = (self.next_commit().0..self.cursor.load(SeqCst)).map(TxIndex);
-        let statuses = claimed.map(|tx| &self.entries[tx.get()].status);
+        let independent =
+            claimed.filter(|tx| !self.conflicts.runs_serially(*tx) && self.speculations(*tx) == 1);
+        let statuses = independent.map(|tx| &self.entries[tx.get()].status);
         statuses.map(|status| u32::from(status.is_settled() && !status.is_suspect())).sum()
     }
 

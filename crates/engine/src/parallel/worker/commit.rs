@@ -20,7 +20,7 @@ use crate::{
     },
     hooks::Site,
     parallel::{
-        memory::{Changed, Sharing, Shift, Writer},
+        memory::{Changed, Shift, Writer},
         mode::{Interruption, Mode},
         prefetch,
         publish::remove,
@@ -118,7 +118,7 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
     ) -> bool {
         self.counts.validations += 1;
         let Run { memory, job, .. } = self.run;
-        memory.expect(&record.reads, |sharing| sharing != Sharing::Constant);
+        memory.expect(&record.reads);
         let version = tx.version();
         let beneficiary = job.rules.beneficiary;
         let with_fees = |address: Address, account: Option<Account>| {
@@ -196,11 +196,13 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
             self.repair_slots(tx, &mut record);
         }
         let done = record.done.take();
+        let is_recorded = !record.reads.program.is_empty();
         self.set_aside(record);
         let Some(done) = done else {
             return Err(EngineBug::ResultMissing { index }.into());
         };
-        let took = done.took;
+        // A single worker would record nothing, and need about this share of the time.
+        let took = if is_recorded { done.took * 3 / 4 } else { done.took };
         if keep {
             self.evm.db_mut().pay_back(done.computed_gas);
         }
