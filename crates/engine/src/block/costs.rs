@@ -40,8 +40,8 @@ const PARALLEL_TRANSACTION_NS: u64 = 1_400;
 
 /// The least time of a batch in nanoseconds, so that its transactions find shared data in the worker's caches.
 const BATCH_NS: u64 = 30_000;
-/// The batches of all workers take this time. Each change of the committing worker moves the ledger between the caches.
-/// A block starts with half of it, because long batches at the start would look like conflicts to the speed check.
+/// In a large block, batches grow until those of all workers take this time. Each change of the committing worker
+/// moves the ledger between the caches. Long batches at the start would look like conflicts to the speed check.
 const ROUND_NS: u64 = 400_000;
 /// The least number of batches per worker, so that all workers end at about the same time.
 const BATCHES: u64 = 8;
@@ -188,8 +188,20 @@ impl<'b, T: Transaction> Batches<'b, T> {
         let longest_ns = longest_ns.unwrap_or_default();
         let share = total_ns / (width.max(1) as u64 * BATCHES);
         let most_ns = BATCH_NS.max(ROUND_NS / width.max(1) as u64);
-        let first_batch_ns = BATCH_NS.max(most_ns / 2);
-        Self { block, costs, total_ns, longest_ns, batch_ns: share.min(most_ns), first_batch_ns }
+        Self {
+            block,
+            costs,
+            total_ns,
+            longest_ns,
+            batch_ns: share.min(most_ns),
+            first_batch_ns: BATCH_NS,
+        }
+    }
+
+    /// These batches for `width` workers that speculate. Their commit also moves each repaired slot between the caches,
+    /// so the block starts with half of [`ROUND_NS`].
+    pub(crate) fn for_speculation(self, width: usize) -> Self {
+        Self { first_batch_ns: BATCH_NS.max(ROUND_NS / 2 / width.max(1) as u64), ..self }
     }
 
     /// The same block in batches of one transaction.

@@ -25,7 +25,7 @@ pub(crate) struct Plan<'b, T> {
 impl<'b, T: Transaction> Plan<'b, T> {
     /// Plans `block` for `width` workers.
     pub(crate) fn new(block: &'b RecoveredBlock<T>, hints: BoundedHints<'b>, width: usize) -> Self {
-        let batches = Batches::of(block, hints, width);
+        let batches = Batches::of(block, hints, width).for_speculation(width);
         let mut long = batches.long(width, PARTS);
         long.retain(|tx| hints.starts_after(*tx).is_none() && !hints.is_likely_to_conflict(*tx));
         Self { batches, hints, long }

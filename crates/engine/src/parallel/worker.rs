@@ -71,7 +71,6 @@ pub(crate) struct Worker<'r, 'o, V: BlockVm, S: StateSource> {
     changed_inputs: InputSet,
     registers: Registers,
     /// Empty records.
-    #[expect(clippy::vec_box, reason = "the boxes move to transactions and back")]
     spare: Vec<Box<Record<V::Receipt>>>,
     counts: WorkCounts,
     /// What the worker did, if there is a log.

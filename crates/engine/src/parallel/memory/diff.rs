@@ -33,6 +33,8 @@ struct Found {
 }
 
 type FoundInParts = [Found; StateDiff::SHARDS];
+/// The changed slots of one account, by their highest bits.
+type Ranges = [Vec<(U256, U256)>; RANGES];
 
 /// The changes of the accounts in a shard of the result.
 #[derive(Default)]
@@ -40,7 +42,7 @@ struct Part {
     accounts: AddressIndexMap<AccountDiff>,
     new_codes: Vec<B256>,
     /// The slots of each large account, which `accounts` lacks.
-    large: Vec<(AccountRef, [Vec<(U256, U256)>; RANGES])>,
+    large: Vec<(AccountRef, Ranges)>,
 }
 
 impl Memory {
@@ -130,7 +132,7 @@ impl Memory {
             if slots.len() < LARGE {
                 self.set_storage(&mut part, *account, changes.collect());
             } else {
-                let mut ranges: [Vec<_>; RANGES] = Default::default();
+                let mut ranges = Ranges::default();
                 for change in changes {
                     ranges[usize::from(change.0.byte(31)) * RANGES / 256].push(change);
                 }
@@ -148,7 +150,7 @@ impl Memory {
 }
 
 /// The slots of ascending `ranges`, which workers sort separately.
-fn sorted(ranges: &[Vec<(U256, U256)>; RANGES], pool: &Pool, width: usize) -> Slots {
+fn sorted(ranges: &Ranges, pool: &Pool, width: usize) -> Slots {
     let sorted: [OnceLock<Slots>; RANGES] = array::from_fn(|_| OnceLock::new());
     pool.for_each(width, RANGES, |at| {
         // Each range is set once.

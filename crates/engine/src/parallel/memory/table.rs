@@ -39,6 +39,9 @@ impl<K, E> Node<K, E> {
     }
 }
 
+/// The entries that one worker has added.
+type Arena<K, E> = Alone<boxcar::Vec<Node<K, E>>>;
+
 #[derive(Debug)]
 pub(super) struct Table<K, E> {
     /// For each chain, a generation in the high half, and the handle of its first entry in the low one. A chain of
@@ -47,7 +50,7 @@ pub(super) struct Table<K, E> {
     /// One less than the number of chains in use, which is a power of two.
     mask: usize,
     generation: u32,
-    arenas: Box<[Alone<boxcar::Vec<Node<K, E>>>]>,
+    arenas: Box<[Arena<K, E>]>,
 }
 
 impl<K, E> Default for Table<K, E> {
