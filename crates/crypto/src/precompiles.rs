@@ -2,15 +2,17 @@
 
 use std::{cell::Cell, sync::OnceLock};
 
+use alloy_primitives::Signature;
 use revm::precompile::{Crypto, DefaultCrypto, PrecompileHalt, install_crypto};
 
-use crate::{bn254, modexp};
+use crate::{Simd, bn254, modexp, secp256k1};
 
 /// Makes revm use faster functions for precompiles, in the whole process. Returns `false` if revm has already
 /// computed a precompile, or if the program has installed other functions. Then nothing changes.
 ///
 /// | Precompile | Instead of revm's default |
 /// |---|---|
+/// | 1, recovery of a signer | limbs of 64 bits, on x86-64 with AVX2 |
 /// | 5, modular exponentiation | Montgomery multiplication for odd moduli of up to 256 bits, and Euclid's algorithm for inverses |
 /// | 6, addition on BN254 | Lehmer's algorithm for the inverse |
 /// | 7, multiplication on BN254 | half as many doublings, by the curve's endomorphism |
@@ -80,6 +82,21 @@ thread_local! {
 struct Faster;
 
 impl Crypto for Faster {
+    fn secp256k1_ecrecover(
+        &self,
+        rs: &[u8; 64],
+        parity: u8,
+        hash: &[u8; 32],
+    ) -> Result<[u8; 32], PrecompileHalt> {
+        let is_own = OWN.get() == Own::All && parity <= 1;
+        let signed = [(Signature::from_bytes_and_parity(rs, parity == 1), hash.into())];
+        let signer = is_own.then(|| secp256k1::in_lanes(Simd::active(), &signed).pop()?).flatten();
+        signer.map_or_else(
+            || DefaultCrypto.secp256k1_ecrecover(rs, parity, hash),
+            |signer| Ok(signer.into_word().0),
+        )
+    }
+
     fn bn254_g1_add(&self, one: &[u8], other: &[u8]) -> Result<[u8; 64], PrecompileHalt> {
         let sum = if OWN.get() == Own::All { bn254::add(one, other) } else { None };
         sum.map_or_else(|| DefaultCrypto.bn254_g1_add(one, other), Ok)
@@ -101,5 +118,27 @@ impl Crypto for Faster {
             Some(verify) => verify(hash, rs, key),
             None => DefaultCrypto.secp256r1_verify_signature(hash, rs, key),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_primitives::keccak256;
+
+    use super::*;
+
+    #[test]
+    fn the_recovered_signer_is_that_of_revm() {
+        let mut valid = 0;
+        for seed in 0..=u8::MAX {
+            let [r, s, hash] = [0, 1, 2].map(|part| keccak256([seed, part]).0);
+            let s = [s, s, [0; 32], [0xff; 32]][usize::from(seed % 4)];
+            let rs = [r, s].as_flattened().try_into().unwrap();
+            let parity = seed / 4 % 4;
+            let expected = DefaultCrypto.secp256k1_ecrecover(&rs, parity, &hash);
+            assert_eq!(Faster.secp256k1_ecrecover(&rs, parity, &hash), expected, "{seed}");
+            valid += usize::from(expected.is_ok());
+        }
+        assert!((20..50).contains(&valid), "{valid}");
     }
 }

@@ -1,4 +1,5 @@
-//! Recovers the signers of ECDSA signatures on secp256k1, one signature in each vector lane.
+//! Recovers the signers of ECDSA signatures on secp256k1, one signature in each vector lane. A single
+//! signature runs the same formulas in ordinary registers.
 //!
 //! The public key of a signature `(r, s)` over the hash `z` is `(s / r) R - (z / r) G`, where `R` is the point
 //! with the x-coordinate `r` (SEC 1, section 4.1.6).
@@ -28,7 +29,7 @@ use crate::{
     lanes::{self, Kernel, Lanes},
 };
 use digits::Halves;
-use field::{NARROW, WIDE};
+use field::{FULL, NARROW, WIDE};
 use modulus::{ORDER, PRIME};
 use sum::{Sum, Terms};
 
@@ -47,8 +48,7 @@ pub fn recover_signers(signed: &[(Signature, B256)]) -> Vec<Option<Address>> {
 fn recover_with(simd: Simd, signed: &[(Signature, B256)]) -> Vec<Option<Address>> {
     let mut signers = Vec::with_capacity(signed.len());
     for batch in signed.chunks(BATCH) {
-        // A vector costs more than one signature in the library.
-        let in_lanes = if batch.len() > 1 { in_lanes(simd, batch) } else { Vec::new() };
+        let in_lanes = in_lanes(simd, batch);
         signers.extend(batch.iter().enumerate().map(|(index, (signature, hash))| {
             in_lanes.get(index).copied().flatten().or_else(|| by_library(signature, hash))
         }));
@@ -64,7 +64,7 @@ fn by_library(signature: &Signature, hash: &B256) -> Option<Address> {
 }
 
 /// The signers that the lanes can find. The list is empty without vector instructions, and in an unoptimised build.
-fn in_lanes(simd: Simd, signed: &[(Signature, B256)]) -> Vec<Option<Address>> {
+pub(crate) fn in_lanes(simd: Simd, signed: &[(Signature, B256)]) -> Vec<Option<Address>> {
     // By llvm-mca, two lanes of NEON are slower than the library. Without the optimiser, each inlined
     // value has its own place on the stack, and the frames exceed a thread's 2 MiB.
     if cfg!(unoptimised) || matches!(simd, Simd::Portable | Simd::Neon) {
@@ -135,7 +135,9 @@ impl Kernel for Sums<'_> {
         V::enabled(
             #[inline(always)]
             || {
-                if V::HAS_IFMA {
+                if const { V::COUNT == 1 } {
+                    sum::sums::<V, FULL>(self.0)
+                } else if V::HAS_IFMA {
                     sum::sums::<V, WIDE>(self.0)
                 } else {
                     sum::sums::<V, NARROW>(self.0)

@@ -18,6 +18,9 @@ pub(crate) fn run<K: Kernel>(simd: Simd, kernel: K) -> Option<K::Output> {
     Some(match simd {
         _ if !simd.is_supported() => return None,
         Simd::Portable | Simd::Neon => return None,
+        _ if const { K::MULTIPLIES } && kernel.lanes() == 1 && Single::is_supported() => {
+            kernel.run::<Single>()
+        }
         Simd::Avx512Ifma if K::MULTIPLIES => kernel.run::<Ifma>(),
         Simd::Avx512 | Simd::Avx512Ifma if !is_small => kernel.run::<Avx512>(),
         Simd::Avx512 | Simd::Avx512Ifma if const { !K::MULTIPLIES } => kernel.run::<Avx512Half>(),
@@ -140,5 +143,62 @@ vector! {
     instructions! {
         fn add_low52(self, a: Self, b: Self) -> Self { Self(_mm512_madd52lo_epu64(self.0, a.0, b.0)) }
         fn add_high52(self, a: Self, b: Self) -> Self { Self(_mm512_madd52hi_epu64(self.0, a.0, b.0)) }
+    }
+}
+
+/// One lane in an ordinary register. A vector costs more than one product of 64 bits.
+#[derive(Clone, Copy)]
+struct Single(u64);
+
+impl Single {
+    fn is_supported() -> bool {
+        is_x86_feature_detected!("bmi2")
+    }
+
+    #[inline(never)]
+    #[target_feature(enable = "bmi2")]
+    fn call<T>(work: impl FnOnce() -> T) -> T {
+        work()
+    }
+}
+
+/// Defines methods that return a [`Single`] with the given word.
+macro_rules! words {
+    ($(fn $name:ident($($parameters:tt)*) $word:block)*) => {$(
+        #[inline(always)]
+        fn $name($($parameters)*) -> Self {
+            Self($word)
+        }
+    )*};
+}
+
+impl Lanes for Single {
+    const COUNT: usize = 1;
+
+    #[inline(always)]
+    fn enabled<T>(work: impl FnOnce() -> T) -> T {
+        // SAFETY: the processor has the features, by the invariant of this module.
+        unsafe { Self::call(work) }
+    }
+
+    #[inline(always)]
+    fn store(self, words: &mut Words) {
+        words[0] = self.0;
+    }
+
+    words! {
+        fn splat(word: u64) { word }
+        fn load(words: &Words) { words[0] }
+        fn add(self, other: Self) { self.0.wrapping_add(other.0) }
+        fn sub(self, other: Self) { self.0.wrapping_sub(other.0) }
+        fn mul32(self, other: Self) { (self.0 % (1 << 32)) * (other.0 % (1 << 32)) }
+        fn and(self, other: Self) { self.0 & other.0 }
+        fn xor(self, other: Self) { self.0 ^ other.0 }
+        fn and_not(self, other: Self) { !self.0 & other.0 }
+        fn shl(self, bits: u32) { self.0 << bits }
+        fn shr(self, bits: u32) { self.0 >> bits }
+        fn select(self, set: Self, clear: Self) { self.0 & set.0 | !self.0 & clear.0 }
+        fn rotate_left(self, bits: u32) { self.0.rotate_left(bits) }
+        fn opaque(self) { self.0 }
     }
 }

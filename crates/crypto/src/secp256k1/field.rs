@@ -8,6 +8,7 @@
 
 mod radix29;
 mod radix52;
+mod radix64;
 
 use alloy_primitives::U256;
 
@@ -15,10 +16,13 @@ use super::modulus::PRIME;
 use crate::lanes::{Lanes, MAX_LANES, Words, unroll};
 use radix29::{addend, of_columns, product, square};
 use radix52::Columns;
+use radix64::Number;
 
 /// The number of limbs without IFMA, and with it.
 pub(super) const NARROW: usize = radix29::LIMBS;
 pub(super) const WIDE: usize = radix52::LIMBS;
+/// The number of limbs if there is only one lane.
+pub(super) const FULL: usize = radix64::LIMBS;
 
 /// A number in each lane, lowest limb first.
 #[derive(Clone, Copy, Debug)]
@@ -31,18 +35,20 @@ macro_rules! each_limb {
     };
 }
 
-/// Defines a product for narrow and for wide limbs. With `V::enabled`, the narrow one is a function of its own:
+/// Defines a product for narrow, wide and full limbs. With `V::enabled`, the narrow one is a function of its own:
 /// inlining all would overflow the processor's cache of decoded instructions.
 macro_rules! products {
     ($(
         $(#[$doc:meta])*
-        fn $name:ident($($parameters:tt)*) in $call:path { |$column:ident, $sum:ident| $narrow:expr, $wide:expr }
+        fn $name:ident($($parameters:tt)*) in $call:path { |$column:ident, $sum:ident| $narrow:expr, $wide:expr, $full:expr }
     )*) => {$(
         $(#[$doc])*
         #[inline(always)]
         pub(super) fn $name($($parameters)*) -> Self {
             if const { N == NARROW } {
                 $call(#[inline(always)] || Self(of_columns(#[inline(always)] |$column, $sum| $narrow)))
+            } else if const { N == FULL } {
+                Self($full.limbs())
             } else if V::HAS_IFMA {
                 Self($wide.reduced())
             } else {
@@ -92,9 +98,17 @@ impl<V: Lanes, const N: usize> Field<V, N> {
         words
     }
 
+    #[inline(always)]
+    fn number(&self) -> Number {
+        Number::of(&self.0)
+    }
+
     /// The sum. The magnitudes add up.
     #[inline(always)]
     pub(super) fn add(&self, other: &Self) -> Self {
+        if const { N == FULL } {
+            return Self(self.number().add(other.number()).limbs());
+        }
         let mut sum = *self;
         each_limb!(at { sum.0[at] = self.0[at].add(other.0[at]) });
         sum
@@ -103,6 +117,9 @@ impl<V: Lanes, const N: usize> Field<V, N> {
     /// The negative of a number of at most this `magnitude`. Its magnitude is higher by one.
     #[inline(always)]
     pub(super) fn negate(&self, magnitude: u64) -> Self {
+        if const { N == FULL } {
+            return Self(Number::ZERO.sub(self.number()).limbs());
+        }
         let mut negative = *self;
         each_limb!(at {
             negative.0[at] = V::splat(Self::PRIME[at] * (magnitude + 1)).sub(self.0[at]);
@@ -113,6 +130,9 @@ impl<V: Lanes, const N: usize> Field<V, N> {
     /// Subtracts a number of magnitude 1. The magnitude grows by two.
     #[inline(always)]
     pub(super) fn sub(&self, other: &Self) -> Self {
+        if const { N == FULL } {
+            return Self(self.number().sub(other.number()).limbs());
+        }
         self.add(&other.negate(1))
     }
 
@@ -133,7 +153,9 @@ impl<V: Lanes, const N: usize> Field<V, N> {
     /// The same number with magnitude 1.
     #[inline(always)]
     pub(super) fn normalized(&self) -> Self {
-        Self(if const { N == WIDE } {
+        Self(if const { N == FULL } {
+            self.0
+        } else if const { N == WIDE } {
             radix52::normalized(self.0)
         } else {
             radix29::normalized(self.0)
@@ -150,42 +172,50 @@ impl<V: Lanes, const N: usize> Field<V, N> {
         /// `a b`.
         fn mul(a: &Self, b: &Self) in V::enabled {
             |column, sum| product(&a.0, &b.0, column, sum),
-            Columns::zero().plus_product(&a.0, &b.0)
+            Columns::zero().plus_product(&a.0, &b.0),
+            a.number().mul(b.number())
         }
         /// `a b + c`, for `c` of any small magnitude.
         fn mul_add(a: &Self, b: &Self, c: &Self) in V::enabled {
             |column, sum| product(&a.0, &b.0, column, addend(&c.0, column, sum)),
-            Columns::zero().plus(&c.0).plus_product(&a.0, &b.0)
+            Columns::zero().plus(&c.0).plus_product(&a.0, &b.0),
+            a.number().mul(b.number()).add(c.number())
         }
         /// `a²`.
         fn square(a: &Self) in V::enabled {
             |column, sum| square(&a.0, &a.0, column, sum),
-            Columns::square(&a.0, 1)
+            Columns::square(&a.0, 1),
+            a.number().square()
         }
         /// `a² + c`, for `c` of any small magnitude.
         fn square_add(a: &Self, c: &Self) in V::enabled {
             |column, sum| square(&a.0, &a.0, column, addend(&c.0, column, sum)),
-            Columns::square(&a.0, 1).plus(&c.0)
+            Columns::square(&a.0, 1).plus(&c.0),
+            a.number().square().add(c.number())
         }
         /// `a multiple`, where `multiple` is the sum of `times` copies of `a`, at most three.
         fn square_times(a: &Self, multiple: &Self, times: usize) in V::enabled {
             |column, sum| square(&a.0, &multiple.0, column, sum),
-            Columns::square(&a.0, times)
+            Columns::square(&a.0, times),
+            a.number().square().times(times)
         }
         /// `a b + c d`.
         fn mul_add_mul(a: &Self, b: &Self, c: &Self, d: &Self) in inlined {
             |column, sum| product(&a.0, &b.0, column, product(V::in_memory(&c.0), &d.0, column, sum)),
-            Columns::zero().plus_product(&c.0, &d.0).plus_product(&a.0, &b.0)
+            Columns::zero().plus_product(&c.0, &d.0).plus_product(&a.0, &b.0),
+            a.number().mul(b.number()).add(c.number().mul(d.number()))
         }
         /// `a b + c twice`, where `twice` is `c + c`.
         fn mul_add_square(a: &Self, b: &Self, c: &Self, twice: &Self) in inlined {
             |column, sum| product(V::in_memory(&a.0), &b.0, column, square(V::in_memory(&c.0), &twice.0, column, sum)),
-            Columns::square(&c.0, 2).plus_product(&a.0, &b.0)
+            Columns::square(&c.0, 2).plus_product(&a.0, &b.0),
+            a.number().mul(b.number()).add(c.number().square().times(2))
         }
         /// As [`square`](Self::square), for a loop.
         fn square_in_place(a: &Self) in inlined {
             |column, sum| square(&a.0, &a.0, column, sum),
-            Columns::square(&a.0, 1)
+            Columns::square(&a.0, 1),
+            a.number().square()
         }
     }
 
@@ -229,13 +259,17 @@ impl<V: Lanes, const N: usize> Field<V, N> {
 }
 
 pub(super) const fn limb_bits(limbs: usize) -> usize {
-    (if limbs == WIDE { radix52::LIMB_BITS } else { radix29::LIMB_BITS }) as usize
+    (match limbs {
+        FULL => u64::BITS,
+        WIDE => radix52::LIMB_BITS,
+        _ => radix29::LIMB_BITS,
+    }) as usize
 }
 
 #[inline(always)]
 pub(super) const fn limbs_of<const N: usize>(number: U256) -> [u64; N] {
     let (mut limbs, bits) = ([0; N], limb_bits(N));
-    each_limb!(at { limbs[at] = number.wrapping_shr(at * bits).as_limbs()[0] & ((1 << bits) - 1) });
+    each_limb!(at { limbs[at] = number.wrapping_shr(at * bits).as_limbs()[0] & (u64::MAX >> (64 - bits)) });
     limbs
 }
 

@@ -9,7 +9,7 @@ use alloy_primitives::{U256, uint};
 
 use super::{
     digits::{BITS, Halves},
-    field::{Field, WIDE, number_in},
+    field::{Field, NARROW, WIDE, number_in},
     modulus::PRIME,
     point::{Affine, Jacobian},
 };
@@ -175,11 +175,11 @@ pub(super) fn roots_at<V: Lanes, const N: usize>(xs: &[Field<V, N>]) -> Vec<[Fie
     roots
 }
 
-/// Stores two coordinates of magnitude 1. Wide limbs of `y` follow those of `x`, and narrow ones take the upper 32 bits.
+/// Stores two coordinates of magnitude 1. The limbs of `y` follow those of `x`, but narrow ones take the upper 32 bits.
 #[inline(always)]
 fn pack<V: Lanes, const N: usize>(x: &Field<V, N>, y: &Field<V, N>, words: &mut [Words; PACKED]) {
     for at in 0..N {
-        if const { N == WIDE } {
+        if const { N != NARROW } {
             x.0[at].store(&mut words[at]);
             y.0[at].store(&mut words[N + at]);
         } else {
@@ -224,7 +224,7 @@ fn look_up<V: Lanes, const N: usize>(
     });
     let (mut x, mut y) = (Field([V::splat(0); N]), Field([V::splat(0); N]));
     for at in 0..N {
-        (x.0[at], y.0[at]) = if const { N == WIDE } {
+        (x.0[at], y.0[at]) = if const { N != NARROW } {
             (words[at], words[N + at])
         } else {
             (words[at].and(V::splat(u32::MAX.into())), words[at].shr(32))
@@ -239,8 +239,9 @@ const fn mask(is_set: bool) -> u64 {
 
 /// The odd multiples of the generator, [packed](pack).
 fn generators<V: Lanes, const N: usize>() -> &'static [[u64; PACKED]] {
-    static MULTIPLES: [OnceLock<Vec<[u64; PACKED]>>; 2] = [const { OnceLock::new() }; 2];
-    MULTIPLES[usize::from(N == WIDE)].get_or_init(|| {
+    static MULTIPLES: [OnceLock<Vec<[u64; PACKED]>>; NARROW + 1] =
+        [const { OnceLock::new() }; NARROW + 1];
+    MULTIPLES[N].get_or_init(|| {
         V::enabled(
             #[inline(always)]
             || compute_generators::<V, N>(),

@@ -34,12 +34,15 @@ enum Path {
     Native(Simd),
     /// Wide limbs, on the model of IFMA.
     Model(Simd),
+    /// One signature at a time.
+    Single(Simd),
 }
 
 fn paths() -> Vec<Path> {
     let vectors = || Simd::supported().filter(|simd| *simd != Simd::Portable);
     let model = vectors().last().filter(|simd| *simd != Simd::Avx512Ifma);
-    vectors().map(Path::Native).chain(model.map(Path::Model)).collect()
+    let others = [model.map(Path::Model), vectors().last().map(Path::Single)];
+    vectors().map(Path::Native).chain(others.into_iter().flatten()).collect()
 }
 
 impl Path {
@@ -62,6 +65,9 @@ impl Path {
         }
         signers_by(signed, |terms| match self {
             Self::Native(simd) => lanes::run(simd, Sums(terms)).unwrap(),
+            Self::Single(simd) => {
+                terms.chunks(1).flat_map(|one| lanes::run(simd, Sums(one)).unwrap()).collect()
+            }
             Self::Model(simd) => lanes::run(simd, WideSums(terms)).unwrap(),
         })
     }
