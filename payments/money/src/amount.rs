@@ -189,15 +189,27 @@ pub enum AmountError {
         /// The amount if it separates decimals.
         amount: Decimal,
     },
+    /// As [`Ambiguous`](Self::Ambiguous), but the unit lacks the decimals of the smaller amount. To propose a rounded
+    /// one would change the payment.
+    #[error(
+        "this can mean two amounts, because countries use points and commas differently: write \
+         {thousands}, or an amount with at most {max} decimals"
+    )]
+    ThousandsOrDecimals {
+        /// The amount if the mark separates thousands.
+        thousands: Decimal,
+        /// The highest number of decimals.
+        max: u32,
+    },
     /// The amount is above 21 million bitcoin, or above 10^15 in another currency.
     #[error("the amount is too large")]
     TooLarge,
 }
 
 impl AmountError {
-    /// The error for an ambiguous amount. It suggests two spellings that [`Price::read`] accepts.
-    fn ambiguous(thousands: Decimal, amount: Decimal, unit: Unit) -> Self {
-        let mut amount = amount.round_dp(unit.decimals()).normalize();
+    /// The error for an ambiguous amount. It spells both meanings exactly, and without ambiguity.
+    fn ambiguous(thousands: Decimal, amount: Decimal) -> Self {
+        let mut amount = amount.normalize();
         if amount.scale() == 3 {
             amount.rescale(4);
         }

@@ -24,7 +24,11 @@ impl FinePrice {
     /// # Errors
     /// Fails like [`Price::read`], but allows 18 decimals in a currency.
     pub fn read(text: &str) -> Result<Self, AmountError> {
-        let (amount, unit) = typed::read(text, None)?;
+        let max_decimals = |unit| match unit {
+            Unit::Currency(_) => MAX_DECIMALS,
+            other => other.decimals(),
+        };
+        let (amount, unit) = typed::read(text, None, max_decimals)?;
         match (Price::new(amount, unit), amount.normalize()) {
             (Err(AmountError::Decimals { unit: Unit::Currency(_), .. }), amount)
                 if amount.scale() > MAX_DECIMALS =>
@@ -60,6 +64,13 @@ impl fmt::Display for FinePrice {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_advice_keeps_parts_of_a_cent() {
+        let advice = FinePrice::read("12.999 EUR").unwrap_err().to_string();
+        assert!(advice.ends_with("write 12999 or 12.9990"), "{advice}");
+        assert_eq!(FinePrice::read("12.9990 EUR").unwrap().to_string(), "12.999 EUR");
+    }
 
     #[test]
     fn only_currencies_get_more_decimals() {

@@ -56,12 +56,17 @@ impl Price {
     /// # Errors
     /// Fails like [`new`](Self::new), if the text is no amount, and if it can mean two amounts.
     pub fn read(text: &str, default: Option<Unit>) -> Result<Self, AmountError> {
-        read(text, default).and_then(|(amount, unit)| Self::new(amount, unit))
+        read(text, default, Unit::decimals).and_then(|(amount, unit)| Self::new(amount, unit))
     }
 }
 
-/// Parses the amount and the unit, without checking the range or the number of decimals.
-pub(super) fn read(text: &str, default: Option<Unit>) -> Result<(Decimal, Unit), AmountError> {
+/// Parses the amount and the unit, without checking the range or the number of decimals. The advice for an ambiguous
+/// amount stays within `max_decimals`.
+pub(super) fn read(
+    text: &str,
+    default: Option<Unit>,
+    max_decimals: fn(Unit) -> u32,
+) -> Result<(Decimal, Unit), AmountError> {
     let text = text.trim();
     if text.len() > MAX_BYTES {
         return Err(AmountError::Format(format!("{} characters", text.chars().count())));
@@ -89,7 +94,7 @@ pub(super) fn read(text: &str, default: Option<Unit>) -> Result<(Decimal, Unit),
             (agrees(first) && agrees(second)).then_some(code).ok_or_else(format)?
         }
     };
-    let amount = parse_number(number, unit).ok_or_else(format)??;
+    let amount = parse_number(number, unit, max_decimals(unit)).ok_or_else(format)??;
     // Some wallets write `₿21,000` for 21,000 satoshis (BIP 177).
     if names.contains(&"₿") && names.contains(&"") && amount >= Decimal::ONE {
         return Err(AmountError::UnknownUnit("₿".to_owned()));
@@ -154,7 +159,7 @@ fn parse_unit(name: &str, default: Option<Unit>) -> Result<Unit, AmountError> {
 }
 
 /// Reads digits with separators. `None` if they are no number.
-fn parse_number(number: &str, unit: Unit) -> Option<Result<Decimal, AmountError>> {
+fn parse_number(number: &str, unit: Unit, max: u32) -> Option<Result<Decimal, AmountError>> {
     // A point or a comma that appears twice separates groups.
     let decimal_mark = number.chars().rfind(|it| ['.', ','].contains(it));
     let decimal_mark =
@@ -179,7 +184,10 @@ fn parse_number(number: &str, unit: Unit) -> Option<Result<Decimal, AmountError>
         (Unit::Satoshi, Some(',')) if has_groups => Ok(thousands),
         (Unit::Currency(_), _) if has_groups && unit.decimals() == 0 => Ok(thousands),
         (Unit::Bitcoin | Unit::Currency(_), Some('.')) if unit.decimals() >= 3 => Ok(amount),
-        _ => Err(AmountError::ambiguous(thousands, amount, unit)),
+        _ if amount.normalize().scale() > max => {
+            Err(AmountError::ThousandsOrDecimals { thousands, max })
+        }
+        _ => Err(AmountError::ambiguous(thousands, amount)),
     })
 }
 
@@ -256,7 +264,9 @@ mod tests {
             ("12.345", "sat", "write 12345 or 12.3450"),
             ("1000,000", "sat", "write 1000000 or 1000"),
             ("1,250", "EUR", "write 1250 or 1.25"),
-            ("12.504", "EUR", "write 12504 or 12.5"),
+            ("12.504", "EUR", "write 12504, or an amount with at most 2 decimals"),
+            ("12.999", "EUR", "write 12999, or an amount with at most 2 decimals"),
+            ("1234.500", "JPY", "write 1234500, or an amount with at most 0 decimals"),
             ("1,250", "BTC", "write 1250 or 1.25"),
             ("$5", "EUR", "`$` can mean several currencies"),
             ("₿21", "sat", "`₿` can mean several currencies"),
@@ -304,6 +314,7 @@ mod tests {
         #[test]
         fn both_spellings_in_the_advice_are_read(text in "[1-9][0-9]{0,3}[.,][0-9]{3}", unit in units()) {
             if let Err(AmountError::Ambiguous { thousands, amount }) = Price::read(&text, Some(unit)) {
+                prop_assert_eq!(thousands, amount * Decimal::ONE_THOUSAND);
                 for advice in [thousands, amount] {
                     let price = Price::read(&advice.to_string(), Some(unit));
                     prop_assert_eq!(price.map(Price::amount), Ok(advice));

@@ -10,6 +10,7 @@ async fn the_forms_read_amounts_as_people_type_them() {
         ("/pay", "€12.50", 200, "12.50 EUR"),
         ("/pay", "12,345 sats", 200, "12\u{202f}345 sat"),
         ("/pay", "1,250", 422, "write 1250 or 1.25"),
+        ("/pay", "12.999", 422, "write 12999, or an amount with at most 2 decimals"),
         ("/pay", "1,2,<b>3", 422, "found `1,2,&lt;b&gt;3`"),
         ("/pay", "5 USD", 422, "type the amount in EUR"),
         ("/remit", "20,5 €", 200, "20.50 EUR"),

@@ -147,6 +147,10 @@ impl Language {
                 let (large, small) = (plain(*thousands), plain(*amount));
                 self.fill("amount.ambiguous", &[("large", &large), ("small", &small)])
             }
+            AmountError::ThousandsOrDecimals { thousands, max } => {
+                let large = plain(*thousands);
+                self.fill("amount.thousands", &[("large", &large), ("count", &max.to_string())])
+            }
             AmountError::TooLarge => self.text("amount.large").to_owned(),
         }
     }
