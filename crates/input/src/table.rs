@@ -7,6 +7,7 @@ mod amounts;
 mod columns;
 mod error;
 mod records;
+mod strays;
 #[cfg(test)]
 mod tests;
 
@@ -46,13 +47,15 @@ pub struct Layout<'a> {
     pub columns: &'a [&'a [&'static str]],
     /// The names of the columns that each payment must fill.
     pub required: &'a [&'static str],
+    /// The name of the column with the receivers' accounts.
+    pub account: &'static str,
     /// The name of the column with the amounts.
     pub amount: &'static str,
     /// Whether an amount can have decimals.
     pub has_decimals: bool,
     /// Whether a word beside an amount, or after its heading, is a unit such as `EUR`.
     pub is_unit: &'a dyn Fn(&str) -> bool,
-    /// Whether these cells look like a payment. They are above the headings, or a line within a quoted cell.
+    /// Whether these cells look like a payment. They can be outside the table, so their order is unknown.
     pub is_payment: fn(&[&str]) -> bool,
 }
 
@@ -93,19 +96,24 @@ impl Layout<'_> {
             let Record { number, cells, .. } = &record;
             let refusal = |problem| TableError::Row { row: *number, problem };
             if *number < headings.number {
-                if (self.is_payment)(&Vec::from_iter(record.filled())) {
+                if strays::hide_payment(self.is_payment, &Vec::from_iter(record.filled())) {
                     return Err(refusal(RowProblem::AboveHeadings).into());
                 }
                 continue;
             }
+            strays::refuse_other_separator(self, &record, separator).map_err(refusal)?;
             let is_comment = cells[0].starts_with('#') && record.filled().count() == 1;
             // The headings come again where two lists were joined.
             if is_comment || record.filled().eq(headings.filled()) {
                 continue;
             }
+            strays::refuse_split_name(self, &columns, cells, separator).map_err(refusal)?;
             amounts::refuse_split(self, &columns, &record).map_err(refusal)?;
-            columns.refuse_surplus(cells).map_err(refusal)?;
             let is_total = self.is_total(&columns, &record, payments);
+            if !is_total {
+                strays::refuse_summary(self, &columns, &record).map_err(refusal)?;
+            }
+            columns.refuse_surplus(cells).map_err(refusal)?;
             if !is_total {
                 self.check_cells(&columns, cells).map_err(refusal)?;
                 columns.record_unused(cells, &mut unused)?;

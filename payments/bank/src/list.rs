@@ -1,5 +1,7 @@
 //! Reads a list of payments, such as salaries, for a bank's payment order.
 
+mod likeness;
+
 use std::collections::BTreeMap;
 
 use rust_decimal::Decimal;
@@ -69,7 +71,17 @@ pub enum RowError {
         /// The word that it probably was.
         meant: String,
     },
-    /// An amount is unreadable, ambiguous or impossible.
+    /// A cell is no number, or has a word that is no currency.
+    #[error("the amount `{text}` is no sum in {}: write only its number, such as `{example}`", currency.code())]
+    Unreadable {
+        /// The content of the cell.
+        text: String,
+        /// The currency of the order.
+        currency: Currency,
+        /// An amount with the decimals of that currency.
+        example: Decimal,
+    },
+    /// An amount is ambiguous or impossible.
     #[error("the amount `{text}`: {problem}")]
     Amount {
         /// The content of the cell.
@@ -120,16 +132,14 @@ impl PaymentList {
         let layout = Layout {
             columns: COLUMNS,
             required: &REQUIRED,
+            account: "account",
             amount: "amount",
             has_decimals: unit.decimals() > 0,
             is_unit: &|word| {
                 let one = Price::read(&format!("1 {}", short(word)), Some(unit));
                 one.is_ok() || !word.contains(char::is_alphanumeric)
             },
-            is_payment: |cells| {
-                let is_account = |cell: &&str| cell.matches(char::is_numeric).count() >= 5;
-                cells.len() >= REQUIRED.len() && cells.iter().any(is_account)
-            },
+            is_payment: likeness::is_payment,
         };
         let mut list = Vec::new();
         let mut row_by_id = BTreeMap::new();
@@ -196,6 +206,12 @@ fn amount(row: &Row<'_>, currency: Currency) -> Result<Decimal, RowError> {
     match Price::read(&text, Some(unit)) {
         Ok(price) if price.unit() == unit => Ok(price.amount()),
         Ok(price) => Err(wrong_currency(price.unit().code())),
+        // These errors propose bitcoin, which no bank sends.
+        Err(AmountError::Format(_) | AmountError::UnknownUnit(_)) => {
+            let mut example = Decimal::from(1200);
+            example.rescale(unit.decimals());
+            Err(RowError::Unreadable { text, currency, example })
+        }
         Err(problem) => Err(RowError::Amount { text, problem }),
     }
 }

@@ -91,14 +91,17 @@ impl<'a> Columns<'a> {
         self.position(name).and_then(|at| cells.get(at)).map_or("", String::as_str)
     }
 
+    pub(super) fn has_heading(&self, at: usize) -> bool {
+        self.headings.get(at).is_some_and(|heading| !heading.is_empty())
+    }
+
     /// Refuses a cell without a heading. A separator within an earlier cell may have moved it there.
     pub(super) fn refuse_surplus(&self, cells: &[String]) -> Result<(), RowProblem> {
         for (at, cell) in cells.iter().enumerate().filter(|(_, cell)| !cell.is_empty()) {
-            let has_heading = self.headings.get(at).is_some_and(|heading| !heading.is_empty());
             // Some programs number the rows in a first column without a heading.
             let is_row_number =
                 at == 0 && cell.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-            if !has_heading && !is_row_number {
+            if !self.has_heading(at) && !is_row_number {
                 return Err(RowProblem::Surplus(shown(cell)));
             }
         }

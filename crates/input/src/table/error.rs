@@ -4,6 +4,8 @@ use std::fmt;
 
 /// The largest number of cells in a row, as in spreadsheets.
 pub(super) const MAX_CELLS: usize = 16_384;
+const FOOTER_ADVICE: &str =
+    "If the row is a footer or a note, delete it, or make it one cell that starts with `#`";
 
 /// A file is no readable list.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,11 +71,39 @@ pub enum RowProblem {
     #[error("the row has more than {MAX_CELLS} cells")]
     Wide,
     /// The row looks like a payment, but comes before the headings.
-    #[error("this row is above the headings: move it down, or delete it")]
+    #[error(
+        "this row is above the headings, but looks like a payment: move it down, with the separator of the headings, or delete it"
+    )]
     AboveHeadings,
+    /// The row looks like a payment, but lacks this separator of the headings.
+    #[error(
+        "this row looks like a payment, but has another separator than the headings: separate its cells with {0:?}, or delete it"
+    )]
+    Separator(char),
+    /// A name contains the separator, and lacks quotation marks.
+    #[error(
+        "`{name}` seems to be one name, but {separator:?} also separates the columns: put the name in quotation marks"
+    )]
+    SplitName {
+        /// The cells that form the name.
+        name: String,
+        /// The separator of the list.
+        separator: char,
+    },
+    /// The row with this label is a sum, but no total that the reader can check.
+    #[error(
+        "`{0}` seems to be a subtotal: delete the row. A list can only have a row `Total` with the sum of all payments above it"
+    )]
+    Subtotal(String),
+    /// The row with this text has neither an amount nor an account.
+    #[error("`{0}` is no payment. {FOOTER_ADVICE}")]
+    Footer(String),
+    /// The row has neither an amount nor an account, and the column with this name is the first that it lacks.
+    #[error("the cell in the column `{0}` is empty, and the row has no amount. {FOOTER_ADVICE}")]
+    MissingOrFooter(&'static str),
     /// This cell belongs to no column.
     #[error(
-        "the cell `{0}` is in a column without a heading. If the cell before it contains the separator, put that cell in quotation marks"
+        "the cell `{0}` is in a column without a heading. If an earlier cell contains the separator, put that cell in quotation marks"
     )]
     Surplus(String),
     /// The comma in this text can be part of an amount, or separate two cells.
@@ -95,7 +125,9 @@ pub enum RowProblem {
     )]
     Formula(String),
     /// A total disagrees with the payments above it.
-    #[error("the total is {found}, but the payments above it add up to {expected}")]
+    #[error(
+        "the total is {found}, but the payments above it add up to {expected}: correct the list, or delete this row if it is a subtotal"
+    )]
     Total {
         /// The total in the row.
         found: String,

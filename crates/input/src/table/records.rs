@@ -6,11 +6,12 @@ use super::{
     Layout,
     columns::count_known,
     error::{MAX_CELLS, RowProblem, TableError},
+    strays::hide_payment,
 };
 
 /// The headings are within this number of rows that are not empty.
 const MAX_TITLES: usize = 20;
-const SEPARATORS: [u8; 4] = *b",;\t|";
+pub(super) const SEPARATORS: [u8; 4] = *b",;\t|";
 
 /// The text of a list. Its lines end with `\n`.
 pub(super) struct Text {
@@ -40,11 +41,14 @@ impl Text {
     pub(super) fn new(text: &str) -> Self {
         let mut text = text.replace("\r\n", "\n").replace('\r', "\n");
         let first = text.lines().next().unwrap_or_default();
-        let separators = match first.trim_matches(['"', ' ']).as_bytes().split_at_checked(4) {
+        let line = first.trim_matches(['"', ' ']);
+        let separators = match line.as_bytes().split_at_checked(4) {
             Some((start, &[named, ..]))
                 if start.eq_ignore_ascii_case(b"sep=") && named.is_ascii() =>
             {
-                text.replace_range(..first.len(), "");
+                // The rest of the line stays as a title, because it can be a payment.
+                let rest = line["sep=;".len()..].replace('"', "");
+                text.replace_range(..first.len(), &rest);
                 vec![named]
             }
             _ => SEPARATORS.to_vec(),
@@ -99,7 +103,7 @@ impl Text {
             for line in record.iter().flat_map(|cell| cell.split('\n').skip(1)) {
                 inner_breaks += 1;
                 let cells = line.split(char::from(separator)).filter(|cell| !cell.is_empty());
-                if is_payment(&Vec::from_iter(cells.take(MAX_CELLS))) {
+                if hide_payment(is_payment, &Vec::from_iter(cells.take(MAX_CELLS))) {
                     return Err(refusal(RowProblem::Quote));
                 }
             }

@@ -78,6 +78,27 @@ fn a_refusal_names_the_row_and_the_cause() {
             "row 5: the amount `1,200`: this can mean two amounts",
         ),
         (",text", "a,Ana,IBAN,1,\"x\ny\"\nb,Bo,IBAN,five,", "row 3: the amount `five`"),
+        (
+            "",
+            "a,Ana,IBAN,five",
+            "`five` is no sum in EUR: write only its number, such as `1200.00`",
+        ),
+        ("", "a,Ana,IBAN,5 net", "`5 net` is no sum in EUR"),
+        ("", "a,Ana,IBAN,12.999", "write 12999, or an amount with at most 2 decimals"),
+        ("", "a,Ana,IBAN,1\nSubtotal,,,1", "row 3: `Subtotal` seems to be a subtotal"),
+        ("", "a,Ana,IBAN,1\n,Sales Total,,1", "row 3: `Sales Total` seems to be a subtotal"),
+        ("", "a,Total Energies,,1", "row 2: the cell in the column `account` is empty"),
+        ("", "a,Ana,IBAN,", "row 2: the cell in the column `amount` is empty"),
+        ("", "a,Ana,IBAN,1\nApproved by,Bo", "the row has no amount. If the row is a footer"),
+        (
+            "",
+            "a,Ana,IBAN,1\nPrinted on 31.05.2027",
+            "row 3: `Printed on 31.05.2027` is no payment. If the row is a footer",
+        ),
+        ("", "a,Müller, Ana,IBAN,5", "row 2: `Müller, Ana` seems to be one name"),
+        (",text", "a,Li, Bo, Inc.,IBAN,5.00,May", "row 2: `Li, Bo, Inc.` seems to be one name"),
+        (",text", "a,Müller, Ana,IBAN,5.00", "row 2: `Müller, Ana` seems to be one name"),
+        ("", "a,Ana,IBAN,1\n#2;Bo;IBAN;7", "row 3: this row looks like a payment"),
         ("", "a,Ana,IBAN,200,50", "row 2: `200,50` can be one amount or two cells"),
         (",text,bic", "a,Ana,IBAN,1,200.50", "row 2: `1,200.50` can be one amount or two cells"),
         (
@@ -110,6 +131,47 @@ fn a_refusal_names_the_row_and_the_cause() {
     ] {
         let found = read(file).unwrap_err();
         assert!(found.contains(expected), "expected `{expected}`, found `{found}`");
+    }
+}
+
+#[test]
+fn no_payment_passes_as_a_title_and_no_title_as_a_payment() {
+    for separator in [",", ";", "\t", "|"] {
+        let table = "id,name,account,amount\nb,Bo,IBAN,1".replace(',', separator);
+        let below = |line: &str| read(filled(&format!("{line}\n{table}")));
+        for row in [
+            "a~Ana~IBAN~5",
+            "a~Ana~IBAN~1200.50",
+            "Ana~IBAN~5 EUR",
+            "\"a\"~\"Ana\"~\"IBAN\"~\"5.00\"",
+            "a~Ana~DE89 3704 0044 0532 0130 00~5",
+            "a~Ana~DE00370400440532013000~5.00",
+            "a~Ana~123456789~5.00~CHASUS33",
+            "a;Ana~IBAN~1.200,50",
+        ] {
+            for other in [",", ";", "\t", "|", "   ", " ", ":"] {
+                let line = row.replace('~', other);
+                let found = below(&line).expect_err(&line);
+                assert!(found.starts_with("row 1: this row is above the"), "{line}: {found}");
+            }
+        }
+        for line in ["a|Ana|123456789|5 kr", "a|Ana|19-2000145399/0800|¥500", "a|Ana|IBAN|five"] {
+            assert!(below(line).expect_err(line).contains("above the headings"), "{line}");
+        }
+        for title in [
+            "Salaries, May 2027",
+            "Payroll, ACME Ltd, May, 2027, 31.05.2027",
+            "Payroll;ACME Ltd;2027-05-31;Page 1",
+            "ACME Ltd, Main Street 5, 10115 Berlin, Tel. +49 30 1234567",
+            "Salaries of May 2027 from the account IBAN",
+            "Debit account;IBAN;31.05.2027",
+            "ACME Ltd, Main Street 5, Berlin, account: DE89 3704 0044 0532 0130 00",
+            "Konto;NO9386011117947;am 31.05.2027",
+            "Total: 1.207,50 EUR",
+        ] {
+            let total = below(title).map(|list| list.transfers.total());
+            assert_eq!(total, Ok(Decimal::ONE), "{title}");
+        }
     }
 }
 

@@ -15,10 +15,15 @@ use crate::{advice::warn, pay::destination::account};
 const ACCOUNTS: Layout<'_> = Layout {
     columns: &[&["account"], &["amount"], &["name"], &["currency"]],
     required: &["account"],
+    account: "account",
     amount: "amount",
     has_decimals: true,
     is_unit: &|word| word.len() <= 8 && !word.contains(char::is_lowercase),
-    is_payment: |cells| cells.iter().any(|cell| cell.contains("0x")),
+    is_payment: |cells| {
+        let mut words =
+            cells.iter().flat_map(|cell| cell.split(|mark: char| !mark.is_alphanumeric()));
+        words.any(|word| word.contains("0x") || word.to_lowercase().parse::<Address>().is_ok())
+    },
 };
 
 #[derive(Debug, PartialEq)]
@@ -106,8 +111,10 @@ fn parse(
 
 fn can_be_money(cell: &str) -> bool {
     let price = Price::read(cell.trim_start_matches('-'), Some(Unit::Currency(Currency::USD)));
-    matches!(price, Ok(_) | Err(AmountError::Ambiguous { .. }))
-        || Currency::from_code(cell).is_some()
+    matches!(
+        price,
+        Ok(_) | Err(AmountError::Ambiguous { .. } | AmountError::ThousandsOrDecimals { .. })
+    ) || Currency::from_code(cell).is_some()
 }
 
 #[cfg(test)]
@@ -159,6 +166,10 @@ mod tests {
         }
         for (text, cause) in [
             ("@,5", "not among its headings"),
+            ("@;5\naccount,amount\n@,6", "above the headings"),
+            ("account,amount\n@,6\n#1;@;5", "another separator"),
+            ("account,amount\n@,5\nSubtotal,5", "seems to be a subtotal"),
+            ("account;amount;Prämie\n@;5;1,234", "seems to concern"),
             ("account,amount,bonus\n@,5.00,1", "seems to concern"),
             ("account;amount;Prämie\n@;5;1,50", "seems to concern"),
             ("account,amount,currency\n@,5,USD", "but the pool holds EURC"),

@@ -20,6 +20,7 @@ use crate::{advice::warn, options::payee};
 const LAYOUT: Layout<'_> = Layout {
     columns: &[&["address"], &["satoshis"], &["account"]],
     required: &["address", "satoshis"],
+    account: "address",
     amount: "satoshis",
     has_decimals: false,
     is_unit: &|word| satoshis(&format!("1 {word}")).is_ok(),
