@@ -135,8 +135,11 @@ impl Database {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// The schema of the tables. Fails for an unknown one, and after an unfinished import of a snapshot.
-    fn schema(&self) -> Result<u32, StorageError> {
+    /// The schema of the tables. It is older than the newest only after [`open_to_verify`](Self::open_to_verify).
+    ///
+    /// # Errors
+    /// Fails for an unknown schema, and after an unfinished import of a snapshot.
+    pub fn schema(&self) -> Result<u32, StorageError> {
         let stored = self.inner.store.snapshot()?.array(Table::Meta, SCHEMA.as_bytes())?;
         let found = stored.map_or(0, u32::from_be_bytes);
         let is_known = (FOLDER_SCHEMA..=SCHEMA_VERSION).contains(&found);

@@ -13,7 +13,7 @@ use anyhow::Context as _;
 use clap::Args;
 use warpline_engine::EngineConfig;
 use warpline_node::{Chain, ChainOptions, History, OpenError, Quarantine, has_log};
-use warpline_storage::{Database, DatabaseOptions, StorageError, View};
+use warpline_storage::{Database, DatabaseOptions, SCHEMA_VERSION, StorageError, View};
 use warpline_terminal::Printer;
 
 pub(crate) use self::staging::Staging;
@@ -74,6 +74,10 @@ impl DatadirArgs {
 
     fn open_with(&self, options: DatabaseOptions) -> anyhow::Result<Database> {
         let directory = self.directory()?;
+        // The replay would change the logs, whose checksums are in the manifest. No release could restore the backup.
+        if directory.join(BACKUP_MANIFEST).exists() && replay_would_migrate(&directory, options)? {
+            ensure_no_backup(&directory)?;
+        }
         open_recovered(&directory, options).map_err(|error| match error.downcast_ref() {
             Some(StorageError::InUse { .. }) => anyhow::anyhow!(
                 "{error}: stop the node, or copy its database with `warpline db backup COPY --datadir {}` \
@@ -97,6 +101,18 @@ pub(crate) fn open_recovered(
             .check_complete()?;
     }
     Ok(database)
+}
+
+/// Whether `directory` has the folder of an older release, and a log that only a migrated database can replay.
+pub(crate) fn replay_would_migrate(
+    directory: &Path,
+    options: DatabaseOptions,
+) -> anyhow::Result<bool> {
+    if !directory.join(Database::FOLDER_NAME).is_dir() || !has_log(directory) {
+        return Ok(false);
+    }
+    let unverified = DatabaseOptions { check_integrity: false, ..options };
+    Ok(Database::open_to_verify(directory, unverified)?.schema()? < SCHEMA_VERSION)
 }
 
 /// The blocks of a database, for messages.

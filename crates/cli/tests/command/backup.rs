@@ -75,6 +75,7 @@ fn a_killed_and_a_running_node_give_the_same_tables() {
     let printed = stdout(&run(folder, "db backup killed --datadir data").success());
     assert!(printed.contains("not included: jwt.hex"), "{printed}");
     assert!(printed.contains("not included: consensus/"), "{printed}");
+    assert!(printed.contains("its release cannot open this backup"), "{printed}");
     assert!(files_in(&folder.join("data")).unwrap() == before, "the backup changes its source");
 
     fs::create_dir_all(folder.join("volume/lost+found")).unwrap();
@@ -172,6 +173,27 @@ fn the_backup_of_an_earlier_release_keeps_its_schema() {
         };
         database.unwrap().view().unwrap().visit_entries(&["meta"], &mut find).unwrap();
         assert_eq!(schema, [0, 0, 0, 7], "{name}");
+    }
+}
+
+#[test]
+fn the_backup_of_a_killed_earlier_release_keeps_its_files_and_all_blocks() {
+    for name in ["4da4289e/node", "4bf447b9/node", "6428e37b/node"] {
+        let sample = sample(name);
+        let folder = sample.path();
+        assert!(warpline_node::has_log(&folder.join("data")), "{name}");
+        let said = stderr(&run(folder, "db backup backup --datadir data").success());
+        assert!(said.contains("keeps the format of its release"), "{said}");
+        assert_refused(folder, "db check --datadir backup", "db restore");
+        run(folder, "db restore backup --datadir restored").success();
+        let tables = |datadir: &str| {
+            let files = files_in(&folder.join(datadir).join(Database::FOLDER_NAME)).unwrap();
+            Vec::from_iter(files.into_values())
+        };
+        for copy in ["backup", "restored"] {
+            assert!(tables(copy) == tables("data"), "{name}: {copy}");
+        }
+        assert_answers(&Node::start(&folder.join("restored"), &[]), &folder.join("answers.json"));
     }
 }
 

@@ -22,11 +22,13 @@ use warpline_terminal::{Printer, SUCCESS};
 use self::{manifest::Manifest, tables::Copied};
 use crate::shared::datadir::{
     CLUSTER_LOG, DatadirArgs, Staging, TREASURY_HISTORY, block_range, explain_quarantine,
-    open_recovered,
+    open_recovered, replay_would_migrate,
 };
 
 /// The name of a copied database until all files are there.
 const UNFINISHED: &str = "unfinished";
+/// The directory for a second copy, which a check may migrate.
+const ASIDE: &str = "check";
 /// The directory with the blocks that a chain with a peg has left. A late sweep can still anchor one.
 const LEFT: &str = "left/";
 /// The directory with the valid blocks and the final block of a node under a consensus client.
@@ -135,6 +137,13 @@ fn write_backup(
         ));
     }
     drop(lock);
+    if !tables::exist(source) && has_log(staging.path()) {
+        notes.push(
+            "migrated: the node is older than 0.2.0 and was killed, so its release cannot open this backup. To be \
+             able to go back, also copy the data directory, which is unchanged"
+                .into(),
+        );
+    }
     let (head, blocks) = match base {
         _ if !tables::exist(source) && !has_log(staging.path()) => {
             check_aside(staging.path(), options)?
@@ -200,7 +209,7 @@ fn check_aside(
     directory: &Path,
     options: DatabaseOptions,
 ) -> anyhow::Result<(BlockNumHash, String)> {
-    let (file, aside) = (directory.join(UNFINISHED), directory.join("check"));
+    let (file, aside) = (directory.join(UNFINISHED), directory.join(ASIDE));
     fs::create_dir(&aside)?;
     // A migration replaces the file, and never writes to it.
     fs::hard_link(&file, aside.join(UNFINISHED))
@@ -219,6 +228,29 @@ fn check(
     is_thorough: bool,
 ) -> anyhow::Result<(BlockNumHash, String)> {
     fs::rename(directory.join(UNFINISHED), directory.join(Database::FILE_NAME))?;
+    if !replay_would_migrate(directory, options)? {
+        return verify(directory, options, is_thorough);
+    }
+    // A backup from before an upgrade is the way back. So it keeps its log, which the older release can replay too.
+    // Hard links will not do, because the replay writes to files.
+    anstream::eprintln!(
+        "the check migrates a temporary copy. The result keeps the format of its release"
+    );
+    let aside = directory.join(ASIDE);
+    for name in file_names(directory)? {
+        copy(&directory.join(&name), &aside.join(&name))?;
+    }
+    tables::copy(&tables::list(directory)?, [directory, &aside], None)?;
+    let checked = verify(&aside, options, is_thorough)?;
+    fs::remove_dir_all(aside)?;
+    Ok(checked)
+}
+
+fn verify(
+    directory: &Path,
+    options: DatabaseOptions,
+    is_thorough: bool,
+) -> anyhow::Result<(BlockNumHash, String)> {
     let database = open_copy(directory, DatabaseOptions { check_integrity: true, ..options })?;
     if is_thorough {
         database.check(|_| {}).context("the copy fails `warpline db check`")?;
@@ -228,8 +260,7 @@ fn check(
     Ok((head, format!("{}, head {}", block_range(&view), head.hash)))
 }
 
-/// Opens a copy with all its blocks. Unless a log must be replayed, the copy keeps its schema: a backup from before an
-/// upgrade is the way back to the older release.
+/// Opens a copy with all its blocks. Unless a log must be replayed, the copy keeps its schema.
 fn open_copy(directory: &Path, options: DatabaseOptions) -> anyhow::Result<Database> {
     if !has_log(directory) {
         let database = Database::open_to_verify(directory, options)?;
