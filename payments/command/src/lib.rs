@@ -113,7 +113,7 @@ pub enum TillCommand {
     /// Refund an invoice. The customer claims the money on a page, with LNURL-withdraw or an address.
     Refund(RefundArgs),
     /// List refunds, payments and withdrawals: the open ones, and those of the last 90 days. Release or cancel those
-    /// that AML screening holds.
+    /// that AML screening holds. A stopped shop starts for this command, so its Lightning node needs its bitcoin source.
     Transfers(TransfersArgs),
     /// Export all movements of money for accounting: as CSV, or as a bank statement (ISO 20022).
     Books(BooksArgs),
