@@ -347,8 +347,12 @@ impl<'a> Session<'a> {
             time(row.whole.map(|times| times.whole_ms)),
             speedup(row.speedup.and(row.whole.and_then(|times| times.speedup())), row.was_busy()),
         ]);
+        // An error names its source already.
+        let needs_file = !self.args.inputs.is_empty() && row.error.is_none();
+        let file = row.telling_file_name().filter(|_| needs_file);
+        let file = file.map(|name| format!("  {}", Styled(FAINT, name))).unwrap_or_default();
         let line = format!(
-            "{:>9}  {:<16} {:>5} {:>7} {:>11} {:>11} {:>9}{whole}  {verdict}",
+            "{:>9}  {:<16} {:>5} {:>7} {:>11} {:>11} {:>9}{whole}  {verdict}{file}",
             row.number,
             row.fork,
             row.txs,

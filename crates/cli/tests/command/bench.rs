@@ -242,7 +242,10 @@ fn saved_blocks_can_be_replayed_and_measured() {
     let workloads = ["payments-relayed", "payments-bundles", "--txs", "5"];
     let save = || warpline().arg("bench").args(workloads).args(["--save", folder]).assert();
     save().code(0);
-    warpline().args(["replay", "--repeat", "1", folder]).assert().code(0);
+    let table = stdout(&warpline().args(["replay", "--repeat", "1", folder]).assert().code(0));
+    for file in ["  payments-relayed.json\n", "  payments-bundles.json\n"] {
+        assert!(table.contains(file), "{table}");
+    }
     for way in [&[][..], &["--build"], &["--mode", "parallel"], &["--with-access-list"]] {
         let rows = rows(&[&["--blocks", folder], way].concat());
         assert_eq!(rows.len(), 1, "{way:?}");

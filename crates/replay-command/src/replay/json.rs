@@ -95,6 +95,13 @@ impl BlockRow {
         self.verified && self.identical != Some(false)
     }
 
+    /// The name of the block's file, unless that is the block's number. Saved workloads all have the same number.
+    pub(crate) fn telling_file_name(&self) -> Option<&str> {
+        let name = self.source.rsplit(std::path::is_separator).next()?;
+        let stem = name.split('.').next()?;
+        (stem.parse() != Ok(self.number)).then_some(name)
+    }
+
     /// Time of the faster way to execute one transaction after the other.
     pub(crate) fn one_core_ms(&self) -> Option<f64> {
         one_core_ms(self.sequential_ms, self.revm_ms)
