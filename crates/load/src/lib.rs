@@ -18,7 +18,11 @@ mod process;
 mod reclaim;
 mod report;
 
-use std::path::Path;
+use std::{
+    io::{self, Write as _},
+    path::Path,
+    sync::mpsc::{self, Sender},
+};
 
 use alloy_primitives::U64;
 use anyhow::{Context as _, ensure};
@@ -52,16 +56,22 @@ pub fn run(args: &LoadArgs) -> anyhow::Result<u8> {
     );
     let key = args.paying_key()?;
     interrupt::listen()?;
-    let outcome = if args.reclaim { reclaim(args, key) } else { measure_all(args, key) };
+    let (notes, said) = mpsc::channel();
+    let outcome =
+        if args.reclaim { reclaim(args, key, &notes) } else { measure_all(args, key, &notes) };
+    for note in said.try_iter() {
+        // A closed pipe must not hide the outcome.
+        drop(writeln!(io::stderr(), "{note}"));
+    }
     match outcome.as_ref().err().and_then(anyhow::Error::downcast_ref) {
         Some(LoadError::Interrupted(signal)) => Ok(signal.status()),
         _ => outcome.map(|()| SUCCESS),
     }
 }
 
-fn reclaim(args: &LoadArgs, key: PayingKey) -> anyhow::Result<()> {
+fn reclaim(args: &LoadArgs, key: PayingKey, notes: &Sender<String>) -> anyhow::Result<()> {
     nodes(args).iter().try_for_each(|node| {
-        visit(args, key, &node.node, |payer, _, _| {
+        visit(args, key, notes, &node.node, |payer, _, _| {
             payer.reclaim_earlier(0..payer.nonce()?)?;
             payer.say(&format!("no run of {} has more coins to return", key.key.address));
             Ok(())
@@ -69,14 +79,14 @@ fn reclaim(args: &LoadArgs, key: PayingKey) -> anyhow::Result<()> {
     })
 }
 
-fn measure_all(args: &LoadArgs, key: PayingKey) -> anyhow::Result<()> {
+fn measure_all(args: &LoadArgs, key: PayingKey, notes: &Sender<String>) -> anyhow::Result<()> {
     let target = Target::open(args.json.as_deref())?;
     let printer = Printer::new(!matches!(target, Some(Target::Stdout)));
     let mut nodes = nodes(args);
     print_titles(&printer)?;
     for _ in 0..args.repeat {
         for node in &mut nodes {
-            let row = measure(args, key, &node.node)?;
+            let row = measure(args, key, notes, &node.node)?;
             print_row(&printer, &node.name, &row)?;
             node.runs.push(row);
         }
@@ -106,8 +116,13 @@ fn nodes(args: &LoadArgs) -> Vec<LoadNode> {
 }
 
 /// Measures a node, and returns the coins of this run and of killed ones.
-fn measure(args: &LoadArgs, key: PayingKey, node: &str) -> anyhow::Result<LoadRow> {
-    visit(args, key, node, |payer, url, pid| {
+fn measure(
+    args: &LoadArgs,
+    key: PayingKey,
+    notes: &Sender<String>,
+    node: &str,
+) -> anyhow::Result<LoadRow> {
+    visit(args, key, notes, node, |payer, url, pid| {
         let nonce = payer.nonce()?;
         if let Err(error) = payer.reclaim_earlier(nonce.saturating_sub(RECENT_NONCES)..nonce) {
             interrupt::check()?;
@@ -132,6 +147,7 @@ fn measure(args: &LoadArgs, key: PayingKey, node: &str) -> anyhow::Result<LoadRo
 fn visit<T>(
     args: &LoadArgs,
     key: PayingKey,
+    notes: &Sender<String>,
     node: &str,
     work: impl FnOnce(Payer<'_>, &str, Option<u32>) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
@@ -147,7 +163,7 @@ fn visit<T>(
         let spends_at_usual_prices = !key.is_default && args.max_fee.is_none();
         ensure!(!(spends_at_usual_prices && peer.has_peg()?), LoadError::PeggedCoins);
         let budget = Budget::new(args, key.is_default);
-        let payer = Payer { peer: &peer, key: key.key, chain_id, budget, progress };
+        let payer = Payer { peer: &peer, key: key.key, chain_id, budget, progress, notes };
         work(payer, url, spawned.as_ref().map(Spawned::pid).or(args.pid))
     };
     let progress = spinner("{spinner} {wide_msg}")?;

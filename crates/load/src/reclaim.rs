@@ -5,8 +5,8 @@
 //! them last. A marker with coins and without a transaction thus shows a run that was killed.
 
 use std::{
-    io::{self, Write as _},
     ops::Range,
+    sync::mpsc::Sender,
     thread,
     time::{Duration, Instant},
 };
@@ -42,6 +42,8 @@ pub(super) struct Payer<'a> {
     pub(super) chain_id: u64,
     pub(super) budget: Budget,
     pub(super) progress: &'a ProgressBar,
+    /// Takes the messages for the user, which would break the table if they were printed at once.
+    pub(super) notes: &'a Sender<String>,
 }
 
 /// The return of one run's coins. Amounts are in wei.
@@ -118,8 +120,8 @@ impl Payer<'_> {
     }
 
     pub(super) fn say(&self, text: &str) {
-        // A closed pipe must not stop the return of the coins.
-        self.progress.suspend(|| drop(writeln!(io::stderr(), "{text}")));
+        // A lost message must not stop the return of the coins.
+        drop(self.notes.send(text.to_owned()));
     }
 
     /// A run funds its accounts in order, so a binary search finds the first one that was never used.

@@ -213,6 +213,20 @@ fn a_run_costs_only_its_fees() {
 }
 
 #[test]
+fn the_returned_coins_are_named_below_the_table() {
+    let owner = Owner::start();
+    let path = owner.folder.path().join("terminal");
+    let terminal = std::fs::File::create(&path).unwrap();
+    let mut load = owner.load("--mode wait --repeat 2");
+    load.args(SHORT).stdout(terminal.try_clone().unwrap()).stderr(terminal);
+    assert!(load.status().unwrap().success());
+    let printed = std::fs::read_to_string(path).unwrap();
+    let notes = printed.lines().skip_while(|line| !line.starts_with("returned"));
+    let are_returns = Vec::from_iter(notes.map(|line| line.starts_with("returned")));
+    assert_eq!(are_returns, [true, true], "{printed}");
+}
+
+#[test]
 fn the_coins_of_operators_come_back() {
     for workload in ["payments-payouts", "payments-bundles"] {
         let owner = Owner::start();
