@@ -326,7 +326,7 @@ fn parse_response<T: DeserializeOwned>(
 mod tests {
     use std::{
         io::{BufRead as _, BufReader, Read as _, Write as _},
-        net::TcpListener,
+        net::{TcpListener, TcpStream},
     };
 
     use super::*;
@@ -346,23 +346,53 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_call_leaves_no_connection_open() {
+    /// Answers the only request of `call` with `result`, and returns the connection too.
+    fn answered<T: Send + 'static>(
+        result: &Value,
+        call: impl FnOnce(&BitcoinNode) -> T + Send + 'static,
+    ) -> (T, BitcoinNode, BufReader<TcpStream>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let node =
             BitcoinNode::new(&format!("http://{}", listener.local_addr().unwrap()), "a", "b");
         let caller = node.clone();
-        let call = std::thread::spawn(move || caller.call::<u32>("getblockcount", json!([])));
+        let call = std::thread::spawn(move || call(&caller));
         let (mut stream, _) = listener.accept().unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         let mut reader = BufReader::new(stream.try_clone().unwrap());
         reader.by_ref().lines().find(|line| line.as_ref().unwrap().is_empty());
         let request: Value =
             serde_json::Deserializer::from_reader(&mut reader).into_iter().next().unwrap().unwrap();
-        let body = json!([{ "id": request[0]["id"], "result": 7 }]).to_string();
+        let body = json!([{ "id": request[0]["id"], "result": result }]).to_string();
         write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
-        assert_eq!(call.join().unwrap().unwrap(), 7);
+        (call.join().unwrap(), node, reader)
+    }
+
+    #[test]
+    fn a_call_leaves_no_connection_open() {
+        let (count, node, mut reader) =
+            answered(&json!(7), |node| node.call::<u32>("getblockcount", json!([])));
+        assert_eq!(count.unwrap(), 7);
         assert_eq!(reader.read(&mut [0]).unwrap(), 0, "the client closes the connection");
         drop(node);
+    }
+
+    #[test]
+    fn an_unreadable_answer_does_not_mean_that_nothing_spends_an_output() {
+        let spender = |result: &Value| {
+            answered(result, |node| node.mempool_spender(bitcoin::OutPoint::null())).0
+        };
+        let unspent = json!({ "txid": "00".repeat(32), "vout": 0 });
+        assert_eq!(spender(&json!([unspent])).unwrap(), None);
+        for result in [
+            Value::Null,
+            json!([]),
+            json!([null]),
+            json!([unspent, unspent]),
+            json!([{ "spendingtxid": "beef" }]),
+            unspent.clone(),
+        ] {
+            let found = spender(&result);
+            assert!(matches!(found, Err(BitcoinNodeError::Format(_))), "{result}: {found:?}");
+        }
     }
 }

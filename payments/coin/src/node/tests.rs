@@ -78,6 +78,22 @@ fn a_node_that_refuses_headers_is_asked_for_them_once() {
 }
 
 #[test]
+fn only_false_means_that_a_node_has_all_blocks() {
+    for (result, expected) in [
+        (json!(false), Some(false)),
+        (json!(true), Some(true)),
+        (json!({ "currentBlock": "0x1", "highestBlock": "0x9" }), Some(true)),
+        (Value::Null, None),
+        (json!("false"), None),
+        (json!(0), None),
+    ] {
+        let answer = json!({ "result": result });
+        let (node, _methods) = node_with(move |_| (200, answer.clone()));
+        assert_eq!(node.is_syncing().ok(), expected, "{result}");
+    }
+}
+
+#[test]
 fn the_error_of_a_syncing_node_is_no_rejection() {
     let message =
         "this node is catching up, and has reached block 7. Ask again later, or ask another node";

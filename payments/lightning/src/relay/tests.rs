@@ -248,6 +248,33 @@ fn each_route_of_a_server_fails_alone() {
     });
 }
 
+#[test]
+fn an_answer_without_its_members_is_a_failure() {
+    in_world(|world| {
+        for setup in [Setup::Esplora, Setup::Electrum] {
+            let right = world.right_answers(setup);
+            let routes = match setup {
+                Setup::Esplora => [paths::BLOCK_STATUS, paths::SPENDER, paths::HISTORY],
+                _ => [methods::TIP, methods::MERKLE_PROOF, methods::HISTORY],
+            };
+            for route in routes {
+                for hollow in [json!({}), json!([{}])] {
+                    let case = format!("{} {hollow}", route.name);
+                    let proxy = world.proxy(setup);
+                    let replace = move |answer: &mut Value| match setup {
+                        Setup::Esplora => *answer = hollow.clone(),
+                        _ => answer["result"] = hollow.clone(),
+                    };
+                    proxy.fail(route.name, Fault::changed(replace));
+                    let servers = setup.servers(&[&proxy]);
+                    world.failed(setup, &servers, &right);
+                    assert!(failing(&servers).contains(&route), "{case}");
+                }
+            }
+        }
+    });
+}
+
 /// Each row waits for timeouts, so they run side by side.
 #[test]
 fn a_route_that_hangs_is_avoided() {

@@ -3,7 +3,7 @@
 use bitcoin::hashes::{Hash as _, sha256};
 use serde_json::{Value, json};
 use warpline_harness::eventually;
-use warpline_money::{Decision, Msat, TransferState};
+use warpline_money::{Decision, Msat, Proof, TransferState};
 use warpline_till::{Attempt, Claim, Outcome, Problem, RefundKey};
 
 use crate::world::World;
@@ -81,6 +81,22 @@ async fn a_reported_failure_outlives_a_restart_and_a_late_proof_overrules_the_ow
     assert!(matches!(world.refund_state(key), TransferState::Sent { .. }));
     assert_eq!([world.outcome(false).await, world.outcome(true).await], [409, 200]);
     assert_eq!(world.count_bookings("lightning", "customers").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_payment_on_the_chain_overrules_the_owner_and_is_booked_once() {
+    let world = World::with_lightning().await;
+    let (key, path) = world.sending("lnsaysfailed").await;
+    world.uncertain(1).await;
+    assert_eq!(world.call("DELETE", &path, Value::Null).await.1["state"], "Cancelled");
+    for _ in 0..2 {
+        let paid = Outcome::PaidOnChain { fee: Msat::new(7), transaction: [3; 32] };
+        world.shop.finish(sha256::Hash::hash(b"lnsaysfailed"), paid).await.unwrap();
+    }
+    assert_eq!(world.refund_state(key).proof(), Some(Proof::Sidechain([3; 32])));
+    assert_eq!([world.outcome(false).await, world.outcome(true).await], [409, 200]);
+    assert_eq!(world.count_bookings("chain", "customers").await, 1);
+    assert_eq!(world.count_bookings("lightning", "customers").await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
