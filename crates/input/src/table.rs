@@ -102,7 +102,7 @@ impl Layout<'_> {
                 continue;
             }
             strays::refuse_other_separator(self, &record, separator).map_err(refusal)?;
-            let is_comment = cells[0].starts_with('#') && record.filled().count() == 1;
+            let is_comment = is_comment(&record).map_err(refusal)?;
             // The headings come again where two lists were joined.
             if is_comment || record.filled().eq(headings.filled()) {
                 continue;
@@ -143,8 +143,11 @@ impl Layout<'_> {
     fn encoding_error(&self, error: &DecodeError) -> TableError {
         let text = Text::new(&format!("{}?", error.before));
         let separator = text.find_headings(self).map_or(b',', |(separator, _)| separator);
-        let last = text.records(separator, self).last().and_then(Result::ok);
-        let row = last.map_or_else(|| error.line(), |record| record.number);
+        let row = match text.records(separator, self).last() {
+            // The text can end within quotation marks.
+            Some(Ok(Record { number: row, .. }) | Err(TableError::Row { row, .. })) => row,
+            _ => error.line(),
+        };
         TableError::Row { row, problem: RowProblem::Encoding(error.encoding.name()) }
     }
 
@@ -180,6 +183,16 @@ impl Layout<'_> {
     }
 }
 
+/// Whether a row has only its first cell, which starts with `#`.
+fn is_comment(record: &Record) -> Result<bool, RowProblem> {
+    let [cell] = Vec::from_iter(record.filled())[..] else { return Ok(false) };
+    // A failed lookup starts with `#` too, and its receiver would stay unpaid.
+    if is_formula_error(cell) {
+        return Err(RowProblem::Formula(shown(cell)));
+    }
+    Ok(record.cells[0].starts_with('#'))
+}
+
 /// Whether a spreadsheet shows this text for a formula that has failed. Excel translates these words.
 fn is_formula_error(cell: &str) -> bool {
     let is_capitals = !cell.contains(char::is_lowercase) && !cell.contains(' ');
@@ -196,6 +209,12 @@ impl Row<'_> {
     /// The unit in the heading of the amounts, as in `Amount (EUR)`, or an empty text.
     pub fn unit(&self) -> &str {
         self.columns.unit
+    }
+
+    /// Refuses each unknown column with content. A command that pays at once calls this, because a warning would
+    /// come too late for a bonus, or for a row that is marked as paid.
+    pub fn refuse_all_unknown(&self) -> Result<(), TableError> {
+        self.refuse_unknown(|_| true)
     }
 
     /// Refuses an unknown column whose cell `concerns_payment`. Its heading can be in any language.

@@ -34,9 +34,9 @@ pub enum TableError {
     /// The columns with these headings have the same meaning.
     #[error("the columns `{0}` and `{1}` have the same meaning: delete one of them")]
     Twice(String, String),
-    /// An unknown column seems to concern the payments.
+    /// An unknown column may concern the payments.
     #[error(
-        "the column `{heading}` seems to concern the payments, but the command cannot obey it. The known columns are \
+        "the column `{heading}` may concern the payments, but the command cannot obey it. The known columns are \
          {known}. Rename the column, or start its heading with `#` if it is only a note"
     )]
     Unknown {

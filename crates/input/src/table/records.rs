@@ -93,22 +93,25 @@ impl Text {
             let position = record.position().cloned().unwrap_or_else(csv::Position::new);
             let [line, start] = [position.line(), position.byte()]
                 .map(|at| usize::try_from(at).unwrap_or_default());
-            let rest = self.text.as_bytes().get(start..).unwrap_or_default();
-            let empty_lines = rest.iter().take_while(|byte| **byte == b'\n').count();
+            let rest = self.text.get(start..).unwrap_or_default();
+            let empty_lines = rest.bytes().take_while(|byte| *byte == b'\n').count();
             let number = (line + empty_lines).saturating_sub(inner_breaks);
             let refusal = |problem| TableError::Row { row: number, problem };
             if record.len() > MAX_CELLS {
                 return Err(refusal(RowProblem::Wide));
             }
-            for line in record.iter().flat_map(|cell| cell.split('\n').skip(1)) {
-                inner_breaks += 1;
-                let cells = line.split(char::from(separator)).filter(|cell| !cell.is_empty());
-                if hide_payment(is_payment, &Vec::from_iter(cells.take(MAX_CELLS))) {
-                    return Err(refusal(RowProblem::Quote));
-                }
+            inner_breaks += record.as_slice().matches('\n').count();
+            let raw = &rest[empty_lines..];
+            // Without this bound, each row could search the rest of the file.
+            let raw =
+                &raw[..raw.floor_char_boundary(2 * record.as_slice().len() + 3 * record.len())];
+            // The receivers in swallowed rows would stay unpaid, or get the amount of another row.
+            let has_payment = |cell| swallows_payment(is_payment, cell, separator);
+            if has_unclosed_quote(raw, &record) || record.iter().any(has_payment) {
+                return Err(refusal(RowProblem::Quote));
             }
             let is_bare = match separator {
-                b',' => unquoted(&rest[empty_lines..], &record),
+                b',' => unquoted(raw.as_bytes(), &record),
                 _ => Vec::new(),
             };
             Ok(Record { number, cells: record.iter().map(clean).collect(), is_bare })
@@ -125,10 +128,31 @@ impl Text {
     }
 }
 
+/// Whether a cell with several lines lacks its closing mark. `csv` ends such a cell at the opening mark of a later cell,
+/// or with the file, and does not tell. `raw` starts with the text of the record.
+fn has_unclosed_quote(mut raw: &str, record: &csv::StringRecord) -> bool {
+    record.iter().filter(|cell| cell.contains('\n')).any(|cell| {
+        // `csv` adds the spaces after the closing mark to the cell.
+        let opened = format!("\"{}", cell.trim_end_matches(' ').replace('"', "\"\""));
+        raw = raw.split_once(&opened).map_or("", |(_, after)| after.trim_start_matches(' '));
+        !raw.starts_with('"')
+    })
+}
+
+/// Whether a cell has several lines, and one of them looks like a payment. Two stray marks can form such a cell.
+fn swallows_payment(is_payment: fn(&[&str]) -> bool, cell: &str, separator: u8) -> bool {
+    let separator = char::from(separator);
+    let Some((first, later)) = cell.split_once('\n') else { return false };
+    // The first line is the rest of a row only if it has further cells.
+    let first = first.contains(separator).then_some(first);
+    first.into_iter().chain(later.split('\n')).any(|line| {
+        let cells = line.split(separator).filter(|cell| !cell.is_empty());
+        hide_payment(is_payment, &Vec::from_iter(cells.take(MAX_CELLS)))
+    })
+}
+
 /// Which cells between commas lack quotation marks. `csv` does not tell. `raw` starts with the text of the record.
 fn unquoted(mut raw: &[u8], record: &csv::StringRecord) -> Vec<bool> {
-    // Without this bound, each row without a comma would search the rest of the file.
-    raw = raw.get(..2 * record.as_slice().len() + 3 * record.len()).unwrap_or(raw);
     let is_unquoted = |cell: &str| {
         let is_quoted = raw.starts_with(b"\"") || cell.contains('"');
         // The cell ends at the first comma that is not part of its content.

@@ -52,6 +52,17 @@ fn no_usual_form_needs_an_option() {
 }
 
 #[test]
+fn a_closed_cell_can_have_several_lines() {
+    for note in ["\"x\ny\"", "\"x, \"\"y\"\"\n\n\"\"ž\"\"\"", "\"x\ny \" ", "\"@c\ny\"", "\"\n\""]
+    {
+        let text = format!("#a,account,amount,#b\n\n{note},@a,5,{note}\n,@b,7,{note}");
+        assert_eq!(read(text.as_bytes(), None).unwrap(), ["3 @a 5 ", "4 @b 7 "], "{note}");
+    }
+    let error = read(b"account,amount,name\n@a,5,\"A\nJos\xe9\"", None).unwrap_err();
+    assert!(error.starts_with("row 2: the text is not UTF-8"), "{error}");
+}
+
+#[test]
 fn another_encoding_needs_its_name() {
     let czech = b"account;amount;name\r@a;1;\"A\nB\"\r\r@b;5;Ji\xf8\xed Dvo\xf8\xe1k";
     let unmarked = utf16("account,amount,name\n@b,5,Dvořák");
@@ -88,7 +99,7 @@ fn a_doubtful_list_is_refused_with_its_cause() {
         ("secret words", "`account` is not among its headings: none"),
         ("account;sum\n@a;5", "`amount` is not among its headings: account, sum"),
         ("account,amount,IBAN", "`account` and `IBAN` have the same meaning"),
-        ("account,amount,Fee\n@a,5.00,1", "the column `Fee` seems to concern"),
+        ("account,amount,Fee\n@a,5.00,1", "the column `Fee` may concern"),
         ("@a,5\naccount,amount\n@b,7", "row 1: this row is above the headings"),
         ("Ana;@a;5\naccount,amount\n@b,7", "row 1: this row is above the headings"),
         ("sep=,Ana;@a;5\naccount,amount\n@b,7", "row 1: this row is above the headings"),
@@ -103,6 +114,15 @@ fn a_doubtful_list_is_refused_with_its_cause() {
         ("account,name,amount\n@12345,Li, Bo,5", "row 2: `Li, Bo` seems to be one name"),
         ("account,amount,name\n@12345,5,Li, Bo", "row 2: `Li, Bo` seems to be one name"),
         ("account,amount,name\n@a,5,\"A\n@b,7,B", "row 2: a quotation mark is not closed"),
+        (
+            "#team,account,amount\n\"Sales,@a,5\n\"Ops\",@b,7",
+            "row 2: a quotation mark is not closed",
+        ),
+        ("name,account,amount\n\"A,@a,5\nB\",@b,7", "row 2: a quotation mark is not closed"),
+        ("name,account,amount\n\"A,a,5\n\"B\",@b,7", "row 2: a quotation mark is not closed"),
+        ("name,account,amount\nA,@a,5\n#N/A,,\nB,@b,7", "row 3: a formula of the spreadsheet"),
+        ("#team;account;amount\nA;@a;5\n#REF!", "row 3: a formula of the spreadsheet"),
+        ("account,amount\n@a,5\n,#N/A", "row 3: a formula of the spreadsheet"),
         ("account;amount\n@a;5;7", "row 2: the cell `7` is in a column without a heading"),
         ("account,amount,name\n@a,1,200.50", "row 2: `1,200.50` can be one amount"),
         ("account,name,amount\n@a,12,50 EUR", "row 2: `12,50 EUR` can be one amount"),

@@ -67,8 +67,8 @@ fn a_refusal_names_the_row_and_the_cause() {
         ),
         ("", "a,Ana,IBAN,5 USD", "row 2: the currency is `USD`"),
         (" (CHF)", "a,Ana,IBAN,5", "row 2: the currency is `CHF`"),
-        (",Währung", "a,Ana,IBAN,5,CZK", "the column `Währung` seems to concern the payments"),
-        (",Pay date", "a,Ana,IBAN,5,2026-02-01", "the column `Pay date` seems to concern"),
+        (",Währung", "a,Ana,IBAN,5,CZK", "the column `Währung` may concern the payments"),
+        (",Pay date", "a,Ana,IBAN,5,2026-02-01", "the column `Pay date` may concern"),
         (",Amount", "a,Ana,IBAN,5,6", "the columns `amount` and `Amount` have the same meaning"),
         (",iban", "a,Ana,IBAN,5,IBAN", "the columns `account` and `iban` have the same meaning"),
         ("s", "a,Ana,IBAN,5", "`amount` is not among its headings: id, name, account, amounts"),
@@ -131,6 +131,20 @@ fn a_refusal_names_the_row_and_the_cause() {
     ] {
         let found = read(file).unwrap_err();
         assert!(found.contains(expected), "expected `{expected}`, found `{found}`");
+    }
+}
+
+#[test]
+fn an_unclosed_quotation_mark_is_refused_in_each_column() {
+    for list in [
+        "id,name,account,amount\n1,\"Ann,IBAN,500\n2,\"Bob\",NL91ABNA0417164300,700",
+        "id,name,account,amount\n1,\"Ann,IBAN,500\n2,Bob\",NL91ABNA0417164300,700",
+        "id,account,name,amount\na,IBAN,\"Ann,500\nb,NL91ABNA0417164300,\"Bob\",700",
+        "id,amount,name,account\na,500,\"Ann,IBAN\nb,700,\"Bob\",NL91ABNA0417164300",
+        "id,name,account,amount,#a,#b,#c\na,Ann,IBAN,500,\"May\nb,\"Bob\",NL91ABNA0417164300,700",
+    ] {
+        let found = read(filled(list)).expect_err(list);
+        assert!(found.starts_with("row 2: a quotation mark is not closed"), "{list}: {found}");
     }
 }
 

@@ -4,12 +4,11 @@ use std::{collections::BTreeMap, path::Path};
 
 use alloy_primitives::Address;
 use anyhow::{Context as _, bail, ensure};
-use warpline_input::table::{self, Encoding, Layout, UnusedColumn};
+use warpline_input::table::{self, Encoding, Layout};
 use warpline_limits::FileLimit;
-use warpline_money::{AmountError, Currency, Price, Unit};
 
 use super::money::Denomination;
-use crate::{advice::warn, pay::destination::account};
+use crate::pay::destination::account;
 
 /// A list for `sponsor`. Its amounts have no effect.
 const ACCOUNTS: Layout<'_> = Layout {
@@ -43,12 +42,12 @@ pub(super) fn read_accounts(
     let mut accounts = Vec::new();
     let add = |row: &table::Row<'_>| -> anyhow::Result<()> {
         if !row.is_total {
+            row.refuse_all_unknown()?;
             accounts
                 .push(account(row.cell("account")).with_context(|| format!("row {}", row.number))?);
         }
         Ok(())
     };
-    // The sponsor reads the list for each call, so it does not warn of unused columns.
     ACCOUNTS.read(&file, encoding, add).with_context(name)?;
     Ok(accounts)
 }
@@ -58,25 +57,21 @@ pub(super) fn read_payments(
     encoding: Option<&'static Encoding>,
     money: &Denomination,
 ) -> anyhow::Result<Vec<Row>> {
-    let (rows, unused) = parse(&FileLimit::LIST.read(path)?, encoding, money)?;
-    for column in unused {
-        warn(format_args!("{}: {column}", path.display()));
-    }
-    Ok(rows)
+    parse(&FileLimit::LIST.read(path)?, encoding, money)
 }
 
 fn parse(
     file: &[u8],
     encoding: Option<&'static Encoding>,
     money: &Denomination,
-) -> anyhow::Result<(Vec<Row>, Vec<UnusedColumn>)> {
+) -> anyhow::Result<Vec<Row>> {
     let is_unit =
         |word: &str| !word.contains(char::is_numeric) && money.parse(&format!("1 {word}")).is_ok();
     let layout = Layout { required: &["account", "amount"], is_unit: &is_unit, ..ACCOUNTS };
     let mut rows = Vec::new();
     let mut row_by_account = BTreeMap::new();
     let mut sum = 0_u64;
-    let unused = layout.read(file, encoding, |row| -> anyhow::Result<()> {
+    layout.read(file, encoding, |row| -> anyhow::Result<()> {
         let number = row.number;
         let location = || format!("row {number}");
         let [amount, name, currency] =
@@ -91,8 +86,7 @@ fn parse(
         if row.is_total {
             return Ok(row.check_total(money.format(units), money.format(sum))?);
         }
-        // The command pays at once, so a warning would come too late for a bonus under a heading in another language.
-        row.refuse_unknown(can_be_money)?;
+        row.refuse_all_unknown()?;
         ensure!(
             !name.contains("0x"),
             "row {number}: the name contains an account: check its quotation marks"
@@ -106,15 +100,7 @@ fn parse(
         Ok(())
     })?;
     ensure!(!rows.is_empty(), "the list has no payment");
-    Ok((rows, unused))
-}
-
-fn can_be_money(cell: &str) -> bool {
-    let price = Price::read(cell.trim_start_matches('-'), Some(Unit::Currency(Currency::USD)));
-    matches!(
-        price,
-        Ok(_) | Err(AmountError::Ambiguous { .. } | AmountError::ThousandsOrDecimals { .. })
-    ) || Currency::from_code(cell).is_some()
+    Ok(rows)
 }
 
 #[cfg(test)]
@@ -122,17 +108,39 @@ mod tests {
     use super::*;
 
     #[test]
+    fn each_unknown_column_with_content_is_refused() {
+        let money = Denomination { symbol: "EURC".to_owned(), decimals: 2 };
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("list.csv");
+        let count_rows = |heading: &str, cell: &str| {
+            let to = Address::repeat_byte(0x11);
+            std::fs::write(&path, format!("account;amount;{heading}\n{to};5;{cell}")).unwrap();
+            let paid = read_payments(&path, None, &money).map(|rows| rows.len());
+            let sponsored = read_accounts(&path, None).map(|accounts| accounts.len());
+            [paid, sponsored].map(|count| count.map_err(|error| format!("{error:#}")))
+        };
+        for cell in ["50 EURC", "(50.00)", "10%", "50 Fr.", "yes"] {
+            for error in count_rows("Sent", cell).map(Result::unwrap_err) {
+                assert!(error.contains("the column `Sent` may concern"), "{error}");
+                assert!(error.contains("start its heading with `#`"), "{error}");
+            }
+            assert_eq!(count_rows("#Sent", cell), [Ok(1), Ok(1)]);
+        }
+        assert_eq!(count_rows("Sent", ""), [Ok(1), Ok(1)]);
+    }
+
+    #[test]
     fn a_list_is_read_whole_or_refused() {
         let to = Address::repeat_byte(0x11);
         let read = |text: &str| {
             let money = Denomination { symbol: "EURC".to_owned(), decimals: 2 };
-            parse(text.replace('@', &to.to_string()).as_bytes(), None, &money).map(|(rows, _)| rows)
+            parse(text.replace('@', &to.to_string()).as_bytes(), None, &money)
         };
         for text in [
             "account,amount\n@,1234.5",
             "account,amount,name\n@,1234.50,123",
             "account,amount,name\n@,\"1,234.50\",3M",
-            "sep=|\nAccount|Amount (EUR)|Team|Currency\n@|1234.50|Sales|EURC\nTotal|1234.50",
+            "sep=|\nAccount|Amount (EUR)|#Team|Currency\n@|1234.50|Sales|EURC\nTotal|1234.50",
             "account,name,amount\n@,Worker 1,1234.50",
             "\u{feff}May\r\n\r\nName;Amount;Account;\r\nA;1.234,50 €;@;",
         ] {
@@ -169,9 +177,11 @@ mod tests {
             ("@;5\naccount,amount\n@,6", "above the headings"),
             ("account,amount\n@,6\n#1;@;5", "another separator"),
             ("account,amount\n@,5\nSubtotal,5", "seems to be a subtotal"),
-            ("account;amount;Prämie\n@;5;1,234", "seems to concern"),
-            ("account,amount,bonus\n@,5.00,1", "seems to concern"),
-            ("account;amount;Prämie\n@;5;1,50", "seems to concern"),
+            ("account;amount;Prämie\n@;5;1,234", "may concern"),
+            ("account,amount,bonus\n@,5.00,1", "may concern"),
+            ("account;amount;Prämie\n@;5;1,50", "may concern"),
+            ("#team,account,amount\n\"Sales,@,5\n\"Ops\",@,7", "quotation mark is not closed"),
+            ("name,account,amount\n#N/A,,\nBo,@,7", "row 2: a formula"),
             ("account,amount,currency\n@,5,USD", "but the pool holds EURC"),
             ("account,amount (USD)\n@,5", "not among its headings"),
             ("account;amount\n@;1,234", "row 2: the amount \"1,234\": this can mean two"),
