@@ -89,13 +89,13 @@ fn create(path: &Path, _: Access) -> io::Result<AtomicWriteFile> {
 
 /// The files of unfinished replacements in `folder`, each with the name that it was to get. A running process may
 /// still write them.
+///
+/// The random part can be any word, as in `.NAME.backup`. So use this only for names that no person would choose.
 pub fn leftovers(folder: &Path) -> impl Iterator<Item = (PathBuf, String)> + use<> {
     entries(folder).filter_map(|path| {
         let (name, suffix) = path.file_name()?.to_str()?.strip_prefix('.')?.rsplit_once('.')?;
-        // A person's copy can end with `backup` or `270105`. So the few random names without a capital are missed.
-        let is_random = suffix.len() == 6
-            && suffix.bytes().all(|byte| byte.is_ascii_alphanumeric())
-            && suffix.bytes().any(|byte| byte.is_ascii_uppercase());
+        let is_random =
+            suffix.len() == 6 && suffix.bytes().all(|byte| byte.is_ascii_alphanumeric());
         let name = is_random.then(|| name.to_owned())?;
         Some((path, name))
     })
@@ -150,13 +150,13 @@ mod tests {
     fn the_leftovers_of_a_kill_are_told_from_other_files() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.zip");
-        // Several, because a random name can lack a capital.
-        for _ in 0..10 {
-            std::mem::forget(Replacement::open(&path, Access::Kept).unwrap());
+        std::mem::forget(Replacement::open(&path, Access::Kept).unwrap());
+        for name in [".a.zip.ab12cd", ".a.zip.abcdef", ".a.zip.123456"] {
+            fs::write(folder.path().join(name), "").unwrap();
         }
-        let others = ["a.zip", ".a.zip.backup", ".a.zip.270105", ".b.zip.Ab12Cd"];
+        let others = ["a.zip", "a.zip.backup", ".a.zip.old", ".a.zip.27-1-5", ".b.zip.Ab12Cd"];
         others.iter().for_each(|name| fs::write(folder.path().join(name), "").unwrap());
-        assert!(leftovers(folder.path()).any(|(_, name)| name == "a.zip"));
+        assert_eq!(leftovers(folder.path()).filter(|(_, name)| name == "a.zip").count(), 4);
         remove_leftovers(&path).unwrap();
         assert_eq!(Vec::from_iter(leftovers(folder.path()).map(|(_, name)| name)), ["b.zip"]);
         assert!(others.iter().all(|name| folder.path().join(name).exists()));

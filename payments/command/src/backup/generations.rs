@@ -91,7 +91,7 @@ impl<'a> Generations<'a> {
             .verify()
             .context("the written file is damaged")?;
         let kept = previous.map(|previous| self.keep_newest(previous.time)).transpose()?;
-        new.commit()?;
+        commit(new, self.newest)?;
         Ok(kept)
     }
 
@@ -131,7 +131,7 @@ impl<'a> Generations<'a> {
         // Decryption authenticates each byte.
         let length = io::copy(&mut archive::decrypt(written, self.words)?, &mut io::sink())?;
         ensure!(length == path.metadata()?.len(), "the written file is damaged");
-        Ok(new.commit()?)
+        Ok(commit(new, path)?)
     }
 
     /// The newest and the earlier backups that the seed phrase opens.
@@ -192,14 +192,30 @@ fn write_replacement(
     path: &Path,
     write: impl FnOnce(&mut File) -> anyhow::Result<()>,
 ) -> anyhow::Result<(Replacement, File)> {
-    remove_leftovers(path)?;
-    let mut new = Replacement::open(path, Access::Private)?;
+    let unfinished = unfinished(path);
+    remove_leftovers(&unfinished)?;
+    let mut new = Replacement::open(&unfinished, Access::Private)?;
     write(new.file())?;
     // A full disk must show before the previous backup gives up its name.
     new.file().sync_all()?;
     let mut written = new.file().try_clone()?;
     written.rewind()?;
     Ok((new, written))
+}
+
+/// Gives the result of [`write_replacement`] the name `path`.
+fn commit(new: Replacement, path: &Path) -> io::Result<()> {
+    let unfinished = unfinished(path);
+    new.commit()?;
+    // After a kill at this point, the next backup replaces the file.
+    fs::rename(&unfinished, path).inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
+    sync_folder(folder_of(path))
+}
+
+/// The name under which `path` is written. Leftovers of `shop.zip` itself would look like a person's copy
+/// `.shop.zip.backup`, which must stay.
+fn unfinished(path: &Path) -> PathBuf {
+    path.with_added_extension("unfinished")
 }
 
 /// `shop.zip` for `shop.zip.TIME`, and any other path unchanged.
@@ -272,6 +288,24 @@ mod tests {
             let lost = good.iter().filter(|time| !times.contains(time)).count();
             assert!(lost <= KEPT_PERIODS.len(), "{now}: {times:?}");
         }
+    }
+
+    #[test]
+    fn a_backup_removes_each_leftover_of_a_kill_and_no_copy() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("shop.zip");
+        let start = || write_replacement(&path, |_| Ok(())).unwrap().0;
+        std::mem::forget(start());
+        let copies = [".shop.zip.270105", ".shop.zip.Backup", "shop.zip.2027-01-05T030000Z"];
+        let leftovers =
+            [".shop.zip.unfinished.ab12cd", ".shop.zip.unfinished.123456", "shop.zip.unfinished"];
+        for name in copies.iter().chain(&leftovers) {
+            fs::write(folder.path().join(name), "").unwrap();
+        }
+        commit(start(), &path).unwrap();
+        let found = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
+        let expected = copies.iter().map(|name| folder.path().join(name)).chain([path.clone()]);
+        assert_eq!(BTreeSet::from_iter(found), BTreeSet::from_iter(expected));
     }
 
     #[test]
