@@ -6,7 +6,7 @@
 //!                                                      uses, abi
 //! ```
 //!
-//! Only [`abi`] is a stable interface. The other items serve `warpline profile`, the explorer and the report.
+//! No item is a stable interface. The crate serves Warpline's own commands, its node and its explorer.
 
 pub mod abi;
 mod causes;

@@ -65,7 +65,7 @@ impl Sequencer {
     /// Starts the thread that owns `chain`. [`SequencerThread::stop`] returns the chain.
     ///
     /// # Errors
-    /// Fails if the thread cannot be started, or if the source of credits does not fit the chain's peg.
+    /// Fails if the thread cannot be started, or if the state dump cannot be loaded.
     pub fn start(
         chain: Chain,
         config: SequencerConfig,
