@@ -271,9 +271,9 @@ impl<V: BlockVm> Engine<V> {
     }
 
     /// Executes `block` sequentially, and traces the time, the reads and the changes of each
-    /// transaction. This shows the dependencies between transactions. Executes the block twice, the
-    /// second time to count gas. The output is that of [`execute`](Self::execute), with the access
-    /// list if the fork has one.
+    /// transaction. This shows the dependencies between transactions. Executes the block again to count
+    /// gas, and once more to find the reads that the commit could repair. The output is that of
+    /// [`execute`](Self::execute), with the access list if the fork has one.
     ///
     /// # Errors
     /// As [`execute`](Self::execute).
@@ -290,7 +290,7 @@ impl<V: BlockVm> Engine<V> {
             let admission = Admission::new(job.rules, None);
             let loops = V::loops();
             let finished = (loops.sequential)(job, sinks, admission, Some(&mut traces))?;
-            (loops.note_gas)(job, &mut traces)?;
+            (loops.complete_traces)(job, &mut traces)?;
             Ok((finished.output, traces))
         })
     }

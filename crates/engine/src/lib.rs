@@ -158,6 +158,8 @@ pub use pool::PoolError;
 #[doc(hidden)]
 pub use serial::serial_time;
 pub use states::States;
+#[doc(hidden)]
+pub use trace::try_repairs;
 pub use trace::{AccountTrace, Progress, SlotTrace, TracedBlock, TransactionTrace};
 pub use vm::{
     BalanceUses, BlockDb, BlockRules, BlockVm, ChargedVm, Charges, DeferringEvm,

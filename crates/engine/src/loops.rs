@@ -77,8 +77,9 @@ pub struct Loops<V: BlockVm> {
         &Claims<'_>,
         Vec<Part<V::Receipt>>,
     ) -> Option<OutputResult<V, Source<'static>>>,
-    #[expect(clippy::type_complexity, reason = "the parameters of the function that it calls")]
-    pub(crate) note_gas: for<'b> fn(
+    /// Adds what the timed execution must not measure.
+    #[expect(clippy::type_complexity, reason = "the parameters of the functions that it calls")]
+    pub(crate) complete_traces: for<'b> fn(
         DynJob<'b, V>,
         &mut [TransactionTrace],
     ) -> Result<(), ExecutionError<SourceError>>,
@@ -101,7 +102,10 @@ impl<V: BlockVm> Loops<V> {
             },
             part: |job, pool, claims, range| parts::verify(job, pool, claims, range),
             join: |job, pool, claims, parts| parts::join(job, pool, claims, parts),
-            note_gas: |job, traces| trace::note_gas(job, traces),
+            complete_traces: |job, traces| {
+                trace::note_gas(job, traces)?;
+                trace::note_repairs(job, traces)
+            },
             find_created: |job, created| own_code::find_created(job, created),
         }
     }

@@ -2,27 +2,32 @@
 //!
 //! Times and gas come from two executions of the block, because counting gas slows down the
 //! execution. The first one is normal sequential execution with a clock. The second one counts gas
-//! with an inspector.
+//! with an inspector. A third one finds the reads that the commit could repair.
+
+mod probe;
 
 use std::time::Duration;
 
 use alloy_consensus::Transaction;
 use alloy_evm::{Evm, EvmFactory};
-use alloy_primitives::{Address, U256};
+use alloy_primitives::{Address, U256, map::HashSet};
 use revm::state::EvmState;
 use warpline_primitives::{
     AccessHint, BlockOutput, Chance, Location, StateSource, TransactionHints,
 };
 
+pub use self::probe::try_repairs;
+pub(crate) use self::probe::{Probe, Probed};
 use crate::{
     BalanceUse, BalanceUses, ExecutionError,
     block::{
         job::Job,
         meter::{FirstRead, Function, GasMeter, Position},
+        overlay::Overlay,
         step,
     },
     change::Change,
-    vm::{BlockVm, account_of, classify, refusal},
+    vm::{BlockVm, ErrorOf, account_of, classify, refusal},
 };
 
 /// The trace of a transaction in a sequential execution of its block.
@@ -80,6 +85,10 @@ pub struct SlotTrace {
     pub slot: U256,
     /// Whether the value changes.
     pub changes: bool,
+    /// The number of the slot's latest changes in the block that the transaction may miss, because the commit could
+    /// [repair](crate::Technique::Repair) it. With 0, it needs the exact value, or the block has not changed the slot yet.
+    /// Beyond 16 changes, the number rests on samples of the earlier values.
+    pub repairable: usize,
     /// The progress of the transaction at the first read of the slot.
     pub first: Progress,
 }
@@ -140,6 +149,7 @@ impl TransactionTrace {
                 address,
                 slot: *slot,
                 changes: is_kept && value.is_changed(),
+                repairable: 0,
                 first: Progress::default(),
             }));
         }
@@ -190,7 +200,8 @@ impl From<&TransactionTrace> for TransactionHints {
         let slots = trace.slots.iter().map(|slot| {
             let read = AccessHint::read(Location::Slot(slot.address, slot.slot));
             let (write, at_ns) = (chance(slot.changes), ns(slot.first.time));
-            (slot.first.time, AccessHint { write, at_ns, ..read })
+            let commutes = slot.repairable > 0;
+            (slot.first.time, AccessHint { write, commutes, at_ns, ..read })
         });
         let mut accesses: Vec<_> = accounts.chain(slots).collect();
         accesses.sort_by_key(|(first, _)| *first);
@@ -218,12 +229,7 @@ pub(crate) fn note_gas<V: BlockVm, S: StateSource>(
         position.begin(tx.gas_limit());
         let executed = match evm.transact_raw(vm.in_block(vm.tx_env(tx), block, index)) {
             Ok(executed) => executed,
-            Err(error) => {
-                return Err(match evm.db_mut().take_failure() {
-                    Some(error) => ExecutionError::StateRead(error),
-                    None => refusal(index, error)?.into(),
-                });
-            }
+            Err(error) => return failure::<V, S>(evm.db_mut(), index, error),
         };
         let db = evm.db_mut();
         let reads = db.take_first_reads();
@@ -231,4 +237,58 @@ pub(crate) fn note_gas<V: BlockVm, S: StateSource>(
         trace.note(&reads, |first, read| (first.gas, first.function) = (read.gas, read.function));
     }
     Ok(())
+}
+
+/// Executes the block again, and notes in `traces` which reads of slots the commit could repair.
+pub(crate) fn note_repairs<V: BlockVm, S: StateSource>(
+    job: Job<'_, V, S>,
+    traces: &mut [TransactionTrace],
+) -> Result<(), ExecutionError<S::Error>> {
+    if !job.repairs() || !reads_changed_slot(traces) {
+        return Ok(());
+    }
+    let Job { vm, block, source, env, .. } = job;
+    let ((), db) = step::run(&job, source, false, |evm| vm.pre_block(evm, block))?;
+    let mut evm = vm.factory().create_evm(db, env.clone());
+    vm.supervise(&mut evm, Overlay::supervisor());
+    for (index, trace) in traces.iter_mut().enumerate() {
+        evm.db_mut().probe().start();
+        let transacted = match vm.transact(&mut evm, job.tx_env(index)) {
+            Ok(transacted) => transacted,
+            Err(error) => return failure::<V, S>(evm.db_mut(), index, error),
+        };
+        let db = evm.db_mut();
+        let repairable = db.probe().finish(&transacted.state);
+        for read in &mut trace.slots {
+            let slot = (read.address, read.slot);
+            read.repairable = repairable.get(&slot).copied().unwrap_or(0);
+            let account = transacted.state.get(&read.address).filter(|_| read.changes);
+            if let Some(changed) = account.and_then(|account| account.storage.get(&read.slot)) {
+                db.probe().add_change(slot, changed.original_value);
+            }
+        }
+        db.commit_transaction(&transacted.state, transacted.deferred_fee, false)?;
+    }
+    Ok(())
+}
+
+/// Whether a transaction reads a slot that an earlier one has changed.
+fn reads_changed_slot(traces: &[TransactionTrace]) -> bool {
+    let mut changed = HashSet::<_>::default();
+    traces.iter().flat_map(|trace| &trace.slots).any(|read| {
+        let slot = (read.address, read.slot);
+        if read.changes { !changed.insert(slot) } else { changed.contains(&slot) }
+    })
+}
+
+/// Ends a repeated execution whose transaction at `index` has failed.
+fn failure<'s, V: BlockVm, S: StateSource>(
+    db: &mut Overlay<'s, S>,
+    index: usize,
+    error: ErrorOf<V, Overlay<'s, S>>,
+) -> Result<(), ExecutionError<S::Error>> {
+    Err(match db.take_failure() {
+        Some(error) => ExecutionError::StateRead(error),
+        None => refusal(index, error)?.into(),
+    })
 }

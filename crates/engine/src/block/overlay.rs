@@ -25,6 +25,7 @@ use crate::{
         load::{Loaded, complete},
         meter::{FirstRead, FirstReads, Meter, Position},
     },
+    trace::{Probe, Probed},
     vm::{
         BlockDb, CodeCache, Commit, account_id, analysed, changed_slots, classify, info_of,
         new_code,
@@ -57,6 +58,8 @@ pub struct Overlay<'s, S: StateSource> {
     commits: Option<Vec<Commit>>,
     /// The first reads of the running transaction; `None` if not needed.
     first_reads: Option<FirstReads>,
+    /// `None` unless a trace looks for repairs.
+    probe: Option<Box<Probe>>,
 }
 
 /// A cached account.
@@ -91,6 +94,7 @@ impl<'s, S: StateSource> Overlay<'s, S> {
             failure: None,
             commits: keeps_commits.then(Vec::new),
             first_reads: None,
+            probe: None,
         }
     }
 
@@ -389,11 +393,20 @@ impl<S: StateSource> Database for Overlay<'_, S> {
                 }
             }
         });
+        if let (Some(probe), Ok(value)) = (&mut self.probe, &read) {
+            probe.read((address, slot), *value);
+        }
         read.or_else(|error| self.fail(error))
     }
 
     fn block_hash(&mut self, number: u64) -> Result<B256, ReadFailed> {
         self.source.block_hash(number).or_else(|error| self.fail(error))
+    }
+}
+
+impl<S: StateSource> Probed for Overlay<'_, S> {
+    fn probe(&mut self) -> &mut Probe {
+        self.probe.get_or_insert_default()
     }
 }
 

@@ -6,7 +6,7 @@ use alloy_consensus::Transaction as _;
 use alloy_primitives::{Address, U256};
 use warpline_engine::{
     ActivityLog, BalanceUse, Engine, EngineConfig, Ethereum, ExecuteOptions, Function, Strategy,
-    TransactionTrace,
+    Technique, Techniques, TransactionTrace,
 };
 use warpline_testkit::{Asm, Case, Fork, Tx, account, op};
 use warpline_workloads::{GeneratedBlock, Size, Workload, generate};
@@ -167,5 +167,48 @@ fn the_output_has_the_access_list_of_its_fork() {
         let (output, _) = engine.trace(&case.block(), case.state()).unwrap();
         assert_eq!(output.access_list.is_some(), has_list, "{fork}");
         engine.execute(&case.block(), case.state()).unwrap().compare(&output).unwrap();
+    }
+}
+
+/// For each call of `code` with one of `arguments`, the changes of slot 0 that it may miss. The slot starts at `first`.
+fn repairable(code: Asm, first: u64, arguments: &[u64], techniques: Techniques) -> Vec<usize> {
+    let sender = account(1);
+    let contract = account(2);
+    let call = |argument: &u64| Tx::call(sender, contract).args(&[*argument]);
+    let case = Case::new(Fork::Prague)
+        .fund(sender)
+        .contract(contract, code)
+        .slot(contract, 0, first)
+        .txs(arguments.iter().map(call));
+    let vm = Ethereum::new(case.chain().clone());
+    let engine = Engine::new(vm, EngineConfig::with_threads(1)).unwrap();
+    let (_, traces) =
+        engine.with_techniques(techniques).trace(&case.block(), case.state()).unwrap();
+    traces.iter().map(|trace| trace.slots[0].repairable).collect()
+}
+
+#[test]
+fn a_trace_counts_the_changes_that_a_repair_bridges() {
+    let all = Techniques::default();
+    let pay = || Asm::new().arg(0).add_to_slot(0);
+    assert_eq!(repairable(pay(), 9, &[5; 40], all), Vec::from_iter(0..40));
+    assert_eq!(repairable(pay(), 9, &[5; 4], all.without(Technique::Repair)), [0; 4]);
+    assert_eq!(repairable(pay(), 0, &[5; 4], all), [0, 0, 1, 2], "the first write costs more gas");
+
+    // The third call leaves 1, so the fourth and the sixth find too little.
+    let debit = |code: Asm| code.arg(0).sload(0).op(op::SUB).store_top(0);
+    let spend = Asm::new().sload(0).arg(0).op(op::LT).if_top(debit);
+    assert_eq!(repairable(spend, 10, &[3, 3, 3, 3, 0, 5], all), [0, 1, 2, 0, 3, 1]);
+
+    let mint = Asm::new().push(1).add_to_slot(0).op(op::CALLER).sload(0).op(op::SSTORE);
+    assert_eq!(repairable(mint, 9, &[0; 4], all), [0; 4], "the number is a key");
+}
+
+#[test]
+fn perfect_hints_let_repairable_payments_start_together() {
+    for (workload, latest) in [(Workload::Erc20Hot, 1), (Workload::NftMint, 28)] {
+        let hints = warpline_primitives::AccessHints::exact(&traced(workload, 30).1);
+        assert!(hints.transactions[29].after <= Some(latest), "{workload}");
+        assert_eq!(hints.transactions[29].after == Some(28), latest == 28, "{workload}");
     }
 }
